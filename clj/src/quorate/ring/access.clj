@@ -5,6 +5,7 @@
   (:require [clojure.edn :as edn]
             [clojure.string :as str]
             [quorate.ring.address :as address]
+            [quorate.ring.futures :refer [done then-compose]]
             [quorate.ring.json :as json]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
@@ -13,21 +14,13 @@
             [quorate.ring.values :as values])
   (:import (java.nio.charset StandardCharsets)
            (java.security MessageDigest SecureRandom)
-           (java.util Base64 HexFormat)
-           (java.util.concurrent CompletableFuture)
-           (java.util.function Function)))
+           (java.util Base64 HexFormat)))
 
 (set! *warn-on-reflection* true)
 
 (def prefix "Of the keys under which tokens are stored." "_tokens/")
 (def ^:private token-bytes 32)
 (def ^:private tokens-max 1000)
-
-(defn- then-compose ^CompletableFuture [^CompletableFuture future f]
-  (.thenCompose future (reify Function (apply [_ value] (f value)))))
-
-(defn- done [answer]
-  (CompletableFuture/completedFuture answer))
 
 (defn- hashed
   "The SHA-256 of a token, which is random, so that it needs no salt."

@@ -7,6 +7,7 @@
             [clojure.tools.logging :as log]
             [quorate.ring.access :as access]
             [quorate.ring.conditions :as conditions]
+            [quorate.ring.futures :refer [done then then-compose]]
             [quorate.ring.keys :as keys]
             [quorate.ring.members :as members]
             [quorate.ring.metrics :as metrics]
@@ -18,7 +19,7 @@
             [quorate.ring.writes :as writes])
   (:import (java.util.concurrent CompletableFuture Executor Semaphore TimeUnit)
            (java.util.concurrent.atomic AtomicBoolean AtomicInteger)
-           (java.util.function BiConsumer Function)))
+           (java.util.function BiConsumer)))
 
 (set! *warn-on-reflection* true)
 
@@ -30,22 +31,12 @@
   "The store should answer within the command timeout; a request fails if there is still no answer this much later."
   500)
 
-(defn- then
-  "The future of `(f value)`."
-  ^CompletableFuture [^CompletableFuture future f]
-  (.thenApply future (reify Function (apply [_ value] (f value)))))
-
-(defn- then-compose
-  "The future that `(f value)` returns."
-  ^CompletableFuture [^CompletableFuture future f]
-  (.thenCompose future (reify Function (apply [_ value] (f value)))))
-
 (defn- within
   "`answer`, a response or a future of one, as a future that fails if the store does not answer in time."
   ^CompletableFuture [{:keys [command-timeout-ms]} answer]
   (if (instance? CompletableFuture answer)
     (.orTimeout (.copy ^CompletableFuture answer) (+ (long command-timeout-ms) (long grace-ms)) TimeUnit/MILLISECONDS)
-    (CompletableFuture/completedFuture answer)))
+    (done answer)))
 
 ;; --- keys
 
@@ -98,7 +89,7 @@
   (let [{:keys [taken? refused? give-back]} (room body-budget)
         answer (fn [octets]
                  (if (refused?)
-                   (CompletableFuture/completedFuture (response/unavailable "This server is receiving too many large values at once; try again."))
+                   (done (response/unavailable "This server is receiving too many large values at once; try again."))
                    (use octets)))]
     (-> (try (request/body request body-bytes-max body-ms taken?)
              (catch Throwable thrown (CompletableFuture/failedFuture thrown)))
@@ -118,7 +109,7 @@
       (then-compose (within context (store/fetch store k :linearizable))
                     (fn [{:keys [revision]}]
                       (if-let [failed (conditions/failed condition revision)]
-                        (CompletableFuture/completedFuture (response/sentence 412 (conditions/sentence failed)))
+                        (done (response/sentence 412 (conditions/sentence failed)))
                         (put))))
       (put))))
 
@@ -213,7 +204,7 @@
           wait?   (then-compose (within context ((:tokens-known context)))
                                 (fn [tokens]
                                   (let [answer (route (assoc context :tokens tokens) request)]
-                                    (if (instance? CompletableFuture answer) answer (CompletableFuture/completedFuture answer)))))
+                                    (if (instance? CompletableFuture answer) answer (done answer)))))
           :else   (serve (cond-> context grant (assoc :grant grant)) k request))))
 
 (defn- data?
@@ -229,12 +220,12 @@
 (defn- answer-later
   "Calls `finish` with the answer: on the thread that completes `future`, or, if `finish` may block, on a thread of `executor`."
   [^CompletableFuture future ^Executor executor blocks? finish]
-  (let [then (reify BiConsumer
+  (let [both (reify BiConsumer
                (accept [_ answer thrown]
                  (finish (if thrown (response/failure thrown) answer))))]
     (if blocks?
-      (.whenCompleteAsync future then executor)
-      (.whenComplete future then))))
+      (.whenCompleteAsync future both executor)
+      (.whenComplete future both))))
 
 (defn- send-answer
   "Writes the response. A client that disconnected is not an error of this server."

@@ -1,21 +1,17 @@
 (ns quorate.ring.keys
   "Lists of keys and of their changes, as `/_keys` and `/_changes`."
   (:require [clojure.string :as str]
+            [quorate.ring.futures :refer [then]]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
             [quorate.ring.store :as store]
             [quorate.ring.values :as values])
-  (:import (java.util Base64)
-           (java.util.concurrent CompletableFuture)
-           (java.util.function Function)))
+  (:import (java.util Base64)))
 
 (set! *warn-on-reflection* true)
 
 (def ^:private keys-default "Keys of one answer." 100)
 (def ^:private keys-max 1000)
-
-(defn- then ^CompletableFuture [^CompletableFuture future f]
-  (.thenApply future (reify Function (apply [_ value] (f value)))))
 
 (defn- cursor-of
   "The key after which a list goes on, from the text of `next`."

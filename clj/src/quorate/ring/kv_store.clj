@@ -11,10 +11,11 @@
             [quorate.raft :as raft]
             [quorate.ring.access :as access]
             [quorate.ring.address :as address]
+            [quorate.ring.futures :refer [then]]
             [quorate.ring.store :as store])
   (:import (java.nio.charset StandardCharsets)
            (java.util.concurrent CompletableFuture)
-           (java.util.function BiConsumer Function)))
+           (java.util.function BiConsumer)))
 
 (set! *warn-on-reflection* true)
 
@@ -28,9 +29,6 @@
   "The result of a transaction in the form of `store/Store`."
   [{:keys [current] :as result}]
   (assoc result :current (when current {:revision (:mod-revision current)})))
-
-(defn- then ^CompletableFuture [^CompletableFuture future f]
-  (.thenApply future (reify Function (apply [_ value] (f value)))))
 
 (def ^:private no-key
   "The key that [[store/confirm]] reads. Keys of clients never begin with an underscore."

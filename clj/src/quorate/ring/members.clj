@@ -1,27 +1,19 @@
 (ns quorate.ring.members
   "Changes of the members, below `/_members/`."
   (:require [clojure.string :as str]
+            [quorate.ring.futures :refer [done then then-compose]]
             [quorate.ring.removal :as removal]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
             [quorate.ring.routes :as routes]
             [quorate.ring.store :as store])
   (:import (java.util.concurrent CompletableFuture TimeUnit)
-           (java.util.function Function Supplier)))
+           (java.util.function Supplier)))
 
 (set! *warn-on-reflection* true)
 
 (def ^:private look-ms "How often to look whether a new server has its vote." 200)
 (def ^:private join-ms "How long a new server may take to join and catch up while a request waits for it." 60000)
-
-(defn- then ^CompletableFuture [^CompletableFuture future f]
-  (.thenApply future (reify Function (apply [_ value] (f value)))))
-
-(defn- then-compose ^CompletableFuture [^CompletableFuture future f]
-  (.thenCompose future (reify Function (apply [_ value] (f value)))))
-
-(defn- done [answer]
-  (CompletableFuture/completedFuture answer))
 
 (defn- unknown [store server]
   (removal/unknown (:members (store/status store)) server))

@@ -2,6 +2,7 @@
   "What a server says about itself and its cluster."
   (:require [clojure.java.io :as io]
             [clojure.string :as str]
+            [quorate.ring.futures :refer [then]]
             [quorate.ring.metrics :as metrics]
             [quorate.ring.openapi :as openapi]
             [quorate.ring.response :as response]
@@ -9,14 +10,9 @@
   (:import (java.nio.channels FileChannel)
            (java.nio.charset StandardCharsets)
            (java.util.concurrent CompletableFuture TimeUnit)
-           (java.util.function BiFunction Function)))
+           (java.util.function BiFunction)))
 
 (set! *warn-on-reflection* true)
-
-(defn- then
-  "The future of `(f value)`."
-  ^CompletableFuture [^CompletableFuture future f]
-  (.thenApply future (reify Function (apply [_ value] (f value)))))
 
 (def ^:private health-ms
   "How long a majority may take to confirm a leader. This covers an election; if it takes longer, writes are not possible."

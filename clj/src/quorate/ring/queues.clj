@@ -6,13 +6,13 @@
             [quorate.impl.queues.leases :as leases]
             [quorate.impl.queues.pages :as pages]
             [quorate.queues :as queues]
+            [quorate.ring.futures :refer [then then-compose]]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
             [quorate.ring.routes :as routes]
             [quorate.ring.store :as store]
             [quorate.ring.values :as values])
-  (:import (java.util.concurrent CompletableFuture)
-           (java.util.function Function)))
+  (:import (java.util.concurrent CompletableFuture)))
 
 (set! *warn-on-reflection* true)
 
@@ -21,12 +21,6 @@
 (def ^:private delay-seconds-max 31536000)
 (def ^:private limit-default "Entries of one answer." 100)
 (def ^:private limit-max 1000)
-
-(defn- then ^CompletableFuture [^CompletableFuture future f]
-  (.thenApply future (reify Function (apply [_ value] (f value)))))
-
-(defn- then-compose ^CompletableFuture [^CompletableFuture future f]
-  (.thenCompose future (reify Function (apply [_ value] (f value)))))
 
 (def ^:private done (response/empty-body 204))
 

@@ -2,6 +2,7 @@
   "Several keys in one request: `POST /_txn`, all or nothing, and `POST /_keys`, which writes many, a part after the other."
   (:require [clojure.string :as str]
             [quorate.ring.access :as access]
+            [quorate.ring.futures :refer [then-compose]]
             [quorate.ring.json :as json]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
@@ -10,16 +11,12 @@
             [quorate.ring.values :as values])
   (:import (java.nio.charset StandardCharsets)
            (java.util Base64)
-           (java.util.concurrent CompletableFuture)
-           (java.util.function Function)))
+           (java.util.concurrent CompletableFuture)))
 
 (set! *warn-on-reflection* true)
 
 (def ^:private operations-max "Guards, or writes, of one transaction." 10000)
 (def ^:private part-lines "Keys of one transaction of `POST /_keys`." 1000)
-
-(defn- then-compose ^CompletableFuture [^CompletableFuture future f]
-  (.thenCompose future (reify Function (apply [_ value] (f value)))))
 
 ;; --- what clients send
 

@@ -1,19 +1,13 @@
 (ns quorate.ring.writes
   "Atomic PUT and DELETE with conditions: each transaction is guarded by the state of the key for which the condition was checked."
   (:require [quorate.ring.conditions :as conditions]
+            [quorate.ring.futures :refer [done then-compose]]
             [quorate.ring.store :as store])
-  (:import (java.util.concurrent CompletableFuture)
-           (java.util.function Function)))
+  (:import (java.util.concurrent CompletableFuture)))
 
 (set! *warn-on-reflection* true)
 
 (def ^:private attempts-max "How often a write is attempted while other clients change the key." 16)
-
-(defn- then ^CompletableFuture [^CompletableFuture future f]
-  (.thenCompose future (reify Function (apply [_ value] (f value)))))
-
-(defn- done [outcome]
-  (CompletableFuture/completedFuture outcome))
 
 (defn- opening
   "The guards of the first attempt, which suffices for most requests; nil if the key must be read first."
@@ -50,13 +44,13 @@
 (defn- attempt [store write condition guards attempts]
   (when (zero? (long attempts))
     (unsettled))
-  (then (store/transact store {:if guards, :then [write], :else []})
-        (fn [{:keys [succeeded? revision current] :as outcome}]
-          (let [again #(go-on store write condition (:revision %) (dec (long attempts)))]
-            (cond succeeded?                   (done {:revision revision})
-                  (contains? outcome :current) (again current)
-                  ;; A store of somebody else's may leave it out.
-                  :else                        (then (store/fetch store (second write) :linearizable) again))))))
+  (then-compose (store/transact store {:if guards, :then [write], :else []})
+                (fn [{:keys [succeeded? revision current] :as outcome}]
+                  (let [again #(go-on store write condition (:revision %) (dec (long attempts)))]
+                    (cond succeeded?                   (done {:revision revision})
+                          (contains? outcome :current) (again current)
+                          ;; A store of somebody else's may leave it out.
+                          :else                        (then-compose (store/fetch store (second write) :linearizable) again))))))
 
 (defn write!
   "Carries out `write`, `[:put k v life]` or `[:delete k]`, if the `condition` from `conditions/of-headers` holds. Returns a future of
@@ -64,5 +58,5 @@
   ^CompletableFuture [store [kind k :as write] condition]
   (if-let [guards (opening (= :delete kind) k condition)]
     (attempt store write condition guards attempts-max)
-    (then (store/fetch store k :linearizable)
-          #(go-on store write condition (:revision %) attempts-max))))
+    (then-compose (store/fetch store k :linearizable)
+                  #(go-on store write condition (:revision %) attempts-max))))
