@@ -37,6 +37,7 @@ request() {
     shift 2
     answer=$(curl -sS -m 15 -w ' %{http_code}' "$@" 2>&1) || return 1
     [ "${answer##* }" = "$status" ] || return 1
+    # shellcheck disable=SC2254  # a pattern
     case ${answer% *} in $body) ;; *) return 1 ;; esac
 }
 

@@ -36,6 +36,7 @@ missing_packages() {
     fi
     [ "$purpose" = tests ] || return 0
     command -v openssl >/dev/null || echo openssl
+    command -v shellcheck >/dev/null || echo shellcheck
     # For examples/bank.
     command -v mvn >/dev/null || echo maven
     # For the page of the HTTP server.
@@ -45,8 +46,9 @@ missing_packages() {
 install() {
     local as_root=()
     if [ "$(id -u)" -ne 0 ]; then
-        command -v sudo >/dev/null && { sudo -n true 2>/dev/null || [ -t 0 ]; } \
-            || fail "Packages are missing. Install them as root: apt-get install $*"
+        if ! command -v sudo >/dev/null || ! { sudo -n true 2>/dev/null || [ -t 0 ]; }; then
+            fail "Packages are missing. Install them as root: apt-get install $*"
+        fi
         as_root=(sudo)
     fi
     command -v apt-get >/dev/null || fail "Packages are missing. Install the equivalents of these Debian packages: $*"
@@ -68,5 +70,5 @@ if [ -n "$missing" ]; then
     # shellcheck disable=SC2086  # a list of package names
     install $missing
     still=$(missing_packages)
-    [ -z "$still" ] || fail "Still missing after the installation:" $still
+    [ -z "$still" ] || fail "Still missing after the installation: ${still//$'\n'/ }"
 fi

@@ -19,6 +19,7 @@ need_free_ports() {
     done
 }
 
+# shellcheck disable=SC2154  # the script that sources this file sets `ports`
 others() { local port; for port in "${ports[@]}"; do [ "$port" = "$1" ] || printf 'http://localhost:%s\n' "$port"; done | paste -sd, -; }
 
 # start_server PORT DATA_DIR [NAME=VALUE...]: in the background, in its own process group.

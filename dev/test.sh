@@ -3,7 +3,7 @@
 # Two lanes of about the same length run side by side: the tests in Clojure and most of the servers'; and all others. The checks of `make verify` take
 # what is left of the processors.
 set -uo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/.." || exit
 
 # QUORATE_PROFILE=release make test tests the build that users run.
 export QUORATE_PROFILE=${QUORATE_PROFILE:-checks}
@@ -14,7 +14,7 @@ lanes=() # process groups in the background
 work=$(mktemp -d)
 log=$work/log
 failures=$work/failures
-trap 'for lane in "${lanes[@]}"; do kill -- "-$lane" 2>/dev/null; done; rm -rf "$work"' EXIT
+trap 'kill -- "${lanes[@]/#/-}" 2>/dev/null; rm -rf "$work"' EXIT
 trap 'exit 130' INT
 trap 'exit 143' TERM HUP
 
@@ -82,9 +82,7 @@ keep() { awk "$1" "$log" | cut -c1-400 | head -n 200 >>"$failures"; }
 
 # cargo_sum passed|failed: the total over all test binaries.
 cargo_sum() {
-    local number sum=0
-    for number in $(sed -n "s/^test result:.* \([0-9]*\) $1;.*/\1/p" "$log"); do sum=$((sum + number)); done
-    printf '%d\n' "$sum"
+    sed -n "s/^test result:.* \([0-9]*\) $1;.*/\1/p" "$log" | awk '{ sum += $1 } END { print sum + 0 }'
 }
 
 rust() {

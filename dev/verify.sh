@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs all checks that are not tests, then names those that failed. Changes no source file.
 set -uo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/.." || exit
 
 export QUORATE_PROFILE=${QUORATE_PROFILE:-checks}
 failed=()
@@ -28,7 +28,7 @@ engine_without_jni() {
 }
 
 clojure_warnings() {
-    lein do native-library, javac >/dev/null || return 1
+    lein "do" native-library, javac >/dev/null || return 1
     java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -cp "$classpath:tests/cluster" clojure.main dev/warnings.clj clj/src clj/dev dev/deps tests
 }
 
@@ -78,7 +78,7 @@ else
     printf 'skipped clj-kondo (not installed)\n'
 fi
 if command -v shellcheck >/dev/null; then
-    check "shellcheck"                 shellcheck -x .ci/run dev/*.sh dev/platforms/*.sh tests/*.sh tests/*/*.sh
+    check "shellcheck"                 shellcheck -x .ci/run bin/* dev/*.sh dev/platforms/*.sh tests/*.sh tests/*/*.sh
 else
     printf 'skipped shellcheck (not installed)\n'
 fi

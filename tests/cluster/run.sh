@@ -7,7 +7,7 @@ cd "$(dirname "$0")/../.."
 export LC_ALL=C.UTF-8
 
 # From compiled classes each of the many servers starts within a second.
-classpath=$(lein with-profile -dev,+compiled do native-library, compiled-classes, classpath | tail -n 1)
+classpath=$(lein with-profile -dev,+compiled "do" native-library, compiled-classes, classpath | tail -n 1)
 library=$(realpath -- "${QUORATE_LIBRARY:-${CARGO_TARGET_DIR:-target}/${QUORATE_PROFILE:-checks}/libquorate.so}")
 
 # The JVM loads the classes of the many servers from an archive of its own, which takes a third of the processor time. For that they must be in jars.

@@ -11,7 +11,7 @@ cd "$(dirname "$0")/../.."
 QUORATE_LIBRARY=$(realpath -- "${QUORATE_LIBRARY:-${CARGO_TARGET_DIR:-target}/${QUORATE_PROFILE:-checks}/libquorate.so}")
 export QUORATE_LIBRARY
 # Not in target/lein, which has the jars of `make jar` and the classes of tests that run meanwhile.
-lein do update-in : assoc :target-path "\"$work\"" -- published, with-profile +compiled,+repl,+test classpath >"$work/lein"
+lein "do" update-in : assoc :target-path "\"$work\"" -- published, with-profile +compiled,+repl,+test classpath >"$work/lein"
 repl=$(tail -n 1 "$work/lein")
 library=$(echo "$work"/quorate-[0-9]*[0-9].jar)
 server=$(echo "$work"/quorate-server-[0-9]*[0-9].jar)

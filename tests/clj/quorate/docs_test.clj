@@ -240,7 +240,7 @@
 (defn- documents
   "All pages of the documentation."
   []
-  (->> (concat (.listFiles (io/file ".")) (mapcat #(file-seq (io/file %)) ["docs" "examples" "tests"]))
+  (->> (concat (.listFiles (io/file ".")) (mapcat #(file-seq (io/file %)) ["clj" "docs" "examples" "tests"]))
        (filter #(str/ends-with? (str %) ".md"))))
 
 (defn- prose [page]
