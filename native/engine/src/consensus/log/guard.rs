@@ -19,6 +19,11 @@ use super::files::append_seq;
 use crate::error::Failure;
 use crate::planted::{self, Defect};
 
+/// The most bytes of one write to a spare file; raft-engine writes the rest with further ones. Linux caches a file in folios as
+/// large as the write that made them, up to 2 MiB, and ext4 visits every block of a folio when it syncs a part
+/// (`mpage_process_page_bufs`). After raft-engine's writes of 16 MiB, each sync of a small batch takes a quarter longer.
+const FILL_BYTES_MAX: usize = 64 << 10;
+
 /// What the guard has recorded.
 #[derive(Debug, Default)]
 pub(super) struct Seen {
@@ -161,9 +166,13 @@ impl<W: Write + Seek> Write for GuardedWriter<W> {
         if let Some(failure) = self.seen.failure() {
             return Err(io::Error::other(failure.message));
         }
-        if let Some(seq) = self.seq {
-            self.seen.current.store(seq, Ordering::Relaxed);
-        }
+        let data = match self.seq {
+            Some(seq) => {
+                self.seen.current.store(seq, Ordering::Relaxed);
+                data
+            }
+            None => &data[..data.len().min(FILL_BYTES_MAX)],
+        };
         match self.inner.write(data).map_err(explained) {
             Err(full) if planted::is(Defect::FullDiskSwallowed) && full.kind() == io::ErrorKind::StorageFull => {
                 self.inner.seek(SeekFrom::Current(data.len() as i64)).map(|_| data.len())
