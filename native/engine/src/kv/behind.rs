@@ -19,8 +19,6 @@ use super::store::Store;
 use crate::error::Failure;
 use crate::machine::Alarm;
 
-/// How long a layer that is less than half full collects changes, so that repeated writes of a key become one.
-const GATHERING: Duration = Duration::from_secs(1);
 /// After each part of a layer the writer pauses this many times as long as the write took: applying has priority.
 const PAUSE_SHARE: u32 = 4;
 /// How long dropping the machine waits for the last layer.
@@ -120,7 +118,7 @@ impl Behind {
     fn is_due(&self, fill: Fill) -> bool {
         let mut state = self.state.lock();
         let since = *state.gathering.get_or_insert_with(tokio::time::Instant::now);
-        let due = since.elapsed() >= GATHERING || matches!(fill, Fill::Half | Fill::Full);
+        let due = since.elapsed() >= self.gathering() || matches!(fill, Fill::Half | Fill::Full);
         if due {
             state.gathering = None;
         }
@@ -181,6 +179,10 @@ impl Behind {
         self.shared.visible.read().layers.fill()
     }
 
+    fn gathering(&self) -> Duration {
+        self.shared.visible.read().layers.gathering()
+    }
+
     fn run(&self) {
         while self.await_work() && self.failed.get().is_none() {
             self.guarded();
@@ -193,16 +195,18 @@ impl Behind {
     /// Waits until a layer must be written; false when the writer must end.
     fn await_work(&self) -> bool {
         let mut state = self.state.lock();
-        let mut until = None;
+        let mut since = None;
         while !state.stopping {
-            match (self.fill(), until) {
+            match (self.fill(), since) {
                 (Fill::Half | Fill::Full, _) => return true,
                 (Fill::Empty, _) => self.work.wait(&mut state),
-                (Fill::Some, None) => until = Some(Instant::now() + GATHERING),
-                (Fill::Some, Some(until)) => {
-                    if self.work.wait_until(&mut state, until).timed_out() {
+                (Fill::Some, None) => since = Some(Instant::now()),
+                (Fill::Some, Some(since)) => {
+                    let until = since + self.gathering();
+                    if until <= Instant::now() {
                         return true;
                     }
+                    self.work.wait_until(&mut state, until);
                 }
             }
         }

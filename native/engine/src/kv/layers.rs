@@ -7,11 +7,12 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
+use std::time::Duration;
 
 use sled::IVec;
 
 use super::merged::Order;
-use super::record::Meta;
+use super::record::{DATA, Meta};
 use crate::limits::{UNWRITTEN_BYTES_MAX, UNWRITTEN_KEYS_MAX};
 
 /// New values of keys; `None` for keys to be removed.
@@ -23,6 +24,13 @@ pub(super) type Change = (IVec, Option<IVec>);
 /// Memory used by a slot besides its bytes.
 const OVERHEAD_BYTES: usize = 96;
 
+/// How long a layer that is less than half full collects changes, so that repeated writes of a key become one.
+const GATHERING: Duration = Duration::from_secs(1);
+/// It collects as long again for each so many writes that it has spared sled, if it has as many keys: a few are cheap to write, ...
+const SPARED_WRITES: u32 = 512;
+/// ... up to this: after a crash, so much of the log is applied again.
+const GATHERING_MAX: Duration = Duration::from_secs(20);
+
 /// The combined changes of consecutive calls: the last value of each key.
 #[derive(Debug, Default)]
 pub(super) struct Layer {
@@ -31,14 +39,17 @@ pub(super) struct Layer {
     pub meta: Meta,
     calls: u64,
     bytes: usize,
+    /// Writes of users' keys that a later one has replaced.
+    spared: u32,
 }
 
 impl Layer {
     fn set(&mut self, (key, stored): Change) {
-        let len = key.len();
+        let (len, is_data) = (key.len(), key.first() == Some(&DATA));
         self.bytes += slot_bytes(len, &stored);
         if let Some(former) = self.slots.insert(key, stored) {
             self.bytes -= slot_bytes(len, &former);
+            self.spared = self.spared.saturating_add(u32::from(is_data));
         }
     }
 
@@ -79,6 +90,12 @@ pub(super) struct Layers {
 impl Layers {
     pub fn fill(&self) -> Fill {
         self.fresh.fill()
+    }
+
+    /// How long after its first change the fresh layer is written, unless it is half full before.
+    pub fn gathering(&self) -> Duration {
+        let spared = self.fresh.spared.min(self.fresh.slots.len() as u32);
+        (GATHERING * (1 + spared / SPARED_WRITES)).min(GATHERING_MAX)
     }
 
     /// The new value of `key`; `None` when neither layer has the key, so that sled decides.
@@ -143,6 +160,7 @@ impl Layers {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+    use crate::kv::record::{NOTE, key_in};
 
     fn change(key: &str, stored: Option<&str>) -> Change {
         (IVec::from(key), stored.map(IVec::from))
@@ -190,6 +208,22 @@ mod tests {
         assert_eq!(layers.fill(), Fill::Full);
         put(&mut layers, 1, 1);
         assert_eq!(layers.fill(), Fill::Some);
+    }
+
+    #[test]
+    fn a_layer_gathers_longer_only_while_that_spares_writes_and_never_for_ever() {
+        let mut layers = Layers::default();
+        let write = |layers: &mut Layers, space: u8, keys: u32, writes: u32| {
+            let key = |n: u32| IVec::from(key_in(space, &(n % keys).to_be_bytes()));
+            layers.enter((0..writes).map(|n| (key(n), None)), meta(1));
+            layers.gathering()
+        };
+        assert_eq!(write(&mut layers, DATA, 5_000, 5_000), GATHERING, "all keys differ");
+        assert_eq!(write(&mut layers, NOTE, 1, 5_000), GATHERING, "every call writes notes");
+        assert_eq!(write(&mut layers, DATA, 10, 2 * SPARED_WRITES), 3 * GATHERING);
+        assert_eq!(write(&mut layers, DATA, 12_000, 24_000), GATHERING_MAX);
+        layers.seal().unwrap();
+        assert_eq!(write(&mut layers, DATA, 10, 5_000), GATHERING, "a new layer with few keys");
     }
 
     #[test]

@@ -242,6 +242,7 @@ impl Applier {
                 let decoded = batch.decode()?;
                 round.ends_period = self.clock.passes(decoded.time_ms, self.shared.divergence.own.period_ms());
                 self.books.raise(decoded.level)?;
+                round.commands.reserve(decoded.commands.len());
                 for command in decoded.commands {
                     let local = self.is_local(&command.id);
                     match self.books.admit(&command) {

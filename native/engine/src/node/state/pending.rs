@@ -257,8 +257,8 @@ impl Pending {
     /// Removes the commands of `outcomes` (sequence, index, outcome) and returns their answers. Commands that timed out before
     /// get none, but their fate is noted.
     pub fn resolve(&self, outcomes: impl Iterator<Item = (u64, u64, Outcome)>) -> Vec<Due> {
-        let mut due = Vec::new();
         let mut window = self.window.lock();
+        let mut due = Vec::with_capacity(window.count.min(outcomes.size_hint().1.unwrap_or(0)));
         for (sequence, index, outcome) in outcomes {
             window.note_applied(sequence, index);
             if let Some(slot) = window.remove(sequence) {
