@@ -524,7 +524,8 @@
                       (members/address-of (runtime node) server address) opts))))
 
 (defn remove-server!
-  "Removes `server`, which may be this one, from the cluster. Returns a CompletableFuture of true; fails like [[add-server!]]."
+  "Removes `server`, which may be this one, from the cluster and from the groups that run on `node`. Returns a CompletableFuture of true;
+  fails like [[add-server!]]."
   ([node server] (remove-server! node server nil))
   ([node server opts]
    (change-members! node :remove server "" (options/check! `remove-server! #{:timeout-ms} opts))))

@@ -25,6 +25,7 @@ use crate::node::state::pending::{Fate, Reply};
 use crate::node::state::read_queue::Then;
 use crate::node::state::requests::Effect;
 use crate::node::tasks::asking;
+use crate::node::tasks::leaving;
 use crate::node::tasks::membership;
 use crate::node::tasks::reads;
 use crate::node::tasks::rebuild;
@@ -181,7 +182,7 @@ impl Node {
         self.change(Change::Add { name: name.into(), address: address.into(), voter }, timeout)
     }
 
-    /// Removes the member `name`. Fails with `Membership`, `Unavailable`.
+    /// Removes the member `name`, also from the groups that run on this node. Fails with `Membership`, `Unavailable`.
     pub fn remove_member(&self, name: &str, timeout: Duration) -> BoxFuture<'static, Outcome> {
         self.change(Change::Remove { name: name.into() }, timeout)
     }
@@ -200,7 +201,10 @@ impl Node {
         let core = core.clone();
         self.handle.spawn(async move {
             let Some(deadline) = core.requests.deadline(ticket) else { return };
-            let outcome = membership::change(&core, change, deadline).await;
+            let outcome = match change {
+                Change::Remove { name } => leaving::remove(&core, &name, deadline).await,
+                other => membership::change(&core, other, deadline).await,
+            };
             core.answer(ticket, outcome.map(|()| Bytes::new()));
         });
     }

@@ -187,3 +187,39 @@ fn the_leaders_of_groups_are_chosen_apart_and_a_dead_server_s_groups_go_on() {
     put(&orders[*left], "k", "without its leader").unwrap();
     assert_eq!(get(&orders[&leader], "k").as_deref(), Some("without its leader"));
 }
+
+fn voters(node: &Node) -> usize {
+    node.status().matches(":voter true").count()
+}
+
+#[test]
+fn a_server_that_is_removed_leaves_the_groups_too_and_one_that_cannot_follow_is_named() {
+    let mut cluster = Cluster::start_all(&NAMES);
+    let (orders, stock) = (everywhere(&cluster, "orders"), everywhere(&cluster, "stock"));
+    for name in NAMES {
+        put(&orders[name], "k", "v").unwrap();
+        put(&stock[name], "k", "v").unwrap();
+        eventually("three votes", || [cluster.node(name), &orders[name], &stock[name]].map(voters) == [3; 3]);
+    }
+    cluster.stop("c");
+    stock["b"].close();
+    eventually("a group without a leader", || stock["a"].leader().is_none());
+    let remove = || block_on(cluster.node("a").remove_member("c", LONG));
+
+    let failure = remove().unwrap_err();
+    assert!(failure.message.contains("remove it again. Group \"stock\": "), "{failure}");
+    eventually("the others go on without c", || [cluster.node("a"), &orders["a"]].map(voters) == [2; 2]);
+    assert_eq!(voters(&stock["a"]), 3);
+
+    let _back = start(cluster.node("b"), "stock").unwrap();
+    put(&stock["a"], "k", "a majority again").unwrap();
+    eventually("the rest of the removal", || remove().is_ok());
+    eventually("two votes", || voters(&stock["a"]) == 2);
+    for name in ["a", "b"] {
+        let refusal = block_on(cluster.node(name).remove_member("c", LONG)).unwrap_err();
+        assert_eq!(refusal.message, "There is no member \"c\".");
+    }
+
+    block_on(orders["a"].remove_member("b", LONG)).unwrap();
+    assert_eq!([cluster.node("a"), &stock["a"]].map(voters), [2; 2], "a group's removal is its own");
+}

@@ -335,11 +335,14 @@ fn stopped(fatal: Fatal<TypeConfig>) -> Failure {
     Failure::new(Code::Unavailable, format!("The consensus core stopped: {fatal}."))
 }
 
+/// The refusal to remove a server that is no member. Other nodes recognise it by its words.
+pub fn no_such_member(name: &str) -> Failure {
+    Failure::new(Code::Membership, format!("There is no member {name:?}."))
+}
+
 async fn remove(core: &Core, raft: &RaftNode, name: &str) -> Result<(), Failure> {
     let present = membership(raft);
-    let Some((id, member)) = by_name(&present, name) else {
-        return Err(Failure::new(Code::Membership, format!("There is no member {name:?}.")));
-    };
+    let (id, member) = by_name(&present, name).ok_or_else(|| no_such_member(name))?;
     let voters: Vec<u64> = present.voter_ids().collect();
     let change = match voters.as_slice() {
         [only] if *only == id => {

@@ -7,6 +7,7 @@ pub mod elections;
 pub mod forming;
 pub mod judge;
 pub mod leadership;
+pub mod leaving;
 pub mod level;
 pub mod membership;
 pub mod pace;

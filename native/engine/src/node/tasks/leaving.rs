@@ -1,0 +1,43 @@
+//! A server that is removed from a cluster also leaves the groups that run on its nodes. A dead voter that stayed there would cost
+//! each group a part of its majority.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::Instant;
+
+use crate::error::Failure;
+use crate::node::core::Core;
+use crate::node::state::messages::Change;
+use crate::node::tasks::membership::{change, no_such_member};
+
+/// Groups are given up this long before the request's deadline, so that its answer can name them.
+const MARGIN: Duration = Duration::from_millis(100);
+
+/// Removes the server `name` from the cluster of `core`, then from the groups that run beside it; if `core` is a group, from that
+/// alone. A repeated call does what is left. Fails as [`change`]; the failure of a group names it.
+pub async fn remove(core: &Arc<Core>, name: &str, deadline: Instant) -> Result<(), Failure> {
+    let mut removed = remove_from(core, name, deadline).await?;
+    let groups = if core.config.group.is_none() { core.groups.all() } else { Vec::new() };
+    let outcomes = join_all(groups.iter().map(|group| remove_from(group, name, deadline - MARGIN))).await;
+    for (group, outcome) in groups.iter().zip(outcomes) {
+        removed |= outcome.map_err(|failure| still_in(group, name, &failure))?;
+    }
+    if removed { Ok(()) } else { Err(no_such_member(name)) }
+}
+
+/// False if the leader knows no such member.
+async fn remove_from(core: &Arc<Core>, name: &str, deadline: Instant) -> Result<bool, Failure> {
+    match change(core, Change::Remove { name: name.into() }, deadline).await {
+        Err(failure) if failure == no_such_member(name) => Ok(false),
+        outcome => outcome.map(|()| true),
+    }
+}
+
+fn still_in(group: &Core, name: &str, failure: &Failure) -> Failure {
+    let (group, why) = (group.config.of_group(), &failure.message);
+    let message =
+        format!("{name:?} is no member of the cluster now, but may be one of a group: remove it again. {group}{why}");
+    Failure::new(failure.code, message)
+}
