@@ -3,7 +3,7 @@
   `quorate.kv`. Each round also measures the engine alone, in Rust, so that their ratio comes from one run.
 
       lein with-profile +bench run -m bench.clojure [--quick] [--rounds 2] [--seconds 2] [--n 1,16,64,256,1024]
-          [--rows bytes,edn,kv,bytes-engine-followers,engine,engine-kv,memory] [--bytes 128] [--keep] [--out FILE] [--threads]
+          [--rows bytes,edn,kv,bytes-engine-followers,engine,engine-kv,memory] [--bytes 128] [--keep] [--out FILE] [--threads] [--warm-first 8]
 
   Rows:
   - `bytes`: byte arrays, with a reducer that counts; three JVMs
@@ -27,7 +27,7 @@
 (def ^:private warm-up-first
   "How a new cluster is warmed up, like those of the peers. With one operation at a time it would take minutes until all code is
   compiled and the logs reuse their files."
-  {:n 1024, :warm-up 8, :seconds 1})
+  {:n 1024, :seconds 1})
 (def ^:private warm-up "Seconds before each measurement." 1)
 
 (defn- say! [{:keys [system variant n round ops_per_s p50_us p99_us more]}]
@@ -61,13 +61,13 @@
 (defn- ask-threads [members]
   (into {} (map (fn [member] [(:name member) (harness/ask! member {:op :threads} 30)])) members))
 
-(defn- run-jvm! [{:keys [ns bytes seconds threads?]} round variant]
+(defn- run-jvm! [{:keys [ns bytes seconds threads? warm-first]} round variant]
   (let [{:keys [kind followers] :as how} (variants variant)
         ^File dir (harness/temporary-directory)]
     (try
       (harness/with-members [members]
         (let [leader (cluster/start! members dir how)]
-          (harness/ask! leader (merge {:op :load, :kind kind, :bytes bytes} warm-up-first) 90)
+          (harness/ask! leader (merge {:op :load, :kind kind, :bytes bytes, :warm-up warm-first} warm-up-first) (+ 90 warm-first))
           (doseq [n ns]
             (let [jvms   (when threads? (if (= :jvm followers) @members [leader]))
                   ran    (ask-threads jvms)
@@ -91,13 +91,13 @@
 (defn- number-in [line key]
   (parse-double (second (re-find (re-pattern (str "\"" key "\": *([0-9.]+)")) line))))
 
-(defn- run-engine! [{:keys [ns bytes seconds]} round variant machine]
+(defn- run-engine! [{:keys [ns bytes seconds warm-first]} round variant machine]
   (let [dir    (.getAbsoluteFile (harness/temporary-directory))
         member (harness/spawn! "engine" [(cluster/bench-program) "writers" "--writers" (str/join "," ns) "--seconds" (str seconds)
-                                         "--warm" (str (:warm-up warm-up-first)) "--bytes" (str bytes) "--machine" machine, "--dir" (str dir)])]
+                                         "--warm" (str warm-first) "--bytes" (str bytes) "--machine" machine, "--dir" (str dir)])]
     (try
       (doseq [n ns]
-        (let [line (harness/line! member (+ 90 (long (:warm-up warm-up-first)) (long seconds)))]
+        (let [line (harness/line! member (+ 90 (long warm-first) (long seconds)))]
           (row! {:system "quorate engine", :variant variant, :n n, :bytes bytes, :round round
                  :seconds (number-in line "seconds"), :ops_per_s (number-in line "ops_per_s")
                  :p50_us (number-in line "p50_us"), :p99_us (number-in line "p99_us"), :max_us (number-in line "max_us")
@@ -122,6 +122,7 @@
 
 (def ^:private known
   {"--quick" true, "--rounds" harness/number, "--seconds" harness/number, "--bytes" harness/number, "--n" harness/numbers, "--keep" true, "--threads" true, "--out" io/file
+   "--warm-first" harness/number
    "--rows" (fn [text]
               (let [rows (str/split text #",")]
                 (when-let [strange (first (remove (into #{"engine" "engine-kv" "memory"} (keys variants)) rows))]
@@ -132,6 +133,7 @@
   (let [quick? (get asked "--quick")]
     {:rounds  (get asked "--rounds" (if quick? 1 2))
      :seconds (get asked "--seconds" 2)
+     :warm-first (get asked "--warm-first" 8)
      :threads? (get asked "--threads")
      :bytes   (get asked "--bytes" 128)
      :ns      (get asked "--n" (if quick? [1 64 1024] [1 16 64 256 1024]))

@@ -2,7 +2,7 @@
   "Measures three durable ring servers, as processes on loopback. This process sends requests to the leader with the client of
   `quorate.load`, and with wrk if it is installed. A closed loop: each connection sends its next request after the last answer.
 
-      lein with-profile +bench run -m bench.http [--quick] [--seconds 4] [--rounds 3] [--n 1,16,64] [--bytes 128]
+      lein with-profile +bench run -m bench.http [--quick] [--writes] [--seconds 4] [--rounds 3] [--n 1,16,64] [--bytes 128]
 
   With etcd installed, the same writes go to three of its servers, too: through its JSON gateway by wrk, and, if go is there to build it, by
   etcd's own client (`benches/clojure/go`). Each etcd listens on the port, and for the others 10,000 higher.
@@ -28,7 +28,9 @@
 (set! *warn-on-reflection* true)
 
 (def ^:private ready-seconds "Three JVMs start on few cores." 60)
-(def ^:private warm-up-seconds "After five seconds, the JVM's compiler still takes a third of the leader's processor time." 15)
+(def ^:private warm-up-requests "Until the JVM's compiler has finished, it takes a third of the leader's processor time." 400000)
+(def ^:private warm-up-bytes "A log reuses its files once it has 256 MiB; before that, its syncs take longer." (* 400 1024 1024))
+(def ^:private warm-up-turns "The most turns of five seconds for each part of the warm-up." 20)
 (def ^:private keys-count 10000)
 (def ^:private variants ["PUT" "GET linearizable" "GET local"])
 
@@ -272,34 +274,62 @@
 
 (def ^:private specification
   [[nil "--quick" "Run one short round"]
+   [nil "--writes" "Measure only PUTs"]
    [nil "--seconds S" "Seconds for each measurement" :default 4 :parse-fn parse-long :validate [#(and % (pos? (long %))) "a whole number"]]
    [nil "--rounds N" "Rounds of all measurements" :default 3 :parse-fn parse-long :validate [#(and % (pos? (long %))) "a whole number"]]
    [nil "--n N,N" "Numbers of connections" :default [1 16 64] :parse-fn numbers :validate [seq "numbers separated by commas"]]
    [nil "--bytes B" "Size of a value" :default 128 :parse-fn parse-long :validate [#(and % (<= 0 (long %) 1000000)) "a whole number up to 1000000"]]])
 
-(defn- bench! [{:keys [seconds rounds n bytes quick]}]
+(defn- until-sent!
+  "Sends at least `requests` like `what` by `client`, unless that takes very long."
+  [client what requests]
+  (loop [left (long requests), turns (long warm-up-turns)]
+    (when (and (pos? left) (pos? turns))
+      (recur (- left (long (:operations (client (assoc what :n 64, :seconds 5))))) (dec turns)))))
+
+(defn- warm-up!
+  "Brings Quorate's servers into the state in which they spend their lives. Writes come first, so that reads find the keys."
+  [clients {:keys [bytes quick variants]} port]
+  (let [fastest (second (peek clients))]
+    (doseq [variant (distinct (cons "PUT" variants))]
+      (own-client {:variant variant, :n 16, :bytes bytes, :seconds (if quick 1 5), :port port}))
+    (when-not quick
+      (until-sent! fastest {:variant "PUT", :bytes 4096, :port port} (quot (long warm-up-bytes) 4096))
+      (doseq [variant (distinct (cons "PUT" variants))]
+        (until-sent! fastest {:variant variant, :bytes bytes, :port port} warm-up-requests)))))
+
+(defn- with-etcd
+  "Calls `f` with a function that measures etcd's writes like those described, and does nothing if etcd or wrk is missing."
+  [file f]
+  (if (and (installed? "etcd" "--version") (installed? "wrk" "-v"))
+    (let [program (built-client)
+          clients (cond-> [["etcd gateway (wrk)" wrk]] program (conj ["etcd grpc" (etcd-client program)]))]
+      (with-servers etcd
+        (fn [processes leader]
+          (wrk {:system :etcd, :variant "PUT", :n 64, :bytes 128, :seconds 5, :port leader})
+          (f (fn [what] (run! #(measured! file processes % (assoc what :system :etcd, :port leader)) clients))))))
+    (f (fn [_]))))
+
+(defn- bench!
+  "Both clusters run all the time and take turns, so that slow minutes of the machine affect both."
+  [{:keys [seconds rounds n bytes quick writes] :as options}]
   (let [[seconds rounds] (if quick [1 1] [seconds rounds])
+        variants (if writes ["PUT"] variants)
         file     (io/file "target" "bench" "http.jsonl")
         clients  (cond-> [["quorate http" own-client]]
                    (installed? "wrk" "-v") (conj ["quorate http (wrk)" wrk]))]
     (io/make-parents file)
     (spit file "")
-    (when (and (installed? "etcd" "--version") (installed? "wrk" "-v"))
-      (let [program (built-client)]
-        (with-servers etcd
-          (fn [processes leader]
-            (doseq [round (range 1 (inc (long rounds))), connections n
-                    client (cond-> [["etcd gateway (wrk)" wrk]] program (conj ["etcd grpc" (etcd-client program)]))]
-              (measured! file processes client
-                         {:system :etcd, :variant "PUT", :n connections, :bytes bytes, :round round, :seconds seconds, :port leader}))))))
     (with-servers quorate
       (fn [processes leader]
-        ;; Writes first: reads find the keys then.
-        (doseq [variant variants]
-          (own-client {:variant variant, :n 16, :bytes bytes, :seconds (if quick 1 warm-up-seconds), :port leader}))
-        (doseq [round (range 1 (inc (long rounds))), variant variants, connections n, client clients]
-          (measured! file processes client
-                     {:variant variant, :n connections, :bytes bytes, :round round, :seconds seconds, :port leader}))))))
+        (warm-up! clients (assoc options :variants variants) leader)
+        (with-etcd file
+          (fn [measure-etcd!]
+            (doseq [round (range 1 (inc (long rounds))), variant variants, connections n
+                    :let [what {:variant variant, :n connections, :bytes bytes, :round round, :seconds seconds, :port leader}]]
+              (run! #(measured! file processes % what) clients)
+              (when (= "PUT" variant)
+                (measure-etcd! what)))))))))
 
 (defn -main
   "Prints a line for each measurement; exits with 1 when something went wrong, 2 for bad usage."

@@ -43,6 +43,7 @@ final class Lein {
         final List<String> words = new ArrayList<>(List.of("lein", "with-profile", "+bench", "run", "-m", "bench.clojure"));
         words.addAll(List.of("--rows", "bytes,edn", "--rounds", "1",
             "--seconds", String.valueOf(Math.max(1, Math.round(settings.seconds()))),
+            "--warm-first", String.valueOf(Math.max(1, Math.round(settings.warmFirst()))),
             "--n", settings.inFlight().stream().map(String::valueOf).collect(Collectors.joining(",")),
             "--bytes", String.valueOf(settings.bytes()), "--out", out.toString()));
         final Process process = new ProcessBuilder(words).redirectOutput(ProcessBuilder.Redirect.DISCARD)
