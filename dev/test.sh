@@ -7,6 +7,7 @@ cd "$(dirname "$0")/.." || exit
 
 # QUORATE_PROFILE=release make test tests the build that users run.
 export QUORATE_PROFILE=${QUORATE_PROFILE:-checks}
+[ "$QUORATE_PROFILE" != checks ] || export RUSTC_WRAPPER=${RUSTC_WRAPPER:-$PWD/dev/rustc-for-tests.sh}
 
 passed=0
 failed=0

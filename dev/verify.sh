@@ -4,6 +4,8 @@ set -uo pipefail
 cd "$(dirname "$0")/.." || exit
 
 export QUORATE_PROFILE=${QUORATE_PROFILE:-checks}
+# Half of the processor time for programs that run for some seconds.
+export JAVA_TOOL_OPTIONS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
 failed=()
 
 # check NAME COMMAND...: shows the command's output only if it fails.
@@ -29,7 +31,7 @@ engine_without_jni() {
 
 clojure_warnings() {
     lein "do" native-library, javac >/dev/null || return 1
-    java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -cp "$classpath:tests/cluster" clojure.main dev/warnings.clj clj/src clj/dev dev/deps tests
+    java -cp "$classpath:tests/cluster" clojure.main dev/warnings.clj clj/src clj/dev dev/deps tests
 }
 
 java_warnings() {

@@ -4,6 +4,7 @@
             [clojure.test :refer [is]]
             [quorate.raft :as raft])
   (:import (java.io File)
+           (java.lang.management ManagementFactory)
            (java.net InetAddress ServerSocket)
            (java.nio.file Files)
            (java.nio.file.attribute FileAttribute)))
@@ -18,6 +19,13 @@
       (mapv (fn [^ServerSocket s] (str "127.0.0.1:" (.getLocalPort s))) sockets)
       (finally
         (run! (fn [^ServerSocket s] (.close s)) sockets)))))
+
+(defn java-command
+  "The command for a JVM with the options of this one, such as the library and a quick start, and with `arguments`."
+  ^java.util.List [& arguments]
+  (-> [(str (System/getProperty "java.home") "/bin/java")]
+      (into (filter #(re-find #"^-(Dquorate|XX:)" %)) (.getInputArguments (ManagementFactory/getRuntimeMXBean)))
+      (into arguments)))
 
 (defn delete-tree [^File file]
   (run! delete-tree (.listFiles file))

@@ -65,11 +65,9 @@
 (defn- run-java-example
   "Runs the compiled example in another JVM. Returns its exit status (`:late` if it did not end) and its output."
   [^File classes ^File directory]
-  (let [java    (str (io/file (System/getProperty "java.home") "bin" "java"))
-        class-path (str classes File/pathSeparator (System/getProperty "java.class.path"))
+  (let [class-path (str classes File/pathSeparator (System/getProperty "java.class.path"))
         output  (io/file directory "output")
-        command [java (str "-Dquorate.library=" (System/getProperty "quorate.library")) "-Xcheck:jni" "-cp" class-path
-                 "QuorateFromJava" (str (io/file directory "data"))]
+        command (clusters/java-command "-Xcheck:jni" "-cp" class-path "QuorateFromJava" (str (io/file directory "data")))
         process (-> (ProcessBuilder. ^List command)
                     (.redirectErrorStream true)
                     (.redirectOutput output)

@@ -52,9 +52,7 @@
   (let [file    (io/file directory "program.clj")
         out     (io/file directory "out")
         _       (spit file (apply str (map prn-str (cons (list 'def 'directory (str directory)) program))))
-        command [(str (System/getProperty "java.home") "/bin/java") (str "-Dquorate.library=" (System/getProperty "quorate.library"))
-                 "-cp" (System/getProperty "java.class.path") "clojure.main" (str file)]
-        process (-> (ProcessBuilder. ^"[Ljava.lang.String;" (into-array String command))
+        process (-> (ProcessBuilder. (clusters/java-command "-cp" (System/getProperty "java.class.path") "clojure.main" (str file)))
                     (.redirectErrorStream true)
                     (.redirectOutput out)
                     (.start))]

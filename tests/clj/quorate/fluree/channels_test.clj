@@ -4,7 +4,7 @@
             [clojure.java.io :as io]
             [clojure.string :as str]
             [clojure.test :refer [deftest is testing]]
-            [quorate.clusters :refer [eventually]]
+            [quorate.clusters :as clusters :refer [eventually]]
             [quorate.fluree.nodes :as nodes :refer [config entry! error-of got in-directory ready! with-single]]
             [quorate.impl.fluree.channels :as channels]
             [quorate.raft :as raft])
@@ -142,11 +142,9 @@
     (let [text    (-> (pr-str script)
                       (str/replace "DIRECTORY" (pr-str (str directory)))
                       (str/replace "OTHER" (pr-str (str (io/file directory "other")))))
-          command (concat [(str (System/getProperty "java.home") "/bin/java") "-cp" (class-path-without-core-async)]
-                          (filter #(str/starts-with? % "-Dquorate") (.getInputArguments (java.lang.management.ManagementFactory/getRuntimeMXBean)))
-                          ["clojure.main" "-e" text])
+          command (clusters/java-command "-cp" (class-path-without-core-async) "clojure.main" "-e" text)
           errors  (io/file directory "err")
-          process (.start (doto (ProcessBuilder. ^java.util.List (vec command))
+          process (.start (doto (ProcessBuilder. command)
                             (.redirectError errors)))
           out     (future (slurp (.getInputStream process)))]
       (is (.waitFor process 120 TimeUnit/SECONDS))

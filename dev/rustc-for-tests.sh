@@ -1,0 +1,7 @@
+#!/bin/sh
+# Cargo's RUSTC_WRAPPER in `make test`: compiles test programs without optimisation, which takes them longer than it saves. The libraries that
+# they link stay as they are. Cargo has no setting for this: a profile covers both.
+case " $* " in
+    *" --test "*) exec "$@" -C opt-level=0 ;;
+    *) exec "$@" ;;
+esac
