@@ -70,7 +70,7 @@
                         :jvm-opts ["-XX:Tier4InvocationThreshold=100000" "-XX:Tier4MinInvocationThreshold=50000"
                                    "-XX:Tier4CompileThreshold=200000" "-XX:Tier4BackEdgeThreshold=1000000"]
                         :aot [quorate.cli quorate.cli.directories quorate.ring.main quorate.ring.queues quorate.load quorate.data quorate.locks quorate.queues quorate.replay quorate.test
-                              quorate.raft.configuration quorate.raft.leader quorate.raft.log]
+                              quorate.raft.configuration quorate.raft.leader quorate.raft.log clojure.data.json]
                         :compile-path ~(leiningen.compiled-classes/path (.getParent (clojure.java.io/file *file*)))
                         ;; The classes are the same for all tasks, so they are compiled without further profiles, such as :repl. Then javac,
                         ;; for the Java classes of those, such as :bench.

@@ -5,7 +5,8 @@
             [quorate.cli.answers :as answers :refer [stop]]
             [quorate.cli.servers :as servers]
             [quorate.ring.text :as text])
-  (:import (quorate.jni NativeLibrary QuorateException))
+  (:import (quorate.impl Program)
+           (quorate.jni NativeLibrary QuorateException))
   (:gen-class))
 
 (set! *warn-on-reflection* true)
@@ -18,6 +19,7 @@
 (defn- serve
   "Runs a server. The native library is loaded while the namespaces are, or the server would start later."
   [flags]
+  (Program/startsInJava)
   (doto (Thread. ^Runnable #(try (NativeLibrary/load)
                                  (catch QuorateException _ nil)) ; the server will say so itself
                  "quorate-library")

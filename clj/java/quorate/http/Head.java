@@ -92,10 +92,19 @@ final class Head {
         if (announced == null) {
             return 0;
         }
-        if (announced.isEmpty() || announced.length() > 18 || !announced.chars().allMatch(c -> c >= '0' && c <= '9')) {
+        if (announced.isEmpty() || announced.length() > 18 || !digits(announced)) {
             throw new Refused(400, "Content-Length must be one whole number.");
         }
         return Long.parseLong(announced);
+    }
+
+    private static boolean digits(String text) {
+        for (int i = 0; i < text.length(); i++) {
+            if (text.charAt(i) < '0' || text.charAt(i) > '9') {
+                return false;
+            }
+        }
+        return true;
     }
 
     private boolean expectsContinue() {
@@ -131,7 +140,7 @@ final class Head {
             SERVER_NAME, localAddress,
             SERVER_PORT, port,
             SCHEME, scheme,
-            PROTOCOL, request.getVersion().toString()});
+            PROTOCOL, old ? "HTTP/1.0" : "HTTP/1.1"});
     }
 
     /** The target without scheme and host, which clients send to proxies; its bytes read as UTF-8 (they are characters so far). */

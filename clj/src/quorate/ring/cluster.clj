@@ -24,14 +24,15 @@
 (def ^:private report-bytes-max "Longest report of another server, in bytes." (* 256 1024))
 
 (defn client
-  "The HTTP client for requests to other servers."
-  ^HttpClient [{:keys [scheme tls]}]
-  (-> (HttpClient/newBuilder)
-      (.version HttpClient$Version/HTTP_1_1)
-      (.followRedirects HttpClient$Redirect/NEVER)
-      (.connectTimeout (Duration/ofMillis join-timeout-ms))
-      (.sslContext (if (= "https" scheme) (certificates/trusting (:ca tls)) (certificates/trusting-nobody)))
-      (.build)))
+  "The HTTP client for requests to other servers, in a delay: making it takes a tenth of a server's start. Throws if the certificates cannot be used."
+  [{:keys [scheme tls]}]
+  (let [trusted (when (= "https" scheme) (certificates/trusting (:ca tls)))]
+    (delay (-> (HttpClient/newBuilder)
+               (.version HttpClient$Version/HTTP_1_1)
+               (.followRedirects HttpClient$Redirect/NEVER)
+               (.connectTimeout (Duration/ofMillis join-timeout-ms))
+               (.sslContext (or trusted (certificates/trusting-nobody)))
+               (.build)))))
 
 (defn- parse-report
   "The report in a response; nil if there is none."
@@ -45,11 +46,11 @@
 
 (defn ask
   "A CompletableFuture of the report of the server at `url`, or of nil if there is no valid report within `timeout-ms`."
-  ^CompletableFuture [^HttpClient client url timeout-ms]
+  ^CompletableFuture [client url timeout-ms]
   (let [request (-> (HttpRequest/newBuilder (URI/create (str url "/_node")))
                     (.timeout (Duration/ofMillis timeout-ms))
                     (.build))]
-    (-> (.sendAsync client request (HttpResponse$BodyHandlers/ofInputStream))
+    (-> (.sendAsync ^HttpClient @client request (HttpResponse$BodyHandlers/ofInputStream))
         (.thenApply (reify Function (apply [_ response] (parse-report response))))
         (.exceptionally (reify Function (apply [_ _] nil))))))
 

@@ -2,8 +2,7 @@
   "If-Match and If-None-Match (RFC 9110, section 13.1), as a map of the two. Each is absent, `:any` for `*`, or the set of revisions of its
   ETags. The other conditional headers compare times, which keys do not have; they are ignored, as 13.1.3 and 13.1.4 require."
   (:require [clojure.string :as str]
-            [quorate.ring.request :as request]
-            [quorate.ring.text :refer [lower]]))
+            [quorate.ring.request :as request]))
 
 (set! *warn-on-reflection* true)
 
@@ -38,8 +37,8 @@
   (when (re-matches #"0|[1-9][0-9]{0,18}" text)
     (parse-long text)))
 
-(defn- demand [headers header weak-too?]
-  (when-let [text (some-> (get headers (lower header)) str/trim)]
+(defn- demand [value header weak-too?]
+  (when-let [text (some-> value str/trim)]
     (if (= "*" text)
       :any
       (let [found (tags header text)]
@@ -52,8 +51,8 @@
   "The condition in the headers of a request: `{:match x :none-match x}`, or nil. Repeated headers are one list, joined by ring (5.3)."
   [headers]
   ;; If-Match uses strong comparison, in which a weak tag never matches; If-None-Match weak comparison (13.1.1, 13.1.2, 8.8.3.2).
-  (let [match      (demand headers "If-Match" false)
-        none-match (demand headers "If-None-Match" true)]
+  (let [match      (demand (get headers "if-match") "If-Match" false)
+        none-match (demand (get headers "if-none-match") "If-None-Match" true)]
     (when (or match none-match)
       {:match match, :none-match none-match})))
 

@@ -31,6 +31,9 @@
   "The store should answer within the command timeout; a request fails if there is still no answer this much later."
   500)
 
+;; The options of [[handler]] and what one request adds. A record, since each request reads these.
+(defrecord ^:private Context [store tokens grant store-now registry executor anybody? command-timeout-ms body-budget body-bytes-max body-ms])
+
 (defn- within
   "`answer`, a response or a future of one, as a future that fails if the store does not answer in time."
   ^CompletableFuture [{:keys [command-timeout-ms]} answer]
@@ -240,7 +243,7 @@
   [{:keys [store-now registry executor tokens] :as options} {:keys [request-method uri headers read-body] :as request} respond raise]
   (let [began   (metrics/began! registry)
         store   (store-now)
-        context (assoc options :store store, :tokens (when tokens (if store (tokens) {})))
+        context (-> options (assoc :store store) (assoc :tokens (when tokens (if store (tokens) {}))))
         finish  (fn [answer]
                   (metrics/ended! registry request-method (:status answer) began)
                   (when (data? uri)
@@ -269,7 +272,7 @@
     :executor            with `quorate.ring.server`, whose threads must not block, it handles all requests but those for a key; with other
                          adapters, it writes the responses to requests that waited"
   [{:keys [^Executor executor] :as options}]
-  (let [options (assoc options :body-budget (Semaphore. (int body-budget-bytes)))]
+  (let [options (map->Context (assoc options :body-budget (Semaphore. (int body-budget-bytes))))]
     (fn [{:keys [uri read-body] :as request} respond raise]
       (if (or (nil? read-body) (quick? uri))
         (handle options request respond raise)

@@ -2,8 +2,7 @@
   "Reads and writes JSON. Writing knows maps, sequences, strings, numbers, booleans, nil. Keywords lose their colon; in keys `-` becomes `_`
   and question marks are removed."
   (:refer-clojure :exclude [read])
-  (:require [clojure.data.json :as data-json]
-            [clojure.string :as str]
+  (:require [clojure.string :as str]
             [quorate.ring.request :as request]
             [quorate.ring.text :refer [fmt]]))
 
@@ -49,10 +48,14 @@
         (keyword? x) (quoted (subs (str x) 1))
         :else        (quoted (str x))))
 
+(def ^:private read-str
+  "Loaded on first use: clojure.data.json brings clojure.pprint, a fifth of the start of the program `quorate`."
+  (delay (requiring-resolve 'clojure.data.json/read-str)))
+
 (defn read
   "The value in the JSON `text`; objects are maps with strings as keys. Throws a RuntimeException if it is no JSON, or more than one value."
   [^String text]
-  (data-json/read-str text))
+  (@read-str text))
 
 (defn only
   "`item` if it is an object without other keys than `known`. Throws an ex-info for a bad request, with a message of one sentence."

@@ -32,7 +32,10 @@
   {:connections-max 1024, :header-bytes-max 16384, :body-bytes-max (* 8 1024 1024)
    :idle-ms 30000, :header-ms 10000, :body-ms 30000, :send-ms 60000})
 
-(def ^:private io-threads "Threads that read requests and call the handler, which must not block." 2)
+(def ^:private io-threads
+  "Threads that read requests and call the handler, which must not block. On few processors a second one only takes turns with the first."
+  (if (< (.availableProcessors (Runtime/getRuntime)) 4) 1 2))
+
 (def ^:private waiting-max "Connections that the system holds until they are accepted." 1024)
 (def ^:private stop-ms "How long requests may go on when the server stops, in milliseconds." 1500)
 (def ^:private certificates-ms "How often to look for new certificates, in milliseconds." 2000)

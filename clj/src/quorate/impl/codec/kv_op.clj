@@ -184,8 +184,9 @@
         (wire/u32! n))))
 
 (defn- key-write! [coder out write]
-  (let [[kind k v life] (if (and (= :put (first (items write))) (= 4 (count (items write))))
-                          (items write)
+  (let [found           (items write)
+        [kind k v life] (if (and (= 4 (count found)) (= :put (nth found 0)))
+                          found
                           (parts write-forms write #{:delete :get :declare} 3))]
     (case kind
       :put    (put! coder out k v life write)
@@ -201,7 +202,7 @@
       (bad write-forms write))))
 
 (defn- write! [coder out write]
-  (case (first (items write))
+  (case (nth (items write) 0 nil)
     :append (append! coder out write)
     :take   (take! coder out write)
     (key-write! coder out write)))
@@ -215,13 +216,17 @@
       (throw (errors/error :raft/too-large (str "A transaction has at most " operations-max " " what "; this one has " n ".")
                            {:limit operations-max})))
     (wire/u16! out n)
-    (run! one! found)))
+    (when (pos? n)
+      (run! one! found))))
 
 (defn- check-transaction [txn]
   (when-not (or (nil? txn) (instance? Map txn))
     (bad "transaction: a map of :if, :then and :else" txn))
-  (when-let [[unknown] (seq (remove #{:if :then :else} (clojure.core/keys txn)))]
-    (bad (str "transaction: it has " (pr-str unknown) ", not :if, :then or :else") txn)))
+  (reduce-kv (fn [_ k _]
+               (case k
+                 (:if :then :else) nil
+                 (bad (str "transaction: it has " (pr-str k) ", not :if, :then or :else") txn)))
+             nil txn))
 
 (defn command
   "The bytes of a transaction: if all guards of `:if` hold, the writes of `:then`, otherwise those of `:else`. Throws ex-info
@@ -272,12 +277,11 @@
   (let [in         (wire/buffer payload)
         succeeded? (flag in)
         revision   (.getLong in)
-        failed     (bit-and (.getShort in) 0xffff)
-        failure    (when (not= failed 0xffff)
-                     {:failed-guard failed, :current (found coder in)})]
-    (merge {:succeeded? succeeded?, :revision revision}
-           failure
-           {:results (results coder in)})))
+        failed     (bit-and (.getShort in) 0xffff)]
+    (if (= failed 0xffff)
+      {:succeeded? succeeded?, :revision revision, :results (results coder in)}
+      (let [current (found coder in)]
+        {:succeeded? succeeded?, :revision revision, :failed-guard failed, :current current, :results (results coder in)}))))
 
 (defn- after-prefix
   "The smallest bytes greater than all that begin with `prefix`, whose first byte is a space."
