@@ -4,7 +4,8 @@
 
 ;; What the ring server and the loader need; programs that use the library do not get it.
 (def programs
-  '[[org.clojure/data.json "2.5.0"]
+  '[[com.fasterxml.jackson.core/jackson-core "2.21.9"] ; reads JSON strictly
+    [org.clojure/data.json "2.5.0"]
     ;; Sockets, TLS and parsers of the server, and quorate.load's connections. java.net.http takes ten times the processor time for a request.
     [org.apache.httpcomponents.core5/httpcore5 "5.3.4"]
     ;; quorate.load's: text as bytes, latencies, command line, Zipf's distribution.
@@ -70,7 +71,7 @@
                         :jvm-opts ["-XX:Tier4InvocationThreshold=100000" "-XX:Tier4MinInvocationThreshold=50000"
                                    "-XX:Tier4CompileThreshold=200000" "-XX:Tier4BackEdgeThreshold=1000000"]
                         :aot [quorate.cli quorate.cli.directories quorate.ring.main quorate.ring.queues quorate.load quorate.data quorate.locks quorate.queues quorate.replay quorate.test
-                              quorate.raft.configuration quorate.raft.leader quorate.raft.log clojure.data.json]
+                              quorate.raft.configuration quorate.raft.leader quorate.raft.log]
                         :compile-path ~(leiningen.compiled-classes/path (.getParent (clojure.java.io/file *file*)))
                         ;; The classes are the same for all tasks, so they are compiled without further profiles, such as :repl. Then javac,
                         ;; for the Java classes of those, such as :bench.

@@ -130,10 +130,12 @@
     found))
 
 (defn- wanted [octets]
-  (let [content (json/read-object (or (values/text-of octets) "") #{"name" "read" "write" "admin"})
+  (let [content (json/read-object (values/body-text octets) #{"name" "read" "write" "admin"})
         token-name (get content "name")]
     (when-not (and (string? token-name) (re-matches #"[A-Za-z0-9._-]{1,100}" token-name))
       (request/refuse 400 "A token needs a \"name\" of 1 to 100 letters, digits and . _ -"))
+    (when-not (boolean? (get content "admin" false))
+      (request/refuse 400 "\"admin\" must be true or false, without quotes."))
     {:name token-name, :read (prefixes content "read"), :write (prefixes content "write"), :admin? (true? (get content "admin"))}))
 
 (defn- fresh-token []

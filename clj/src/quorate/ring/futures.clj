@@ -15,6 +15,11 @@
   ^CompletableFuture [^CompletableFuture future f]
   (.thenCompose future (reify Function (apply [_ value] (f value)))))
 
+(defn otherwise
+  "`future`, or the future of `(f thrown)` if it fails."
+  ^CompletableFuture [^CompletableFuture future f]
+  (.exceptionally future (reify Function (apply [_ thrown] (f thrown)))))
+
 (defn done
   "A future that has `value` already."
   ^CompletableFuture [value]

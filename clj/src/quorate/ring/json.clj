@@ -4,7 +4,9 @@
   (:refer-clojure :exclude [read])
   (:require [clojure.string :as str]
             [quorate.ring.request :as request]
-            [quorate.ring.text :refer [fmt]]))
+            [quorate.ring.text :refer [fmt]])
+  (:import (com.fasterxml.jackson.core JsonFactory JsonFactoryBuilder JsonParser JsonProcessingException JsonToken StreamReadConstraints StreamReadFeature)
+           (java.nio.charset StandardCharsets)))
 
 (set! *warn-on-reflection* true)
 
@@ -48,28 +50,81 @@
         (keyword? x) (quoted (subs (str x) 1))
         :else        (quoted (str x))))
 
-(def ^:private read-str
-  "Loaded on first use: clojure.data.json brings clojure.pprint, a fifth of the start of the program `quorate`."
-  (delay (requiring-resolve 'clojure.data.json/read-str)))
+;; --- reading
+
+(def ^:private depth-max "Arrays and objects within each other." 64)
+(def ^:private shown-max "Characters of a client's value in a refusal." 200)
+
+(def ^:private parsers
+  "RFC 8259 leaves open which of two equal names counts, so they are refused: one of them may be a condition."
+  (delay (.build (doto (JsonFactoryBuilder.)
+                   (.enable StreamReadFeature/STRICT_DUPLICATE_DETECTION)
+                   (.streamReadConstraints (-> (StreamReadConstraints/builder) (.maxNestingDepth (int depth-max)) (.build)))))))
+
+(defn shown
+  "`x` as JSON for a refusal: its beginning, if it is long."
+  ^String [x]
+  (let [text (write x)]
+    (if (< (long shown-max) (count text)) (str (subs text 0 shown-max) "...") text)))
+
+(defn- whole-characters
+  "`text`, unless it has half of a surrogate pair, which UTF-8 would store as a question mark."
+  [^String text]
+  (if (.canEncode (.newEncoder StandardCharsets/UTF_8) text)
+    text
+    (request/refuse 400 "The text " (shown text) " has half of a surrogate pair; send bytes as base64.")))
+
+(defn- value
+  "The value that begins with the parser's present token."
+  [^JsonParser in]
+  (condp identical? (.currentToken in)
+    JsonToken/VALUE_STRING (whole-characters (.getText in))
+    JsonToken/START_OBJECT (loop [found {}]
+                             (if-let [k (.nextFieldName in)]
+                               (do (.nextToken in)
+                                   (recur (assoc found k (value in))))
+                               found))
+    JsonToken/START_ARRAY  (loop [found []]
+                             (if (identical? JsonToken/END_ARRAY (.nextToken in))
+                               found
+                               (recur (conj found (value in)))))
+    JsonToken/VALUE_TRUE   true
+    JsonToken/VALUE_FALSE  false
+    JsonToken/VALUE_NULL   nil
+    nil                    (request/refuse 400 "This is no JSON: it is empty.")
+    (.getNumberValue in)))
+
+(defn- reason
+  "Jackson's words without what it adds for its own programmers."
+  [^JsonProcessingException e]
+  (str (str/replace (.getOriginalMessage e) #"(?s) \((start marker|for \w+ starting|not recognized|\d+, from).*|: enable `.*" "")
+       (when-let [at (.getLocation e)]
+         (str ", near character " (.getCharOffset at)))))
 
 (defn read
-  "The value in the JSON `text`; objects are maps with strings as keys. Throws a RuntimeException if it is no JSON, or more than one value."
+  "The value in the JSON `text`; objects are maps with strings as keys. Throws an ex-info for a bad request, with a message of one sentence, if it is no JSON,
+  or more than one value."
   [^String text]
-  (@read-str text))
+  (try
+    (with-open [in (.createParser ^JsonFactory @parsers text)]
+      (.nextToken in)
+      (let [found (value in)]
+        (when (.nextToken in)
+          (request/refuse 400 "There is more after " (shown found) "; send one value."))
+        found))
+    (catch JsonProcessingException e
+      (request/refuse 400 "This is no JSON: " (reason e) "."))))
 
 (defn only
-  "`item` if it is an object without other keys than `known`. Throws an ex-info for a bad request, with a message of one sentence."
+  "`item` if it is an object without other keys than `known`. Throws like [[read]]."
   [known item]
   (when-not (map? item)
-    (request/refuse 400 "This must be an object: " (write item) "."))
+    (request/refuse 400 "This must be an object: " (shown item) "."))
   (when-let [other (first (remove known (keys item)))]
-    (request/refuse 400 "There can be no \"" other "\" in " (write item) "."))
+    (request/refuse 400 "There can be no " (shown other) " in " (shown item) ", only " (str/join ", " (sort known)) "."))
   item)
 
 (defn read-object
-  "Like [[read]] for an object that has no other keys than `known`. Throws an ex-info for a bad request, with a message of one sentence."
-  [^String text known]
-  (let [content (try (read text)
-                     (catch RuntimeException e
-                       (request/refuse 400 "This is no JSON: " (ex-message e) ".")))]
-    (only known content)))
+  "Like [[read]] for an object that has no other keys than `known`."
+  [text known]
+  (only known (read text)))

@@ -11,7 +11,7 @@
             [quorate.raft :as raft]
             [quorate.ring.access :as access]
             [quorate.ring.address :as address]
-            [quorate.ring.futures :refer [then]]
+            [quorate.ring.futures :refer [done then then-compose]]
             [quorate.ring.store :as store])
   (:import (java.nio.charset StandardCharsets)
            (java.util.concurrent CompletableFuture)
@@ -58,12 +58,21 @@
                     known
                     (with-meta grants {::revision revision})))))
 
+(defn- scan-all
+  "A future of all `:entries` with `prefix` that this server has, and the `:revision` of the first ones. One scan ends after 1 MiB."
+  [kv prefix opts]
+  (then-compose (kv/raw-scan kv prefix opts)
+                (fn [{:keys [next] :as found}]
+                  (if next
+                    (then (scan-all kv prefix (assoc opts :after next)) #(update found :entries into (:entries %)))
+                    (done found)))))
+
 (defn- follow-tokens!
   "Keeps the tokens of the cluster in `tokens` as this server knows them, and `more`; `:unknown` at first; then `known` completes."
   [kv tokens known more]
   (let [prefix (.getBytes ^String access/prefix StandardCharsets/UTF_8)
         look   (fn look []
-                 (.whenComplete ^CompletableFuture (kv/raw-scan kv prefix {:consistency :local})
+                 (.whenComplete ^CompletableFuture (scan-all kv prefix {:consistency :local})
                                 (reify BiConsumer
                                   (accept [_ {:keys [entries revision]} thrown]
                                     (cond (nil? thrown) (.complete ^CompletableFuture known (newest! tokens revision (merge (access/grants entries) more)))
@@ -95,7 +104,7 @@
     (kv/raw-scan kv prefix (assoc opts :timeout-ms timeout-ms)))
   (changes [_ prefix after wait-ms]
     (if after
-      (changes/since! (:quorate.raft/runtime kv) prefix after wait-ms)
+      (changes/since! (:quorate.raft/runtime kv) prefix after wait-ms timeout-ms)
       (then (kv/raw-scan kv prefix {:limit 1, :keys-only? true, :timeout-ms timeout-ms}) (fn [{:keys [revision]}] {:changes [], :next revision}))))
   (queue [_ queue-name]
     (opened kv #((requiring-resolve 'quorate.queues/queue) kv queue-name {:timeout-ms timeout-ms})))

@@ -143,14 +143,20 @@
     (refuse 400 "The only parameter of this request is force=true.")))
 
 (defn parameters
-  "The parameters in `query`, as a map from names to decoded texts. Rejects those that are not in `known`."
+  "The parameters in `query`, as a map from names to decoded texts; a plus is a space, as forms and most clients write it. Rejects those that are not in
+  `known`, and repeated ones."
   [query known]
-  (into {}
-        (for [pair (remove str/blank? (str/split (or query "") #"&"))
-              :let [[parameter value] (str/split pair #"=" 2)]]
-          (if (some #{parameter} known)
-            [parameter (path-key (str "/" value))]
-            (refuse 400 "Unknown parameter \"" parameter "\"; " (if (next known) "those of this request are " "that of this request is ") (str/join ", " known) ".")))))
+  (reduce (fn [found pair]
+            (let [[parameter value] (str/split pair #"=" 2)]
+              (cond (not-any? #{parameter} known)
+                    (refuse 400 "Unknown parameter \"" parameter "\"; this request takes " (if (seq known) (str/join ", " known) "none") ".")
+
+                    (contains? found parameter)
+                    (refuse 400 "The parameter " parameter " may be given only once.")
+
+                    :else (assoc found parameter (path-key (str/replace (str "/" value) "+" " "))))))
+          {}
+          (remove str/blank? (str/split (or query "") #"&"))))
 
 (defn whole
   "The whole number in the text `value` of the parameter `parameter`, from `least` to `most`; `default` for nil."

@@ -2,7 +2,7 @@
   "Several keys in one request: `POST /_txn`, all or nothing, and `POST /_keys`, which writes many, a part after the other."
   (:require [clojure.string :as str]
             [quorate.ring.access :as access]
-            [quorate.ring.futures :refer [then-compose]]
+            [quorate.ring.futures :refer [done otherwise then-compose]]
             [quorate.ring.json :as json]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
@@ -16,6 +16,7 @@
 (set! *warn-on-reflection* true)
 
 (def ^:private operations-max "Guards, or writes, of one transaction." 10000)
+(def ^:private ttl-max "Seconds, as for a PUT." 9999999999)
 (def ^:private part-lines "Keys of one transaction of `POST /_keys`." 1000)
 
 ;; --- what clients send
@@ -23,7 +24,7 @@
 (defn- key-of
   "The bytes of a key that clients may use."
   ^bytes [k]
-  (cond (not (string? k))               (request/refuse 400 "A key must be a text, not " (json/write k) ".")
+  (cond (not (string? k))               (request/refuse 400 "A key must be a text, not " (json/shown k) ".")
         (contains? #{"" "metrics"} k)   (request/refuse 400 "There can be no key \"" k "\".")
         (str/starts-with? k "_")        (request/refuse 400 "Keys that start with _ are reserved.")
         :else                           (request/key-bytes k)))
@@ -31,10 +32,11 @@
 (defn- value-of
   "The bytes in `value`, a text, or `base64`; nil if there is neither."
   ^bytes [{:strs [value base64] :as item}]
-  (cond (string? value)         (.getBytes ^String value StandardCharsets/UTF_8)
+  (cond (and value base64)      (request/refuse 400 "There can be a value or base64, not both: " (json/shown item) ".")
+        (string? value)         (.getBytes ^String value StandardCharsets/UTF_8)
         (string? base64)        (try (.decode (Base64/getDecoder) ^String base64)
-                                     (catch IllegalArgumentException _ (request/refuse 400 "This is no base64: " (json/write item) ".")))
-        (or value base64)       (request/refuse 400 "A value must be a text: " (json/write item) ".")))
+                                     (catch IllegalArgumentException _ (request/refuse 400 "This is no base64: " (json/shown item) ".")))
+        (or value base64)       (request/refuse 400 "A value must be a text: " (json/shown item) ".")))
 
 (defn- guard [{:strs [revision exists] k "key" :as item}]
   (json/only #{"key" "revision" "exists" "value" "base64"} item)
@@ -42,21 +44,23 @@
     (cond (and (nat-int? revision) (nil? exists) (nil? value)) [:mod-revision k revision]
           (and (boolean? exists) (nil? revision) (nil? value)) [(if exists :exists :absent) k]
           (and value (nil? revision) (nil? exists))            [:value k value]
-          :else (request/refuse 400 "A condition has a key, and one of revision, exists, value and base64: " (json/write item) "."))))
+          :else (request/refuse 400 "A condition has a key, and one of revision, exists, value and base64: " (json/shown item) "."))))
 
 (defn- life [{:strs [ttl] :as item}]
-  (cond (nil? ttl)     nil
-        (pos-int? ttl) {:ttl-ms (* 1000 (long ttl))}
-        :else          (request/refuse 400 "ttl must be a positive number of seconds: " (json/write item) ".")))
+  (when (some? ttl)
+    (if (and (pos-int? ttl) (<= (long ttl) (long ttl-max)))
+      {:ttl-ms (* 1000 (long ttl))}
+      (request/refuse 400 "ttl must be a number of seconds from 1 to " ttl-max ": " (json/shown item) "."))))
 
 (defn- put [k item]
-  [:put (key-of k) (or (value-of item) (request/refuse 400 "There is no value: " (json/write item) ".")) (life item)])
+  [:put (key-of k) (or (value-of item) (request/refuse 400 "There is no value: " (json/shown item) ".")) (life item)])
 
 (defn- write [{:strs [delete get] :as item}]
+  (json/only #{"put" "delete" "get" "value" "base64" "ttl"} item)
   (cond (contains? item "put")  (put (item "put") (json/only #{"put" "value" "base64" "ttl"} item))
         delete                  [:delete (key-of ((json/only #{"delete"} item) "delete"))]
         get                     [:get (key-of ((json/only #{"get"} item) "get"))]
-        :else                   (request/refuse 400 "A write has put, delete or get, with a key: " (json/write item) ".")))
+        :else                   (request/refuse 400 "A write has put, delete or get, with a key: " (json/shown item) ".")))
 
 (defn- items [f part content]
   (let [found (get content part)]
@@ -65,9 +69,6 @@
     (when (< (long operations-max) (count found))
       (request/refuse 413 "\"" part "\" has " (count found) " elements; at most " operations-max " are allowed."))
     (mapv f found)))
-
-(defn- read-json [^bytes octets]
-  (or (values/text-of octets) (request/refuse 400 "The body is not UTF-8.")))
 
 ;; --- transactions
 
@@ -87,12 +88,12 @@
   operations)
 
 (defn- transact [{:keys [store grant]} octets]
-  (let [content (json/read-object (read-json octets) #{"if" "then" "else"})]
+  (let [content (json/read-object (values/body-text octets) #{"if" "then" "else"})]
     (then-compose (store/transact store {:if   (check grant (items guard "if" content))
                                          :then (check grant (items write "then" content))
                                          :else (check grant (items write "else" content))})
                   (fn [{:keys [succeeded? revision results failed-guard current]}]
-                    (CompletableFuture/completedFuture
+                    (done
                      (response/json 200 (cond-> {:succeeded succeeded?, :revision revision, :results (mapv result results)}
                                           failed-guard (assoc :failed-condition failed-guard, :current (some-> current entry)))))))))
 
@@ -105,18 +106,28 @@
     (catch clojure.lang.ExceptionInfo e
       (request/refuse (:status (ex-data e) 400) "Line " (inc (long n)) ": " (ex-message e)))))
 
+(defn- failed-after
+  "The response for a part that failed after `written` keys."
+  [written thrown]
+  (let [{:keys [status sentence headers]} (response/failure thrown)]
+    (-> (response/sentence status (str "The first " written " keys are written; send the others again. " sentence))
+        (update :headers #(merge headers %)))))
+
 (defn- write-parts
   "Writes one part after the other. A future of the response."
   ^CompletableFuture [store [part & more] written revision]
   (if (nil? part)
-    (CompletableFuture/completedFuture (response/json 200 {:written written, :revision revision}))
-    (-> (then-compose (store/transact store {:if [], :then part, :else []})
-                      (fn [{:keys [revision]}] (write-parts store more (+ (long written) (count part)) revision))))))
+    (done (response/json 200 {:written written, :revision revision}))
+    (let [written (+ (long written) (count part))]
+      (then-compose (store/transact store {:if [], :then part, :else []})
+                    (fn [{:keys [revision]}]
+                      (-> (then-compose (done more) #(write-parts store % written revision))
+                          (otherwise #(failed-after written %))))))))
 
 (defn- load-keys
   "All lines are read before the first one is written, so that a mistake in one changes nothing."
   [{:keys [store grant]} octets]
-  (let [lines (remove (comp str/blank? second) (map-indexed vector (str/split-lines (read-json octets))))]
+  (let [lines (remove (comp str/blank? second) (map-indexed vector (str/split-lines (values/body-text octets))))]
     (write-parts store (partition-all part-lines (check grant (mapv (fn [[n text]] (line n text)) lines))) 0 nil)))
 
 ;; --- routes

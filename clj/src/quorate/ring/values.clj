@@ -8,7 +8,8 @@
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
             [quorate.ring.text :refer [lower]])
-  (:import (java.nio ByteBuffer)
+  (:import (java.io PushbackReader StringReader)
+           (java.nio ByteBuffer)
            (java.nio.charset CharacterCodingException StandardCharsets)
            (java.util Base64)))
 
@@ -19,22 +20,37 @@
 
 (def ^:private edn-type "application/edn")
 
-(defn sent
-  "The value that a client sent."
-  [{:keys [headers]} ^bytes octets]
-  (if (str/starts-with? (lower (get headers "content-type" "")) edn-type)
-    (try
-      (edn/read-string {:default tagged-literal} (String. octets StandardCharsets/UTF_8))
-      (catch RuntimeException e
-        (request/refuse 400 "The body is no EDN: " (ex-message e) ".")))
-    octets))
-
 (defn text-of
   "The bytes as a string, or nil if they are no UTF-8."
   [^bytes octets]
   (try
     (str (.decode (.newDecoder StandardCharsets/UTF_8) (ByteBuffer/wrap octets)))
     (catch CharacterCodingException _ nil)))
+
+(defn body-text
+  "The text of a body, without the byte order mark that editors put before it. Rejects one that is not UTF-8."
+  ^String [octets]
+  (let [text (or (text-of octets) (request/refuse 400 "The body is not UTF-8; save it in that encoding."))]
+    (cond-> text (str/starts-with? text "\uFEFF") (subs 1))))
+
+(defn- next-edn [in]
+  (try
+    (edn/read {:default tagged-literal, :eof in} in)
+    (catch RuntimeException e
+      (request/refuse 400 "The body is no EDN: " (ex-message e) "."))
+    (catch StackOverflowError _
+      (request/refuse 400 "The body is nested too deeply."))))
+
+(defn sent
+  "The value that a client sent."
+  [{:keys [headers]} octets]
+  (if (str/starts-with? (lower (get headers "content-type" "")) edn-type)
+    (let [in    (PushbackReader. (StringReader. (body-text octets)))
+          value (next-edn in)]
+      (when (or (identical? in value) (not (identical? in (next-edn in))))
+        (request/refuse 400 "The body must be exactly one value of EDN."))
+      value)
+    octets))
 
 (defn as-json
   "A value as a JSON object with one key."

@@ -1,9 +1,10 @@
 (ns quorate.ring.queues-test
   "Queues and logs by HTTP, with the real engine."
   (:require [clojure.string :as str]
-            [clojure.test :refer [deftest is testing use-fixtures]]
+            [clojure.test :refer [are deftest is testing use-fixtures]]
             [quorate.clusters :as clusters]
             [quorate.impl.queues.entries :as entries]
+            [quorate.kv :as kv]
             [quorate.queues :as q]
             [quorate.raft :as raft]
             [quorate.ring.handler :as handler]
@@ -196,3 +197,45 @@
   (with-redefs [quorate.impl.node.kv-watches/watch! (fn [_ _ _ _ _ _ f] (f {:type :compacted, :oldest 7}) 0)
                 quorate.impl.node.kv-watches/unwatch! (fn [_ _] true)]
     (is (= "{\"changes\":[],\"compacted\":true,\"next\":6}\n" (second (ask :get "/_changes?after=1"))))))
+
+(deftest a-revision-that-the-cluster-never-reached-is-not-waited-for
+  (is (re-find #"\"compacted\":true,\"next\":\d{1,6}\}" (second (ask :get "/_changes?after=999999999")))))
+
+(deftest parameters-are-read-as-forms-write-them
+  (run! #(ask :put % %) ["/p%20q" "/p+q"])
+  (is (= [["/p%20q"] ["/p+q"]] (map #(values (second (ask :get (str "/_keys?values=true&prefix=" %)))) ["p+q" "p%2Bq"])))
+  (is (= 400 (first (ask :get "/_keys?prefix=a&prefix=b")))))
+
+(deftest a-body-that-could-be-misread-is-refused-and-writes-nothing
+  (are [path body said] (let [[status text] (ask :post path (str/replace body \' \") {"content-type" "application/edn"})]
+                          (and (= 400 status) (str/includes? text said)))
+    "/_txn"    ""                                                                            "empty"
+    "/_txn"    "{'then':"                                                                    "no JSON"
+    "/_txn"    (str/join (repeat 50000 "["))                                                 "depth"
+    "/_txn"    "{'then':['bad']}"                                                            "must be an object"
+    "/_txn"    "{'if':[{'key':'bad','exists':true}],'if':[],'then':[{'put':'bad','value':''}]}" "Duplicate"
+    "/_keys"   "{'key':'bad','value':''}\n{'key':'bad','value':''} {'key':'b','value':''}"   "Line 2: There is more"
+    "/_keys"   "{'key':'bad\\ud800','value':''}"                                             "surrogate"
+    "/_keys"   "{'key':'bad','value':'1','base64':'Mg=='}"                                   "not both"
+    "/_keys"   "{'key':'bad','value':'','ttl':99999999999999999}"                            "ttl"
+    "/_logs/x" "1 2"                                                                         "exactly one"
+    "/_logs/x" ""                                                                            "exactly one")
+  (is (str/includes? (second (ask :get "/_keys?prefix=bad")) "\"keys\":[]"))
+  (is (= 200 (first (ask :post "/_keys" "\uFEFF{\"key\":\"saved\",\"value\":\"\\ud83d\\ude00\"}\r\n"))) "as Windows saves it")
+  (is (= "\ud83d\ude00" (second (ask :get "/saved")))))
+
+(deftest a-load-that-fails-half-way-says-what-is-written
+  (let [txn!  kv/raw-txn!
+        calls (atom 0)]
+    (with-redefs [kv/raw-txn! (fn [& arguments]
+                                (if (= 3 (swap! calls inc))
+                                  (throw (ex-info "No leader." {:error :raft/unavailable}))
+                                  (apply txn! arguments)))]
+      (is (= [503 "The first 2000 keys are written; send the others again. No leader.\n"]
+             (take 2 (ask :post "/_keys" (str/join (for [n (range 2001)] (str "{\"key\":\"half/" n "\",\"value\":\"\"}\n"))))))))
+    (is (= [200 404] (map #(first (ask :get (str "/half/" %))) [1999 2000])))))
+
+(deftest tokens-are-known-however-large-those-before-them-are
+  (let [token (fn [n] [:put (.getBytes (str "_tokens/" n)) (.getBytes (pr-str {:hash n, :read [(.repeat "x" 600000)]}))])]
+    @(kv/raw-txn! (:kv *store*) {:then (map token (range 3))})
+    (is (true? (clusters/eventually #(= 3 (count (kv-store/tokens *store*))))))))
