@@ -12,31 +12,16 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.config.options :as options]
             [quorate.impl.machine.archive :as archive]
+            [quorate.impl.machine.backup-files :as backup-files]
             [quorate.impl.node.backups :as backups])
-  (:import (java.io File OutputStream)
-           (java.nio.channels Channels FileChannel)
-           (java.nio.file CopyOption Files OpenOption StandardCopyOption StandardOpenOption)))
+  (:import (java.io OutputStream)
+           (java.nio.channels Channels FileChannel)))
 
 (set! *warn-on-reflection* true)
 
-(defn- copy-to!
-  "Writes all of `from` to the file `to`, which appears when it is complete and on the disk."
-  [^FileChannel from ^File to]
-  (let [part (io/file (str to ".part"))]
-    (try
-      (with-open [out (FileChannel/open (.toPath part) (into-array OpenOption [StandardOpenOption/CREATE StandardOpenOption/WRITE
-                                                                               StandardOpenOption/TRUNCATE_EXISTING]))]
-        (loop [at 0]
-          (when (< at (.size from))
-            (recur (+ at (.transferTo from at (- (.size from) at) out)))))
-        (.force out true))
-      (Files/move (.toPath part) (.toPath to) (into-array CopyOption [StandardCopyOption/ATOMIC_MOVE StandardCopyOption/REPLACE_EXISTING]))
-      (finally
-        (Files/deleteIfExists (.toPath part))))))
-
 (defn save!
   "Writes the state of the cluster to `target`, a file or an OutputStream. It has every write that was acknowledged before the call, and nothing half-way.
-  Blocks, while the node goes on. Returns `{:index :bytes}`.
+  Blocks, while the node goes on. A file appears when its checksums hold and it is on the disk. Returns `{:index :bytes}`.
 
   `opts`: `:timeout-ms`, for the snapshot (60000). Throws ex-info `:raft/no-snapshots` for a `:state-machine`, which keeps its own snapshots, and like
   `quorate.raft/sync` and `quorate.raft/snapshot!`."
@@ -49,7 +34,7 @@
      (with-open [channel channel]
        (if (instance? OutputStream target)
          (io/copy (Channels/newInputStream channel) target)
-         (copy-to! channel (.getAbsoluteFile (io/file target))))
+         (backup-files/write! (Channels/newInputStream channel) target))
        {:index index, :bytes (.size channel)}))))
 
 (defn restore!

@@ -3,9 +3,11 @@
   damaged, 2 wrong usage, 3 no answer."
   (:require [clojure.string :as str]
             [quorate.cli.answers :as answers :refer [stop]]
+            [quorate.cli.arguments :as arguments]
             [quorate.cli.servers :as servers]
             [quorate.ring.text :as text])
-  (:import (quorate.impl Program)
+  (:import (java.io IOException)
+           (quorate.impl Program)
            (quorate.jni NativeLibrary QuorateException))
   (:gen-class))
 
@@ -27,7 +29,7 @@
     (.start))
   ((late 'quorate.ring.main/serve) flags))
 
-(declare help)
+(declare help help-of)
 
 (def ^:private commands
   "In the order of the help: arguments, what it does, least and most number of arguments, the function."
@@ -50,21 +52,21 @@
    "tokens"  ["" "list the tokens of clients" [0 0] servers/tokens]
    "token"   ["NAME [--admin] [--read PREFIX] [--write PREFIX]" "make a token; --read and --write may be repeated" [1 1] servers/make-token]
    "revoke"  ["NAME" "remove a token" [1 1] servers/revoke-token]
-   "backup"  ["FILE" "save the state of the cluster" [1 1] servers/backup]
+   "backup"  ["FILE" "save the state of the cluster" [1 1] (late 'quorate.cli.directories/backup)]
    "restore" ["FILE DIR" "prepare an empty directory to found a new cluster from a backup" [2 2] (late 'quorate.cli.directories/restore)]
    "recover" ["DIR [--force]" "found a new cluster from a survivor; without --force only say what is missing" [1 1] (late 'quorate.cli.directories/recover)]
    "verify"  ["DIR" "check all files of a stopped server, or a backup" [1 1] (late 'quorate.cli.directories/verify)]
    "log"     ["DIR [--from N] [--to N]" "print its log entries" [1 1] (late 'quorate.cli.directories/log)]
-   "replay"  ["FILE|DIR REDUCER [--to N]" "run a recording, or the log, through a reducer in CLASSPATH" [2 2] (late 'quorate.cli.directories/replay)]
+   "replay"  ["FILE|DIR REDUCER [--to N] [--initial-state EDN]" "run a recording, or the log, through a reducer in CLASSPATH" [2 2] (late 'quorate.cli.directories/replay)]
    "load"    ["..." "write data or generate load, see quorate load --help" nil (fn [_ arguments] (apply (late 'quorate.load/-main) arguments))]
-   "help"    ["" "this" [0 0] (fn [_ _] (println (help)))]))
+   "help"    ["[COMMAND]" "this, or all options of a command" [0 1] (fn [_ [command]] (println (if command (help-of command) (help))))]))
 
 (defn help
   "The text of `quorate help`."
   []
   (str "Usage: quorate COMMAND [--server URL] [--json]\n\n"
        (str/join "\n" (for [[command [arguments says]] commands]
-                        (text/fmt "  %-35s %s" (str command " " (if (< 30 (count arguments)) "[OPTIONS]" arguments)) says)))
+                        (text/fmt "  %-35s %s" (str command " " (cond-> arguments (< 30 (count arguments)) (str/replace #"\[--.*" "[OPTIONS]"))) says)))
        "\n\nExamples:\n"
        "  quorate serve --port 3000 --cluster http://localhost:4000,http://localhost:5000\n"
        "  quorate put colour blue && quorate get colour\n"
@@ -73,49 +75,44 @@
        "with HTTPS, the server's certificate must be signed by the authority in the file QUORATE_CA.\n"
        "Exit status: 0 done, 1 not there, refused or damaged, 2 wrong usage, 3 no answer."))
 
-(defn- url [server]
-  (if (str/includes? server "://") server (str "http://" server)))
+(def ^:private only-text "Commands that cannot print JSON." #{"serve" "log" "replay" "load" "help"})
 
-(defn- parsed
-  "`[context arguments]`: what the flags say, and the rest."
-  [arguments]
-  (loop [[argument & [value & after :as more]] arguments
-         context {:server (url (or (System/getenv "QUORATE_SERVER") "localhost:3000")), :options {}}
-         found   []]
-    (case argument
-      nil                       [context found]
-      "--json"                  (recur more (assoc context :json? true) found)
-      "--force"                 (recur more (assoc context :force? true) found)
-      "--admin"                 (recur more (assoc-in context [:options argument] true) found)
-      ("--server" "--from" "--to" "--read" "--write" "--wait")
-      (cond (nil? value)                              (stop 2 argument " needs a value.")
-            (= "--server" argument)                   (recur after (assoc context :server (url value)) found)
-            (contains? #{"--read" "--write"} argument) (recur after (update-in context [:options argument] (fnil conj []) value) found)
-            :else                                     (recur after (assoc-in context [:options argument] value) found))
-      (if (str/starts-with? argument "--")
-        (stop 2 "Unknown option " argument "; see quorate help.")
-        (recur more context (conj found argument))))))
+(defn- described [command]
+  (or (get commands command) (stop 2 "There is no command " command "; see quorate help.")))
+
+(defn- usage [command]
+  (str (str/trimr (str "Usage: quorate " command " " (first (described command)))) (when-not (only-text command) " [--json]")))
+
+(defn- help-of [command]
+  (str (usage command) "\n\n  " (second (described command))))
+
+(defn- carry-out [command words]
+  (let [[_ _ [least most] f] (described command)]
+    (cond (and (arguments/help? words) (not= "load" command)) (println (help-of command))
+          (nil? least)                                        (f nil words)
+          :else (let [[context own] (arguments/parsed command (usage command) words)]
+                  (when-not (<= (long least) (count own) (long most))
+                    (stop 2 (usage command)))
+                  (f context own)))))
+
+(defn- refused [status sentence]
+  (flush)
+  (binding [*out* *err*]
+    (println sentence)
+    (flush))
+  status)
 
 (defn run
   "Carries out a command line. Returns the exit status; prints sentences of refusal to the standard error."
-  [[command & arguments]]
+  [[command & words]]
   (try
-    (let [[usage _ allowed f] (get commands (if (contains? #{nil "-h" "--help"} command) "help" command))
-          _                   (when (nil? f) (stop 2 "There is no command " command "; see quorate help."))
-          [context own]       (if allowed (parsed arguments) [nil arguments])]
-      (when (and allowed (not (<= (long (first allowed)) (count own) (long (second allowed)))))
-        (stop 2 "Usage: quorate " command " " usage))
-      (f context own)
-      (flush)
-      0)
+    (carry-out (if (contains? #{nil "-h" "--help"} command) "help" command) words)
+    (answers/flush!)
+    0
+    (catch IOException e
+      (refused 1 (str "Reading or writing failed: " (ex-message e) " (" (.getSimpleName (class e)) ").")))
     (catch clojure.lang.ExceptionInfo e
-      (if-let [status (answers/status-of e)]
-        (do (flush)
-            (binding [*out* *err*]
-              (println (ex-message e))
-              (flush))
-            status)
-        (throw e)))))
+      (refused (or (answers/status-of e) (throw e)) (ex-message e)))))
 
 (defn -main
   "Runs a command line and ends the process with its exit status."

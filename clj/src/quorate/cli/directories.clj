@@ -1,8 +1,10 @@
 (ns quorate.cli.directories
-  "Commands for the data directory of a stopped server. They need the native library, so they start more slowly than the others."
-  (:require [quorate.backup :as backup]
-            [quorate.cli.answers :refer [stop]]
+  "Commands for backups, and for the data directory of a stopped server. They need the native library, so they start more slowly than the others."
+  (:require [clojure.edn :as edn]
+            [quorate.backup :as backup]
+            [quorate.cli.answers :refer [ask say stop]]
             [quorate.impl.machine.archive :as archive]
+            [quorate.impl.machine.backup-files :as backup-files]
             [quorate.raft :as raft]
             [quorate.replay :as replay]
             [quorate.ring.json :as json]
@@ -39,24 +41,35 @@
 (defn log [{:keys [options]} [directory]]
   (refusing (archive/log-text! directory (index "--from" (options "--from") 0) (index "--to" (options "--to") Long/MAX_VALUE) print)))
 
-(defn restore [_ [file directory]]
-  (let [{:keys [index]} (refusing (backup/restore! file directory))]
-    (println (str directory " has the state of the backup, index " index "."))
-    (println "Start a server there: it founds a new cluster, alone. Then start the others with empty directories and JOIN=true.")))
+(def ^:private backup-ms "Longer than a server waits for its snapshot." 1260000)
 
-(defn- found [directory {:keys [server last-entry committed-entry time-ms]}]
-  (println (str directory " has the data of the server " server ", up to log entry " last-entry
-                (when (pos? (long time-ms)) (str ", written " (Instant/ofEpochMilli time-ms))) "."))
-  (println "What only the lost servers had is missing: everything written after that.")
-  (when (< (long committed-entry) (long last-entry))
-    (println (str "The entries after " committed-entry " may never have been acknowledged; they stay."))))
+(defn backup [context [file]]
+  (refusing (backup-files/write! (:body (ask context "GET" "/_backup" {:wait-ms backup-ms})) file))
+  (let [size (.length (File. ^String file))]
+    (say context {:file file, :bytes size} (str "The cluster is saved in " file ", " size " bytes."))))
 
-(defn recover [{:keys [force?]} [directory]]
-  (if force?
-    (do (found directory (refusing (backup/recover! directory)))
-        (println "Start a server there: it founds a new cluster, alone. Then start the others with empty directories and JOIN=true."))
-    (do (found directory (refusing (backup/survey directory)))
-        (println "If the majority is gone for good, and no other survivor has a later entry, repeat this with --force."))))
+(def ^:private founding "Start a server there: it founds a new cluster, alone. Then start the others with empty directories and JOIN=true.")
+
+(defn restore [context [file directory]]
+  (let [restored (refusing (backup/restore! file directory))]
+    (say context restored (str directory " has the state of the backup, index " (:index restored) ".") founding)))
+
+(defn- findings [directory {:keys [server last-entry committed-entry time-ms]}]
+  (cond-> [(str directory " has the data of the server " server ", up to log entry " last-entry
+                (when (pos? (long time-ms)) (str ", written " (Instant/ofEpochMilli time-ms))) ".")
+           "What only the lost servers had is missing: everything written after that."]
+    (< (long committed-entry) (long last-entry))
+    (conj (str "The entries after " committed-entry " may never have been acknowledged; they stay."))))
+
+(defn recover [{:keys [force?] :as context} [directory]]
+  (let [found (refusing (if force? (backup/recover! directory) (backup/survey directory)))]
+    (apply say context (assoc found :recovered (boolean force?))
+           (conj (findings directory found)
+                 (if force? founding "If the majority is gone for good, and no other survivor has a later entry, repeat this with --force.")))))
+
+(defn- initial-state [options]
+  (try (edn/read-string (get options "--initial-state" "{}"))
+       (catch RuntimeException e (stop 2 "--initial-state is no EDN: " (ex-message e) "."))))
 
 (defn- last-index [directory]
   (reduce (fn [_ {:keys [index]}] index) 0 (raft/history directory)))
@@ -64,10 +77,13 @@
 (defn replay
   "For a recording, whether the reducer does the same as when it was recorded; for a directory, the state that it makes of the entries."
   [{:keys [options]} [path reducer]]
-  (let [f (or (try (requiring-resolve (symbol reducer)) (catch java.io.FileNotFoundException _ nil))
-              (stop 2 "There is no function " reducer "; set CLASSPATH to where it is."))]
+  (let [f (or (when (qualified-symbol? (symbol reducer))
+                (try (requiring-resolve (symbol reducer)) (catch java.io.FileNotFoundException _ nil)))
+              (stop 2 "There is no function " reducer "; write it like my.ns/reducer, and set CLASSPATH to where it is."))]
+    (when (and (.isFile (File. ^String path)) (some options ["--to" "--initial-state"]))
+      (stop 2 "A recording is replayed as a whole, from its own state; --to and --initial-state are for directories."))
     (if (.isDirectory (File. ^String path))
-      (refusing (prn (raft/state-at path (or (index "--to" (options "--to") nil) (last-index path)) {:reducer f, :initial-state {}})))
+      (refusing (prn (raft/state-at path (or (index "--to" (options "--to") nil) (last-index path)) {:reducer f, :initial-state (initial-state options)})))
       (let [{:keys [ok?] :as result} (refusing (replay/run path f))]
         (prn result)
         (when-not ok?

@@ -9,17 +9,12 @@
 (set! *warn-on-reflection* true)
 
 (def ^:private ^:const connect-ms 3000)
-(def ^:private ^:const read-ms "Longer than any request waits at the server." 60000)
+(def ^:private ^:const read-ms "Longer than a request waits at the server, but for a backup." 90000)
 
 (defn escaped
   "`s` for a place in a URL."
   [^String s]
   (str/replace (URLEncoder/encode s StandardCharsets/UTF_8) "+" "%20"))
-
-(defn key-path
-  "The path of a key."
-  [k]
-  (str "/" (escaped k)))
 
 (defn- trust!
   "Lets a connection by HTTPS trust the authority in the file QUORATE_CA, if that is set."
@@ -30,16 +25,17 @@
                             (.getSocketFactory ^SSLContext ((requiring-resolve 'quorate.ring.certificates/trusting) ca))))))
 
 (defn ask
-  "Sends a request to `server`, a URL. `options`: `:headers`, `:body`, bytes. Returns `{:status n :length n :body stream}`, or `{:error why}` without an answer."
-  [server method path {:keys [headers ^bytes body]}]
+  "Sends a request to `server`, a URL. `options`: `:headers`, `:body`, bytes, `:wait-ms`. Returns `{:status :length :type :revision :body}`, with a stream,
+  or `{:error why}` without an answer."
+  [server method path {:keys [headers ^bytes body wait-ms]}]
   (try
     (let [^HttpURLConnection connection (.openConnection (.toURL (URI. (str (str/replace server #"/$" "") path))))]
       (doto connection
         (.setRequestMethod method)
         (.setConnectTimeout connect-ms)
-        (.setReadTimeout read-ms))
+        (.setReadTimeout (int (or wait-ms read-ms))))
       (trust! connection)
-      (when-let [token (System/getenv "QUORATE_TOKEN")]
+      (when-let [token (some-> (System/getenv "QUORATE_TOKEN") str/trim not-empty)]
         (.setRequestProperty connection "Authorization" (str "Bearer " token)))
       (doseq [[k v] headers]
         (.setRequestProperty connection k v))
@@ -50,6 +46,8 @@
           (.write out body)))
       (let [status (.getResponseCode connection)]
         {:status status
+         :type   (.getContentType connection)
+         :revision (some->> (.getHeaderField connection "ETag") (re-find #"\d+") parse-long)
          :length (let [length (.getContentLengthLong connection)] (when-not (neg? length) length))
          :body   (or (if (<= 400 status) (.getErrorStream connection) (.getInputStream connection))
                      (ByteArrayInputStream. (byte-array 0)))}))

@@ -1,51 +1,66 @@
 (ns quorate.cli.servers
   "Commands that ask a running server. Each takes the context, see `quorate.cli`, and its arguments."
   (:require [clojure.edn :as edn]
-            [clojure.java.io :as io]
             [clojure.string :as str]
-            [quorate.cli.answers :refer [ask data show stop]]
+            [quorate.cli.answers :refer [ask data flush! say show stop whole]]
             [quorate.cli.http :as http]
             [quorate.cli.tables :as tables]
-            [quorate.ring.json :as json])
-  (:import (java.io File)
-           (java.nio.file CopyOption Files StandardCopyOption)))
+            [quorate.ring.json :as json]))
 
 (set! *warn-on-reflection* true)
 
 ;; --- keys
 
-(defn list-keys [{:keys [json?] :as context} [prefix]]
-  (loop [cursor nil]
-    (let [path (str "/_keys?limit=1000&prefix=" (http/escaped (or prefix "")) (when cursor (str "&cursor=" cursor)))]
-      (if json?
-        (print (http/text (ask context "GET" path)))
-        (let [{:keys [next] found :keys} (data context path)]
-          (run! println (map #(or (:key %) (str "base64:" (:key-base64 %))) found))
-          (when next (recur next)))))))
+(defn- key-path [k]
+  (when (or (contains? #{"" "metrics"} k) (str/starts-with? k "_"))
+    (stop 1 "There can be no key " (pr-str k) ": the empty one, metrics and those that start with _ are the server's."))
+  (str "/" (http/escaped k)))
 
-(defn get-key [context [k]]
-  (io/copy (:body (ask context "GET" (http/key-path k))) System/out)
-  (.flush System/out))
+(defn list-keys
+  "Prints all keys; with `--json` one answer of the server in each line."
+  [context [prefix]]
+  (loop [cursor nil]
+    (let [page (data context (str "/_keys?limit=1000&prefix=" (http/escaped (or prefix "")) (when cursor (str "&cursor=" cursor))))]
+      (apply say context page (map #(tables/stored (:key %) (:key-base64 %)) (:keys page)))
+      (flush!)
+      (when-let [next (:next page)]
+        (recur next)))))
+
+(defn get-key [{:keys [json?] :as context} [k]]
+  (let [answer (ask context "GET" (key-path k))
+        value  (whole answer)]
+    (if json?
+      ;; Loaded late: it brings tools.logging, which `quorate.ring.logging` must set up first in a server.
+      (say context (merge {:key k, :revision (:revision answer)} ((requiring-resolve 'quorate.ring.values/as-json) value)))
+      (.writeBytes System/out value))))
+
+(def ^:private value-bytes-max "No server takes more." (* 8 1024 1024))
+
+(defn- standard-input ^bytes []
+  (let [octets (.readNBytes System/in (inc (int value-bytes-max)))]
+    (when (< (long value-bytes-max) (alength octets))
+      (stop 1 "The value has more than " value-bytes-max " bytes; store it in parts."))
+    octets))
 
 (defn put-key [context [k value]]
-  (ask context "PUT" (http/key-path k) {:body (if (or (nil? value) (= "-" value)) (.readAllBytes System/in) (.getBytes ^String value "UTF-8"))})
-  nil)
+  (let [answer (ask context "PUT" (key-path k) {:body (if (contains? #{nil "-"} value) (standard-input) (.getBytes ^String value "UTF-8"))})]
+    (say context {:key k, :revision (:revision answer)})))
 
 (defn delete-key [context [k]]
-  (ask context "DELETE" (http/key-path k))
-  nil)
+  (ask context "DELETE" (key-path k))
+  (say context {:deleted k}))
 
 (defn watch
-  "Prints changes until it is interrupted."
+  "Prints changes, one in each line, until it is interrupted or nobody reads them."
   [context [prefix]]
   (let [path (str "/_changes?prefix=" (http/escaped (or prefix "")))]
     (loop [after (:next (data context path))]
       (let [{:keys [changes compacted next]} (data context (str path "&wait=20&after=" after))]
         (when compacted
-          (println "... some changes were missed"))
-        (doseq [{:keys [type key key-base64 value base64 edn revision]} changes]
-          (println revision type (or key (str "base64:" key-base64)) (or value edn (some->> base64 (str "base64:")) "")))
-        (flush)
+          (say context {:type "compacted"} "... some changes were missed"))
+        (doseq [{:keys [type key key-base64 value base64 revision] :as change} changes]
+          (say context change (str revision " " type " " (tables/stored key key-base64) " " (tables/stored value base64))))
+        (flush!)
         (recur next)))))
 
 ;; --- members
@@ -56,12 +71,12 @@
   "Prints ok, after up to `--wait` seconds; otherwise ends with the reason."
   [{:keys [options] :as context} []]
   (let [seconds  (if-let [wait (options "--wait")]
-                   (or (parse-long wait) (stop 2 "--wait must be a number of seconds, not " wait "."))
+                   (or (some-> (re-matches #"[0-9]{1,9}" wait) parse-long) (stop 2 "--wait must be a number of seconds, not " wait "."))
                    0)
         deadline (+ (System/nanoTime) (* 1000000000 (long seconds)))]
     (loop []
       (let [failed (try (ask context "GET" "/_health") nil (catch clojure.lang.ExceptionInfo e e))]
-        (cond (nil? failed)                      (println "ok")
+        (cond (nil? failed)                      (say context {:healthy true} "ok")
               (< deadline (System/nanoTime))     (throw failed)
               :else                              (do (Thread/sleep (long look-ms))
                                                      (recur)))))))
@@ -75,24 +90,28 @@
 (defn- member-path [server & more]
   (apply str "/_members/" (http/escaped server) more))
 
+(defn- shell-word [text]
+  (if (re-matches #"[\w.,:=/-]+" text) text (str "'" (str/replace text "'" "'\\''") "'")))
+
 (defn add-member
   "Servers join by themselves: prints how."
   [context [server]]
-  (let [members (filter :url (:members (data context "/_cluster")))]
-    (println "Run this on the new machine, with an empty directory:")
-    (println (str "  quorate serve --name " server " --join true --cluster " (str/join "," (map #(str (:name %) "=" (:url %)) members))))))
+  (let [members (filter :url (:members (data context "/_cluster")))
+        command (str "quorate serve --name " (shell-word server) " --join true --cluster "
+                     (shell-word (str/join "," (map #(str (:name %) "=" (:url %)) (remove #(= server (:name %)) members)))))]
+    (say context {:command command} "Run this on the new machine, with an empty directory:" (str "  " command))))
 
 (defn remove-member [{:keys [force?] :as context} [server]]
   (ask context "DELETE" (member-path server (when force? "?force=true")))
-  (println server "is no longer a member."))
+  (say context {:removed server} (str server " is no longer a member.")))
 
 (defn replace-member [{:keys [force?] :as context} [server by]]
   (ask context "POST" (member-path server "/replace?by=" (http/escaped by) (when force? "&force=true")))
-  (println by "took the place of" (str server ".")))
+  (say context {:removed server, :by by} (str by " took the place of " server ".")))
 
 (defn lead [context [server]]
   (ask context "POST" (member-path server "/lead"))
-  (println server "leads."))
+  (say context {:leader server} (str server " leads.")))
 
 ;; --- tokens
 
@@ -104,28 +123,10 @@
   [{:keys [options] :as context} [token-name]]
   (let [rights  (fn [option] (get-in options [option] []))
         content {:name token-name, :read (rights "--read"), :write (rights "--write"), :admin (contains? options "--admin")}
-        answer  (ask context "POST" "/_tokens" {:headers {"Accept" "application/edn"}, :body (.getBytes (json/write content) "UTF-8")})]
-    (println (:token (edn/read-string (http/text answer))))))
+        answer  (ask context "POST" "/_tokens" {:headers {"Accept" "application/edn"}, :body (.getBytes (json/write content) "UTF-8")})
+        made    (edn/read-string (http/text answer))]
+    (say context made (:token made))))
 
 (defn revoke-token [context [token-name]]
   (ask context "DELETE" (str "/_tokens/" (http/escaped token-name)))
-  nil)
-
-;; --- backup
-
-(defn- complete?
-  "Whether the file is as long as the server said."
-  [^File file {:keys [length]}]
-  (or (nil? length) (= (long length) (.length file))))
-
-(defn backup [context [file]]
-  (let [part   (io/file (str file ".part"))
-        answer (ask context "GET" "/_backup")]
-    (try
-      (io/copy (:body answer) part)
-      (when-not (complete? part answer)
-        (stop 3 "The connection broke before the backup was complete; nothing was written."))
-      (Files/move (.toPath part) (.toPath (io/file file)) (into-array CopyOption [StandardCopyOption/REPLACE_EXISTING]))
-      (println (str "The cluster is saved in " file ", " (.length (io/file file)) " bytes."))
-      (finally
-        (Files/deleteIfExists (.toPath part))))))
+  (say context {:revoked token-name}))

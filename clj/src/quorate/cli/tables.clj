@@ -1,6 +1,7 @@
 (ns quorate.cli.tables
   "What servers say, as lines for people."
   (:require [clojure.string :as str]
+            [quorate.ring.json :as json]
             [quorate.ring.text :as text])
   (:import (java.time Instant)
            (java.time.temporal ChronoUnit)))
@@ -14,18 +15,25 @@
     (for [row rows]
       (str/trimr (str/join "  " (map (fn [width cell] (text/fmt (str "%-" (max 1 (long width)) "s") cell)) widths row))))))
 
+(defn stored
+  "A key or value, given as `text` or `base64`, for one line. It is quoted as in JSON if it could steer a terminal, or be taken for another."
+  [text base64]
+  (cond base64                                                  (str "base64:" base64)
+        (some->> text (re-find #"^\"|^base64:|[\p{Cc}\p{Zl}\p{Zp}]")) (json/write text)
+        :else                                                   text))
+
 (defn- ms [us]
   (if us (text/fmt "%.1f ms" (/ (double us) 1000.0)) "-"))
 
 (defn- row
-  "`last-entry` is that of the leader's log, or nil."
-  [leader last-entry {:keys [name url reachable status]}]
-  (let [{:keys [role term index members peers fsync applied-log-index]} status
-        voter? (some #(when (= name (:name %)) (:voter %)) members)
+  "`last-entry` is that of the leader's log, or nil; `known` are the members as the server that was asked has them."
+  [leader last-entry known {:keys [name url reachable status]}]
+  (let [{:keys [role term index peers fsync applied-log-index]} status
+        voter? (:voter (first (filter #(= name (:name %)) known)))
         trips  (keep :round-trip-us peers)]
     [name (str url)
      (cond (not reachable) "no answer", (= name leader) "leader", role (clojure.core/name role) :else "-")
-     (if (false? voter?) "no" "yes") (str (or term "-")) (str (or index "-"))
+     (case voter? true "yes", false "no", "-") (str (or term "-")) (str (or index "-"))
      (if (and last-entry applied-log-index) (str (max 0 (- (long last-entry) (long applied-log-index)))) "-")
      (ms (:mean-us fsync)) (ms (when (seq trips) (reduce max trips)))]))
 
@@ -34,7 +42,7 @@
   [{:keys [leader members]}]
   (concat (table (into [["SERVER" "URL" "ROLE" "VOTES" "TERM" "INDEX" "BEHIND" "LOG SYNC" "ROUND TRIP"]]
                        (let [last-entry (some #(when (= leader (:name %)) (:last-log-index (:status %))) members)]
-                         (map #(row leader last-entry %)))
+                         (map #(row leader last-entry (:members (:status (first members))) %)))
                        members))
           (for [{:keys [name status]} members
                 problem (remove str/blank? [(:problem status) (:waiting-for status)])]

@@ -61,6 +61,7 @@
                 other  (assoc ca "QUORATE_SERVER" (str "https://localhost:" b))]
             (is (= [1 "" "This needs a token: Authorization: Bearer TOKEN.\n"] (run nil "get" "app/k")))
             (is (= [1 "" "There is no such token.\n"] (run "quorate_x" "get" "app/k")))
+            (is (= [1 "" "This needs a valid token in QUORATE_TOKEN.\n"] (run nil "put" "app/k" "w")))
             (is (= [0 "v" ""] (run reader "get" "app/k")))
             (is (= [1 "" "The token reader does not allow to write \"app/k\".\n"] (run reader "put" "app/k" "w")))
             (is (= [1 "" "The token reader does not allow to read \"\".\n"] (run reader "keys")))

@@ -1,20 +1,77 @@
 (ns quorate.cluster.cli-test
   "The program `quorate` against a real server."
-  (:require [clojure.string :as str]
-            [clojure.test :refer [deftest is testing]]
+  (:require [clojure.java.io :as io]
+            [clojure.string :as str]
+            [clojure.test :refer [are deftest is testing]]
+            [quorate.cli :as cli]
+            [quorate.cli.tables :as tables]
+            [quorate.cluster.http :as http]
             [quorate.cluster.nodes :as nodes]
             [quorate.cluster.process :as process]
-            [quorate.cluster.program :refer [quorate]]))
+            [quorate.cluster.program :refer [quorate]]
+            [quorate.impl.machine.backup-files :as backup-files]
+            [quorate.ring.json :as json])
+  (:import (java.io ByteArrayInputStream ByteArrayOutputStream PrintStream StringWriter)
+           (java.nio.file Files)))
 
 (set! *warn-on-reflection* true)
+
+(defn- for-scripts [server run]
+  (let [objects (fn [& words] (map json/read (str/split-lines (second (apply run words)))))]
+    (http/ask server "POST" "/_keys" :body (str/join "\n" (for [n (range 1001)] (json/write {:key (str "many/" n), :value "v"}))))
+    (is (= 1001 (count (mapcat #(get % "keys") (objects "keys" "many/" "--json")))))
+    (let [[written] (objects "put" "--json" "--" "--odd" "--help")]
+      (is (pos-int? (get written "revision")))
+      (is (= [(assoc written "value" "--help")] (objects "get" "--json" "--" "--odd"))))
+    (run "put" "x\u001b[2J\ny" "v")
+    (is (= "\"x\\u001b[2J\\ny\"\n" (second (run "keys" "x"))) "a key steers no terminal")
+    (is (= [1 ""] (take 2 (run "get" "metrics"))) "the server's pages are no values")))
+
+(defn- status-without-a-reader [port & words]
+  (let [before System/out]
+    (try (System/setOut (doto (PrintStream. (ByteArrayOutputStream.)) (.close)))
+         (binding [*err* (StringWriter.)]
+           (cli/run (concat words [(str "--server=localhost:" port)])))
+         (finally (System/setOut before)))))
+
+(defn- backups [folder run]
+  (let [file    (io/file folder "backups" "monday")
+        content #(vec (Files/readAllBytes (.toPath file)))]
+    (is (re-matches #"There is no directory for .*\n" (last (run "backup" (str file)))))
+    (io/make-parents file)
+    (is (re-matches #".* is no regular file; .*\n" (last (run "backup" (.getParent file)))))
+    (is (= 0 (first (run "backup" (str file)))))
+    (let [whole (content)]
+      (doseq [broken [[] (pop whole) (update whole 5000 bit-xor 1)]]
+        (is (thrown-with-msg? clojure.lang.ExceptionInfo #"incomplete or damaged" (backup-files/write! (ByteArrayInputStream. (byte-array broken)) file))))
+      (is (true? (= whole (content))) "a damaged backup replaces no good one")
+      (is (= ["monday"] (seq (.list (.getParentFile file))))))))
+
+(deftest wrong-usage-is-refused-before-any-server-is-asked
+  (let [[port] (process/free-ports 1)]
+    (are [words said] (let [[status _ sentence] (apply quorate port words)] (and (= 2 status) (str/includes? sentence said)))
+      ["delete" "k" "--from" "1"]     "has no option --from"
+      ["log" "d" "--json"]            "has no option --json"
+      ["log" "d" "--to=1" "--to" "2"] "only once"
+      ["remove" "a" "--force=false"]  "takes no value"
+      ["health" "--wait"]             "needs a value"
+      ["put" "gr\uFFFDn" "v"]         "LC_ALL=C.UTF-8"
+      ["replay" "." "reducer"]        "my.ns/reducer")
+    (is (= 2 (first (quorate "1 2" "status")) (first (quorate 70000 "status")) (first (quorate "1,localhost:2" "status"))))
+    (is (str/includes? (second (quorate port "token" "--help")) "--read PREFIX"))))
+
+(deftest the-table-says-who-has-no-vote
+  (let [status {:members [{:name "a", :voter true} {:name "b", :voter false}]}
+        lines  (tables/members {:members (for [server ["a" "b" "c"]] {:name server, :url "u", :reachable true, :status status})})]
+    (is (= ["VOTES" "yes" "no" "-"] (map #(nth (str/split % #" +") 3) lines)))))
 
 (deftest commands-do-what-the-help-says-and-their-status-tells-how-it-went
   (nodes/with-folder
     (fn [folder]
       (let [ports (process/free-ports 2)
             port  (first ports)
-            run   (partial quorate port)]
-        (apply nodes/start (map #(nodes/variables folder ports %) ports))
+            run   (partial quorate port)
+            [server] (apply nodes/start (map #(nodes/variables folder ports %) ports))]
         (is (= [0 "" ""] (run "put" "colours/sky" "blue")))
         (is (= [0 "" ""] (run "put" "colours/sea \u00fc" "green")))
         (is (= [0 "blue" ""] (run "get" "colours/sky")))
@@ -22,6 +79,9 @@
         (is (str/starts-with? (second (run "keys" "colours/" "--json")) "{\"revision\":"))
         (is (= [0 "" ""] (run "delete" "colours/sky")))
         (is (= [1 "" "There is no such key.\n"] (run "get" "colours/sky")))
+        (for-scripts server run)
+        (is (= 1 (status-without-a-reader port "get" "many/1")))
+        (backups folder run)
         (testing "members"
           (let [[status table] (run "status")]
             (is (= 0 status))

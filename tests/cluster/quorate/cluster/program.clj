@@ -7,13 +7,13 @@
 
 (defn quorate
   "`[status output errors]` of a command line for the server on `port`."
-  [port & arguments]
+  [port command & arguments]
   (let [bytes (ByteArrayOutputStream.), errors (StringWriter.), before System/out]
     (try
       (System/setOut (PrintStream. bytes true))
       (let [text   (StringWriter.)
             status (binding [*out* text, *err* errors]
-                     (cli/run (concat arguments ["--server" (str "localhost:" port)])))]
+                     (cli/run (list* command "--server" (str "localhost:" port) arguments)))]
         [status (str text bytes) (str errors)])
       (finally
         (System/setOut before)))))
