@@ -1,11 +1,11 @@
 (ns quorate.ring.main
   "The ring server: `lein ring server`. Its configuration is in the environment, see `quorate.ring.config`."
   (:require [quorate.ring.logging] ; first: it decides where the log goes
-            [clojure.edn :as edn]
             [clojure.string :as str]
             [quorate.ring.address :as address]
             [quorate.ring.cluster :as cluster]
             [quorate.ring.config :as config]
+            [quorate.ring.flags :as flags]
             [quorate.ring.handler :as handler]
             [quorate.ring.kv-store :as kv-store]
             [quorate.ring.metrics :as metrics]
@@ -14,7 +14,7 @@
             [quorate.ring.text :as text]
             [quorate.ring.trends :as trends])
   (:import (clojure.lang ExceptionInfo)
-           (java.io IOException)
+           (java.io File)
            (java.util.concurrent ArrayBlockingQueue ThreadFactory ThreadPoolExecutor TimeUnit)
            (java.util.concurrent.atomic AtomicLong)))
 
@@ -58,8 +58,16 @@
                 (recur))
             (refuse :ring/nobody-to-join "JOIN is true, but none of " (str/join ", " (map :url peers)) " answered.")))))))
 
+(defn- disk
+  "The space on the disk of the data directory; nil if the system does not tell it."
+  [{:keys [^String data-dir]}]
+  (let [directory (File. data-dir)
+        total     (.getTotalSpace directory)]
+    (when (pos? total)
+      {:free-bytes (.getUsableSpace directory), :total-bytes total})))
+
 (defn- ring-handler [config client opened registry trends]
-  (let [status #(some-> @opened store/status)]
+  (let [status #(some-> @opened store/status (assoc :disk (disk config)))]
     (handler/handler {:store-now          #(deref opened)
                       :members            #(cluster/members client config (status))
                       :report             #(cluster/own-report config (status))
@@ -173,36 +181,7 @@
          (check-arguments (vec arguments))
          (System/getenv))))
 
-(defn- flags
-  "The variables that `--port 3000`, `--data-dir d` and so on stand for."
-  [arguments]
-  (into {}
-        (for [[flag value] (partition-all 2 arguments)
-              :let [variable (some-> (re-matches #"--([a-z][a-z-]*)" flag) second (str/replace "-" "_") text/upper)]]
-          (cond (not (contains? config/variables variable)) (refuse :ring/usage "The server has no option " flag "; docs/configuration.md lists them.")
-                (nil? value)                                (refuse :ring/usage flag " needs a value.")
-                :else                                       [variable value]))))
-
-(defn- text-of
-  "A value in a configuration file as a variable has it."
-  [value]
-  (if (coll? value) (str/join "," value) (str value)))
-
-(defn- in-file
-  "The variables in the EDN map in the file, such as `{:port 3000, :cluster [\"b=http://localhost:4000\"]}`."
-  [file]
-  (let [settings (try (edn/read-string (slurp file))
-                      (catch IOException e (refuse :ring/config "The configuration " file " cannot be read: " (ex-message e) "."))
-                      (catch RuntimeException e (refuse :ring/config "The configuration " file " is no EDN: " (ex-message e) ".")))]
-    (when-not (and (map? settings) (every? keyword? (keys settings)))
-      (refuse :ring/config "The configuration " file " must be a map with keywords as keys."))
-    (flags (mapcat (fn [[k value]] [(str "--" (name k)) (text-of value)]) settings))))
-
 (defn serve
   "Like [[-main]], with flags that replace variables: `--data-dir` stands for DATA_DIR. `--config` names an EDN file with them."
   [arguments]
-  (run (fn []
-         (let [pairs (partition-all 2 arguments)
-               files (keep (fn [[flag value]] (when (= "--config" flag) (or value (refuse :ring/usage "--config needs a file.")))) pairs)
-               given (flags (mapcat identity (remove #(= "--config" (first %)) pairs)))]
-           (merge (into {} (System/getenv)) (into {} (map in-file) files) given)))))
+  (run #(merge (into {} (System/getenv)) (flags/variables arguments))))

@@ -1,0 +1,49 @@
+(ns quorate.ring.flags-test
+  "The flags and the file of `quorate serve`: nothing in them is dropped or misread in silence."
+  (:require [clojure.test :refer [are deftest is]]
+            [quorate.ring.flags :as flags])
+  (:import (clojure.lang ExceptionInfo)
+           (java.io File)))
+
+(set! *warn-on-reflection* true)
+
+(defn- from-file [content & {:keys [encoding arguments] :or {encoding "UTF-8"}}]
+  (let [file (File/createTempFile "quorate" ".edn")]
+    (try (spit file content :encoding encoding)
+         (flags/variables (concat arguments ["--config" (str file)]))
+         (finally (.delete file)))))
+
+(deftest flags-have-the-usual-forms
+  (are [arguments variables] (= variables (flags/variables arguments))
+    nil                                    {}
+    ["--port=3000" "--cluster=b=http://b"] {"PORT" "3000", "CLUSTER" "b=http://b"}
+    ["--join" "--data-dir" "d" "--https"]  {"JOIN" "true", "DATA_DIR" "d", "HTTPS" "true"}
+    ["--insecure" "false" "--cluster" ""]  {"INSECURE" "false", "CLUSTER" ""}))
+
+(deftest doubtful-flags-are-refused
+  (are [arguments sentence] (thrown-with-msg? ExceptionInfo sentence (flags/variables arguments))
+    ["--data-dir" "--join"]           #"--data-dir needs a value"
+    ["--data-dir" ""]                 #"--data-dir needs a value"
+    ["--join="]                       #"--join needs a value"
+    ["--cluster" "a" "--cluster" "b"] #"twice.*commas"
+    ["--cluster" "a," "b"]            #"\"b\" belongs to no option"
+    ["--token=secret"]                #"no option --token; .*--admin-token"
+    ["--config" "missing.edn"]        #"cannot be read"))
+
+(deftest a-file-means-what-it-says
+  (are [content variables] (= variables (from-file content))
+    "\uFEFF{:port 1} ; a comment"       {"PORT" "1"}
+    "{:data-dir nil, :join false}"      {"JOIN" "false"}
+    "{:name :a, :cluster [\"b\" \"c\"]}" {"NAME" "a", "CLUSTER" "b,c"})
+  (is (= {"PORT" "2"} (from-file "{:port 1}" :arguments ["--port" "2"]))))
+
+(deftest doubtful-files-are-refused
+  (are [content sentence] (thrown-with-msg? ExceptionInfo sentence (from-file content))
+    ""                     #"must be a map"
+    "{:port 1} :join true" #"goes on after its map"
+    "{\n:host 10.0.0.1 }"  #"line 2"
+    "{:mine/port 1}"       #"unknown key :mine/port"
+    "{\"port\" 1}"         #"unknown key \"port\""
+    "{:data-dir [1 2]}"    #"no usable value for :data-dir"
+    "{:cluster {:b 1}}"    #"a vector such as")
+  (is (thrown-with-msg? ExceptionInfo #"not UTF-8" (from-file "{}" :encoding "UTF-16"))))
