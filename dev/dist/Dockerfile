@@ -1,4 +1,7 @@
 # Build in the unpacked archive: docker build -t quorate .
+# The server listens on the container's own loopback, which no published port reaches. To try it from this machine:
+#   docker run -v quorate:/data -p 127.0.0.1:3000:3000 quorate serve --name a --listen 0.0.0.0 --insecure
+# For other machines, give --host, --https, --tls-cert, --tls-key and --tls-ca instead of --insecure.
 FROM debian:bookworm-slim
 RUN apt-get update && apt-get install -y --no-install-recommends openjdk-17-jre-headless && rm -rf /var/lib/apt/lists/* \
  && useradd --create-home quorate && install -d -o quorate /data

@@ -2,6 +2,11 @@
 groups:
   - name: quorate
     rules:
+      # All other alerts need a server that gives metrics. This one knows ours by those of the last day, whatever their job is called.
+      - alert: QuorateServerSilent
+        expr: up == 0 and on (job, instance) count_over_time(quorate_term[1d])
+        for: 1m
+        annotations: {summary: "{{ $labels.instance }} gives no metrics: it is down, or Prometheus needs a token"}
       - alert: QuorateNoMajority
         expr: quorate_quorum == 0
         for: 10s

@@ -54,13 +54,39 @@
       (spit (io/file folder "quorate.service") (str/replace (shipped "quorate.service") "/opt/quorate" folder))
       (checked "systemd" folder "systemd-analyze" "verify" (str folder "/quorate.service")))))
 
+(deftest the-unit-keeps-data-private-and-keeps-trying
+  ;; By default everybody may read a state directory, and systemd gives up after five quick failures.
+  (doseq [line ["StateDirectoryMode=0700" "RestartSec=5"]]
+    (is (some #{line} (str/split-lines (shipped "quorate.service"))))))
+
+(deftest the-dashboard-shows-no-old-figure-as-the-present
+  ;; Over a range, a panel shows the last value that there was, also when all servers are gone.
+  (doseq [{:strs [type title targets]} (get (json/read (shipped "grafana.json")) "panels") :when (= "stat" type)]
+    (is (every? #(get % "instant") targets) title)))
+
+(def ^:private all-gone
+  "The only server dies, and its metrics with it. The target x is none of ours."
+  "rule_files: [alerts.yml]
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'quorate_term{instance=\"a\"}', values: '1 stale'}
+      - {series: 'up{instance=\"a\"}', values: '1 0x10'}
+      - {series: 'up{instance=\"x\"}', values: '0x11'}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: QuorateServerSilent
+        exp_alerts: [{exp_labels: {instance: a}, exp_annotations: {summary: 'a gives no metrics: it is down, or Prometheus needs a token'}}]
+")
+
 (deftest alerts-fire-when-they-should
   (nodes/with-folder
     (fn [folder]
       (spit (io/file folder "alerts.yml") (shipped "alerts.yml"))
       (io/copy (io/file "tests/cluster/quorate/cluster/alerts-test.yml") (io/file folder "alerts-test.yml"))
       (checked "prometheus" folder "promtool" "check" "rules" "alerts.yml")
-      (checked "prometheus" folder "promtool" "test" "rules" "alerts-test.yml"))))
+      (spit (io/file folder "all-gone.yml") all-gone)
+      (checked "prometheus" folder "promtool" "test" "rules" "alerts-test.yml" "all-gone.yml"))))
 
 (defn- metrics-of-a-program
   "Only programs give logs a limit, so only they have metrics about it."
