@@ -1,25 +1,72 @@
 package quorate.java;
 
+import java.nio.charset.StandardCharsets;
+import java.util.Arrays;
+
 /** The values of the store, which are bytes for Java. */
 final class Bytes {
     private Bytes() {}
 
-    /** {@code value}, which must be a byte array or null. */
-    static byte[] of(Object value) {
+    private static byte[] of(Object value, String what) {
         if (value == null || value instanceof byte[]) {
             return (byte[]) value;
         }
-        throw new IllegalStateException("This value is not bytes but " + value.getClass().getName()
-                + ": a counter or a Clojure program wrote it. Read it as such, or use another key.");
+        throw QuorateException.invalid(what + " is not bytes, because a counter, a set or a Clojure program wrote it; read it as such, or use another name.");
     }
 
-    /** Null for null. */
+    /** Whether {@link #ofKey} takes {@code value}. */
+    static boolean readable(Object value) {
+        return value == null || value instanceof byte[] || value instanceof Long;
+    }
+
+    /** The value of a key. Counters are among the keys, and must not break scans and watches. */
+    static byte[] ofKey(String key, Object value) {
+        if (value instanceof byte[] bytes) {
+            return bytes;
+        }
+        return value instanceof Long n ? utf8(n.toString()) : of(value, "The value of \"" + key + "\"");
+    }
+
+    /** For {@code toString}: values may be large, or secret. */
+    static String shown(byte[] value) {
+        return value == null ? "null" : "byte[" + value.length + "]";
+    }
+
+    /** Refuses what {@code getBytes} would turn into a question mark. */
+    static byte[] utf8(String text) {
+        for (int i = 0; i < text.length(); ) {
+            int point = text.codePointAt(i);
+            if (point >= Character.MIN_SURROGATE && point <= Character.MAX_SURROGATE) {
+                throw QuorateException.invalid("This text has half of a surrogate pair at index " + i + ", which UTF-8 cannot hold; cut texts between code points.");
+            }
+            i += Character.charCount(point);
+        }
+        return text.getBytes(StandardCharsets.UTF_8);
+    }
+
+    /** Refuses what {@code new String} would turn into replacement characters. */
+    static String text(byte[] bytes) {
+        String text = new String(bytes, StandardCharsets.UTF_8);
+        if (text.indexOf(0xFFFD) >= 0 && !Arrays.equals(bytes, utf8(text))) {
+            throw QuorateException.invalid("These bytes are not UTF-8; read them with the codec that wrote them.");
+        }
+        return text;
+    }
+
+    private static <T> T made(T result, String method) {
+        if (result == null) {
+            throw QuorateException.invalid("A codec's " + method + " returned null; let it return a value, or throw.");
+        }
+        return result;
+    }
+
+    /** Null for null. The codec gets a copy, for the bytes are those that all readers share. */
     static <T> T read(Codec<T> codec, Object value) {
-        return value == null ? null : codec.decode(of(value));
+        return value == null ? null : made(codec.decode(of(value, "This value").clone()), "decode");
     }
 
-    /** Null for null. */
+    /** Null for null. A copy, for the bytes may be sent later. */
     static <T> byte[] write(Codec<T> codec, T value) {
-        return value == null ? null : codec.encode(value);
+        return value == null ? null : made(codec.encode(value), "encode").clone();
     }
 }

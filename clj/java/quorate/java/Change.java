@@ -1,13 +1,15 @@
 package quorate.java;
 
 import clojure.lang.Keyword;
+import java.util.Arrays;
+import java.util.Objects;
 
 /**
  * What a watch saw.
  *
  * @param kind what happened
  * @param key the key; null for {@link Kind#MISSED}
- * @param value the new value; null unless {@code kind} is {@link Kind#PUT}
+ * @param value the new value, as in an {@link Entry}; null unless {@code kind} is {@link Kind#PUT}
  * @param revision of the change; for {@link Kind#MISSED}, that from which on all changes come again
  */
 public record Change(Kind kind, String key, byte[] value, long revision) {
@@ -15,20 +17,43 @@ public record Change(Kind kind, String key, byte[] value, long revision) {
     public enum Kind {
         /** The key has a new value. */
         PUT,
+        /** The key has a new value that is not bytes: a Clojure program wrote it. */
+        UNREADABLE,
         /** The key was removed, or has ended. */
         DELETE,
         /** Some changes are lost, because the watch was too slow or this server was away: read the keys again. */
         MISSED
     }
 
+    private static Change written(String key, Object value, long revision) {
+        return Bytes.readable(value) ? new Change(Kind.PUT, key, Bytes.ofKey(key, value), revision) : new Change(Kind.UNREADABLE, key, null, revision);
+    }
+
     /** The change in an event of {@code quorate.kv/watch!}; null for those that are none. */
     static Change of(Object event) {
         Keyword type = Clj.get(event, "type");
         return switch (type.getName()) {
-            case "put" -> new Change(Kind.PUT, Clj.get(event, "key"), Bytes.of(Clj.get(event, "value")), Clj.number(event, "revision"));
+            case "put" -> written(Clj.get(event, "key"), Clj.get(event, "value"), Clj.number(event, "revision"));
             case "delete" -> new Change(Kind.DELETE, Clj.get(event, "key"), null, Clj.number(event, "revision"));
             case "compacted" -> new Change(Kind.MISSED, null, null, Clj.number(event, "oldest"));
             default -> null;
         };
+    }
+
+    /** Compares values by their bytes. */
+    @Override
+    public boolean equals(Object other) {
+        return other instanceof Change that && kind == that.kind && Objects.equals(key, that.key) && Arrays.equals(value, that.value) && revision == that.revision;
+    }
+
+    @Override
+    public int hashCode() {
+        return Objects.hash(kind, key, Arrays.hashCode(value), revision);
+    }
+
+    /** Shows only the length of the value. */
+    @Override
+    public String toString() {
+        return "Change[kind=" + kind + ", key=" + key + ", value=" + Bytes.shown(value) + ", revision=" + revision + "]";
     }
 }

@@ -115,6 +115,21 @@ final class Clj {
         }
     }
 
+    /**
+     * The future that {@code answer} returns, or a failed one, so that callers have one place for what can happen to a right call. A wrong call throws; and so does any
+     * in a transaction, which would otherwise take effect without it.
+     */
+    static CompletableFuture<?> asked(Callable<Object> answer) {
+        try {
+            return (CompletableFuture<?>) call(answer);
+        } catch (QuorateException failure) {
+            if (failure.reason() == QuorateException.Reason.INVALID || Transactions.running()) {
+                throw failure;
+            }
+            return CompletableFuture.failedFuture(failure);
+        }
+    }
+
     private static QuorateException failure(Throwable failure) {
         return QuorateException.of(failure instanceof CompletionException ? failure.getCause() : failure);
     }
@@ -125,25 +140,35 @@ final class Clj {
      */
     @SuppressWarnings("unchecked")
     static <A, T> CompletableFuture<T> then(Callable<Object> answer, Function<A, T> convert) {
-        CompletableFuture<A> future = (CompletableFuture<A>) call(answer);
+        CompletableFuture<A> future = (CompletableFuture<A>) asked(answer);
         return future == null ? CompletableFuture.completedFuture(null) : future.handle((value, failure) -> {
-            if (failure == null) {
-                return convert.apply(value);
+            if (failure != null) {
+                throw failure(failure);
             }
-            throw failure(failure);
+            try {
+                return convert.apply(value);
+            } catch (RuntimeException unreadable) {
+                throw failure(unreadable);
+            }
         });
     }
 
     /** Like {@link #then}, for something that belongs to whoever gets it: it is given back if the caller has cancelled the future, or let it time out. */
     @SuppressWarnings("unchecked")
     static <T> CompletableFuture<T> handedOver(Callable<Object> answer, Function<Object, T> convert) {
-        CompletableFuture<Object> source = (CompletableFuture<Object>) call(answer);
+        CompletableFuture<Object> source = (CompletableFuture<Object>) asked(answer);
         CompletableFuture<T> result = source.newIncompleteFuture();
         source.whenComplete((value, failure) -> {
             if (failure != null) {
                 result.completeExceptionally(failure(failure));
-            } else if (!result.complete(convert.apply(value)) && value != null) {
-                close(value);
+                return;
+            }
+            try {
+                if (!result.complete(convert.apply(value)) && value != null) {
+                    close(value);
+                }
+            } catch (QuorateException refused) {
+                result.completeExceptionally(refused);
             }
         });
         result.whenComplete((value, failure) -> {

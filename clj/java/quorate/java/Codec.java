@@ -1,6 +1,5 @@
 package quorate.java;
 
-import java.nio.charset.StandardCharsets;
 import java.util.function.Function;
 
 /**
@@ -26,7 +25,7 @@ public interface Codec<T> {
      * The value of bytes that {@link #encode} has made.
      *
      * @param bytes never null
-     * @return the value
+     * @return never null
      */
     T decode(byte[] bytes);
 
@@ -39,6 +38,8 @@ public interface Codec<T> {
      * @return the codec
      */
     default <U> Codec<U> as(Function<T, U> read, Function<U, T> write) {
+        Args.given(read, "read");
+        Args.given(write, "write");
         Codec<T> inner = this;
         return new Codec<>() {
             @Override
@@ -54,7 +55,7 @@ public interface Codec<T> {
     }
 
     /**
-     * Bytes as they are. Do not change an array that Quorate has.
+     * Bytes as they are.
      *
      * @return the codec
      */
@@ -73,12 +74,12 @@ public interface Codec<T> {
     }
 
     /**
-     * Texts, in UTF-8.
+     * Texts, in UTF-8. Half of a surrogate pair, and bytes that are not UTF-8, are refused with {@link QuorateException.Reason#INVALID}.
      *
      * @return the codec
      */
     static Codec<String> text() {
-        return bytes().as(bytes -> new String(bytes, StandardCharsets.UTF_8), text -> text.getBytes(StandardCharsets.UTF_8));
+        return bytes().as(Bytes::text, Bytes::utf8);
     }
 
     /**

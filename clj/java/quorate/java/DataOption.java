@@ -4,8 +4,8 @@ import java.time.Duration;
 
 /** How a shared value, map or set keeps its entries. */
 public final class DataOption extends Option {
-    private DataOption(String name, Object value) {
-        super(name, value);
+    private DataOption(String method, String name, Object value) {
+        super(method, name, value);
     }
 
     /**
@@ -15,7 +15,8 @@ public final class DataOption extends Option {
      * @return the option
      */
     public static DataOption expiresAfter(Duration life) {
-        return new DataOption("ttl-ms", life.toMillis());
+        Args.given(life, "life");
+        return new DataOption("expiresAfter", "ttl-ms", Args.positiveMillis(life));
     }
 
     /**
@@ -24,7 +25,7 @@ public final class DataOption extends Option {
      * @return the option
      */
     public static DataOption whileOpen() {
-        return new DataOption("while-alive?", true);
+        return new DataOption("whileOpen", "while-alive?", true);
     }
 
     /**
@@ -34,6 +35,7 @@ public final class DataOption extends Option {
      * @return the option
      */
     public static DataOption timeout(Duration time) {
-        return new DataOption("timeout-ms", time.toMillis());
+        Args.given(time, "time");
+        return new DataOption("timeout", "timeout-ms", Args.requestMillis(time));
     }
 }

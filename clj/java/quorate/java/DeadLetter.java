@@ -1,6 +1,7 @@
 package quorate.java;
 
 import clojure.lang.IPersistentMap;
+import java.util.Arrays;
 import java.util.function.Function;
 
 /**
@@ -19,5 +20,20 @@ public record DeadLetter<T>(T job, String reason, int attempts, String id) {
 
     IPersistentMap written(Function<T, Object> write) {
         return Clj.map("job", write.apply(job), "reason", reason, "attempts", (long) attempts, "id", id);
+    }
+
+    /** Compares jobs that are arrays by their elements. */
+    @Override
+    public boolean equals(Object other) {
+        return other instanceof DeadLetter<?> that && Arrays.deepEquals(parts(), that.parts());
+    }
+
+    @Override
+    public int hashCode() {
+        return Arrays.deepHashCode(parts());
+    }
+
+    private Object[] parts() {
+        return new Object[] {job, reason, attempts, id};
     }
 }

@@ -1,15 +1,35 @@
 package quorate.java;
 
+import java.util.Arrays;
+import java.util.Objects;
+
 /**
  * A key with its value.
  *
  * @param key the key
- * @param value the value; do not change it
+ * @param value the value; of a {@link SharedCounter} its digits, for {@link Codec#number}; null only for a {@link SharedValue} that is null
  * @param revision when it was written last: greater for each later write of the store
  * @param created when the key was created
  */
 public record Entry(String key, byte[] value, long revision, long created) {
     static Entry of(String key, Object entry) {
-        return new Entry(key, Bytes.of(Clj.get(entry, "value")), Clj.number(entry, "mod-revision"), Clj.number(entry, "create-revision"));
+        return new Entry(key, Bytes.ofKey(key, Clj.get(entry, "value")), Clj.number(entry, "mod-revision"), Clj.number(entry, "create-revision"));
+    }
+
+    /** Compares values by their bytes. */
+    @Override
+    public boolean equals(Object other) {
+        return other instanceof Entry that && Objects.equals(key, that.key) && Arrays.equals(value, that.value) && revision == that.revision && created == that.created;
+    }
+
+    @Override
+    public int hashCode() {
+        return Objects.hash(key, Arrays.hashCode(value), revision, created);
+    }
+
+    /** Shows only the length of the value. */
+    @Override
+    public String toString() {
+        return "Entry[key=" + key + ", value=" + Bytes.shown(value) + ", revision=" + revision + ", created=" + created + "]";
     }
 }

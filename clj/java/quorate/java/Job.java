@@ -79,7 +79,8 @@ public final class Job<T> implements AutoCloseable {
      * @return done when a majority has that on disk
      */
     public CompletableFuture<Void> retry(Duration pause) {
-        return Clj.then(() -> RETRY.invoke(inner, Clj.map("delay-ms", pause.toMillis())), ended -> null);
+        Args.given(pause, "pause");
+        return Clj.then(() -> RETRY.invoke(inner, Clj.map("delay-ms", Args.millis(pause))), ended -> null);
     }
 
     /**
@@ -89,6 +90,7 @@ public final class Job<T> implements AutoCloseable {
      * @return done when a majority has that on disk
      */
     public CompletableFuture<Void> dead(String reason) {
+        Args.given(reason, "reason");
         return Clj.then(() -> DEAD.invoke(inner, reason), ended -> null);
     }
 

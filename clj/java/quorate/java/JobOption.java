@@ -4,8 +4,8 @@ import java.time.Duration;
 
 /** How to put a job into its queue. */
 public final class JobOption extends Option {
-    private JobOption(String name, Object value) {
-        super(name, value);
+    private JobOption(String method, String name, Object value) {
+        super(method, name, value);
     }
 
     /**
@@ -15,7 +15,8 @@ public final class JobOption extends Option {
      * @return the option
      */
     public static JobOption delay(Duration time) {
-        return new JobOption("delay-ms", time.toMillis());
+        Args.given(time, "time");
+        return new JobOption("delay", "delay-ms", Args.millis(time));
     }
 
     /**
@@ -25,6 +26,7 @@ public final class JobOption extends Option {
      * @return the option
      */
     public static JobOption id(String id) {
-        return new JobOption("id", id);
+        Args.given(id, "id");
+        return new JobOption("id", "id", id);
     }
 }

@@ -52,7 +52,7 @@ public final class JobQueue<T> {
     }
 
     static <T> JobQueue<T> open(Object store, String name, Codec<T> codec, QueueOption... options) {
-        return new JobQueue<>(store, name, codec::encode, job -> Bytes.read(codec, job), options);
+        return new JobQueue<>(store, name, job -> Bytes.write(codec, job), job -> Bytes.read(codec, job), options);
     }
 
     /**
@@ -63,6 +63,8 @@ public final class JobQueue<T> {
      * @return the job's id, when a majority has it on disk; null in a transaction, see {@link KvStore#atomically}
      */
     public CompletableFuture<String> put(T value, JobOption... options) {
+        Args.given(value, "value");
+        Args.given(options, "options");
         return Clj.then(() -> PUT.invoke(queue, write.apply(value), Option.map(options)), Object::toString);
     }
 
@@ -72,17 +74,20 @@ public final class JobQueue<T> {
      * @return the job; close it
      */
     public CompletableFuture<Job<T>> take() {
+        Transactions.outside("take");
         return Clj.handedOver(() -> TAKE.invoke(queue), job -> new Job<>(job, read));
     }
 
     /**
      * Takes the first job that is ready.
      *
-     * @param time how long to wait for one
+     * @param time more than zero. Taking a job is a write, which counts too: with too short a time the result is empty although a job is ready
      * @return the job, which must be closed, or empty if there was none in time
      */
     public CompletableFuture<Optional<Job<T>>> poll(Duration time) {
-        return Clj.handedOver(() -> TAKE.invoke(queue, Clj.map("timeout-ms", Math.max(1, time.toMillis()))),
+        Args.given(time, "time");
+        Transactions.outside("poll");
+        return Clj.handedOver(() -> TAKE.invoke(queue, Clj.map("timeout-ms", Args.positiveMillis(time))),
                 job -> Optional.ofNullable(job).map(taken -> new Job<>(taken, read)));
     }
 
@@ -94,7 +99,8 @@ public final class JobQueue<T> {
      * @return closing it takes no more jobs, and waits for those that run; after ten seconds it interrupts them, and they go back
      */
     public Registration work(int threads, Action<Job<T>> worker) {
-        Object workers = Clj.call(() -> WORK.invoke(queue, Clj.<Job<T>>action(job -> new Job<>(job, read), worker), Clj.map("threads", (long) threads)));
+        Args.given(worker, "worker");
+        Object workers = Clj.call(() -> WORK.invoke(queue, Clj.<Job<T>>action(job -> new Job<>(job, read), worker), Clj.map("threads", Args.atLeast(1, threads, "threads"))));
         return () -> Clj.close(workers);
     }
 

@@ -2,11 +2,11 @@ package quorate.java;
 
 import clojure.lang.IFn;
 import clojure.lang.IPersistentMap;
-import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.locks.Lock;
 import java.util.function.Consumer;
 import java.util.function.Supplier;
@@ -27,6 +27,7 @@ public final class KvStore implements AutoCloseable {
     private static final IFn WATCH = Clj.function("quorate.kv", "watch!");
     private static final IFn UNWATCH = Clj.function("quorate.kv", "unwatch!");
     private static final IFn STATUS = Clj.function("quorate.raft", "status");
+    private static final IFn REPORT = Clj.function("quorate.impl.threads.report", "report!");
 
     /** The settings of a store. */
     public static final class Builder extends ServerOptions<KvStore, Builder> {
@@ -72,9 +73,13 @@ public final class KvStore implements AutoCloseable {
      * @return done when a majority has it on disk
      */
     public CompletableFuture<Written> put(String key, byte[] value, PutOption... options) {
+        Args.given(key, "key");
+        Args.given(value, "value");
+        Args.given(options, "options");
+        Transactions.outside("KvStore.put");
         // A transaction is the shortest way; put! makes one, too.
         return options.length == 0
-                ? transact(new Txn().put(key, value))
+                ? transact(Txn.putting(key, value))
                 : Clj.then(() -> PUT.invoke(store, key, value, Option.map(options)), Written::of);
     }
 
@@ -86,7 +91,14 @@ public final class KvStore implements AutoCloseable {
      * @return done when a majority has it on disk
      */
     public CompletableFuture<Written> delete(String key, PutOption... options) {
-        return Clj.then(() -> DELETE.invoke(store, key, Option.map(options)), Written::of);
+        Args.given(key, "key");
+        Args.given(options, "options");
+        Transactions.outside("KvStore.delete");
+        IPersistentMap conditions = Option.map(options);
+        if (conditions != null && (conditions.containsKey(Clj.key("ttl-ms")) || conditions.containsKey(Clj.key("while-alive?")))) {
+            throw QuorateException.invalid("A delete has no lifetime; give expiresAfter or whileOpen to put.");
+        }
+        return Clj.then(() -> DELETE.invoke(store, key, conditions), Written::of);
     }
 
     /**
@@ -107,23 +119,24 @@ public final class KvStore implements AutoCloseable {
      * @return empty if there is no such key
      */
     public CompletableFuture<Optional<Entry>> get(String key, Consistency consistency) {
+        Args.given(key, "key");
+        Args.given(consistency, "consistency");
+        Transactions.outside("KvStore.get");
         return Clj.then(() -> GET.invoke(store, key, consistency.options()), found -> Optional.ofNullable(found).map(entry -> Entry.of(key, entry)));
     }
 
     /**
      * Reads the keys with a common beginning, in order.
      *
-     * @param prefix the beginning; empty for all keys
-     * @param after the last key of the former answer, or null
-     * @param limit at most so many, up to 4,096
-     * @return the entries, all of the same moment; an empty list when there are no more
+     * @param prefix the beginning
+     * @param after null for the first page, then {@link ScanPage#next}
+     * @param limit at most so many, 1 or more; a page has fewer if values are large, and never more than 4,096
+     * @return a page, which says whether there are more
      */
-    public CompletableFuture<List<Entry>> scan(String prefix, String after, int limit) {
-        return Clj.then(
-                () -> SCAN.invoke(store, prefix, Clj.map("after", after, "limit", (long) limit)),
-                answer -> Clj.<List<Object>>get(answer, "entries").stream()
-                        .map(entry -> Entry.of(Clj.get(entry, "key"), entry))
-                        .toList());
+    public CompletableFuture<ScanPage> scan(Prefix prefix, String after, int limit) {
+        Args.given(prefix, "prefix");
+        Transactions.outside("KvStore.scan");
+        return Clj.then(() -> SCAN.invoke(store, prefix.text(), Clj.map("after", after, "limit", Args.atLeast(1, limit, "limit"))), ScanPage::of);
     }
 
     /**
@@ -133,25 +146,67 @@ public final class KvStore implements AutoCloseable {
      * @return done when a majority has it on disk
      */
     public CompletableFuture<Written> transact(Txn txn) {
+        Args.given(txn, "txn");
+        Transactions.outside("KvStore.transact");
         return Clj.then(() -> TXN.invoke(store, txn.asMap(), txn.options()), Written::of);
     }
 
     /**
      * Watches the keys with a common beginning.
      *
-     * @param prefix the beginning; empty for all keys
-     * @param listener gets each later change, in order, on a thread for all watches
+     * @param prefix the beginning
+     * @param listener gets each later change, in order, on a thread for all watches; {@link Change.Kind#MISSED} in place of lost ones
      * @return the watch; it ends with the store at the latest
      */
-    public Registration watch(String prefix, Consumer<Change> listener) {
-        Object watch = Clj.call(() -> WATCH.invoke(store, prefix, Clj.map("prefix?", true), Clj.fn(event -> {
+    public Watch watch(Prefix prefix, Consumer<Change> listener) {
+        Args.given(prefix, "prefix");
+        Args.given(listener, "listener");
+        return watchFrom(prefix, 0, listener);
+    }
+
+    /**
+     * Watches the keys with a common beginning, without a gap after what was read.
+     *
+     * @param prefix the beginning
+     * @param revision the last that is known, such as that of the first {@link ScanPage} of a scan
+     * @param listener gets each change after that, past ones too; {@link Change.Kind#MISSED} if they are too old
+     * @return the watch; it ends with the store at the latest
+     */
+    public Watch watchAfter(Prefix prefix, long revision, Consumer<Change> listener) {
+        Args.given(prefix, "prefix");
+        Args.given(listener, "listener");
+        return watchFrom(prefix, Args.atLeast(0, revision, "revision") + 1, listener);
+    }
+
+    private Watch watchFrom(Prefix prefix, long revision, Consumer<Change> listener) {
+        AtomicBoolean closed = new AtomicBoolean();
+        Object watch = Clj.call(() -> WATCH.invoke(store, prefix.text(), Clj.map("prefix?", true, "from-revision", revision), Clj.fn(event -> {
             Change change = Change.of(event);
-            if (change != null) {
-                listener.accept(change);
+            if (change != null && !closed.get()) {
+                tell(listener, change);
             }
             return null;
         })));
-        return () -> Clj.call(() -> UNWATCH.invoke(store, watch));
+        return () -> {
+            closed.set(true);
+            try {
+                Clj.call(() -> UNWATCH.invoke(store, watch));
+            } catch (QuorateException failure) {
+                // A closed store has ended its watches.
+                if (failure.reason() != QuorateException.Reason.SHUTDOWN) {
+                    throw failure;
+                }
+            }
+        };
+    }
+
+    private void tell(Consumer<Change> listener, Change change) {
+        try {
+            listener.accept(change);
+        } catch (Throwable thrown) {
+            // quorate.kv/watch! would only log it.
+            REPORT.invoke(Clj.get(store, "quorate.raft/runtime"), Clj.key("watch"), thrown);
+        }
     }
 
     /**
@@ -161,6 +216,7 @@ public final class KvStore implements AutoCloseable {
      * @return the outcome, as far as this server knows
      */
     public Outcome outcome(QuorateException failure) {
+        Args.given(failure, "failure");
         return Outcome.of(store, failure);
     }
 
@@ -177,6 +233,9 @@ public final class KvStore implements AutoCloseable {
      * @return the value, kept up to date
      */
     public <T> SharedValue<T> value(String key, Codec<T> codec, T initial, DataOption... options) {
+        Args.given(key, "key");
+        Args.given(codec, "codec");
+        Args.given(options, "options");
         return SharedValue.open(store, key, codec, initial, options);
     }
 
@@ -187,6 +246,7 @@ public final class KvStore implements AutoCloseable {
      * @return the number, kept up to date
      */
     public SharedCounter counter(String key) {
+        Args.given(key, "key");
         return SharedCounter.open(store, key);
     }
 
@@ -200,6 +260,9 @@ public final class KvStore implements AutoCloseable {
      * @return the map, kept up to date
      */
     public <V> SharedMap<V> map(String name, Codec<V> codec, DataOption... options) {
+        Args.given(name, "name");
+        Args.given(codec, "codec");
+        Args.given(options, "options");
         return SharedMap.open(store, name, codec, options);
     }
 
@@ -211,18 +274,22 @@ public final class KvStore implements AutoCloseable {
      * @return the set, kept up to date
      */
     public SharedSet set(String name, DataOption... options) {
+        Args.given(name, "name");
+        Args.given(options, "options");
         return SharedSet.open(store, name, options);
     }
 
     /**
      * Changes values, maps, sets, queues and logs together, or not at all. What the body reads of them comes from one moment, and is still so when the changes take effect;
-     * otherwise the body runs again. So it must have no other effects, and wait for nothing; futures within it are complete at once.
+     * otherwise the body runs again. So it must have no other effects, and wait for nothing; futures within it are complete at once. The store's own {@link #put}, {@link #get} and
+     * their like cannot take part, and are refused; use {@link #value} for a key.
      *
      * @param body changes something that was opened before. What it throws comes out, and nothing is written
      * @param <T> the type of the result
      * @return the result of the body, when a majority has the changes on disk
      */
     public <T> T atomically(Supplier<T> body) {
+        Args.given(body, "body");
         return Transactions.run(store, null, body);
     }
 
@@ -235,6 +302,8 @@ public final class KvStore implements AutoCloseable {
      * @return the result of the body
      */
     public <T> T atomically(Grant grant, Supplier<T> body) {
+        Args.given(grant, "grant");
+        Args.given(body, "body");
         return Transactions.run(store, grant, body);
     }
 
@@ -257,6 +326,7 @@ public final class KvStore implements AutoCloseable {
      * @return unlike with other locks, {@link Lock#tryLock(long, TimeUnit)} is the method to use: without a majority, nobody gets a lock. It has no conditions
      */
     public Lock lock(String name) {
+        Args.given(name, "name");
         return Locks.lock(store, name);
     }
 
@@ -268,6 +338,8 @@ public final class KvStore implements AutoCloseable {
      * @return the lock; close it. Fails with {@link QuorateException.Reason#LOCK_TIMEOUT}
      */
     public CompletableFuture<Grant> acquire(String name, LockOption... options) {
+        Args.given(name, "name");
+        Args.given(options, "options");
         return Locks.acquire(store, name, options);
     }
 
@@ -281,6 +353,8 @@ public final class KvStore implements AutoCloseable {
      * @return closing it interrupts the action, and waits until that has returned
      */
     public Registration lead(String role, String note, Action<Grant> action) {
+        Args.given(role, "role");
+        Args.given(action, "action");
         return Locks.lead(store, role, note, action);
     }
 
@@ -291,6 +365,7 @@ public final class KvStore implements AutoCloseable {
      * @return empty while nobody has it. Close it when it is no longer needed
      */
     public View<Optional<Leader>> leader(String name) {
+        Args.given(name, "name");
         return Locks.leader(store, name);
     }
 
@@ -306,6 +381,9 @@ public final class KvStore implements AutoCloseable {
      * @return the queue
      */
     public <T> JobQueue<T> queue(String name, Codec<T> codec, QueueOption... options) {
+        Args.given(name, "name");
+        Args.given(codec, "codec");
+        Args.given(options, "options");
         return JobQueue.open(store, name, codec, options);
     }
 
@@ -319,6 +397,9 @@ public final class KvStore implements AutoCloseable {
      * @return the log
      */
     public <T> SharedLog<T> log(String name, Codec<T> codec, LogOption... options) {
+        Args.given(name, "name");
+        Args.given(codec, "codec");
+        Args.given(options, "options");
         return SharedLog.open(store, name, codec, options);
     }
 

@@ -5,18 +5,19 @@ import java.util.function.Consumer;
 
 /** How to acquire a lock. */
 public final class LockOption extends Option {
-    private LockOption(String name, Object value) {
-        super(name, value);
+    private LockOption(String method, String name, Object value) {
+        super(method, name, value);
     }
 
     /**
      * How long to wait; then it fails with {@link QuorateException.Reason#LOCK_TIMEOUT}.
      *
-     * @param time more than zero; without this option the server's {@code default-command-timeout}
+     * @param time zero or less: only if the lock is free now; without this option the server's {@code default-command-timeout}
      * @return the option
      */
     public static LockOption timeout(Duration time) {
-        return new LockOption("timeout-ms", Math.max(1, time.toMillis()));
+        Args.given(time, "time");
+        return new LockOption("timeout", "timeout-ms", Args.waitMillis(time));
     }
 
     /**
@@ -26,7 +27,7 @@ public final class LockOption extends Option {
      * @return the option
      */
     public static LockOption permits(int n) {
-        return new LockOption("permits", (long) n);
+        return new LockOption("permits", "permits", Args.atLeast(1, n, "permits"));
     }
 
     /**
@@ -36,7 +37,8 @@ public final class LockOption extends Option {
      * @return the option
      */
     public static LockOption note(String text) {
-        return new LockOption("note", text);
+        Args.given(text, "text");
+        return new LockOption("note", "note", text);
     }
 
     /**
@@ -46,6 +48,7 @@ public final class LockOption extends Option {
      * @return the option
      */
     public static LockOption onLost(Consumer<Grant> listener) {
-        return new LockOption("on-lost", Clj.action(Grant::new, listener::accept));
+        Args.given(listener, "listener");
+        return new LockOption("onLost", "on-lost", Clj.action(Grant::new, listener::accept));
     }
 }

@@ -15,11 +15,17 @@ final class Locks {
     private Locks() {}
 
     static Lock lock(Object store, String name) {
-        return (Lock) Clj.call(() -> LOCK.invoke(store, name));
+        return new ClusterLock((Lock) Clj.call(() -> LOCK.invoke(store, name)));
     }
 
     static CompletableFuture<Grant> acquire(Object store, String name, LockOption... options) {
-        return Clj.handedOver(() -> ACQUIRE.invoke(store, name, Option.map(options)), Grant::new);
+        Transactions.outside("acquire");
+        return Clj.handedOver(() -> ACQUIRE.invoke(store, name, Option.map(options)), grant -> {
+            if (grant == null) {
+                throw QuorateException.lockTimeout("The lock \"" + name + "\" is not free now; try again, or give a timeout.");
+            }
+            return new Grant(grant);
+        });
     }
 
     static Registration lead(Object store, String role, String note, Action<Grant> action) {

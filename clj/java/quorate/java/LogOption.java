@@ -4,8 +4,8 @@ import java.time.Duration;
 
 /** How long a log keeps its entries, and how many. Use the same options everywhere. */
 public final class LogOption extends Option {
-    private LogOption(String name, Object value) {
-        super(name, value);
+    private LogOption(String method, String name, Object value) {
+        super(method, name, value);
     }
 
     /**
@@ -15,7 +15,8 @@ public final class LogOption extends Option {
      * @return the option
      */
     public static LogOption keep(Duration age) {
-        return new LogOption("keep/ms", age.toMillis());
+        Args.given(age, "age");
+        return new LogOption("keep", "keep/ms", Args.positiveMillis(age));
     }
 
     /**
@@ -25,7 +26,7 @@ public final class LogOption extends Option {
      * @return the option
      */
     public static LogOption keep(long entries) {
-        return new LogOption("keep/count", entries);
+        return new LogOption("keep", "keep/count", Args.atLeast(1, entries, "keep"));
     }
 
     /**
@@ -35,7 +36,7 @@ public final class LogOption extends Option {
      * @return the option
      */
     public static LogOption keepBytes(long bytes) {
-        return new LogOption("keep/bytes", bytes);
+        return new LogOption("keepBytes", "keep/bytes", Args.atLeast(1, bytes, "keepBytes"));
     }
 
     /**
@@ -45,7 +46,7 @@ public final class LogOption extends Option {
      * @return the option
      */
     public static LogOption limit(long entries) {
-        return new LogOption("limit/count", entries);
+        return new LogOption("limit", "limit/count", Args.atLeast(1, entries, "limit"));
     }
 
     /**
@@ -55,7 +56,7 @@ public final class LogOption extends Option {
      * @return the option
      */
     public static LogOption limitBytes(long bytes) {
-        return new LogOption("limit/bytes", bytes);
+        return new LogOption("limitBytes", "limit/bytes", Args.atLeast(1, bytes, "limitBytes"));
     }
 
     /**
@@ -65,6 +66,7 @@ public final class LogOption extends Option {
      * @return the option
      */
     public static LogOption timeout(Duration time) {
-        return new LogOption("timeout-ms", time.toMillis());
+        Args.given(time, "time");
+        return new LogOption("timeout", "timeout-ms", Args.requestMillis(time));
     }
 }

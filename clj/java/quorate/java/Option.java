@@ -9,15 +9,19 @@ import java.util.List;
 /** An option of a Clojure function. Each public subclass has those of some calls. */
 abstract class Option {
     private static final IFn ASSOC_IN = Clj.function("clojure.core", "assoc-in");
+    private static final List<List<String>> EXCLUSIVE = List.of(List.of("ifAbsent", "ifExists"), List.of("ifAbsent", "ifRevision"), List.of("expiresAfter", "whileOpen"));
 
+    private final String method;
     private final List<Keyword> path;
     private final Object value;
 
     /**
+     * @param method that made it, for messages
      * @param name the option's, without the colon; {@code limit/count} is the key {@code :count} in the map {@code :limit}
      * @param value as Clojure takes it
      */
-    Option(String name, Object value) {
+    Option(String method, String name, Object value) {
+        this.method = method;
         this.path = Arrays.stream(name.split("/")).map(Clj::key).toList();
         this.value = value;
     }
@@ -25,7 +29,17 @@ abstract class Option {
     /** The map for Clojure, which is null for no options. */
     static IPersistentMap map(Option... options) {
         IPersistentMap map = null;
-        for (Option option : options) {
+        for (int i = 0; i < options.length; i++) {
+            Option option = options[i];
+            Args.given(option, "options");
+            for (int j = 0; j < i; j++) {
+                if (options[j].path.equals(option.path) && !options[j].value.equals(option.value)) {
+                    throw QuorateException.invalid("The option " + option.method + " is given twice with different values; keep one.");
+                }
+                if (EXCLUSIVE.contains(List.of(option.method, options[j].method)) || EXCLUSIVE.contains(List.of(options[j].method, option.method))) {
+                    throw QuorateException.invalid("The options " + options[j].method + " and " + option.method + " contradict each other; keep one.");
+                }
+            }
             map = (IPersistentMap) ASSOC_IN.invoke(map, option.path, option.value);
         }
         return map;

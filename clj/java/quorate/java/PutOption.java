@@ -4,8 +4,8 @@ import java.time.Duration;
 
 /** A condition or a lifetime of a write. */
 public final class PutOption extends Option {
-    private PutOption(String name, Object value) {
-        super(name, value);
+    private PutOption(String method, String name, Object value) {
+        super(method, name, value);
     }
 
     /**
@@ -14,7 +14,7 @@ public final class PutOption extends Option {
      * @return the option
      */
     public static PutOption ifAbsent() {
-        return new PutOption("if-absent?", true);
+        return new PutOption("ifAbsent", "if-absent?", true);
     }
 
     /**
@@ -23,7 +23,7 @@ public final class PutOption extends Option {
      * @return the option
      */
     public static PutOption ifExists() {
-        return new PutOption("if-exists?", true);
+        return new PutOption("ifExists", "if-exists?", true);
     }
 
     /**
@@ -33,7 +33,7 @@ public final class PutOption extends Option {
      * @return the option
      */
     public static PutOption ifRevision(long revision) {
-        return new PutOption("if-revision", revision);
+        return new PutOption("ifRevision", "if-revision", Args.revision(revision));
     }
 
     /**
@@ -43,7 +43,8 @@ public final class PutOption extends Option {
      * @return the option
      */
     public static PutOption whileHeld(Grant grant) {
-        return new PutOption("while", grant.inner());
+        Args.given(grant, "grant");
+        return new PutOption("whileHeld", "while", grant.inner());
     }
 
     /**
@@ -53,7 +54,8 @@ public final class PutOption extends Option {
      * @return the option
      */
     public static PutOption expiresAfter(Duration life) {
-        return new PutOption("ttl-ms", life.toMillis());
+        Args.given(life, "life");
+        return new PutOption("expiresAfter", "ttl-ms", Args.positiveMillis(life));
     }
 
     /**
@@ -62,6 +64,6 @@ public final class PutOption extends Option {
      * @return the option
      */
     public static PutOption whileOpen() {
-        return new PutOption("while-alive?", true);
+        return new PutOption("whileOpen", "while-alive?", true);
     }
 }

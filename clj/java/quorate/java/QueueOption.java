@@ -4,8 +4,8 @@ import java.time.Duration;
 
 /** How a queue treats its jobs. Use the same options everywhere. */
 public final class QueueOption extends Option {
-    private QueueOption(String name, Object value) {
-        super(name, value);
+    private QueueOption(String method, String name, Object value) {
+        super(method, name, value);
     }
 
     /**
@@ -15,7 +15,7 @@ public final class QueueOption extends Option {
      * @return the option
      */
     public static QueueOption limit(long jobs) {
-        return new QueueOption("limit/count", jobs);
+        return new QueueOption("limit", "limit/count", Args.atLeast(1, jobs, "limit"));
     }
 
     /**
@@ -25,7 +25,7 @@ public final class QueueOption extends Option {
      * @return the option
      */
     public static QueueOption limitBytes(long bytes) {
-        return new QueueOption("limit/bytes", bytes);
+        return new QueueOption("limitBytes", "limit/bytes", Args.atLeast(1, bytes, "limitBytes"));
     }
 
     /**
@@ -35,7 +35,7 @@ public final class QueueOption extends Option {
      * @return the option
      */
     public static QueueOption attempts(int n) {
-        return new QueueOption("attempts", (long) n);
+        return new QueueOption("attempts", "attempts", Args.atLeast(1, n, "attempts"));
     }
 
     /**
@@ -45,7 +45,8 @@ public final class QueueOption extends Option {
      * @return the option
      */
     public static QueueOption retryAfter(Duration pause) {
-        return new QueueOption("retry-ms", pause.toMillis());
+        Args.given(pause, "pause");
+        return new QueueOption("retryAfter", "retry-ms", Args.positiveMillis(pause));
     }
 
     /**
@@ -55,6 +56,7 @@ public final class QueueOption extends Option {
      * @return the option
      */
     public static QueueOption timeout(Duration time) {
-        return new QueueOption("timeout-ms", time.toMillis());
+        Args.given(time, "time");
+        return new QueueOption("timeout", "timeout-ms", Args.requestMillis(time));
     }
 }

@@ -11,6 +11,9 @@ package quorate.java;
  *
  * <p>All calls return at once, with a {@link java.util.concurrent.CompletableFuture} that fails with a {@link QuorateException}. A write is done when a majority of
  * the servers has it on disk.
+ *
+ * <p>A call that is wrong in itself throws at once: a {@link NullPointerException} for null, unless its description allows that, and otherwise a {@link QuorateException}
+ * with the reason {@link QuorateException.Reason#INVALID}. Durations are rounded up to milliseconds; they count up to 100 years, and up to a day for one request.
  */
 public final class Quorate {
     private Quorate() {}
@@ -22,6 +25,7 @@ public final class Quorate {
      * @return its settings, for {@link KvStore.Builder#open}
      */
     public static KvStore.Builder kv(String name) {
+        Args.given(name, "name");
         return new KvStore.Builder(name);
     }
 
@@ -37,6 +41,9 @@ public final class Quorate {
      * @return its settings, for {@link ReplicatedState.Builder#open}
      */
     public static <S, C, R> ReplicatedState.Builder<S, C, R> state(String name, S initial, ReplicatedState.Apply<S, C, R> apply) {
+        Args.given(name, "name");
+        Args.given(initial, "initial");
+        Args.given(apply, "apply");
         return new ReplicatedState.Builder<>(name, initial, apply);
     }
 }

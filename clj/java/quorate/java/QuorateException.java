@@ -4,6 +4,7 @@ import clojure.lang.ExceptionInfo;
 import clojure.lang.Keyword;
 import java.util.Arrays;
 import java.util.List;
+import java.util.Objects;
 
 /** Why Quorate refused or failed to do something; {@link #getMessage} is a sentence that says what to do. */
 public final class QuorateException extends RuntimeException {
@@ -86,15 +87,32 @@ public final class QuorateException extends RuntimeException {
             return known;
         }
         if (failure instanceof InterruptedException) {
-            return new QuorateException(Reason.INTERRUPTED, "", null, failure.getMessage(), failure);
+            return new QuorateException(Reason.INTERRUPTED, "", null, "This thread was interrupted; what it waited for may still happen, so look before you repeat it.", failure);
         }
         if (failure instanceof ExceptionInfo info && info.getData().valAt(Clj.key("error")) instanceof Keyword error) {
             Reason reason = Reason.of(error.toString());
             // :entry-id where the caller of Clojure's function has given an :id of its own.
             Object id = reason == Reason.COMMAND_TIMEOUT ? info.getData().valAt(Clj.key("entry-id"), info.getData().valAt(Clj.key("id"))) : null;
-            return new QuorateException(reason, error.toString(), (String) id, failure.getMessage(), failure);
+            return new QuorateException(reason, error.toString(), (String) id, failure.getMessage(), behind(failure));
         }
-        return new QuorateException(Reason.OTHER, "", null, failure.getMessage(), failure);
+        return new QuorateException(Reason.OTHER, "", null, Objects.requireNonNullElse(failure.getMessage(), failure.toString()), failure);
+    }
+
+    /** The first cause that is not Clojure's: what the program's own function threw, say. */
+    private static Throwable behind(Throwable failure) {
+        return failure instanceof ExceptionInfo ? behind(failure.getCause()) : failure;
+    }
+
+    static QuorateException invalid(String message) {
+        return new QuorateException(Reason.INVALID, ":raft/invalid", null, message, null);
+    }
+
+    static QuorateException lockTimeout(String message) {
+        return new QuorateException(Reason.LOCK_TIMEOUT, ":locks/timeout", null, message, null);
+    }
+
+    static QuorateException noNumber(String message) {
+        return new QuorateException(Reason.NO_NUMBER, ":data/no-number", null, message, null);
     }
 
     static QuorateException unavailable(String message) {

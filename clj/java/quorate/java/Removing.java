@@ -2,15 +2,18 @@ package quorate.java;
 
 import java.util.Iterator;
 import java.util.function.Consumer;
+import java.util.function.Function;
 
 /** An iterator over a snapshot whose {@code remove} removes the element from where the snapshot is from. */
-final class Removing<E> implements Iterator<E> {
+final class Removing<E, T> implements Iterator<T> {
     private final Iterator<E> all;
+    private final Function<E, T> shown;
     private final Consumer<E> remove;
     private E last;
 
-    Removing(Iterator<E> all, Consumer<E> remove) {
+    Removing(Iterator<E> all, Function<E, T> shown, Consumer<E> remove) {
         this.all = all;
+        this.shown = shown;
         this.remove = remove;
     }
 
@@ -20,9 +23,9 @@ final class Removing<E> implements Iterator<E> {
     }
 
     @Override
-    public E next() {
+    public T next() {
         last = all.next();
-        return last;
+        return shown.apply(last);
     }
 
     @Override

@@ -8,6 +8,7 @@ import clojure.lang.RT;
 import clojure.lang.Symbol;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
 import quorate.impl.Answer;
 
@@ -36,7 +37,17 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
      * @param <S> the type of the state
      * @param <R> the type of the result
      */
-    public record Step<S, R>(S state, R result) {}
+    public record Step<S, R>(S state, R result) {
+        /**
+         * A step.
+         *
+         * @param state not null, which no snapshot could hold
+         * @param result may be null
+         */
+        public Step {
+            Args.given(state, "state");
+        }
+    }
 
     /**
      * Makes the next state.
@@ -97,6 +108,8 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
          * @return this
          */
         public Builder<S, C, R> codecs(Codec<C> commands, Codec<S> states) {
+            Args.given(commands, "commands");
+            Args.given(states, "states");
             this.commands = commands;
             this.states = states;
             return this;
@@ -107,10 +120,12 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
             if (commands == null) {
                 throw new IllegalStateException("Say by codecs(..) how commands and states become bytes.");
             }
+            // The server must not see what is done to this builder later.
+            Codec<S> states = this.states;
             return Clj.with(settings(),
                     "initial-state", new Held<>(initial, states),
-                    "reducer", reducer(),
-                    "readers", Map.of(TAG, Clj.fn(bytes -> new Held<>(states.decode((byte[]) bytes), states))),
+                    "reducer", reducer(commands, states),
+                    "readers", Map.of(TAG, Clj.fn(bytes -> new Held<>(Bytes.read(states, bytes), states))),
                     "writers", Map.of(Held.class, Clj.fn(held -> RT.vector(TAG, encoded((Held<?>) held)))));
         }
 
@@ -132,9 +147,10 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
          *     says which, and shows the shortest sequence of commands that does so
          */
         public void check(List<C> examples) {
+            Args.given(examples, "examples");
             IPersistentMap config = config();
             Object report = Clj.call(() -> CHECK.invoke(config.valAt(Clj.key("reducer")), Clj.map(
-                    "entries", examples.stream().map(commands::encode).toList(),
+                    "entries", examples.stream().map(command -> Bytes.write(commands, command)).toList(),
                     "initial-state", config.valAt(Clj.key("initial-state")),
                     "readers", config.valAt(Clj.key("readers")),
                     "writers", config.valAt(Clj.key("writers")))));
@@ -144,19 +160,20 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
             }
         }
 
-        private IFn reducer() {
+        private IFn reducer(Codec<C> commands, Codec<S> states) {
             return new AFn() {
                 @Override
                 @SuppressWarnings("unchecked")
                 public Object invoke(Object state, Object entry, Object context) {
-                    Step<S, R> step = apply.apply(((Held<S>) state).value(), commands.decode((byte[]) entry));
+                    Step<S, R> step = apply.apply(((Held<S>) state).value(), Bytes.read(commands, entry));
+                    Objects.requireNonNull(step, "The function of the state returned null; return a Step, with the same state if nothing changes.");
                     return RT.vector(new Held<>(step.state(), states), step.result());
                 }
             };
         }
 
         private static <T> byte[] encoded(Held<T> held) {
-            return held.codec().encode(held.value());
+            return Bytes.write(held.codec(), held.value());
         }
     }
 
@@ -189,11 +206,16 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
      * @param command the command
      * @return its result, once a majority has the command on disk and this server has applied it
      */
+    @SuppressWarnings("unchecked")
     public CompletableFuture<R> submit(C command) {
-        byte[] entry = commands.encode(command);
+        Args.given(command, "command");
+        Transactions.outside("submit");
+        byte[] entry = Bytes.write(commands, command);
         Result<R> result = new Result<>();
-        Clj.call(() -> NEW_ENTRY.invoke(node, entry, result));
-        return result.future;
+        return (CompletableFuture<R>) Clj.asked(() -> {
+            NEW_ENTRY.invoke(node, entry, result);
+            return result.future;
+        });
     }
 
     /**
@@ -223,6 +245,7 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
      * @return the outcome, as far as this server knows
      */
     public Outcome outcome(QuorateException failure) {
+        Args.given(failure, "failure");
         return Outcome.of(node, failure);
     }
 

@@ -1,5 +1,6 @@
 package quorate.java;
 
+import clojure.lang.ExceptionInfo;
 import clojure.lang.IPersistentMap;
 import clojure.lang.Keyword;
 import java.nio.file.Path;
@@ -43,6 +44,7 @@ public abstract class ServerOptions<N, B extends ServerOptions<N, B>> {
      * @return this
      */
     public B servers(Map<String, String> addresses) {
+        Args.given(addresses, "addresses");
         return set("servers", Map.copyOf(addresses));
     }
 
@@ -53,6 +55,7 @@ public abstract class ServerOptions<N, B extends ServerOptions<N, B>> {
      * @return this
      */
     public B directory(Path directory) {
+        Args.given(directory, "directory");
         return set("log-directory", directory.toString());
     }
 
@@ -65,6 +68,9 @@ public abstract class ServerOptions<N, B extends ServerOptions<N, B>> {
      * @return this
      */
     public B tls(Path certificate, Path key, Path authority) {
+        Args.given(certificate, "certificate");
+        Args.given(key, "key");
+        Args.given(authority, "authority");
         return set("tls", Clj.map("cert", certificate.toString(), "key", key.toString(), "ca", authority.toString()));
     }
 
@@ -85,6 +91,7 @@ public abstract class ServerOptions<N, B extends ServerOptions<N, B>> {
      * @return this
      */
     public B set(String name, long value) {
+        Args.given(name, "name");
         return set(name, (Object) value);
     }
 
@@ -96,6 +103,7 @@ public abstract class ServerOptions<N, B extends ServerOptions<N, B>> {
      * @return this
      */
     public B set(String name, boolean value) {
+        Args.given(name, "name");
         return set(name, (Object) value);
     }
 
@@ -107,7 +115,9 @@ public abstract class ServerOptions<N, B extends ServerOptions<N, B>> {
      * @return this
      */
     public B set(String name, String value) {
-        return set(name, value.startsWith(":") ? Keyword.intern(value.substring(1)) : value);
+        Args.given(name, "name");
+        Args.given(value, "value");
+        return set(name, value.matches(":[a-z].*") ? Keyword.intern(value.substring(1)) : value);
     }
 
     private B set(String name, Object value) {
@@ -122,8 +132,10 @@ public abstract class ServerOptions<N, B extends ServerOptions<N, B>> {
      * @return this
      */
     public B onError(Consumer<Throwable> listener) {
+        Args.given(listener, "listener");
         return set("error-fn", Clj.fn(report -> {
-            listener.accept(Clj.get(report, "error"));
+            Throwable error = Clj.get(report, "error");
+            listener.accept(error instanceof ExceptionInfo ? QuorateException.of(error) : error);
             return null;
         }));
     }

@@ -14,7 +14,14 @@ public final class SharedCounter extends View<Long> {
     private static final IFn ADD = Clj.function("quorate.data", "add!");
 
     private SharedCounter(Object ref) {
-        super(ref, value -> value == null ? 0L : ((Number) value).longValue());
+        super(ref, SharedCounter::number);
+    }
+
+    private static Long number(Object value) {
+        if (value == null || value instanceof Long) {
+            return value == null ? 0L : (Long) value;
+        }
+        throw QuorateException.noNumber("The key of this counter holds something else; set the counter first, or use another key.");
     }
 
     static SharedCounter open(Object store, String key) {
@@ -29,6 +36,7 @@ public final class SharedCounter extends View<Long> {
      */
     @Override
     public Long current(Duration time) {
+        Args.given(time, "time");
         return super.current(time);
     }
 

@@ -46,7 +46,8 @@ public final class SharedLog<T> {
      * @return its offset, when a majority has it on disk; offsets grow, and have gaps. Null in a transaction, see {@link KvStore#atomically}
      */
     public CompletableFuture<Long> append(T value) {
-        return Clj.then(() -> APPEND.invoke(log, codec.encode(value)), (Long offset) -> offset);
+        Args.given(value, "value");
+        return Clj.then(() -> APPEND.invoke(log, Bytes.write(codec, value)), (Long offset) -> offset);
     }
 
     /**
@@ -56,6 +57,7 @@ public final class SharedLog<T> {
      * @return the reader; close it
      */
     public LogReader<T> reader(String name) {
+        Args.given(name, "name");
         return reader(name, Clj.key("start"));
     }
 
@@ -66,6 +68,7 @@ public final class SharedLog<T> {
      * @return the reader; close it
      */
     public LogReader<T> readerFromNow(String name) {
+        Args.given(name, "name");
         return reader(name, Clj.key("now"));
     }
 
@@ -77,7 +80,8 @@ public final class SharedLog<T> {
      * @return the reader; close it
      */
     public LogReader<T> readerFrom(String name, long offset) {
-        return reader(name, offset);
+        Args.given(name, "name");
+        return reader(name, Args.atLeast(0, offset, "offset"));
     }
 
     private LogReader<T> reader(String name, Object from) {
@@ -91,6 +95,7 @@ public final class SharedLog<T> {
      * @return whether there was one
      */
     public CompletableFuture<Boolean> forget(String reader) {
+        Args.given(reader, "reader");
         return Clj.then(() -> FORGET.invoke(log, reader), (Boolean there) -> there);
     }
 

@@ -4,16 +4,22 @@ import clojure.lang.AFn;
 import clojure.lang.IFn;
 import clojure.lang.IPersistentMap;
 import java.time.Duration;
+import java.util.AbstractCollection;
 import java.util.AbstractMap;
 import java.util.AbstractSet;
+import java.util.Arrays;
+import java.util.Collection;
 import java.util.Iterator;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
+import java.util.Spliterator;
+import java.util.Spliterators;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentMap;
 import java.util.function.BiConsumer;
 import java.util.function.BiFunction;
+import java.util.function.Function;
 import java.util.function.Predicate;
 
 /**
@@ -99,10 +105,10 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
         private V after;
         private boolean done;
 
-        Edit(Object key, Predicate<V> condition, BiFunction<String, V, V> change) {
-            this.key = (String) Objects.requireNonNull(key);
+        Edit(String key, Predicate<V> condition, BiFunction<String, V, V> change) {
+            this.key = key;
             this.condition = condition;
-            this.change = Objects.requireNonNull(change);
+            this.change = change;
         }
 
         @Override
@@ -117,18 +123,17 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
             if (after == null) {
                 return before == null ? entries : entries.without(key);
             }
-            return entries.assoc(key, codec.encode(after));
+            return entries.assoc(key, Bytes.write(codec, after));
         }
     }
 
-    private Edit edit(Object key, Predicate<V> condition, BiFunction<String, V, V> change) {
+    private Edit edit(String key, Predicate<V> condition, BiFunction<String, V, V> change) {
         Edit edit = new Edit(key, condition, change);
         view.swap(edit);
         return edit;
     }
 
-    private Edit set(Object key, Predicate<V> condition, V value) {
-        Objects.requireNonNull(value);
+    private Edit set(String key, Predicate<V> condition, V value) {
         return edit(key, condition, (name, present) -> value);
     }
 
@@ -148,21 +153,141 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
         return view.get().containsKey(key);
     }
 
-    /** The entries at this moment. Removing one from the set, or by its iterator, removes it from the map. */
+    @Override
+    public int size() {
+        return view.get().size();
+    }
+
+    /** Compares arrays by their elements. */
+    @Override
+    public boolean containsValue(Object value) {
+        return view.get().values().stream().anyMatch(present -> Objects.deepEquals(present, value));
+    }
+
+    /** Follows the map, and changes it; each iterator and stream has the entries of one moment. */
     @Override
     public Set<Entry<String, V>> entrySet() {
-        Set<Entry<String, V>> now = view.get().entrySet();
-        return new AbstractSet<>() {
+        return new Part<>(entry -> new Writing(entry.getKey(), entry.getValue())) {
             @Override
-            public int size() {
-                return now.size();
+            public boolean contains(Object element) {
+                return element instanceof Entry<?, ?> entry && entry.getValue() != null && Objects.deepEquals(get(entry.getKey()), entry.getValue());
             }
 
             @Override
-            public Iterator<Entry<String, V>> iterator() {
-                return new Removing<>(now.iterator(), entry -> SharedMap.this.remove(entry.getKey()));
+            public boolean remove(Object element) {
+                return element instanceof Entry<?, ?> entry && SharedMap.this.remove(entry.getKey(), entry.getValue());
+            }
+
+            @Override
+            public boolean removeIf(Predicate<? super Entry<String, V>> condition) {
+                return removeWhere(condition);
             }
         };
+    }
+
+    /** Follows the map, and changes it, like {@link #entrySet}. */
+    @Override
+    public Set<String> keySet() {
+        return new Part<>(Entry::getKey) {
+            @Override
+            public boolean contains(Object key) {
+                return containsKey(key);
+            }
+
+            @Override
+            public boolean remove(Object key) {
+                return SharedMap.this.remove(key) != null;
+            }
+        };
+    }
+
+    /** Follows the map, and changes it, like {@link #entrySet}. */
+    @Override
+    public Collection<V> values() {
+        Collection<V> all = super.values();
+        return new AbstractCollection<>() {
+            @Override
+            public int size() {
+                return all.size();
+            }
+
+            @Override
+            public Iterator<V> iterator() {
+                return all.iterator();
+            }
+
+            @Override
+            public Spliterator<V> spliterator() {
+                return view.get().values().spliterator();
+            }
+
+            @Override
+            public boolean contains(Object value) {
+                return containsValue(value);
+            }
+
+            @Override
+            public boolean remove(Object value) {
+                return entrySet().stream().anyMatch(entry -> Objects.deepEquals(entry.getValue(), value) && SharedMap.this.remove(entry.getKey(), value));
+            }
+
+            @Override
+            public boolean removeIf(Predicate<? super V> condition) {
+                return removeWhere(entry -> condition.test(entry.getValue()));
+            }
+        };
+    }
+
+    /** Spares an entry that somebody has changed since it was tested. Compares bytes, for values need not have an {@code equals}. */
+    private boolean removeWhere(Predicate<? super Entry<String, V>> condition) {
+        boolean removed = false;
+        for (Entry<String, V> entry : view.get().entrySet()) {
+            if (condition.test(entry)) {
+                byte[] tested = Bytes.write(codec, entry.getValue());
+                removed |= edit(entry.getKey(), present -> Arrays.equals(tested, Bytes.write(codec, present)), (name, present) -> null).done;
+            }
+        }
+        return removed;
+    }
+
+    /** The keys or the entries. */
+    private abstract class Part<E> extends AbstractSet<E> {
+        private final Function<Entry<String, V>, E> element;
+
+        Part(Function<Entry<String, V>, E> element) {
+            this.element = element;
+        }
+
+        @Override
+        public int size() {
+            return SharedMap.this.size();
+        }
+
+        @Override
+        public Iterator<E> iterator() {
+            return new Removing<>(view.get().entrySet().iterator(), element, entry -> SharedMap.this.remove(entry.getKey()));
+        }
+
+        /** The inherited one takes size and elements from different moments. */
+        @Override
+        public Spliterator<E> spliterator() {
+            return Spliterators.spliteratorUnknownSize(iterator(), Spliterator.DISTINCT | Spliterator.NONNULL);
+        }
+    }
+
+    /** An entry whose {@code setValue} changes the map. */
+    private final class Writing extends SimpleEntry<String, V> {
+        private static final long serialVersionUID = 1;
+
+        Writing(String key, V value) {
+            super(key, value);
+        }
+
+        @Override
+        public V setValue(V value) {
+            put(getKey(), value);
+            return super.setValue(value);
+        }
     }
 
     /**
@@ -172,6 +297,7 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
      * @return the entries of that moment
      */
     public Map<String, V> current(Duration time) {
+        Args.given(time, "time");
         return view.current(time);
     }
 
@@ -181,7 +307,7 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
      * @param listener gets all entries before and after; what it throws is logged
      * @return closing it ends the calls
      */
-    public Registration watch(BiConsumer<Map<String, V>, Map<String, V>> listener) {
+    public Watch watch(BiConsumer<Map<String, V>, Map<String, V>> listener) {
         return view.watch(listener);
     }
 
@@ -200,32 +326,40 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
 
     @Override
     public V put(String key, V value) {
+        Args.given(key, "key");
+        Args.given(value, "value");
         return set(key, SharedMap::always, value).before;
     }
 
     @Override
     public V remove(Object key) {
-        return edit(key, SharedMap::always, (name, present) -> null).before;
+        return key instanceof String text ? edit(text, SharedMap::always, (name, present) -> null).before : null;
     }
 
     @Override
     public V putIfAbsent(String key, V value) {
+        Args.given(key, "key");
+        Args.given(value, "value");
         return set(key, Objects::isNull, value).before;
     }
 
     @Override
     public boolean remove(Object key, Object value) {
-        return edit(key, present -> present != null && Objects.deepEquals(present, value), (name, present) -> null).done;
+        return key instanceof String text && edit(text, present -> present != null && Objects.deepEquals(present, value), (name, present) -> null).done;
     }
 
     @Override
     public boolean replace(String key, V expected, V value) {
-        Objects.requireNonNull(expected);
+        Args.given(key, "key");
+        Args.given(expected, "expected");
+        Args.given(value, "value");
         return set(key, present -> Objects.deepEquals(present, expected), value).done;
     }
 
     @Override
     public V replace(String key, V value) {
+        Args.given(key, "key");
+        Args.given(value, "value");
         return set(key, Objects::nonNull, value).before;
     }
 
@@ -236,6 +370,8 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
      */
     @Override
     public V compute(String key, BiFunction<? super String, ? super V, ? extends V> change) {
+        Args.given(key, "key");
+        Args.given(change, "change");
         return edit(key, SharedMap::always, change::apply).after;
     }
 
@@ -243,19 +379,25 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
 
     @Override
     public V computeIfPresent(String key, BiFunction<? super String, ? super V, ? extends V> change) {
+        Args.given(key, "key");
+        Args.given(change, "change");
         return edit(key, Objects::nonNull, change::apply).after;
     }
 
     @Override
     public V merge(String key, V value, BiFunction<? super V, ? super V, ? extends V> change) {
-        Objects.requireNonNull(value);
+        Args.given(key, "key");
+        Args.given(value, "value");
+        Args.given(change, "change");
         return edit(key, SharedMap::always, (name, present) -> present == null ? value : change.apply(present, value)).after;
     }
 
     /** Replaces one value after the other. */
     @Override
     public void replaceAll(BiFunction<? super String, ? super V, ? extends V> change) {
-        keySet().forEach(key -> computeIfPresent(key, change));
+        Args.given(change, "change");
+        keySet().forEach(key -> computeIfPresent(key, (name, present) ->
+                Objects.requireNonNull(change.apply(name, present), "The function of replaceAll returned null; use remove to remove a key.")));
     }
 
     /** Removes all entries. */
@@ -272,8 +414,11 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
      * @return the value before, or null, when a majority has the change on disk
      */
     public CompletableFuture<V> putAsync(String key, V value) {
-        Objects.requireNonNull(value);
-        return editAsync(key, (name, present) -> value).thenApply(edit -> edit.before);
+        Args.given(key, "key");
+        Args.given(value, "value");
+        // A copy, for the edit may run after the caller has changed it.
+        V copy = Bytes.read(codec, Bytes.write(codec, value));
+        return editAsync(key, (name, present) -> copy).thenApply(edit -> edit.before);
     }
 
     /**
@@ -283,6 +428,7 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
      * @return the value before, or null, when a majority has the change on disk
      */
     public CompletableFuture<V> removeAsync(String key) {
+        Args.given(key, "key");
         return editAsync(key, (name, present) -> null).thenApply(edit -> edit.before);
     }
 
@@ -294,6 +440,8 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
      * @return the new value, or null, when a majority has the change on disk
      */
     public CompletableFuture<V> computeAsync(String key, BiFunction<String, V, V> change) {
+        Args.given(key, "key");
+        Args.given(change, "change");
         return editAsync(key, change).thenApply(edit -> edit.after);
     }
 

@@ -5,10 +5,11 @@ import clojure.lang.IPersistentSet;
 import java.time.Duration;
 import java.util.AbstractSet;
 import java.util.Iterator;
-import java.util.Objects;
 import java.util.Set;
+import java.util.Spliterator;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.BiConsumer;
+import java.util.function.Function;
 import java.util.function.Predicate;
 import java.util.stream.Collectors;
 
@@ -48,7 +49,13 @@ public final class SharedSet extends AbstractSet<String> implements AutoCloseabl
     /** The elements at this moment. Removing one by the iterator removes it from the set. */
     @Override
     public Iterator<String> iterator() {
-        return new Removing<>(view.get().iterator(), this::remove);
+        return new Removing<>(view.get().iterator(), Function.identity(), this::remove);
+    }
+
+    /** The elements at this moment. */
+    @Override
+    public Spliterator<String> spliterator() {
+        return view.get().spliterator();
     }
 
     /**
@@ -58,6 +65,7 @@ public final class SharedSet extends AbstractSet<String> implements AutoCloseabl
      * @return the elements of that moment
      */
     public Set<String> current(Duration time) {
+        Args.given(time, "time");
         return view.current(time);
     }
 
@@ -67,7 +75,7 @@ public final class SharedSet extends AbstractSet<String> implements AutoCloseabl
      * @param listener gets all elements before and after; what it throws is logged
      * @return closing it ends the calls
      */
-    public Registration watch(BiConsumer<Set<String>, Set<String>> listener) {
+    public Watch watch(BiConsumer<Set<String>, Set<String>> listener) {
         return view.watch(listener);
     }
 
@@ -89,7 +97,7 @@ public final class SharedSet extends AbstractSet<String> implements AutoCloseabl
 
     @Override
     public boolean remove(Object element) {
-        return Clj.waitFor(removeAsync((String) element));
+        return element instanceof String text && Clj.waitFor(removeAsync(text));
     }
 
     /** Removes all elements. */
@@ -105,7 +113,7 @@ public final class SharedSet extends AbstractSet<String> implements AutoCloseabl
      * @return whether the set lacked it, when a majority has the change on disk
      */
     public CompletableFuture<Boolean> addAsync(String element) {
-        Objects.requireNonNull(element);
+        Args.given(element, "element");
         boolean[] there = new boolean[1];
         return view.send(Clj.fn(set -> {
             there[0] = ((IPersistentSet) set).contains(element);
@@ -120,6 +128,7 @@ public final class SharedSet extends AbstractSet<String> implements AutoCloseabl
      * @return whether the set had it, when a majority has the change on disk
      */
     public CompletableFuture<Boolean> removeAsync(String element) {
+        Args.given(element, "element");
         boolean[] there = new boolean[1];
         return view.send(Clj.fn(set -> {
             there[0] = ((IPersistentSet) set).contains(element);

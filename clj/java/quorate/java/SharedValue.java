@@ -35,6 +35,7 @@ public final class SharedValue<T> extends View<T> {
      */
     @Override
     public T current(Duration time) {
+        Args.given(time, "time");
         return super.current(time);
     }
 
@@ -56,6 +57,7 @@ public final class SharedValue<T> extends View<T> {
      * @return the new value, when a majority has it on disk
      */
     public CompletableFuture<T> update(UnaryOperator<T> change) {
+        Args.given(change, "change");
         return send(Clj.fn(before -> Bytes.write(codec, change.apply(Bytes.read(codec, before)))), after -> Bytes.read(codec, after));
     }
 
@@ -68,7 +70,9 @@ public final class SharedValue<T> extends View<T> {
      */
     public CompletableFuture<Boolean> compareAndSet(T expected, T value) {
         byte[] bytes = Bytes.write(codec, value);
-        return sendIf(present -> Objects.deepEquals(expected, Bytes.read(codec, present)), bytes);
+        // A copy, for the comparison may come after the caller has changed it.
+        T wanted = Bytes.read(codec, Bytes.write(codec, expected));
+        return sendIf(present -> Objects.deepEquals(wanted, Bytes.read(codec, present)), bytes);
     }
 
     /**

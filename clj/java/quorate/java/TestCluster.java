@@ -60,6 +60,7 @@ public final class TestCluster<N> implements AutoCloseable {
      * @return the cluster; close it
      */
     public static <N> TestCluster<N> start(int servers, Function<String, ServerOptions<N, ?>> settings) {
+        Args.given(settings, "settings");
         Map<String, ServerOptions<N, ?>> last = new ConcurrentHashMap<>();
         Object cluster = Clj.call(() -> CLUSTER.invoke((long) servers, Clj.fn(name -> {
             ServerOptions<N, ?> own = settings.apply((String) name);
@@ -87,6 +88,7 @@ public final class TestCluster<N> implements AutoCloseable {
      * @throws IllegalStateException after {@link #kill}
      */
     public N node(String server) {
+        Args.given(server, "server");
         Object node = Clj.call(() -> NODE.invoke(cluster, server));
         if (node == null) {
             throw new IllegalStateException("The server " + server + " was killed; restart it first.");
@@ -118,6 +120,7 @@ public final class TestCluster<N> implements AutoCloseable {
      * @param server its name
      */
     public void kill(String server) {
+        Args.given(server, "server");
         Clj.call(() -> KILL.invoke(cluster, server));
     }
 
@@ -128,6 +131,7 @@ public final class TestCluster<N> implements AutoCloseable {
      * @return what runs on it now
      */
     public N restart(String server) {
+        Args.given(server, "server");
         Clj.call(() -> RESTART.invoke(cluster, server));
         return node(server);
     }
@@ -138,6 +142,7 @@ public final class TestCluster<N> implements AutoCloseable {
      * @param servers their names
      */
     public void partition(String... servers) {
+        Args.given(servers, "servers");
         Clj.call(() -> PARTITION.invoke(cluster, List.of(servers)));
     }
 
@@ -152,6 +157,7 @@ public final class TestCluster<N> implements AutoCloseable {
      * @param server its name
      */
     public void pause(String server) {
+        Args.given(server, "server");
         Clj.call(() -> PAUSE.invoke(cluster, server));
     }
 
@@ -161,6 +167,7 @@ public final class TestCluster<N> implements AutoCloseable {
      * @param server its name
      */
     public void resume(String server) {
+        Args.given(server, "server");
         Clj.call(() -> RESUME.invoke(cluster, server));
     }
 

@@ -23,6 +23,11 @@ public final class Txn {
     /** A transaction without conditions and writes. */
     public Txn() {}
 
+    /** For one that is sent at once, and so needs no copy of the value. */
+    static Txn putting(String key, byte[] value) {
+        return new Txn().write(Clj.key("put"), key, value);
+    }
+
     private Txn guard(Object... guard) {
         guards = guards.cons(RT.vector(guard));
         return this;
@@ -40,6 +45,7 @@ public final class Txn {
      * @return this
      */
     public Txn ifExists(String key) {
+        Args.given(key, "key");
         return guard(Clj.key("exists"), key);
     }
 
@@ -50,18 +56,21 @@ public final class Txn {
      * @return this
      */
     public Txn ifAbsent(String key) {
+        Args.given(key, "key");
         return guard(Clj.key("absent"), key);
     }
 
     /**
-     * Only if the key has this value.
+     * Only if the key has this value. Never holds for a counter; use {@link #ifRevision} there.
      *
      * @param key the key
      * @param value the value
      * @return this
      */
     public Txn ifValue(String key, byte[] value) {
-        return guard(Clj.key("value"), key, value);
+        Args.given(key, "key");
+        Args.given(value, "value");
+        return guard(Clj.key("value"), key, value.clone());
     }
 
     /**
@@ -72,7 +81,8 @@ public final class Txn {
      * @return this
      */
     public Txn ifRevision(String key, long revision) {
-        return guard(Clj.key("mod-revision"), key, revision);
+        Args.given(key, "key");
+        return guard(Clj.key("mod-revision"), key, Args.revision(revision));
     }
 
     /**
@@ -83,7 +93,9 @@ public final class Txn {
      * @return this
      */
     public Txn put(String key, byte[] value) {
-        return write(Clj.key("put"), key, value);
+        Args.given(key, "key");
+        Args.given(value, "value");
+        return write(Clj.key("put"), key, value.clone());
     }
 
     /**
@@ -93,6 +105,7 @@ public final class Txn {
      * @return this
      */
     public Txn delete(String key) {
+        Args.given(key, "key");
         return write(Clj.key("delete"), key);
     }
 
@@ -103,6 +116,10 @@ public final class Txn {
      * @return this
      */
     public Txn whileHeld(Grant held) {
+        Args.given(held, "held");
+        if (grant != null && grant.inner() != held.inner()) {
+            throw QuorateException.invalid("A transaction can depend on only one lock; call whileHeld once.");
+        }
         grant = held;
         return this;
     }

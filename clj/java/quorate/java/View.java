@@ -7,6 +7,7 @@ import clojure.lang.IFn;
 import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.BiConsumer;
 import java.util.function.Function;
 import java.util.function.Predicate;
@@ -35,7 +36,7 @@ public class View<T> implements AutoCloseable {
     }
 
     /**
-     * The value as this program knows it, with everything that this program has written. What others wrote arrives a moment later.
+     * The value as this program knows it, with everything that this program has written. What others wrote arrives a moment later. After the store is closed, the last value.
      *
      * @return do not change it
      */
@@ -54,16 +55,23 @@ public class View<T> implements AutoCloseable {
      * @param listener gets the value before and after; what it throws is logged
      * @return closing it ends the calls
      */
-    public Registration watch(BiConsumer<T, T> listener) {
+    public Watch watch(BiConsumer<T, T> listener) {
+        Args.given(listener, "listener");
         Object key = new Object();
+        AtomicBoolean closed = new AtomicBoolean();
         Clj.call(() -> ADD_WATCH.invoke(ref, key, new AFn() {
             @Override
             public Object invoke(Object name, Object changed, Object before, Object after) {
-                listener.accept(read.apply(before), read.apply(after));
+                if (!closed.get()) {
+                    listener.accept(read.apply(before), read.apply(after));
+                }
                 return null;
             }
         }));
-        return () -> Clj.call(() -> REMOVE_WATCH.invoke(ref, key));
+        return () -> {
+            closed.set(true);
+            Clj.call(() -> REMOVE_WATCH.invoke(ref, key));
+        };
     }
 
     /**
@@ -75,8 +83,10 @@ public class View<T> implements AutoCloseable {
      * @throws QuorateException if the thread is interrupted, or the store closed
      */
     public boolean await(Predicate<T> condition, Duration time) {
+        Args.given(condition, "condition");
+        Args.given(time, "time");
         Object late = new Object();
-        return late != Clj.call(() -> WAIT_FOR.invoke(ref, Clj.fn(value -> condition.test(read.apply(value))), time.toMillis(), late));
+        return late != Clj.call(() -> WAIT_FOR.invoke(ref, Clj.fn(value -> condition.test(read.apply(value))), Args.waitMillis(time), late));
     }
 
     /** Ends the watches, and what else keeps it up to date. The data stays. */
@@ -88,9 +98,10 @@ public class View<T> implements AutoCloseable {
     /** The value that the cluster has now. */
     T current(Duration time) {
         Object late = new Object();
-        Object found = Clj.call(() -> ((IBlockingDeref) ref).deref(time.toMillis(), late));
+        long millis = Args.requestMillis(time);
+        Object found = Clj.call(() -> ((IBlockingDeref) ref).deref(millis, late));
         if (found == late) {
-            throw QuorateException.unavailable("The cluster did not answer within " + time.toMillis() + " ms. get() has the last value that this program knew.");
+            throw QuorateException.unavailable("The cluster did not answer within " + millis + " ms. get() has the last value that this program knew.");
         }
         return read.apply(found);
     }
@@ -143,6 +154,7 @@ public class View<T> implements AutoCloseable {
 
     /** Removes all data. */
     CompletableFuture<Void> deleted() {
+        Transactions.outside("clear or delete");
         return Clj.then(() -> DELETE.invoke(ref), done -> null);
     }
 }

@@ -1,0 +1,60 @@
+package quorate.java;
+
+import java.time.Duration;
+
+/** Checks of arguments. Clojure would take null for a key, or for an option that is absent, and its refusals name keywords. */
+final class Args {
+    /** As good as for ever, and its nanoseconds still fit into a long. */
+    private static final Duration LONGEST = Duration.ofDays(36_525);
+
+    /** The longest that the engine waits for a request. */
+    private static final long DAY_MS = 86_400_000;
+
+    private Args() {}
+
+    static void given(Object argument, String name) {
+        if (argument == null) {
+            throw new NullPointerException("The argument '" + name + "' cannot be null; pass a value.");
+        }
+    }
+
+    static long atLeast(long least, long n, String what) {
+        if (n < least) {
+            throw QuorateException.invalid(what + " must be " + least + " or more, not " + n + ".");
+        }
+        return n;
+    }
+
+    /** The revision of a key, for a condition. */
+    static long revision(long revision) {
+        if (revision < 1) {
+            throw QuorateException.invalid("No key has the revision " + revision + "; pass that of an Entry, or use ifAbsent.");
+        }
+        return revision;
+    }
+
+    /** Milliseconds, rounded up so that nothing ends early. */
+    static long millis(Duration time) {
+        if (time.isNegative()) {
+            throw QuorateException.invalid("This duration must be zero or more, not " + time + ".");
+        }
+        return (time.compareTo(LONGEST) > 0 ? LONGEST : time).plusNanos(999_999).toMillis();
+    }
+
+    static long positiveMillis(Duration time) {
+        if (time.isNegative() || time.isZero()) {
+            throw QuorateException.invalid("This duration must be more than zero, not " + time + ".");
+        }
+        return millis(time);
+    }
+
+    /** For a wait that may be over already, as the rest of a deadline is. */
+    static long waitMillis(Duration time) {
+        return time.isNegative() ? 0 : millis(time);
+    }
+
+    /** For one request to the cluster. */
+    static long requestMillis(Duration time) {
+        return Math.min(DAY_MS, positiveMillis(time));
+    }
+}
