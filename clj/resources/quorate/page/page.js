@@ -3,6 +3,9 @@
 const clusterEvery = 2000;
 const trendsEvery = 4000;
 const keysPerPage = 100;
+const newsWithin = 10000;
+const answerWithin = 90000; // replacing a member may take a minute
+const diskFull = 0.9;
 
 const at = id => document.getElementById(id);
 
@@ -17,44 +20,85 @@ function make(tag, properties = {}, ...children) {
   return element;
 }
 
+/** Makes the children of `parent` like these and touches only what differs, so that focus, selection and a screen reader's place stay. */
+function fill(parent, children) {
+  // A button never becomes that of another server or action.
+  const identity = node => `${node.nodeName} ${node.dataset?.id}`;
+  const spare = [...parent.childNodes];
+  const nodes = children.map(child => {
+    const i = spare.findIndex(node => identity(node) === identity(child));
+    if (i < 0) return child;
+    const [node] = spare.splice(i, 1);
+    if (node.isEqualNode(child)) return node;
+    if (node instanceof Text) return Object.assign(node, { data: child.data });
+    for (const name of node.getAttributeNames()) if (!child.hasAttribute(name)) node.removeAttribute(name);
+    for (const { name, value } of child.attributes) node.setAttribute(name, value);
+    fill(node, [...child.childNodes]);
+    return node;
+  });
+  for (const node of spare) node.remove();
+  nodes.forEach((node, i) => { if (parent.childNodes[i] !== node) parent.insertBefore(node, parent.childNodes[i] ?? null); });
+}
+
+const say = (id, text) => fill(at(id), [new Text(text)]);
+
 // --- requests
+
+const turns = {};
+
+/** Takes over a part of the page. The function returned tells whether nothing has done so since: otherwise an answer comes too late. */
+function turn(part) {
+  const mine = turns[part] = {};
+  return () => turns[part] === mine;
+}
 
 const tokenKey = 'quorate-token';
 
 /** The response; throws an Error with the server's sentence when it refuses. */
-async function ask(method, path, { headers = {}, body } = {}) {
+async function ask(method, path, { headers = {}, body, signal = AbortSignal.timeout(answerWithin) } = {}) {
   const token = sessionStorage.getItem(tokenKey);
   const response = await fetch(path, {
-    method, body, cache: 'no-store',
+    method, body, signal, cache: 'no-store',
     headers: { ...(token ? { Authorization: `Bearer ${token}` } : {}), Accept: 'application/json', ...headers },
+  }).catch(() => {
+    throw new Error(method === 'GET' ? 'This server does not answer; try the page of another one.'
+      : 'This server does not answer, but the change may have been made; look before you repeat it.');
   });
   if (response.ok) return response;
-  if (response.status === 401) at('access').hidden = false;
+  if (response.status === 401 && token === sessionStorage.getItem(tokenKey)) at('access').hidden = false;
   const text = await response.text();
   let sentence = text;
   try { sentence = JSON.parse(text).error ?? text; } catch { /* it is plain text */ }
   throw Object.assign(new Error(sentence.trim() || `The server answered ${response.status}.`), { status: response.status });
 }
 
-const read = async path => (await ask('GET', path)).json();
+const read = async (path, options) => (await ask('GET', path, options)).json();
+const news = path => read(path, { signal: AbortSignal.timeout(newsWithin) });
+
+let attempts = 0;
 
 /** Runs an action of the user, and shows why it failed. */
 async function attempt(action) {
   at('message').hidden = true;
+  document.body.toggleAttribute('data-busy', ++attempts > 0);
   try {
     return await action();
   } catch (error) {
     at('message').textContent = error.message;
     at('message').hidden = false;
+  } finally {
+    document.body.toggleAttribute('data-busy', --attempts > 0);
   }
 }
 
 /** Asks for a yes, and for one of the `choices` if there are any. Returns true, or the choice; false for a no. */
 function sure(question, choices = []) {
   const dialog = at('sure');
+  // One yes must not answer two questions.
+  if (dialog.open) return false;
   at('question').textContent = question;
-  at('choices').hidden = !choices.length;
-  at('choice').replaceChildren(...choices.map(choice => make('option', {}, choice)));
+  at('choices').hidden = at('choice').disabled = !choices.length;
+  at('choice').replaceChildren(make('option', { value: '' }, 'Choose one'), ...choices.map(choice => make('option', {}, choice)));
   dialog.returnValue = 'no';
   dialog.showModal();
   return new Promise(resolve => dialog.addEventListener('close',
@@ -65,6 +109,9 @@ function sure(question, choices = []) {
 
 const ms = us => us === undefined || us === null ? '–' : `${(us / 1000).toFixed(us < 10000 ? 1 : 0)} ms`;
 const number = n => n.toLocaleString('en');
+const time = ms => new Date(ms).toDateString() === new Date().toDateString() ? new Date(ms).toLocaleTimeString() : new Date(ms).toLocaleString();
+
+let members = [];
 
 async function change(question, method, path) {
   if (question && !await sure(question)) return;
@@ -72,72 +119,87 @@ async function change(question, method, path) {
     try {
       await ask(method, path);
     } catch (error) {
-      if (error.status !== 409 || !error.message.includes('force=true') || !await sure(`${error.message} Do it anyway?`)) throw error;
+      if (error.status !== 409 || !error.message.includes('force=true')) throw error;
+      error.message = error.message.replace(/; add \?force=true.*/, '; start the silent servers first.');
+      if (!await sure(`${error.message} Do it anyway?`)) throw error;
       await ask(method, path + (path.includes('?') ? '&' : '?') + 'force=true');
     }
     await showCluster();
   });
 }
 
-async function replacement(members, dead) {
-  const others = members.filter(({ name, reachable }) => reachable && name !== dead).map(({ name }) => name).reverse();
+async function replacement(dead) {
+  const others = members.filter(({ name, reachable }) => reachable && name !== dead).map(({ name }) => name);
   const by = await sure(`Which server takes the place of ${dead}? It must have joined; ${dead} is removed.`, others);
   if (by) await change(null, 'POST', `/_members/${encodeURIComponent(dead)}/replace?by=${encodeURIComponent(by)}`);
 }
 
-function actions(members, { name, reachable, status }, leader) {
+function actions({ name, reachable, status }, leader) {
   const path = `/_members/${encodeURIComponent(name)}`;
-  const button = (text, onclick) => make('button', { type: 'button', onclick, 'aria-label': `${text} ${name}` }, text);
+  const button = (text, onclick) => make('button', { type: 'button', onclick, 'data-id': text, 'aria-label': `${text} ${name}` }, text);
   const all = [];
   if (reachable && name !== leader && status?.role === 'follower') all.push(button('Lead', () => change(`Make ${name} the leader?`, 'POST', `${path}/lead`)));
-  if (!reachable) all.push(button('Replace', () => replacement(members, name)));
+  if (!reachable) all.push(button('Replace', () => replacement(name)));
   if (members.length > 1) all.push(button('Remove', () => change(`Take ${name} out of the cluster?`, 'DELETE', path)));
   return all;
 }
 
-function row(members, member, leader, last) {
-  const { name, url, reachable, status } = member;
-  const role = !reachable ? 'no answer' : status?.role ?? 'starting';
+function row(member, leader, last) {
+  const { name, url, reachable, status, outside } = member;
+  const role = !reachable ? 'no answer' : outside ? 'no member' : status?.role ?? 'starting';
   const behind = status && last !== undefined ? Math.max(0, last - (status.applied_log_index ?? 0)) : undefined;
   const trips = (status?.peers ?? []).map(peer => peer.round_trip_us).filter(us => us !== null && us !== undefined);
-  return make('tr', {},
+  return make('tr', { 'data-id': name },
     make('th', { scope: 'row' }, url ? make('a', { href: url }, name) : name),
     make('td', { className: !reachable ? 'bad' : name === leader ? 'good' : '' }, role),
-    make('td', {}, behind === undefined ? '–' : number(behind)),
-    make('td', {}, ms(status?.fsync?.mean_us)),
-    make('td', {}, trips.length ? ms(Math.max(...trips)) : '–'),
-    make('td', {}, ...actions(members, member, leader)));
+    make('td', { 'data-label': 'Behind' }, behind === undefined || outside ? '–' : number(behind)),
+    make('td', { 'data-label': 'Disk' }, status?.disk ? `${(status.disk.free_bytes / 2 ** 30).toFixed(1)} GiB free` : '–'),
+    make('td', { 'data-label': 'Log sync' }, ms(status?.fsync?.last_us)),
+    make('td', { 'data-label': 'Round trip' }, trips.length ? ms(Math.max(...trips)) : '–'),
+    make('td', {}, ...outside ? [] : actions(member, leader)));
 }
 
-/** Replaces the children unless somebody is using one of them with the keyboard and nothing changed. */
-function fill(parent, children) {
-  const text = children.map(child => child.textContent).join('\n');
-  if (parent.dataset.shown === text) return;
-  const focused = [...parent.querySelectorAll('button, a')].indexOf(document.activeElement);
-  parent.replaceChildren(...children);
-  parent.dataset.shown = text;
-  if (focused >= 0) parent.querySelectorAll('button, a')[focused]?.focus();
+function problemsOf({ name, status }) {
+  const used = status?.disk ? 1 - status.disk.free_bytes / status.disk.total_bytes : 0;
+  return [status?.problem, status?.waiting_for, used >= diskFull && `Its disk is ${Math.round(used * 100)} % full; free some space.`]
+    .filter(Boolean).map(problem => `${name}: ${problem}`)
+    .concat((status?.diverged ?? []).map(({ server }) => `${server}: Its state differs from the majority's; replace its data.`));
 }
 
-let keysShown = false;
+function joinCommand() {
+  const known = members.filter(({ url }) => url);
+  const local = known.every(({ url }) => /^https?:..(localhost:|127\.|\[::1\])/.test(url));
+  const trust = known[0]?.url.startsWith('https:') ? ' --https --tls-cert FILE --tls-key FILE --tls-ca FILE' : local ? '' : ' --insecure';
+  return `quorate serve --name NAME${local ? '' : ' --host HOST'} --port PORT${trust} --join --cluster ${known.map(m => `${m.name}=${m.url}`).join(',')}`;
+}
+
+function summarize(text, well) {
+  say('summary', text);
+  at('summary').className = well ? 'good' : 'bad';
+  document.title = `${well ? '' : '(!) '}${heard ? `${heard.name} – ` : ''}Quorate`;
+}
+
+let heard;
 
 async function showCluster() {
-  const { name, leader, members } = await read('/_cluster');
-  const leading = members.find(member => member.name === leader);
+  const current = turn('cluster');
+  const { name, leader, members: servers, error } = await news('/_cluster').catch(error => ({ error }));
+  if (!current()) return;
+  document.body.classList.toggle('stale', !!error);
+  if (error) return summarize(error.message + (heard ? ` What you see is from ${time(heard.at)}.` : ''), false);
+  heard = { name, at: Date.now() };
+  const statusOf = wanted => servers.find(server => server.name === wanted)?.status;
+  const listed = statusOf(name)?.members ?? [];
+  for (const server of servers) server.outside = listed.length > 0 && !listed.some(member => member.name === server.name);
+  members = servers.filter(server => !server.outside);
   const answering = members.filter(member => member.reachable).length;
-  at('summary').textContent = leader
-    ? `${name}: ${answering} of ${members.length} servers answer, ${leader} leads.`
-    : `${name}: there is no leader, so nothing can be written. ${answering} of ${members.length} servers answer.`;
-  at('summary').className = leader && answering === members.length ? 'good' : 'bad';
-  document.title = `${leader ? '' : '(!) '}${name} – Quorate`;
-  fill(at('members'), members.map(member => row(members, member, leader, leading?.status?.last_log_index)));
-  fill(at('problems'), members.flatMap(({ name, status }) =>
-    [status?.problem, status?.waiting_for].filter(Boolean).map(problem => make('li', {}, `${name}: ${problem}`))));
-  at('join').textContent = `quorate serve --name NAME --port 3000 --join true --cluster ${members.filter(m => m.url).map(m => `${m.name}=${m.url}`).join(',')}`;
-  if (!keysShown) {
-    keysShown = true;
-    await find();
-  }
+  const problems = [...new Set(servers.flatMap(problemsOf))];
+  summarize(`${name}: ${answering} of ${members.length} servers answer, ${leader ? `${leader} leads` : 'none leads, so nothing can be written here'}.`
+    + (problems.length ? ` Problems: ${problems.length}.` : ''), leader && answering === members.length && !problems.length);
+  fill(at('members'), servers.map(server => row(server, leader, statusOf(leader)?.last_log_index)));
+  fill(at('problems'), problems.map(problem => make('li', {}, problem)));
+  say('join', joinCommand());
+  if (listDue) find();
 }
 
 // --- plots
@@ -151,13 +213,17 @@ function svg(tag, attributes, ...children) {
   return element;
 }
 
-function line(values, most, className) {
-  const step = width / Math.max(1, values.length - 1);
+/** From a time to its place on an axis. */
+const scale = (from, to) => ms => (ms - from) / (to - from || 1) * width;
+const axis = (...labels) => make('div', { className: 'axis' }, ...labels.map(label => make('span', {}, label)));
+const mark = (x, title) => svg('line', { x1: x, x2: x, y1: 0, y2: height, class: 'election' }, svg('title', {}, title));
+
+function line(values, places, most, className) {
   let path = '', pen = 'M';
   values.forEach((value, i) => {
     if (value === null) { pen = 'M'; return; }
     // A single value is a dot.
-    path += `${pen}${(i * step).toFixed(1)} ${(height - value / most * (height - 12)).toFixed(1)}${pen === 'M' ? 'h.01' : ''}`;
+    path += `${pen}${places[i].toFixed(1)} ${(height - value / most * (height - 12)).toFixed(1)}${pen === 'M' ? 'h.01' : ''}`;
     pen = 'L';
   });
   return svg('path', { d: path, class: className });
@@ -166,96 +232,210 @@ function line(values, most, className) {
 const short = value => value >= 100 ? number(Math.round(value)) : String(Math.round(value * 100) / 100);
 
 /** `series`: [[name, values], ...], at most two. */
-function plot(title, unit, series, terms, everyMs) {
+function plot(title, unit, series, terms, times) {
   const all = series.flatMap(([, values]) => values).filter(value => value !== null);
-  const most = Math.max(...all, 0) || 1;
-  const step = width / Math.max(1, terms.length - 1);
+  const most = Math.max(...all, 0);
+  const places = times.map(scale(times[0], times.at(-1)));
   const elections = terms.flatMap((term, i) => i > 0 && term !== terms[i - 1] && term && terms[i - 1]
-    ? [svg('line', { x1: i * step, x2: i * step, y1: 0, y2: height, class: 'election' }, svg('title', {}, `Election: term ${term}`))] : []);
-  const last = values => values.findLast(value => value !== null);
+    ? [mark(places[i], `Election: term ${term}`)] : []);
+  const last = values => values.at(-1) ?? undefined;
   const legend = series.map(([name, values], i) =>
     make('span', { className: i ? 'second' : 'first' }, `${i ? '┅' : '━'} ${name}: ${last(values) === undefined ? '–' : short(last(values))} ${unit}`));
-  const minutes = Math.round(terms.length * everyMs / 60000);
   return make('figure', {},
     make('figcaption', {}, make('strong', {}, title), ...legend),
     svg('svg', { viewBox: `0 0 ${width} ${height}`, preserveAspectRatio: 'none', role: 'img',
-                 'aria-label': `${title}, last ${minutes} minutes, at most ${short(most)} ${unit}, ${elections.length} elections` },
+                 'aria-label': `${title}, since ${time(times[0])}, at most ${short(most)} ${unit}, ${elections.length} elections` },
       svg('line', { x1: 0, x2: width, y1: height - .5, y2: height - .5, class: 'grid' }),
       svg('line', { x1: 0, x2: width, y1: 12, y2: 12, class: 'grid' }),
-      ...elections, ...series.map(([, values], i) => line(values, most, i ? 'second' : 'first'))),
-    make('div', { className: 'quiet' }, `at most ${short(most)} ${unit}; ${minutes || '< 1'} min`));
+      ...elections, ...series.map(([, values], i) => line(values, places, most || 1, i ? 'second' : 'first'))),
+    axis(time(times[0]), `at most ${short(most)}`, time(times.at(-1))));
+}
+
+/** One mark for each term, with the last that is known of its election. */
+function timeLine(events, now) {
+  const elections = [...new Map(events.filter(({ event }) => event === 'election').map(event => [event.term, event])).values()];
+  const times = [now, ...events.map(event => event.time_ms)];
+  const from = Math.min(...times), to = Math.max(...times);
+  return make('figure', {},
+    make('figcaption', {}, make('strong', {}, `Elections: ${elections.length}`)),
+    svg('svg', { viewBox: `0 0 ${width} ${height}`, preserveAspectRatio: 'none', role: 'img', 'aria-label': 'The elections of the list below on a time line' },
+      svg('line', { x1: 0, x2: width, y1: height / 2, y2: height / 2, class: 'grid', 'vector-effect': 'non-scaling-stroke' }),
+      ...elections.map(({ time_ms, text }) => mark(scale(from, to)(time_ms), `${time(time_ms)}: ${text}`))),
+    axis(time(from), time(to)));
 }
 
 async function showTrends() {
-  const trends = await read('/_trends');
-  const draw = (title, unit, series) => plot(title, unit, series, trends.term, trends.every_ms);
-  at('plots').replaceChildren(
-    draw('Requests', 'a second', [['writes', trends.writes], ['reads', trends.reads]]),
+  const [trends, { events }] = await Promise.all([news('/_trends'), news('/_explain')]);
+  fill(at('events'), events.map(({ time_ms, term, text }) => make('li', { 'data-id': time_ms },
+    make('time', { dateTime: new Date(time_ms).toISOString() }, `${time(time_ms)} · term ${term} · `), text)).reverse());
+  if (!trends.time_ms?.length) return;
+  const draw = (title, unit, series) => plot(title, unit, series, trends.term, trends.time_ms);
+  fill(at('plots'), [
+    draw('Requests a second', '', [['writes', trends.writes], ['reads', trends.reads]]),
     draw('Time to answer', 'ms', [['writes', trends.write_ms], ['reads', trends.read_ms]]),
-    draw('Log sync', 'ms', [['mean', trends.sync_ms]]));
-  const { events } = await read('/_explain');
-  fill(at('events'), events.reverse().map(({ time_ms, term, text }) =>
-    make('li', {}, make('time', { dateTime: new Date(time_ms).toISOString() }, `${new Date(time_ms).toLocaleTimeString()} · term ${term} `), text)));
+    draw('Log sync', 'ms', [['time', trends.sync_ms]])]);
+  fill(at('elections'), [timeLine(events, trends.time_ms.at(-1))]);
+}
+
+// --- values
+
+const utf8 = text => new TextEncoder().encode(text);
+const toBase64 = bytes => btoa(Array.from(bytes, byte => String.fromCharCode(byte)).join(''));
+
+function fromBase64(text) {
+  try {
+    return Uint8Array.from(atob(text), letter => letter.charCodeAt(0));
+  } catch {
+    throw new Error('This value is no base64; correct it, or open the key again.');
+  }
+}
+
+const forms = {
+  text: { label: 'Value', bytes: utf8 },
+  crlf: { label: 'Value, with CR LF at the ends of its lines', bytes: text => utf8(text.replaceAll('\n', '\r\n')) },
+  base64: { label: 'Value, in base64 because it is no plain text', bytes: fromBase64 },
+};
+
+/** [form, text] that give these bytes back after a stay in a text area, which knows only LF. */
+function editable(bytes) {
+  try {
+    const text = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(bytes);
+    if (!/[\0\r]/.test(text)) return [forms.text, text];
+    if (!/[\0\r\n]/.test(text.replaceAll('\r\n', ''))) return [forms.crlf, text];
+  } catch { /* it is no UTF-8 */ }
+  return [forms.base64, toBase64(bytes)];
 }
 
 // --- keys
 
 const path = key => '/' + encodeURIComponent(key);
-let next, tag;
+const revisionOf = response => Number(response.headers.get('ETag').match(/\d+/));
 
-async function find(cursor) {
-  const page = await read(`/_keys?limit=${keysPerPage}&prefix=${encodeURIComponent(at('prefix').value)}${cursor ? `&cursor=${cursor}` : ''}`);
-  const items = page.keys.map(({ key, key_base64 }) =>
-    make('li', {}, key === undefined
-      ? make('span', { className: 'quiet' }, `base64 ${key_base64}`)
-      : make('button', { type: 'button', onclick: () => attempt(() => open(key)) }, key)));
-  if (!cursor) at('found').replaceChildren();
-  at('found').append(...items);
-  if (!at('found').children.length) at('found').append(make('li', { className: 'quiet' }, 'There are none.'));
-  next = page.next;
-  at('more').hidden = !next;
+/** Whether a URL can name the key. The others need a transaction, whose guard needs the right to read. */
+const fitsPath = key => !/^(\.\.?|metrics)$|^_|\0/.test(key) && path(key).length < 2000;
+
+const transact = async content =>
+  (await ask('POST', '/_txn', { headers: { 'Content-Type': 'application/json' }, body: JSON.stringify(content) })).json();
+
+async function load(key) {
+  if (fitsPath(key)) {
+    const response = await ask('GET', path(key));
+    return { revision: revisionOf(response), bytes: new Uint8Array(await response.arrayBuffer()) };
+  }
+  const { results: [found] } = await transact({ then: [{ get: key }] });
+  if (!found) throw new Error('There is no such key.');
+  return { revision: found.revision, bytes: found.base64 ? fromBase64(found.base64) : utf8(found.value) };
 }
 
-function editing(revision) {
-  tag = revision;
-  at('revision').textContent = revision ? `Revision ${revision.replaceAll('"', '')}. It is saved only if nobody has changed it since.` : 'A new key';
-  at('delete').disabled = !revision;
-  for (const button of at('found').querySelectorAll('button')) button.setAttribute('aria-current', revision !== undefined && button.textContent === at('key').value);
+/** Writes the bytes, or deletes without any, if the key has that revision, or is absent without one. Returns the new revision. */
+async function write({ key, revision }, bytes) {
+  if (fitsPath(key)) {
+    try {
+      const headers = revision ? { 'If-Match': `"${revision}"` } : { 'If-None-Match': '*' };
+      const response = await ask(bytes ? 'PUT' : 'DELETE', path(key), { headers, body: bytes });
+      return bytes && revisionOf(response);
+    } catch (error) {
+      if (error.status !== 412) throw error;
+    }
+  } else {
+    const outcome = await transact({
+      if: [revision ? { key, revision } : { key, exists: false }],
+      then: [bytes ? { put: key, base64: toBase64(bytes) } : { delete: key }],
+    });
+    if (outcome.succeeded) return outcome.revision;
+  }
+  throw new Error(revision ? 'Somebody has changed or deleted this key meanwhile, so nothing was written; copy your text and open it again.'
+    : 'This key exists already, so nothing was written; open it from the list, or choose another name.');
+}
+
+/** The key, in quotes and with escapes if a part of it could not be seen. */
+const visible = key => !/[\p{Cc}\p{Cf}]|^["\s]|\s$/u.test(key) ? key
+  : JSON.stringify(key).replace(/[\p{Cc}\p{Cf}]/gu, letter => `\\u{${letter.codePointAt(0).toString(16)}}`);
+
+let prefix = '', next, listDue = true;
+let opened, form = forms.text, saving = false;
+
+/** Lists the keys, or tells in their place why not: that is no failure of a write before it. */
+async function find(cursor) {
+  const current = turn('list');
+  listDue = false;
+  if (!cursor) at('more').hidden = true;
+  const page = await read(`/_keys?limit=${keysPerPage}&prefix=${encodeURIComponent(prefix)}${cursor ? `&cursor=${cursor}` : ''}`)
+    .catch(error => ({ keys: [], error }));
+  if (!current()) return;
+  const { keys, error } = page;
+  const items = keys.map(({ key, key_base64 }) =>
+    make('li', {}, key === undefined
+      ? make('span', { className: 'quiet' }, `base64 ${key_base64} (no UTF-8, so only a program can open it)`)
+      : make('button', { type: 'button', onclick: () => attempt(() => open(key)) }, visible(key))));
+  if (error) {
+    listDue = !error.status || error.status >= 500;
+    items.push(make('li', { className: 'bad' },
+      make('span', { role: 'alert' }, error.message + (error.status === 403 ? ' Enter a prefix that it may read.' : ''))));
+  }
+  if (!cursor) at('found').replaceChildren();
+  at('found').append(...items);
+  next = page.next;
+  if (!at('found').children.length && !next) at('found').append(make('li', { className: 'quiet' }, 'There are none.'));
+  if (document.activeElement === at('more')) items[0]?.firstChild.focus();
+  at('more').hidden = !next;
+  markOpened();
+}
+
+function markOpened() {
+  for (const button of at('found').querySelectorAll('button')) button.setAttribute('aria-current', !!opened && button.textContent === visible(opened.key));
+}
+
+/** The form is about this `{ key, revision }` now, or about a new key. */
+function editing(entry, note = '') {
+  opened = entry;
+  say('revision', note + (entry ? `Revision ${entry.revision}. Saving works only if nobody has changed it since, and takes away a time to live.` : 'A new key'));
+  say('form', form.label);
+  at('delete').disabled = !entry;
+  markOpened();
 }
 
 async function open(key) {
-  const response = await ask('GET', path(key));
-  const bytes = await response.arrayBuffer();
-  try {
-    at('value').value = new TextDecoder('utf-8', { fatal: true }).decode(bytes);
-    at('value').disabled = at('save').disabled = false;
-  } catch {
-    at('value').value = `${number(bytes.byteLength)} bytes that are no text`;
-    at('value').disabled = at('save').disabled = true;
-  }
-  at('key').value = key;
-  editing(response.headers.get('ETag'));
+  const current = turn('form');
+  const { revision, bytes } = await load(key);
+  if (!current()) return;
+  [form, at('value').value] = editable(bytes);
+  at('key').value = visible(key);
+  editing({ key, revision });
 }
 
-function clear() {
+function clear(note) {
+  turn('form');
   at('edit').reset();
-  at('value').disabled = at('save').disabled = false;
-  editing();
+  form = forms.text;
+  editing(undefined, note);
 }
 
 async function save() {
-  const response = await ask('PUT', path(at('key').value), {
-    headers: tag ? { 'If-Match': tag } : { 'If-None-Match': '*' },
-    body: at('value').value,
-  });
+  // A double click would conflict with itself.
+  if (saving) return;
+  const current = turn('form');
+  const entry = opened ?? { key: at('key').value };
+  const text = at('value').value;
+  saving = true;
+  try {
+    const revision = await write(entry, form.bytes(text));
+    if (current()) editing({ key: entry.key, revision }, text === at('value').value ? 'Saved. ' : '');
+  } finally {
+    saving = false;
+  }
   await find();
-  editing(response.headers.get('ETag'));
 }
 
 async function remove() {
-  if (!await sure(`Delete the key ${at('key').value}?`)) return;
-  await ask('DELETE', path(at('key').value), { headers: { 'If-Match': tag } });
-  clear();
+  const current = turn('form');
+  const entry = opened;
+  if (!await sure(`Delete the key ${visible(entry.key)}?`)) return;
+  await write(entry);
+  if (current()) {
+    clear('Deleted. ');
+    at('key').focus();
+  }
   await find();
 }
 
@@ -265,24 +445,32 @@ const onSubmit = (id, action) => at(id).addEventListener('submit', event => {
   attempt(action);
 });
 
-onSubmit('find', () => find());
+async function useToken(token) {
+  if (/[^!-~]/.test(token)) throw new Error('This token has a space or a character that a browser cannot send; copy it again.');
+  sessionStorage.setItem(tokenKey, token);
+  at('access').reset();
+  at('access').hidden = !!token;
+  at('forget').hidden = !token;
+  prefix = at('prefix').value;
+  await Promise.all([find(), showCluster()]);
+}
+
+onSubmit('find', () => { prefix = at('prefix').value; return find(); });
 onSubmit('edit', save);
-onSubmit('access', async () => {
-  sessionStorage.setItem(tokenKey, at('token').value.trim());
-  at('access').hidden = true;
-  await showCluster();
-  await showTrends();
-});
+onSubmit('access', () => useToken(at('token').value.trim()));
+at('forget').hidden = !sessionStorage.getItem(tokenKey);
+at('forget').onclick = () => { clear(); attempt(() => useToken('')); at('token').focus(); };
 at('more').onclick = () => attempt(() => find(next));
 at('delete').onclick = () => attempt(remove);
 at('clear').onclick = () => { clear(); at('key').focus(); };
 // Another key is a new one.
-at('key').addEventListener('input', () => editing());
+at('key').addEventListener('input', () => { turn('form'); editing(); });
+at('value').addEventListener('input', () => editing(opened));
 at('backup').onclick = event => {
   if (!sessionStorage.getItem(tokenKey)) return;
   event.preventDefault();
   attempt(async () => {
-    const response = await ask('GET', '/_backup');
+    const response = await ask('GET', '/_backup', { signal: null });
     const link = make('a', { href: URL.createObjectURL(await response.blob()), download: 'quorate.backup' });
     link.click();
     URL.revokeObjectURL(link.href);
@@ -293,16 +481,11 @@ at('backup').onclick = event => {
 
 /** Calls `show` again and again while somebody looks at the page. */
 async function repeat(show, every) {
-  if (document.visibilityState === 'visible') {
-    try {
-      await show();
-    } catch (error) {
-      at('summary').textContent = error.status ? error.message : 'This server does not answer.';
-      at('summary').className = 'bad';
-    }
-  }
+  // The summary tells when the server fails, and the plots have their times.
+  if (document.visibilityState === 'visible') await show().catch(console.warn);
   setTimeout(() => repeat(show, every), every);
 }
 
+document.addEventListener('visibilitychange', () => document.hidden ? document.body.classList.add('stale') : showCluster());
 repeat(showCluster, clusterEvery);
 repeat(showTrends, trendsEvery);

@@ -10,12 +10,15 @@
 (def ^:private ^:const every-ms "The distance between two samples." 2000)
 (def ^:private ^:const samples-max "Ten minutes." 300)
 
+(def ^:private ^:const sync-error-us "How far off the mean of the syncs in a sample may be." 100)
+
 (defn- totals
   "What has been counted so far."
   [registry store]
   (let [{:keys [index fsync term]} (some-> store store/status)]
     (merge (metrics/work registry)
-           {:at (System/nanoTime), :index (or index 0), :term term, :syncs (:count fsync 0), :sync-us (* (long (:count fsync 0)) (long (:mean-us fsync 0)))})))
+           {:at (System/nanoTime), :index index, :term term, :last-sync-us (:last-us fsync 0)
+            :syncs (:count fsync 0), :sync-us (* (long (:count fsync 0)) (long (:mean-us fsync 0)))})))
 
 (defn- mean-ms [total n per-ms]
   (when (pos? (long n))
@@ -24,16 +27,20 @@
 (defn- sample
   "What happened between two totals: rates a second, means in ms, nil when there was nothing."
   [before now]
-  (let [more    (fn [k] (max 0 (- (long (k now)) (long (k before)))))
+  (let [more    (fn [k] (if (and (k before) (k now)) (max 0 (- (long (k now)) (long (k before)))) 0))
         seconds (/ (double (more :at)) 1e9)
-        rate    (fn [k] (Math/round (/ (double (more k)) seconds)))]
+        rate    (fn [k] (/ (Math/round (/ (* 10.0 (double (more k))) seconds)) 10.0))]
     {:time-ms  (System/currentTimeMillis)
      :reads    (rate :reads)
      :writes   (rate :writes)
      :applied  (rate :index)
      :read-ms  (mean-ms (more :read-nanos) (more :reads) 1e6)
      :write-ms (mean-ms (more :write-nanos) (more :writes) 1e6)
-     :sync-ms  (mean-ms (more :sync-us) (more :syncs) 1e3)
+     ;; The total comes from a mean in whole microseconds, so it is off by up to one for every sync since the start. Where that
+     ;; would drown the new syncs, the last one stands for them.
+     :sync-ms  (if (< 0 (* sync-error-us (long (more :syncs))) (long (:syncs now)))
+                 (mean-ms (:last-sync-us now) 1 1e3)
+                 (mean-ms (more :sync-us) (more :syncs) 1e3))
      :term     (:term now)}))
 
 (defn- columns

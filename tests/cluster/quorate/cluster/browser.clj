@@ -64,6 +64,11 @@
   [browser scheme]
   (ask browser "POST" "/goog/cdp/execute" {"cmd" "Emulation.setEmulatedMedia", "params" {"features" [{"name" "prefers-color-scheme", "value" scheme}]}}))
 
+(defn screen!
+  "Shows the page on a phone's screen of that size."
+  [browser width height]
+  (ask browser "POST" "/goog/cdp/execute" {"cmd" "Emulation.setDeviceMetricsOverride", "params" {"width" width, "height" height, "deviceScaleFactor" 1, "mobile" true}}))
+
 (defn picture!
   "Writes what the window shows to `file`."
   [browser file]
