@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the native library, fully optimised, and puts it where jars get it from, target/jar-resources: for this machine, or for the PLATFORMS
-# named, such as "linux-aarch64", or "all": Linux on both processors. QUORATE_LIBRARY may name one for this machine that is there already.
+# named, such as "linux-aarch64", or "all". QUORATE_LIBRARY may name one for this machine that is there already.
 # Prints nothing but errors and Cargo's progress.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -12,7 +12,7 @@ mkdir -p $inside
 if [ -n "${PLATFORMS:-}" ]; then
     read -ra platforms <<<"${PLATFORMS/#all/}"
     dev/platforms/build.sh "${platforms[@]}" >&2
-    [ ${#platforms[@]} -gt 0 ] || platforms=(linux-x86_64 linux-aarch64)
+    [ ${#platforms[@]} -gt 0 ] || platforms=({linux,macos}-{x86_64,aarch64})
     (cd target/natives && cp -r "${platforms[@]}" "../../$inside/")
     exit
 fi

@@ -37,22 +37,24 @@ stored() {
     grep -qx 'stored Ada' said
 }
 
-## The Clojure CLI, which is a shell script around tools.deps.
-
-tools_deps() {
-    mkdir -p "$work/tools"
-    cat >"$work/tools/pom.xml" <<END
+# tool GROUP ARTIFACT VERSION: prints the class path of a program from Maven Central.
+tool() {
+    mkdir -p "$work/$2"
+    cat >"$work/$2/pom.xml" <<END
 <project><modelVersion>4.0.0</modelVersion><groupId>test</groupId><artifactId>test</artifactId><version>1</version><dependencies>
-  <dependency><groupId>org.clojure</groupId><artifactId>tools.deps</artifactId><version>0.31.1646</version></dependency>
+  <dependency><groupId>$1</groupId><artifactId>$2</artifactId><version>$3</version></dependency>
 </dependencies></project>
 END
-    mvn --quiet --batch-mode --file "$work/tools/pom.xml" -Dmaven.repo.local="$m2" dependency:build-classpath -Dmdep.outputFile="$work/tools/path"
+    mvn --quiet --batch-mode --file "$work/$2/pom.xml" -Dmaven.repo.local="$m2" dependency:build-classpath -Dmdep.outputFile="$work/$2/path" >&2
+    cat "$work/$2/path"
 }
+
+## The Clojure CLI, which is a shell script around tools.deps.
 
 # Does what the Clojure CLI does before it starts a JVM, after `clojure -X:deps prep`: writes the class path to the file `path`. Only Maven Central
 # and our own repository are asked.
 resolve_deps() {
-    GITLIBS=$work/gitlibs java -cp "$(cat "$work/tools/path")" clojure.main -e "
+    GITLIBS=$work/gitlibs java -cp "$tools_deps" clojure.main -e "
         (require '[clojure.tools.deps :as deps])
         (let [basis (deps/create-basis {:user nil, :extra {:mvn/repos      {\"here\" {:url \"file://$published\"}, \"clojars\" nil}
                                                            :mvn/local-repo \"$m2\"}})]
@@ -232,7 +234,29 @@ read_only() {
     stored hidden "$mounts" bash -c 'hello -Djava.io.tmpdir=data'
 }
 
-tools_deps
+## Other languages and JDKs
+
+kotlin() {
+    here kotlin
+    local compiler
+    compiler=$(tool org.jetbrains.kotlin kotlin-compiler-embeddable 2.2.21)
+    java -cp "$compiler" org.jetbrains.kotlin.cli.jvm.K2JVMCompiler -no-stdlib -no-reflect -jvm-target 17 -cp "$(classpath)$compiler" -d . \
+        "$root/tests/packages/Hello.kt"
+    stored java -cp "$(classpath)$compiler:." HelloKt
+}
+
+scala() {
+    here scala
+    local compiler
+    compiler=$(tool org.scala-lang scala3-compiler_3 3.3.7)
+    mkdir classes
+    java -cp "$compiler" dotty.tools.dotc.Main -cp "$(classpath)$compiler" -d classes "$root/tests/packages/Hello.scala"
+    stored java -cp "$(classpath)$compiler:classes" hello
+}
+
+other_jdk() { here "${1##*/}" && stored "$1/bin/java" -cp "$(classpath)" Hello.java; }
+
+tools_deps=$(tool org.clojure tools.deps 0.31.1646)
 check "the first lines of README.md, in Clojure" readme_clojure
 check "the first lines of README.md, in Java" readme_java
 check "deps.edn names the jar" deps_jar
@@ -247,4 +271,9 @@ check "Gradle" gradle_build
 check "a JVM made by jlink" jlink_image
 check "a temporary folder that is mounted noexec" no_exec
 check "a container that is read-only but for the data" read_only
+check "Kotlin" kotlin
+check "Scala" scala
+for jdk in /usr/lib/jvm/*; do
+    if [ ! -L "$jdk" ] && "$jdk/bin/javac" --release 17 -version >/dev/null 2>&1; then check "the JDK ${jdk##*/}" other_jdk "$jdk"; fi
+done
 summary

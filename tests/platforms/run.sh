@@ -34,11 +34,13 @@ with_musl() { # processor
 # Comes with Debian's Rust.
 llvm=$tools/rust/usr/lib/llvm-22/bin
 
-# Whether macOS's library exports what Linux's does, and has a signature, without which Apple's processors run nothing.
+# Whether macOS's library exports what Linux's does and needs only the system's libraries. Apple's processors also run nothing without a signature.
 like_linux() { # processor
     diff <("$llvm/llvm-nm" --extern-only --defined-only "$natives/macos-$1/libquorate.dylib" | sed -n 's/.* T _\(Java\)/\1/p' | sort) \
          <("$llvm/llvm-nm" --dynamic --defined-only "$natives/linux-x86_64/libquorate.so" | sed -n 's/.* T \(Java\)/\1/p' | sort)
-    "$llvm/llvm-otool" -l "$natives/macos-$1/libquorate.dylib" | grep LC_CODE_SIGNATURE
+    "$llvm/llvm-otool" -L "$natives/macos-$1/libquorate.dylib" >"$work/needed"
+    if grep -Ev 'libquorate|^\s/(usr/lib|System/Library)/' "$work/needed"; then return 1; fi
+    [ "$1" = x86_64 ] || "$tools/python/bin/python" tests/platforms/signed.py "$natives/macos-$1/libquorate.dylib"
 }
 
 # program JAVA PLATFORM CODE: runs the code with a store of 50 keys in $work/data.
@@ -65,6 +67,6 @@ check "aarch64 reads what x86-64 wrote" program on_arm linux-aarch64 "$read"
 check "musl loads the library on x86-64" with_musl x86_64
 check "musl loads the library on aarch64" with_musl aarch64
 for processor in aarch64 x86_64; do
-    [ ! -f "$natives/macos-$processor/libquorate.dylib" ] || [ ! -d "$llvm" ] || check "macOS's library for $processor has the form that it needs" like_linux $processor
+    [ ! -d "$llvm" ] || check "macOS's library for $processor has the form that it needs" like_linux $processor
 done
 summary
