@@ -5,7 +5,6 @@
 ;; What the ring server and the loader need; programs that use the library do not get it.
 (def programs
   '[[com.fasterxml.jackson.core/jackson-core "2.21.9"] ; reads JSON strictly
-    [org.clojure/data.json "2.5.0"]
     ;; Sockets, TLS and parsers of the server, and quorate.load's connections. java.net.http takes ten times the processor time for a request.
     [org.apache.httpcomponents.core5/httpcore5 "5.3.4"]
     ;; quorate.load's: text as bytes, latencies, command line, Zipf's distribution.

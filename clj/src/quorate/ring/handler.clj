@@ -210,15 +210,15 @@
                                     (if (instance? CompletableFuture answer) answer (done answer)))))
           :else   (serve (cond-> context grant (assoc :grant grant)) k request))))
 
-(defn- data?
-  "Whether a request reads or writes keys, and does not wait for news."
-  [^String uri]
-  (or (not (str/starts-with? uri "/_")) (contains? #{"/_txn" "/_keys"} uri)))
-
 (defn- quick?
   "Whether a request is for a key, so that it may be handled on a thread that must not block."
   [^String uri]
   (not (or (str/starts-with? uri "/_") (contains? #{"/" "/metrics"} uri))))
+
+(defn- data?
+  "Whether a request reads or writes keys, and does not wait for news."
+  [^String uri]
+  (or (quick? uri) (contains? #{"/_txn" "/_keys"} uri)))
 
 (defn- answer-later
   "Calls `finish` with the answer: on the thread that completes `future`, or, if `finish` may block, on a thread of `executor`."

@@ -1,8 +1,8 @@
 (ns quorate.cluster.browser
   "Chromium, by the WebDriver protocol (W3C): the page as people use it."
-  (:require [clojure.data.json :as json]
-            [clojure.java.io :as io]
-            [quorate.cluster.process :as process])
+  (:require [clojure.java.io :as io]
+            [quorate.cluster.process :as process]
+            [quorate.ring.json :as json])
   (:import (java.io File)
            (java.net URI)
            (java.net.http HttpClient HttpRequest HttpRequest$BodyPublishers HttpResponse$BodyHandlers)
@@ -14,10 +14,10 @@
 
 (defn- ask [base method path body]
   (let [request  (-> (HttpRequest/newBuilder (URI/create (str base path)))
-                     (.method method (if body (HttpRequest$BodyPublishers/ofString (json/write-str body)) (HttpRequest$BodyPublishers/noBody)))
+                     (.method method (if body (HttpRequest$BodyPublishers/ofString (json/write body)) (HttpRequest$BodyPublishers/noBody)))
                      (.build))
         answer   (.send client request (HttpResponse$BodyHandlers/ofString))
-        {:strs [value]} (json/read-str (.body answer))]
+        {:strs [value]} (json/read (.body answer))]
     (if (= 200 (.statusCode answer))
       value
       (throw (ex-info (str method " " path ": " (get value "message")) {})))))

@@ -86,6 +86,7 @@
           (let [[status table] (run "status")]
             (is (= 0 status))
             (is (= 3 (count (str/split-lines table))) table)
+            (is (str/includes? table " GiB ") table)
             (is (= 1 (count (re-seq #" leader " table))) table))
           (doseq [server ports]
             (is (= [0 (str "localhost:" server " leads.\n") ""] (run "lead" (str "localhost:" server)))))

@@ -1,13 +1,13 @@
 (ns quorate.cluster.page-test
   "The page for browsers in Chromium. With QUORATE_PICTURES in the environment, a folder, the pictures of the manual are taken."
-  (:require [clojure.data.json :as json]
-            [clojure.string :as str]
+  (:require [clojure.string :as str]
             [clojure.test :refer [deftest is testing]]
             [quorate.cli.http :as http-client]
             [quorate.cluster.browser :as browser]
             [quorate.cluster.http :as http]
             [quorate.cluster.nodes :as nodes]
             [quorate.cluster.process :as process]
+            [quorate.ring.json :as json]
             [quorate.ring.trends :as trends]))
 
 (set! *warn-on-reflection* true)
@@ -58,7 +58,7 @@
   (idle? b))
 
 (defn- post [server path content & options]
-  (json/read-str (:text (apply http/ask server "POST" path :body (json/write-str content) options))))
+  (json/read (:text (apply http/ask server "POST" path :body (json/write content) options))))
 
 (defn- transact [server & writes]
   (first (get (post server "/_txn" {"then" writes}) "results")))
