@@ -39,6 +39,7 @@
             [quorate.impl.config.from-java :as from-java]
             [quorate.impl.config.options :as options]
             [quorate.impl.locks.fence :as fence]
+            [quorate.impl.threads.in-transaction :as in-transaction]
             [quorate.impl.codec.types :refer [defrecord]]
             [quorate.impl.codec.wire :as wire]
             [quorate.raft :as raft])
@@ -110,6 +111,7 @@
 ;; ------------------------------------------------------------------------------------------------------ writes
 
 (defn- command! ^Answer [store coder operation command opts]
+  (in-transaction/check-outside "A write of quorate.kv")
   (let [rt (runtime store)]
     (node/request! rt wire/command operation command (node/timeout-of rt opts)
                    (fn [payload] (kv-op/outcome coder payload)))))
@@ -352,6 +354,7 @@
   the callbacks thread of the node."
   ([store key f] (update! store key f nil))
   ([store key f opts]
+   (in-transaction/check-outside "kv/update!")
    (let [opts        (options/check! `update! txn-options opts)
          deadline-ns (deadline store opts)
          out         (node/answer (runtime store))]
@@ -488,7 +491,7 @@
       {:type :progress, :revision n}  every change up to n has been delivered
 
   `opts`: `:prefix? true` (`key` is a prefix, as for [[scan]]), `:from-revision n` (changes from n on, including past ones; 0, the
-  default: from now on). Exceptions of `f` are logged. Throws ex-info `:raft/invalid`, `:raft/overloaded` (too many watches),
+  default: from now on). Exceptions of `f` go to the log and to `:error-fn`. Throws ex-info `:raft/invalid`, `:raft/overloaded` (too many watches),
   `:raft/shutdown`."
   [store key opts f]
   (let [{:keys [prefix? from-revision] :or {from-revision 0}} (options/check! `watch! watch-options opts)]

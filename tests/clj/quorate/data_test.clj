@@ -147,7 +147,7 @@
     (testing "a change of another entry does not matter"
       (swap! m (fn [m]
                  (when (= 1 (swap! runs inc))
-                   (kv/put!! *store* [:singly :b] 2))
+                   @(future (kv/put!! *store* [:singly :b] 2)))
                  (update m :a inc)))
       (is (= 1 @runs))
       (is (= {:a 2, :b 2} @m)))
@@ -155,7 +155,7 @@
       (reset! runs 0)
       (swap! m (fn [m]
                  (when (= 1 (swap! runs inc))
-                   (kv/put!! *store* [:singly :a] 10))
+                   @(future (kv/put!! *store* [:singly :a] 10)))
                  (update m :a inc)))
       (is (= 2 @runs))
       (is (= {:a 11, :b 2} @m)))
@@ -164,7 +164,7 @@
       (swap! m (fn [m]
                  ;; The first run only shows that it reads the whole map.
                  (when (= 2 (swap! runs inc))
-                   (kv/put!! *store* [:singly :b] 5))
+                   @(future (kv/put!! *store* [:singly :b] 5)))
                  (assoc m :sum (reduce + (vals (dissoc m :sum))))))
       (is (< 2 @runs))
       (is (= {:a 11, :b 5, :sum 16} @m)))
@@ -172,7 +172,7 @@
       (reset! runs 0)
       (swap! m (fn [m]
                  (when (= 1 (swap! runs inc))
-                   (kv/put!! *store* [:singly :b] 6))
+                   @(future (kv/put!! *store* [:singly :b] 6)))
                  (assoc m :lazy (map #(get m %) [:b]))))
       (is (= 2 @runs))
       (is (= [6] (:lazy @m))))))
@@ -283,7 +283,7 @@
     (d/dosync *store*
       (let [seen @a]
         (when (= 1 (swap! runs inc))
-          (kv/put!! *store* :read-only 2))
+          @(future (kv/put!! *store* :read-only 2)))
         (reset! b seen)))
     (is (= 2 @runs @b))))
 
@@ -300,7 +300,8 @@
 
 (deftest what-waits-has-no-place-in-a-transaction
   (let [a (d/atom *store* :waits 1)]
-    (doseq [f [#(deref a 10 nil) #(d/wait-for a some? 10 nil) #(d/await a) #(d/send a inc) #(d/atom *store* :waits-2 1) #(d/delete! a)]]
+    (doseq [f [#(deref a 10 nil) #(d/wait-for a some? 10 nil) #(d/await a) #(d/send a inc) #(d/atom *store* :waits-2 1) #(d/delete! a)
+               #(kv/put! *store* :waits 2) #(kv/update! *store* :waits inc) #(kv/delete-range! *store* [:waits]) #(locks/acquire!! *store* :waits)]]
       (is (thrown? IllegalStateException (d/dosync *store* (f)))))
     (is (thrown? IllegalStateException (dosync (swap! a inc))) "Clojure's own would repeat it")
     (is (thrown? IllegalStateException (dosync (d/dosync *store* (swap! a inc)))))
@@ -490,7 +491,7 @@
     (d/dosync [*store* {:while turn}] (reset! last-run 1))
     (is (= 1 @last-run))
     (is (thrown? IllegalStateException (d/dosync *store* (d/dosync [*store* {:while turn}] (reset! last-run 2)))))
-    @(locks/release! turn)
+    (is (true? @(d/dosync *store* (locks/release! turn))) "giving a lock back is never refused")
     (is (= :locks/lost (error-of (d/dosync [*store* {:while turn}] (reset! last-run 3)))))
     (is (= :raft/invalid (error-of (d/dosync [*store* {:while :turn}] (reset! last-run 3)))))
     (is (= 1 @last-run))))

@@ -95,6 +95,8 @@
         (is (= [5] (read! now 1)))
         (is (= [3 4 5] (read! (q/reader log :offset {:from (nth offsets 3)}) 3)))
         (is (= [0 1 2 3 4 5] (read! (q/reader log :start) 6)))
+        (doseq [from [-1 :end 1.5]]
+          (is (= :raft/invalid (:error (failure-of (q/reader log :wrong {:from from}))))))
         (testing "later its place counts, not :from"
           (is (eventually #(= 0 (behind log :now))))
           (.close now)

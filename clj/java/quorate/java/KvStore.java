@@ -27,7 +27,6 @@ public final class KvStore implements AutoCloseable {
     private static final IFn WATCH = Clj.function("quorate.kv", "watch!");
     private static final IFn UNWATCH = Clj.function("quorate.kv", "unwatch!");
     private static final IFn STATUS = Clj.function("quorate.raft", "status");
-    private static final IFn REPORT = Clj.function("quorate.impl.threads.report", "report!");
 
     /** The settings of a store. */
     public static final class Builder extends ServerOptions<KvStore, Builder> {
@@ -183,7 +182,7 @@ public final class KvStore implements AutoCloseable {
         Object watch = Clj.call(() -> WATCH.invoke(store, prefix.text(), Clj.map("prefix?", true, "from-revision", revision), Clj.fn(event -> {
             Change change = Change.of(event);
             if (change != null && !closed.get()) {
-                tell(listener, change);
+                listener.accept(change);
             }
             return null;
         })));
@@ -198,15 +197,6 @@ public final class KvStore implements AutoCloseable {
                 }
             }
         };
-    }
-
-    private void tell(Consumer<Change> listener, Change change) {
-        try {
-            listener.accept(change);
-        } catch (Throwable thrown) {
-            // quorate.kv/watch! would only log it.
-            REPORT.invoke(Clj.get(store, "quorate.raft/runtime"), Clj.key("watch"), thrown);
-        }
     }
 
     /**

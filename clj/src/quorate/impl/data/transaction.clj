@@ -10,7 +10,8 @@
             [quorate.impl.data.line :as line]
             [quorate.impl.data.picture :as picture]
             [quorate.impl.data.view :as view]
-            [quorate.impl.locks.fence :as fence])
+            [quorate.impl.locks.fence :as fence]
+            [quorate.impl.threads.in-transaction :as in-transaction :refer [running]])
   (:import (java.util ArrayList HashMap)
            (quorate.impl.data Notes)
            (quorate.impl.data.change Change)
@@ -27,18 +28,12 @@
 ;; or nil.
 (deftype Draft [cells writes made added])
 
-(def ^:private ^ThreadLocal running (ThreadLocal.))
-
 (defn running-here
   "The transaction of this thread, or nil."
   ^Transaction []
   (.get ^ThreadLocal running))
 
-(defn check-outside
-  "Throws an IllegalStateException in a transaction. `what` names the function that cannot take part in it."
-  [what]
-  (when (running-here)
-    (throw (IllegalStateException. (str what " cannot take part in d/dosync, whose body may run several times; call it before or after.")))))
+(def check-outside "See [[in-transaction/check-outside]]." in-transaction/check-outside)
 
 ;; --------------------------------------------------------------------------------------------------- in the body
 

@@ -6,6 +6,7 @@
   (:refer-clojure :exclude [defrecord])
   (:require [quorate.impl.log :as log]
             [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.types :refer [defrecord]]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.locks.line :as line]
@@ -37,6 +38,12 @@
 
 ;; --------------------------------------------------------------------------------------------- leaving the line
 
+(defn- delete!
+  "Not by `kv/txn!`, which a transaction refuses: [[held?]] may notice a loss within one."
+  [store entry guards]
+  (node/request! (runtime store) wire/command :txn (kv-op/command kv-op/typed {:if guards, :then [[:delete entry]]}) decided-ms
+                 (fn [payload] (kv-op/outcome (::kv/coder store) payload))))
+
 (defn- remove-step! [store entry token ^Answer out]
   (let [failed! (fn [failure]
                   (if (closed? failure)
@@ -45,7 +52,7 @@
                         (runner/later! again-ms (fn [] (remove-step! store entry token out))))))
         guards  (when token [[:create-revision entry token]])]
     (try
-      (when-complete! (kv/txn! store {:if guards, :then [[:delete entry]]} {:timeout-ms decided-ms})
+      (when-complete! (delete! store entry guards)
                       (fn [result failure]
                         (if failure
                           (failed! failure)

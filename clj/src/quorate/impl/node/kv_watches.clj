@@ -8,6 +8,7 @@
   (:require [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.node :as node]
             [quorate.impl.threads.pending :as pending]
+            [quorate.impl.threads.report :as report]
             [quorate.impl.threads.runner :as runner]
             [quorate.impl.codec.types :refer [defprotocol deftype]]
             [quorate.impl.codec.wire :as wire])
@@ -55,11 +56,11 @@
   []
   (Queue. (ArrayDeque.) 0 -1 false))
 
-(defn- drain! [q coder f]
+(defn- drain! [rt q coder f]
   (loop []
     (when-let [event (take! q)]
-      (runner/guarded "A watch threw."
-                      (f (if (map? event) event (kv-op/event coder event))))
+      (report/reported [rt :watch]
+        (f (if (map? event) event (kv-op/event coder event))))
       (recur))))
 
 (defn- deliverer
@@ -68,7 +69,7 @@
   (let [q (queue)]
     (fn [event]
       (when (and (kv-op/concerns? others event) (put! q event))
-        (runner/offer! (:watches rt) (fn [] (drain! q coder f)))))))
+        (runner/offer! (:watches rt) (fn [] (drain! rt q coder f)))))))
 
 (defn watch!
   "Starts a watch; returns its number. With `progress?`, `f` also gets `{:type :progress :revision n}` after the changes of one or more

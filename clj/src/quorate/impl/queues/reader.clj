@@ -319,6 +319,8 @@
   "See [[quorate.queues/reader]]."
   ^Reader [{log :inside} reader-name {:keys [from] :or {from :start}}]
   (transaction/check-outside "Opening a reader")
+  (when-not (or (contains? #{:start :now} from) (nat-int? from))
+    (throw (errors/error :raft/invalid (str ":from must be :start, :now or an offset, not " (pr-str from) ".") {:key :from})))
   (let [k (reader-key log reader-name)]
     (register! log k from)
     (Reader. log reader-name k
