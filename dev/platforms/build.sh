@@ -53,6 +53,8 @@ macos() { # architecture, folder
     if has_standard_library "$target"; then
         build "$target"
     else
+        # Apart from Linux: when RUSTC_BOOTSTRAP changes, proc-macro2 is built again (its build.rs), and nearly everything after it.
+        CARGO_TARGET_DIR=$tools/target-macos
         RUSTC_BOOTSTRAP=1 build "$target" -Zbuild-std=std,panic_unwind
     fi
     cp "$CARGO_TARGET_DIR/$target/$profile/libquorate.dylib" "$2/"
