@@ -43,7 +43,8 @@ fn a_run_tells_its_figures_and_leaves_nothing_behind() {
         assert_eq!(number(line, "writers"), writers);
         assert_eq!(number(line, "bytes"), 64.0);
         let (ops, rate, seconds) = (number(line, "ops"), number(line, "ops_per_s"), number(line, "seconds"));
-        assert!(ops > 0.0 && (rate * seconds / ops - 1.0).abs() < 0.002, "{line}");
+        // The rate is rounded to a whole number.
+        assert!(ops > 0.0 && (rate - ops / seconds).abs() < 0.5 + 0.002 * rate, "{line}");
         assert!(number(line, "p50_us") <= number(line, "p99_us") && number(line, "p99_us") <= number(line, "max_us"));
         // In a closed loop, rate × mean latency = writers. The median is at most twice the mean, and far below it while the disk
         // is busy with other things; a wrong unit would still be found.
