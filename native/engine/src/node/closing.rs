@@ -98,6 +98,7 @@ fn release(core: &Core) {
     if let Some(group) = &core.config.group {
         core.groups.remove(group);
     }
+    core.released.send_modify(|released| *released = true);
 }
 
 /// Waits for the thread of `worker` until `deadline`; true when it ended. A hanging state machine must not block the caller,

@@ -144,6 +144,8 @@ pub struct Core {
     pub closing: AtomicBool,
     /// Rung at close.
     pub close_bell: Notify,
+    /// Set when it has ended, and others may have its data directory.
+    pub released: watch::Sender<bool>,
 }
 
 impl Core {

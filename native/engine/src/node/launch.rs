@@ -260,6 +260,7 @@ fn assemble(
         host_applied: watch::channel(0).0,
         closing: AtomicBool::new(false),
         close_bell: Notify::new(),
+        released: watch::channel(false).0,
     }))
 }
 

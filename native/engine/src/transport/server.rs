@@ -146,10 +146,17 @@ async fn serve(connection: Duplex, context: Arc<Context>, handshake: Duration) {
     };
     let context = Arc::new(Context { service, warnings: context.warnings.clone() });
     let name = peer.name.clone();
-    let served = match purpose {
-        Purpose::Calls => serve_calls(&context, me, peer, reader, sink).await,
-        Purpose::Append => serve_append(&context, peer, reader, sink).await,
-        Purpose::Snapshot => serve_snapshot(&context, peer, reader, sink).await,
+    let serving = async {
+        match purpose {
+            Purpose::Calls => serve_calls(&context, me, peer, reader, sink).await,
+            Purpose::Append => serve_append(&context, peer, reader, sink).await,
+            Purpose::Snapshot => serve_snapshot(&context, peer, reader, sink).await,
+        }
+    };
+    let served = tokio::select! {
+        biased;
+        served = serving => served,
+        () = context.service.ended() => Ok(()),
     };
     match served {
         Ok(()) => {}

@@ -22,6 +22,12 @@ pub trait Service: Send + Sync + 'static {
         None
     }
 
+    /// Resolves when this service has ended while the transport goes on, as a group does. Its connections are closed then, so that
+    /// peers connect again and reach its successor.
+    fn ended(&self) -> BoxFuture<'static, ()> {
+        Box::pin(std::future::pending())
+    }
+
     /// Accepts or rejects the members that connect.
     fn acquaintance(&self) -> Arc<dyn Acquaintance> {
         Arc::new(Anybody)

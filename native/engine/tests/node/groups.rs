@@ -223,3 +223,17 @@ fn a_server_that_is_removed_leaves_the_groups_too_and_one_that_cannot_follow_is_
     block_on(orders["a"].remove_member("b", LONG)).unwrap();
     assert_eq!([cluster.node("a"), &stock["a"]].map(voters), [2; 2], "a group's removal is its own");
 }
+
+/// The others' connections stayed with the closed group, so the new one never got a request for a vote, nor a forwarded write.
+#[test]
+fn a_group_that_is_started_again_is_reached_by_the_other_servers() {
+    let cluster = Cluster::start_all(&["a", "b"]);
+    let mut orders = everywhere(&cluster, "orders");
+    for (name, other) in [("a", "b"), ("b", "a")] {
+        put(&orders[other], "k", name).unwrap();
+        orders[name].close();
+        orders.insert(name.into(), start(cluster.node(name), "orders").unwrap());
+        eventually("its lead", || block_on(orders[name].transfer_leader(name, LONG)).is_ok());
+        put(&orders[other], "k", "forwarded").unwrap();
+    }
+}

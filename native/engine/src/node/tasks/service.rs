@@ -70,6 +70,16 @@ impl Service for NodeService {
         Some(Arc::new(NodeService::new(Arc::downgrade(&group))))
     }
 
+    fn ended(&self) -> BoxFuture<'static, ()> {
+        let Some(core) = self.core.upgrade() else { return Box::pin(std::future::ready(())) };
+        if core.config.group.is_none() {
+            // A node's connections end with its transport.
+            return Box::pin(std::future::pending());
+        }
+        let mut released = core.released.subscribe();
+        Box::pin(async move { drop(released.wait_for(|released| *released).await) })
+    }
+
     fn acquaintance(&self) -> Arc<dyn Acquaintance> {
         Arc::new(Judge(self.core.clone()))
     }
