@@ -12,8 +12,10 @@
   (binding [*out* *err*] (println message))
   (System/exit 2))
 
-(defn- compile-java! [^File folder]
-  (let [sources (filter #(str/ends-with? (str %) ".java") (file-seq (io/file "clj/java")))
+(defn compile-java!
+  "Compiles the library's Java classes into `folder`. Those of the HTTP server need libraries that deps.edn does not bring."
+  [folder]
+  (let [sources (filter #(re-matches #"clj/java/quorate/(?!http/).*\.java" (str %)) (file-seq (io/file "clj/java")))
         options ["--release" "17" "-nowarn" "-cp" (System/getProperty "java.class.path") "-d" (str folder)]
         javac   (.orElse (ToolProvider/findFirst "javac") nil)]
     (when-not javac

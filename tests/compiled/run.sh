@@ -79,6 +79,8 @@ check "the jars have the classes of all namespaces" no_namespace_is_missing
 check "the jars refer only to classes that are in jars" no_class_is_missing
 dependencies=$(jars '/(clojure|spec.alpha|core.specs.alpha|tools.logging)/')
 check "the library needs Clojure and tools.logging only" only_the_library
+check "so do the Java classes that deps.edn prepares" \
+    java -cp "dev/deps:$dependencies" clojure.main -e "((requiring-resolve 'prepare/compile-java!) \"$work/prepared\")"
 check "a program with the jar opens a store, with the native library inside and from compiled classes" \
     java -cp "$library:$dependencies" clojure.main "$work/store.clj"
 check "the tests of examples/bank pass, with Maven" the_tests_of_the_maven_project_pass

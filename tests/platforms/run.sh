@@ -36,8 +36,9 @@ llvm=$tools/rust/usr/lib/llvm-22/bin
 
 # Whether macOS's library exports what Linux's does and needs only the system's libraries. Apple's processors also run nothing without a signature.
 like_linux() { # processor
-    diff <("$llvm/llvm-nm" --extern-only --defined-only "$natives/macos-$1/libquorate.dylib" | sed -n 's/.* T _\(Java\)/\1/p' | sort) \
-         <("$llvm/llvm-nm" --dynamic --defined-only "$natives/linux-x86_64/libquorate.so" | sed -n 's/.* T \(Java\)/\1/p' | sort)
+    export LD_LIBRARY_PATH=$tools/rust/usr/lib/x86_64-linux-gnu
+    "$llvm/llvm-nm" --dynamic --defined-only "$natives/linux-x86_64/libquorate.so" | grep -o 'Java_.*' | sort >"$work/exports"
+    "$llvm/llvm-objdump" --macho --exports-trie "$natives/macos-$1/libquorate.dylib" | grep -o 'Java_.*' | sort | diff - "$work/exports"
     "$llvm/llvm-otool" -L "$natives/macos-$1/libquorate.dylib" >"$work/needed"
     if grep -Ev 'libquorate|^\s/(usr/lib|System/Library)/' "$work/needed"; then return 1; fi
     [ "$1" = x86_64 ] || "$tools/python/bin/python" tests/platforms/signed.py "$natives/macos-$1/libquorate.dylib"
