@@ -31,7 +31,6 @@ from_debian() {
         "for amd64 can it be fetched for you. Run: rustup target add {x86_64,aarch64}-{unknown-linux-gnu,apple-darwin}"
     unpack "$rust" "install --download-only rustc-web cargo-web rust-web-src llvm-22" "download libstd-rust-web-dev:arm64"
     mkdir -p "$rust/bin"
-    ln -s "$rust/usr/lib/llvm-22/bin/llvm-objcopy" "$rust/bin/rust-objcopy"
     for tool in cargo rustc; do
         printf '#!/bin/sh\nLD_LIBRARY_PATH="%s" exec "%s" "$@"\n' "$rust/usr/lib/x86_64-linux-gnu" "$rust/usr/bin/$tool" >"$rust/bin/$tool"
         chmod +x "$rust/bin/$tool"
