@@ -14,6 +14,7 @@
 //!  :tls {:cert "cert.pem" :key "key.pem" :ca "ca.pem"}  ; or nil, then nothing beyond loopback without  :insecure true
 //!  :transport :tcp              ; or :host, then the addresses in :servers are the names, or nil
 //!  :snapshots true  :snapshot-timeout-ms 60000  :session-ms 10000  :pause-ms 30000
+//!  :replicas 3  :split-at "0167 016e"  :everywhere "0130"  :replace-after-ms 1800000  ; partitions, if :replicas; keys in hex
 //!
 //!  ; :group, beside the running node with the handle :node; also the keys of :node from :machine to :keep-history, :forward and
 //!  ; :snapshots
@@ -34,6 +35,7 @@ use std::path::PathBuf;
 
 use edn_rs::Edn;
 use quorate_engine::config::{MachineKind, NodeConfig, TlsFiles, TransportKind};
+use quorate_engine::partitions::Layout;
 use quorate_engine::{Failure, limits};
 use tracing::level_filters::LevelFilter;
 
@@ -71,6 +73,10 @@ const NODE_KEYS: &[&str] = &[
     "transport",
     "session-ms",
     "pause-ms",
+    "replicas",
+    "split-at",
+    "everywhere",
+    "replace-after-ms",
 ];
 
 /// The parsed configuration.
@@ -171,6 +177,12 @@ fn read_node(fields: &mut Fields) -> Result<NodeConfig, Failure> {
     set(&mut config.session_ms, fields.number("session-ms")?);
     set(&mut config.pause_ms, fields.number("pause-ms")?);
     set(&mut config.join_only, fields.flag("join-only")?);
+    set(&mut config.replace_after_ms, fields.number("replace-after-ms")?);
+    let (borders, everywhere) = (fields.keys("split-at")?, fields.keys("everywhere")?);
+    config.partitions = match fields.number("replicas")? {
+        None if !borders.is_empty() => return Err(missing("replicas")),
+        replicas => replicas.map(|replicas| Layout { replicas: replicas as usize, borders, everywhere }),
+    };
     config.tls = fields.tls()?;
     set(&mut config.insecure, fields.flag("insecure")?);
     Ok(config)
@@ -272,6 +284,15 @@ impl Fields {
             Some(Edn::Str(text)) => Ok(Some(text)),
             Some(other) => Err(wrong(key, "a string", &other)),
         }
+    }
+
+    /// Keys of the store in hex, with spaces between them.
+    fn keys(&mut self, key: &str) -> Result<Vec<Vec<u8>>, Failure> {
+        let text = self.string(key)?.unwrap_or_default();
+        let bytes =
+            |hex: &str| (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok()).collect();
+        let keys: Option<Vec<Vec<u8>>> = text.split_whitespace().map(bytes).collect();
+        keys.ok_or_else(|| wrong(key, "keys in hex", &Edn::Str(text)))
     }
 
     fn number(&mut self, key: &str) -> Result<Option<u64>, Failure> {

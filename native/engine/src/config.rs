@@ -8,7 +8,8 @@ use std::time::Duration;
 use crate::datadir::group_dir;
 use crate::error::{Code, Failure};
 use crate::level::LEVEL;
-use crate::limits::{GROUP_NAME_BYTES_MAX, MEMBERS_MAX, NAME_BYTES_MAX};
+use crate::limits::{GROUP_NAME_BYTES_MAX, MEMBERS_MAX, NAME_BYTES_MAX, SHARES_MAX};
+use crate::partitions::{GROUP_PREFIX, Layout, group_name};
 
 /// Which state machine a node runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,6 +113,10 @@ pub struct NodeConfig {
     pub session_ms: u64,
     /// How long a host may stand still without losing its session.
     pub pause_ms: u64,
+    /// How the key-value store is divided; `None` for one that every server has whole.
+    pub partitions: Option<Layout>,
+    /// After how long without an answer other servers get the partitions of one.
+    pub replace_after_ms: u64,
     /// The level that the node claims, see [`crate::node::tasks::level`]; tests claim that of an earlier release.
     #[doc(hidden)]
     pub level: u16,
@@ -147,6 +152,8 @@ pub const SESSION_MS_MIN: u64 = 1_000;
 pub const PAUSE_MS: u64 = 30_000;
 /// Shortest [`NodeConfig::pause_ms`] that is accepted: a host polls every second.
 pub const PAUSE_MS_MIN: u64 = 2_000;
+/// Default of [`NodeConfig::replace_after_ms`]: longer than a restart of the machine, as in TiKV.
+pub const REPLACE_AFTER_MS: u64 = 30 * 60_000;
 /// Shortest heartbeat that is accepted.
 pub const HEARTBEAT_MS_MIN: u64 = 5;
 /// Longest election timeout that is accepted.
@@ -181,6 +188,8 @@ impl NodeConfig {
             retry_ms: RETRY_MS,
             session_ms: SESSION_MS,
             pause_ms: PAUSE_MS,
+            partitions: None,
+            replace_after_ms: REPLACE_AFTER_MS,
             level: LEVEL,
         }
     }
@@ -202,6 +211,11 @@ impl NodeConfig {
         }
         let name = self.group.as_deref().ok_or_else(|| Failure::invalid("The configuration names no group."))?;
         check_group(name)?;
+        if self.is_partition() {
+            return Err(Failure::invalid(format!(
+                "Names that begin with {GROUP_PREFIX:?} are those of partitions; choose another."
+            )));
+        }
         let node = node.clone();
         Ok(NodeConfig {
             data_dir: group_dir(&node.data_dir, name),
@@ -216,8 +230,33 @@ impl NodeConfig {
             snapshot_timeout_ms: self.snapshot_timeout_ms,
             log_bytes: self.log_bytes,
             forward: self.forward,
+            partitions: None,
             ..node
         })
+    }
+
+    /// The configuration of this node's replica of partition `number`, but for its servers.
+    pub(crate) fn of_partition(&self, number: u16) -> NodeConfig {
+        let name = group_name(number);
+        NodeConfig {
+            data_dir: group_dir(&self.data_dir, &name),
+            group: Some(name),
+            log_bytes: (self.log_bytes / self.shares()).max(LOG_BYTES_MIN),
+            log_keep_bytes: self.log_keep_bytes / self.shares(),
+            keep_history: 0,
+            partitions: None,
+            ..self.clone()
+        }
+    }
+
+    /// How many of this node's replicas of partitions have as much memory and log as one store without partitions.
+    pub(crate) fn shares(&self) -> u64 {
+        self.partitions.as_ref().map_or(1, |layout| u64::from(layout.partitions()).min(SHARES_MAX))
+    }
+
+    /// Whether this is the configuration of a partition's replica.
+    pub(crate) fn is_partition(&self) -> bool {
+        self.group.as_ref().is_some_and(|group| group.starts_with(GROUP_PREFIX))
     }
 
     /// How lines in the log begin that are about a group; empty for the node itself.
@@ -261,6 +300,7 @@ impl NodeConfig {
         }
         self.validate_times()?;
         self.validate_session()?;
+        self.validate_partitions()?;
         if self.snapshot_commands == 0 {
             return Err(Failure::invalid("The snapshot threshold must be at least 1 command."));
         }
@@ -345,6 +385,21 @@ impl NodeConfig {
             )),
             None => Ok(()),
         }
+    }
+
+    fn validate_partitions(&self) -> Result<(), Failure> {
+        let Some(layout) = &self.partitions else { return Ok(()) };
+        if self.machine != MachineKind::KeyValue {
+            return Err(Failure::invalid(
+                "Only the key-value store has partitions: leave out :replicas and :split-at.",
+            ));
+        }
+        if !self.forward {
+            return Err(Failure::invalid(
+                "Partitions have their leaders on different servers: leave out :forward? false.",
+            ));
+        }
+        layout.validate()
     }
 
     fn validate_session(&self) -> Result<(), Failure> {

@@ -11,6 +11,7 @@
 //! DATA_DIR/group-N/snapshots/   snapshots
 //! DATA_DIR/group-N/state/       applied state; may be deleted, it is rebuilt
 //! DATA_DIR/group-NAME/          a named group: a whole data directory of its own
+//! DATA_DIR/groups-journal       the newest part of the logs of those, see `consensus::log::together`
 //! ```
 //!
 //! These files are replaced atomically: written to a temporary file, fsynced, renamed, the directory fsynced.
@@ -306,6 +307,24 @@ impl DataDir {
 /// The data directory of the named group `name` of the node with the data directory `node`.
 pub fn group_dir(node: &Path, name: &str) -> PathBuf {
     node.join(format!("{GROUP}{name}"))
+}
+
+/// Deletes the data directory `dir` of a closed group; false if there is none. It is renamed first, so that a crash leaves all of it or
+/// nothing that would be opened. Fails with `Io`.
+pub fn delete(disk: &dyn Disk, dir: &Path) -> Result<bool, Failure> {
+    let (Some(above), Some(name)) = (dir.parent(), dir.file_name()) else { return Ok(false) };
+    let aside = above.join(format!("deleted-{}", name.display()));
+    let clear = || if aside.exists() { fs::remove_dir_all(&aside) } else { Ok(()) };
+    let delete = || {
+        clear()?;
+        if !dir.exists() {
+            return Ok(false);
+        }
+        disk.rename(dir, &aside)?;
+        disk.sync_dir(above)?;
+        clear().map(|()| true)
+    };
+    delete().map_err(|error| Failure::io(format!("Deleting {}", dir.display()), &error))
 }
 
 /// The names of the groups that have data in `dir`, the data directory of a node. Fails with `Io`.

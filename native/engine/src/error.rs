@@ -40,11 +40,13 @@ pub enum Code {
     Internal = 16,
     /// A number was to be added to a value that is none, or the sum is too large; nothing was changed.
     NoNumber = 17,
+    /// The keys are in several partitions, and must be in one; nothing was done.
+    CrossPartition = 18,
 }
 
 impl Code {
     /// All codes.
-    pub const ALL: [Code; 17] = [
+    pub const ALL: [Code; 18] = [
         Code::Closed,
         Code::Invalid,
         Code::Overloaded,
@@ -62,6 +64,7 @@ impl Code {
         Code::Compacted,
         Code::Internal,
         Code::NoNumber,
+        Code::CrossPartition,
     ];
 
     /// The code with this number, if there is one.

@@ -27,6 +27,7 @@ pub mod kv;
 pub mod limits;
 pub mod machine;
 pub mod node;
+pub mod partitions;
 pub mod session;
 pub mod surroundings;
 

@@ -73,8 +73,17 @@ pub const NAME_BYTES_MAX: usize = 255;
 pub const LOG_KEEP_BYTES_MAX: u64 = 1 << 30;
 /// Former members for which repeated commands are still recognised, in case they rejoin.
 pub const FORMER_MEMBERS_MAX: usize = 64;
-/// Named groups on one node. Each has some threads and its own share of memory.
-pub const GROUPS_MAX: usize = 64;
+/// Groups on one node, its replicas of partitions included. Each has some threads and its own share of memory.
+pub const GROUPS_MAX: usize = 128;
+/// Partitions of one store.
+pub const PARTITIONS_MAX: usize = 64;
+/// Replicas of partitions divide the caches, the watch history and the log of one store among them, but into so many shares at most.
+pub const SHARES_MAX: u64 = 8;
+/// Bytes of results that a replica of a partition keeps for one node; further commands take effect without one. Below
+/// [`FRAME_BYTES_MAX`].
+pub const KEPT_OUTCOME_BYTES_MAX: usize = 32 << 20;
+/// Unfinished walks of one node over partitions; then the oldest ends.
+pub const TOURS_MAX: usize = 1_024;
 /// Longest name of a group, in bytes.
 pub const GROUP_NAME_BYTES_MAX: usize = 64;
 /// Members of one cluster, learners included.

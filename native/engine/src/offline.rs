@@ -5,6 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::consensus::log::OfflineLog;
+use crate::consensus::log::together;
 use crate::consensus::types::LogId;
 use crate::datadir::{self, NodeIdentity};
 use crate::error::{Code, Failure};
@@ -67,7 +68,18 @@ impl Offline {
 
     /// The log; see [`OfflineLog::read`].
     pub fn log(&self) -> Result<OfflineLog, Failure> {
+        let dir =
+            self.dir.canonicalize().map_err(|error| Failure::io(format!("Finding {}", self.dir.display()), &error))?;
+        if let Some(node) = dir.parent().filter(|above| above.join(GROUP).exists()) {
+            together::check_complete(node, &dir)?;
+        }
         OfflineLog::read(&self.dir.join(GROUP).join("log"), 0)
+    }
+
+    /// Whether this is a part of a store with partitions. Fails with `Corrupt` and with `Io`.
+    pub fn is_partitioned(&self) -> Result<bool, Failure> {
+        Ok(datadir::stored_in(&self.dir)?
+            .is_some_and(|(_, noted)| noted.machine.as_deref() == Some(crate::partitions::MACHINE)))
     }
 
     /// The headers of its snapshots and marks, oldest first. Fails with `Io`.

@@ -69,6 +69,11 @@ impl Prospect {
 /// What a new cluster would begin with that is founded from `dir`, encoded; with `really`, the node that is started there next
 /// founds it. Fails with `Invalid`, `Corrupt`, `Io`.
 pub fn recover(dir: &Path, offline: &Offline, log: &OfflineLog, really: bool) -> Result<Vec<u8>, Failure> {
+    if offline.is_partitioned()? {
+        return Err(Failure::invalid(
+            "One server has only some of a store's partitions, so no cluster can be founded from it: bring a majority of the servers back.",
+        ));
+    }
     let prospect = Prospect::of(dir, offline, log)?;
     if really {
         order_recovery(dir, fresh_cluster()?)?;

@@ -27,7 +27,7 @@
 //!   DIGEST     5 := index u64: give a digest of the state as of `index` by Op::Digested, or none
 //! ```
 //!
-//! The ticket of a command is the `sequence` of its id; tickets of other requests start at 2^62.
+//! The ticket of a command is the `sequence` of its id, with the number of its partition from bit 48 on; tickets of other requests start at 2^62.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,7 +47,7 @@ pub enum Kind {
     /// Read from the engine's key-value store: `consistency u8 · read operation` (see `kv::op`).
     Read = 2,
     /// Wait until this node has applied everything committed before the call: `consistency u8`. Completes with the
-    /// applied index as `u64`.
+    /// applied index as `u64`. A key may follow: in a store with partitions, only its partition is waited for then, and the index is that one's.
     Barrier = 3,
     /// Change the membership: `operation u8 · name (u32 length, UTF-8) · address (u32 length, UTF-8)`, operation 1 add,
     /// 2 remove, 3 transfer leadership, 4 add as learner. Completes with an empty payload.
@@ -64,6 +64,9 @@ pub enum Kind {
     /// the index, as `u64`, at which it was replaced. Fails with `Membership` (nobody has a different state),
     /// `Unavailable`, `Timeout`.
     Rebuild = 7,
+    /// Move a partition, see [`crate::node::Node::move_partition`]: `number u16 · (server: u32 length, UTF-8)*`. Completes with an empty
+    /// payload.
+    Move = 8,
 }
 
 /// How fresh a read must be.
@@ -197,7 +200,7 @@ macro_rules! from_u8 {
     };
 }
 
-from_u8!(Kind, "kind of submission", Command, Read, Barrier, Membership, Snapshot, Ask, Rebuild);
+from_u8!(Kind, "kind of submission", Command, Read, Barrier, Membership, Snapshot, Ask, Rebuild, Move);
 from_u8!(Consistency, "consistency", Linearizable, Lease, Local);
 from_u8!(Queue, "queue", Events, Apply);
 from_u8!(

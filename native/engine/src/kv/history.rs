@@ -51,9 +51,9 @@ pub(super) struct History {
 }
 
 impl History {
-    /// An empty history; the next change comes after revision `current`.
-    pub fn new(current: u64) -> History {
-        History::bounded(current, WATCH_HISTORY_CHANGES, WATCH_HISTORY_BYTES)
+    /// An empty history, with one of so many `shares` of the limits; the next change comes after revision `current`.
+    pub fn new(current: u64, shares: usize) -> History {
+        History::bounded(current, WATCH_HISTORY_CHANGES / shares, WATCH_HISTORY_BYTES / shares)
     }
 
     pub(super) fn bounded(current: u64, changes_max: usize, bytes_max: usize) -> History {

@@ -58,9 +58,9 @@ pub(super) struct Hub {
 }
 
 impl Hub {
-    pub fn new(revision: u64) -> Hub {
+    pub fn new(revision: u64, shares: u64) -> Hub {
         Hub {
-            history: History::new(revision),
+            history: History::new(revision, shares as usize),
             watches: HashMap::new(),
             interest: Interest::default(),
             owing: BTreeSet::new(),

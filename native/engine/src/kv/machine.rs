@@ -54,13 +54,18 @@ impl KvMachine {
     ///
     /// Fails with `Locked` when another process has it open, `Io` when the disk or the file system fails.
     pub fn open(dir: &Path) -> Result<(KvMachine, KvReader), Failure> {
-        KvMachine::open_driven(dir, drive())
+        KvMachine::open_sharing(dir, 1)
     }
 
-    pub(super) fn open_driven(dir: &Path, drive: Drive) -> Result<(KvMachine, KvReader), Failure> {
-        let recovered = recover::open(dir)?;
+    /// [`KvMachine::open`] with one of so many `shares` of a store's cache and watch history.
+    pub(crate) fn open_sharing(dir: &Path, shares: u64) -> Result<(KvMachine, KvReader), Failure> {
+        KvMachine::open_driven(dir, shares, drive())
+    }
+
+    pub(super) fn open_driven(dir: &Path, shares: u64, drive: Drive) -> Result<(KvMachine, KvReader), Failure> {
+        let recovered = recover::open(dir, shares)?;
         let (db, meta) = (recovered.store.db.clone(), &recovered.meta);
-        let shared = Arc::new(Shared::new(db, meta.revision, meta.entries.count));
+        let shared = Arc::new(Shared::new(db, meta.revision, meta.entries.count, shares));
         let reader = KvReader::new(shared.clone());
         Ok((KvMachine::over(recovered, shared, drive)?, reader))
     }
@@ -236,8 +241,10 @@ struct KvReviver {
 impl Reviver for KvReviver {
     fn revive(&mut self) -> Result<Box<dyn StateMachine>, Failure> {
         self.shared.visible.write().mode = Mode::Broken("it is being reopened.".into());
-        let recovered = match recover::open(&self.dir) {
-            Err(failure) if failure.code == Code::Locked && self.ending.is_kept() => recover::replace(&self.dir)?,
+        let recovered = match recover::open(&self.dir, self.shared.shares) {
+            Err(failure) if failure.code == Code::Locked && self.ending.is_kept() => {
+                recover::replace(&self.dir, self.shared.shares)?
+            }
             other => other?,
         };
         Ok(Box::new(KvMachine::over_again(recovered, self.shared.clone())?))

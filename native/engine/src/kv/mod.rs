@@ -7,6 +7,7 @@
 
 pub mod op;
 
+pub(crate) mod afar;
 mod behind;
 mod database;
 mod execute;

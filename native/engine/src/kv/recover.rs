@@ -32,12 +32,12 @@ pub(super) struct Recovered {
 }
 
 /// Opens or creates the store in `dir`; sets a damaged one aside. Fails with `Locked`, `Io`, and as [`replace`] does.
-pub(super) fn open(dir: &Path) -> Result<Recovered, Failure> {
+pub(super) fn open(dir: &Path, shares: u64) -> Result<Recovered, Failure> {
     fs::create_dir_all(dir).map_err(|error| Failure::io(format!("Making {}", dir.display()), &error))?;
-    match attempt(dir) {
-        Err(Refusal { kept: true, .. }) => replace(dir),
+    match attempt(dir, shares) {
+        Err(Refusal { kept: true, .. }) => replace(dir, shares),
         Err(Refusal { failure, .. }) if matches!(failure.code, Code::Corrupt | Code::Internal) => {
-            start_empty(dir, &failure)
+            start_empty(dir, shares, &failure)
         }
         other => other.map_err(|refusal| refusal.failure),
     }
@@ -45,20 +45,20 @@ pub(super) fn open(dir: &Path) -> Result<Recovered, Failure> {
 
 /// Sets aside the store in `dir`, which this process can never close, and creates an empty one. Fails with `Io`, and
 /// with `Unavailable` after too many such failures.
-pub(super) fn replace(dir: &Path) -> Result<Recovered, Failure> {
+pub(super) fn replace(dir: &Path, shares: u64) -> Result<Recovered, Failure> {
     if database::kept() > KEPT_DATABASES_MAX {
         let message = "sled failed too often. Restart this process to free the memory that sled still holds.";
         return Err(Failure::new(Code::Unavailable, message));
     }
-    start_empty(dir, &Failure::new(Code::Io, "sled could not write part of the store and cannot close it."))
+    start_empty(dir, shares, &Failure::new(Code::Io, "sled could not write part of the store and cannot close it."))
 }
 
-fn start_empty(dir: &Path, damage: &Failure) -> Result<Recovered, Failure> {
+fn start_empty(dir: &Path, shares: u64, damage: &Failure) -> Result<Recovered, Failure> {
     let aside = set_aside(dir)?;
     let reason = format!("{damage} The store was set aside as {}.", aside.display());
     tracing::error!("The key-value store in {} starts empty: {reason}", dir.display());
     fs::create_dir_all(dir).map_err(|error| Failure::io(format!("Making {}", dir.display()), &error))?;
-    let recovered = attempt(dir).map_err(|refusal| refusal.failure)?;
+    let recovered = attempt(dir, shares).map_err(|refusal| refusal.failure)?;
     Ok(Recovered { reset: Some(reason), ..recovered })
 }
 
@@ -69,11 +69,11 @@ struct Refusal {
     kept: bool,
 }
 
-fn attempt(dir: &Path) -> Result<Recovered, Refusal> {
+fn attempt(dir: &Path, shares: u64) -> Result<Recovered, Refusal> {
     let sealed = seal::take(dir);
     let mut ending = None;
     let opened = catch_unwind(AssertUnwindSafe(|| {
-        let store = Store::open(dir)?;
+        let store = Store::open(dir, shares)?;
         ending = Some(store.db.ending());
         load(store, sealed)
     }));

@@ -96,15 +96,18 @@ pub(super) struct Shared {
     pub counts: AtomicUsize,
     /// What ends by itself in the present state.
     pub lives: watch::Sender<Lives>,
+    /// See [`super::KvMachine::open_sharing`].
+    pub shares: u64,
 }
 
 impl Shared {
-    pub fn new(db: Arc<Database>, revision: u64, entries: u64) -> Shared {
+    pub fn new(db: Arc<Database>, revision: u64, entries: u64, shares: u64) -> Shared {
         let visible = Visible { db: Some(db), layers: Layers::default(), mode: Mode::Ready, revision, entries };
         Shared {
             visible: RwLock::new(visible),
             undo: UndoLogs::default(),
-            hub: Mutex::new(Hub::new(revision)),
+            hub: Mutex::new(Hub::new(revision, shares)),
+            shares,
             counts: AtomicUsize::new(0),
             lives: watch::channel(Lives::default()).0,
         }

@@ -48,8 +48,8 @@ pub(super) struct Store {
 impl Store {
     /// Opens or creates the database in `dir`, which must exist. Fails with `Locked`, `Corrupt`, `Io` or `Internal`;
     /// may panic.
-    pub fn open(dir: &Path) -> Result<Store, Failure> {
-        let db = Database::new(open_unlocked(dir)?);
+    pub fn open(dir: &Path, shares: u64) -> Result<Store, Failure> {
+        let db = Database::new(open_unlocked(dir, shares)?);
         let io = |error| Failure::io(format!("Opening {}", dir.display()), &error);
         let file = File::open(dir.join("db")).map_err(io)?;
         let mark = DurableMark::open(dir).map_err(io)?;
@@ -200,8 +200,8 @@ impl Store {
     }
 }
 
-fn open_unlocked(dir: &Path) -> Result<Db, Failure> {
-    let config = sled::Config::new().path(dir).cache_capacity(SLED_CACHE_BYTES).flush_every_ms(None);
+fn open_unlocked(dir: &Path, shares: u64) -> Result<Db, Failure> {
+    let config = sled::Config::new().path(dir).cache_capacity(SLED_CACHE_BYTES / shares).flush_every_ms(None);
     let begun = Instant::now();
     loop {
         let failure = match config.open() {

@@ -57,6 +57,7 @@ fn begin(core: &Core) {
     core.close_bell.notify_one();
     let mut due = core.pending.close();
     due.extend(core.requests.close());
+    due.extend(core.due_in_partitions(|pending| pending.close()));
     applier::deliver(due, core.observer.as_ref());
     core.applier.queue.close();
     core.reads.close();

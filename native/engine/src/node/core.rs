@@ -2,10 +2,16 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 use tokio::time::Instant;
+
+use crate::consensus::log::together::Together;
+use crate::consensus::log::{LogOptions, LogStore};
+use crate::node::apply::placed::other_layout;
+use crate::node::state::links::{Link, Links};
 
 use crate::config::NodeConfig;
 use crate::consensus::network::RaftInbound;
@@ -27,11 +33,13 @@ use crate::node::state::memory::Memory;
 use crate::node::state::messages::ClusterId;
 use crate::node::state::observer::Observer;
 use crate::node::state::own_session::OwnSession;
-use crate::node::state::pending::Pending;
+use crate::node::state::pending::{Due, Pending};
 use crate::node::state::problems::Problems;
 use crate::node::state::read_queue::ReadQueue;
 use crate::node::state::requests::Requests;
-use crate::node::state::view::View;
+use crate::node::state::view::{Leader, View};
+use crate::partitions::map::Map;
+use crate::runtime::durable::blocking;
 use crate::runtime::watch;
 use crate::runtime::worker::Worker;
 use crate::surroundings::Surroundings;
@@ -79,6 +87,12 @@ pub struct Core {
     pub surroundings: Option<Surroundings>,
     /// The named groups that run beside this node, or of which this is one.
     pub groups: Arc<Groups<Core>>,
+    /// Syncs the logs of those groups.
+    pub together: Arc<Together>,
+    /// For a partition's replica: among how many the memory of a store is divided. Otherwise 1.
+    pub shares: u64,
+    /// The ways to the partitions, if the store has any.
+    pub links: Option<Arc<Links>>,
     /// What runs; none before the start and after the end.
     pub workers: Mutex<Option<Workers>>,
     /// The locked data directory.
@@ -109,7 +123,7 @@ pub struct Core {
     pub wire: Arc<dyn Wire>,
     /// Connections to other nodes.
     pub peers: Peers,
-    /// Connections for questions between hosts, so that a large answer does not delay a vote.
+    /// Connections for questions between hosts and for the data of partitions, so that a large answer does not delay a vote.
     pub askers: Peers,
     /// Questions between hosts.
     pub asks: Asks,
@@ -186,6 +200,71 @@ impl Core {
     pub fn refuse_unsent(&self, failure: &Failure) {
         let due = self.pending.refuse_unsent(failure);
         applier::deliver(due, self.observer.as_ref());
+    }
+
+    /// Opens the log. Fails as [`LogStore::open`].
+    pub async fn open_log(&self) -> Result<LogStore, Failure> {
+        let (directory, pace) = (self.data.lock().log_dir(0), self.applier.pace.clone());
+        let options = LogOptions::sized(&self.config.name, 0, self.config.log_bytes);
+        if self.config.group.is_some() {
+            // Its files are seldom synced, so it does not matter that they grow.
+            let options =
+                LogOptions { prefill_bytes: 0, cache_bytes: options.cache_bytes / self.shares as usize, ..options };
+            let together = self.together.clone();
+            return blocking(move || LogStore::open_inline(&directory, options, together.for_log()?, pace)).await;
+        }
+        match &self.surroundings {
+            None => blocking(move || LogStore::open(&directory, options)).await,
+            Some(around) => LogStore::open_inline(&directory, options, around.disk.clone(), pace),
+        }
+    }
+
+    /// Whether this node leads, and a majority follows it.
+    pub fn leads(&self) -> bool {
+        self.leadership.borrow().leader == Some(Leader::Me)
+    }
+
+    /// How long a server has to answer a call about partitions.
+    pub fn call_patience(&self) -> Duration {
+        Duration::from_millis(self.config.election_timeout_ms) * 4
+    }
+
+    /// How often partitions are looked after.
+    pub fn look(&self) -> Duration {
+        Duration::from_millis(self.config.election_timeout_ms) / 2
+    }
+
+    /// The link to partition `number`; `None` for the node's own group.
+    pub fn link(&self, number: u16) -> Option<&Link> {
+        self.links.as_ref()?.to(number)
+    }
+
+    /// The links to all partitions.
+    pub fn all_links(&self) -> impl Iterator<Item = &Link> {
+        self.links.iter().flat_map(|links| &links.all)
+    }
+
+    /// The answers that `take` removes from the commands for each partition.
+    pub fn due_in_partitions(&self, take: impl Fn(&Pending) -> Vec<Due>) -> Vec<Due> {
+        self.all_links().flat_map(|link| link.ticketed(take(&link.pending))).collect()
+    }
+
+    /// The map of partitions, once there is one and if this node's configuration agrees with it.
+    pub fn map(&self) -> Option<Arc<Map>> {
+        self.applier.placed.borrow().map.clone().filter(|map| self.config.partitions.as_ref() == Some(&map.layout))
+    }
+
+    /// Fails with `Invalid` when this node would look for keys where they are not.
+    pub fn check_layout(&self) -> Result<(), Failure> {
+        // In this order: a map is published before the progress that has it.
+        let written = self.links.is_some() && self.applier.progress.borrow().index > 0;
+        match &self.applier.placed.borrow().map {
+            Some(map) if self.config.partitions.as_ref() != Some(&map.layout) => Err(other_layout()),
+            None if written => Err(Failure::invalid(
+                "This store was begun without partitions and cannot be divided: leave out :replicas and :split-at, or copy its keys into a new store.",
+            )),
+            _ => Ok(()),
+        }
     }
 
     /// True once the node is closing.

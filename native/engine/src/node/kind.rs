@@ -12,6 +12,7 @@ const HOSTED: &str = "hosted state machine";
 /// Records the kind of `machine` in `data`. Fails with `Invalid` when the directory belongs to another kind.
 pub fn check(data: &mut DataDir, machine: &Machine, config: &NodeConfig) -> Result<(), Failure> {
     let kind = match (machine, &config.machine_name) {
+        _ if config.partitions.is_some() || config.is_partition() => crate::partitions::MACHINE,
         (Machine::KeyValue | Machine::KeyValueWithin(_), _) => KEY_VALUE,
         (_, Some(name)) => name,
         (Machine::Hosted, None) => HOSTED,

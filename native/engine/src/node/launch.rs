@@ -11,6 +11,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
 use crate::config::{NodeConfig, TransportKind};
+use crate::consensus::log::together::Together;
 use crate::datadir::DataDir;
 use crate::disk::{Disk, OsDisk};
 use crate::error::Failure;
@@ -19,6 +20,7 @@ use crate::kv::{KvMachine, KvReader};
 use crate::machine::StateMachine;
 use crate::node::apply::applier::{self, Applier};
 use crate::node::apply::apply_queue::ApplyQueue;
+use crate::node::apply::placed::Placed;
 use crate::node::apply::shared::{Progress, Shared};
 use crate::node::apply::snapshots::Snapshots;
 use crate::node::core::{Core, Identity as Known, Workers};
@@ -29,6 +31,8 @@ use crate::node::state::asks::Asks;
 use crate::node::state::divergence::Divergence;
 use crate::node::state::forwarded::ForwardQueue;
 use crate::node::state::journal::Journal;
+use crate::node::state::kept::Kept;
+use crate::node::state::links::Links;
 use crate::node::state::memory::Memory;
 use crate::node::state::observer::Observer;
 use crate::node::state::own_session::OwnSession;
@@ -51,7 +55,7 @@ use crate::transport::tls::Tls;
 use crate::transport::wire::{LoopbackTcp, Tcp, Wire};
 use crate::transport::{Identity, Peers, Transport, TransportOptions};
 
-/// Threads that a node may use to wait for disks (snapshots, opening files).
+/// Threads that a node may use to wait for disks (snapshots, opening files), and one more for each partition.
 const DISK_THREADS: usize = 4;
 /// How long closing waits for work on disks.
 const RUNTIME_PATIENCE: Duration = Duration::from_secs(1);
@@ -82,6 +86,22 @@ pub enum Within {
 }
 
 impl Within {
+    fn shares(&self, config: &NodeConfig) -> u64 {
+        match self {
+            Within::Node(node) if config.is_partition() => node.config.shares(),
+            _ => 1,
+        }
+    }
+
+    fn together(&self, config: &NodeConfig) -> Arc<Together> {
+        let disk: Arc<dyn Disk> = match self {
+            Within::Node(node) => return node.together.clone(),
+            Within::Runtime(around) => around.disk.clone(),
+            Within::Process => Arc::new(OsDisk),
+        };
+        Arc::new(Together::new(disk, &config.data_dir, config.log_bytes))
+    }
+
     fn surroundings(&self) -> Option<Surroundings> {
         match self {
             Within::Process => None,
@@ -119,14 +139,24 @@ pub fn open(
         Some(around) => (around.disk.clone(), Pace::of(around.delays.clone())),
         None => (Arc::new(OsDisk), Pace::default()),
     };
+    if let Within::Node(node) = &within {
+        // While the group's directory still says whether it was closed.
+        node.together.ready()?;
+    }
     let mut data = DataDir::open_on(disk.clone(), &config.data_dir, &config.name)?;
     kind::check(&mut data, &machine, &config)?;
     let identity = identify(&mut data, &config)?;
     let snapshots = SnapshotDir::open_on(disk, &data.snapshots_dir(0))?.keeping(config.keep_history);
     let bounds = surroundings.as_ref().map(|around| around.host_bounds).unwrap_or_default();
-    let (machine, sides) = open_machine(machine, &data, &config, bounds)?;
+    let (machine, sides) = open_machine(machine, &data, &config, bounds, within.shares(&config))?;
     let (applier, shared) = open_applier(machine, &snapshots, &identity, observer, pace)?;
     let core = assemble(config, data, identity, shared, sides, snapshots.clone(), within)?;
+    core.check_layout()?;
+    if core.together.exists()
+        && let Err(failure) = core.together.ready()
+    {
+        tracing::error!("The groups of this node cannot start: {failure}");
+    }
     Ok((core, applier, snapshots))
 }
 
@@ -155,11 +185,12 @@ fn open_machine(
     data: &DataDir,
     config: &NodeConfig,
     bounds: hosted::Bounds,
+    shares: u64,
 ) -> Result<(Box<dyn StateMachine>, Sides), Failure> {
     let directory = data.state_dir(0);
     match machine {
         Machine::KeyValue => {
-            let (machine, reader) = KvMachine::open(&directory)?;
+            let (machine, reader) = KvMachine::open_sharing(&directory, shares)?;
             Ok((Box::new(machine), Sides { reader: Some(reader), host: None }))
         }
         Machine::KeyValueWithin(around) => {
@@ -198,6 +229,8 @@ fn open_applier(
         covering: AtomicBool::new(false),
         handed: Mutex::default(),
         divergence: Divergence::default(),
+        placed: watch::channel(Placed::default()).0,
+        kept: Kept::default(),
     });
     let applier = Applier::open(machine, snapshots.latest()?, shared.clone())?.reviving(snapshots.clone());
     let books = applier.books();
@@ -232,6 +265,9 @@ fn assemble(
             Within::Node(node) => node.groups.clone(),
             Within::Process | Within::Runtime(_) => Arc::default(),
         },
+        together: within.together(&config),
+        shares: within.shares(&config),
+        links: config.partitions.as_ref().map(|layout| Arc::new(Links::new(layout))),
         workers: Mutex::new(None),
         config,
         data: Mutex::new(data),
@@ -308,7 +344,8 @@ fn peers(wire: &Arc<dyn Wire>, core: &Weak<Core>) -> Peers {
 
 /// Binds the node's address and starts its threads. Fails with `AddressInUse`, `Io`.
 pub fn launch(core: &Arc<Core>, applier: Applier, snapshots: SnapshotDir) -> Result<Handle, Failure> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().max_blocking_threads(DISK_THREADS).build();
+    let threads = DISK_THREADS + core.all_links().count();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().max_blocking_threads(threads).build();
     let runtime = runtime.map_err(|error| Failure::io("Starting the runtime", &error))?;
     let transport = runtime.block_on(listen(core))?;
     let handle = runtime.handle().clone();
@@ -379,5 +416,6 @@ fn fail_all(core: &Core) {
     core.problems.set(Problem::Consensus, failure);
     let mut due = core.pending.close();
     due.extend(core.requests.close());
+    due.extend(core.due_in_partitions(Pending::close));
     applier::deliver(due, core.observer.as_ref());
 }

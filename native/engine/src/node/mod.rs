@@ -3,7 +3,7 @@
 //! [`Node::start`] checks the configuration, locks the directory, opens the state, binds the port, and returns; finding a
 //! cluster and everything after it happens on the node's own thread (`run`). Nothing here ever ends the process.
 //!
-//! Dependencies point one way: `start`, `session` → `launch`, `closing` → `run` → `report` → `tasks` → `core` → `apply` → `state`.
+//! Dependencies point one way: `start`, `session` → `partitions` → `launch`, `closing` → `run` → `report` → `tasks` → `core` → `apply` → `state`.
 
 pub(crate) mod apply;
 mod closing;
@@ -15,6 +15,7 @@ mod core_panics;
 mod fuzz;
 mod kind;
 mod launch;
+mod partitions;
 mod report;
 mod run;
 mod session;
@@ -23,6 +24,7 @@ mod state;
 pub(crate) mod tasks;
 
 pub use self::launch::{Around, Machine};
+pub use self::partitions::watching::Watching;
 pub use self::report::inspect::{EntryKind, Inspection, LogEntry};
 pub use self::session::start;
 pub use self::start::Node;

@@ -12,7 +12,7 @@ use openraft::storage::{RaftLogReader, RaftLogStorage};
 use tokio::time::Instant;
 
 use crate::config::{NodeConfig, TransportKind};
-use crate::consensus::log::{LogOptions, LogStore};
+use crate::consensus::log::LogStore;
 use crate::consensus::network::{Network, RaftInbound};
 use crate::consensus::types::{LogId, Member, Membership};
 use crate::error::{Code, Failure};
@@ -201,15 +201,8 @@ async fn start_raft(core: &Arc<Core>, parts: &Parts) -> Result<RaftNode, Failure
 
 /// Opens the log and checks that log, snapshots and state belong together.
 async fn open_log(core: &Arc<Core>) -> Result<LogStore, Failure> {
-    let (directory, founders) = {
-        let data = core.data.lock();
-        (data.log_dir(0), forming::founders(&data)?)
-    };
-    let options = LogOptions::sized(&core.config.name, 0, core.config.log_bytes);
-    let mut log = match &core.surroundings {
-        None => blocking(move || LogStore::open(&directory, options)).await?,
-        Some(around) => LogStore::open_inline(&directory, options, around.disk.clone(), core.applier.pace.clone())?,
-    };
+    let founders = forming::founders(&core.data.lock())?;
+    let mut log = core.open_log().await?;
     // From here on `stop` closes it.
     *core.applier.log.lock() = Some(log.clone());
     let applier = Arc::downgrade(&core.applier);
@@ -431,7 +424,8 @@ async fn keep_address(core: &Arc<Core>, raft: &RaftNode, id: u64) {
 }
 
 async fn watch_deadlines(core: Arc<Core>) {
-    let mut tick = tokio::time::interval(DEADLINES);
+    // Callers wait at their own nodes, not at the replicas of partitions.
+    let mut tick = tokio::time::interval(if core.config.is_partition() { core.look() } else { DEADLINES });
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tick.tick().await;
@@ -439,6 +433,7 @@ async fn watch_deadlines(core: Arc<Core>) {
         core.pending.tell();
         let mut due = core.pending.expire(now, |level| core.missing(level));
         due.extend(core.requests.expire(now));
+        due.extend(core.due_in_partitions(|pending| pending.expire(now, |_| core.check_layout().err())));
         core.journal.ran_out_of_time(due.len());
         applier::deliver(due, core.observer.as_ref());
     }

@@ -13,18 +13,18 @@ use crate::config::NodeConfig;
 use crate::error::{Code, Failure};
 use crate::history;
 use crate::hosted::host_failure;
-use crate::kv::{KvReader, WatchSink};
-use crate::limits::{DATAGRAMS_BYTES_MAX, DATAGRAMS_MAX, EVENTS_BYTES_MAX, EVENTS_MAX, LEADER_EVENTS_MAX};
+use crate::kv::WatchSink;
+use crate::limits::{DATAGRAMS_BYTES_MAX, DATAGRAMS_MAX, EVENTS_BYTES_MAX, EVENTS_MAX, LEADER_EVENTS_MAX, WATCHES_MAX};
 use crate::machine::Outcome;
+use crate::node::partitions::reading::Question;
+use crate::node::partitions::watching::Watching;
 use crate::node::report::history::Kept;
 use crate::node::report::status;
 use crate::node::start::Node;
 use crate::node::state::messages::Change;
 use crate::node::state::observer::{LeaderEvent, Observer};
 use crate::node::state::pending::{Fate, Reply};
-use crate::node::state::read_queue::Then;
 use crate::node::state::requests::Effect;
-use crate::node::tasks::reads;
 use crate::records::{self, RecordQueue};
 use crate::session::{Consistency, Kind, Op, Polled, Queue, Session};
 
@@ -147,7 +147,7 @@ struct NodeSession {
     events: Arc<Events>,
     next_watch: AtomicU64,
     /// The host's watch ids, each with the store's.
-    watches: Mutex<HashMap<u64, u64>>,
+    watches: Mutex<HashMap<u64, Watching>>,
     /// Groups that were started, some of which may have ended.
     groups: Mutex<Vec<Weak<NodeSession>>>,
 }
@@ -180,6 +180,7 @@ impl Session for NodeSession {
             Kind::Barrier => self.barrier(body, timeout),
             Kind::Membership => self.membership(body, timeout),
             Kind::Ask => self.ask(body, timeout),
+            Kind::Move => self.move_partition(body, timeout),
             Kind::Rebuild => {
                 let ticket = self.node.open_request(timeout, Reply::Observer, Effect::Possible)?;
                 self.node.begin_rebuild(self.node.core(), ticket);
@@ -217,6 +218,11 @@ impl Session for NodeSession {
             Op::Gather => self.gather(body),
             Op::Digested => self.digested(body),
             Op::SessionLeft => Ok(self.session_left()),
+            Op::History | Op::StateBefore | Op::SnapshotPath if self.node.core().links.is_some() => {
+                Err(Failure::invalid(
+                    "A store with partitions has no single log or snapshot to back up or replay: copy its entries instead.",
+                ))
+            }
             Op::History => history::page(&Kept::of(self.node.core())?, body),
             Op::StateBefore => history::state_before(&Kept::of(self.node.core())?, body),
             Op::SnapshotPath => {
@@ -268,14 +274,14 @@ impl NodeSession {
         let consistency = Consistency::try_from(reader.u8()?)?;
         let operation = reader.take(reader.remaining())?;
         let ticket = self.node.open_request(timeout, Reply::Observer, Effect::None)?;
-        reads::submit(self.node.core(), ticket, consistency, Then::Read(operation));
+        self.node.begin_read(ticket, consistency, Question::Read(operation));
         Ok(ticket)
     }
 
     fn barrier(&self, body: Bytes, timeout: Duration) -> Result<u64, Failure> {
-        let consistency = Consistency::try_from(Reader::new(body).u8()?)?;
+        let consistency = Consistency::try_from(Reader::new(body.clone()).u8()?)?;
         let ticket = self.node.open_request(timeout, Reply::Observer, Effect::None)?;
-        reads::submit(self.node.core(), ticket, consistency, Then::Index);
+        self.node.begin_read(ticket, consistency, Question::Revision(body.slice(1..)));
         Ok(ticket)
     }
 
@@ -291,6 +297,17 @@ impl NodeSession {
         };
         let ticket = self.node.open_request(timeout, Reply::Observer, Effect::Possible)?;
         self.node.begin_change(self.node.core(), ticket, change);
+        Ok(ticket)
+    }
+
+    fn move_partition(&self, body: Bytes, timeout: Duration) -> Result<u64, Failure> {
+        let mut reader = Reader::new(body);
+        let (number, mut servers) = (reader.u16()?, Vec::new());
+        while reader.remaining() > 0 {
+            servers.push(reader.text()?);
+        }
+        let ticket = self.node.open_request(timeout, Reply::Observer, Effect::Possible)?;
+        self.node.begin_move(ticket, number, servers);
         Ok(ticket)
     }
 
@@ -352,28 +369,24 @@ impl NodeSession {
         Ok(Vec::new())
     }
 
-    /// The store whose keys can be watched. Fails with `Invalid` when the machine is not a key-value store.
-    fn kv(&self) -> Result<&KvReader, Failure> {
-        let reader = self.node.core().reader.as_ref();
-        reader.ok_or_else(|| Failure::invalid("This node has no key-value store to watch."))
-    }
-
     fn watch(&self, body: Bytes) -> Result<Vec<u8>, Failure> {
-        let kv = self.kv()?;
+        if self.watches.lock().len() >= WATCHES_MAX {
+            return Err(Failure::new(Code::Overloaded, format!("{WATCHES_MAX} watches are registered already.")));
+        }
         let mut reader = Reader::new(body);
         let (from, flags, key) = (reader.u64()?, reader.u8()?, reader.bytes()?);
         reader.end()?;
         let (exact, progress) = (flags & WATCH_EXACT != 0, flags & WATCH_PROGRESS != 0);
         let id = self.next_watch.fetch_add(1, Ordering::Relaxed);
-        let inner = kv.watch(from, exact, &key, Arc::new(Watch { events: self.events.clone(), id, progress }))?;
+        let inner =
+            self.node.watch(from, exact, &key, Arc::new(Watch { events: self.events.clone(), id, progress }))?;
         self.watches.lock().insert(id, inner);
         Ok(id.to_le_bytes().to_vec())
     }
 
     fn unwatch(&self, body: Bytes) -> Result<Vec<u8>, Failure> {
-        let kv = self.kv()?;
         if let Some(inner) = self.watches.lock().remove(&Reader::new(body).u64()?) {
-            kv.unwatch(inner);
+            self.node.unwatch(inner);
         }
         Ok(Vec::new())
     }

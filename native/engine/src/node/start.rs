@@ -10,26 +10,30 @@ use tokio::sync::oneshot;
 
 use crate::config::{MachineKind, NodeConfig};
 use crate::error::Failure;
+use crate::kv::WatchSink;
 use crate::machine::Outcome;
 use crate::node::closing;
 use crate::node::core::Core;
 use crate::node::launch::{self, Machine, Within};
+use crate::node::partitions::reading::{self, Question};
+use crate::node::partitions::watching::{self, Watching};
+use crate::node::partitions::{self, orders, writing};
 use crate::node::report::inspect::{self, Inspection, LogEntry};
 use crate::node::report::metrics;
 use crate::node::report::status;
 use crate::node::state::asks;
 use crate::node::state::divergence::Diverged;
+use crate::node::state::links;
 use crate::node::state::messages::Change;
 use crate::node::state::observer::Observer;
 use crate::node::state::pending::{Fate, Reply};
 use crate::node::state::read_queue::Then;
 use crate::node::state::requests::Effect;
 use crate::node::tasks::asking;
-use crate::node::tasks::leaving;
-use crate::node::tasks::membership;
 use crate::node::tasks::reads;
 use crate::node::tasks::rebuild;
 use crate::node::tasks::upkeep;
+use crate::partitions::PartitionStatus;
 use crate::session::{Consistency, Polled};
 use crate::surroundings::{Surroundings, is_inline};
 
@@ -56,6 +60,7 @@ impl Node {
         }
         let (core, applier, snapshots) = launch::open(config, machine, observer, Within::Process)?;
         let handle = launch::launch(&core, applier, snapshots)?;
+        partitions::start(&core, &handle);
         Ok(Node { core, handle })
     }
 
@@ -76,6 +81,7 @@ impl Node {
         }
         let (core, applier, snapshots) = launch::open(config, machine, observer, Within::Runtime(surroundings))?;
         let handle = launch::launch_inline(&core, applier, snapshots).await?;
+        partitions::start(&core, &handle);
         Ok(Node { core, handle })
     }
 
@@ -106,12 +112,15 @@ impl Node {
     }
 
     /// Accepts a command; `reply` gets its outcome, exactly once, at the latest after `timeout`. Returns its sequence
-    /// number. Fails with `Closed`, `TooLarge`, `Overloaded`, `Invalid`; then nothing was registered. A command that members of an older
+    /// number. Fails with `Closed`, `TooLarge`, `Overloaded`, `Invalid`, `CrossPartition`; then nothing was registered. A command that members of an older
     /// release would refuse is not sent until the last of them is replaced; if that takes too long, the outcome is
     /// `Unavailable` and names them.
     pub fn submit(&self, body: Bytes, timeout: Duration, reply: Reply) -> Result<u64, Failure> {
         let _clock = self.clock();
         upkeep::check_session(&self.core, &body)?;
+        if let Some(links) = &self.core.links {
+            return writing::submit(&self.core, links, body, timeout, reply);
+        }
         let level = self.core.level_for(&body);
         self.core.pending.submit(body, level, timeout, reply)
     }
@@ -135,8 +144,9 @@ impl Node {
     /// Waits until this node has applied everything committed before the call, and returns the applied index. Fails with
     /// `Unavailable` when no quorum confirms it within `timeout`.
     pub fn barrier(&self, consistency: Consistency, timeout: Duration) -> BoxFuture<'static, Result<u64, Failure>> {
-        let answer =
-            self.request(timeout, Effect::None, |core, ticket| reads::submit(core, ticket, consistency, Then::Index));
+        let answer = self.request(timeout, Effect::None, |_, ticket| {
+            self.begin_read(ticket, consistency, Question::Revision(Bytes::new()))
+        });
         Box::pin(async move {
             let index = answer.await?;
             let index: [u8; 8] =
@@ -147,9 +157,51 @@ impl Node {
 
     /// Reads `operation` (see [`crate::kv::op`]) from the key-value store.
     pub fn read(&self, consistency: Consistency, operation: Bytes, timeout: Duration) -> BoxFuture<'static, Outcome> {
-        self.request(timeout, Effect::None, |core, ticket| {
-            reads::submit(core, ticket, consistency, Then::Read(operation))
-        })
+        self.request(timeout, Effect::None, |_, ticket| self.begin_read(ticket, consistency, Question::Read(operation)))
+    }
+
+    /// Answers `ticket` from this node's state, or from the partitions.
+    pub(crate) fn begin_read(&self, ticket: u64, consistency: Consistency, question: Question) {
+        match question {
+            _ if self.core.links.is_some() => {
+                drop(self.handle.spawn(reading::serve(self.core.clone(), ticket, consistency, question)))
+            }
+            Question::Read(operation) => reads::submit(&self.core, ticket, consistency, Then::Read(operation)),
+            Question::Revision(_) => reads::submit(&self.core, ticket, consistency, Then::Index),
+        }
+    }
+
+    /// Starts a watch, see [`crate::kv::KvReader::watch`]. In a partition, past changes come after this has returned, and a watch from
+    /// revision 0 begins where this node last heard of it. Also fails with `CrossPartition`: a prefix over several partitions has
+    /// neither a revision to begin at nor progress.
+    pub fn watch(&self, from: u64, exact: bool, key: &[u8], sink: Arc<dyn WatchSink>) -> Result<Watching, Failure> {
+        watching::watch(&self.core, from, exact, key, sink)
+    }
+
+    /// Ends a watch. No event arrives after this has returned.
+    pub fn unwatch(&self, watch: Watching) {
+        watching::unwatch(&self.core, watch);
+    }
+
+    /// The partitions of the store; none if it is not divided.
+    pub fn partitions(&self) -> Vec<PartitionStatus> {
+        let _clock = self.clock();
+        crate::node::report::partitions::all(&self.core)
+    }
+
+    /// Moves partition `number` to `servers`, of which the first is to lead, and keeps it there while they run. Without servers it is
+    /// placed automatically again. Fails with `Invalid`, `Membership`, `Unavailable`, and with `Timeout`, after which the move goes on.
+    pub fn move_partition(&self, number: u16, servers: Vec<String>, timeout: Duration) -> BoxFuture<'static, Outcome> {
+        self.request(timeout, Effect::Possible, |_, ticket| self.begin_move(ticket, number, servers))
+    }
+
+    /// Moves a partition and answers `ticket`.
+    pub(crate) fn begin_move(&self, ticket: u64, number: u16, servers: Vec<String>) {
+        let core = self.core.clone();
+        self.handle.spawn(async move {
+            let Some(deadline) = core.requests.deadline(ticket) else { return };
+            core.answer(ticket, orders::pin(&core, number, servers, deadline).await.map(|()| Bytes::new()));
+        });
     }
 
     fn request(
@@ -182,7 +234,8 @@ impl Node {
         self.change(Change::Add { name: name.into(), address: address.into(), voter }, timeout)
     }
 
-    /// Removes the member `name`, also from the groups that run on this node. Fails with `Membership`, `Unavailable`.
+    /// Removes the member `name`, also from the groups that run on this node. Other servers get its partitions first. Fails with
+    /// `Membership`, `Unavailable`, and with `Timeout`, after which the removal goes on.
     pub fn remove_member(&self, name: &str, timeout: Duration) -> BoxFuture<'static, Outcome> {
         self.change(Change::Remove { name: name.into() }, timeout)
     }
@@ -201,10 +254,7 @@ impl Node {
         let core = core.clone();
         self.handle.spawn(async move {
             let Some(deadline) = core.requests.deadline(ticket) else { return };
-            let outcome = match change {
-                Change::Remove { name } => leaving::remove(&core, &name, deadline).await,
-                other => membership::change(&core, other, deadline).await,
-            };
+            let outcome = orders::change(&core, change, deadline).await;
             core.answer(ticket, outcome.map(|()| Bytes::new()));
         });
     }
@@ -331,6 +381,10 @@ impl Node {
     pub fn outcome(&self, incarnation: u64, sequence: u64) -> Fate {
         match self.core.pending.identity() {
             Some((_, mine)) if mine == incarnation => {
+                let (partition, within) = links::parts_of(sequence);
+                if let Some(link) = self.core.link(partition) {
+                    return link.fate(within);
+                }
                 let low = self.core.applier.progress.borrow().own_low;
                 self.core.pending.outcome(sequence, low)
             }

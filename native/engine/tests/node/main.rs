@@ -17,6 +17,7 @@ mod inline;
 mod learners;
 mod lives;
 mod lives_in_time;
+mod partitions;
 mod public;
 mod recovery;
 mod revival;

@@ -32,6 +32,7 @@ mod store;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
+pub(crate) mod together;
 pub(crate) mod traits;
 mod writer;
 

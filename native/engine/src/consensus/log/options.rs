@@ -1,6 +1,7 @@
 //! Options and statistics of a log store.
 
 use crate::config::LOG_BYTES;
+use crate::limits::LOG_CACHE_BYTES;
 
 /// More would delay the first start.
 const PREFILL_BYTES_MAX: u64 = 48 << 20;
@@ -27,6 +28,8 @@ pub struct LogOptions {
     /// How many bytes of the log's newest part are checked against their checksums at open. Older data is checked
     /// when it is read.
     pub verify_bytes: u64,
+    /// Bytes of recent entries that stay in memory.
+    pub cache_bytes: usize,
 }
 
 impl LogOptions {
@@ -45,6 +48,7 @@ impl LogOptions {
             purge_bytes: bytes,
             prefill_bytes: (bytes / 8 * 3).min(PREFILL_BYTES_MAX),
             verify_bytes: (bytes * 2).min(VERIFY_BYTES_MAX),
+            cache_bytes: LOG_CACHE_BYTES,
         }
     }
 }

@@ -14,7 +14,7 @@ use super::record;
 use crate::consensus::types::{Entry, LogId, TypeConfig, Vote};
 use crate::datadir::WAY_OUT;
 use crate::error::{Code, Failure};
-use crate::limits::{LOG_CACHE_BYTES, LOG_QUEUE_OPERATIONS};
+use crate::limits::LOG_QUEUE_OPERATIONS;
 use crate::runtime::worker::within;
 
 /// One operation for the writer to make durable.
@@ -79,6 +79,7 @@ pub(super) struct State {
     epoch: u64,
     cache: VecDeque<Cached>,
     cache_bytes: usize,
+    cache_bytes_max: usize,
     /// Number of operations queued and finished since open.
     queued: u64,
     finished: u64,
@@ -153,7 +154,7 @@ impl State {
     /// Records that `operations` more are in the files: their entries may leave memory.
     pub fn finished(&mut self, operations: u64) {
         self.finished += operations;
-        while self.cache_bytes > LOG_CACHE_BYTES
+        while self.cache_bytes > self.cache_bytes_max
             && self.cache.front().is_some_and(|cached| cached.operation <= self.finished)
         {
             self.cache_bytes -= self.cache.pop_front().map_or(0, |cached| cached.bytes);
@@ -217,9 +218,9 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    pub fn new(marks: Marks) -> Shared {
+    pub fn new(marks: Marks, cache_bytes_max: usize) -> Shared {
         Shared {
-            state: Mutex::new(State { marks, ..State::default() }),
+            state: Mutex::new(State { marks, cache_bytes_max, ..State::default() }),
             work: Notify::new(),
             room: Semaphore::new(LOG_QUEUE_OPERATIONS),
         }

@@ -294,7 +294,7 @@ fn prepare<F: FileSystem + 'static>(
     let marks = load_marks(&engine, dir, options.group, files.missing.as_deref())?;
     remove_stale(file_system.as_ref(), &files.stale);
     let ledger = make_ledger(&files.live, &bounds, &marks, engine.last_index(options.group), options);
-    let shared = Arc::new(Shared::new(marks.clone()));
+    let shared = Arc::new(Shared::new(marks.clone(), options.cache_bytes));
     let mut writer = Writer::new(engine.clone(), options.group, seen.clone(), shared, marks.clone(), ledger);
     writer.settle()?;
     seen.failure().map_or(Ok(()), Err)?;

@@ -43,7 +43,7 @@ struct Stepped {
 
 impl Stepped {
     fn new(dir: &Path, seed: u64) -> Stepped {
-        let (machine, reader) = KvMachine::open_driven(dir, Drive::ByHand).unwrap();
+        let (machine, reader) = KvMachine::open_driven(dir, 1, Drive::ByHand).unwrap();
         let calls = vec![(0, Model::default())];
         let (rng, model) = (Rng::new(seed), Model::default());
         Stepped { machine, reader, rng, model, revision: 0, calls, written: 0, sealed: None }
@@ -206,7 +206,7 @@ fn an_installation_leaves_nothing_of_what_was_not_written() {
     let mut payload = Vec::new();
     source.freeze().unwrap().write_to(&mut payload).unwrap();
     let target = dir.path().join("target");
-    let (mut machine, reader) = KvMachine::open_driven(&target, Drive::ByHand).unwrap();
+    let (mut machine, reader) = KvMachine::open_driven(&target, 1, Drive::ByHand).unwrap();
     put(&mut machine, 1, "sealed", "v");
     let sealed = machine.behind.seal().unwrap();
     put(&mut machine, 2, "fresh", "v");

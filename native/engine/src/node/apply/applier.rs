@@ -20,9 +20,11 @@ use crate::limits::BATCH_BYTES_MAX;
 use crate::machine::{Applied as Answer, Committed, StateMachine};
 use crate::node::apply::apply_queue::{FrozenState, Hold, Replacement, Work, entry_bytes};
 use crate::node::apply::bookkeeping::Books;
+use crate::node::apply::placed::{MAPPED, other_layout};
 use crate::node::apply::shared::Shared;
 use crate::node::apply::until_closed::UntilClosed;
 use crate::node::state::divergence::BatchClock;
+use crate::node::state::kept::{self, Decided};
 use crate::node::state::observer::Observer;
 use crate::node::state::pending::{Due, Reply};
 use crate::node::state::problems::Problem;
@@ -256,6 +258,9 @@ impl Applier {
                             body: command.body,
                         }),
                         Verdict::Stale if local => round.stale.push(command.id.sequence),
+                        Verdict::Repeated if self.books.placed.users.ids.contains(&command.id.node) => {
+                            round.repeated.push(command.id)
+                        }
                         Verdict::Stale | Verdict::Repeated => {}
                     }
                 }
@@ -283,6 +288,7 @@ impl Applier {
             }
         };
         // Note what took effect before publishing the low-water mark: otherwise it would look discarded.
+        self.keep(&round, &answer);
         let due = self.resolve(round, answer);
         self.publish();
         self.answer(due);
@@ -304,6 +310,22 @@ impl Applier {
         }
     }
 
+    /// In a partition: keeps the outcomes for those who submitted the commands.
+    fn keep(&self, round: &Round, answer: &Answer) {
+        let users = &self.books.placed.users.ids;
+        let (Answer::Now(outcomes), false) = (answer, users.is_empty()) else { return };
+        let low =
+            |user: &u64| self.books.sessions.window(*user).map(|window| (*user, (window.incarnation, window.low)));
+        let decided = |(command, outcome): (&Committed, &crate::machine::Outcome)| -> (CommandId, Decided) {
+            (command.id, (command.index, outcome.clone()))
+        };
+        let repeated = round.repeated.iter().map(|id| (*id, kept::unknown()));
+        self.shared.kept.keep(
+            &users.iter().filter_map(low).collect(),
+            round.commands.iter().zip(outcomes).map(decided).chain(repeated),
+        );
+    }
+
     fn resolve(&self, round: Round, answer: Answer) -> Vec<Due> {
         let pending = &self.shared.pending;
         let mut due = match answer {
@@ -317,7 +339,11 @@ impl Applier {
                 Vec::new()
             }
         };
-        due.extend(pending.discard(round.stale.into_iter(), &no_member()));
+        if !round.stale.is_empty() {
+            let astray =
+                self.books.placed.map.is_some() && pending.identity().is_some_and(|(me, _)| self.books.is_member(me));
+            due.extend(pending.discard(round.stale.into_iter(), &if astray { other_layout() } else { no_member() }));
+        }
         due
     }
 
@@ -392,7 +418,19 @@ impl Applier {
         })
     }
 
+    fn publish_placed(&self) {
+        let placed = &self.books.placed;
+        if placed.version() > 0 && placed.version() > self.shared.placed.borrow().version() {
+            self.shared.placed.send_modify(|known| *known = placed.clone());
+            if placed.map.is_some() {
+                self.shared.pending.reach(MAPPED);
+            }
+        }
+    }
+
     fn publish(&self) {
+        // Before the progress, by which others know that the map is up to date.
+        self.publish_placed();
         let own_low = self.shared.pending.identity().and_then(|(node, incarnation)| {
             let window = self.books.sessions.window(node)?;
             (window.incarnation == incarnation).then_some(window.low)
@@ -435,6 +473,8 @@ async fn read_log(log: Option<LogStore>, first: u64, last: u64) -> Result<Vec<En
 struct Round {
     commands: Vec<Committed>,
     stale: Vec<u64>,
+    /// Commands of a partition's users that came before.
+    repeated: Vec<CommandId>,
     /// Its last batch is the first after the end of a period: all members take a digest then.
     ends_period: bool,
 }

@@ -12,11 +12,14 @@ use crate::dedup::{SessionTable, Verdict, Window};
 use crate::error::{Code, Failure};
 use crate::level::LEVEL;
 use crate::machine::{Note, Notes};
+use crate::node::apply::placed::Placed;
+use crate::partitions::map::CONTROL_NODE;
 use crate::planted::{self, Defect};
 
 const APPLIED_KEY: &[u8] = b"applied";
 const MEMBERSHIP_KEY: &[u8] = b"membership";
 const LEVEL_KEY: &[u8] = b"level";
+const PLACED_KEY: &[u8] = b"partitions";
 const WINDOW_PREFIX: &[u8] = b"window/";
 
 /// How far the machine has applied.
@@ -37,6 +40,8 @@ pub struct Books {
     pub membership: StoredMembership,
     /// Which commands took effect.
     pub sessions: SessionTable,
+    /// What concerns partitions; stored only if there are any.
+    pub placed: Placed,
     /// The cluster's level, see `node::tasks::level`; stored from level 1 on, because releases without levels do not know this
     /// note.
     level: u16,
@@ -44,6 +49,7 @@ pub struct Books {
     touched: Vec<u64>,
     membership_changed: bool,
     level_changed: bool,
+    placed_changed: bool,
 }
 
 impl Books {
@@ -54,6 +60,7 @@ impl Books {
             match key.as_slice() {
                 APPLIED_KEY => books.applied = decode(value)?,
                 MEMBERSHIP_KEY => books.membership = decode(value)?,
+                PLACED_KEY => books.placed = Placed::restore(decode(value)?),
                 LEVEL_KEY => books.level = known(decode(value)?)?,
                 key => {
                     let node =
@@ -71,6 +78,9 @@ impl Books {
     pub fn to_notes(&self) -> Result<Notes, Failure> {
         let mut notes =
             vec![(APPLIED_KEY.to_vec(), encode(&self.applied)?), (MEMBERSHIP_KEY.to_vec(), encode(&self.membership)?)];
+        if self.placed.version() > 0 {
+            notes.push((PLACED_KEY.to_vec(), encode(&self.placed.stored())?));
+        }
         if self.level > 0 {
             notes.push((LEVEL_KEY.to_vec(), encode(&self.level)?));
         }
@@ -86,6 +96,9 @@ impl Books {
         if std::mem::take(&mut self.membership_changed) {
             notes.push((MEMBERSHIP_KEY.to_vec(), Some(encode(&self.membership)?)));
         }
+        if std::mem::take(&mut self.placed_changed) {
+            notes.push((PLACED_KEY.to_vec(), Some(encode(&self.placed.stored())?)));
+        }
         if std::mem::take(&mut self.level_changed) {
             notes.push((LEVEL_KEY.to_vec(), Some(encode(&self.level)?)));
         }
@@ -100,8 +113,13 @@ impl Books {
     pub fn enter_membership(&mut self, log_id: LogId, membership: Membership) {
         self.membership = StoredMembership::new(Some(log_id), membership);
         self.membership_changed = true;
-        let members = self.membership.membership();
-        let changed = self.sessions.enter_members(log_id.index, |node| members.get_node(&node).is_some());
+        self.enter_senders(log_id.index);
+    }
+
+    fn enter_senders(&mut self, index: u64) {
+        let (members, users) = (self.membership.membership(), &self.placed.users.ids);
+        let changed =
+            self.sessions.enter_members(index, |node| members.get_node(&node).is_some() || users.contains(&node));
         changed.into_iter().for_each(|node| self.touch(node));
     }
 
@@ -119,9 +137,15 @@ impl Books {
         Ok(())
     }
 
-    /// Judges a command in log order; a new one gets the next user-visible index.
+    /// Judges a command in log order; a new one gets the next user-visible index. A control command is carried out here, and
+    /// dropped like a repetition.
     pub fn admit(&mut self, command: &Command) -> Verdict {
-        if !self.is_member(command.id.node) {
+        let node = command.id.node;
+        if node == CONTROL_NODE {
+            self.control(&command.body);
+            return Verdict::Repeated;
+        }
+        if !(self.is_member(node) || self.placed.users.ids.contains(&node)) || self.placed.is_astray(&command.body) {
             let verdict = self.sessions.refuse(&command.id, command.low_water);
             self.touch(command.id.node);
             return verdict;
@@ -135,6 +159,18 @@ impl Books {
             self.applied.index += 1;
         }
         verdict
+    }
+
+    fn control(&mut self, body: &[u8]) {
+        let before = self.placed.version();
+        match decode(body) {
+            Ok(control) => self.placed.apply(control, self.applied.index > 0),
+            Err(failure) => tracing::error!("Every member ignores a control command: {failure}"),
+        }
+        if self.placed.version() > before {
+            self.placed_changed = true;
+            self.enter_senders(self.applied.log_id.map_or(0, |log_id| log_id.index));
+        }
     }
 
     /// True when `node` is a voter or learner.

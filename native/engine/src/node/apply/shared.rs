@@ -9,7 +9,9 @@ use parking_lot::Mutex;
 use crate::consensus::log::LogStore;
 use crate::consensus::types::{Entry, LogId, StoredMembership};
 use crate::node::apply::apply_queue::ApplyQueue;
+use crate::node::apply::placed::Placed;
 use crate::node::state::divergence::Divergence;
+use crate::node::state::kept::Kept;
 use crate::node::state::observer::Observer;
 use crate::node::state::pending::Pending;
 use crate::node::state::problems::Problems;
@@ -58,6 +60,10 @@ pub struct Shared {
     pub handed: Mutex<(Option<LogId>, StoredMembership)>,
     /// Compares the state with the other members'.
     pub divergence: Divergence,
+    /// The map of partitions, or the users of this one, as applied.
+    pub placed: watch::Sender<Placed>,
+    /// Outcomes for those users.
+    pub kept: Kept,
 }
 
 impl Shared {

@@ -142,10 +142,15 @@ impl Snapshots {
             tokio::time::sleep(LOOK).await;
             let progress = *self.shared.progress.borrow();
             let logged = self.logged_bytes();
-            let keep_bytes = worth_keeping(progress.snapshot_bytes, config.log_keep_bytes);
+            let weight =
+                if config.is_partition() { progress.snapshot_bytes / KEEP_SNAPSHOTS } else { progress.snapshot_bytes };
+            let keep_bytes = worth_keeping(weight, config.log_keep_bytes);
             purge.look(&raft, progress.snapshot_log_id, logged, keep_bytes, &self.directory).await;
             let due = progress.index >= progress.snapshot_index.saturating_add(config.snapshot_commands)
                 || (logged >= logged_at_last + SNAPSHOT_LOG_BYTES && progress.index > progress.snapshot_index);
+            // A partition is meant to be large: writing it whole must not cost more than its log does.
+            let due =
+                due && (!config.is_partition() || (logged - logged_at_last.min(logged)) * 2 >= progress.snapshot_bytes);
             if !due && failed {
                 // Another member sent one before this node could take its own.
                 self.shared.problems.clear(Problem::Snapshot);

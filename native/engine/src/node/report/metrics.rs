@@ -6,6 +6,7 @@ use openraft::async_runtime::WatchReceiver;
 
 use crate::node::core::Core;
 use crate::node::report::families::Families;
+use crate::node::report::partitions;
 use crate::node::state::observer::Role;
 
 /// All metrics; times in seconds, sizes in bytes, as Prometheus wants it. A node's text has those of its groups, too, with a label.
@@ -66,7 +67,28 @@ fn own(core: &Core) -> String {
     consensus(core, &mut out);
     members(core, &mut out);
     log(core, &mut out);
+    shared(core, &mut out);
     out
+}
+
+/// What a node has for all its groups.
+fn shared(core: &Core, out: &mut String) {
+    if core.config.group.is_none() && core.together.syncs() > 0 {
+        counter(
+            out,
+            "quorate_groups_syncs_total",
+            "Syncs for the logs of all groups together.",
+            core.together.syncs() as f64,
+        );
+    }
+    let all = partitions::all(core);
+    if !all.is_empty() {
+        let unled = all.iter().filter(|one| one.leader.is_none()).count();
+        let moving = all.iter().filter(|one| one.joining.len() + one.leaving.len() > 0).count();
+        gauge(out, "quorate_partitions", "Partitions of the store.", all.len() as f64);
+        gauge(out, "quorate_partitions_without_leader", "Partitions that take no writes.", unled as f64);
+        gauge(out, "quorate_partitions_moving", "Partitions that move between servers.", moving as f64);
+    }
 }
 
 fn carried(core: &Core, out: &mut String) {

@@ -4,4 +4,5 @@ mod families;
 pub mod history;
 pub mod inspect;
 pub mod metrics;
+pub mod partitions;
 pub mod status;

@@ -6,9 +6,11 @@ use openraft::Instant;
 use openraft::async_runtime::WatchReceiver;
 
 use crate::node::core::Core;
+use crate::node::report::partitions;
 use crate::node::state::observer::LeaderEvent;
 use crate::node::state::view::Leader;
 use crate::node::tasks::bootstrap::short;
+use crate::partitions::{GROUP_PREFIX, hex};
 
 /// Writes EDN maps with keyword keys.
 #[derive(Default)]
@@ -104,7 +106,7 @@ pub fn status(core: &Core) -> String {
         .raw("in-flight", in_flight)
         .raw("in-flight-bytes", in_flight_bytes)
         .raw("requests", core.requests.len());
-    let edn = consensus(core, level(core, edn));
+    let edn = placement(core, consensus(core, level(core, edn)));
     let agreed = core.applier.divergence.agreed(identity.node);
     let edn = problems(core, edn).raw("agreed-index", agreed).raw("diverged", diverged(core));
     edn.raw("election", election(core)).raw("fsync", fsync(core)).raw("peers", peers(core)).end()
@@ -115,9 +117,46 @@ fn groups(core: &Core, edn: Edn) -> Edn {
     if let Some(group) = &core.config.group {
         return edn.text("group", group);
     }
-    let names: Vec<String> =
-        core.groups.all().iter().flat_map(|group| &group.config.group).map(|name| quote(name)).collect();
+    let names: Vec<String> = core
+        .groups
+        .all()
+        .iter()
+        .flat_map(|group| &group.config.group)
+        .filter(|name| !name.starts_with(GROUP_PREFIX))
+        .map(|name| quote(name))
+        .collect();
     if names.is_empty() { edn } else { edn.raw("groups", format_args!("[{}]", names.join(" "))) }
+}
+
+/// `:partitions` and `:draining` of a store that has partitions.
+fn placement(core: &Core, edn: Edn) -> Edn {
+    let Some(layout) = &core.config.partitions else { return edn };
+    let names = |names: &[String]| vector(names.iter().map(|name| quote(name)));
+    let firsts = std::iter::once(None).chain(layout.borders.iter().map(|border| Some(hex(border))));
+    let all = partitions::all(core).into_iter().zip(firsts).map(|(one, from)| {
+        let problems = one
+            .problems
+            .iter()
+            .map(|(server, problem)| Edn::map().text("server", server).text("problem", problem).end());
+        Edn::map()
+            .raw("partition", one.number)
+            .text_or_nil("from", from.as_deref())
+            .raw("servers", names(&one.servers))
+            .text_or_nil("leader", one.leader.as_deref())
+            .raw("joining", names(&one.joining))
+            .raw("leaving", names(&one.leaving))
+            .raw("pinned?", one.pinned)
+            .raw("revision", one.revision)
+            .raw("keys", one.keys)
+            .raw("problems", vector(problems))
+            .end()
+    });
+    let draining: Vec<String> = core.map().iter().flat_map(|map| map.draining.clone()).collect();
+    edn.raw("partitions", vector(all)).raw("draining", names(&draining))
+}
+
+fn vector(items: impl Iterator<Item = String>) -> String {
+    format!("[{}]", items.collect::<Vec<_>>().join(" "))
 }
 
 fn level(core: &Core, edn: Edn) -> Edn {
@@ -199,6 +238,7 @@ fn members(
 fn problems(core: &Core, edn: Edn) -> Edn {
     let mut sentences = core.problems.sentences();
     sentences.extend(core.host.as_ref().and_then(|host| host.overdue()));
+    sentences.extend(partitions::problem(core));
     let problem = (!sentences.is_empty()).then(|| sentences.join(" "));
     let waiting = core.waiting_for.lock().clone();
     let past = core

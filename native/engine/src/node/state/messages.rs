@@ -41,6 +41,8 @@ pub const GIVE_STATE: u8 = 41;
 
 /// The leader is about to remove this server, which gives up its session → empty. 31e8860 does not know this call.
 pub const LEAVE: u8 = 42;
+/// All that concerns partitions, see `tasks::serving`. Needs level 1.
+pub const PARTITIONS: u8 = 43;
 
 /// How far a node has come in joining a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

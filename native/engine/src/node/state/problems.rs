@@ -34,6 +34,8 @@ pub enum Problem {
     RoundTrip,
     /// This node's state differs from the other members'.
     Diverged,
+    /// The tasks that run partitions.
+    Partitions,
 }
 
 #[derive(Default)]

@@ -18,13 +18,22 @@ const MARGIN: Duration = Duration::from_millis(100);
 /// Removes the server `name` from the cluster of `core`, then from the groups that run beside it; if `core` is a group, from that
 /// alone. A repeated call does what is left. Fails as [`change`]; the failure of a group names it.
 pub async fn remove(core: &Arc<Core>, name: &str, deadline: Instant) -> Result<(), Failure> {
-    let mut removed = remove_from(core, name, deadline).await?;
-    let groups = if core.config.group.is_none() { core.groups.all() } else { Vec::new() };
+    let removed = remove_from(core, name, deadline).await? | leave_groups(core, name, deadline).await?;
+    match removed {
+        true => Ok(()),
+        false => Err(no_such_member(name)),
+    }
+}
+
+/// Removes `name` from the named groups beside `core`; false if it was in none. Partitions follow their map instead.
+pub async fn leave_groups(core: &Core, name: &str, deadline: Instant) -> Result<bool, Failure> {
+    let (mut groups, mut removed) = (core.groups.all(), false);
+    groups.retain(|group| core.config.group.is_none() && !group.config.is_partition());
     let outcomes = join_all(groups.iter().map(|group| remove_from(group, name, deadline - MARGIN))).await;
     for (group, outcome) in groups.iter().zip(outcomes) {
         removed |= outcome.map_err(|failure| still_in(group, name, &failure))?;
     }
-    if removed { Ok(()) } else { Err(no_such_member(name)) }
+    Ok(removed)
 }
 
 /// False if the leader knows no such member.

@@ -24,6 +24,7 @@ use crate::error::{Code, Failure};
 use crate::kv::op::{Txn, Upkeep};
 use crate::level::LEVEL;
 use crate::node::apply::adapter::RaftNode;
+use crate::node::apply::placed::MAPPED;
 use crate::node::core::Core;
 use crate::node::state::messages::ABOUT;
 use crate::node::state::view::Leader;
@@ -53,6 +54,11 @@ impl Core {
     /// Why a command that waited for `level` was not sent; `None` if that is not the reason.
     pub fn missing(&self, level: u16) -> Option<Failure> {
         self.leadership.borrow().leader.as_ref()?;
+        if level == MAPPED {
+            let unfounded =
+                Failure::new(Code::Unavailable, "The partitions have not been founded yet; the command was not sent.");
+            return self.applier.placed.borrow().map.is_none().then_some(unfounded);
+        }
         self.require(level, "This operation").err()
     }
 

@@ -18,6 +18,7 @@ pub mod rebuild;
 pub mod recovery;
 pub mod returning;
 pub mod service;
+pub mod serving;
 pub mod standing;
 pub mod survivor;
 pub mod telling;

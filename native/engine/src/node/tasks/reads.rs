@@ -152,7 +152,7 @@ fn proceed(core: &Arc<Core>, one: Waiting) {
             core.answer(one.ticket, Ok(Bytes::copy_from_slice(&index.to_le_bytes())));
         }
         Then::Read(operation) => {
-            if let Err(failure) = core.reads.hand_over(one.ticket, operation) {
+            if let Err(failure) = core.check_layout().and_then(|()| core.reads.hand_over(one.ticket, operation)) {
                 core.answer(one.ticket, Err(failure));
             }
         }

@@ -19,9 +19,11 @@ use crate::limits::BATCH_COMMANDS_MAX;
 use crate::node::core::{Core, Running};
 use crate::node::state::messages::{
     ABOUT, ACCEPT, AS_LEARNER, ASK, About, CHANGE, Change, DIGESTS, FORWARD, GIVE_STATE, INVITE, Invite, JOIN, LEAVE,
-    PREPARE, READ_INDEX, REMEMBERED, Remembered, Stage, decode, encode,
+    PARTITIONS, PREPARE, READ_INDEX, REMEMBERED, Remembered, Stage, decode, encode,
 };
-use crate::node::state::view::Leader;
+use crate::node::tasks::serving;
+use crate::partitions::map::CONTROL_NODE;
+
 use crate::node::tasks::asking;
 use crate::node::tasks::bootstrap;
 use crate::node::tasks::forming;
@@ -168,7 +170,7 @@ async fn answer(core: Arc<Core>, from: &Peer, kind: u8, body: Bytes) -> Result<B
             // A newcomer does not know who leads; members ask the leader itself and look again when it is not.
             let changed = match kind {
                 JOIN => membership::change(&core, change, deadline).await,
-                _ if leads(&core) => membership::change_here(&core, change, deadline).await,
+                _ if core.leads() => membership::change_here(&core, change, deadline).await,
                 _ => Err(Failure::not_leader()),
             };
             changed.map(|()| Bytes::new())
@@ -179,7 +181,7 @@ async fn answer(core: Arc<Core>, from: &Peer, kind: u8, body: Bytes) -> Result<B
         }
         AS_LEARNER => encode(&core.added_as_learner.fetch_or(decode(&body)?, Ordering::AcqRel)),
         FORWARD => take_forwarded(&core, body).await,
-        READ_INDEX if leads(&core) => {
+        READ_INDEX if core.leads() => {
             let policy = if body.first() == Some(&1) { ReadPolicy::LeaseRead } else { ReadPolicy::ReadIndex };
             let index = reads::confirm(&core, policy).await?;
             Ok(Bytes::copy_from_slice(&index.to_le_bytes()))
@@ -188,6 +190,7 @@ async fn answer(core: Arc<Core>, from: &Peer, kind: u8, body: Bytes) -> Result<B
         ASK => asking::receive(&core, &from.name, body).await,
         DIGESTS => telling::hear(&core, from.node, &body),
         GIVE_STATE => rebuild::give(&core, from.node, &body).await,
+        PARTITIONS => serving::receive(&core, &body).await,
         LEAVE => {
             upkeep::leave(&core).await;
             Ok(Bytes::new())
@@ -205,21 +208,20 @@ fn remembered(core: &Core, node: u64) -> Remembered {
     }
 }
 
-fn leads(core: &Core) -> bool {
-    core.leadership.borrow().leader == Some(Leader::Me)
-}
-
 async fn on_disk(work: impl FnOnce() -> Result<Bytes, Failure> + Send + 'static) -> Result<Bytes, Failure> {
     crate::runtime::durable::blocking(work).await
 }
 
 async fn take_forwarded(core: &Arc<Core>, body: Bytes) -> Result<Bytes, Failure> {
-    if !leads(core) {
+    if !core.leads() {
         return Err(Failure::not_leader());
     }
     let commands = Batch(body).decode()?.commands;
     if commands.len() > BATCH_COMMANDS_MAX {
         return Err(Failure::invalid(format!("Too many commands were forwarded at once: {}.", commands.len())));
+    }
+    if commands.iter().any(|command| command.id.node == CONTROL_NODE) {
+        return Err(Failure::invalid("A control command cannot be forwarded."));
     }
     let proposed = core.forwarded.push(commands)?;
     core.pending.wake.notify_one();

@@ -12,19 +12,18 @@ use std::sync::Arc;
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 
-use crate::consensus::log::{LogOptions, LogStore};
+use crate::consensus::log::LogStore;
 use crate::consensus::types::{Candidate, Entry, LeaderId, LogId, Member, Membership, Payload, TypeConfig, Vote};
 use crate::error::{Code, Failure};
 use crate::node::apply::conflict;
 use crate::node::core::Core;
-use crate::runtime::durable::blocking;
 
 /// How far log and state of this node reach: term and log index. A log that cannot be read counts as empty; the error is
 /// reported when the log is used.
 pub async fn reach(core: &Arc<Core>) -> (u64, u64) {
     let place = |log_id: LogId| (log_id.leader_id.term, log_id.index);
     let applied = core.applier.handed.lock().0.map(place);
-    let logged = match open(core).await {
+    let logged = match core.open_log().await {
         Ok(log) => {
             let extent = log.extent();
             log.closed().await;
@@ -38,19 +37,10 @@ pub async fn reach(core: &Arc<Core>) -> (u64, u64) {
     applied.max(logged).unwrap_or_default()
 }
 
-async fn open(core: &Arc<Core>) -> Result<LogStore, Failure> {
-    let directory = core.data.lock().log_dir(0);
-    let options = LogOptions::sized(&core.config.name, 0, core.config.log_bytes);
-    match &core.surroundings {
-        None => blocking(move || LogStore::open(&directory, options)).await,
-        Some(around) => LogStore::open_inline(&directory, options, around.disk.clone(), core.applier.pace.clone()),
-    }
-}
-
 /// Makes `me` the only voter; `others`, by their former ids, stay members until they join again. Returns the last entry that the log
 /// had. Fails with `Corrupt`, `Io`.
 pub async fn go_on_alone(core: &Arc<Core>, me: u64, others: BTreeMap<u64, Member>) -> Result<LogId, Failure> {
-    let mut log = open(core).await?;
+    let mut log = core.open_log().await?;
     let written = write(core, &mut log, me, others).await;
     log.closed().await;
     written

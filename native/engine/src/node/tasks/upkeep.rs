@@ -12,7 +12,7 @@ use crate::kv::Lives;
 use crate::kv::op::{Life, Txn, Upkeep, Write};
 use crate::machine::Outcome;
 use crate::node::core::Core;
-use crate::node::state::pending::Reply;
+use crate::node::state::pending::{Pending, Reply};
 use crate::node::state::view::{Leader, View};
 use crate::runtime::watch;
 use crate::surroundings::Moment;
@@ -139,34 +139,47 @@ pub async fn leave(core: &Core) {
 }
 
 async fn submit(core: &Core, upkeep: Upkeep, patience: Duration) -> Outcome {
+    submit_to(&core.pending, upkeep, patience).await
+}
+
+/// Submits `upkeep` through the window `pending`, and waits for its outcome.
+pub async fn submit_to(pending: &Pending, upkeep: Upkeep, patience: Duration) -> Outcome {
     let (reply, answer) = oneshot::channel();
     // The receiver is dropped when the consensus core stops.
     let reply = Reply::Call(Box::new(move |outcome| drop(reply.send(outcome))));
-    core.pending.submit(upkeep.encode(), LEVEL, patience, reply)?;
+    pending.submit(upkeep.encode(), LEVEL, patience, reply)?;
     answer.await.map_err(|_| Failure::closed())?
 }
 
-/// Whether closing this node must end a session first, and there is a leader to tell.
-fn must_end(core: &Core) -> bool {
+/// Where this node has a session that must end before it closes, and there is a leader to tell.
+fn sessions(core: &Core) -> Vec<&Pending> {
     let owns = core.reader.as_ref().is_some_and(|reader| has_session(core, &reader.lives().borrow()));
-    owns && core.leadership.borrow().leader.is_some()
+    let own = (owns && core.leadership.borrow().leader.is_some()).then_some(&*core.pending);
+    let links = core.all_links().filter(|link| *link.session_writes.borrow() > 0 && link.leader.borrow().is_some());
+    own.into_iter().chain(links.map(|link| &link.pending)).collect()
 }
 
 /// [`end_session`] for a node without threads.
 pub async fn end_session_inline(core: &Core) -> Outcome {
-    if must_end(core) { submit(core, Upkeep::End, END_PATIENCE).await } else { Ok(Bytes::new()) }
+    for pending in sessions(core) {
+        submit_to(pending, Upkeep::End, END_PATIENCE).await?;
+    }
+    Ok(Bytes::new())
 }
 
 /// Ends this node's session, if there is one, so that others need not wait for its rights. Blocks for a second at most.
 pub fn end_session(core: &Core) {
-    if !must_end(core) {
-        return;
-    }
-    let (done, ended) = mpsc::sync_channel(1);
-    let reply = Reply::Call(Box::new(move |outcome: Outcome| drop(done.try_send(outcome))));
-    let submitted = core.pending.submit(Upkeep::End.encode(), LEVEL, END_PATIENCE, reply);
-    let outcome = submitted.and_then(|_| ended.recv_timeout(END_PATIENCE).unwrap_or_else(|_| Err(Failure::closed())));
-    if let Err(failure) = outcome {
+    let end = |pending: &Pending| {
+        let (done, ended) = mpsc::sync_channel(1);
+        let reply = Reply::Call(Box::new(move |outcome: Outcome| drop(done.try_send(outcome))));
+        pending.submit(Upkeep::End.encode(), LEVEL, END_PATIENCE, reply).map(|_| ended)
+    };
+    let ending: Vec<_> = sessions(core).into_iter().map(end).collect();
+    let begun = std::time::Instant::now();
+    let wait = |ended: mpsc::Receiver<Outcome>| {
+        ended.recv_timeout(END_PATIENCE.saturating_sub(begun.elapsed())).unwrap_or_else(|_| Err(Failure::closed()))
+    };
+    if let Err(failure) = ending.into_iter().try_for_each(|ended| wait(ended?).map(drop)) {
         tracing::info!(
             "Others get the rights of this node a little later, because its session did not end yet: {failure}"
         );

@@ -80,6 +80,8 @@ fn build(
         pace: Pace::default(),
         handed: Mutex::default(),
         divergence: Default::default(),
+        placed: watch::channel(Default::default()).0,
+        kept: Default::default(),
     });
     let thread = Applier::open(machine, None, shared.clone()).unwrap().spawn("suite").unwrap();
     let adapter = MachineAdapter::new(shared.clone(), snapshots);

@@ -74,6 +74,8 @@ fn shared() -> Arc<Shared> {
         pace: Pace::default(),
         handed: Mutex::default(),
         divergence: Default::default(),
+        placed: watch::channel(Default::default()).0,
+        kept: Default::default(),
     })
 }
 

@@ -1,0 +1,63 @@
+//! The bookkeeping of partitions: the map, in the nodes' own group; its users, in the group of a partition.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::error::Failure;
+use crate::kv::op::Txn;
+use crate::partitions::map::{Control, Map, Users};
+use crate::partitions::{EVERYWHERE, Routes};
+
+/// The level that commands wait for until there is a map, see [`crate::node::state::pending::Pending::reach`]; above all real ones.
+pub const MAPPED: u16 = 1 << 15;
+
+/// See the module. Both are absent in a store without partitions.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Placed {
+    pub map: Option<Arc<Map>>,
+    pub users: Arc<Users>,
+    /// Those of the map.
+    routes: Option<Arc<Routes>>,
+}
+
+impl Placed {
+    /// From what [`Placed::stored`] returned.
+    pub fn restore((map, users): (Option<Map>, Users)) -> Placed {
+        let routes = map.as_ref().map(|map| Arc::new(Routes::of(&map.layout)));
+        Placed { map: map.map(Arc::new), users: Arc::new(users), routes }
+    }
+
+    /// What to store.
+    pub fn stored(&self) -> (Option<&Map>, &Users) {
+        (self.map.as_deref(), &self.users)
+    }
+
+    /// Grows with each change; 0 while there is nothing.
+    pub fn version(&self) -> u64 {
+        self.map.as_ref().map_or(0, |map| map.epoch + 1) + self.users.epoch
+    }
+
+    /// Carries out `control`. `written`: a command has taken effect in this group, so a map would hide keys.
+    pub fn apply(&mut self, control: Control, written: bool) {
+        match (control, &mut self.map) {
+            (Control::Users(users), _) if users.epoch > self.users.epoch => self.users = Arc::new(users),
+            (Control::Found(map), None) if !written => *self = Placed::restore((Some(map), Users::default())),
+            (control, Some(map)) => Arc::make_mut(map).apply(control),
+            (_, None) => {}
+        }
+    }
+
+    /// Whether `command` belongs to a partition, and not here: its server was started without the store's borders.
+    pub fn is_astray(&self, command: &Bytes) -> bool {
+        let Some(routes) = &self.routes else { return false };
+        Txn::decode(command.clone()).is_ok_and(|txn| routes.of_txn(&txn) != Ok(EVERYWHERE))
+    }
+}
+
+/// The refusal of a server whose configuration divides the store otherwise than the map.
+pub fn other_layout() -> Failure {
+    Failure::invalid(
+        "The store of this cluster is divided otherwise than this server was told: start it with the :replicas and :split-at that the store began with.",
+    )
+}

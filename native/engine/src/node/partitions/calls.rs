@@ -1,0 +1,119 @@
+//! Reaches other servers by name, and the leaders of partitions.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use openraft::ReadPolicy;
+use tokio::time::{sleep, timeout};
+
+use crate::error::{Code, Failure};
+use crate::machine::Outcome;
+use crate::node::core::Core;
+use crate::node::state::links::Link;
+use crate::node::state::messages::{PARTITIONS, decode, encode};
+use crate::node::tasks::reads;
+use crate::node::tasks::serving::{self, Request};
+use crate::partitions::map::{Control, Map};
+
+/// The pause after a call that failed.
+pub const RETRY: Duration = Duration::from_millis(20);
+
+/// Where the member `server` is reached. Fails with `Unavailable`.
+pub fn address(core: &Core, server: &str) -> Result<String, Failure> {
+    let handed = core.applier.handed.lock();
+    let member = handed.1.nodes().find(|(_, member)| member.name == server);
+    let address = member.map(|(_, member)| core.config.reach(&member.name, &member.address).to_owned());
+    address.ok_or_else(|| Failure::new(Code::Unavailable, format!("There is no member {server:?} to ask.")))
+}
+
+/// Asks `server`, which may be this one. Fails as [`crate::transport::Peers::call`].
+pub async fn call(core: &Arc<Core>, server: &str, request: Request, within: Duration) -> Outcome {
+    if server == core.config.name {
+        return timeout(within, serving::answer(core, request)).await.map_err(|_| Failure::not_leader())?;
+    }
+    // What is small and urgent does not wait behind data.
+    let urgent = matches!(request, Request::Reports | Request::Control(_) | Request::Leads(_));
+    let peers = if urgent { &core.peers } else { &core.askers };
+    peers.call(&address(core, server)?, None, PARTITIONS, encode(&request)?, within).await
+}
+
+/// Whether a call that failed so may succeed later, or at another server.
+pub fn may_pass(failure: &Failure) -> bool {
+    matches!(failure.code, Code::NotLeader | Code::Unavailable | Code::Timeout | Code::Closed | Code::Refused)
+}
+
+/// Waits until the partition has a leader.
+pub async fn leader(link: &Link) -> String {
+    let mut known = link.leader.subscribe();
+    let leader = known.wait_for(Option::is_some).await.ok().and_then(|leader| leader.clone());
+    match leader {
+        Some(leader) => leader,
+        None => pending().await,
+    }
+}
+
+/// [`call`] to `leader`, given up when another server turns out to lead. After a failure that may pass, the leader is looked for again.
+pub async fn call_leader(core: &Arc<Core>, link: &Link, leader: &str, request: Request, within: Duration) -> Outcome {
+    let mut known = link.leader.subscribe();
+    let outcome = tokio::select! {
+        biased;
+        outcome = call(core, leader, request, within) => outcome,
+        _ = known.wait_for(|known| known.as_ref().is_some_and(|known| known != leader)) => Err(Failure::not_leader()),
+    };
+    outcome.inspect_err(|failure| {
+        if may_pass(failure) {
+            link.doubt(leader);
+        }
+    })
+}
+
+/// Asks the servers of the partition whether they lead, whenever none is known to. Runs until dropped.
+pub async fn find_leader(core: &Arc<Core>, link: &Link) {
+    let mut known = link.leader.subscribe();
+    while known.wait_for(Option::is_none).await.is_ok() {
+        match ask_around(core, link).await {
+            Some(leader) => link.leader.send_modify(|known| *known = Some(leader)),
+            None => sleep(Duration::from_millis(core.config.heartbeat_ms) / 2).await,
+        }
+    }
+}
+
+async fn ask_around(core: &Arc<Core>, link: &Link) -> Option<String> {
+    let map = core.map()?;
+    let partition = map.partition(link.number).filter(|partition| partition.cluster.is_some())?;
+    let within = Duration::from_millis(core.config.election_timeout_ms) * 2;
+    let mut answers = FuturesUnordered::new();
+    for server in partition.servers.iter().chain(&partition.leaving) {
+        answers.push(async move { (server, call(core, server, Request::Leads(link.number), within).await) });
+    }
+    while let Some((server, answer)) = answers.next().await {
+        if let Ok(revision) = answer.and_then(|answer| decode(&answer)) {
+            link.heard.fetch_max(revision, Ordering::AcqRel);
+            return Some(server.clone());
+        }
+    }
+    None
+}
+
+/// Waits until `core` has applied all that its group had committed. Fails with `Unavailable`, `NotLeader`.
+pub async fn catch_up(core: &Arc<Core>) -> Result<(), Failure> {
+    let passed = timeout(core.call_patience(), reads::barrier(core, ReadPolicy::ReadIndex)).await;
+    passed.map_err(|_| Failure::new(Code::Unavailable, "No majority answered in time."))?
+}
+
+/// The map as a majority of the cluster has it now. Fails as [`catch_up`].
+pub async fn confirmed_map(core: &Arc<Core>) -> Result<Arc<Map>, Failure> {
+    catch_up(core).await?;
+    core.check_layout()?;
+    core.map().ok_or_else(|| Failure::new(Code::Unavailable, "The partitions have not been founded yet."))
+}
+
+/// Has the cluster's leader commit `control`, and returns the map after it. After a failure it may still take effect.
+pub async fn control(core: &Arc<Core>, control: Control) -> Result<Arc<Map>, Failure> {
+    let leader = core.leadership.borrow().leader_name().map(str::to_owned).ok_or_else(Failure::not_leader)?;
+    call(core, &leader, Request::Control(control), core.call_patience()).await?;
+    confirmed_map(core).await
+}

@@ -1,0 +1,60 @@
+//! Runs a key-value store in partitions ([`crate::partitions`]). Each is a named group on some of the servers.
+//!
+//! Every node *uses* all partitions, through their leaders: `writing`, `reading`, `touring`, `watching`. It starts and deletes its own
+//! `replicas` as the map says. The leader of a partition makes its members those of the map (`steering`), and the leader of the
+//! cluster changes the map (`placing`), by what the servers report (`survey`) and by `orders` of the operator.
+
+mod calls;
+pub mod orders;
+mod placing;
+pub mod reading;
+mod replicas;
+mod steering;
+mod survey;
+mod touring;
+pub mod watching;
+pub mod writing;
+
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use tokio::runtime::Handle;
+
+use crate::error::Failure;
+use crate::node::core::Core;
+use crate::node::state::links::Links;
+use crate::node::state::problems::Problem;
+
+/// Starts the tasks of a node whose store has partitions. They end with it.
+pub fn start(core: &Arc<Core>, handle: &Handle) {
+    let (core, Some(links)) = (core.clone(), core.links.clone()) else { return };
+    handle.spawn(async move {
+        let mut released = core.released.subscribe();
+        tokio::select! {
+            biased;
+            _ = released.wait_for(|released| *released) => {}
+            _ = std::panic::AssertUnwindSafe(run(&core, &links)).catch_unwind() => {
+                let failure = Failure::internal("The work for partitions has ended unexpectedly; restart the node.");
+                tracing::error!("{failure}");
+                core.problems.set(Problem::Partitions, failure);
+            }
+        }
+    });
+}
+
+async fn run(core: &Arc<Core>, links: &Links) {
+    let mut tasks = FuturesUnordered::new();
+    tasks.extend([survey::run(core, links).boxed(), placing::run(core, links).boxed()]);
+    for link in &links.all {
+        tasks.extend([
+            calls::find_leader(core, link).boxed(),
+            writing::run(core, link).boxed(),
+            writing::keep_session(core, link).boxed(),
+            watching::run(core, link).boxed(),
+            replicas::run(core, links, link.number).boxed(),
+            steering::run(core, links, link.number).boxed(),
+        ]);
+    }
+    tasks.next().await;
+}

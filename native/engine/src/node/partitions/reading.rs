@@ -1,0 +1,182 @@
+//! Reads of a store in partitions.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use tokio::time::{Instant, sleep};
+
+use super::{calls, touring, watching};
+use crate::codec::Reader;
+use crate::error::{Code, Failure};
+use crate::kv::op::{CountAnswer, Read, ScanAnswer};
+use crate::machine::Outcome;
+use crate::node::core::Core;
+use crate::node::state::links::{Link, Links};
+use crate::node::state::messages::decode;
+use crate::node::tasks::serving::{self, Reading, Request};
+use crate::partitions::{EVERYWHERE, end_of};
+use crate::session::Consistency;
+
+/// One request of a caller.
+pub struct Asking<'a> {
+    pub core: &'a Arc<Core>,
+    pub links: &'a Links,
+    pub ticket: u64,
+    pub consistency: Consistency,
+    pub deadline: Instant,
+}
+
+/// The answer of a replica.
+pub struct Answer {
+    pub server: String,
+    pub run: u64,
+    pub body: Bytes,
+}
+
+/// What a caller wants to know.
+pub enum Question {
+    /// An operation of [`crate::kv::op`].
+    Read(Bytes),
+    /// The revision of the partition with this key. Without a key: that of the node's own group, after all partitions were asked.
+    Revision(Bytes),
+}
+
+/// Answers the open request `ticket`, unless its time runs out.
+pub async fn serve(core: Arc<Core>, ticket: u64, consistency: Consistency, question: Question) {
+    let (Some(links), Some(deadline)) = (&core.links, core.requests.deadline(ticket)) else { return };
+    let asking = Asking { core: &core, links, ticket, consistency, deadline };
+    let answer = async {
+        core.check_layout()?;
+        match question {
+            Question::Read(operation) => asking.read(Read::decode(&operation)?).await,
+            Question::Revision(key) => asking.revision(&key).await,
+        }
+    };
+    if let Ok(outcome) = tokio::time::timeout_at(deadline, answer).await {
+        core.answer(ticket, outcome);
+    }
+}
+
+impl Asking<'_> {
+    async fn read(&self, read: Read) -> Outcome {
+        match &read {
+            Read::Get { key } => Ok(self.ask(self.links.routes.owner(key), &read).await?.body),
+            Read::Total { prefix } => Ok(self.ask(self.links.routes.of_prefix(prefix)?, &read).await?.body),
+            Read::Count { prefix } => self.count(prefix, &read).await,
+            Read::Scan { prefix, after, limit, keys_only } => self.scan(prefix, after, *limit, *keys_only).await,
+            Read::Walk { from, to, descending } => touring::begin(self, from, to, *descending).await,
+            Read::Next { walk } => touring::next(self, *walk).await,
+            Read::End { walk } => touring::end(self, *walk).await,
+        }
+    }
+
+    async fn revision(&self, key: &[u8]) -> Outcome {
+        let owners = match key {
+            [] => (EVERYWHERE..=self.links.all.len() as u16).collect(),
+            key => vec![self.links.routes.owner(key)],
+        };
+        // The store knows the number of all its keys without reading any.
+        let read = Read::Count { prefix: Bytes::new() };
+        let answers = try_join_all(owners.into_iter().map(|owner| self.ask(owner, &read))).await?;
+        Reader::new(answers[0].body.clone()).take(8)
+    }
+
+    async fn count(&self, prefix: &[u8], read: &Read) -> Outcome {
+        let owners = self.links.routes.owners(prefix);
+        let mut sum = CountAnswer { revision: 0, count: 0 };
+        for answer in try_join_all(owners.into_iter().map(|owner| self.ask(owner, read))).await? {
+            let part = CountAnswer::decode(answer.body)?;
+            sum = CountAnswer { revision: part.revision, count: sum.count + part.count };
+        }
+        Ok(sum.encode().into())
+    }
+
+    /// The entries of the first piece that has any: an answer is one state, so it ends at a border.
+    async fn scan(&self, prefix: &Bytes, after: &Option<Bytes>, limit: u32, keys_only: bool) -> Outcome {
+        let first = after.as_ref().map_or(prefix, |after| after.max(prefix));
+        let mut pieces = self.links.routes.between(first, end_of(prefix).as_deref()).iter();
+        let (mut after, mut page) = (after.clone(), ScanAnswer { revision: 0, more: false, entries: Vec::new() });
+        while page.entries.is_empty()
+            && let Some(piece) = pieces.next()
+        {
+            let read = Read::Scan { prefix: prefix.clone(), after: after.clone(), limit, keys_only };
+            page = ScanAnswer::decode(self.ask(piece.owner, &read).await?.body)?;
+            // The partition may have a later piece, too.
+            page.entries.retain(|entry| piece.to.as_ref().is_none_or(|to| entry.key < *to));
+            page.more |= pieces.len() > 0;
+            // The owner of the next piece has no key in this one.
+            after = after.max(Some(piece.from.clone().into()));
+        }
+        Ok(page.encode().into())
+    }
+
+    /// `read` as it is sent, at once.
+    pub fn reading(&self, read: &Read, least: u64, run: Option<u64>) -> Reading {
+        let within_ms = self.left().as_millis().try_into().unwrap_or(u32::MAX);
+        Reading { consistency: self.consistency as u8, operation: read.encode().into(), least, run, within_ms }
+    }
+
+    fn left(&self) -> std::time::Duration {
+        self.deadline.saturating_duration_since(Instant::now())
+    }
+
+    /// Asks the replica of partition `owner` on `server`, once.
+    pub async fn ask_at(&self, server: &str, owner: u16, reading: Reading) -> Result<Answer, Failure> {
+        let answer = match owner {
+            EVERYWHERE => serving::read(self.core, reading).await,
+            _ => calls::call(self.core, server, Request::Read(owner, reading), self.left()).await,
+        };
+        Answer::of(server, &answer?)
+    }
+
+    /// Asks partition `owner` until it answers.
+    pub async fn ask(&self, owner: u16, read: &Read) -> Result<Answer, Failure> {
+        let me = &self.core.config.name;
+        let Some(link) = self.links.to(owner) else { return self.ask_at(me, owner, self.reading(read, 0, None)).await };
+        let least = link.shown.load(Ordering::Acquire);
+        if self.consistency == Consistency::Local && self.is_here(owner) {
+            match self.ask_at(me, owner, self.reading(read, least, None)).await {
+                Ok(answer) => return answer.revision().map(|revision| link.show(revision)).map(|()| answer),
+                Err(failure) => tracing::debug!("A local read of partition {owner} goes to its leader: {failure}"),
+            }
+        }
+        let answer = self.ask_leader(link, read, least).await?;
+        watching::show(link, answer.revision()?).await;
+        Ok(answer)
+    }
+
+    fn is_here(&self, owner: u16) -> bool {
+        let (map, me) = (self.core.map(), &self.core.config.name);
+        map.is_some_and(|map| map.partition(owner).is_some_and(|one| one.is_on(me) && !one.joining.contains(me)))
+    }
+
+    async fn ask_leader(&self, link: &Link, read: &Read, least: u64) -> Result<Answer, Failure> {
+        loop {
+            // Just before the request's own deadline, whose failure would not name the partition.
+            let leader = tokio::time::timeout_at(self.deadline - calls::RETRY, calls::leader(link)).await;
+            let leader = leader.map_err(|_| self.core.check_layout().err().unwrap_or_else(|| no_leader(link)))?;
+            let request = Request::Read(link.number, self.reading(read, least, None));
+            match calls::call_leader(self.core, link, &leader, request, self.left()).await {
+                Err(failure) if calls::may_pass(&failure) => sleep(calls::RETRY).await,
+                answer => return Answer::of(&leader, &answer?),
+            }
+        }
+    }
+}
+
+fn no_leader(link: &Link) -> Failure {
+    let number = link.number;
+    Failure::new(Code::Unavailable, format!("Partition {number} has no leader; the status names its servers."))
+}
+
+impl Answer {
+    fn of(server: &str, encoded: &[u8]) -> Result<Answer, Failure> {
+        decode(encoded).map(|(run, body)| Answer { server: server.to_owned(), run, body })
+    }
+
+    fn revision(&self) -> Result<u64, Failure> {
+        Reader::new(self.body.clone()).u64()
+    }
+}

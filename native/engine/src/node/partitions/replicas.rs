@@ -1,0 +1,172 @@
+//! Starts the replicas that the map wants on this server, and deletes those that are of no use.
+//!
+//! A replica is a named group like any other, so its raft id belongs to its directory and never comes back with another log. Until the
+//! map has the id of the partition's group, its servers found one; after that an empty replica waits for the leader's invitation.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use tokio::runtime::Handle;
+use tokio::time::sleep;
+
+use super::calls;
+use crate::config::NodeConfig;
+use crate::datadir::{self, group_dir};
+use crate::error::{Code, Failure};
+use crate::machine::Outcome;
+use crate::node::closing;
+use crate::node::core::Core;
+use crate::node::launch::{self, Machine, Within};
+use crate::node::state::links::Links;
+use crate::node::state::observer::{LeaderEvent, Observer};
+use crate::node::state::problems::Problem;
+use crate::node::tasks::serving::Request;
+use crate::partitions::group_name;
+use crate::partitions::map::Partition;
+use crate::runtime::durable::blocking;
+
+/// Nobody submits to a replica by ticket, and its leader is asked for.
+struct Unobserved;
+
+impl Observer for Unobserved {
+    fn completed(&self, _outcomes: Vec<(u64, Outcome)>) {}
+    fn leader(&self, _event: &LeaderEvent) {}
+}
+
+/// This server's part in one partition.
+struct Keeper<'a> {
+    core: &'a Arc<Core>,
+    number: u16,
+    name: String,
+    /// False when there is certainly nothing on disk.
+    may_exist: bool,
+}
+
+/// Keeps this server's replica of partition `number` as the map says, until dropped.
+pub async fn run(core: &Arc<Core>, links: &Links, number: u16) {
+    let mut keeper = Keeper { core, number, name: group_name(number), may_exist: true };
+    let mut placed = core.applier.placed.subscribe();
+    loop {
+        drop(placed.borrow_and_update());
+        match keeper.look().await {
+            Ok(()) => drop(links.unstarted.lock().remove(&number)),
+            Err(failure) if calls::may_pass(&failure) => tracing::debug!("Partition {number} waits: {failure}"),
+            Err(failure) => {
+                if links.unstarted.lock().insert(number, failure.message.clone()).as_ref() != Some(&failure.message) {
+                    tracing::error!("The replica of partition {number} on this server has a problem: {failure}");
+                }
+                sleep(core.call_patience()).await;
+            }
+        }
+        drop(tokio::time::timeout(core.look() * 2, placed.changed()).await);
+    }
+}
+
+impl Keeper<'_> {
+    async fn look(&mut self) -> Result<(), Failure> {
+        let core = self.core;
+        let Some(map) = core.map().filter(|_| !core.is_closing()) else { return Ok(()) };
+        let Some(partition) = map.partition(self.number) else { return Ok(()) };
+        if !partition.is_held_by(&core.config.name) {
+            return self.leave().await;
+        }
+        self.may_exist = true;
+        let running = match core.groups.get(&self.name) {
+            Some(replica) if is_rival(&replica, partition) => return self.delete().await,
+            Some(replica) if is_late(&replica, partition) => return self.close().await,
+            Some(replica) => damage(&replica).map_or(Ok(()), Err),
+            None => self.start(partition).await,
+        };
+        match running {
+            Err(failure) if failure.code == Code::Corrupt && self.is_replaceable(partition).await => {
+                tracing::warn!("The replica of partition {} is damaged, and is copied anew: {failure}", self.number);
+                self.delete().await
+            }
+            other => other,
+        }
+    }
+
+    async fn leave(&mut self) -> Result<(), Failure> {
+        if !self.may_exist {
+            return Ok(());
+        }
+        // After a restart this node may have an older map than it acted on before.
+        let map = calls::confirmed_map(self.core).await?;
+        if map.partition(self.number).is_some_and(|partition| !partition.is_held_by(&self.core.config.name)) {
+            self.delete().await?;
+            self.may_exist = false;
+        }
+        Ok(())
+    }
+
+    /// Whether the others have everything: one of them leads without this replica, which has been silent for a while.
+    async fn is_replaceable(&self, partition: &Partition) -> bool {
+        let (core, together) = (self.core, self.core.together.clone());
+        sleep(core.call_patience()).await;
+        for server in partition.servers.iter().chain(&partition.leaving).filter(|server| **server != core.config.name) {
+            if calls::call(core, server, Request::Leads(self.number), core.call_patience()).await.is_ok() {
+                // If what all groups share is damaged, a new replica would be no better.
+                return blocking(move || together.ready()).await.is_ok();
+            }
+        }
+        false
+    }
+
+    async fn start(&self, partition: &Partition) -> Result<(), Failure> {
+        self.core.groups.check(&self.name)?;
+        let (config, node) = (self.config(partition)?, self.core.clone());
+        let open = move || launch::open(config, Machine::KeyValue, Arc::new(Unobserved), Within::Node(node));
+        let (replica, applier, snapshots) = blocking(open).await?;
+        self.core.groups.add(&self.name, &replica)?;
+        launch::launch_group(&replica, applier, snapshots, &Handle::current())
+    }
+
+    fn config(&self, partition: &Partition) -> Result<NodeConfig, Failure> {
+        let (node, join_only) = (&self.core.config, partition.cluster.is_some());
+        let mut servers = BTreeMap::from([(node.name.clone(), node.address().to_owned())]);
+        for founder in partition.servers.iter().filter(|_| !join_only) {
+            servers.insert(founder.clone(), calls::address(self.core, founder)?);
+        }
+        Ok(NodeConfig { servers, join_only, ..node.of_partition(self.number) })
+    }
+
+    async fn close(&self) -> Result<(), Failure> {
+        let Some(replica) = self.core.groups.get(&self.name) else { return Ok(()) };
+        if self.core.surroundings.is_some() {
+            closing::close_inline(&replica).await;
+        } else {
+            let close = move || {
+                closing::close(&replica);
+                Ok(())
+            };
+            blocking(close).await?;
+        }
+        self.core.groups.check(&self.name)
+    }
+
+    async fn delete(&self) -> Result<(), Failure> {
+        self.close().await?;
+        let (disk, directory) = (self.core.together.disk(), group_dir(&self.core.config.data_dir, &self.name));
+        if blocking(move || datadir::delete(disk.as_ref(), &directory)).await? {
+            tracing::info!("Deleted this server's replica of partition {}.", self.number);
+        }
+        Ok(())
+    }
+}
+
+/// It founded another group than the map's, which therefore never took a command.
+fn is_rival(replica: &Core, partition: &Partition) -> bool {
+    let clusters = replica.identity.read().cluster.zip(partition.cluster);
+    clusters.is_some_and(|(its, right)| its != right) && replica.applier.progress.borrow().index == 0
+}
+
+/// It would still found a group, although the others have.
+fn is_late(replica: &Core, partition: &Partition) -> bool {
+    !replica.config.join_only && partition.cluster.is_some() && replica.identity.read().cluster.is_none()
+}
+
+fn damage(replica: &Core) -> Option<Failure> {
+    let mut problems =
+        [Problem::Bootstrap, Problem::Consensus].into_iter().filter_map(|part| replica.problems.of(part));
+    problems.find(|failure| failure.code == Code::Corrupt)
+}

@@ -1,0 +1,75 @@
+//! Asks all servers about their replicas, again and again: for the status, for placement, and to notice a new leader when the former
+//! one hangs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use tokio::time::{Instant, MissedTickBehavior};
+
+use super::calls;
+use crate::node::core::Core;
+use crate::node::report::partitions::{is_fresh, leader};
+use crate::node::state::links::{Heard, Links, Report};
+use crate::node::state::messages::decode;
+use crate::node::tasks::serving::Request;
+use crate::partitions::placement::{Health, Servers};
+
+/// Asks each server twice in an election timeout, unless it has yet to answer. Runs until dropped.
+pub async fn run(core: &Arc<Core>, links: &Links) {
+    let mut tick = tokio::time::interval(core.look());
+    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut asked, mut answers) = (BTreeSet::new(), FuturesUnordered::new());
+    loop {
+        tokio::select! {
+            biased;
+            Some(server) = answers.next() => drop(asked.remove(&server)),
+            _ = tick.tick() => {
+                let unasked = members(core, links).into_iter().filter(|server| asked.insert(server.clone()));
+                answers.extend(unasked.map(|server| ask(core, links, server)));
+            }
+        }
+    }
+}
+
+/// The names of the members. Forgets what others said.
+fn members(core: &Core, links: &Links) -> BTreeSet<String> {
+    let names: BTreeSet<String> = core.applier.handed.lock().1.nodes().map(|(_, one)| one.name.clone()).collect();
+    let mut heard = links.heard.lock();
+    heard.retain(|server, _| names.contains(server));
+    for name in &names {
+        heard.entry(name.clone()).or_insert_with(|| Heard { at: Instant::now(), replicas: None });
+    }
+    names
+}
+
+async fn ask(core: &Arc<Core>, links: &Links, server: String) -> String {
+    let answer = calls::call(core, &server, Request::Reports, core.call_patience()).await;
+    // Silence is what the age of its last answer shows.
+    let Ok(replicas) = answer.and_then(|answer| decode::<BTreeMap<u16, Report>>(&answer)) else { return server };
+    let led: Vec<u16> = replicas.iter().filter(|(_, report)| report.leads).map(|(number, _)| *number).collect();
+    links.heard.lock().insert(server.clone(), Heard { at: Instant::now(), replicas: Some(replicas) });
+    // Without a map that agrees, this node may mean other keys by the same number.
+    for link in led.into_iter().filter_map(|number| core.map().and(links.to(number))) {
+        if let Some((leader, report)) = leader(core, links, link.number).filter(|(leader, _)| *leader == server) {
+            link.heard.fetch_max(report.revision, Ordering::AcqRel);
+            link.leader.send_if_modified(|known| known.replace(leader).as_ref() != Some(&server));
+        }
+    }
+    server
+}
+
+/// The voters of the cluster, and whether they answer.
+pub fn servers(core: &Core, links: &Links) -> Servers {
+    let members = core.applier.handed.lock().1.clone();
+    let heard = links.heard.lock();
+    let health = |name: &str| match heard.get(name) {
+        Some(heard) if is_fresh(core, heard) => Health::Up,
+        Some(heard) if heard.at.elapsed() > Duration::from_millis(core.config.replace_after_ms) => Health::Gone,
+        _ => Health::Down,
+    };
+    let voters = members.voter_ids().filter_map(|id| members.get_node(&id));
+    voters.map(|member| (member.name.clone(), health(&member.name))).collect()
+}

@@ -1,0 +1,94 @@
+//! Brings commands to the leaders of their partitions, and the outcomes back.
+//!
+//! One batch is on its way to a partition at a time, so commands take effect in their order. After a failure they are sent again, to
+//! whoever leads then: replicas drop what they have seen, and still have its outcome (`kept`).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::{Instant, sleep};
+
+use super::{calls, watching};
+use crate::command::{Batch, BatchBuilder};
+use crate::error::{Code, Failure};
+use crate::kv::op::{Life, Txn, Upkeep, Write};
+use crate::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
+use crate::node::apply::applier;
+use crate::node::apply::placed::MAPPED;
+use crate::node::core::Core;
+use crate::node::state::links::{Link, Links};
+use crate::node::state::messages::decode;
+use crate::node::state::pending::Reply;
+use crate::node::state::problems::Problem;
+use crate::node::tasks::serving::{Executed, Request};
+use crate::node::tasks::upkeep;
+use crate::partitions::map::user;
+
+/// Accepts a command for the partition of its keys, and returns its ticket. Fails as [`crate::node::Node::submit`].
+pub fn submit(core: &Core, links: &Links, body: Bytes, timeout: Duration, reply: Reply) -> Result<u64, Failure> {
+    core.check_layout()?;
+    let txn = Txn::decode(body.clone())?;
+    let Some(link) = links.to(links.routes.of_txn(&txn)?) else {
+        // A command before the map would make this a store without partitions.
+        return core.pending.submit(body, MAPPED, timeout, reply);
+    };
+    core.problems.of(Problem::TakenOut).map_or(Ok(()), Err)?;
+    let sequence = link.pending.submit(body, 0, timeout, reply)?;
+    let with_session = |write: &Write| matches!(write, Write::PutFor { life: Life::Session, .. } | Write::Take { .. });
+    if txn.writes.iter().chain(&txn.else_writes).any(with_session) {
+        link.session_writes.send_modify(|writes| *writes += 1);
+    }
+    Ok(link.ticket(sequence))
+}
+
+/// Sends what is submitted, until dropped.
+pub async fn run(core: &Arc<Core>, link: &Link) {
+    // No older release has partitions.
+    link.pending.reach(crate::level::LEVEL);
+    while link.pending.identity().is_none() {
+        match core.pending.identity() {
+            Some((node, incarnation)) => link.pending.identify(user(node), incarnation),
+            None => sleep(core.look()).await,
+        }
+    }
+    loop {
+        // Commands that found no leader were never sent, and their callers learn that.
+        let leader = calls::leader(link).await;
+
+        let mut batch = BatchBuilder::default();
+        if link.pending.take(BATCH_COMMANDS_MAX, BATCH_BYTES_MAX, Instant::now(), &mut batch).is_none() {
+            link.pending.wake.notified().await;
+        } else if let Err(failure) = send(core, link, &leader, batch.finish(0, 0)).await {
+            tracing::debug!("Commands for partition {} are sent again: {failure}", link.number);
+            link.pending.rewind(0);
+            sleep(calls::RETRY).await;
+        }
+    }
+}
+
+async fn send(core: &Arc<Core>, link: &Link, leader: &str, batch: Batch) -> Result<(), Failure> {
+    let request = Request::Execute(link.number, batch);
+    let executed: Vec<Executed> =
+        decode(&calls::call_leader(core, link, leader, request, core.call_patience()).await?)?;
+    watching::show(link, executed.iter().map(|(_, index, _)| *index).max().unwrap_or(0)).await;
+    let failure = |(code, message)| Failure::new(Code::of(code).unwrap_or(Code::Internal), message);
+    let outcomes = executed.into_iter().map(|(sequence, index, result)| (sequence, index, result.map_err(failure)));
+    applier::deliver(link.ticketed(link.pending.resolve(outcomes)), core.observer.as_ref());
+    Ok(())
+}
+
+/// Renews this node's session in the partition, from its first write of one on, as `upkeep` does in the node's own group. Runs until
+/// dropped.
+pub async fn keep_session(core: &Arc<Core>, link: &Link) {
+    let (mut writes, mut leader) = (link.session_writes.subscribe(), link.leader.subscribe());
+    let last = Duration::from_millis(core.config.session_ms);
+    while writes.wait_for(|writes| *writes > 0).await.is_ok() {
+        drop(leader.borrow_and_update());
+        let renew = Upkeep::Renew { last_ms: core.config.session_ms };
+        let renewed = !core.own_session.is_abandoned(Duration::from_millis(core.config.pause_ms))
+            && upkeep::submit_to(&link.pending, renew, last).await.is_ok();
+        // A new leader soon ends what was not renewed.
+        drop(tokio::time::timeout(if renewed { last * 3 / 10 } else { last / 20 }, leader.changed()).await);
+    }
+}

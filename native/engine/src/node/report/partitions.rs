@@ -1,0 +1,63 @@
+//! The partitions as the map and the last reports of the servers show them.
+
+use std::collections::BTreeMap;
+
+use crate::node::core::Core;
+use crate::node::state::links::{Heard, Links, Report};
+use crate::partitions::PartitionStatus;
+
+/// Whether a server has answered lately.
+pub fn is_fresh(core: &Core, heard: &Heard) -> bool {
+    heard.replicas.is_some() && heard.at.elapsed() <= core.call_patience() * 3 / 2
+}
+
+/// What the servers that answer say about their replica of partition `number`.
+pub fn reports(core: &Core, links: &Links, number: u16) -> BTreeMap<String, Report> {
+    let heard = links.heard.lock();
+    let fresh = heard.iter().filter(|(_, heard)| is_fresh(core, heard));
+    fresh.filter_map(|(server, heard)| Some((server.clone(), heard.replicas.as_ref()?.get(&number)?.clone()))).collect()
+}
+
+/// The server that leads partition `number` in the newest term.
+pub fn leader(core: &Core, links: &Links, number: u16) -> Option<(String, Report)> {
+    reports(core, links, number).into_iter().filter(|(_, report)| report.leads).max_by_key(|(_, report)| report.term)
+}
+
+/// All partitions; none if the store is not divided.
+pub fn all(core: &Core) -> Vec<PartitionStatus> {
+    let (Some(links), map) = (&core.links, core.map()) else { return Vec::new() };
+    let status = |number| {
+        let placed = map.as_ref().and_then(|map| map.partition(number)).cloned().unwrap_or_default();
+        let reports = reports(core, links, number);
+        let (revision, keys) = reports.values().map(|report| (report.revision, report.keys)).max().unwrap_or_default();
+        let problem = |server: &String| match reports.get(server) {
+            Some(report) => report.problem.clone(),
+            None if placed.joining.contains(server) || placed.cluster.is_none() => None,
+            None => Some("Its replica does not answer.".into()),
+        };
+        PartitionStatus {
+            number,
+            problems: placed.servers.iter().filter_map(|server| Some((server.clone(), problem(server)?))).collect(),
+            servers: placed.servers,
+            joining: placed.joining.into_iter().collect(),
+            leaving: placed.leaving.into_iter().collect(),
+            pinned: placed.pinned,
+            leader: leader(core, links, number).map(|(server, _)| server),
+            revision,
+            keys,
+        }
+    };
+    links.all.iter().map(|link| status(link.number)).collect()
+}
+
+/// Why this node cannot use all keys, if it cannot.
+pub fn problem(core: &Core) -> Option<String> {
+    if let Err(failure) = core.check_layout() {
+        return Some(failure.message);
+    }
+    let links = core.links.as_ref()?;
+    let unled = links.all.iter().filter(|link| leader(core, links, link.number).is_none());
+    let unled = unled.map(|link| link.number.to_string()).collect::<Vec<_>>().join(", ");
+    (!unled.is_empty())
+        .then(|| format!("These partitions have no leader until a majority of their servers runs: {unled}."))
+}

@@ -1,0 +1,149 @@
+//! What a node keeps in order to use partitions, whether or not it has a replica of them.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::kv::afar::Afar;
+use crate::node::state::pending::{Due, Fate, Pending};
+use crate::partitions::{Layout, Piece, Routes};
+use crate::runtime::watch;
+
+/// The ticket of a command has the number of its partition from this bit on.
+const PARTITION_AT: u32 = 48;
+
+/// The number of the partition and the sequence number in the `ticket` of a command.
+pub fn parts_of(ticket: u64) -> (u16, u64) {
+    ((ticket >> PARTITION_AT) as u16, ticket & ((1 << PARTITION_AT) - 1))
+}
+
+/// A node's way to one partition.
+pub struct Link {
+    /// The number of the partition.
+    pub number: u16,
+    /// This node's commands for it. They keep their ids wherever the partition moves.
+    pub pending: Pending,
+    /// The server that leads it, as far as is known.
+    pub leader: watch::Sender<Option<String>>,
+    /// The newest revision that this node has heard of.
+    pub heard: AtomicU64,
+    /// The newest revision that this node has shown to a caller: no read goes back behind it.
+    pub shown: AtomicU64,
+    /// This node's watches.
+    pub watches: watch::Sender<Afar>,
+    /// Counts the commands that wrote something for the time of this node's session.
+    pub session_writes: watch::Sender<u64>,
+}
+
+impl Link {
+    /// The ticket of the command with this sequence number.
+    pub fn ticket(&self, sequence: u64) -> u64 {
+        u64::from(self.number) << PARTITION_AT | sequence
+    }
+
+    /// `due` with tickets in place of sequence numbers.
+    pub fn ticketed(&self, due: Vec<Due>) -> impl Iterator<Item = Due> {
+        due.into_iter().map(|(sequence, reply, outcome)| (self.ticket(sequence), reply, outcome))
+    }
+
+    /// What became of the command with this sequence number. Nobody tells this node about one that it has given up.
+    pub fn fate(&self, sequence: u64) -> Fate {
+        match self.pending.outcome(sequence, u64::MAX) {
+            Fate::Discarded => Fate::Unknown,
+            fate => fate,
+        }
+    }
+
+    /// A caller is about to see the partition at `revision`.
+    pub fn show(&self, revision: u64) {
+        self.heard.fetch_max(revision, Ordering::AcqRel);
+        self.shown.fetch_max(revision, Ordering::AcqRel);
+    }
+
+    /// `server` does not answer as the leader.
+    pub fn doubt(&self, server: &str) {
+        self.leader.send_if_modified(|leader| leader.take_if(|leader| leader == server).is_some());
+    }
+}
+
+/// What a server says about one of its replicas.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Report {
+    /// Its raft id.
+    pub id: u64,
+    pub term: u64,
+    /// It leads the group that the map names.
+    pub leads: bool,
+    /// It follows a leader, and has applied about everything.
+    pub ready: bool,
+    pub revision: u64,
+    pub keys: u64,
+    pub problem: Option<String>,
+}
+
+/// The last answer of a server.
+#[derive(Clone, Debug)]
+pub struct Heard {
+    /// When it came, or when the server was first asked.
+    pub at: Instant,
+    /// By the number of the partition; `None` if it never answered.
+    pub replicas: Option<BTreeMap<u16, Report>>,
+}
+
+/// The replica on which a walk is open.
+#[derive(Clone, Debug)]
+pub struct Walking {
+    pub partition: u16,
+    pub server: String,
+    /// See [`crate::transport::Life::run`]: after a restart the number of the walk may be another's.
+    pub run: u64,
+    pub walk: u64,
+}
+
+/// A walk over several partitions, one after the other.
+#[derive(Debug)]
+pub struct Tour {
+    pub present: Option<Walking>,
+    /// What is left to walk; the next is last.
+    pub rest: Vec<Piece>,
+    pub descending: bool,
+    pub consistency: crate::session::Consistency,
+}
+
+/// All that a node of a store with partitions has beyond others.
+pub struct Links {
+    pub routes: Routes,
+    /// Partition 1 first.
+    pub all: Vec<Link>,
+    /// By the name of the server, this one included.
+    pub heard: Mutex<BTreeMap<String, Heard>>,
+    /// Why replicas that should run here do not.
+    pub unstarted: Mutex<BTreeMap<u16, String>>,
+    /// By the ticket of the request that began them.
+    pub tours: Mutex<BTreeMap<u64, Tour>>,
+}
+
+impl Links {
+    /// For a store with this `layout`.
+    pub fn new(layout: &Layout) -> Links {
+        let link = |number| Link {
+            number,
+            pending: Pending::default(),
+            leader: watch::channel(None).0,
+            heard: AtomicU64::new(0),
+            shown: AtomicU64::new(0),
+            watches: watch::channel(Afar::default()).0,
+            session_writes: watch::channel(0).0,
+        };
+        let (routes, all) = (Routes::of(layout), (1..=layout.partitions()).map(link).collect());
+        Links { routes, all, heard: Mutex::default(), unstarted: Mutex::default(), tours: Mutex::default() }
+    }
+
+    /// The link to partition `number`; `None` for the node's own group.
+    pub fn to(&self, number: u16) -> Option<&Link> {
+        self.all.get(usize::from(number).checked_sub(1)?)
+    }
+}

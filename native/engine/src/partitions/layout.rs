@@ -1,0 +1,243 @@
+//! Which partition a key belongs to.
+
+use std::fmt::Write as _;
+
+use serde::{Deserialize, Serialize};
+
+use crate::error::{Code, Failure};
+use crate::kv::op::{Condition, Txn, Write, check_key};
+use crate::limits::{MEMBERS_MAX, PARTITIONS_MAX};
+
+/// Stands for the node's own group where the number of a partition is expected.
+pub const EVERYWHERE: u16 = 0;
+
+/// How a key-value store is divided. All its servers must have the same, from their first start on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Layout {
+    /// How many servers have each partition, if there are so many.
+    pub replicas: usize,
+    /// The first key of each partition but the first, ascending.
+    pub borders: Vec<Vec<u8>>,
+    /// Keys with these prefixes are in no partition: every server has them, as in a store without partitions.
+    pub everywhere: Vec<Vec<u8>>,
+}
+
+impl Layout {
+    /// The number of partitions.
+    pub fn partitions(&self) -> u16 {
+        self.borders.len() as u16 + 1
+    }
+
+    /// Fails with `Invalid` unless a store can be divided so.
+    pub fn validate(&self) -> Result<(), Failure> {
+        if !(1..=MEMBERS_MAX).contains(&self.replicas) {
+            return Err(Failure::invalid(format!(":replicas is {}; it must be 1 to {MEMBERS_MAX}.", self.replicas)));
+        }
+        if self.borders.len() >= PARTITIONS_MAX {
+            let (given, most) = (self.borders.len(), PARTITIONS_MAX - 1);
+            return Err(Failure::invalid(format!(":split-at has {given} borders; give {most} at most.")));
+        }
+        if !self.borders.is_sorted_by(|one, next| one < next) {
+            return Err(Failure::invalid("The borders of :split-at must be in the order of the keys, each once."));
+        }
+        self.borders.iter().chain(&self.everywhere).try_for_each(|key| check_key(key))
+    }
+
+    fn owner(&self, key: &[u8]) -> u16 {
+        if self.everywhere.iter().any(|prefix| key.starts_with(prefix)) {
+            return EVERYWHERE;
+        }
+        self.borders.partition_point(|border| border.as_slice() <= key) as u16 + 1
+    }
+}
+
+/// A range of keys that have one owner. A partition has several if keys that are [`EVERYWHERE`] lie within it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Piece {
+    /// The partition.
+    pub owner: u16,
+    /// Its first key.
+    pub from: Vec<u8>,
+    /// It ends before this key; `None` for the last piece.
+    pub to: Option<Vec<u8>>,
+}
+
+/// All keys in pieces, ascending; neighbours have different owners.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Routes(Vec<Piece>);
+
+impl Routes {
+    /// The routes of `layout`.
+    pub fn of(layout: &Layout) -> Routes {
+        let ends = layout.everywhere.iter().filter_map(|prefix| end_of(prefix));
+        let mut starts: Vec<Vec<u8>> = layout.borders.iter().chain(&layout.everywhere).cloned().chain(ends).collect();
+        starts.push(Vec::new());
+        starts.sort();
+        starts.dedup_by_key(|start| layout.owner(start));
+        let piece = |(at, from): (usize, &Vec<u8>)| Piece {
+            owner: layout.owner(from),
+            from: from.clone(),
+            to: starts.get(at + 1).cloned(),
+        };
+        Routes(starts.iter().enumerate().map(piece).collect())
+    }
+
+    fn position(&self, key: &[u8]) -> usize {
+        self.0.partition_point(|piece| piece.from.as_slice() <= key) - 1
+    }
+
+    /// The partition of `key`.
+    pub fn owner(&self, key: &[u8]) -> u16 {
+        self.0[self.position(key)].owner
+    }
+
+    /// The piece of `from`, and those after it that begin before `to`.
+    pub fn between(&self, from: &[u8], to: Option<&[u8]>) -> &[Piece] {
+        let first = self.position(from);
+        let end = self.0.partition_point(|piece| to.is_none_or(|to| piece.from.as_slice() < to));
+        &self.0[first..end.max(first + 1)]
+    }
+
+    /// The partitions that have keys with `prefix`, ascending.
+    pub fn owners(&self, prefix: &[u8]) -> Vec<u16> {
+        let pieces = self.between(prefix, end_of(prefix).as_deref());
+        let mut owners: Vec<u16> = pieces.iter().map(|piece| piece.owner).collect();
+        owners.sort_unstable();
+        owners.dedup();
+        owners
+    }
+
+    /// The one partition of all keys with `prefix`. Fails with `CrossPartition`.
+    pub fn of_prefix(&self, prefix: &[u8]) -> Result<u16, Failure> {
+        self.of_range(prefix, end_of(prefix).as_deref())
+    }
+
+    fn of_range(&self, from: &[u8], to: Option<&[u8]>) -> Result<u16, Failure> {
+        let Some(next) = self.between(from, to).get(1) else { return Ok(self.owner(from)) };
+        let (from, border) = (hex(from), hex(&next.from));
+        let message = format!(
+            "The keys from #x{from} on reach over the border #x{border} of their partition, so nothing was done: use one partition at a time."
+        );
+        Err(Failure::new(Code::CrossPartition, message))
+    }
+
+    /// The one partition of all that `txn` touches. Fails with `CrossPartition`.
+    pub fn of_txn(&self, txn: &Txn) -> Result<u16, Failure> {
+        let mut route = Route { routes: self, first: None };
+        for guard in &txn.guards {
+            match guard.condition {
+                Condition::Unchanged(_) | Condition::AtMost(..) => route.prefix(&guard.key)?,
+                _ => route.key(&guard.key)?,
+            }
+        }
+        txn.writes.iter().chain(&txn.else_writes).try_for_each(|write| route.write(write))?;
+        Ok(route.first.map_or(EVERYWHERE, |(_, owner)| owner))
+    }
+}
+
+/// The way of a transaction, as far as it was read.
+struct Route<'a> {
+    routes: &'a Routes,
+    first: Option<(&'a [u8], u16)>,
+}
+
+impl<'a> Route<'a> {
+    fn write(&mut self, write: &'a Write) -> Result<(), Failure> {
+        match write {
+            Write::Put { key, .. }
+            | Write::PutFor { key, .. }
+            | Write::Delete { key }
+            | Write::Add { key, .. }
+            | Write::Get { key } => self.key(key),
+            Write::PutAside { key, home, .. } => self.key(key).and_then(|()| self.key(home)),
+            Write::DeleteRange { from, to, .. } => self.routes.of_range(from, Some(to)).and_then(|_| self.key(from)),
+            Write::Declare { prefix } => self.prefix(prefix),
+            Write::Take { prefix, aside, .. } => self.prefix(prefix).and_then(|()| self.prefix(aside)),
+            Write::Append(append) => {
+                self.prefix(&append.prefix)?;
+                append.aside.iter().try_for_each(|(aside, _)| self.prefix(aside))
+            }
+        }
+    }
+
+    fn prefix(&mut self, prefix: &'a [u8]) -> Result<(), Failure> {
+        self.routes.of_prefix(prefix).and_then(|_| self.key(prefix))
+    }
+
+    fn key(&mut self, key: &'a [u8]) -> Result<(), Failure> {
+        let owner = self.routes.owner(key);
+        let (first, expected) = *self.first.get_or_insert((key, owner));
+        if owner == expected {
+            return Ok(());
+        }
+        let (low, high) = (first.min(key), first.max(key));
+        let (low, border, high) = (hex(low), hex(&self.routes.0[self.routes.position(high)].from), hex(high));
+        let message = format!(
+            "The keys #x{low} and #x{high} are in different partitions, with the border #x{border} between them, so nothing was done: \
+             use one transaction for each partition."
+        );
+        Err(Failure::new(Code::CrossPartition, message))
+    }
+}
+
+/// The first key after all with `prefix`; `None` if there is none.
+pub fn end_of(prefix: &[u8]) -> Option<Vec<u8>> {
+    let mut end = prefix[..=prefix.iter().rposition(|byte| *byte != u8::MAX)?].to_vec();
+    *end.last_mut()? += 1;
+    Some(end)
+}
+
+/// A key in a message, after `#x`. Only a host knows what the bytes mean; it may put that in their place.
+pub fn hex(key: &[u8]) -> String {
+    key.iter().fold(String::new(), |mut text, byte| {
+        // Writing to a String cannot fail.
+        let _ = write!(text, "{byte:02x}");
+        text
+    })
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+
+    fn layout() -> Layout {
+        Layout { replicas: 3, borders: vec![b"b".into(), b"ca".into()], everywhere: vec![b"bb".into(), vec![0xff]] }
+    }
+
+    #[test]
+    fn the_owners_of_a_prefix_are_those_of_its_keys() {
+        let (layout, mut keys) = (layout(), vec![Vec::new()]);
+        for at in 0..31 {
+            keys.extend([0, b'a', b'b', b'c', 0xff].map(|byte| [keys[at].as_slice(), &[byte]].concat()));
+        }
+        let routes = Routes::of(&layout);
+        for prefix in &keys {
+            assert_eq!(routes.owner(prefix), layout.owner(prefix));
+            let owners = keys.iter().filter(|key| key.starts_with(prefix)).map(|key| layout.owner(key));
+            let owners: Vec<u16> = owners.collect::<std::collections::BTreeSet<_>>().into_iter().collect();
+            assert_eq!(routes.of_prefix(prefix).is_ok(), owners.len() == 1, "{prefix:?}");
+            assert_eq!(routes.owners(prefix), owners, "{prefix:?}");
+        }
+    }
+
+    #[test]
+    fn a_transaction_stays_in_one_partition() {
+        let routes = Routes::of(&layout());
+        let with = |write| routes.of_txn(&Txn { else_writes: vec![write], ..Txn::put("ba", "") });
+        assert_eq!(with(Write::Get { key: "bc".into() }), Ok(2));
+        assert_eq!(with(Write::DeleteRange { from: "bc".into(), to: "ca".into(), limit: 0 }), Ok(2));
+        let refusal = with(Write::Delete { key: "a".into() }).unwrap_err().message;
+        assert!(refusal.contains("#x61 and #x6261") && refusal.contains("border #x62 "), "{refusal}");
+        for write in [
+            Write::Get { key: "bb".into() },
+            Write::Declare { prefix: "c".into() },
+            Write::DeleteRange { from: "bc".into(), to: "cb".into(), limit: 0 },
+            Write::Take { prefix: "ba".into(), aside: "a".into(), max: 1 },
+            Write::PutAside { key: "ba".into(), value: "".into(), ms: 1, home: "a".into() },
+        ] {
+            assert_eq!(with(write).unwrap_err().code, Code::CrossPartition);
+        }
+        assert!(routes.of_txn(&Txn::put_if("c", Condition::Unchanged(1), "")).is_err());
+    }
+}

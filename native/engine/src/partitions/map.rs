@@ -1,0 +1,157 @@
+//! The map: which servers have which partition. It is part of the bookkeeping of the nodes' own group, so every server has it, and
+//! only [`Control`] commands in that group's log change it. The map declares; each partition's leader carries out.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::layout::Layout;
+
+/// The node in the id of a control command; no node has this id.
+pub const CONTROL_NODE: u64 = 0;
+
+/// See the module.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Map {
+    /// Counts its changes.
+    pub epoch: u64,
+    pub layout: Layout,
+    /// Partition 1 first.
+    pub partitions: Vec<Partition>,
+    /// Servers that give up their replicas, and are then removed.
+    pub draining: BTreeSet<String>,
+}
+
+/// Where one partition is. Servers are named, so one that lost its disk keeps its partitions, and gets them again.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Partition {
+    /// Who shall have it; the first shall lead.
+    pub servers: Vec<String>,
+    /// Those of them that may have no vote yet.
+    pub joining: BTreeSet<String>,
+    /// Others that may still be members, and so must keep their replica.
+    pub leaving: BTreeSet<String>,
+    /// The epoch at which the set of `servers` changed last.
+    pub changed: u64,
+    /// The id that its group was founded with, set once. Only this group serves: servers that lost their disks cannot begin another.
+    pub cluster: Option<[u8; 16]>,
+    /// It was moved by hand.
+    pub pinned: bool,
+}
+
+/// The nodes that may submit to a partition's group without being its members: those of the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Users {
+    /// Grows with each membership of the cluster.
+    pub epoch: u64,
+    /// See [`user`].
+    pub ids: BTreeSet<u64>,
+}
+
+/// The id under which `node` submits to partitions. Not its own: a replica on the same server may have that, too.
+pub fn user(node: u64) -> u64 {
+    !node
+}
+
+/// A command to a group's bookkeeping. It has no index, and may come twice. Partitions are given by their numbers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Control {
+    /// Begins the map, unless there is one, or the store was written to.
+    Found(Map),
+    /// New servers for partitions, unless the map has changed since `epoch`.
+    Place { epoch: u64, moves: Vec<(u16, Vec<String>)> },
+    /// A move by hand; without servers, the partition is left to placement again.
+    Pin { partition: u16, servers: Vec<String> },
+    /// The group of the partition has a leader.
+    Founded { partition: u16, cluster: [u8; 16] },
+    /// Its members are the servers that the map named at the epoch `changed`.
+    Settled { partition: u16, changed: u64 },
+    /// Begins or ends the draining of a server.
+    Drain { server: String, drains: bool },
+    /// For the group of a partition, not for the map.
+    Users(Users),
+}
+
+impl Map {
+    /// The partition with this number.
+    pub fn partition(&self, number: u16) -> Option<&Partition> {
+        self.partitions.get(usize::from(number).checked_sub(1)?)
+    }
+
+    /// All partitions with their numbers.
+    pub fn numbered(&self) -> impl Iterator<Item = (u16, &Partition)> {
+        (1..).zip(&self.partitions)
+    }
+
+    /// How many partitions `server` has, gets or gives up.
+    pub fn held_by(&self, server: &str) -> usize {
+        self.partitions.iter().filter(|partition| partition.is_held_by(server)).count()
+    }
+
+    /// Carries out `control`.
+    pub fn apply(&mut self, control: Control) {
+        let next = self.epoch + 1;
+        match control {
+            Control::Place { epoch, moves } if epoch == self.epoch => {
+                for (number, servers) in moves {
+                    self.change(number, |partition| partition.place(servers, next));
+                }
+            }
+            Control::Pin { partition, servers } => self.change(partition, |partition| {
+                partition.pinned = !servers.is_empty();
+                partition.place(servers, next);
+            }),
+            Control::Founded { partition, cluster } => {
+                self.change(partition, |partition| partition.cluster = partition.cluster.or(Some(cluster)));
+            }
+            Control::Settled { partition, changed } => self.change(partition, |partition| partition.settle(changed)),
+            Control::Drain { server, drains: true } => drop(self.draining.insert(server)),
+            Control::Drain { server, drains: false } => drop(self.draining.remove(&server)),
+            Control::Place { .. } | Control::Found(_) | Control::Users(_) => return,
+        }
+        self.epoch = next;
+    }
+
+    fn change(&mut self, number: u16, change: impl FnOnce(&mut Partition)) {
+        if let Some(partition) = usize::from(number).checked_sub(1).and_then(|at| self.partitions.get_mut(at)) {
+            change(partition);
+        }
+    }
+}
+
+impl Partition {
+    /// Whether `server` shall have it.
+    pub fn is_on(&self, server: &str) -> bool {
+        self.servers.iter().any(|one| one == server)
+    }
+
+    /// Whether `server` may be a member of its group.
+    pub fn is_held_by(&self, server: &str) -> bool {
+        self.is_on(server) || self.leaving.contains(server)
+    }
+
+    /// Whether it is founded, and does not move.
+    pub fn is_settled(&self) -> bool {
+        self.cluster.is_some() && self.joining.is_empty() && self.leaving.is_empty()
+    }
+
+    fn place(&mut self, servers: Vec<String>, epoch: u64) {
+        if servers.is_empty() {
+            return;
+        }
+        let new: BTreeSet<String> = servers.iter().cloned().collect();
+        let old: BTreeSet<String> = std::mem::replace(&mut self.servers, servers).into_iter().collect();
+        if new != old {
+            self.joining = &(&self.joining & &new) | &(&new - &old);
+            self.leaving = &(&self.leaving | &old) - &new;
+            self.changed = epoch;
+        }
+    }
+
+    fn settle(&mut self, changed: u64) {
+        if changed == self.changed {
+            self.joining.clear();
+            self.leaving.clear();
+        }
+    }
+}

@@ -1,0 +1,224 @@
+//! The key-value store in partitions, on real nodes.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use quorate_engine::Code;
+use quorate_engine::kv::WatchSink;
+use quorate_engine::kv::op::{CountAnswer, Event, Life, Read, ScanAnswer, Txn, TxnOutcome, WalkAnswer, Written};
+use quorate_engine::node::Node;
+use quorate_engine::partitions::{Layout, PartitionStatus};
+use quorate_engine::session::Consistency;
+
+use crate::support::{Cluster, Events, LONG, block_on, code, eventually, free_address};
+
+/// Partitions from "", "g" and "n" on; every server has the keys below "i/".
+fn divided(names: &[&str]) -> Cluster {
+    let mut cluster = Cluster::new(names);
+    cluster.tune = |config| {
+        let (borders, everywhere) = (vec![b"g".into(), b"n".into()], vec![b"i/".into()]);
+        config.partitions = Some(Layout { replicas: 3, borders, everywhere });
+        config.log_bytes = 4 << 20;
+        config.session_ms = 1_000;
+    };
+    names.iter().for_each(|name| cluster.start(name));
+    rest(&cluster, |_| true);
+    cluster
+}
+
+/// Waits until nothing moves, each partition has the leader that it should have, and `holds`.
+fn rest(cluster: &Cluster, holds: impl Fn(&[PartitionStatus]) -> bool) -> Vec<PartitionStatus> {
+    let mut all = Vec::new();
+    let rests = |one: &PartitionStatus| {
+        one.joining.len() + one.leaving.len() + one.problems.len() == 0
+            && one.leader.is_some()
+            && one.leader.as_ref() == one.servers.first()
+    };
+    eventually("partitions at rest", || {
+        all = cluster.nodes.values().next().unwrap().partitions();
+        all.iter().all(rests) && holds(&all)
+    });
+    all
+}
+
+fn read(node: &Node, read: Read) -> Bytes {
+    block_on(node.read(Consistency::Linearizable, read.encode().into(), LONG)).unwrap()
+}
+
+fn write(node: &Node, txn: Txn) -> Result<TxnOutcome, quorate_engine::Failure> {
+    TxnOutcome::decode(block_on(node.write(txn.encode()?.into(), LONG))?)
+}
+
+fn scanned(node: &Node, prefix: &'static str, limit: u32) -> Vec<Bytes> {
+    let mut keys: Vec<Bytes> = Vec::new();
+    loop {
+        let scan = Read::Scan { prefix: prefix.into(), after: keys.last().cloned(), limit, keys_only: true };
+        let page = ScanAnswer::decode(read(node, scan)).unwrap();
+        assert!(!page.more || !page.entries.is_empty());
+        keys.extend(page.entries.into_iter().map(|entry| entry.key));
+        if !page.more {
+            return keys;
+        }
+    }
+}
+
+fn walked(node: &Node, from: &'static str, to: &'static str, descending: bool) -> Vec<Bytes> {
+    let (mut keys, mut next) = (Vec::new(), Read::Walk { from: from.into(), to: to.into(), descending });
+    loop {
+        let WalkAnswer { part, walk } = WalkAnswer::decode(read(node, next)).unwrap();
+        keys.extend(part.entries.into_iter().map(|entry| entry.key));
+        if !part.more {
+            return keys;
+        }
+        next = Read::Next { walk };
+    }
+}
+
+#[derive(Default)]
+struct Seen(Mutex<Vec<u64>>);
+
+impl WatchSink for Seen {
+    fn event(&self, event: Vec<u8>) -> bool {
+        if let Event::Put { revision, .. } = Event::decode(event.into()).unwrap() {
+            self.0.lock().push(revision);
+        }
+        true
+    }
+
+    fn wants_progress(&self) -> bool {
+        true
+    }
+}
+
+#[test]
+fn scans_counts_and_walks_over_borders_show_each_key_once_and_in_order() {
+    let cluster = divided(&["a", "b", "c", "d"]);
+    let mut model: Vec<&str> = Vec::new();
+    let keys = ["z", "j", "h", "i/1", "g", "i0", "a", "n", "i/", "f", "i"];
+    for (key, (name, node)) in keys.into_iter().zip(cluster.nodes.iter().cycle()) {
+        cluster.put(name, key, key).unwrap();
+        assert_eq!(cluster.get_within(name, key, Consistency::Local, LONG).unwrap().as_deref(), Some(key));
+        model.push(key);
+        model.sort_unstable();
+        for prefix in ["", "i", "i/", "g", "x"] {
+            let expected: Vec<&str> = model.iter().copied().filter(|key| key.starts_with(prefix)).collect();
+            [0, 1, 2].into_iter().for_each(|limit| assert_eq!(scanned(node, prefix, limit), expected));
+            let count = CountAnswer::decode(read(node, Read::Count { prefix: prefix.into() })).unwrap().count;
+            assert_eq!(count, expected.len() as u64);
+        }
+        for (from, to) in [("", "zz"), ("g", "n"), ("b", "i/2"), ("n", "g")] {
+            let mut expected: Vec<&str> = model.iter().copied().filter(|key| (from..to).contains(key)).collect();
+            assert_eq!(walked(node, from, to, false), expected);
+            expected.reverse();
+            assert_eq!(walked(node, from, to, true), expected);
+        }
+    }
+    let both = Txn { else_writes: Txn::put("z", "").writes, ..Txn::put("a", "") };
+    assert_eq!(code(write(cluster.node("a"), both)), Code::CrossPartition);
+    assert_eq!(code(cluster.node("a").watch(1, false, b"", Arc::new(Seen::default()))), Code::CrossPartition);
+    rest(&cluster, |all| all.iter().map(|one| one.keys).eq([2, 5, 2]));
+}
+
+#[test]
+fn a_node_counts_exactly_once_and_watches_without_a_gap_while_leaders_die_and_the_partition_moves() {
+    let mut cluster = divided(&["a", "b", "c", "d"]);
+    let to = |node: &Node, servers: [&str; 3]| block_on(node.move_partition(1, servers.map(String::from).into(), LONG));
+    to(cluster.node("d"), ["a", "b", "c"]).unwrap();
+    let (user, seen, done) = (cluster.nodes.remove("d").unwrap(), Arc::new(Seen::default()), AtomicBool::new(false));
+    user.watch(0, true, b"count", seen.clone()).unwrap();
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            for count in (1..20_000).take_while(|_| !done.load(Ordering::Relaxed)) {
+                let outcome = write(&user, Txn::add("count", 1)).unwrap();
+                assert_eq!(outcome.results, [Written::Number(count)]);
+                let seen = seen.0.lock();
+                assert_eq!((seen.len() as i64, seen.last()), (count, Some(&outcome.revision)));
+            }
+        });
+        cluster.stop("a");
+        cluster.get("b", "count").unwrap();
+        cluster.start("a");
+        rest(&cluster, |_| true);
+        to(&user, ["d", "b", "c"]).unwrap();
+        eventually("a deleted replica", || !cluster.data_dir("a").join("group-partition-1").exists());
+        to(&user, ["b", "a", "c"]).unwrap();
+        done.store(true, Ordering::Relaxed);
+    });
+    assert_eq!(code(to(&user, ["a", "b", "b"])), Code::Invalid);
+    assert_eq!(code(to(&user, ["a", "b", "x"])), Code::Membership);
+}
+
+#[test]
+fn replicas_follow_servers_that_come_lose_their_disk_or_a_log_and_go() {
+    let mut cluster = divided(&["a", "b", "c"]);
+    let keys = ["a", "g", "n"];
+    keys.iter().for_each(|key| drop(cluster.put("a", key, "kept").unwrap()));
+    let held =
+        |all: &[PartitionStatus], name: &str| all.iter().filter(|one| one.servers.contains(&name.into())).count();
+    cluster.stop("c");
+    std::fs::remove_dir_all(cluster.data_dir("c").join("group-partition-2/group-0/log")).unwrap();
+    cluster.start("c");
+    let has_all =
+        |node: &Node| (1..=3).all(|at| node.metrics().contains(&format!("quorum{{group=\"partition-{at}\"}} 1")));
+    eventually("a new replica", || has_all(cluster.node("c")));
+
+    cluster.servers.insert("d".into(), free_address());
+    cluster.start("d");
+    rest(&cluster, |all| held(all, "d") == 2);
+    cluster.stop("b");
+    cluster.wipe("b");
+    cluster.start("b");
+    cluster.settle();
+    block_on(cluster.node("d").remove_member("a", LONG)).unwrap();
+    cluster.stop("a");
+    rest(&cluster, |all| held(all, "a") == 0 && all.iter().all(|one| one.servers.len() == 3));
+    eventually("all replicas", || has_all(cluster.node("b")));
+    cluster.stop("c");
+    keys.iter().for_each(|key| assert_eq!(cluster.get("b", key).unwrap().as_deref(), Some("kept")));
+}
+
+#[test]
+fn servers_that_lost_a_partition_do_not_begin_it_empty_and_the_others_go_on() {
+    let mut cluster = divided(&["a"]);
+    cluster.put("a", "g", "lost").unwrap();
+    write(cluster.node("a"), Txn::put_for("alive", "yes", Life::Session)).unwrap();
+    cluster.stop("a");
+    std::fs::remove_dir_all(cluster.data_dir("a").join("group-partition-2")).unwrap();
+    cluster.start("a");
+    assert_eq!(cluster.get("a", "alive").unwrap(), None, "it ended with the session");
+    cluster.put("a", "n", "works").unwrap();
+    assert_eq!(
+        code(cluster.get_within("a", "g", Consistency::Linearizable, Duration::from_secs(1))),
+        Code::Unavailable
+    );
+    assert_eq!(code(cluster.put_within("a", "g", "", Duration::from_millis(100))), Code::Unavailable);
+    eventually("the problem", || cluster.node("a").status().contains("their servers runs: 2."));
+}
+
+#[test]
+fn a_server_with_other_borders_or_none_neither_reads_nor_writes() {
+    let mut cluster = divided(&["a"]);
+    cluster.put("a", "h", "right").unwrap();
+    let other = Layout { replicas: 3, borders: vec![b"m".into()], everywhere: Vec::new() };
+    for (name, partitions) in [("b", None), ("c", Some(other.clone()))] {
+        cluster.servers.insert(name.into(), free_address());
+        let config = quorate_engine::NodeConfig { partitions, ..cluster.config(name) };
+        cluster.nodes.insert(name.into(), Node::start(config, Arc::new(Events::default())).unwrap());
+        assert!(cluster.put_within(name, "h", "wrong", Duration::from_secs(1)).is_err());
+        eventually("the problem", || cluster.node(name).status().contains("is divided otherwise"));
+        assert_eq!(code(cluster.put(name, "h", "wrong")), Code::Invalid);
+        assert_eq!(code(cluster.get(name, "h")), Code::Invalid);
+    }
+    assert_eq!(cluster.get("a", "h").unwrap().as_deref(), Some("right"));
+
+    let mut whole = Cluster::start_all(&["a"]);
+    whole.put("a", "h", "right").unwrap();
+    whole.stop("a");
+    let config = quorate_engine::NodeConfig { partitions: Some(other), ..whole.config("a") };
+    assert_eq!(code(Node::start(config, Arc::new(Events::default())).map(drop)), Code::Invalid);
+    whole.start("a");
+    assert_eq!(whole.get("a", "h").unwrap().as_deref(), Some("right"));
+}
