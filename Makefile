@@ -8,8 +8,8 @@ deps:    ## check for Leiningen, ring, a C compiler and curl; install missing pa
 	@dev/deps.sh
 build: deps    ## build the native library and the Java classes
 	@lein do native-library, javac
-servers: deps    ## build everything that `lein ring server` needs
-	@lein native-library & nice lein with-profile +compiled compiled-classes; classes=$$?; wait $$! && exit $$classes
+servers:    ## build everything that `lein ring server` needs
+	@dev/build-servers.sh
 test:    ## run all tests; the last line counts passed and failed ones
 	@dev/deps.sh tests
 	@dev/test.sh
