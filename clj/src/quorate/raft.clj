@@ -143,7 +143,8 @@
   server; it works as soon as a majority has done so.
 
   `group` is a string or a keyword: a letter, then up to 63 of a-z, 0-9, - and _. `config` has a state machine, as for [[start]], and what else
-  concerns it: snapshots, log, functions, `:readers` and `:writers`. Servers, addresses, times and `:tls` are the node's. With `:machine :kv`,
+  concerns it: snapshots, log, functions, `:readers` and `:writers`. Addresses, times and `:tls` are the node's. With
+  `:servers`, some of the node's, it runs on those only. With `:machine :kv`,
   `quorate.kv/attach` makes a store of it.
 
   [[close]] closes the group only; closing the node closes its groups. Throws ex-info like [[start]], and `:raft/locked` when the group runs."

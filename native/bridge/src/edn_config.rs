@@ -18,7 +18,7 @@
 //!
 //!  ; :group, beside the running node with the handle :node; also the keys of :node from :machine to :keep-history, :forward and
 //!  ; :snapshots
-//!  :node 1  :group "orders"
+//!  :node 1  :group "orders"  :servers {"a" nil}  ; or nil, for all of the node's
 //!
 //!  ; :archive, a stopped node's directory
 //!  :data-dir "..."
@@ -58,7 +58,7 @@ const MACHINE_KEYS: &[&str] = &[
     "snapshots",
     "snapshot-timeout-ms",
 ];
-const GROUP_KEYS: &[&str] = &["node", "group"];
+const GROUP_KEYS: &[&str] = &["node", "group", "servers"];
 const NODE_KEYS: &[&str] = &[
     "servers",
     "listen",
@@ -190,7 +190,7 @@ fn read_node(fields: &mut Fields) -> Result<NodeConfig, Failure> {
 
 /// The rest of its configuration is its node's, see [`NodeConfig::within`].
 fn read_group(fields: &mut Fields) -> Result<NodeConfig, Failure> {
-    let mut config = NodeConfig::new("", BTreeMap::new(), "");
+    let mut config = NodeConfig::new("", fields.servers()?.unwrap_or_default(), "");
     config.group = Some(fields.string("group")?.ok_or_else(|| missing("group"))?);
     read_machine(fields, &mut config)?;
     Ok(config)

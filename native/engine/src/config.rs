@@ -203,8 +203,8 @@ impl NodeConfig {
         self
     }
 
-    /// This configuration of a group as it is used beside `node`: servers, network, times and directory are the node's; machine,
-    /// snapshots, log and history the group's own. Fails with `Invalid`.
+    /// This configuration of a group as it is used beside `node`: addresses, network, times and directory are the node's; machine,
+    /// snapshots, log and history the group's own. If it names servers, it runs on those only. Fails with `Invalid`.
     pub fn within(self, node: &NodeConfig) -> Result<NodeConfig, Failure> {
         if node.group.is_some() {
             return Err(Failure::invalid("A group has no groups. Start this one on the node."));
@@ -216,7 +216,7 @@ impl NodeConfig {
                 "Names that begin with {GROUP_PREFIX:?} are those of partitions; choose another."
             )));
         }
-        let node = node.clone();
+        let node = NodeConfig { servers: self.servers_among(node)?, ..node.clone() };
         Ok(NodeConfig {
             data_dir: group_dir(&node.data_dir, name),
             group: self.group,
@@ -233,6 +233,27 @@ impl NodeConfig {
             partitions: None,
             ..node
         })
+    }
+
+    /// The servers of this group, with the addresses that `node` has for them.
+    fn servers_among(&self, node: &NodeConfig) -> Result<BTreeMap<String, String>, Failure> {
+        if self.servers.is_empty() {
+            return Ok(node.servers.clone());
+        }
+        if !self.servers.contains_key(&node.name) {
+            let (group, on) = (self.of_group(), self.servers.keys().cloned().collect::<Vec<_>>().join(", "));
+            return Err(Failure::invalid(format!(
+                "{group}It runs on {on}, not on this server: start and use it there."
+            )));
+        }
+        let known = |name: &String| match node.servers.get(name) {
+            Some(address) => Ok((name.clone(), address.clone())),
+            None => Err(Failure::invalid(format!(
+                "{}{name:?} is not among the node's :servers; add it there.",
+                self.of_group()
+            ))),
+        };
+        self.servers.keys().map(known).collect()
     }
 
     /// The configuration of this node's replica of partition `number`, but for its servers.

@@ -38,6 +38,17 @@
         (is (= ["orders" "a"] ((juxt :group :name) (raft/status (orders "a")))))
         (is (str/starts-with? (pr-str (orders "a")) "#<quorate.raft/Node a/orders "))
         (is (str/includes? (raft/metrics (nodes "a")) "quorate_applied_index{group=\"stock\"} 3\n"))
+        (testing "a group runs on some of the servers, and moves to another"
+          (let [on     (fn [server servers] (raft/start-group (nodes server) "few" (assoc sums :servers servers)))
+                former (on "a" ["a"])]
+            (raft/submit!! former 7 long-enough)
+            (is (= [:raft/invalid "Group \"few\": It runs on a, not on this server: start and use it there."]
+                   (failure-of (on "c" ["a"]))))
+            (let [next (on "c" ["a" "c"])]
+              (is (eventually #(= [true true] (map :voter (:members (raft/status next))))))
+              @(raft/remove-server! next "a" long-enough)
+              (raft/close former)
+              (is (= 8 (raft/submit!! next 1 long-enough))))))
         (testing "a group closes alone and starts again with its state, also with another reducer"
           (is (= :closed (raft/close (orders "b"))))
           (is (= ["stock"] (keys (raft/groups (nodes "b")))))
@@ -66,8 +77,11 @@
    (fn [directory]
      (with-open [node (raft/start (merge sums {:this-server "s", :servers ["s"], :log-directory directory, :log-level :error}))]
        (let [refused (fn [name config] (failure-of (raft/start-group node name (merge sums config))))]
-         (is (= [:raft/config ":servers belongs to the node; its groups use the same. Leave it out of the group's configuration."]
-                (refused "orders" {:servers ["s"]})))
+         (is (= [:raft/config ":timeout-ms belongs to the node; its groups use the same. Leave it out of the group's configuration."]
+                (refused "orders" {:timeout-ms 900})))
+         (is (= :raft/config (first (refused "orders" {:servers []}))))
+         (is (= :raft/invalid (first (refused "orders" {:servers ["s" "unknown"]}))))
+         (is (= :raft/invalid (first (refused "partition-1" nil))))
          (is (= :raft/config (first (refused "orders" {:reducer nil}))) "no state machine")
          (is (= :raft/config (first (refused nil nil))))
          (is (= :raft/invalid (first (refused "Not a name" nil))))

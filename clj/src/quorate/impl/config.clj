@@ -338,6 +338,14 @@
   [:this-server :servers :addresses :timeout-ms :heartbeat-ms :retry-ms :session-ms :pause-ms :transport :send-rpc-fn :callbacks :tls :insecure
    :join? :compat :strict-config :log-level :engine])
 
+(defn- group-servers
+  "The `:servers` of a group for the engine, which has their addresses; nil for all of the node's."
+  [servers]
+  (when (some? servers)
+    (when-not (and (instance? java.util.Collection servers) (seq servers) (every? server-name? servers))
+      (refuse! :servers (str ":servers of a group must be the names of some of the node's servers, not " (pr-str servers) ".")))
+    (zipmap (map server-text servers) (repeat nil))))
+
 (defn for-group
   "The [[checked]] configuration of the group `group`, a string or a keyword, beside a node with the configuration `node` and the engine's
   `handle`. `config` has the group's own keys. Throws ex-info `:raft/config`."
@@ -346,14 +354,14 @@
     (refuse! nil (str "The name of a group must be a string or a keyword, not " (pr-str group) ".")))
   (let [config (from-java config)
         text   (server-text group)]
-    (when-let [k (some #(when (some? (get config %)) %) (conj of-the-node :listen :log-directory))]
+    (when-let [k (some #(when (some? (get (dissoc config :servers) %)) %) (conj of-the-node :listen :log-directory))]
       (refuse! k (str k " belongs to the node; its groups use the same. Leave it out of the group's configuration.")))
     (checked (merge (select-keys node [:default-command-timeout :forward?])
                     config
                     (select-keys node of-the-node)
                     ;; The engine puts the data there, see `native/engine/src/datadir.rs`.
                     {:log-directory (str (io/file (:log-directory node) (str "group-" text)))
-                     ::group        {:node handle, :group text}}))))
+                     ::group        {:node handle, :group text, :servers (group-servers (:servers config))}}))))
 
 (defn group
   "The name of the group that `config` is of, a string; nil for a node."
