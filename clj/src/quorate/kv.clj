@@ -35,6 +35,7 @@
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.node.kv-entries :as kv-entries]
             [quorate.impl.node.kv-watches :as kv-watches]
+            [quorate.impl.node.members :as members]
             [quorate.impl.node :as node]
             [quorate.impl.config.from-java :as from-java]
             [quorate.impl.config.options :as options]
@@ -504,6 +505,35 @@
   is not interrupted."
   [store watch]
   (kv-watches/unwatch! (runtime store) watch))
+
+;; -------------------------------------------------------------------------------------------------- partitions
+
+(defn partitions
+  "The partitions of `store` in the order of their keys, as this node last heard of them; empty for a store without any. Each is a map:
+
+      :partition          its number, from 1
+      :from :to           it has the keys from `:from` on and before `:to`; nil at either end. A raw border is a string if it is UTF-8
+      :servers :leader    the servers that have it, and the one that leads it, or nil
+      :joining :leaving   servers, while it moves
+      :pinned?            true after a [[move!]] to certain servers
+      :revision :keys     its revision and the number of its keys
+      :problems           [{:server :problem} ...]"
+  [store]
+  (:partitions (node/status (runtime store)) []))
+
+(defn move!
+  "Moves the partition with the number `partition` to `servers`, a vector of names of which the first is to lead, and keeps it there. With nil for
+  `servers` the cluster places it again. Reads and writes go on meanwhile. Returns a CompletableFuture of true.
+
+  `opts`: `:timeout-ms` (ten minutes); after `:raft/command-timeout` the move goes on, see [[partitions]]."
+  ([store partition servers] (move! store partition servers nil))
+  ([store partition servers opts]
+   (members/move! (runtime store) partition servers (:timeout-ms (options/check! `move! #{:timeout-ms} opts) members/moving-ms))))
+
+(defn move!!
+  "[[move!]], and waits: returns true, or throws."
+  ([store partition servers] @(move! store partition servers))
+  ([store partition servers opts] @(move! store partition servers opts)))
 
 ;; --------------------------------------------------------------------------------------------------------- raw
 

@@ -38,7 +38,9 @@ public enum Code {
     /** A bug in Quorate: a panic was caught, or an invariant did not hold. */
     INTERNAL(16),
     /** A number was to be added to a value that is none, or the sum is too large; nothing was changed. */
-    NO_NUMBER(17);
+    NO_NUMBER(17),
+    /** The keys are in several partitions, and must be in one; nothing was done. */
+    CROSS_PARTITION(18);
 
     private final int number;
 

@@ -8,6 +8,7 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.reader :as reader]
             [quorate.impl.config.from-java :as from-java]
+            [quorate.impl.config.layout :as layout]
             [quorate.impl.config.suggest :as suggest]
             [quorate.impl.codec.writer :as writer])
   (:import (java.io File)
@@ -57,6 +58,10 @@
    :reducer                 ["a function (fn [state entry ctx] [state' result])" ifn?]
    :initial-state           ["any value" any?]
    :machine                 [":kv" #{:kv}]
+   :replicas                amount
+   :split-at                ["a vector of keys other than nil" #(and (sequential? %) (every? some? %))]
+   :raw-split-at            ["a vector of byte arrays or strings" #(and (sequential? %) (every? (some-fn bytes? string?) %))]
+   :replace-after-ms        ms
    :timeout-ms              ms
    :heartbeat-ms            ms
    :default-command-timeout ms
@@ -327,6 +332,7 @@
         config (fluree-snapshots (with-transport config names))]
     (check-machine config)
     (check-times config)
+    (layout/check! config (contains? config ::group))
     (conventions/check! config)
     (with-addresses config names)
     config))
@@ -417,7 +423,7 @@
           tls                 (assoc :tls (update-vals tls absolute))
           reducer             (assoc :machine-name "reducer")
           state-machine       (assoc :machine-name "state machine")
-          true                (merge (snapshots-for-engine config)))
+          true                (merge (snapshots-for-engine config) (layout/for-engine config)))
         (keep (fn [[ours theirs]]
                 (when (contains? config ours)
                   [theirs (get config ours)])))

@@ -17,10 +17,12 @@
   submission and answer are fast; `opening` adds further keys."
   (:refer-clojure :exclude [defrecord deftype])
   (:require [quorate.impl.codec :as codec]
+            [quorate.impl.config.layout :as layout]
             [quorate.impl.fluree.user-transport :as user-transport]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.machine :as machine]
             [quorate.impl.fluree.monitor :as monitor]
+            [quorate.impl.node.partitions :as partitions]
             [quorate.impl.threads.pending :as pending]
             [quorate.impl.fluree.raft-state :as raft-state]
             [quorate.impl.threads.report :as report]
@@ -43,7 +45,8 @@
 (defn runtime
   "The map `m` as a runtime."
   [{:keys [config] :as m}]
-  (map->Inside (assoc m :validate (:validate config), :strict? (= :strict (:compat config)), :types (codec/types config))))
+  (map->Inside (assoc m :validate (:validate config), :strict? (= :strict (:compat config)), :types (codec/types config)
+                      :routes (some-> (layout/borders config) partitions/routes))))
 
 (defn closed?
   "True from the call of close on."
@@ -96,7 +99,7 @@
   "The position of each key in a status."
   (zipmap [:name :group :groups :id :incarnation :cluster-id
            :role :waiting-for :problem
-           :term :leader :leader-address :voted-for :members :peers :level :level-behind
+           :term :leader :leader-address :voted-for :members :peers :level :level-behind :partitions :draining
            :index :snapshot-index :snapshot-term
            :last-log-index :committed-index :applied-log-index :purged-log-index :log-first-index
            :diverged :agreed-index
@@ -131,6 +134,7 @@
                     :members (mapv #(update % :name (partial server rt)) (:members raw))
                     :diverged (mapv #(update % :server (partial server rt)) (:diverged raw))
                     :callbacks-waiting (pending/waiting (:pending rt)))
+       (:partitions raw) (partitions/readable (partial server rt))
        @(:last-error rt) (assoc :last-error @(:last-error rt))
        (:courier rt)  (assoc :messages-dropped (user-transport/dropped (:courier rt)))
        (monitor/on? (:monitor rt)) (assoc :monitor-dropped (monitor/dropped (:monitor rt)))
@@ -276,12 +280,15 @@
                              (str ":consistency must be :linearizable, :lease or :local, not " (pr-str asked) "."))))))
 
 (defn barrier!
-  "A CompletableFuture that completes once this node has applied everything committed before the call; its value is the last applied index."
-  ^Answer [rt opts]
-  (request! rt wire/barrier :sync
-            (wire/built (wire/u8! (wire/sink) (consistency-of opts)))
-            (timeout-of rt opts)
-            (fn [payload] (.getLong (wire/buffer payload)))))
+  "A CompletableFuture that completes once this node has applied everything committed before the call; its value is the last applied index.
+  With `stored-key`, a byte array, it waits only for that key's partition, and its value is that partition's revision."
+  (^Answer [rt opts] (barrier! rt opts nil))
+  (^Answer [rt opts stored-key]
+   (request! rt wire/barrier :sync
+             (wire/built (cond-> (wire/u8! (wire/sink) (consistency-of opts))
+                           stored-key (wire/raw! stored-key)))
+             (timeout-of rt opts)
+             (fn [payload] (.getLong (wire/buffer payload))))))
 
 (defn snapshot!
   "Takes a snapshot, also while the node is closing. Returns a CompletableFuture of its index."

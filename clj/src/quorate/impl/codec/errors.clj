@@ -7,6 +7,8 @@
 
 (def ^:const timeout-code "The engine's code of :raft/command-timeout." 5)
 
+(def ^:const cross-partition-code "The engine's code of :raft/cross-partition." 18)
+
 (def keywords
   "The engine's codes and their keywords."
   {1  :raft/shutdown
@@ -25,7 +27,8 @@
    14 :raft/membership
    15 :raft/compacted
    16 :raft/internal
-   17 :data/no-number})
+   17 :data/no-number
+   18 :raft/cross-partition})
 
 (def ^:private sentences
   "fluree/raft's messages for errors that it has, too; its users may compare them."

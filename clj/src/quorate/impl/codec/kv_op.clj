@@ -283,7 +283,7 @@
       (let [current (found coder in)]
         {:succeeded? succeeded?, :revision revision, :failed-guard failed, :current current, :results (results coder in)}))))
 
-(defn- after-prefix
+(defn after-prefix
   "The smallest bytes greater than all that begin with `prefix`, whose first byte is a space."
   ^bytes [^bytes prefix]
   (let [last-byte (long (loop [i (dec (alength prefix))]

@@ -16,6 +16,7 @@
 (def ^:const snapshot 5)
 (def ^:const ask 6)
 (def ^:const rebuild 7)
+(def ^:const move 8)
 
 ;; synchronous operations
 (def ^:const op-status 1)
@@ -133,6 +134,11 @@
   "The body of op-answered for the request `ticket`: the answer if `ok?`, else an error message, as bytes."
   ^bytes [^long ticket ok? ^bytes payload]
   (-> (sink) (u64! ticket) (u8! (if ok? 1 0)) (raw! payload) built))
+
+(defn move-body
+  "The body of a move of the partition `number` to the servers with the `names`."
+  ^bytes [number names]
+  (built (reduce blob! (u16! (sink) number) (map utf-8 names))))
 
 (defn membership-body
   "The body of a membership change: `operation` :add, :remove, :transfer or :add-learner."

@@ -1,6 +1,7 @@
 (ns quorate.impl.machine.session
   "Calls the native methods and converts their exceptions to ex-infos. The only namespace that uses `quorate.jni`."
   (:require [quorate.impl.codec :as codec]
+            [quorate.impl.codec.borders :as borders]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.wire :as wire])
   (:import (java.nio ByteBuffer)
@@ -8,11 +9,16 @@
 
 (set! *warn-on-reflection* true)
 
+(defn- refusal [code message]
+  (if (= errors/cross-partition-code code)
+    (borders/crossing message)
+    (errors/from-code code message)))
+
 (defmacro ^:private translated [& body]
   `(try
      ~@body
      (catch QuorateException e#
-       (throw (errors/from-code (.code e#) (.getMessage e#))))))
+       (throw (refusal (.code e#) (.getMessage e#))))))
 
 (defn open
   "Loads the native library if necessary, and opens the engine with `config`, a map; returns its handle. Throws ex-info."

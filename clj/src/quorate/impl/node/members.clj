@@ -4,9 +4,10 @@
             [quorate.impl.config :as config]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.node :as node]
+            [quorate.impl.node.partitions :as partitions]
             [quorate.impl.threads.report :as report]
             [quorate.impl.codec.wire :as wire])
-  (:import (java.util UUID)
+  (:import (java.util List UUID)
            (java.util.concurrent CompletableFuture)
            (java.util.function BiFunction)))
 
@@ -15,6 +16,10 @@
 (def ^:const operation-ms
   "Timeout of a change that was requested by one of fluree's operations."
   60000)
+
+(def ^:const moving-ms
+  "Default timeout of a change that copies partitions."
+  600000)
 
 ;; ---------------------------------------------------------------------------------------------------- addresses
 
@@ -42,10 +47,28 @@
                  timeout-ms
                  (constantly true)))
 
-;; ----------------------------------------------------------------------------------------------- fluree's operations
-
 (defn- server-name? [x]
   (or (keyword? x) (and (string? x) (not (str/blank? x)))))
+
+(defn- move-refusal [rt number servers]
+  (cond
+    (not (partitions/divided? rt))
+    "This store has no partitions to move: every server has all keys. A new store gets them by :replicas and :split-at."
+
+    (not (and (pos-int? number) (some #(= number %) (vals (:routes rt)))))
+    (str "There is no partition " (pr-str number) "; give a number from 1 to " (apply max (vals (:routes rt))) ".")
+
+    (not (or (nil? servers) (and (instance? List servers) (every? server-name? servers))))
+    (str "The servers of a partition must be a vector of names, or nil, not " (pr-str servers) ".")))
+
+(defn move!
+  "Requests that the partition `number` be on `servers`. Returns a CompletableFuture of true. Throws like a submission."
+  ^CompletableFuture [rt number servers timeout-ms]
+  (when-let [message (move-refusal rt number servers)]
+    (throw (errors/error :raft/invalid message)))
+  (node/request! rt wire/move :move (wire/move-body number (map config/server-text servers)) timeout-ms (constantly true)))
+
+;; ----------------------------------------------------------------------------------------------- fluree's operations
 
 (defn asked
   "Parses the data of an operation to `{:server :command-id :address}`. The data is a server's name (as in fluree's README), `[command-id

@@ -1,0 +1,60 @@
+(ns quorate.impl.node.partitions
+  "Which partition a key is in, as in `native/engine/src/partitions/layout.rs`, and the partitions in a status. The engine routes by itself;
+  this is for what takes several requests. Partition 0 is the node's own group, which has all keys of a store without partitions."
+  (:require [quorate.impl.codec.borders :as borders]
+            [quorate.impl.codec.kv-op :as kv-op]))
+
+(set! *warn-on-reflection* true)
+
+(defn routes
+  "The `:routes` of a runtime with the borders `all`: a sorted map from the first key of each range, in hex, to its partition."
+  [all]
+  (let [ends  (map #(borders/hex (kv-op/after-prefix (borders/stored %))) borders/everywhere)
+        owner (fn [k] (if (borders/everywhere? k) 0 (inc (count (remove #(pos? (compare % k)) all)))))]
+    (into (sorted-map) (map (juxt identity owner)) (concat [""] all borders/everywhere ends))))
+
+(defn divided?
+  "Whether the store of `rt` has partitions."
+  [rt]
+  (some? (:routes rt)))
+
+(defn owner
+  "The number of the partition that has the stored key `k`, a byte array."
+  [rt k]
+  (if-let [routes (:routes rt)]
+    (val (first (rsubseq routes <= (borders/hex k))))
+    0))
+
+(defn pieces
+  "The range `[from to]` of stored keys, cut at each border: at least one such range, ascending."
+  [rt [from to]]
+  (let [cuts (when-let [routes (:routes rt)]
+               (map (comp borders/stored key) (subseq routes > (borders/hex from) < (borders/hex to))))]
+    (mapv vector (cons from cuts) (concat cuts [to]))))
+
+(defn border-within
+  "The first border among the stored keys that begin with `prefix`, in hex; nil if they are in one partition."
+  [rt prefix]
+  (some-> (pieces rt [prefix (kv-op/after-prefix prefix)]) second first borders/hex))
+
+;; ------------------------------------------------------------------------------------------------------ status
+
+(defn- shown [server {:keys [from servers leader joining leaving problems] :as one} to]
+  (array-map :partition (:partition one)
+             :from      (some-> from borders/readable)
+             :to        (some-> to borders/readable)
+             :servers   (mapv server servers)
+             :leader    (server leader)
+             :joining   (mapv server joining)
+             :leaving   (mapv server leaving)
+             :pinned?   (:pinned? one)
+             :revision  (:revision one)
+             :keys      (:keys one)
+             :problems  (mapv #(update % :server server) problems)))
+
+(defn readable
+  "The engine's `status` of a store with partitions, with readable keys, and the names that the function `server` returns."
+  [{:keys [partitions draining] :as status} server]
+  (assoc status
+         :partitions (mapv (partial shown server) partitions (concat (map :from (rest partitions)) [nil]))
+         :draining   (mapv server draining)))
