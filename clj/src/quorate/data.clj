@@ -15,6 +15,7 @@
   - **Watches** run in order, each on its own thread, in every process that has one. `swap!` does not wait for them. Changes that happen at the
     same time, or faster than a watch, may reach it as one.
   - **Validators** refuse the changes of this process, as in Clojure. A change of another process that they refuse goes to `:error-fn`.
+  - In a store with **partitions**, a structure must be in one of them, and all structures of a [[dosync]] in the same: else `:raft/cross-partition`.
 
   Options: `:validator`, `:meta`, `:timeout-ms` (the node's :default-command-timeout), and for maps and sets `:sorted? true`, in the order of the
   store's keys. What is written can end by itself, each entry of a map or set alone: `:ttl-ms n` so many ms after its last write, `:while-alive? true`
@@ -27,6 +28,7 @@
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.config.options :as options]
             [quorate.impl.data.feed :as feed]
+            [quorate.impl.data.following :as following]
             [quorate.impl.data.picture :as picture]
             [quorate.impl.data.ref :as ref]
             [quorate.impl.data.transaction :as transaction]
@@ -92,7 +94,7 @@
   (let [rt    (runtime store)
         ref   (map store :quorate/members {:while-alive? true})
         me    (:this-server rt)
-        entry {:note note, :since @(node/barrier! rt nil)}]
+        entry {:note note, :since @(apply following/barrier! (ref/inside ref))}]
     (swap! ref assoc me entry)
     ;; It also goes if it stands still for too long, and comes back.
     (add-watch ref ::stay (fn [_ _ _ present]

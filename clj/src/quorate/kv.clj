@@ -12,6 +12,8 @@
   - **Consistency** of reads, `:consistency` in the options: `:linearizable` (default; sees every write that was acknowledged
     before, on any node; costs a message to the leader), `:lease` (asks only the leader; relies on clocks that do not drift
     apart by more than the lease's margin), `:local` (the data that this node has applied, which may be stale).
+  - **Partitions**: with `:replicas` or `:split-at` in the configuration, each range of keys has its own log and its own revisions, on some of the
+    servers. A transaction must stay in one, else it throws `:raft/cross-partition`. See [[partitions]] and `docs/partitions.md`.
 
   Functions that need the cluster exist in two forms: `put!` returns a CompletableFuture at once (`@`, `deref` with a timeout and
   `.thenApply` work; `@` throws the failure itself); `put!!`, with one more `!`, waits and returns the value or throws. `get` and
@@ -36,6 +38,7 @@
             [quorate.impl.node.kv-entries :as kv-entries]
             [quorate.impl.node.kv-watches :as kv-watches]
             [quorate.impl.node.members :as members]
+            [quorate.impl.node.partitions :as partitions]
             [quorate.impl.node :as node]
             [quorate.impl.config.from-java :as from-java]
             [quorate.impl.config.options :as options]
@@ -283,20 +286,20 @@
      (cas-step! store key expected new opts out (deadline store opts) (cas-guards key expected))
      out)))
 
-(defn- delete-range-step! [store command ^Answer out deadline-ns removed]
+(defn- delete-range-step! [store commands ^Answer out deadline-ns removed]
   (proceed! out
-            (command! store (typed store) :delete-range command (until deadline-ns nil))
+            (command! store (typed store) :delete-range (first commands) (until deadline-ns nil))
             (fn [outcome]
               (let [{:keys [revision results]} (fence/outcome outcome)
                     {:keys [count more?]} (first results)
                     removed (+ (long removed) (long count))]
-                (if more?
-                  (delete-range-step! store command out deadline-ns removed)
+                (if-let [left (if more? commands (next commands))]
+                  (delete-range-step! store left out deadline-ns removed)
                   (.complete out {:succeeded? true, :revision revision, :count removed}))))))
 
 (defn delete-range!
   "Removes all keys that begin with `prefix`, see [[scan]]. Returns a CompletableFuture of `{:succeeded? true :revision n :count n}`. More than
-  4,096 keys are removed in several steps, which others may see; if a later one fails, the earlier ones have taken effect.
+  4,096 keys, or those of several partitions, are removed in several steps, which others may see; if a later one fails, the earlier ones have taken effect.
 
   `opts`: `:from k` (only from this key on), `:to k` (only keys before it), `:timeout-ms` (for all steps), `:while grant`."
   ([store prefix] (delete-range! store prefix nil))
@@ -304,9 +307,11 @@
    (let [opts    (options/check! `delete-range! range-options opts)
          coder   (typed store)
          guards  (when-let [grant (:while opts)] (:if (fence/guarded nil grant)))
-         command (kv-op/delete-range-command (kv-op/key-range coder prefix opts) coder guards)
+         whole   (kv-op/key-range coder prefix opts)
+         ;; A grant guards no partition: refused as a whole, before anything is removed.
+         ranges  (if guards [whole] (partitions/pieces (runtime store) whole))
          out     (node/answer (runtime store))]
-     (delete-range-step! store command out (deadline store opts) 0)
+     (delete-range-step! store (mapv #(kv-op/delete-range-command % coder guards) ranges) out (deadline store opts) 0)
      out)))
 
 ;; ------------------------------------------------------------------------------------------------------- reads
@@ -384,7 +389,8 @@
 
 (defn entries
   "The entries of all keys that begin with `prefix`, see [[scan]], in order, as maps `{:key k :value v :create-revision n :mod-revision n}`. Reads
-  part by part, so there may be more than fit into memory, but all from one state, whatever is written meanwhile.
+  part by part, so there may be more than fit into memory, but all from one state, whatever is written meanwhile. With partitions, that is
+  one state of each.
 
   The result works with `reduce`, `into`, `transduce`, `run!`, `seq`, and in Java as an Iterable. It reads nothing before, and each use reads
   the state of its own beginning. A `reduce` always cleans up; if an iteration or a `seq` is not read to its end, `close` the result:
@@ -493,7 +499,9 @@
 
   `opts`: `:prefix? true` (`key` is a prefix, as for [[scan]]), `:from-revision n` (changes from n on, including past ones; 0, the
   default: from now on). Exceptions of `f` go to the log and to `:error-fn`. Throws ex-info `:raft/invalid`, `:raft/overloaded` (too many watches),
-  `:raft/shutdown`."
+  `:raft/shutdown`.
+
+  The changes of a prefix over several partitions are in order within each. Then `:oldest` is 0, and `:from-revision` throws `:raft/cross-partition`."
   [store key opts f]
   (let [{:keys [prefix? from-revision] :or {from-revision 0}} (options/check! `watch! watch-options opts)]
     (when-not (ifn? f)

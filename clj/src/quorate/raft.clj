@@ -32,6 +32,7 @@
       :raft/state-machine    the reducer threw, or did not return a pair; its state is unchanged
       :raft/membership       impossible membership change; from fluree's operations it is
                              :raft/cannot-add-server or :raft/cannot-remove-server
+      :raft/cross-partition  the keys are in several partitions of a store, and must be in one; nothing was done
       :raft/compacted        the log does not reach back that far
       :raft/no-snapshots     the :state-machine has no snapshot functions
       :raft/locked :raft/address-in-use :raft/io :raft/corrupt :raft/refused   start: the message says what to do
@@ -60,6 +61,7 @@
             [quorate.impl.node.opening :as opening]
             [quorate.impl.config.options :as options]
             [quorate.impl.node.outcomes :as outcomes]
+            [quorate.impl.node.partitions :as partitions]
             [quorate.impl.node.printing]
             [quorate.impl.replay.history :as history]
             [quorate.impl.fluree.raft-state :as raft-state]
@@ -259,7 +261,7 @@
       {:outcome :applied, :index n}   it took effect
       {:outcome :pending}             not decided yet, or (for a moment after the callback) not yet recorded
       {:outcome :never}               it will never take effect; sending it again is safe
-      {:outcome :unknown}             unknown id, or too long ago
+      {:outcome :unknown}             unknown id, too long ago, or a write to a partition that timed out
 
   Throws ex-info `:raft/invalid` for a malformed `id`, `:raft/shutdown`."
   [node id]
@@ -278,6 +280,7 @@
       :members                              [{:name :id :address :voter :matched-log-index} ...]
       :peers                                [{:address :connected :round-trip-us :last-error} ...]
       :level :level-behind                  feature level that all members support, and the names of members that prevent a higher one
+      :partitions :draining                 with partitions: see `quorate.kv/partitions`, and the servers that give theirs up to be removed
       :index                                index of the last entry applied here
       :snapshot-index                       index of the last snapshot
       :last-log-index :committed-index :applied-log-index :purged-log-index   positions in the log, which batches entries
@@ -525,23 +528,32 @@
 
 (defn remove-server!
   "Removes `server`, which may be this one, from the cluster and from the groups that run on `node`. Returns a CompletableFuture of true;
-  fails like [[add-server!]]."
+  fails like [[add-server!]].
+
+  In a store with partitions other servers first get those of `server`, so `:timeout-ms` is ten minutes by default. After
+  `:raft/command-timeout` that goes on and ends with the removal, unless [[add-server!]] calls it off."
   ([node server] (remove-server! node server nil))
   ([node server opts]
-   (change-members! node :remove server "" (options/check! `remove-server! #{:timeout-ms} opts))))
+   (change-members! node :remove server ""
+                    (merge (when (partitions/divided? (runtime node)) {:timeout-ms members/moving-ms})
+                           (options/check! `remove-server! #{:timeout-ms} opts)))))
 
 (defn transfer-leader!
-  "Makes `server` the leader. Returns a CompletableFuture of true; fails like [[add-server!]]."
+  "Makes `server` the leader. Returns a CompletableFuture of true; fails like [[add-server!]]. The leader of a partition is chosen by
+  `quorate.kv/move!`."
   ([node server] (transfer-leader! node server nil))
   ([node server opts]
    (change-members! node :transfer server "" (options/check! `transfer-leader! #{:timeout-ms} opts))))
 
 (defn snapshot!
   "Takes a snapshot on this node now. Returns a CompletableFuture of its index, which completes when it is on the disk. Fails with
-  ex-info if it cannot be written, e.g. because the state holds a function, or a `:state-machine` has no `:snapshot-write`."
+  ex-info if it cannot be written, e.g. because the state holds a function, or a `:state-machine` has no `:snapshot-write`. Throws
+  `:raft/invalid` for a store with partitions."
   ([node] (snapshot! node nil))
   ([node opts]
    (let [rt (runtime node)]
+     (when (partitions/divided? rt)
+       (throw (errors/error :raft/invalid "A store with partitions has no single snapshot; each partition takes its own, see :snapshot-threshold.")))
      (node/snapshot! rt (node/timeout-of rt (options/check! `snapshot! #{:timeout-ms} opts))))))
 
 (def ^:private ^:const rebuild-timeout-ms "Long enough to transfer a large state." 600000)

@@ -10,7 +10,7 @@ import java.util.Objects;
  * @param kind what happened
  * @param key the key; null for {@link Kind#MISSED}
  * @param value the new value, as in an {@link Entry}; null unless {@code kind} is {@link Kind#PUT}
- * @param revision of the change; for {@link Kind#MISSED}, that from which on all changes come again
+ * @param revision of the change; for {@link Kind#MISSED}, that from which on all changes come again, or 0 if the watch covers several partitions
  */
 public record Change(Kind kind, String key, byte[] value, long revision) {
     /** Kinds of changes. */

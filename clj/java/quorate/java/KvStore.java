@@ -2,6 +2,9 @@ package quorate.java;
 
 import clojure.lang.IFn;
 import clojure.lang.IPersistentMap;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
@@ -9,6 +12,7 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.locks.Lock;
 import java.util.function.Consumer;
+import java.util.function.Function;
 import java.util.function.Supplier;
 
 /**
@@ -26,12 +30,67 @@ public final class KvStore implements AutoCloseable {
     private static final IFn SCAN = Clj.function("quorate.kv", "scan");
     private static final IFn WATCH = Clj.function("quorate.kv", "watch!");
     private static final IFn UNWATCH = Clj.function("quorate.kv", "unwatch!");
+    private static final IFn PARTITIONS = Clj.function("quorate.kv", "partitions");
+    private static final IFn MOVE = Clj.function("quorate.kv", "move!");
     private static final IFn STATUS = Clj.function("quorate.raft", "status");
 
     /** The settings of a store. */
     public static final class Builder extends ServerOptions<KvStore, Builder> {
+        private final List<Object> borders = new ArrayList<>();
+
         Builder(String name) {
             super(name);
+        }
+
+        /**
+         * Keeps each partition on only some of the servers. The same on all of them, from their first start on.
+         *
+         * @param replicas on how many; 3 if only borders are given
+         * @return this
+         */
+        public Builder replicas(int replicas) {
+            return set("replicas", Args.atLeast(1, replicas, "replicas"));
+        }
+
+        /**
+         * Adds borders between partitions, 63 in all at most. The same on all servers, from their first start on. A transaction must stay in one partition, and
+         * cannot have a lock, a queue or a log together with other data.
+         *
+         * @param keys each is the first of a partition, also for values and counters; in any order
+         * @return this
+         */
+        public Builder splitAt(String... keys) {
+            return split(keys, "keys", key -> key);
+        }
+
+        /**
+         * {@link #splitAt} for maps and sets, which come after all keys, in the order of their names.
+         *
+         * @param names each is that of the first map or set of a partition
+         * @return this
+         */
+        public Builder splitAtCollections(String... names) {
+            return split(names, "names", List::of);
+        }
+
+        private Builder split(String[] texts, String argument, Function<String, Object> border) {
+            Args.given(texts, argument);
+            for (String text : texts) {
+                Args.given(text, argument);
+                borders.add(border.apply(text));
+            }
+            return set("split-at", List.copyOf(borders));
+        }
+
+        /**
+         * How long a server may be silent before others get its partitions.
+         *
+         * @param silence 30 minutes without this
+         * @return this
+         */
+        public Builder replaceAfter(Duration silence) {
+            Args.given(silence, "silence");
+            return set("replace-after-ms", Args.positiveMillis(silence));
         }
 
         @Override
@@ -164,7 +223,7 @@ public final class KvStore implements AutoCloseable {
     }
 
     /**
-     * Watches the keys with a common beginning, without a gap after what was read.
+     * Watches the keys with a common beginning, without a gap after what was read. They must be in one partition, if the store has any.
      *
      * @param prefix the beginning
      * @param revision the last that is known, such as that of the first {@link ScanPage} of a scan
@@ -391,6 +450,31 @@ public final class KvStore implements AutoCloseable {
         Args.given(codec, "codec");
         Args.given(options, "options");
         return SharedLog.open(store, name, codec, options);
+    }
+
+    // Partitions.
+
+    /**
+     * The partitions, as this server last heard of them.
+     *
+     * @return in the order of their keys; empty for a store without any
+     */
+    public List<Partition> partitions() {
+        return ((List<?>) Clj.call(() -> PARTITIONS.invoke(store))).stream().map(Partition::of).toList();
+    }
+
+    /**
+     * Moves a partition, and keeps it there. Reads and writes go on meanwhile.
+     *
+     * @param partition its number
+     * @param servers as many as it has replicas, the first of which is to lead; none to let the cluster place it again
+     * @return done when it has arrived. Fails with {@link QuorateException.Reason#COMMAND_TIMEOUT} after ten minutes, and the move goes on
+     */
+    public CompletableFuture<Void> move(int partition, List<String> servers) {
+        Args.given(servers, "servers");
+        servers.forEach(server -> Args.given(server, "servers"));
+        Transactions.outside("KvStore.move");
+        return Clj.then(() -> MOVE.invoke(store, (long) partition, servers), done -> null);
     }
 
     // The server.

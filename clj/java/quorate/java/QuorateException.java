@@ -50,6 +50,8 @@ public final class QuorateException extends RuntimeException {
         FULL(":queues/full"),
         /** Entries were removed before this reader has seen them. It can go on with the next one. */
         TRIMMED(":queues/trimmed"),
+        /** The keys are in several partitions, and must be in one. Nothing was done. */
+        CROSS_PARTITION(":raft/cross-partition"),
         /** This thread was interrupted while it waited. What it waited for may still happen. */
         INTERRUPTED,
         /** Anything else: see {@link QuorateException#code}, or the cause if your own function has thrown it. */

@@ -120,7 +120,7 @@ public abstract class ServerOptions<N, B extends ServerOptions<N, B>> {
         return set(name, value.matches(":[a-z].*") ? Keyword.intern(value.substring(1)) : value);
     }
 
-    private B set(String name, Object value) {
+    final B set(String name, Object value) {
         config = Clj.with(config, name, value);
         return self();
     }

@@ -204,9 +204,10 @@
   [rt ticket code message data]
   (let [entry-id (entry-id rt ticket)
         failure  (errors/from-code code message (merge {:id entry-id} data))]
-    (if (strict? rt)
-      failure
-      (errors/may-take-effect failure entry-id))))
+    (cond
+      (strict? rt)                         failure
+      (pos? (pending/partition-of ticket)) (errors/may-take-effect-in failure (pending/partition-of ticket))
+      :else                                (errors/may-take-effect failure entry-id))))
 
 (defn- entry-failure [rt ticket code message id]
   (write-failure rt ticket code message

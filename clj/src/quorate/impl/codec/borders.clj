@@ -60,13 +60,13 @@
 
 (defn- shown [text]
   (let [k (readable text)]
-    (if (or (nil? k) (bytes? k))
-      (str "#x" text)
+    (if (bytes? k)
+      (str "0x" (hex k))
       (pr-str k))))
 
 (def ^:private key-in-message #"(border )?#x((?:[0-9a-f]{2})*)")
 
-(defn in-words
+(defn- in-words
   "The engine's `message` with readable keys."
   [message]
   (str/replace message key-in-message (fn [[_ before text]] (str before (shown text)))))
@@ -74,16 +74,36 @@
 (defn- around-own? [border]
   (some #(or (= border %) (= border (hex (kv-op/after-prefix (stored %))))) everywhere))
 
+(defn- apart
+  "The ex-info `:raft/cross-partition` for a transaction with `own`, a key that is on every server, and `other`, one in a partition; both in hex."
+  [own other]
+  (let [k    (readable own)
+        what (case (when (vector? k) (namespace (first k)))
+               "quorate.locks"  "a lock (:while)"
+               "quorate.queues" "a queue or log"
+               (shown own))]
+    (errors/error :raft/cross-partition
+                  (str (shown other) " is in a partition and " what " is in none, so nothing was done: use them separately"
+                       (when (vector? k) ", or keep the data below [:quorate/everywhere]") ".")
+                  {:keys (mapv readable (sort [own other]))})))
+
 (defn crossing
-  "The ex-info `:raft/cross-partition` for the engine's `message`, with the `:keys` and the `:border` that it names."
+  "The ex-info `:raft/cross-partition` for a `message` like the engine's, with the `:keys` and the `:border` that it names as `#x` and hex."
   [message]
   (let [found  (re-seq key-in-message message)
         named  (map peek (remove second found))
         border (some-> (first (filter second found)) peek)
-        data   {:keys (mapv readable named)}]
-    (if (or (some everywhere? named) (and (not (next named)) (around-own? border)))
+        data   {:keys (mapv readable named)}
+        {[own] true, [other] false} (group-by everywhere? named)]
+    (cond
+      (and own other)
+      (apart own other)
+
+      (around-own? border)
       (errors/error :raft/cross-partition
-                    (str "This touches keys of a partition and Quorate's own, which are in none (" (str/join " and " (map pr-str (:keys data)))
-                         "), so nothing was done: leave Quorate's keys out, or use a longer prefix.")
+                    (str "The keys with " (str/join " and " (map pr-str (:keys data))) " are not all in one partition, so nothing was done: "
+                         "use one partition at a time.")
                     data)
+
+      :else
       (errors/error :raft/cross-partition (in-words message) (assoc data :border (some-> border readable))))))

@@ -48,6 +48,14 @@
     (ex-info (str (ex-message e) " It may still take effect; (quorate.raft/outcome node " (pr-str id) ") returns its outcome.") (ex-data e))
     e))
 
+(defn may-take-effect-in
+  "[[may-take-effect]] for a write to the partition `number`, whose outcome cannot be asked for."
+  [e number]
+  (if (= :raft/command-timeout (:error (ex-data e)))
+    (ex-info (str (ex-message e) " It may still take effect in partition " number "; repeat it only with a condition, such as :if-revision.")
+             (assoc (ex-data e) :partition number))
+    e))
+
 (defn from-code
   "The ex-info for an engine `code` (a number) with the engine's `message`. An unknown code becomes `:raft/internal`. If fluree/raft has its
   own message for the same error, that one is used, and the engine's is under `:reason`."

@@ -13,6 +13,7 @@
             [quorate.impl.data.view :as view]
             [quorate.impl.node :as node]
             [quorate.impl.node.kv-watches :as kv-watches]
+            [quorate.impl.node.partitions :as partitions]
             [quorate.impl.threads.pending :as pending]
             [quorate.impl.threads.runner :as runner]
             [quorate.impl.threads.task-queues :as task-queues])
@@ -79,12 +80,17 @@
       (cond-> (view/no-cells view)
         found (assoc view/only (Cell. (long (:mod-revision found)) (:value found) (.-decode p)))))))
 
+(defn barrier!
+  "A CompletableFuture of the present revision of the partition of `source`, whose changes up to it have arrived then."
+  ^Answer [^Picture p ^Source source timeout-ms]
+  (node/barrier! (.-rt p) {:timeout-ms timeout-ms} (view/place (.-view source))))
+
 (defn- load!
   "Reads `source` anew. Throws what the reads throw, such as ex-info `:raft/unavailable`."
   [^Picture p ^Source source timeout-ms]
   (let [begun    (picture/ready source)
         cells    (cells! p (.-view source) timeout-ms)
-        revision @(node/barrier! (.-rt p) {:timeout-ms timeout-ms})]
+        revision @(barrier! p source timeout-ms)]
     (if (picture/loaded! p source begun cells revision)
       (.complete begun true)
       ;; Events were lost meanwhile.
@@ -152,7 +158,7 @@
         1 (arrived! p source in revision true)
         2 (arrived! p source in revision false)
         3 (lost! p source)
-        4 (picture/complete! p)
+        4 (picture/complete! p source)
         nil))))
 
 (defn- watch!
@@ -189,9 +195,10 @@
 
 (defn open!
   "The source for the structure `[kind k form]`, see [[view/view]], with the state that the cluster had when this was called, or a newer one.
-  `line` is a new line, see quorate.impl.data.line. Throws ex-info `:raft/unavailable` without a quorum, and like [[view/view]]."
-  [p kind k form line timeout-ms]
+  `line` is a new line, see quorate.impl.data.line. Throws ex-info `:raft/unavailable` without a quorum, `:raft/cross-partition`, and like [[view/view]]."
+  [^Picture p kind k form line timeout-ms]
   (let [view (view/view kind k form)
+        _    (when (view/prefix? view) (partitions/check-whole (.-rt p) (view/place view)))
         what [kind (vec (view/place view)) form]
         [source new?] (picture/source! p what view line)
         ready (picture/ready source)]

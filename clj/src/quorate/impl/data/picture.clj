@@ -4,12 +4,15 @@
 
   It changes when the engine says that a group of changes is complete: so structures that one transaction changed change together, and the
   writes of this process are in the picture before they are answered. That happens on the events thread, so nothing here decodes a value or
-  calls a function of the user. `quorate.impl.data.following` brings the changes."
+  calls a function of the user. `quorate.impl.data.following` brings the changes.
+
+  Each partition has its own revisions and groups of changes, and the events of two partitions arrive mixed."
   (:refer-clojure :exclude [deftype])
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.types :refer [deftype]]
             [quorate.impl.data.observer :as observer]
-            [quorate.impl.data.view :as view])
+            [quorate.impl.data.view :as view]
+            [quorate.impl.node.partitions :as partitions])
   (:import (clojure.lang Volatile)
            (java.util ArrayList)
            (java.util.concurrent CompletableFuture)
@@ -26,20 +29,21 @@
 
 ;; A structure that this process follows. `state` is the one in the picture, here for fast reading. `loading` is nil, or the last event of each
 ;; entry since the beginning of a load. `ready` is a future that completes with the load. `line` belongs to quorate.impl.data.line. `number`
-;; orders the sources.
-(deftype Source [^long number view line ^Volatile state ^Volatile observers ^Volatile loading ^AtomicReference ready])
+;; orders the sources. `owner` is the number of its partition.
+(deftype Source [^long number ^long owner view line ^Volatile state ^Volatile observers ^Volatile loading ^AtomicReference ready])
 
 ;; An event: the entry has `cell` since `revision`, or nil.
 (deftype Event [source entry cell ^long revision])
 
-;; `states` maps sources to states, `sources` what was opened to sources. `arrived` are the events of an incomplete group. Whoever changes
-;; these holds the picture's lock. `numbers` counts the sources so far. `decode` and `encode` convert values.
-(deftype Picture [rt decode encode ^AtomicLong numbers ^Volatile states ^Volatile sources ^ArrayList arrived])
+;; `states` maps sources to states, `sources` what was opened to sources. `arrived` has the events of each partition's incomplete group. Whoever
+;; changes these holds the picture's lock. `numbers` counts the sources so far. `decode` and `encode` convert values.
+(deftype Picture [rt decode encode ^AtomicLong numbers ^Volatile states ^Volatile sources arrived])
 
 (defn- picture [rt]
   (let [types (codec/types (:config rt))]
     (Picture. rt (fn [bytes] (codec/decode types bytes)) (fn [value] (codec/encode types value))
-              (AtomicLong.) (volatile! {}) (volatile! {}) (ArrayList.))))
+              (AtomicLong.) (volatile! {}) (volatile! {})
+              (vec (repeatedly (inc (long (partitions/highest rt))) #(ArrayList.))))))
 
 (defn of
   "The picture of the node `rt`, empty at first."
@@ -83,7 +87,8 @@
   (locking p
     (if-let [source (get (.deref ^Volatile (.-sources p)) what)]
       [source false]
-      (let [source (Source. (.incrementAndGet ^AtomicLong (.-numbers p)) view line (volatile! nil) (volatile! []) (volatile! nil) (AtomicReference.))]
+      (let [source (Source. (.incrementAndGet ^AtomicLong (.-numbers p)) (partitions/owner (.-rt p) (view/place view))
+                            view line (volatile! nil) (volatile! []) (volatile! nil) (AtomicReference.))]
         (begin-loading! source)
         (vswap! (.-sources p) assoc what source)
         [source true]))))
@@ -138,11 +143,16 @@
                  (run! #(observer/offer! % state) (.deref ^Volatile (.-observers source))))
                nil new)))
 
+(defn- arrived-with
+  "The incomplete group in the partition of `source`."
+  ^ArrayList [^Picture p ^Source source]
+  (nth (.-arrived p) (.-owner source)))
+
 (defn arrived!
   "Adds an event to the incomplete group."
-  [^Picture p event]
+  [^Picture p ^Event event]
   (locking p
-    (.add ^ArrayList (.-arrived p) event)))
+    (.add (arrived-with p (.-source event)) event)))
 
 (defn- after [cells ^Event event]
   (if-let [cell (.-cell event)]
@@ -159,10 +169,10 @@
       (assoc changed source (after (or (get changed source) (.-cells (state source))) event)))))
 
 (defn complete!
-  "The group of changes that has arrived is complete. Each revision is shown by itself, so that observers miss none."
-  [^Picture p]
+  "The group of changes that has arrived in the partition of `source` is complete. Each revision is shown by itself, so that observers miss none."
+  [^Picture p source]
   (locking p
-    (let [^ArrayList arrived (.-arrived p)
+    (let [arrived (arrived-with p source)
           n (.size arrived)]
       (loop [i 0, changed {}]
         (when (< i n)

@@ -10,8 +10,7 @@
             [quorate.impl.data.sends :as sends]
             [quorate.impl.data.transaction :as transaction]
             [quorate.impl.data.view :as view]
-            [quorate.impl.data.watches :as watches]
-            [quorate.impl.node :as node])
+            [quorate.impl.data.watches :as watches])
   (:import (clojure.lang IAtom2 IBlockingDeref IReference IRef)
            (java.io Closeable)
            (java.util.function BiFunction)
@@ -38,7 +37,7 @@
   "The value of `source` that the cluster has now, or `default` if that is not known after `ms`."
   [^Picture p source ms default]
   (try
-    (deref (picture/then source (node/barrier! (.-rt p) {:timeout-ms (max 1 (long ms))})
+    (deref (picture/then source (following/barrier! p source (max 1 (long ms)))
                          (fn [_] (picture/value (picture/state source))))
            ms default)
     (catch clojure.lang.ExceptionInfo e
@@ -125,7 +124,7 @@
   (inside [_] [p source timeout-ms])
   (await! [_]
     (transaction/check-outside "d/await")
-    @(node/barrier! (.-rt p) {:timeout-ms timeout-ms})
+    @(following/barrier! p source timeout-ms)
     (.join (picture/ready source))
     (doseq [[_ w] (vals @watched)]
       (watches/await! p w)))

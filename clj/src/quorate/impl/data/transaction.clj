@@ -11,6 +11,7 @@
             [quorate.impl.data.picture :as picture]
             [quorate.impl.data.view :as view]
             [quorate.impl.locks.fence :as fence]
+            [quorate.impl.node.partitions :as partitions]
             [quorate.impl.threads.in-transaction :as in-transaction :refer [running]])
   (:import (java.util ArrayList HashMap)
            (quorate.impl.data Notes)
@@ -37,10 +38,19 @@
 
 ;; --------------------------------------------------------------------------------------------------- in the body
 
+(defn- check-partition
+  "Refuses `source` if the transaction has used another partition, even only to read: two partitions have no common state."
+  [^Transaction t ^Source source]
+  (let [rt (.-rt ^Picture (.-picture t))]
+    (when-let [^Source other (and (partitions/divided? rt) (first (.keySet ^HashMap (.-drafts t))))]
+      (when-not (= (.-owner source) (.-owner other))
+        (throw (partitions/not-together rt (view/place (.-view source)) (view/place (.-view other))))))))
+
 (defn- draft ^Draft [^Transaction t ^Source source]
   (or (.get ^HashMap (.-drafts t) source)
       (if-let [^State state (get (.-states t) source)]
-        (Draft. (.-cells state) {} [] nil)
+        (do (check-partition t source)
+            (Draft. (.-cells state) {} [] nil))
         (throw (IllegalStateException. "A structure that is used in d/dosync must be opened before it, and belong to its store.")))))
 
 (defn- with-change
@@ -66,6 +76,8 @@
   [^Transaction t source f check]
   (let [before (settled source (draft t source))
         made   (made-in source before f check)]
+    ;; `f` may have read another structure first.
+    (check-partition t source)
     (.put ^HashMap (.-drafts t) source (with-change before made))
     [(.-old made) (.-new made)]))
 

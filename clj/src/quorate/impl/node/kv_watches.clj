@@ -7,6 +7,7 @@
   (:refer-clojure :exclude [defprotocol deftype])
   (:require [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.node :as node]
+            [quorate.impl.node.partitions :as partitions]
             [quorate.impl.threads.pending :as pending]
             [quorate.impl.threads.report :as report]
             [quorate.impl.threads.runner :as runner]
@@ -71,12 +72,19 @@
       (when (and (kv-op/concerns? others event) (put! q event))
         (runner/offer! (:watches rt) (fn [] (drain! rt q coder f)))))))
 
+(defn- merged
+  "`f` for a watch of several partitions, where no revision says which changes are lost."
+  [f]
+  (fn [event]
+    (f (cond-> event (= :compacted (:type event)) (assoc :oldest 0)))))
+
 (defn watch!
   "Starts a watch; returns its number. With `progress?`, `f` also gets `{:type :progress :revision n}` after the changes of one or more
   whole transactions: what one transaction changed can then be shown at once. Throws ex-info."
   ([rt coder k prefix? from-revision f] (watch! rt coder k prefix? from-revision false f))
   ([rt coder k prefix? from-revision progress? f]
    (let [request  (kv-op/watch-request coder from-revision prefix? progress? k)
+         f        (cond-> f (and prefix? (partitions/border-within rt (kv-op/prefix-bytes coder k))) merged)
          deliver! (deliverer rt coder (when prefix? (kv-op/others coder k)) f)]
      (pending/shared (:pending rt)
                      (fn []

@@ -55,8 +55,8 @@
     (not (partitions/divided? rt))
     "This store has no partitions to move: every server has all keys. A new store gets them by :replicas and :split-at."
 
-    (not (and (pos-int? number) (some #(= number %) (vals (:routes rt)))))
-    (str "There is no partition " (pr-str number) "; give a number from 1 to " (apply max (vals (:routes rt))) ".")
+    (not (and (pos-int? number) (<= number (partitions/highest rt))))
+    (str "There is no partition " (pr-str number) "; give a number from 1 to " (partitions/highest rt) ".")
 
     (not (or (nil? servers) (and (instance? List servers) (every? server-name? servers))))
     (str "The servers of a partition must be a vector of names, or nil, not " (pr-str servers) ".")))
@@ -132,7 +132,7 @@
     (when-not (compare-and-set! (:pending-server rt) nil claim)
       (throw (refused (refusal-of op) (pending-sentence @(:pending-server rt)))))
     (try
-      (.handle (change! rt op server target operation-ms)
+      (.handle (change! rt op server target (if (partitions/divided? rt) moving-ms operation-ms))
                (reify BiFunction
                  (apply [_ _done failure] (over! rt op server failure))))
       (catch Throwable t

@@ -18,6 +18,11 @@
   [rt]
   (some? (:routes rt)))
 
+(defn highest
+  "The number of the last partition."
+  [rt]
+  (reduce max 0 (vals (:routes rt))))
+
 (defn owner
   "The number of the partition that has the stored key `k`, a byte array."
   [rt k]
@@ -35,7 +40,22 @@
 (defn border-within
   "The first border among the stored keys that begin with `prefix`, in hex; nil if they are in one partition."
   [rt prefix]
-  (some-> (pieces rt [prefix (kv-op/after-prefix prefix)]) second first borders/hex))
+  (when (divided? rt)
+    (some-> (pieces rt [prefix (kv-op/after-prefix prefix)]) second first borders/hex)))
+
+(defn check-whole
+  "Throws ex-info `:raft/cross-partition` unless all keys of the structure with the stored `prefix` are in one partition."
+  [rt prefix]
+  (when-let [border (border-within rt prefix)]
+    (throw (borders/crossing (str "The structure #x" (borders/hex prefix) " has the border #x" border " between two partitions inside it: "
+                                  "use one structure on each side of it, or quorate.kv.")))))
+
+(defn not-together
+  "The ex-info `:raft/cross-partition` for a transaction with the structures at the stored keys `one` and `other`."
+  [{:keys [routes]} one other]
+  (let [[low high] (sort (map borders/hex [one other]))]
+    (borders/crossing (str "The structures #x" low " and #x" high " are in different partitions, with the border #x"
+                           (key (first (rsubseq routes <= high))) " between them, so nothing was done: use one d/dosync for each partition."))))
 
 ;; ------------------------------------------------------------------------------------------------------ status
 

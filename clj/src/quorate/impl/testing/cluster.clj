@@ -127,14 +127,18 @@
             (Thread/sleep (long look-ms))
             (recur))))))
 
+(defn- settled? [{:keys [leader joining leaving]}]
+  (and leader (empty? joining) (empty? leaving)))
+
 (defn- formed?
-  "True if every node knows a leader, and has all servers as voters. Before that the cluster cannot spare one."
+  "True if every node knows a leader, and has all servers as voters, and no partition moves. Before that the cluster cannot spare one."
   [{:keys [servers nodes]}]
   (every? (fn [node]
-            (let [{:keys [leader members]} (raft/status node)]
+            (let [{:keys [leader members partitions]} (raft/status node)]
               (and leader
                    (= (count servers) (count members))
-                   (every? :voter members))))
+                   (every? :voter members)
+                   (every? settled? partitions))))
           (vals @nodes)))
 
 (defn- leads?

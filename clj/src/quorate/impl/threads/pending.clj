@@ -78,8 +78,15 @@
   [^Pending p f]
   (sharing p (f)))
 
+(defn partition-of
+  "The number of the partition to which the command with `ticket` went; 0 for the node's own group."
+  ^long [^long ticket]
+  (bit-and (bit-shift-right ticket 48) 0x3fff))
+
+(def ^:private ^:const partition-stride "Each partition counts its own tickets; the golden ratio of the ring keeps them apart." 5063)
+
 (defn- place ^long [^long ticket]
-  (bit-and ticket (dec (long ring-places))))
+  (bit-and (+ ticket (* partition-stride (partition-of ticket))) (dec (long ring-places))))
 
 (defn put!
   "Adds `waiter` for the answer to `ticket`; for [[registering]]."
