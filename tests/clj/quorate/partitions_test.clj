@@ -120,18 +120,20 @@
       (picture/complete! p of-left)
       (is (nil? @left)))))
 
+;; A request for changes stays open for a heartbeat, and knows nothing of a watch that begins meanwhile.
 (deftest structures-that-were-just-opened-change-together
-  (dotimes [i 5]
-    (let [store (on "d")
-          one   (d/atom store [:pair i 1])
-          _     (Thread/sleep 10)
-          two   (d/atom store [:pair i 2])
-          seen  (promise)
-          [p source] (ref/inside one)]
-      ;; Unlike a watch, this runs at the very moment of the change.
-      (picture/observe! p source (fn [_] (deliver seen (d/dosync store [@one @two]))))
-      (kv/txn! (on "b") {:then [[:put [:pair i 1] 1] [:put [:pair i 2] 1]]})
-      (is (= [1 1] (deref seen 20000 nil))))))
+  (with-open [cluster (qt/cluster 1 {:replicas 1, :heartbeat-ms 400, :timeout-ms 1000})]
+    (dotimes [i 3]
+      (let [store      (qt/node cluster "a")
+            one        (d/atom store [i 1])
+            _          (Thread/sleep 450)
+            two        (d/atom store [i 2])
+            seen       (promise)
+            [p source] (ref/inside one)]
+        ;; Unlike a watch, this runs at the very moment of the change.
+        (picture/observe! p source (fn [_] (deliver seen (d/dosync store [@one @two]))))
+        (kv/txn!! store {:then [[:put [i 1] 1] [:put [i 2] 1]]})
+        (is (= [1 1] (deref seen 20000 nil)))))))
 
 (defn- numbering
   "Adds entries to a map, each depending on all others, and counts them, until `moved` is done. Returns how many."
