@@ -92,11 +92,11 @@ impl Afar {
         }
     }
 
-    /// What to ask for, and the last watch that it covers; `None` without watches.
-    pub fn wanted(&self) -> Option<(Wanted, u64)> {
+    /// What to ask for; `None` without watches.
+    pub fn wanted(&self) -> Option<Wanted> {
         let from = self.watches.values().map(|watch| watch.from).min()?;
         let keys = self.watches.values().map(|watch| (watch.exact, watch.key.clone())).collect();
-        Some((Wanted { from, keys }, self.last_id))
+        Some(Wanted { from, keys })
     }
 
     /// The id of the newest watch.

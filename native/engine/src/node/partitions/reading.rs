@@ -73,10 +73,13 @@ impl Asking<'_> {
     }
 
     async fn revision(&self, key: &[u8]) -> Outcome {
-        let owners = match key {
+        let owners: Vec<u16> = match key {
             [] => (EVERYWHERE..=self.links.all.len() as u16).collect(),
             key => vec![self.links.routes.owner(key)],
         };
+        for link in owners.iter().filter_map(|owner| self.links.to(*owner)) {
+            watching::in_step(link).await;
+        }
         // The store knows the number of all its keys without reading any.
         let read = Read::Count { prefix: Bytes::new() };
         let answers = try_join_all(owners.into_iter().map(|owner| self.ask(owner, &read))).await?;

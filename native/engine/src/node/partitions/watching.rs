@@ -67,13 +67,24 @@ pub async fn show(link: &Link, revision: u64) {
     drop(watches.wait_for(|watches| watches.has(revision, newest)).await);
 }
 
+/// Waits until the present watches get changes together: a request that was sent before one of them began would show a transaction to
+/// the others only.
+pub async fn in_step(link: &Link) {
+    let (mut covered, newest) = (link.covered.subscribe(), link.watches.borrow().newest());
+    drop(covered.wait_for(|covered| *covered >= newest).await);
+}
+
 /// Fetches changes while there are watches, until dropped.
 pub async fn run(core: &Arc<Core>, link: &Link) {
     let mut watches = link.watches.subscribe();
     loop {
         let leader = calls::leader(link).await;
-        let wanted = watches.borrow_and_update().wanted();
-        let Some((wanted, covered)) = wanted else {
+        let (wanted, covered) = {
+            let watches = watches.borrow_and_update();
+            (watches.wanted(), watches.newest())
+        };
+        link.covered.send_modify(|known| *known = covered);
+        let Some(wanted) = wanted else {
             // The link outlives this task.
             let _open = watches.changed().await;
             continue;

@@ -34,6 +34,8 @@ pub struct Link {
     pub shown: AtomicU64,
     /// This node's watches.
     pub watches: watch::Sender<Afar>,
+    /// The newest of them that the present request for changes covers.
+    pub covered: watch::Sender<u64>,
     /// Counts the commands that wrote something for the time of this node's session.
     pub session_writes: watch::Sender<u64>,
 }
@@ -136,6 +138,7 @@ impl Links {
             heard: AtomicU64::new(0),
             shown: AtomicU64::new(0),
             watches: watch::channel(Afar::default()).0,
+            covered: watch::channel(0).0,
             session_writes: watch::channel(0).0,
         };
         let (routes, all) = (Routes::of(layout), (1..=layout.partitions()).map(link).collect());
