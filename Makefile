@@ -48,8 +48,8 @@ verify-data:    ## check the data directory of a stopped node: DIR=
 	@cargo run --quiet --locked --release -p quorate-cli -- verify "$(DIR)"
 
 CRASH = cargo build --locked --profile checks -p quorate-crash && target/checks/crash
-powercut:    ## cut the power of real disks under load (root): CYCLES=100 LEVEL=1 or 2, SEED=
-	@$(CRASH) powercut --cycles $(or $(CYCLES),100) --level $(or $(LEVEL),1) $(if $(SEED),--seed $(SEED))
+powercut:    ## cut the power of real disks under load (root): CYCLES=100 LEVEL=1 or 2, PARTITIONS=0 SEED=
+	@$(CRASH) powercut --cycles $(or $(CYCLES),100) --level $(or $(LEVEL),1) --partitions $(or $(PARTITIONS),0) $(if $(SEED),--seed $(SEED))
 fuzz:    ## feed malformed input to everything that parses bytes: SECONDS=60 for each parser, SEED=
 	@QUORATE_FUZZ_SECONDS=$(or $(SECONDS),60) $(if $(SEED),QUORATE_FUZZ_SEED=$(SEED)) cargo test --locked --profile checks \
 	  -p quorate-engine -p quorate-bridge --lib --test fuzz -- fuzz --show-output

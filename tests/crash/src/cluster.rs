@@ -29,12 +29,14 @@ pub struct Tuning {
     pub log_bytes: u64,
     /// Whether requests go to a named group beside each node.
     pub group: bool,
+    /// Into how many partitions the keys of the ledger are divided; 0 for a store without any.
+    pub partitions: u64,
 }
 
 impl Default for Tuning {
     /// Small: snapshots, purges and file changes several times a second.
     fn default() -> Tuning {
-        Tuning { times_ms: (50, 250), snapshot: 300, keep: 4, log_bytes: 2 << 20, group: false }
+        Tuning { times_ms: (50, 250), snapshot: 300, keep: 4, log_bytes: 2 << 20, group: false, partitions: 0 }
     }
 }
 
@@ -159,7 +161,7 @@ impl Cluster {
     fn arguments(&self, at: usize) -> Vec<String> {
         let member = &self.members[at];
         let servers: Vec<String> = self.members.iter().map(|one| format!("{}@{}", one.name, one.address)).collect();
-        let Tuning { times_ms: (heartbeat, election), snapshot, keep, log_bytes, group } = &self.tuning;
+        let Tuning { times_ms: (heartbeat, election), snapshot, keep, log_bytes, group, partitions } = &self.tuning;
         vec![
             format!("name={}", member.name),
             format!("servers={}", servers.join(",")),
@@ -171,6 +173,7 @@ impl Cluster {
             format!("keep={keep}"),
             format!("log-bytes={log_bytes}"),
             "join-only=false".into(),
+            format!("partitions={partitions}"),
             format!("slow-us={}", member.slow_us),
             format!("group={}", if *group { "orders" } else { "" }),
         ]

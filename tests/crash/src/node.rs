@@ -19,7 +19,7 @@
 //! | `status`, `snapshot`, `transfer name`, `remove name` | the status map; nothing |
 //!
 //! With `slow-us=N` applying a command takes N microseconds longer, and reads are not possible. With `group=NAME` the requests go to this
-//! group beside the node.
+//! group beside the node. With `partitions=N` the store has so many, each but the last for two clients of the ledger.
 //!
 //! The process exits when stdin closes, and is killed when the thread that started it ends.
 
@@ -35,6 +35,7 @@ use quorate_engine::kv::KvMachine;
 use quorate_engine::kv::op::{Condition, GetAnswer, Guard, Life, Read, ScanAnswer, Txn, TxnOutcome};
 use quorate_engine::machine::{Applied, Committed, Frozen, Note, Notes, Outcome, StateMachine};
 use quorate_engine::node::{LeaderEvent, Machine, Node, Observer, Reply};
+use quorate_engine::partitions::Layout;
 use quorate_engine::session::Consistency;
 use quorate_engine::{Failure, NodeConfig};
 
@@ -93,6 +94,9 @@ fn configure(arguments: impl Iterator<Item = String>) -> Result<(NodeConfig, Dur
     config.snapshot_commands = number(&text("snapshot")?)?;
     config.log_keep_entries = number(&text("keep")?)?;
     config.log_bytes = number(&text("log-bytes")?)?;
+    let partitions = number(&text("partitions")?)?;
+    let borders = (1..partitions).map(|at| format!("{}{:03}", crate::ledger::PREFIX, at * 2).into_bytes()).collect();
+    config.partitions = (partitions > 0).then_some(Layout { replicas: 3, borders, everywhere: Vec::new() });
     config.join_only = text("join-only")? == "true";
     config.group = Some(text("group")?).filter(|group| !group.is_empty());
     Ok((config, Duration::from_micros(number(&text("slow-us")?)?)))

@@ -60,6 +60,8 @@ pub struct Plan {
     pub cycles: u64,
     /// 1 or 2, see [`crate::disk`].
     pub level: u32,
+    /// See [`Tuning::partitions`].
+    pub partitions: u64,
     /// The seed of all random numbers.
     pub seed: u64,
     /// Ends the run early.
@@ -182,7 +184,9 @@ impl Group {
     fn new(plan: &Plan, dir: &Path, names: &[&str]) -> Result<Group, Failure> {
         let disks: Vec<Disk> = names.iter().map(|name| Disk::new(dir, name, plan.level)).collect::<Result<_, _>>()?;
         let dirs: Vec<PathBuf> = disks.iter().map(|disk| disk.point().join("data")).collect();
-        let cluster = Cluster::new(&plan.program, names, &dirs, dir, Tuning::default())?;
+        let mut tuning = Tuning { partitions: plan.partitions, ..Tuning::default() };
+        tuning.log_bytes *= plan.partitions.max(1);
+        let cluster = Cluster::new(&plan.program, names, &dirs, dir, tuning)?;
         let clients = if names.len() == 1 { CLIENTS / 3 } else { CLIENTS };
         Ok(Group { cluster, disks, ledger: Arc::default(), clients })
     }

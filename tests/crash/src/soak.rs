@@ -104,7 +104,8 @@ pub fn run(plan: &Plan, say: &dyn Fn(String)) -> Result<Report, Failure> {
     let work = WorkDir::new(&plan.base)?;
     let names = ["a", "b", "slow"];
     let dirs: Vec<PathBuf> = names.iter().map(|name| work.path().join(name)).collect();
-    let tuning = Tuning { times_ms: (100, 1_000), snapshot: 10_000, keep: 100, log_bytes: 32 << 20, group: false };
+    let tuning =
+        Tuning { times_ms: (100, 1_000), snapshot: 10_000, keep: 100, log_bytes: 32 << 20, ..Tuning::default() };
     let mut cluster = Cluster::new(&plan.program, &names, &dirs, work.path(), tuning)?;
     cluster.members[SLOW].slow_us = SLOW_US;
     cluster.start(&[0, 1, 2])?;

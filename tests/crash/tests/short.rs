@@ -24,8 +24,8 @@ fn seed() -> u64 {
     seed
 }
 
-fn powercuts(level: u32, cycles: u64) {
-    let base = base(&format!("level-{level}"));
+fn powercuts(level: u32, cycles: u64, partitions: u64) {
+    let base = base(&format!("level-{level}-{partitions}"));
     if let Some(why) = disk::missing(level).or_else(|| disk::refused(&base, level)) {
         // Not println!, whose output cargo hides when a test passes.
         writeln!(std::io::stderr(), "skipped: {why}").unwrap();
@@ -33,7 +33,8 @@ fn powercuts(level: u32, cycles: u64) {
     }
     let stop = Arc::new(AtomicBool::new(false));
     let tally = base.join("tally.jsonl");
-    let plan = powercut::Plan { program: program(), base: base.clone(), tally, cycles, level, seed: seed(), stop };
+    let plan =
+        powercut::Plan { program: program(), base: base.clone(), tally, cycles, level, partitions, seed: seed(), stop };
     let totals = powercut::run(&plan, &|line| println!("{line}")).unwrap();
     assert_eq!(totals.wrong, Vec::<String>::new());
     assert_eq!(totals.cycles, cycles);
@@ -41,17 +42,25 @@ fn powercuts(level: u32, cycles: u64) {
     let lines = std::fs::read_to_string(base.join("tally.jsonl")).unwrap();
     assert!(lines.lines().count() >= cycles as usize, "{lines}");
     let mounts = std::fs::read_to_string("/proc/self/mounts").unwrap();
-    assert!(!mounts.contains(&format!("level-{level}/run-{}", std::process::id())), "left mounted:\n{mounts}");
+    assert!(
+        !mounts.contains(&format!("level-{level}-{partitions}/run-{}", std::process::id())),
+        "left mounted:\n{mounts}"
+    );
 }
 
 #[test]
 fn what_was_acknowledged_survives_a_power_cut() {
-    powercuts(1, 6);
+    powercuts(1, 6, 0);
+}
+
+#[test]
+fn what_partitions_acknowledged_survives_a_power_cut() {
+    powercuts(1, 2, 3);
 }
 
 #[test]
 fn what_was_acknowledged_survives_a_power_cut_of_a_disk_with_a_volatile_cache() {
-    powercuts(2, 6);
+    powercuts(2, 6, 0);
 }
 
 #[test]

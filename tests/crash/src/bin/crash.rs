@@ -45,12 +45,13 @@ fn powercut_main(words: &[String]) -> Result<bool, Failure> {
     let mut options = Options::read(words)?;
     let (program, base, seed) = common(&mut options)?;
     let (cycles, level) = (options.number("cycles", 100)?, options.number("level", 1)? as u32);
+    let partitions = options.number("partitions", 0)?;
     options.end()?;
     if let Some(why) = disk::missing(level) {
         return Err(Failure::invalid(format!("Power cuts of level {level} cannot run here: {why}.")));
     }
     let (tally, stop) = (base.join("tally.jsonl"), workdir::stop_flag()?);
-    let plan = powercut::Plan { program, base, tally, cycles, level, seed, stop };
+    let plan = powercut::Plan { program, base, tally, cycles, level, partitions, seed, stop };
     let totals = powercut::run(&plan, &|line| println!("{line}"))?;
     println!("{totals}");
     Ok(totals.wrong.is_empty())
