@@ -8,9 +8,13 @@ groups:
         for: 1m
         annotations: {summary: "{{ $labels.instance }} gives no metrics: it is down, or Prometheus needs a token"}
       - alert: QuorateNoMajority
-        expr: quorate_quorum == 0
+        expr: quorate_quorum{group!~"partition-.*"} == 0
         for: 10s
         annotations: {summary: "{{ $labels.instance }} knows no leader with a majority: it cannot write"}
+      - alert: QuoratePartitionWithoutLeader
+        expr: quorate_partitions_without_leader > 0
+        for: 10s
+        annotations: {summary: "{{ $labels.instance }} knows no leader for {{ $value }} of the partitions; see quorate status"}
       - alert: QuorateProblem
         expr: quorate_problems > 0
         for: 30s
@@ -19,7 +23,7 @@ groups:
         expr: quorate_diverged > 0
         annotations: {summary: "The state of a member differs from the majority's"}
       - alert: QuorateMemberDown
-        expr: quorate_peer_connected == 0
+        expr: quorate_peer_connected{group!~"partition-.*"} == 0
         for: 1m
         annotations: {summary: "{{ $labels.server }} does not answer {{ $labels.instance }}"}
       - alert: QuorateElections

@@ -36,7 +36,7 @@
   (array-map
    "serve"   ["[--port 3000] [--name A] [--cluster URL,URL] [--join true] ..." "run a server; each variable of the manual is a flag, or in --config FILE" nil
               (fn [_ flags] (serve flags))]
-   "status"  ["" "members with role, term, index, lag and problems" [0 0] servers/status]
+   "status"  ["" "members with role, term, index, lag and problems; partitions" [0 0] servers/status]
    "health"  ["[--wait SECONDS]" "whether the server can read and write" [0 0] servers/health]
    "members" ["" "the same as status" [0 0] servers/status]
    "explain" ["" "what happened on this server lately, in words" [0 0] servers/explain]
@@ -49,6 +49,8 @@
    "replace" ["SERVER NEW [--force]" "wait until NEW has joined, then take SERVER out" [2 2] servers/replace-member]
    "remove"  ["SERVER [--force]" "take a member out; --force even if no majority is left" [1 1] servers/remove-member]
    "lead"    ["SERVER" "make a member the leader" [1 1] servers/lead]
+   "move"    ["PARTITION SERVER..." "move a partition and pin it; the first server leads it" [2 65] servers/move]
+   "unpin"   ["PARTITION" "let the cluster place a partition again" [1 1] servers/unpin]
    "tokens"  ["" "list the tokens of clients" [0 0] servers/tokens]
    "token"   ["NAME [--admin] [--read PREFIX] [--write PREFIX]" "make a token; --read and --write may be repeated" [1 1] servers/make-token]
    "revoke"  ["NAME" "remove a token" [1 1] servers/revoke-token]

@@ -105,6 +105,44 @@ function sure(question, choices = []) {
     () => resolve(dialog.returnValue === 'yes' && (!choices.length || at('choice').value)), { once: true }));
 }
 
+// --- partitions
+
+/** `{ partitions, draining, replicas, split_at }`; empty for a store without partitions. */
+let placement = {};
+
+function partitionRow({ partition, from, to, servers, leader, keys, joining, leaving, pinned }) {
+  const border = (key, none) => key === null ? make('span', { className: 'quiet' }, none) : make('code', {}, visible(key));
+  const moves = [...joining.map(name => `${name} joins`), ...leaving.map(name => `${name} leaves`), ...pinned ? ['pinned'] : []];
+  return make('tr', { 'data-id': partition },
+    make('th', { scope: 'row' }, partition),
+    make('td', { 'data-label': 'From' }, border(from, 'the start')),
+    make('td', { 'data-label': 'Before' }, border(to, 'the end')),
+    make('td', { 'data-label': 'Servers' }, servers.join(', ')),
+    make('td', { 'data-label': 'Leader', className: leader ? '' : 'bad' }, leader ?? 'none'),
+    make('td', { 'data-label': 'Keys' }, leader ? number(keys) : '–'),
+    make('td', {}, moves.join(', ')));
+}
+
+function share(name) {
+  const { partitions, draining } = placement;
+  const held = partitions.filter(({ servers, leaving }) => [...servers, ...leaving].includes(name));
+  return `${held.length}, leads ${held.filter(({ leader }) => leader === name).length}${draining.includes(name) ? ', draining' : ''}`;
+}
+
+/** One sentence for each problem of a server, however many partitions have it. */
+function partitionProblems() {
+  const all = (placement.partitions ?? []).flatMap(({ partition, problems }) => problems.map(one => ({ ...one, partition })));
+  const having = (server, problem) => all.filter(one => one.server === server && one.problem === problem).map(one => one.partition);
+  return [...new Set(all.map(({ server, problem }) => `${server}, partition ${having(server, problem).join(', ')}: ${problem}`))];
+}
+
+function showPartitions() {
+  const { partitions } = placement;
+  at('divided').hidden = at('shares').hidden = !partitions;
+  at('backup').hidden = !!partitions;
+  fill(at('partitions'), (partitions ?? []).map(partitionRow));
+}
+
 // --- members
 
 const ms = us => us === undefined || us === null ? '–' : `${(us / 1000).toFixed(us < 10000 ? 1 : 0)} ms`;
@@ -156,6 +194,7 @@ function row(member, leader, last) {
     make('td', { 'data-label': 'Disk' }, status?.disk ? `${(status.disk.free_bytes / 2 ** 30).toFixed(1)} GiB free` : '–'),
     make('td', { 'data-label': 'Log sync' }, ms(status?.fsync?.last_us)),
     make('td', { 'data-label': 'Round trip' }, trips.length ? ms(Math.max(...trips)) : '–'),
+    ...placement.partitions ? [make('td', { 'data-label': 'Partitions' }, share(name))] : [],
     make('td', {}, ...outside ? [] : actions(member, leader)));
 }
 
@@ -170,7 +209,8 @@ function joinCommand() {
   const known = members.filter(({ url }) => url);
   const local = known.every(({ url }) => /^https?:..(localhost:|127\.|\[::1\])/.test(url));
   const trust = known[0]?.url.startsWith('https:') ? ' --https --tls-cert FILE --tls-key FILE --tls-ca FILE' : local ? '' : ' --insecure';
-  return `quorate serve --name NAME${local ? '' : ' --host HOST'} --port PORT${trust} --join --cluster ${known.map(m => `${m.name}=${m.url}`).join(',')}`;
+  const layout = (placement.replicas ? ` --replicas ${placement.replicas}` : '') + (placement.split_at ? ` --split-at ${placement.split_at}` : '');
+  return `quorate serve --name NAME${local ? '' : ' --host HOST'} --port PORT${trust}${layout} --join --cluster ${known.map(m => `${m.name}=${m.url}`).join(',')}`;
 }
 
 function summarize(text, well) {
@@ -183,21 +223,24 @@ let heard;
 
 async function showCluster() {
   const current = turn('cluster');
-  const { name, leader, members: servers, error } = await news('/_cluster').catch(error => ({ error }));
+  const { name, leader, members: servers, error, ...rest } = await news('/_cluster').catch(error => ({ error }));
   if (!current()) return;
   document.body.classList.toggle('stale', !!error);
   if (error) return summarize(error.message + (heard ? ` What you see is from ${time(heard.at)}.` : ''), false);
+  placement = rest;
   heard = { name, at: Date.now() };
   const statusOf = wanted => servers.find(server => server.name === wanted)?.status;
   const listed = statusOf(name)?.members ?? [];
   for (const server of servers) server.outside = listed.length > 0 && !listed.some(member => member.name === server.name);
   members = servers.filter(server => !server.outside);
   const answering = members.filter(member => member.reachable).length;
-  const problems = [...new Set(servers.flatMap(problemsOf))];
-  summarize(`${name}: ${answering} of ${members.length} servers answer, ${leader ? `${leader} leads` : 'none leads, so nothing can be written here'}.`
+  const problems = [...new Set(servers.flatMap(problemsOf)), ...partitionProblems()];
+  const unled = `none leads, so ${placement.partitions ? 'members, tokens and queues cannot change' : 'nothing can be written here'}`;
+  summarize(`${name}: ${answering} of ${members.length} servers answer, ${leader ? `${leader} leads` : unled}.`
     + (problems.length ? ` Problems: ${problems.length}.` : ''), leader && answering === members.length && !problems.length);
   fill(at('members'), servers.map(server => row(server, leader, statusOf(leader)?.last_log_index)));
   fill(at('problems'), problems.map(problem => make('li', {}, problem)));
+  showPartitions();
   say('join', joinCommand());
   if (listDue) find();
 }
@@ -355,13 +398,21 @@ const visible = key => !/[\p{Cc}\p{Cf}]|^["\s]|\s$/u.test(key) ? key
 let prefix = '', next, listDue = true;
 let opened, form = forms.text, saving = false;
 
+/** A page of keys. An answer ends at a border between partitions, so it may take several. */
+async function keyPage(start, cursor, limit = keysPerPage) {
+  const page = await read(`/_keys?limit=${limit}&prefix=${encodeURIComponent(start)}${cursor ? `&cursor=${cursor}` : ''}`)
+    .catch(error => ({ keys: [], error }));
+  if (!placement.partitions || !page.next || page.keys.length === limit) return page;
+  const more = await keyPage(start, page.next, limit - page.keys.length);
+  return { ...more, keys: [...page.keys, ...more.keys] };
+}
+
 /** Lists the keys, or tells in their place why not: that is no failure of a write before it. */
 async function find(cursor) {
   const current = turn('list');
   listDue = false;
   if (!cursor) at('more').hidden = true;
-  const page = await read(`/_keys?limit=${keysPerPage}&prefix=${encodeURIComponent(prefix)}${cursor ? `&cursor=${cursor}` : ''}`)
-    .catch(error => ({ keys: [], error }));
+  const page = await keyPage(prefix, cursor);
   if (!current()) return;
   const { keys, error } = page;
   const items = keys.map(({ key, key_base64 }) =>

@@ -38,10 +38,11 @@
       (if (= 401 status) "This needs a valid token in QUORATE_TOKEN." (str "The server answered with status " status "."))))
 
 (defn ask
-  "The answer of the server if its status is below 300; otherwise ends the command with the server's sentence."
+  "The answer of the server if its status is below 300, or `:also` of the `options`; otherwise ends the command with the server's sentence."
   [{:keys [server]} method path & [options]]
   (let [{:keys [status] :as answer} (http/ask server method path options)]
     (cond (nil? status)  (stop 3 "No server answers at " server ": " (:error answer) ".")
+          (= (:also options) status) answer
           (= 503 status) (stop 3 (sentence answer))
           (<= 300 (long status)) (stop 1 (sentence answer))
           :else          answer)))

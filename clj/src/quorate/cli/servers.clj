@@ -82,7 +82,7 @@
                                                      (recur)))))))
 
 (defn status [context []]
-  (show context "/_cluster" tables/members))
+  (show context "/_cluster" tables/cluster))
 
 (defn explain [context []]
   (show context "/_explain" tables/events))
@@ -91,27 +91,56 @@
   (apply str "/_members/" (http/escaped server) more))
 
 (defn- shell-word [text]
-  (if (re-matches #"[\w.,:=/-]+" text) text (str "'" (str/replace text "'" "'\\''") "'")))
+  (if (re-matches #"[\w.,:=/%-]+" text) text (str "'" (str/replace text "'" "'\\''") "'")))
 
 (defn add-member
   "Servers join by themselves: prints how."
   [context [server]]
-  (let [members (filter :url (:members (data context "/_cluster")))
+  (let [{:keys [members replicas split-at]} (data context "/_cluster")
+        members (filter :url members)
         command (str "quorate serve --name " (shell-word server) " --join true --cluster "
-                     (shell-word (str/join "," (map #(str (:name %) "=" (:url %)) (remove #(= server (:name %)) members)))))]
+                     (shell-word (str/join "," (map #(str (:name %) "=" (:url %)) (remove #(= server (:name %)) members))))
+                     (some->> replicas (str " --replicas "))
+                     (some->> (not-empty split-at) shell-word (str " --split-at ")))]
     (say context {:command command} "Run this on the new machine, with an empty directory:" (str "  " command))))
 
+(defn- see-through
+  "Asks for a change, and again as long as it goes on. By then a member that is removed may be unknown."
+  [context method path]
+  (let [answer (ask context method path)]
+    (when (= 202 (:status answer))
+      (binding [*out* *err*]
+        (println (str/trim (http/text answer))))
+      (while (= 202 (:status (doto (ask context method path {:also 404}) whole)))
+        (Thread/sleep (long look-ms))))))
+
 (defn remove-member [{:keys [force?] :as context} [server]]
-  (ask context "DELETE" (member-path server (when force? "?force=true")))
+  (see-through context "DELETE" (member-path server (when force? "?force=true")))
   (say context {:removed server} (str server " is no longer a member.")))
 
 (defn replace-member [{:keys [force?] :as context} [server by]]
-  (ask context "POST" (member-path server "/replace?by=" (http/escaped by) (when force? "&force=true")))
+  (see-through context "POST" (member-path server "/replace?by=" (http/escaped by) (when force? "&force=true")))
   (say context {:removed server, :by by} (str by " took the place of " server ".")))
 
 (defn lead [context [server]]
   (ask context "POST" (member-path server "/lead"))
   (say context {:leader server} (str server " leads.")))
+
+;; --- partitions
+
+(defn- partition-number [text]
+  (or (parse-long text) (stop 2 "A partition has a number, not " text "; see quorate status.")))
+
+(defn move [context [number & servers]]
+  (let [number  (partition-number number)
+        servers (mapcat #(str/split % #",") servers)]
+    (see-through context "POST" (str "/_partitions/" number "/move?to=" (http/escaped (str/join "," servers))))
+    (say context {:partition number, :servers servers} (str "Partition " number " is pinned to " (str/join ", " servers) "."))))
+
+(defn unpin [context [number]]
+  (let [number (partition-number number)]
+    (ask context "POST" (str "/_partitions/" number "/unpin"))
+    (say context {:unpinned number} (str "The cluster places partition " number " again."))))
 
 ;; --- tokens
 

@@ -49,6 +49,35 @@
                 problem (remove str/blank? [(:problem status) (:waiting-for status)])]
             (str "\n" name ": " problem))))
 
+(defn- moves [{:keys [joining leaving pinned?]}]
+  (concat (map #(str % " joins") joining) (map #(str % " leaves") leaving) (when pinned? ["pinned"])))
+
+(defn- partition-row [{:keys [from to servers leader] :as one}]
+  [(str (:partition one)) (if from (json/write from) "-") (if to (json/write to) "-") (str/join "," servers) (or leader "none")
+   (if leader (str (:keys one)) "-") (str/join ", " (moves one))])
+
+(defn- share-row [{:keys [partitions draining]} server]
+  [server
+   (str (count (filter #(some #{server} (concat (:servers %) (:leaving %))) partitions)))
+   (str (count (filter #(= server (:leader %)) partitions)))
+   (if (some #{server} draining) "yes" "no")])
+
+(defn- partition-problems
+  "One line for each problem of a server, however many partitions have it."
+  [partitions]
+  (for [[[server problem] all] (->> (for [one partitions, found (:problems one)] (assoc found :partition (:partition one)))
+                                    (group-by (juxt :server :problem))
+                                    (sort-by key))]
+    (str "\n" server ", partition " (str/join ", " (map :partition all)) ": " problem)))
+
+(defn cluster
+  "[[members]], and the partitions if there are any."
+  [{:keys [partitions] :as content}]
+  (cond-> (members content)
+    partitions (concat [""] (table (into [["SERVER" "REPLICAS" "LEADS" "DRAINING"]] (map #(share-row content (:name %))) (:members content)))
+                       [""] (table (into [["PARTITION" "FROM" "BEFORE" "SERVERS" "LEADER" "KEYS" "MOVES"]] (map partition-row) partitions))
+                       (partition-problems partitions))))
+
 (defn events
   "The content of `/_explain` as lines."
   [{:keys [events]}]

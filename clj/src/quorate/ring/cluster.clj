@@ -4,6 +4,7 @@
   Each server reports on itself at `/_node`, in EDN: `{:name :url :raft-port :process :status}`."
   (:require [clojure.edn :as edn]
             [quorate.ring.address :as address]
+            [quorate.ring.borders :as borders]
             [quorate.ring.certificates :as certificates])
   (:import (java.io InputStream)
            (java.net URI)
@@ -98,9 +99,9 @@
         peers))
 
 (defn own-report
-  "This server's report for the others. `status` is nil while it starts."
+  "This server's report for the others. `status` is nil while it starts. It needs no token, so it lacks the partitions, whose borders are keys."
   [{:keys [name url raft-port]} status]
-  {:name (:name status name), :url url, :raft-port raft-port, :process this-process, :status status})
+  {:name (:name status name), :url url, :raft-port raft-port, :process this-process, :status (dissoc status :partitions :draining)})
 
 (defn- places
   "Possible URLs of a member: from CLUSTER, from its name, and from its raft address."
@@ -125,6 +126,12 @@
         :when (and (not (contains? known server)) (or (reports url) (not joined?)))]
     [server [url]]))
 
+(defn- placement
+  "What `/_cluster` says about partitions, if there are any."
+  [{:keys [layout]} {:keys [partitions draining]}]
+  (when partitions
+    {:replicas (:replicas layout), :split-at (borders/text (keep :from partitions)), :partitions partitions, :draining draining}))
+
 (defn members
   "A CompletableFuture of the content of `/_cluster`: this server's view, and the report of every server."
   ^CompletableFuture [client config status]
@@ -137,8 +144,9 @@
            (apply [_ _]
              (let [reports (update-vals asked #(.join ^CompletableFuture %))
                    all     (into others (strangers config reports (conj (set (keys others)) own) (seq (:members status))))]
-               {:name    own
-                :leader  (:leader status)
-                :members (into [(entry {(:url config) (own-report config status)} own [(:url config)])]
-                               (map (fn [[server urls]] (entry reports server urls)))
-                               all)})))))))
+               (merge {:name    own
+                       :leader  (:leader status)
+                       :members (into [(entry {(:url config) (own-report config status)} own [(:url config)])]
+                                      (map (fn [[server urls]] (entry reports server urls)))
+                                      all)}
+                      (placement config status)))))))))

@@ -7,6 +7,8 @@
     CLUSTER                 URLs of the other servers, separated by commas; NAME=URL for servers with a NAME
     JOIN                    true: only join an existing cluster, never create one (false)
     DATA_DIR                data directory (data/PORT)
+    REPLICAS SPLIT_AT       either divides a new store into partitions: servers for each (3); keys at which one begins, between commas
+    REPLACE_AFTER_MS        how long a server may be silent before others get its partitions (1800000)
     COMMAND_TIMEOUT_MS      how long a request may wait for the cluster, in ms (4000)
     TLS_CERT TLS_KEY TLS_CA PEM files, all three or none: the servers use TLS for raft, with certificates on both sides. A server's
                             certificate must name the host under which the others know it, 127.0.0.1 for localhost
@@ -22,6 +24,7 @@
   (:require [clojure.java.io :as io]
             [clojure.string :as str]
             [quorate.ring.address :as address]
+            [quorate.ring.borders :as borders]
             [quorate.ring.files :as files]
             [quorate.ring.server :as server]
             [quorate.ring.text :refer [lower]])
@@ -36,7 +39,7 @@
 (def variables
   "All variables."
   #{"PORT" "HOST" "LISTEN" "RAFT_PORT" "NAME" "CLUSTER" "JOIN" "DATA_DIR" "COMMAND_TIMEOUT_MS" "TLS_CERT" "TLS_KEY" "TLS_CA" "HTTPS" "ADMIN_TOKEN" "INSECURE" "HTTP_CONNECTIONS"
-    "HTTP_HEADER_BYTES" "HTTP_BODY_BYTES" "HTTP_IDLE_MS" "HTTP_HEADER_MS" "HTTP_BODY_MS" "HTTP_SEND_MS"})
+    "HTTP_HEADER_BYTES" "HTTP_BODY_BYTES" "HTTP_IDLE_MS" "HTTP_HEADER_MS" "HTTP_BODY_MS" "HTTP_SEND_MS" "REPLICAS" "SPLIT_AT" "REPLACE_AFTER_MS"})
 
 (defn- refuse [& sentence]
   (throw (ex-info (apply str sentence) {:error :ring/config})))
@@ -190,6 +193,15 @@
         (map (fn [[limit variable low high]] [limit (whole-number env variable (limit server/defaults) low high)]))
         http-limits))
 
+(defn- layout
+  "The partitions, as `quorate.kv/open` takes them; nil without any."
+  [env]
+  (let [split-at (some-> (setting env "SPLIT_AT") borders/parsed)
+        replicas (whole-number env "REPLICAS" (when split-at 3) 1 64)
+        after-ms (whole-number env "REPLACE_AFTER_MS" nil 1000 999999999)]
+    (cond replicas {:replicas replicas, :raw-split-at split-at, :replace-after-ms after-ms}
+          after-ms (refuse "REPLACE_AFTER_MS concerns partitions; set REPLICAS or SPLIT_AT, too, or leave it out."))))
+
 (defn- former-name
   "The name under which older releases stored the data of this address: they treated all loopback addresses as localhost. nil if it is
   the same name."
@@ -203,6 +215,7 @@
     :name :former-name :url :scheme :host :listen :port :raft-port :data-dir :join? :insecure? :command-timeout-ms
     :tls    {:cert :key :ca}, files, or nil
     :admin-token  a text, or nil
+    :layout {:replicas :raw-split-at :replace-after-ms}, or nil without partitions
     :http   limits for clients, see `quorate.ring.server/defaults`
     :peers  [{:name :url :host :raft-port} ...], in the order of CLUSTER
 
@@ -241,6 +254,7 @@
      :insecure?          insecure?
      :tls                tls
      :admin-token        (admin-token env)
+     :layout             (layout env)
      :http               (limits env)
      :command-timeout-ms (whole-number env "COMMAND_TIMEOUT_MS" default-command-timeout-ms 50 600000)
      :peers              found}))

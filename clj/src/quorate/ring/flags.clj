@@ -2,6 +2,7 @@
   "The flags and the configuration file of `quorate serve`, as the variables of `quorate.ring.config`."
   (:require [clojure.edn :as edn]
             [clojure.string :as str]
+            [quorate.ring.borders :as borders]
             [quorate.ring.config :as config]
             [quorate.ring.text :as text])
   (:import (clojure.lang LineNumberingPushbackReader)
@@ -84,13 +85,14 @@
   (let [option   (when (keyword? k) (word k))
         variable (or (some-> option variable-of)
                      (refuse-file file "has the unknown key " (pr-str k) "; the keys are " (all-options ":") "."))
-        text     (if (and (= :cluster k) (coll? value) (every? word value))
-                   (str/join "," (map word value))
-                   (word value))]
+        text     (cond (and (= :cluster k) (coll? value) (every? word value))     (str/join "," (map word value))
+                       (and (= :split-at k) (coll? value) (every? string? value)) (borders/text value)
+                       :else                                                      (word value))]
     (cond (nil? value)           nil
           (lacking? option text) (refuse-file file "has no usable value for " k "; give "
-                                              (if (= :cluster k)
-                                                "a vector such as [\"b=http://localhost:4000\"]."
+                                              (case k
+                                                :split-at "a vector such as [\"g\" \"n\"]."
+                                                :cluster  "a vector such as [\"b=http://localhost:4000\"]."
                                                 "one text that is not empty, a whole number, true or false."))
           :else                  [variable text])))
 

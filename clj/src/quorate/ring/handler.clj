@@ -12,6 +12,7 @@
             [quorate.ring.members :as members]
             [quorate.ring.metrics :as metrics]
             [quorate.ring.pages :as pages]
+            [quorate.ring.partitions :as partitions]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
             [quorate.ring.store :as store]
@@ -137,7 +138,7 @@
         :else                                          (in-time context (page context request))))
 
 (defn- serve-service
-  "A request of queues, logs, members or transactions. Those may wait, so the time limit for the store does not apply."
+  "A request of queues, logs, members, partitions or transactions. Those may wait, so the time limit for the store does not apply."
   [service {:keys [store body-bytes-max] :as context} {:keys [headers] :as request}]
   (let [{:keys [answer body] :as found} (when store (service context request))]
     (cond (nil? store)    (response/unavailable starting)
@@ -191,6 +192,7 @@
   (cond (not (own? k))                  (serve-key context k request)
         (pages/page k request)          (serve-page context (pages/page k request) request)
         (members/mine? k)               (serve-service members/route context request)
+        (partitions/mine? k)            (serve-service partitions/route context request)
         (queue-or-log? k)               (serve-service @queues context request)
         (access/mine? k)                (serve-service access/route context request)
         (transactions/mine? k request)  (serve-service transactions/route context request)

@@ -1,7 +1,7 @@
 (ns quorate.ring.keys
   "Lists of keys and of their changes, as `/_keys` and `/_changes`."
   (:require [clojure.string :as str]
-            [quorate.ring.futures :refer [then]]
+            [quorate.ring.futures :refer [done then then-compose]]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
             [quorate.ring.store :as store]
@@ -30,10 +30,21 @@
   (let [[[kind text]] (seq (values/as-json k))]
     {(if (= :value kind) :key :key-base64) text}))
 
+(def ^:private after-internal "After the server's own keys, which are UTF-8, and before the next others." (byte-array [(int \_) -1]))
+
 (defn- internal?
   "Whether the server itself has stored the entry, such as a token."
   [{k :key}]
   (= (int \_) (first k)))
+
+(defn- scan
+  "`store/scan`. Among partitions the server's own keys make pages of their own, which are passed over: their cursor would name a token."
+  [store prefix opts]
+  (then-compose (store/scan store prefix opts)
+                (fn [{:keys [entries next] :as page}]
+                  (if (and next (every? internal? entries) (store/partitioned? store))
+                    (store/scan store prefix (assoc opts :after after-internal))
+                    (done page)))))
 
 (defn listing
   "The answer to `GET /_keys`, a future."
@@ -41,9 +52,9 @@
   (let [{:strs [prefix cursor limit values consistency]} (request/parameters query-string ["prefix" "cursor" "limit" "values" "consistency"])
         values?     (case values (nil "false") false, "true" true, (request/refuse 400 "values must be true or false."))
         consistency (request/consistency (when consistency (str "consistency=" consistency)))]
-    (then (store/scan store (request/key-bytes (or prefix ""))
-                      (cond-> {:limit (request/whole "limit" limit 1 keys-max keys-default), :keys-only? (not values?), :consistency consistency}
-                        cursor (assoc :after (cursor-of cursor))))
+    (then (scan store (request/key-bytes (or prefix ""))
+                (cond-> {:limit (request/whole "limit" limit 1 keys-max keys-default), :keys-only? (not values?), :consistency consistency}
+                  cursor (assoc :after (cursor-of cursor))))
           (fn [{:keys [revision entries next]}]
             (response/json 200 (cond-> {:revision revision
                                         :keys     (mapv (fn [{:keys [mod-revision value] k :key}]

@@ -5,6 +5,7 @@
             [quorate.impl.node.backups :as backups]
             [quorate.impl.node.kv-changes :as changes]
             [quorate.impl.node.kv-watches :as kv-watches]
+            [quorate.impl.node.partitions :as partitions]
             [quorate.impl.threads.runner :as runner]
             [quorate.impl.threads.task-queues :as task-queues]
             [quorate.kv :as kv]
@@ -76,6 +77,9 @@
                                 (reify BiConsumer
                                   (accept [_ {:keys [entries revision]} thrown]
                                     (cond (nil? thrown) (.complete ^CompletableFuture known (newest! tokens revision (merge (access/grants entries) more)))
+                                          ;; The cluster has other partitions than this server was told.
+                                          (= :raft/invalid (:error (ex-data (ex-cause thrown))))
+                                          (.completeExceptionally ^CompletableFuture known (ex-info (ex-message (ex-cause thrown)) {:error :raft/unavailable}))
                                           ;; It cannot be read while a snapshot is being installed.
                                           (not (runtime/closed? (:quorate.raft/runtime kv)))
                                           (runner/later! retry-ms look))))))]
@@ -89,9 +93,11 @@
     (then (kv/raw-get kv k {:consistency consistency, :timeout-ms timeout-ms}) found))
   (transact [_ txn]
     (then (kv/raw-txn! kv txn {:timeout-ms timeout-ms}) outcome))
-  (confirm [_ timeout-ms]
-    ;; Any linearizable read needs exactly this confirmation.
-    (kv/raw-get kv no-key {:consistency :linearizable, :timeout-ms timeout-ms}))
+  (confirm [this timeout-ms]
+    (if (store/divided? this)
+      (runtime/barrier! (:quorate.raft/runtime kv) {:timeout-ms timeout-ms})
+      ;; Any linearizable read needs exactly this confirmation.
+      (kv/raw-get kv no-key {:consistency :linearizable, :timeout-ms timeout-ms})))
   (remove-member [_ server]
     (raft/remove-server! kv server {:timeout-ms timeout-ms}))
   (transfer-lead [_ server]
@@ -103,6 +109,7 @@
   (scan [_ prefix opts]
     (kv/raw-scan kv prefix (assoc opts :timeout-ms timeout-ms)))
   (changes [_ prefix after wait-ms]
+    (changes/check-prefix (:quorate.raft/runtime kv) prefix)
     (if after
       (changes/since! (:quorate.raft/runtime kv) prefix after wait-ms timeout-ms)
       (then (kv/raw-scan kv prefix {:limit 1, :keys-only? true, :timeout-ms timeout-ms}) (fn [{:keys [revision]}] {:changes [], :next revision}))))
@@ -113,18 +120,27 @@
   (status [_]
     (raft/status kv))
   (metrics [_]
-    (raft/metrics kv)))
+    (raft/metrics kv))
+
+  store/Partitioned
+  (divided? [_]
+    (partitions/divided? (:quorate.raft/runtime kv)))
+  (partition-of [_ k]
+    (partitions/owner (:quorate.raft/runtime kv) (kv-op/key-bytes kv-op/raw k)))
+  (move [_ number servers]
+    (kv/move! kv number servers {:timeout-ms timeout-ms})))
 
 (defn open
   "Opens the node of the configuration; `:servers` maps names to raft addresses. Throws an ex-info with `:error` and a message of
   one sentence if the directory is locked, the raft port is in use, or the configuration is wrong."
-  [{:keys [name servers data-dir join? insecure? tls command-timeout-ms host listen raft-port admin-token]}]
+  [{:keys [name servers data-dir join? insecure? tls command-timeout-ms host listen raft-port admin-token layout]}]
   (let [kv     (kv/open (cond-> {:this-server   name
                                    :servers       servers
                                    :log-directory data-dir
                                    :join?         join?
                                    :tls           tls
                                    :insecure      insecure?}
+                            layout                          (merge layout)
                             (and listen (not= host listen)) (assoc :listen (address/host-port listen raft-port))))
         tokens (atom :unknown)
         known  (CompletableFuture.)]

@@ -18,11 +18,15 @@
 (defn- unknown [store server]
   (removal/unknown (:members (store/status store)) server))
 
+(defn- draining [store server]
+  (when (some #{server} (:draining (store/status store)))
+    (str server " gives up its partitions and is removed then; do not stop it before.")))
+
 (defn- remove!
   "Removes a member. Without `force?`, refuses if the remaining members that answer are no majority."
   [{:keys [store members]} server force?]
   (let [known (:members (store/status store))
-        out   (fn [] (then (store/remove-member store server) (constantly (response/empty-body 204))))]
+        out   (fn [] (response/of-change (store/remove-member store server) #(draining store server)))]
     (if force?
       (out)
       (then-compose (members)

@@ -18,6 +18,7 @@
    "id"          ["string" "Nothing is put while a job with this id is there"]
    "limit"       ["integer" "At most so many"]
    "prefix"      ["string" "Only keys that begin with this"]
+   "to"          ["string" "The servers of the partition between commas, its leader first"]
    "ttl"         ["integer" "Seconds after which the key is deleted"]
    "upto"        ["string" "The last entry that is removed"]
    "values"      ["boolean" "With their values"]
@@ -34,7 +35,7 @@
    ["/{key}" :delete "Delete a key" [] nil {204 nil, 404 text, 412 text}]
    ["/_keys" :get "List keys" ["prefix" "cursor" "limit" "values" "consistency"] nil {200 json}]
    ["/_keys" :post "Write many keys, one JSON object a line: key, value or base64, ttl" [] "application/x-ndjson" {200 json, 400 text}]
-   ["/_changes" :get "Changes of keys since a revision" ["prefix" "after" "wait"] nil {200 json}]
+   ["/_changes" :get "Changes of keys since a revision" ["prefix" "after" "wait"] nil {200 json, 400 text}]
    ["/_txn" :post "Write several keys, or none of them" [] json {200 json, 400 text}]
    ["/_queues/{name}" :get "How many jobs there are" [] nil {200 json}]
    ["/_queues/{name}" :post "Put a job" ["delay" "id"] octets {201 text, 503 text}]
@@ -45,14 +46,16 @@
    ["/_logs/{name}" :get "Read a log" ["after" "limit" "wait"] nil {200 json}]
    ["/_logs/{name}" :post "Append an entry" [] octets {201 text}]
    ["/_logs/{name}" :delete "Remove old entries" ["upto"] nil {204 nil}]
-   ["/_members/{server}" :delete "Take a server out of the cluster" ["force"] nil {204 nil, 404 text, 409 text}]
+   ["/_members/{server}" :delete "Take a server out of the cluster" ["force"] nil {202 text, 204 nil, 404 text, 409 text}]
    ["/_members/{server}/lead" :post "Make a server the leader" [] nil {204 nil, 404 text}]
-   ["/_members/{server}/replace" :post "Take a server out once another has joined" ["by" "force"] nil {204 nil, 404 text, 409 text}]
+   ["/_members/{server}/replace" :post "Take a server out once another has joined" ["by" "force"] nil {202 text, 204 nil, 404 text, 409 text}]
+   ["/_partitions/{number}/move" :post "Move a partition to these servers, and pin it there" ["to"] nil {202 text, 204 nil, 400 text, 404 text, 409 text}]
+   ["/_partitions/{number}/unpin" :post "Let the cluster place a partition again" [] nil {204 nil, 404 text}]
    ["/_tokens" :get "The tokens of clients" [] nil {200 json}]
    ["/_tokens" :post "Make a token: name, read and write (arrays of prefixes), admin" [] json {201 json, 409 text}]
    ["/_tokens/{name}" :delete "Remove a token" [] nil {204 nil, 404 text, 409 text}]
-   ["/_backup" :get "The state of the cluster as a file" [] nil {200 octets}]
-   ["/_cluster" :get "All servers with their status" [] nil {200 json}]
+   ["/_backup" :get "The state of the cluster as a file" [] nil {200 octets, 400 text}]
+   ["/_cluster" :get "All servers with their status, and the partitions" [] nil {200 json}]
    ["/_explain" :get "What happened on this server lately, in words" [] nil {200 json}]
    ["/_trends" :get "Rates and latencies of this server in the last ten minutes" [] nil {200 json}]
    ["/_health" :get "Whether this server can read and write" [] nil {200 text, 503 text}]
@@ -75,7 +78,7 @@
                                {:name parameter, :in "query", :description meaning, :schema {:type type}}))
            :responses  (into (sorted-map)
                              (for [[status content-type] answers]
-                               [(str status) (cond-> {:description (if (< (long status) 400) "Done" "A sentence says why not")}
+                               [(str status) (cond-> {:description (cond (= 202 status) "It goes on", (< (long status) 400) "Done", :else "A sentence says why not")}
                                                content-type (assoc :content (schema content-type)))]))}
     body (assoc :requestBody {:content (schema body)})))
 

@@ -2,6 +2,7 @@
   "Responses, and the mapping from failures to responses."
   (:require [clojure.string :as str]
             [clojure.tools.logging :as log]
+            [quorate.ring.futures :refer [otherwise then]]
             [quorate.ring.json :as json])
   (:import (java.nio.channels FileChannel)
            (java.nio.charset StandardCharsets)
@@ -105,6 +106,16 @@
           (= :queues/lost error)           (sentence 410 (ex-message cause))
           (= :queues/full error)           (unavailable (ex-message cause))
           (= :raft/too-large error)        (sentence 413 (ex-message cause))
+          (= :raft/cross-partition error)  (sentence 400 (ex-message cause))
           (= :raft/invalid error)          (sentence 400 (ex-message cause))
           :else (do (log/error cause "A request failed:" (str (or (ex-message cause) (class cause))))
                     (sentence 500 "The request failed because of an internal error; see this server's log.")))))
+
+(defn of-change
+  "A future of the response to `change`, a future: 204 when it is done; 202 if the time is over and `(going-on)` returns a sentence."
+  [change going-on]
+  (-> (then change (constantly (empty-body 204)))
+      (otherwise (fn [thrown]
+                   (if-let [s (when (= :raft/command-timeout (:error (ex-data (cause-of thrown)))) (going-on))]
+                     (sentence 202 s)
+                     (failure thrown))))))

@@ -39,3 +39,17 @@
     "The status of this node and its view of the cluster, a map.")
   (metrics [store]
     "The node's own metrics in Prometheus' text format; nil if it has none."))
+
+(defprotocol Partitioned
+  "For a store whose keys may be in partitions. Then its status has `:partitions`, and each has revisions of its own."
+  (divided? [store]
+    "Whether there are partitions.")
+  (partition-of [store k]
+    "The number of the partition with the key `k`.")
+  (move [store number servers]
+    "Pins a partition to `servers`, or unpins it for nil, see `quorate.kv/move!`; a CompletableFuture."))
+
+(defn partitioned?
+  "Whether the keys of `store`, any [[Store]], are in partitions."
+  [store]
+  (and (satisfies? Partitioned store) (divided? store)))

@@ -107,10 +107,10 @@
       (request/refuse (:status (ex-data e) 400) "Line " (inc (long n)) ": " (ex-message e)))))
 
 (defn- failed-after
-  "The response for a part that failed after `written` keys."
-  [written thrown]
+  "The response for a part that failed; `so-far` says what is written."
+  [so-far thrown]
   (let [{:keys [status sentence headers]} (response/failure thrown)]
-    (-> (response/sentence status (str "The first " written " keys are written; send the others again. " sentence))
+    (-> (response/sentence status (str so-far " " sentence))
         (update :headers #(merge headers %)))))
 
 (defn- write-parts
@@ -122,13 +122,33 @@
       (then-compose (store/transact store {:if [], :then part, :else []})
                     (fn [{:keys [revision]}]
                       (-> (then-compose (done more) #(write-parts store % written revision))
-                          (otherwise #(failed-after written %))))))))
+                          (otherwise #(failed-after (str "The first " written " keys are written; send the others again.") %))))))))
+
+(defn- write-groups
+  "Writes the keys of `part` with one transaction for each partition, all at once. A future that completes when all have ended."
+  [store part]
+  (CompletableFuture/allOf
+   (into-array CompletableFuture (for [group (vals (group-by #(store/partition-of store (second %)) part))]
+                                   (then-compose (done group) #(store/transact store {:if [], :then %, :else []}))))))
+
+(defn- write-divided
+  "[[write-parts]] for keys of several partitions, which have no common revision."
+  ^CompletableFuture [store [part & more] written]
+  (if (nil? part)
+    (done (response/json 200 {:written written, :revision nil}))
+    (-> (write-groups store part)
+        (then-compose (fn [_] (write-divided store more (+ (long written) (count part)))))
+        (otherwise #(failed-after (str "The first " written " keys are written, and perhaps some others; send all others again. One partition failed:") %)))))
 
 (defn- load-keys
   "All lines are read before the first one is written, so that a mistake in one changes nothing."
   [{:keys [store grant]} octets]
-  (let [lines (remove (comp str/blank? second) (map-indexed vector (str/split-lines (values/body-text octets))))]
-    (write-parts store (partition-all part-lines (check grant (mapv (fn [[n text]] (line n text)) lines))) 0 nil)))
+  (let [lines (remove (comp str/blank? second) (map-indexed vector (str/split-lines (values/body-text octets))))
+        puts  (check grant (mapv (fn [[n text]] (line n text)) lines))
+        parts (partition-all part-lines puts)]
+    (if (and (store/partitioned? store) (next (distinct (map #(store/partition-of store (second %)) puts))))
+      (write-divided store parts 0)
+      (write-parts store parts 0 nil))))
 
 ;; --- routes
 

@@ -15,25 +15,29 @@
 (defn- totals
   "What has been counted so far."
   [registry store]
-  (let [{:keys [index fsync term]} (some-> store store/status)]
+  (let [{:keys [index fsync term partitions]} (some-> store store/status)]
     (merge (metrics/work registry)
            {:at (System/nanoTime), :index index, :term term, :last-sync-us (:last-us fsync 0)
+            :revisions (mapv #(when (:leader %) (:revision %)) partitions)
             :syncs (:count fsync 0), :sync-us (* (long (:count fsync 0)) (long (:mean-us fsync 0)))})))
 
 (defn- mean-ms [total n per-ms]
   (when (pos? (long n))
     (/ (Math/round (* 1000.0 (/ (double total) (long n) (double per-ms)))) 1000.0)))
 
+(defn- growth [before now]
+  (if (and before now) (max 0 (- (long now) (long before))) 0))
+
 (defn- sample
   "What happened between two totals: rates a second, means in ms, nil when there was nothing."
   [before now]
-  (let [more    (fn [k] (if (and (k before) (k now)) (max 0 (- (long (k now)) (long (k before)))) 0))
+  (let [more    (fn [k] (growth (k before) (k now)))
         seconds (/ (double (more :at)) 1e9)
-        rate    (fn [k] (/ (Math/round (/ (* 10.0 (double (more k))) seconds)) 10.0))]
+        rate    (fn [n] (/ (Math/round (/ (* 10.0 (double n)) seconds)) 10.0))]
     {:time-ms  (System/currentTimeMillis)
-     :reads    (rate :reads)
-     :writes   (rate :writes)
-     :applied  (rate :index)
+     :reads    (rate (more :reads))
+     :writes   (rate (more :writes))
+     :applied  (rate (reduce + (more :index) (map growth (:revisions before) (:revisions now))))
      :read-ms  (mean-ms (more :read-nanos) (more :reads) 1e6)
      :write-ms (mean-ms (more :write-nanos) (more :writes) 1e6)
      ;; The total comes from a mean in whole microseconds, so it is off by up to one for every sync since the start. Where that

@@ -16,7 +16,7 @@
 
 (deftest the-defaults-are-a-single-node-on-loopback
   (is (= {:name "localhost:3000" :former-name nil :url "http://localhost:3000" :scheme "http" :host "127.0.0.1" :listen "127.0.0.1" :port 3000 :raft-port 13000 :data-dir "data/3000"
-          :join? false :insecure? false :admin-token nil :tls nil :http server/defaults :command-timeout-ms 4000 :peers []}
+          :join? false :insecure? false :admin-token nil :layout nil :tls nil :http server/defaults :command-timeout-ms 4000 :peers []}
          (config/from-env {}))))
 
 (deftest three-terminals-agree-on-names-and-addresses
@@ -32,6 +32,13 @@
 (deftest nonsense-is-refused-with-a-sentence
   (are [env pattern] (re-find pattern (str (refusal env)))
     {"PORT" "seventy"}                                    #"PORT is \"seventy\"; it must be a whole number from 1 to 65535\."
+    {"REPLICAS" "0"}                                      #"REPLICAS"
+    {"REPLACE_AFTER_MS" "5000"}                           #"set REPLICAS or SPLIT_AT"
+    {"SPLIT_AT" "a,"}                                     #"empty entry"
+    {"SPLIT_AT" "100%"}                                   #"%25"
+    {"SPLIT_AT" "gr\uFFFDn"}                              #"cannot be decoded"
+    {"SPLIT_AT" "_tokens"}                                #"in no partition"
+    {"SPLIT_AT" (str/join "," (range 64))}                #"63 at most"
     {"PORT" "0"}                                          #"PORT"
     {"PORT" "65536"}                                      #"PORT"
     {"PORT" "60000"}                                      #"use an HTTP port up to 55535"

@@ -1,6 +1,7 @@
 (ns quorate.ring.flags-test
   "The flags and the file of `quorate serve`: nothing in them is dropped or misread in silence."
   (:require [clojure.test :refer [are deftest is]]
+            [quorate.ring.config :as config]
             [quorate.ring.flags :as flags])
   (:import (clojure.lang ExceptionInfo)
            (java.io File)))
@@ -36,6 +37,11 @@
     "{:data-dir nil, :join false}"      {"JOIN" "false"}
     "{:name :a, :cluster [\"b\" \"c\"]}" {"NAME" "a", "CLUSTER" "b,c"})
   (is (= {"PORT" "2"} (from-file "{:port 1}" :arguments ["--port" "2"]))))
+
+(deftest borders-in-a-file-are-taken-literally
+  (let [borders ["--a,b" " c+*/" "%2F" "\u00fc"]]
+    (is (= {:replicas 3, :raw-split-at borders, :replace-after-ms 5000}
+           (:layout (config/from-env (from-file (pr-str {:split-at borders, :replace-after-ms 5000}))))))))
 
 (deftest doubtful-files-are-refused
   (are [content sentence] (thrown-with-msg? ExceptionInfo sentence (from-file content))

@@ -47,3 +47,14 @@ tests:
       - eval_time: 10m
         alertname: QuorateLogFull
         exp_alerts: [{exp_labels: {instance: a, log: events}, exp_annotations: {summary: "The log events is nearly full: its slowest reader is behind"}}]
+  - name: a partition has lost its majority, the cluster has not
+    interval: 10s
+    input_series:
+      - {series: 'quorate_partitions_without_leader{instance="a"}', values: '0x6 2x60'}
+      - {series: 'quorate_quorum{instance="a",group="partition-1"}', values: '0x60'}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: QuoratePartitionWithoutLeader}
+      - {eval_time: 10m, alertname: QuorateNoMajority}
+      - eval_time: 10m
+        alertname: QuoratePartitionWithoutLeader
+        exp_alerts: [{exp_labels: {instance: a}, exp_annotations: {summary: "a knows no leader for 2 of the partitions; see quorate status"}}]

@@ -133,6 +133,20 @@
   (is (browser/js b "window.fetch = real; return focused === document.activeElement"))
   (is (holds? b "!at('members').textContent.includes('former')")))
 
+(defn- partitions-show-only-if-there-are-any
+  "`quorate.cluster.partitions-test` holds a real answer to this form."
+  [b]
+  (is (holds? b "at('divided').hidden && at('shares').hidden"))
+  (browser/js b "window.fetch = async (path, options) => path !== '/_cluster' ? real(path, options) : Response.json({
+                   ...await (await real(path, options)).json(), replicas: 1, split_at: 'g', draining: ['c'],
+                   partitions: [{partition: 2, from: '<b>g', to: null, servers: ['a'], leader: null, joining: ['a'], leaving: ['c'], pinned: true, keys: 0,
+                                 problems: [{server: 'a', problem: 'Full.'}]}]})")
+  (doseq [[id part] {"partitions" "<b>g", "divided" "a joins, c leaves, pinned", "members" "1, leads 0, draining", "problems" "a, partition 2: Full."
+                     "join" "--replicas 1 --split-at g"}]
+    (is (shows? b id part)))
+  (is (holds? b "!at('divided').hidden && at('backup').hidden"))
+  (browser/js b "window.fetch = real"))
+
 (defn- a-token-with-few-rights [b server]
   (let [admin (get (post server "/_tokens" {"name" "ops", "admin" true}) "token")
         _     (is (holds? b "!at('access').hidden"))
@@ -193,6 +207,7 @@
             (late-answers-are-dropped b)
             (more-continues-the-list b server)
             (news-leave-the-focus b)
+            (partitions-show-only-if-there-are-any b)
             (is (shows? b "members" "GiB free"))
             (testing "the lead moves"
               (let [before (nodes/leader server)]
@@ -253,6 +268,7 @@
         now    (assoc before :at 2001000000)]
     (is (= 0.5 (:writes (#'trends/sample before (assoc now :writes 1)))) "a single write is not rounded away")
     (is (zero? (double (:applied (#'trends/sample (assoc before :index nil) (assoc now :index 1000000))))) "old writes are no burst at the start")
+    (is (= 5.0 (:applied (#'trends/sample (assoc before :revisions [1 2 nil]) (assoc now :revisions [5 8 1000])))) "partitions count while they have a leader")
     (is (= 80.0 (:sync-ms (#'trends/sample (assoc before :syncs 10000000, :sync-us (* 500 10000000))
                                            (assoc now :syncs 10000010, :sync-us (* 500 10000010), :last-sync-us 80000))))
         "a disk that turns slow shows, although the mean since the start stays")))

@@ -14,6 +14,7 @@
             [quorate.cluster.manual-test]
             [quorate.cluster.members-test]
             [quorate.cluster.page-test]
+            [quorate.cluster.partitions-test]
             [quorate.cluster.places-test]
             [quorate.cluster.process :as process]
             [quorate.cluster.refusal-test]
@@ -29,7 +30,7 @@
     quorate.cluster.places-test quorate.cluster.slow-test quorate.cluster.durability-test quorate.cluster.three-test
     quorate.cluster.members-test quorate.cluster.locks-test quorate.cluster.data-test quorate.cluster.queues-test quorate.cluster.load-test
     quorate.cluster.cli-test quorate.cluster.shipped-test quorate.cluster.disaster-test quorate.cluster.page-test
-    quorate.cluster.access-test])
+    quorate.cluster.access-test quorate.cluster.partitions-test])
 
 (def ^:private totals (atom {:ran 0, :failed #{}}))
 

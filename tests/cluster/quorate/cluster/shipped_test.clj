@@ -89,10 +89,10 @@ tests:
       (checked "prometheus" folder "promtool" "test" "rules" "alerts-test.yml" "all-gone.yml"))))
 
 (defn- metrics-of-a-program
-  "Only programs give logs a limit, so only they have metrics about it."
+  "Only programs give logs a limit, so only they have metrics about it. This one has a partition, too."
   [folder]
   (let [[port] (process/free-ports 1)
-        store  (kv/open {:this-server "a", :servers {"a" (str "127.0.0.1:" port)}, :log-directory (str folder "/program"), :log-level :error})]
+        store  (kv/open {:this-server "a", :servers {"a" (str "127.0.0.1:" port)}, :log-directory (str folder "/program"), :log-level :error, :replicas 1})]
     (try (queues/log store "events" {:limit {:count 10}})
          (raft/metrics store)
          (finally (kv/close store)))))

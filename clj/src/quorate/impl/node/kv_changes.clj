@@ -1,16 +1,32 @@
 (ns quorate.impl.node.kv-changes
   "Changes of keys for clients that ask again and again, such as those of HTTP: nothing stays open between two calls."
-  (:require [quorate.impl.codec.kv-op :as kv-op]
+  (:require [quorate.impl.codec.borders :as borders]
+            [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.node :as node]
             [quorate.impl.node.kv-watches :as kv-watches]
+            [quorate.impl.node.partitions :as partitions]
             [quorate.impl.threads.runner :as runner])
-  (:import (java.util.concurrent CompletableFuture)
+  (:import (java.util.concurrent CompletableFuture TimeUnit)
            (java.util.function BiConsumer Function)
            (quorate.impl Answer)))
 
 (set! *warn-on-reflection* true)
 
 (def ^:private ^:const changes-max "An answer ends with the transaction with which it has so many changes." 1000)
+
+(def ^:private ^:const past-ms "How long past changes may take to come from the leader of a partition, which may die meanwhile." 1000)
+
+(defn check-prefix
+  "Throws ex-info `:raft/cross-partition` unless the keys that begin with the byte array `prefix` are in one partition."
+  [rt prefix]
+  (when-let [border (partitions/border-within rt (kv-op/prefix-bytes kv-op/raw prefix))]
+    (throw (errors/error :raft/cross-partition
+                         (str "Each partition has revisions of its own, "
+                              (if (seq prefix)
+                                (str "and this prefix reaches over the border " (pr-str (borders/readable border)))
+                                "so changes need a prefix")
+                              ": give one whose keys are in one partition.")))))
 
 (defn- watched!
   "[[since!]] on a node that has applied everything up to `index`, which is not less than `after`."
@@ -42,6 +58,8 @@
                                           (let [{:keys [upto known?]} (swap! state assoc :late? true)]
                                             (when known?
                                               (answer! [] upto)))))]
+    (when (partitions/divided? rt)
+      (.completeOnTimeout out {:changes [], :next after} (+ (long wait-ms) past-ms) TimeUnit/MILLISECONDS))
     (.whenComplete out (reify BiConsumer
                          (accept [_ _ _]
                            (.cancel ^CompletableFuture timer false)
@@ -54,10 +72,12 @@
   knows all changes after `after`; it does from `:next` on. So it does if the cluster, asked within `timeout-ms`, has not reached `after`: it was
   restored from a backup, or is another one."
   ^CompletableFuture [rt prefix after wait-ms timeout-ms]
-  (let [index (:index (node/live-status rt))]
-    (if (<= (long after) (long index))
+  (let [stored (when (partitions/divided? rt) (kv-op/prefix-bytes kv-op/raw prefix))
+        ;; The index in the status is not that of a partition.
+        index  (when-not stored (:index (node/live-status rt)))]
+    (if (and index (<= (long after) (long index)))
       (watched! rt prefix after wait-ms index)
-      (.thenCompose (node/barrier! rt {:timeout-ms timeout-ms})
+      (.thenCompose (node/barrier! rt {:timeout-ms timeout-ms} stored)
                     (reify Function
                       (apply [_ index]
                         (if (<= (long after) (long index))

@@ -1,0 +1,46 @@
+(ns quorate.ring.partitions
+  "Moves of partitions, below `/_partitions/`."
+  (:require [clojure.string :as str]
+            [quorate.ring.request :as request]
+            [quorate.ring.response :as response]
+            [quorate.ring.routes :as routes]
+            [quorate.ring.store :as store]))
+
+(set! *warn-on-reflection* true)
+
+(defn- described
+  "The status of the partition whose number is the text `number`. Rejects the request if there is none."
+  [store number]
+  (let [all (:partitions (store/status store))]
+    (or (first (filter #(= number (str (:partition %))) all))
+        (request/refuse 404 (if all
+                              (str "There is no partition \"" number "\", only 1 to " (count all) ".")
+                              "This cluster has no partitions; a new one gets them by REPLICAS and SPLIT_AT.")))))
+
+(defn- place! [store number wanted]
+  (response/of-change (store/move store (:partition (described store number)) wanted)
+                      #(let [{:keys [servers pinned?]} (described store number)]
+                         (when (and pinned? (= wanted servers))
+                           (str "Partition " number " is on its way to " (str/join ", " wanted) ".")))))
+
+(defn- move [store number query]
+  (let [wanted (str/split (get (request/parameters query ["to"]) "to" "") #"," -1)]
+    (when (some str/blank? wanted)
+      (request/refuse 400 "Say which servers get the partition, its leader first, like to=a,b,c."))
+    (place! store number wanted)))
+
+(defn- unpin [store number query]
+  (request/no-query query)
+  (place! store number nil))
+
+(defn mine?
+  "Whether the decoded path `k` is about a partition."
+  [k]
+  (str/starts-with? k "_partitions/"))
+
+(defn route
+  "What to do with a request, as `quorate.ring.queues/route` has it."
+  [{:keys [store]} {:keys [uri request-method query-string]}]
+  (let [[_ number & what] (request/segments uri)]
+    (when-let [f (case what ["move"] move, ["unpin"] unpin, nil)]
+      (routes/by-method {:post {:answer #(f store number query-string)}} request-method))))

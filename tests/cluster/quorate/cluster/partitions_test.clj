@@ -1,0 +1,119 @@
+(ns quorate.cluster.partitions-test
+  "Three servers with four partitions, each on one server: so most requests go to another."
+  (:require [clojure.string :as str]
+            [clojure.test :refer [are deftest is testing]]
+            [quorate.cluster.conditions-test :as conditions]
+            [quorate.cluster.http :as http]
+            [quorate.cluster.nodes :as nodes]
+            [quorate.cluster.process :as process]
+            [quorate.cluster.program :refer [quorate]]
+            [quorate.cluster.table-test :as table]
+            [quorate.ring.json :as json]))
+
+(set! *warn-on-reflection* true)
+
+(defn- data [server path & options]
+  (json/read (:text (apply http/fetch server path options))))
+
+(defn- post [server path & objects]
+  (http/ask server "POST" path :body (str/join "\n" (map json/write objects))))
+
+(defn- said [{:keys [status text]}]
+  (str status " " text))
+
+(defn- pages [server & options]
+  (vec (iteration #(apply data server (str "/_keys?limit=400" (some->> % (str "&cursor="))) options) :kf #(get % "next"))))
+
+(defn- keys-in [pages]
+  (for [page pages, entry (get page "keys")] (get entry "key")))
+
+(defn- single-keys-as-ever [server]
+  (binding [table/*server* server, conditions/*servers* {"partitions" server}]
+    (doseq [check [#'table/a-value-comes-back-byte-for-byte #'table/revisions-grow #'table/a-missing-key-is-404 #'table/a-deleted-key-is-gone
+                   #'table/keys-have-slashes-and-any-letters #'conditions/preconditions-hold-or-answer-412]]
+      ((:test (meta check))))))
+
+(defn- several-keys [a b]
+  (let [all (into ["g" "n/5"] (for [n (range 300), prefix ["A/" "b/" "n/" "z/"]] (str prefix n "x")))]
+    (is (= "200 {\"written\":1202,\"revision\":null}\n" (said (apply post a "/_keys" (for [k all] {:key k, :value k})))))
+    (is (= (sort all) (keys-in (pages b)))))
+  (is (re-find #"^200 .*\"revision\":\d" (said (post a "/_keys" {:key "g", :value "1"} {:key "h", :value "1"}))))
+  (is (re-find #"^200 \{\"succeeded\":true" (said (post a "/_txn" {:if [{:key "g", :value "1"}], :then [{:delete "h"}]}))))
+  (is (re-find #"^400 .*\"f\" and \"h\".* border \"g\"" (said (post a "/_txn" {:then [{:put "f", :value "1"} {:put "h", :value "1"}]}))))
+  (is (= 404 (:status (http/fetch b "/f")) (:status (http/fetch b "/h")))))
+
+(defn- changes [[a b :as servers]]
+  (let [path    "/_changes?prefix=h/"
+        start   (get (data a path) "next")
+        changed #(map (fn [change] (get change "key")) (get % "changes"))
+        waiting (future (data b (str path "&wait=15&after=" start)))]
+    (post a "/_txn" {:then [{:put "h/1", :value "v"} {:put "h/2", :value "v"}]})
+    (is (= ["h/1" "h/2"] (changed @waiting)))
+    (doseq [server servers]
+      (is (= ["h/1" "h/2"] (changed (data server (str path "&wait=15&after=" start))))))
+    (http/put a "/i" "beside the prefix")
+    (is (= {"changes" [], "compacted" false} (dissoc (data b (str path "&after=" (get @waiting "next"))) "next")))
+    (is (re-find #"event: put" (:text (http/fetch a path :headers {"Accept" "text/event-stream", "Last-Event-ID" (str start)}))))
+    (is (get (data a (str path "&after=999999")) "compacted")))
+  (is (re-find #"^400 .* border \"n/5\"" (said (http/fetch a "/_changes?prefix=n/"))))
+  (is (re-find #"need a prefix" (last (quorate (:port a) "watch")))))
+
+(defn- queues-and-backups [a b]
+  (is (= 201 (:status (post a "/_queues/mail" 1)) (:status (post a "/_logs/events" 2))))
+  (is (= "200 1" (said (post b "/_queues/mail/take?wait=15"))))
+  (is (= "2" (get-in (data b "/_logs/events?wait=15") ["entries" 0 "value"])))
+  (is (re-find #"^400 .*partitions" (said (http/fetch a "/_backup")))))
+
+(defn- moves [server run]
+  (doseq [[number to] {"1" "a", "2" "c", "3" "b", "4" "c"}]
+    (is (= [0 (str "Partition " number " is pinned to " to ".\n")] (pop (run "move" number to)))))
+  (are [status path] (= status (:status (post server (str "/_partitions/" path))))
+    404 "5/move?to=a", 400 "1/move", 400 "1/move?to=a,b", 409 "1/move?to=nobody")
+  (is (process/eventually 30 #(re-find #"(?s)\nc +2 +2 +no\n.*\n2 +\"g\" +\"n/5\" +c +c +\d+ +pinned\n" (second (run "status")))))
+  (is (= {"partition" 4, "from" "t,u", "to" nil, "servers" ["c"], "leader" "c", "joining" [], "leaving" [], "pinned" true, "problems" []}
+         (dissoc (get-in (data server "/_cluster") ["partitions" 3]) "keys" "revision")))
+  (is (str/includes? (second (run "add" "d")) " --replicas 1 --split-at g,n/5,t%2Cu"))
+  (is (not (str/includes? (:text (http/fetch server "/_node")) "n/5")) "borders need a token")
+  (is (= 0 (first (run "unpin" "1")))))
+
+(defn- without-c [a run]
+  (let [loading (future (post a "/_keys" {:key "b/0x", :value "v"} {:key "g", :value "v"}))]
+    (is (process/eventually 30 #(re-find #"^503 .*no leader.*: 2, 4\." (said (http/fetch a "/_health")))))
+    (is (= 200 (:status (http/fetch a "/_alive")) (:status (http/fetch a "/b/1x"))))
+    (is (str/includes? (second (run "status")) "c, partition 2, 4: "))
+    (is (re-find #"^202 c gives up" (said (http/delete a "/_members/c"))))
+    (is (= ["c"] (get (data a "/_cluster") "draining")))
+    (is (re-find #"^503 The first 0 keys are written, and perhaps" (said @loading)))))
+
+(defn- tokens [a b]
+  (let [before (pages b)
+        make   (fn [content headers]
+                 {"Authorization" (str "Bearer " (get (json/read (:text (http/ask a "POST" "/_tokens" :body (json/write content) :headers headers))) "token"))})
+        admin  (make {:name "ops", :admin true} {})
+        _      (is (process/eventually 30 #(= 401 (:status (http/fetch a "/g")))))
+        user   (make {:name "user", :read [""], :write [""]} admin)]
+    (is (process/eventually 30 #(= 403 (:status (http/ask b "POST" "/_partitions/1/unpin" :headers user)))))
+    (is (= (map #(get % "next") before) (map #(get % "next") (pages b :headers user))) "no cursor names a token")))
+
+(deftest every-request-works-or-says-why-not
+  (nodes/with-folder
+    (fn [folder]
+      (let [ports (zipmap ["a" "b" "c"] (process/free-ports 3))
+            [a b c :as servers] (apply nodes/start (map #(nodes/named folder ports % "REPLICAS" 1, "SPLIT_AT" "n/5, g,t%2Cu") ["a" "b" "c"]))
+            run   (partial quorate (ports "a"))]
+        (several-keys a b)
+        (moves a run)
+        (single-keys-as-ever a)
+        (changes servers)
+        (queues-and-backups a b)
+        (testing "a server dies, and is removed once it has returned and given up its partitions"
+          (let [before (keys-in (pages a))]
+            (run "lead" "a")
+            (process/kill-9 c)
+            (without-c a run)
+            (let [c (process/launch (:variables c))]
+              (is (= [0 "c is no longer a member.\n"] (pop (run "remove" "c"))))
+              (process/kill-9 c))
+            (nodes/wait-ready [a b])
+            (is (= before (keys-in (pages b))))))
+        (tokens a b)))))
