@@ -1,7 +1,7 @@
 (ns quorate.ring.cluster
   "Queries the other servers over HTTP: their raft ports, whether there is one to join, and their status.
 
-  Each server reports on itself at `/_node`, in EDN: `{:name :url :raft-port :process :status}`."
+  Each server reports on itself at `/_node`, in EDN: `{:name :url :raft-port :process :status}`, and `:layout` if it has partitions."
   (:require [clojure.edn :as edn]
             [quorate.ring.address :as address]
             [quorate.ring.borders :as borders]
@@ -83,12 +83,26 @@
     (when-let [[url] (first (filter (fn [[_ report]] (and (= name (:name report)) (not= this-process (:process report)))) reports))]
       (throw (ex-info (str "The server at " url " is also named " name "; stop it, or start this one with another NAME.") {:error :ring/config})))))
 
+(defn- layout-hash
+  "A number that servers with the same partitions have in common, in every release; nil without partitions."
+  [{{:keys [replicas raw-split-at]} :layout}]
+  (when replicas
+    (.hashCode (str replicas " " (borders/text (sort raw-split-at))))))
+
+(defn- check-layout
+  "Throws if all running peers have other partitions. The engine would notice only when this server has a vote, which the others then lack."
+  [config reports]
+  (when (and (seq reports) (not-any? #(= (layout-hash config) (:layout %)) (vals reports)))
+    (throw (ex-info (str "The server at " (ffirst reports) " differs in REPLICAS or SPLIT_AT; give all servers the same, as quorate add NAME prints them.")
+                    {:error :ring/config}))))
+
 (defn learn
   "The configuration with the names and raft ports that running peers report; the other peers keep the values derived from CLUSTER. Throws
-  an ex-info with a message of one sentence if another running server has this one's name."
+  an ex-info with a message of one sentence if another running server has this one's name, or all have other partitions."
   [client {:keys [peers] :as config}]
   (let [reports (answers client (map :url peers) learn-timeout-ms)]
     (check-alone client config reports)
+    (check-layout config reports)
     (assoc config :peers (mapv #(merge % (select-keys (reports (:url %)) [:name :raft-port])) peers))))
 
 (defn servers
@@ -100,8 +114,9 @@
 
 (defn own-report
   "This server's report for the others. `status` is nil while it starts. It needs no token, so it lacks the partitions, whose borders are keys."
-  [{:keys [name url raft-port]} status]
-  {:name (:name status name), :url url, :raft-port raft-port, :process this-process, :status (dissoc status :partitions :draining)})
+  [{:keys [name url raft-port layout] :as config} status]
+  (cond-> {:name (:name status name), :url url, :raft-port raft-port, :process this-process, :status (dissoc status :partitions :draining)}
+    layout (assoc :layout (layout-hash config))))
 
 (defn- places
   "Possible URLs of a member: from CLUSTER, from its name, and from its raft address."

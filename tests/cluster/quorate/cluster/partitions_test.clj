@@ -8,6 +8,8 @@
             [quorate.cluster.process :as process]
             [quorate.cluster.program :refer [quorate]]
             [quorate.cluster.table-test :as table]
+            [quorate.ring.cluster :as cluster]
+            [quorate.ring.config :as config]
             [quorate.ring.json :as json]))
 
 (set! *warn-on-reflection* true)
@@ -76,6 +78,12 @@
   (is (not (str/includes? (:text (http/fetch server "/_node")) "n/5")) "borders need a token")
   (is (= 0 (first (run "unpin" "1")))))
 
+(defn- other-partitions-do-not-join [folder ports]
+  (let [env (nodes/named folder (assoc ports "d" (first (process/free-ports 1))) "d")]
+    (doseq [layout [{} {"REPLICAS" 1, "SPLIT_AT" "g"}]
+            :let [config (config/from-env (update-vals (merge env layout) str))]]
+      (is (thrown-with-msg? clojure.lang.ExceptionInfo #"differs in REPLICAS or SPLIT_AT" (cluster/learn (cluster/client config) config))))))
+
 (defn- without-c [a run]
   (let [loading (future (post a "/_keys" {:key "b/0x", :value "v"} {:key "g", :value "v"}))]
     (is (process/eventually 30 #(re-find #"^503 .*no leader.*: 2, 4\." (said (http/fetch a "/_health")))))
@@ -106,6 +114,7 @@
         (single-keys-as-ever a)
         (changes servers)
         (queues-and-backups a b)
+        (other-partitions-do-not-join folder ports)
         (testing "a server dies, and is removed once it has returned and given up its partitions"
           (let [before (keys-in (pages a))]
             (run "lead" "a")
