@@ -90,7 +90,7 @@
     (.hashCode (str replicas " " (borders/text (sort raw-split-at))))))
 
 (defn- check-layout
-  "Throws if all running peers have other partitions. The engine would notice only when this server has a vote, which the others then lack."
+  "Throws if all running peers have other partitions. The engine would only wait, and say so in its status."
   [config reports]
   (when (and (seq reports) (not-any? #(= (layout-hash config) (:layout %)) (vals reports)))
     (throw (ex-info (str "The server at " (ffirst reports) " differs in REPLICAS or SPLIT_AT; give all servers the same, as quorate add NAME prints them.")

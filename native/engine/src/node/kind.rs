@@ -24,6 +24,8 @@ pub fn check(data: &mut DataDir, machine: &Machine, config: &NodeConfig) -> Resu
     }
     if data.identity().is_some()
         && let Some(other) = data.machine().or_else(|| by_its_files(data, machine)).filter(|noted| *noted != kind)
+// A server that was not let in, because it divides the store otherwise, may try again.
+&& !(other.starts_with(KEY_VALUE) && kind.starts_with(KEY_VALUE) && data.load_forming()?.is_some())
     {
         return Err(Failure::invalid(format!(
             "The data directory {} holds the data of a {other}, which a {kind} would destroy: start the node with a {other}, or \

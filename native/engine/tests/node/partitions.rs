@@ -200,19 +200,31 @@ fn servers_that_lost_a_partition_do_not_begin_it_empty_and_the_others_go_on() {
 
 #[test]
 fn a_server_with_other_borders_or_none_neither_reads_nor_writes() {
-    let mut cluster = divided(&["a"]);
-    cluster.put("a", "h", "right").unwrap();
     let other = Layout { replicas: 3, borders: vec![b"m".into()], everywhere: Vec::new() };
-    for (name, partitions) in [("b", None), ("c", Some(other.clone()))] {
-        cluster.servers.insert(name.into(), free_address());
+    let start = |cluster: &mut Cluster, name: &str, partitions| {
         let config = quorate_engine::NodeConfig { partitions, ..cluster.config(name) };
         cluster.nodes.insert(name.into(), Node::start(config, Arc::new(Events::default())).unwrap());
-        assert!(cluster.put_within(name, "h", "wrong", Duration::from_secs(1)).is_err());
         eventually("the problem", || cluster.node(name).status().contains("is divided otherwise"));
-        assert_eq!(code(cluster.put(name, "h", "wrong")), Code::Invalid);
-        assert_eq!(code(cluster.get(name, "h")), Code::Invalid);
+    };
+    let mut cluster = divided(&["a"]);
+    cluster.put("a", "h", "right").unwrap();
+    cluster.servers.insert("b".into(), free_address());
+    for partitions in [None, Some(other.clone())] {
+        start(&mut cluster, "b", partitions);
+        assert!(cluster.put_within("b", "h", "wrong", Duration::from_millis(300)).is_err());
+        cluster.stop("b");
+        cluster.put("a", "i/k", "a is still a majority").unwrap();
     }
-    assert_eq!(cluster.get("a", "h").unwrap().as_deref(), Some("right"));
+    cluster.start("b");
+    cluster.settle();
+    assert_eq!(cluster.get("b", "h").unwrap().as_deref(), Some("right"));
+
+    // Without its state, a member learns the map only after its start.
+    cluster.stop("b");
+    std::fs::remove_dir_all(cluster.data_dir("b").join("group-0/state")).unwrap();
+    start(&mut cluster, "b", Some(other.clone()));
+    assert_eq!(code(cluster.put("b", "h", "wrong")), Code::Invalid);
+    assert_eq!(code(cluster.get("b", "h")), Code::Invalid);
 
     let mut whole = Cluster::start_all(&["a"]);
     whole.put("a", "h", "right").unwrap();

@@ -61,3 +61,22 @@ pub fn other_layout() -> Failure {
         "The store of this cluster is divided otherwise than this server was told: start it with the :replicas and :split-at that the store began with.",
     )
 }
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::partitions::{Layout, placement};
+
+    #[test]
+    fn a_map_never_hides_keys_of_the_own_group() {
+        let layout = Layout { replicas: 1, borders: Vec::new(), everywhere: vec![b"own".into()] };
+        let found = Control::Found(placement::first(&layout, &["a".into()]));
+        let put = |key: &'static str| Bytes::from(Txn::put(key, "").encode().unwrap());
+        let mut placed = Placed::default();
+        placed.apply(found.clone(), true);
+        assert!(placed.map.is_none() && !placed.is_astray(&put("other")));
+        placed.apply(found, false);
+        assert!(placed.is_astray(&put("other")) && !placed.is_astray(&put("own/1")));
+    }
+}

@@ -238,6 +238,9 @@ fn members(
 fn problems(core: &Core, edn: Edn) -> Edn {
     let mut sentences = core.problems.sentences();
     sentences.extend(core.host.as_ref().and_then(|host| host.overdue()));
+    if core.links.is_some() && core.problems.loss().is_some() {
+        sentences.push("That does not concern partitions that have a leader.".into());
+    }
     sentences.extend(partitions::problem(core));
     let problem = (!sentences.is_empty()).then(|| sentences.join(" "));
     let waiting = core.waiting_for.lock().clone();

@@ -21,6 +21,7 @@ use crate::node::core::Core;
 use crate::node::state::messages::{ABOUT, AS_LEARNER, About, Change, INVITE, Invite, LEAVE, Stage, decode, encode};
 use crate::node::state::view::Leader;
 use crate::node::tasks::change_requests::{late, majority_lost, unfinished};
+use crate::node::tasks::serving;
 use crate::node::tasks::upkeep;
 
 pub use crate::node::tasks::change_requests::change;
@@ -231,6 +232,7 @@ async fn join(core: &Arc<Core>, raft: &RaftNode, id: u64, member: Member, voter:
         if present.nodes().count() >= MEMBERS_MAX {
             return Err(Failure::new(Code::Membership, format!("A cluster has at most {MEMBERS_MAX} members.")));
         }
+        serving::check_newcomer(core, &member.name, core.config.reach(&member.name, &member.address)).await?;
         let who = format!("{} ({id:x}) at {}", member.name, member.address);
         raft.add_learner(id, member, false).await.map_err(refused)?;
         tracing::info!("Adding {who} to the cluster.");

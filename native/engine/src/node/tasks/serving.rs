@@ -15,26 +15,29 @@ use crate::error::{Code, Failure};
 use crate::kv::afar::Wanted;
 use crate::limits::BATCH_COMMANDS_MAX;
 use crate::machine::Outcome;
+use crate::node::apply::placed::other_layout;
 use crate::node::core::Core;
 use crate::node::state::links::Report;
-use crate::node::state::messages::{decode, encode};
+use crate::node::state::messages::{PARTITIONS, decode, encode};
 use crate::node::state::pending::Reply;
 use crate::node::state::read_queue::Then;
 use crate::node::state::requests::Effect;
 use crate::node::tasks::reads;
-use crate::partitions::group_name;
 use crate::partitions::map::{CONTROL_NODE, Control};
+use crate::partitions::{Layout, group_name};
 use crate::session::Consistency;
 use crate::surroundings::wall_ms;
 
 /// A replica is ready while it has to apply at most so many entries.
 pub const READY_ENTRIES: u64 = 64;
 
-/// The body of the call [`PARTITIONS`](crate::node::state::messages::PARTITIONS). Numbers are those of partitions.
+/// The body of the call [`PARTITIONS`]. Numbers are those of partitions.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Request {
     /// → a [`Report`] of each replica, by number.
     Reports,
+    /// → the layout that the server is configured with, if any.
+    Layout,
     /// To the cluster's leader → nothing, once it is committed.
     Control(Control),
     /// To the partition's leader, as all below → its revision.
@@ -65,6 +68,7 @@ pub struct Reading {
 /// Answers `request`. Fails with `NotLeader` when another server should be asked.
 pub async fn answer(core: &Arc<Core>, request: Request) -> Outcome {
     match request {
+        Request::Layout => encode(&core.config.partitions),
         Request::Reports => encode(&reports(core)?),
         Request::Control(control) => {
             let written = timeout(core.call_patience(), write(core, &control)).await;
@@ -198,6 +202,18 @@ fn report(replica: &Core, leads: bool) -> Report {
         keys: replica.reader.as_ref().map_or(0, |reader| reader.entries()),
         problem: (!problems.is_empty()).then(|| problems.join(" ")),
     }
+}
+
+/// Fails with `Membership` unless the newcomer at `address` divides the store as the map does, and as the call does.
+pub async fn check_newcomer(core: &Core, name: &str, address: &str) -> Result<(), Failure> {
+    let Some(map) = core.applier.placed.borrow().map.clone() else { return Ok(()) };
+    let answer = core.peers.call(address, None, PARTITIONS, encode(&Request::Layout)?, core.call_patience()).await;
+    // The connection may be from before it knew its cluster.
+    let answer = answer.map_err(|failure| Failure::new(Code::Unavailable, failure.message))?;
+    if decode::<Option<Layout>>(&answer)?.as_ref() == Some(&map.layout) {
+        return Ok(());
+    }
+    Err(Failure::new(Code::Membership, format!("{name:?} cannot join. {}", other_layout())))
 }
 
 /// [`answer`] for a request as it came over the wire.
