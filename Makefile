@@ -70,3 +70,10 @@ sim:    ## run simulated clusters, one for each seed, on two threads: SEEDS=1000
 	@$(SIM) -- run --seeds $(or $(SEEDS),1000) --from $(or $(FROM),1)
 mutants:    ## plant known defects and see how soon the simulation finds each: ONLY=number FROM=number SEEDS=2000
 	@$(SIM) --features planted -- mutants --seeds $(or $(SEEDS),2000) $(if $(ONLY),--only $(ONLY)) $(if $(FROM),--from $(FROM))
+
+.PHONY: partitions bench-partitions
+BENCH = cargo run --quiet --locked --profile $(or $(PROFILE),release) -p quorate-bench --
+partitions:    ## load five nodes, then kill, add and drain one under load and check every key: KEYS=10000000 PARTITIONS=32
+	@$(BENCH) partitions $(if $(KEYS),--keys $(KEYS)) $(if $(PARTITIONS),--partitions $(PARTITIONS))
+bench-partitions:    ## measure what partitions cost: ONLY=idle,puts,quiet,latency,failover ROUNDS=3 SECONDS=2
+	@$(BENCH) partition-costs $(if $(ONLY),--only $(ONLY)) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(SECONDS),--seconds $(SECONDS))

@@ -5,9 +5,13 @@ use std::str::FromStr;
 
 use quorate_engine::Failure;
 use quorate_engine::session::Consistency;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::partitions::orders::Order;
 
 /// A question to a node's process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Question {
     /// Become the leader.
     Lead,
@@ -25,6 +29,8 @@ pub enum Question {
     Read(Freshness, usize, u64),
     /// Write one command after another for so many seconds, and report the longest time without an answer.
     Outage(u64),
+    /// Do something with a store in partitions.
+    Partitions(Order),
 }
 
 /// [`Consistency`], with a word for each.
@@ -52,7 +58,7 @@ impl FromStr for Freshness {
 
 impl Question {
     /// As a line.
-    pub fn line(self) -> String {
+    pub fn line(&self) -> String {
         match self {
             Question::Lead => "lead".into(),
             Question::Facts => "facts".into(),
@@ -62,6 +68,7 @@ impl Question {
             Question::Fill(from, count, bytes, writers) => format!("fill {from} {count} {bytes} {writers}"),
             Question::Read(freshness, readers, seconds) => format!("read {} {readers} {seconds}", freshness.text()),
             Question::Outage(seconds) => format!("outage {seconds}"),
+            Question::Partitions(order) => format!("partitions {}", json(order)),
         }
     }
 
@@ -81,6 +88,7 @@ impl Question {
                 Ok(Question::Read(freshness.parse()?, number(readers)?, number(seconds)?))
             }
             ["outage", seconds] => Ok(Question::Outage(number(seconds)?)),
+            ["partitions", order] => from_json(order).map(Question::Partitions),
             _ => Err(Failure::invalid(format!("Unknown question {line:?}."))),
         }
     }
@@ -91,6 +99,16 @@ impl Question {
 pub struct Answer(BTreeMap<String, String>);
 
 impl Answer {
+    /// An answer that is one value of any shape.
+    pub fn of(value: impl Serialize) -> Answer {
+        Answer::default().with("value", json(&value))
+    }
+
+    /// That value. Fails with `Invalid`.
+    pub fn value<T: DeserializeOwned>(&self) -> Result<T, Failure> {
+        from_json(self.text("value"))
+    }
+
     /// With one more word, which must have no space in it.
     pub fn with(mut self, name: &str, value: impl std::fmt::Display) -> Answer {
         self.0.insert(name.into(), value.to_string());
@@ -131,6 +149,16 @@ impl Answer {
     }
 }
 
+/// `value` as JSON without a space, so that it is one word.
+pub fn json(value: &impl Serialize) -> String {
+    serde_json::json!(value).to_string().replace(' ', "\\u0020")
+}
+
+/// Reads JSON. Fails with `Invalid`.
+pub fn from_json<T: DeserializeOwned>(text: &str) -> Result<T, Failure> {
+    serde_json::from_str(text).map_err(|error| Failure::invalid(format!("Cannot read {text:?}: {error}.")))
+}
+
 fn number<T: FromStr>(text: &str) -> Result<T, Failure> {
     text.parse().map_err(|_| Failure::invalid(format!("{text:?} is not a number.")))
 }
@@ -151,6 +179,7 @@ mod tests {
             Question::Fill(10, 1_000_000, 128, 64),
             Question::Read(lease, 64, 5),
             Question::Outage(3),
+            Question::Partitions(Order::Remove("two words".into())),
         ] {
             assert_eq!(Question::read(&question.line()).unwrap(), question);
         }

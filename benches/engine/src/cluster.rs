@@ -183,6 +183,16 @@ impl Cluster {
         self.running.iter().map(Process::resident).collect()
     }
 
+    /// The most resident memory that each process has had, in bytes.
+    pub fn peaks(&self) -> Vec<(&'static str, u64)> {
+        self.running.iter().map(|one| (one.name, one.peak())).collect()
+    }
+
+    /// The names of the running processes, in the order of their starts.
+    pub fn names(&self) -> Vec<&'static str> {
+        self.running.iter().map(|one| one.name).collect()
+    }
+
     /// Processor time of each process's threads so far; empty where there is no /proc.
     pub fn threads(&self) -> Vec<OfProcess> {
         self.running.iter().map(|one| (one.name, threads::of(one.pid()))).collect()

@@ -16,6 +16,7 @@ mod machine;
 mod node;
 mod options;
 mod outage;
+mod partitions;
 mod parts;
 mod process;
 mod reads;
@@ -44,6 +45,8 @@ fn main() -> ExitCode {
         Task::Writers(options) => writers::run(&options),
         Task::Floor(options) => floor::run(&options),
         Task::Syncs(options) => floor::run_syncs(&options),
+        Task::Partitions(options) => partitions::trial::run(&options),
+        Task::PartitionCosts(options) => partitions::costs::run(&options),
         Task::Node(options) => node::run(options),
     };
     match done {

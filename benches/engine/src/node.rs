@@ -17,6 +17,7 @@ use crate::load::{self, Outcomes};
 use crate::machine::Counter;
 use crate::options::{MachineName, NodeOptions};
 use crate::outage;
+use crate::partitions::orders::Orders;
 use crate::reads;
 
 /// Time limit for the node to become leader.
@@ -48,8 +49,9 @@ pub fn run(options: NodeOptions) -> Result<(), Failure> {
     };
     let node = Arc::new(Node::start_with(config, machine, Arc::new(Nobody))?);
     say(&Ok(Answer::default().with("pid", std::process::id())))?;
+    let mut orders = Orders::new(options.dir.join(".."));
     for line in questions()? {
-        say(&Question::read(&line).and_then(|question| answer(&node, &name, options.machine, question)))?;
+        say(&Question::read(&line).and_then(|question| answer(&node, &name, options.machine, &mut orders, question)))?;
     }
     node.close();
     Ok(())
@@ -72,9 +74,16 @@ fn questions() -> Result<Receiver<String>, Failure> {
     thread.map(|_| receiver).map_err(|error| Failure::io("Starting a thread", &error))
 }
 
-fn answer(node: &Arc<Node>, name: &str, machine: MachineName, question: Question) -> Result<Answer, Failure> {
+fn answer(
+    node: &Arc<Node>,
+    name: &str,
+    machine: MachineName,
+    orders: &mut Orders,
+    question: Question,
+) -> Result<Answer, Failure> {
     match question {
         Question::Lead => lead(node, name),
+        Question::Partitions(order) => orders.answer(node, order),
         Question::Facts => Ok(facts(node)),
         Question::Ready => ready(node),
         Question::Snapshot => {
@@ -98,14 +107,15 @@ fn answer(node: &Arc<Node>, name: &str, machine: MachineName, question: Question
     }
 }
 
-fn measured(outcomes: Outcomes) -> Result<Answer, Failure> {
+/// The answer with the figures of a load.
+pub fn measured(outcomes: Outcomes) -> Result<Answer, Failure> {
     let answer =
         Answer::default().with("ops", outcomes.latencies.len()).with("seconds", outcomes.elapsed.as_secs_f64());
     Ok(Latency::of(&outcomes.latencies).tell(answer))
 }
 
 /// A runtime for waiting for a single future.
-fn runtime() -> Result<Runtime, Failure> {
+pub fn runtime() -> Result<Runtime, Failure> {
     tokio::runtime::Builder::new_current_thread().build().map_err(|error| Failure::io("Starting a runtime", &error))
 }
 

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use quorate_engine::NodeConfig;
-use quorate_engine::limits::IN_FLIGHT_MAX;
+use quorate_engine::limits::{IN_FLIGHT_MAX, PARTITIONS_MAX};
+
+use crate::partitions::{self, costs};
 
 /// Shown after every error in the command line.
 pub const USAGE: &str = "\
@@ -13,6 +15,8 @@ quorate-bench facts   [--dir DIR] [--out DIR]
 quorate-bench report  [--out DIR] [--into FILE]
 quorate-bench writers [--writers N,N,...] [--warm S] [--seconds S] [--bytes B] [--machine counter|kv] [--dir DIR] [--strace] [--threads]
     and settings of the nodes: [--log-bytes B] [--log-keep-entries N] [--snapshot-commands N] [--no-snapshots]
+quorate-bench partitions      [--keys N] [--partitions N] [--seconds S] [--dir DIR]
+quorate-bench partition-costs [--only idle,puts,quiet,latency,failover] [--partitions N] [--rounds N] [--seconds S] [--dir DIR]
 quorate-bench floor   [--seconds S] [--bytes B] [--dir DIR]";
 
 /// The parts.
@@ -66,6 +70,10 @@ pub enum Task {
     Writers(Writers),
     /// One disk sync, one round trip.
     Floor(Floor),
+    /// A store in partitions, while nodes die, come and go.
+    Partitions(TrialOptions),
+    /// What partitions cost.
+    PartitionCosts(CostOptions),
     /// Runs a node. For internal use by the other tasks.
     Node(NodeOptions),
 }
@@ -132,12 +140,19 @@ pub struct Tuning {
     pub log_keep_entries: Option<u64>,
     /// Size of the log, in bytes.
     pub log_bytes: Option<u64>,
+    /// Partitions of the key-value store.
+    pub partitions: Option<u64>,
 }
 
 impl Tuning {
     /// All defaults.
-    pub const NONE: Tuning =
-        Tuning { no_snapshots: false, snapshot_commands: None, log_keep_entries: None, log_bytes: None };
+    pub const NONE: Tuning = Tuning {
+        no_snapshots: false,
+        snapshot_commands: None,
+        log_keep_entries: None,
+        log_bytes: None,
+        partitions: None,
+    };
 
     /// As arguments for a node's process.
     pub fn arguments(&self) -> Vec<String> {
@@ -145,6 +160,7 @@ impl Tuning {
             ("--snapshot-commands", self.snapshot_commands),
             ("--log-keep-entries", self.log_keep_entries),
             ("--log-bytes", self.log_bytes),
+            ("--partitions", self.partitions),
         ];
         let numbers =
             numbers.iter().filter_map(|(flag, number)| Some([flag.to_string(), number.as_ref()?.to_string()]));
@@ -158,6 +174,7 @@ impl Tuning {
             snapshot_commands: self.snapshot_commands.unwrap_or(config.snapshot_commands),
             log_keep_entries: self.log_keep_entries.unwrap_or(config.log_keep_entries),
             log_bytes: self.log_bytes.unwrap_or(config.log_bytes),
+            partitions: self.partitions.map(partitions::layout),
             ..config
         }
     }
@@ -199,6 +216,34 @@ pub struct Floor {
     pub direct: bool,
 }
 
+/// Options of `partitions`.
+#[derive(Debug, PartialEq, Eq)]
+pub struct TrialOptions {
+    /// Keys to load; rounded up to the same number for each partition.
+    pub keys: u64,
+    /// Partitions of the store.
+    pub partitions: u16,
+    /// How long the load goes on between two events, in seconds.
+    pub seconds: u64,
+    /// Where the data goes: a temporary directory in it.
+    pub dir: PathBuf,
+}
+
+/// Options of `partition-costs`.
+#[derive(Debug, PartialEq, Eq)]
+pub struct CostOptions {
+    /// The names of the measurements to take.
+    pub only: Vec<String>,
+    /// Most partitions of a store.
+    pub partitions: u16,
+    /// How often each figure is measured.
+    pub rounds: usize,
+    /// For how long, in seconds.
+    pub seconds: u64,
+    /// Where the data goes: temporary directories in it.
+    pub dir: PathBuf,
+}
+
 /// Options of `node`.
 #[derive(Debug, PartialEq, Eq)]
 pub struct NodeOptions {
@@ -230,6 +275,8 @@ pub fn parse(arguments: impl Iterator<Item = String>) -> Result<Task, String> {
         "syncs" => Task::Syncs(floor(&mut arguments)?),
         "writers" => Task::Writers(writers(&mut arguments)?),
         "floor" => Task::Floor(floor(&mut arguments)?),
+        "partitions" => Task::Partitions(trial(&mut arguments)?),
+        "partition-costs" => Task::PartitionCosts(cost(&mut arguments)?),
         "node" => Task::Node(node(&mut arguments)?),
         other => return Err(format!("Unknown command {other:?}.")),
     };
@@ -273,6 +320,7 @@ fn tuning(arguments: &mut Arguments) -> Result<Tuning, String> {
         snapshot_commands: number("--snapshot-commands")?,
         log_keep_entries: number("--log-keep-entries")?,
         log_bytes: number("--log-bytes")?,
+        partitions: None,
         no_snapshots: arguments.flag("--no-snapshots"),
     })
 }
@@ -302,6 +350,30 @@ fn floor(arguments: &mut Arguments) -> Result<Floor, String> {
     })
 }
 
+fn trial(arguments: &mut Arguments) -> Result<TrialOptions, String> {
+    Ok(TrialOptions {
+        keys: arguments.number("--keys", 10_000_000, 1_000_000_000)?,
+        partitions: arguments.number("--partitions", 32, PARTITIONS_MAX as u64)? as u16,
+        seconds: arguments.value("--seconds")?.map_or(Ok(10), |text| within("--seconds", &text, 0, SECONDS_MAX))?,
+        dir: dir(arguments)?,
+    })
+}
+
+fn cost(arguments: &mut Arguments) -> Result<CostOptions, String> {
+    let known = costs::PARTS.map(|(name, _)| name);
+    let only = arguments.value("--only")?.unwrap_or_else(|| known.join(","));
+    if let Some(name) = only.split(',').find(|name| !known.contains(name)) {
+        return Err(format!("Unknown measurement {name:?}. Choose from: {}.", known.join(", ")));
+    }
+    Ok(CostOptions {
+        only: only.split(',').map(String::from).collect(),
+        partitions: arguments.number("--partitions", 64, PARTITIONS_MAX as u64)? as u16,
+        rounds: arguments.number("--rounds", 3, ROUNDS_MAX)? as usize,
+        seconds: arguments.number("--seconds", 2, SECONDS_MAX)?,
+        dir: dir(arguments)?,
+    })
+}
+
 fn node(arguments: &mut Arguments) -> Result<NodeOptions, String> {
     let mut need = |flag| arguments.value(flag)?.ok_or(format!("{flag} is missing."));
     let (name, servers, dir) = (need("--name")?, need("--servers")?, need("--dir")?);
@@ -310,7 +382,10 @@ fn node(arguments: &mut Arguments) -> Result<NodeOptions, String> {
         Ok((pair.0.to_string(), pair.1.to_string()))
     });
     let servers = servers.collect::<Result<_, String>>()?;
-    Ok(NodeOptions { name, servers, dir: dir.into(), machine: machine(arguments)?, tuning: tuning(arguments)? })
+    let partitions =
+        arguments.value("--partitions")?.map(|text| within("--partitions", &text, 1, PARTITIONS_MAX as u64));
+    let tuning = Tuning { partitions: partitions.transpose()?, ..tuning(arguments)? };
+    Ok(NodeOptions { name, servers, dir: dir.into(), machine: machine(arguments)?, tuning })
 }
 
 fn machine(arguments: &mut Arguments) -> Result<MachineName, String> {

@@ -64,6 +64,16 @@ fn a_run_tells_its_figures_and_leaves_nothing_behind() {
 }
 
 #[test]
+fn a_store_in_partitions_loses_nothing_while_nodes_die_come_and_go() {
+    let dir = tempfile::tempdir().unwrap();
+    let output = bench("partitions --keys 3000 --partitions 5 --seconds 0", dir.path());
+    let verdicts = text(&output.stdout);
+    assert!(output.status.success(), "{verdicts}{}", text(&output.stderr));
+    assert!(verdicts.contains("ok: 3000 loaded keys") && verdicts.contains("ok: linearizable"), "{verdicts}");
+    assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0, "no data is left");
+}
+
+#[test]
 fn killed_in_the_middle_of_a_run_it_leaves_no_process_behind() {
     let dir = tempfile::tempdir().unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-bench"));

@@ -2,7 +2,7 @@
 
 mod plots;
 mod read;
-mod stats;
+pub mod stats;
 mod tables;
 mod targets;
 

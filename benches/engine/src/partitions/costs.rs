@@ -1,0 +1,194 @@
+//! The task `partition-costs`: what partitions cost, beside an undivided store. It only prints; see `docs/benchmarks.md`.
+
+use std::time::{Duration, Instant};
+
+use quorate_engine::Failure;
+
+use super::mib;
+use super::orders::Order;
+use super::store::{Store, UNDIVIDED};
+use crate::cluster::{ALL, NAMES};
+use crate::disk;
+use crate::latency::Latency;
+use crate::options::CostOptions;
+use crate::report::stats::Spread;
+
+type Measure = fn(&CostOptions) -> Result<(), Failure>;
+
+/// The measurements by name.
+pub const PARTS: [(&str, Measure); 5] =
+    [("idle", idle), ("puts", puts), ("quiet", quiet), ("latency", latency), ("failover", failover)];
+/// Puts in flight.
+const WRITERS: usize = 256;
+
+/// Runs the chosen measurements. Fails at the end if one of them did.
+pub fn run(options: &CostOptions) -> Result<(), Failure> {
+    disk::warn_of_memory(&options.dir);
+    let mut outcome = Ok(());
+    for (name, measure) in PARTS.iter().filter(|(name, _)| options.only.iter().any(|one| one == name)) {
+        outcome = outcome.and(measure(options).inspect_err(|failure| eprintln!("{name} failed: {failure}")));
+    }
+    outcome
+}
+
+fn start(options: &CostOptions, names: &[&'static str], partitions: u16) -> Result<Store, Failure> {
+    let mut store = Store::start(&options.dir, names, partitions)?;
+    store.patience += Duration::from_secs(options.seconds);
+    Ok(store)
+}
+
+fn idle(options: &CostOptions) -> Result<(), Failure> {
+    println!("idle: one of three nodes, each with all partitions");
+    for partitions in [UNDIVIDED, 1, 4, 16, 32, 64].into_iter().filter(|count| *count <= options.partitions) {
+        let mut store = start(options, &NAMES, partitions)?;
+        let ran =
+            || store.cluster.threads().iter().flat_map(|(_, all)| all.values()).map(|one| one.ran_ns).sum::<u64>();
+        // In slices: the median ignores one in which files were still prepared, or a thread ended and took its time along.
+        let slice = |_| {
+            let (before, began) = (ran(), Instant::now());
+            std::thread::sleep(Duration::from_millis(500));
+            ran().saturating_sub(before) as f64 * 100.0 / began.elapsed().as_nanos() as f64 / NAMES.len() as f64
+        };
+        let busy = figure((0..=options.seconds * 2).map(slice), 1);
+        let mean = |all: Vec<u64>| mib(all.iter().sum()) / all.len() as f64;
+        let sizes =
+            format!("{:.1} MiB of memory, {:.1} of disk", mean(store.cluster.memory()), mean(store.cluster.disk()));
+        store.cluster.close(NAMES[2])?;
+        store.write_to_all(NAMES[0])?;
+        let open = store.reopen(NAMES[2], partitions.into())?;
+        println!("  {}: {busy} % of a processor, {sizes}, open after {open:.0?}", label(partitions));
+    }
+    Ok(())
+}
+
+fn puts(options: &CostOptions) -> Result<(), Failure> {
+    println!("puts: {WRITERS} in flight through one of three nodes, to all partitions in turn");
+    let counts: Vec<u16> = [UNDIVIDED, 1, 4, 16, 32].into_iter().filter(|count| *count <= options.partitions).collect();
+    let mut shared = vec![Vec::new(); counts.len()];
+    let rates = in_turns(options, counts.len(), |at| {
+        let mut store = start(options, &NAMES, counts[at])?;
+        let before = syncs(&mut store)?;
+        let rate = rate(options, &mut store, counts[at].max(1))?;
+        let after = syncs(&mut store)?;
+        shared[at].extend((after.1 > before.1).then(|| (after.0 - before.0) / (after.1 - before.1)));
+        Ok(rate)
+    })?;
+    for ((count, own), shared) in counts.into_iter().zip(&rates).zip(shared) {
+        let (rate, ratio, shared) = (figure(own.clone(), 0), ratio(own, &rates[0]), figure(shared, 2));
+        println!("  {}: {rate} a second, {ratio} of undivided, log batches per sync {shared}", label(count));
+    }
+    Ok(())
+}
+
+/// The batches that the logs of all replicas made durable, and the syncs for them.
+fn syncs(store: &mut Store) -> Result<(f64, f64), Failure> {
+    let mut sum = |start| NAMES.iter().map(|name| store.metric(name, start)).sum::<Result<f64, Failure>>();
+    Ok((sum("quorate_log_syncs_total{group=")?, sum("quorate_groups_syncs_total")?))
+}
+
+/// Puts a second to the first `loaded` partitions, through the leader of the first.
+fn rate(options: &CostOptions, store: &mut Store, loaded: u16) -> Result<f64, Failure> {
+    let leader = store.rest()?.first().map_or(NAMES[0].into(), |place| place.servers[0].clone());
+    let answer =
+        store.answer(&leader, Order::Puts { partitions: loaded, writers: WRITERS, seconds: options.seconds })?;
+    Ok(answer.number::<f64>("ops")? / answer.number::<f64>("seconds")?)
+}
+
+fn quiet(options: &CostOptions) -> Result<(), Failure> {
+    println!("quiet: {WRITERS} puts in flight to one partition, alone and among {}", options.partitions);
+    let rates = in_turns(options, 2, |at| {
+        let mut store = start(options, &NAMES, [1, options.partitions][at])?;
+        let rate = rate(options, &mut store, 1)?;
+        if at == 1 {
+            tell_logs(&mut store, NAMES[0])?;
+        }
+        Ok(rate)
+    })?;
+    let (alone, among) = (figure(rates[0].clone(), 0), figure(rates[1].clone(), 0));
+    println!("  alone {alone} a second, among the others {among}: {} of it", ratio(&rates[1], &rates[0]));
+    Ok(())
+}
+
+fn tell_logs(store: &mut Store, name: &str) -> Result<(), Failure> {
+    let loaded = store.metric(name, "quorate_log_bytes_total{group=\"partition-1\"")?;
+    let others = store.metric(name, "quorate_log_bytes_total{group=")? - loaded;
+    let log = |partition| disk::taken(&store.replica(name, partition).join("group-0/log"));
+    let journal = std::fs::metadata(store.dir.path().join(name).join("groups-journal"));
+    let journal = journal.map_err(|error| Failure::io("Measuring the journal", &error))?.len();
+    println!(
+        "  MiB of a node: loaded log {:.1} written, {:.1} on disk; quiet logs {:.2} written, {:.1} on disk; journal {:.1}",
+        mib(loaded as u64),
+        mib(log(1)),
+        mib(others as u64),
+        mib((2..=store.partitions).map(log).sum()),
+        mib(journal)
+    );
+    Ok(())
+}
+
+fn latency(options: &CostOptions) -> Result<(), Failure> {
+    println!("latency: the median of one put at a time");
+    let mut stores = [start(options, &ALL[..4], 1)?, start(options, &NAMES, UNDIVIDED)?];
+    stores[0].ask::<()>(NAMES[0], Order::Move(1, NAMES.map(String::from).into()))?;
+    stores[0].rest()?;
+    let ways = [(0, ALL[3], "no replica"), (0, NAMES[1], "a follower"), (1, NAMES[1], "an undivided store's follower")];
+    let medians = in_turns(options, ways.len(), |at| {
+        let (store, name, _) = ways[at];
+        let answer = stores[store].answer(name, Order::Puts { partitions: 1, writers: 1, seconds: options.seconds })?;
+        Ok(Latency::read(&answer)?.p50_us)
+    })?;
+    for ((_, _, way), own) in ways.iter().zip(&medians) {
+        println!("  {way}: {} µs; no replica takes {} of that", figure(own.clone(), 0), ratio(&medians[0], own));
+    }
+    Ok(())
+}
+
+fn failover(options: &CostOptions) -> Result<(), Failure> {
+    println!("failover: one of three nodes leads half of {} partitions and is killed", options.partitions);
+    let (mut store, [victim, survivor, _]) = (start(options, &NAMES, options.partitions)?, NAMES);
+    for (partition, leader) in (1..=options.partitions).zip([0, 1, 0, 2].into_iter().cycle()) {
+        let mut servers = NAMES.map(String::from);
+        servers.rotate_left(leader);
+        store.ask::<()>(victim, Order::Move(partition, servers.into()))?;
+    }
+    let times = in_turns(options, 1, |_| {
+        store.rest()?;
+        store.cluster.lead()?;
+        store.write_to_all(survivor)?;
+        let began = Instant::now();
+        store.cluster.kill(victim)?;
+        store.write_to_all(survivor)?;
+        let took = began.elapsed().as_secs_f64();
+        store.reopen(victim, options.partitions.into()).map(|_| took)
+    })?;
+    println!("  the last partition has taken a write after {} s", figure(times.concat(), 2));
+    Ok(())
+}
+
+/// The figures of each of `items`, by round. Each round begins with another item.
+fn in_turns(
+    options: &CostOptions,
+    items: usize,
+    mut measure: impl FnMut(usize) -> Result<f64, Failure>,
+) -> Result<Vec<Vec<f64>>, Failure> {
+    let mut figures = vec![Vec::new(); items];
+    for at in (0..options.rounds).flat_map(|round| (0..items).map(move |turn| (round + turn) % items)) {
+        figures[at].push(measure(at)?);
+    }
+    Ok(figures)
+}
+
+/// The median, with minimum and maximum.
+fn figure(values: impl IntoIterator<Item = f64>, digits: usize) -> String {
+    let text = |Spread { median, least, most }| format!("{median:.digits$} ({least:.digits$} to {most:.digits$})");
+    Spread::of(values).map_or("-".into(), text)
+}
+
+/// The [`figure`] of the ratios within each round.
+fn ratio(above: &[f64], below: &[f64]) -> String {
+    figure(above.iter().zip(below).map(|(above, below)| above / below), 2)
+}
+
+fn label(partitions: u16) -> String {
+    if partitions == UNDIVIDED { "undivided".into() } else { format!("{partitions:9}") }
+}

@@ -1,0 +1,90 @@
+//! The keys and values of these runs. A key begins with the number of its partition, and a value follows from its key.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_engine::kv::op::{Read, ScanAnswer, Txn};
+use quorate_engine::node::Node;
+use quorate_engine::partitions::Layout;
+use quorate_engine::session::Consistency;
+use quorate_engine::{Code, Failure};
+
+use crate::node::runtime;
+
+/// Servers of each partition.
+pub const REPLICAS: usize = 3;
+/// Size of a value.
+pub const VALUE_BYTES: usize = 128;
+/// The kind of keys that are loaded at first.
+pub const LOADED: &str = "loaded";
+/// The kind of keys that clients write once.
+pub const LEDGER: &str = "unique";
+/// Puts in a transaction of [`fill`].
+const PUTS: u64 = 250;
+/// Timeout of a request, and how often it is repeated.
+const PATIENCE: Duration = Duration::from_secs(60);
+const REPETITIONS: usize = 3;
+
+/// A store of so many partitions.
+pub fn layout(partitions: u64) -> Layout {
+    let borders = (2..=partitions).map(|partition| format!("{partition:02}/").into_bytes());
+    Layout { replicas: REPLICAS, borders: borders.collect(), everywhere: Vec::new() }
+}
+
+/// A key of `partition`. Those of one `kind` are in the order of their numbers.
+pub fn key(partition: u16, kind: &str, number: u64) -> Bytes {
+    format!("{partition:02}/{kind}/{number:010}").into()
+}
+
+fn value(key: &[u8]) -> Bytes {
+    key.iter().copied().cycle().take(VALUE_BYTES).collect()
+}
+
+/// Gives `key` its value.
+pub fn put(key: Bytes) -> Txn {
+    Txn::put(key.clone(), value(&key))
+}
+
+/// Writes the loaded keys of `partition` from `from` to before `to`, ascending. Fails as [`Node::write`].
+pub fn fill(node: &Node, partition: u16, from: u64, to: u64) -> Result<(), Failure> {
+    let runtime = runtime()?;
+    for first in (from..to).step_by(PUTS as usize) {
+        let writes = (first..to.min(first + PUTS)).flat_map(|number| put(key(partition, LOADED, number)).writes);
+        let txn = Txn { guards: Vec::new(), writes: writes.collect(), else_writes: Vec::new() };
+        let command = Bytes::from(txn.encode()?);
+        insist(|| runtime.block_on(node.write(command.clone(), PATIENCE)))?;
+    }
+    Ok(())
+}
+
+/// The numbers of the keys of `kind` that have their right value in this node's replica of `partition`. Fails as [`Node::read`].
+pub fn intact(node: &Node, partition: u16, kind: &str) -> Result<Vec<u64>, Failure> {
+    let (runtime, prefix) = (runtime()?, Bytes::from(format!("{partition:02}/{kind}/")));
+    let read = |how, read: Read| insist(|| runtime.block_on(node.read(how, read.encode().into(), PATIENCE)));
+    // Local reads are at least as new as this one.
+    read(Consistency::Linearizable, Read::Get { key: prefix.clone() })?;
+    let (mut numbers, mut after) = (Vec::new(), None);
+    loop {
+        let scan = Read::Scan { prefix: prefix.clone(), after, limit: 0, keys_only: false };
+        let page = ScanAnswer::decode(read(Consistency::Local, scan)?)?;
+        let right = page.entries.iter().filter(|one| one.entry.value == value(&one.key));
+        numbers.extend(right.filter_map(|one| str::from_utf8(&one.key[prefix.len()..]).ok()?.parse::<u64>().ok()));
+        if !page.more {
+            return Ok(numbers);
+        }
+        after = page.entries.last().map(|one| one.key.clone());
+    }
+}
+
+/// Repeats a request that a slow disk may have failed, and says so.
+fn insist(request: impl Fn() -> Result<Bytes, Failure>) -> Result<Bytes, Failure> {
+    for _ in 0..REPETITIONS {
+        match request() {
+            Err(failure) if matches!(failure.code, Code::Timeout | Code::Unavailable) => {
+                eprintln!("A request is repeated: {failure}");
+            }
+            outcome => return outcome,
+        }
+    }
+    request()
+}

@@ -1,0 +1,17 @@
+//! The key-value store in partitions: a large store under faults ([`trial`]), and what partitions cost ([`costs`]).
+//!
+//! Both drive a [`store::Store`], whose processes carry out [`orders`].
+
+mod clients;
+pub mod costs;
+mod history;
+mod keys;
+pub mod orders;
+mod store;
+pub mod trial;
+
+pub use keys::layout;
+
+fn mib(bytes: u64) -> f64 {
+    bytes as f64 / f64::from(1 << 20)
+}

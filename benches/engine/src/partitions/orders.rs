@@ -1,0 +1,127 @@
+//! What a node's process does for these runs.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_engine::Failure;
+use quorate_engine::node::Node;
+use quorate_engine::partitions::PartitionStatus;
+use serde::{Deserialize, Serialize};
+
+use super::clients::Clients;
+use super::keys::{self, LEDGER, LOADED};
+use crate::ask::Answer;
+use crate::load;
+use crate::node::{measured, runtime};
+
+/// Timeout of a move or a removal; the asking process gives up sooner.
+const PATIENCE: Duration = Duration::from_secs(24 * 3_600);
+
+/// A question about partitions.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Order {
+    /// Tell a [`Place`] for each partition.
+    Places,
+    /// Tell the node's metrics.
+    Metrics,
+    /// Write loaded keys to these partitions at the same time.
+    Fill { partitions: Vec<u16>, from: u64, to: u64 },
+    /// Tell how many loaded keys of the partition are intact, and which unique ones.
+    ReadBack(u16),
+    /// Put in a closed loop, to the first partitions in turn.
+    Puts { partitions: u16, writers: usize, seconds: u64 },
+    /// See [`Clients::start`].
+    StartClients { run: u32, partitions: u16 },
+    /// See [`Clients::served`].
+    Served,
+    /// See [`Clients::stop`].
+    StopClients,
+    /// See [`Node::move_partition`].
+    Move(u16, Vec<String>),
+    /// Drain and remove a server.
+    Remove(String),
+}
+
+/// Where a partition is; see [`PartitionStatus`].
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Place {
+    pub number: u16,
+    pub servers: Vec<String>,
+    pub leader: Option<String>,
+    pub keys: u64,
+    moving: Vec<String>,
+    problems: Vec<(String, String)>,
+}
+
+impl Place {
+    fn of(status: PartitionStatus) -> Place {
+        let PartitionStatus { number, servers, leader, keys, joining, leaving, problems, .. } = status;
+        Place { number, servers, leader, keys, moving: [joining, leaving].concat(), problems }
+    }
+
+    /// Whether `name` has a replica.
+    pub fn is_on(&self, name: &str) -> bool {
+        self.servers.iter().any(|server| server == name)
+    }
+
+    /// Whether `name` leads it.
+    pub fn is_led_by(&self, name: &str) -> bool {
+        self.leader.as_deref() == Some(name)
+    }
+
+    /// Whether it has all its replicas, none moves or has a problem, and the first leads.
+    pub fn rests(&self) -> bool {
+        let calm = self.moving.is_empty() && self.problems.is_empty();
+        calm && self.servers.len() == keys::REPLICAS && self.is_led_by(&self.servers[0])
+    }
+}
+
+/// Carries out orders.
+pub struct Orders {
+    dir: PathBuf,
+    clients: Option<Clients>,
+}
+
+impl Orders {
+    /// Histories go into `dir`.
+    pub fn new(dir: PathBuf) -> Orders {
+        Orders { dir, clients: None }
+    }
+
+    /// Carries out `order`. Fails as the node does.
+    pub fn answer(&mut self, node: &Arc<Node>, order: Order) -> Result<Answer, Failure> {
+        match order {
+            Order::Places => Ok(Answer::of(node.partitions().into_iter().map(Place::of).collect::<Vec<_>>())),
+            Order::Metrics => Ok(Answer::of(node.metrics())),
+            Order::Fill { partitions, from, to } => fill(node, &partitions, from, to).map(Answer::of),
+            Order::ReadBack(partition) => {
+                Ok(Answer::of((keys::intact(node, partition, LOADED)?.len(), keys::intact(node, partition, LEDGER)?)))
+            }
+            Order::Puts { partitions, writers, seconds } => {
+                let all = (1..=partitions).cycle().zip(0..load::KEYS as u64);
+                let puts = all.map(|(partition, number)| keys::put(keys::key(partition, LOADED, number)).encode());
+                let commands = puts.map(|put| put.map(Into::into)).collect::<Result<_, _>>()?;
+                measured(load::run(node.clone(), commands, writers, Duration::from_secs(seconds))?)
+            }
+            Order::StartClients { run, partitions } => {
+                self.clients = Some(Clients::start(node, &self.dir, run, partitions)?);
+                Ok(Answer::of(()))
+            }
+            Order::Served => Ok(Answer::of(self.clients.as_ref().map(Clients::served).unwrap_or_default())),
+            Order::StopClients => self.clients.take().map_or(Ok(()), Clients::stop).map(Answer::of),
+            Order::Move(partition, servers) => {
+                runtime()?.block_on(node.move_partition(partition, servers, PATIENCE)).map(|_| Answer::of(()))
+            }
+            Order::Remove(name) => runtime()?.block_on(node.remove_member(&name, PATIENCE)).map(|_| Answer::of(())),
+        }
+    }
+}
+
+fn fill(node: &Node, partitions: &[u16], from: u64, to: u64) -> Result<(), Failure> {
+    std::thread::scope(|scope| {
+        let spawn = |&partition| scope.spawn(move || keys::fill(node, partition, from, to));
+        let threads: Vec<_> = partitions.iter().map(spawn).collect();
+        threads.into_iter().try_for_each(|one| one.join().map_err(|_| Failure::internal("A loader panicked."))?)
+    })
+}

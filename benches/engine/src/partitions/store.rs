@@ -1,0 +1,142 @@
+//! A cluster with a key-value store, as the process that drives it sees it.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use quorate_engine::{Code, Failure};
+use serde::de::DeserializeOwned;
+use tempfile::TempDir;
+
+use super::orders::{Order, Place};
+use crate::ask::{Answer, Question};
+use crate::cluster::{Cluster, Plan};
+use crate::disk;
+use crate::options::{MachineName, Tuning};
+
+/// The number of partitions that stands for a store without any.
+pub const UNDIVIDED: u16 = 0;
+/// Pause between two looks at what is awaited, and between two lines about it.
+const LOOK: Duration = Duration::from_millis(50);
+const PROGRESS: Duration = Duration::from_secs(10);
+
+/// The processes and their data. Its functions fail with `Timeout`, `Io`, or a node's own failure.
+pub struct Store {
+    pub cluster: Cluster,
+    /// After `cluster`, so that the processes end before it is removed.
+    pub dir: TempDir,
+    pub partitions: u16,
+    /// Time limit of each step.
+    pub patience: Duration,
+}
+
+impl Store {
+    /// Starts the nodes `names` in a new directory below `parent`, and waits until they rest. The first leads the cluster.
+    pub fn start(parent: &Path, names: &[&'static str], partitions: u16) -> Result<Store, Failure> {
+        let tuning = Tuning { partitions: (partitions != UNDIVIDED).then_some(partitions.into()), ..Tuning::NONE };
+        let dir = disk::temporary(parent)?;
+        let cluster = Cluster::start(Plan { machine: MachineName::Kv, tuning, ..Plan::default() }, dir.path(), names)?;
+        let mut store = Store { cluster, dir, partitions, patience: Duration::from_secs(180) };
+        store.rest()?;
+        store.cluster.lead()?;
+        store.write_to_all(names[0])?;
+        Ok(store)
+    }
+
+    /// The answer of the node `name` to `order`.
+    pub fn answer(&mut self, name: &str, order: Order) -> Result<Answer, Failure> {
+        self.cluster.ask(name, Question::Partitions(order), self.patience)
+    }
+
+    /// The value in that answer.
+    pub fn ask<T: DeserializeOwned>(&mut self, name: &str, order: Order) -> Result<T, Failure> {
+        self.answer(name, order)?.value()
+    }
+
+    /// Asks the nodes `names` at the same time.
+    pub fn ask_each<T: DeserializeOwned>(
+        &mut self,
+        names: &[impl AsRef<str>],
+        order: impl Fn(&str) -> Order,
+    ) -> Result<Vec<T>, Failure> {
+        let names = || names.iter().map(AsRef::as_ref);
+        names().try_for_each(|name| self.cluster.begin(name, Question::Partitions(order(name))))?;
+        names().map(|name| self.cluster.finish(name, self.patience)?.value()).collect()
+    }
+
+    /// Writes one key to each partition through `name`, all at the same time.
+    pub fn write_to_all(&mut self, name: &str) -> Result<(), Failure> {
+        self.ask(name, Order::Fill { partitions: (1..=self.partitions).collect(), from: 0, to: 1 })
+    }
+
+    /// The sum of the metrics of `name` whose lines begin with `start`.
+    pub fn metric(&mut self, name: &str, start: &str) -> Result<f64, Failure> {
+        let metrics: String = self.ask(name, Order::Metrics)?;
+        let lines = metrics.lines().filter(|line| line.starts_with(start));
+        Ok(lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum())
+    }
+
+    /// Waits as long as `missing` names something, and prints that now and then.
+    pub fn wait(
+        &mut self,
+        mut missing: impl FnMut(&mut Store) -> Result<Option<String>, Failure>,
+    ) -> Result<(), Failure> {
+        let (began, mut told) = (Instant::now(), Instant::now());
+        while let Some(what) = missing(self)? {
+            if began.elapsed() > self.patience {
+                return Err(Failure::new(Code::Timeout, format!("Waited {:?} in vain for {what}.", self.patience)));
+            }
+            if told.elapsed() > PROGRESS {
+                eprintln!("Waiting for {what}.");
+                told = Instant::now();
+            }
+            std::thread::sleep(LOOK);
+        }
+        Ok(())
+    }
+
+    /// Waits until all partitions rest.
+    pub fn rest(&mut self) -> Result<Vec<Place>, Failure> {
+        self.rest_with("rest", |_| true)
+    }
+
+    /// Waits until all partitions rest and `holds`, which `what` names.
+    pub fn rest_with(&mut self, what: &str, holds: impl Fn(&[Place]) -> bool) -> Result<Vec<Place>, Failure> {
+        let (names, mut places) = (self.cluster.names(), Vec::<Place>::new());
+        self.wait(|store| {
+            places = store.ask(names[0], Order::Places)?;
+            let restless = places.iter().find(|place| !place.rests());
+            let done = places.len() == usize::from(store.partitions) && restless.is_none() && holds(&places);
+            let example = restless.map_or(String::new(), |place| format!("; not at rest: {place:?}"));
+            Ok((!done).then(|| format!("{what}: {}{example}", spread(&names, &places))))
+        })?;
+        Ok(places)
+    }
+
+    /// Starts the stopped node `name`. Returns the time until its own group and its `replicas` are open and know a leader.
+    pub fn reopen(&mut self, name: &'static str, replicas: usize) -> Result<Duration, Failure> {
+        let (began, among) = (Instant::now(), [self.cluster.names(), vec![name]].concat());
+        self.cluster.time_to_ready(name, &among, self.patience)?;
+        self.wait(|store| {
+            let open = store.metric(name, "quorate_quorum{group=")? as usize;
+            Ok((open < replicas).then(|| format!("{name} to open {replicas} replicas; it has {open}")))
+        })?;
+        Ok(began.elapsed())
+    }
+
+    /// The directory of a replica on `name`.
+    pub fn replica(&self, name: &str, partition: u16) -> PathBuf {
+        self.dir.path().join(name).join(format!("group-partition-{partition}"))
+    }
+}
+
+/// How many replicas, and how many leaders, each of `names` has.
+pub fn counts(names: &[&str], places: &[Place]) -> [Vec<usize>; 2] {
+    [Place::is_on, Place::is_led_by]
+        .map(|has| names.iter().map(|name| places.iter().filter(|place| has(place, name)).count()).collect())
+}
+
+/// [`counts`] in words.
+pub fn spread(names: &[&str], places: &[Place]) -> String {
+    let [replicas, leaders] = counts(names, places);
+    format!("{} have {replicas:?} replicas and lead {leaders:?}", names.join(", "))
+}
