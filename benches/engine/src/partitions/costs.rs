@@ -129,7 +129,7 @@ fn tell_logs(store: &mut Store, name: &str) -> Result<(), Failure> {
 fn latency(options: &CostOptions) -> Result<(), Failure> {
     println!("latency: the median of one put at a time");
     let mut stores = [start(options, &ALL[..4], 1)?, start(options, &NAMES, UNDIVIDED)?];
-    stores[0].ask::<()>(NAMES[0], Order::Move(1, NAMES.map(String::from).into()))?;
+    stores[0].ask::<()>(NAMES[0], Order::Move(vec![(1, NAMES.map(String::from).into())]))?;
     stores[0].rest()?;
     let ways = [(0, ALL[3], "no replica"), (0, NAMES[1], "a follower"), (1, NAMES[1], "an undivided store's follower")];
     let medians = in_turns(options, ways.len(), |at| {
@@ -146,11 +146,12 @@ fn latency(options: &CostOptions) -> Result<(), Failure> {
 fn failover(options: &CostOptions) -> Result<(), Failure> {
     println!("failover: one of three nodes leads half of {} partitions and is killed", options.partitions);
     let (mut store, [victim, survivor, _]) = (start(options, &NAMES, options.partitions)?, NAMES);
-    for (partition, leader) in (1..=options.partitions).zip([0, 1, 0, 2].into_iter().cycle()) {
+    let moves = (1..=options.partitions).zip([0, 1, 0, 2].into_iter().cycle()).map(|(partition, leader)| {
         let mut servers = NAMES.map(String::from);
         servers.rotate_left(leader);
-        store.ask::<()>(victim, Order::Move(partition, servers.into()))?;
-    }
+        (partition, servers.into())
+    });
+    store.ask::<()>(victim, Order::Move(moves.collect()))?;
     let times = in_turns(options, 1, |_| {
         store.rest()?;
         store.cluster.lead()?;

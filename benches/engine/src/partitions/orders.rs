@@ -37,8 +37,8 @@ pub enum Order {
     Served,
     /// See [`Clients::stop`].
     StopClients,
-    /// See [`Node::move_partition`].
-    Move(u16, Vec<String>),
+    /// Move these partitions at the same time; see [`Node::move_partition`].
+    Move(Vec<(u16, Vec<String>)>),
     /// Drain and remove a server.
     Remove(String),
 }
@@ -94,7 +94,7 @@ impl Orders {
         match order {
             Order::Places => Ok(Answer::of(node.partitions().into_iter().map(Place::of).collect::<Vec<_>>())),
             Order::Metrics => Ok(Answer::of(node.metrics())),
-            Order::Fill { partitions, from, to } => fill(node, &partitions, from, to).map(Answer::of),
+            Order::Fill { partitions, from, to } => at_once(partitions, |one| keys::fill(node, one, from, to)),
             Order::ReadBack(partition) => {
                 Ok(Answer::of((keys::intact(node, partition, LOADED)?.len(), keys::intact(node, partition, LEDGER)?)))
             }
@@ -110,18 +110,19 @@ impl Orders {
             }
             Order::Served => Ok(Answer::of(self.clients.as_ref().map(Clients::served).unwrap_or_default())),
             Order::StopClients => self.clients.take().map_or(Ok(()), Clients::stop).map(Answer::of),
-            Order::Move(partition, servers) => {
-                runtime()?.block_on(node.move_partition(partition, servers, PATIENCE)).map(|_| Answer::of(()))
-            }
+            Order::Move(moves) => at_once(moves, |(partition, servers)| {
+                runtime()?.block_on(node.move_partition(partition, servers, PATIENCE)).map(drop)
+            }),
             Order::Remove(name) => runtime()?.block_on(node.remove_member(&name, PATIENCE)).map(|_| Answer::of(())),
         }
     }
 }
 
-fn fill(node: &Node, partitions: &[u16], from: u64, to: u64) -> Result<(), Failure> {
+/// Works on each of `items` in a thread of its own.
+fn at_once<T: Send>(items: Vec<T>, work: impl Fn(T) -> Result<(), Failure> + Sync) -> Result<Answer, Failure> {
     std::thread::scope(|scope| {
-        let spawn = |&partition| scope.spawn(move || keys::fill(node, partition, from, to));
-        let threads: Vec<_> = partitions.iter().map(spawn).collect();
-        threads.into_iter().try_for_each(|one| one.join().map_err(|_| Failure::internal("A loader panicked."))?)
+        let threads: Vec<_> = items.into_iter().map(|item| scope.spawn(|| work(item))).collect();
+        threads.into_iter().try_for_each(|one| one.join().map_err(|_| Failure::internal("A thread panicked."))?)?;
+        Ok(Answer::of(()))
     })
 }

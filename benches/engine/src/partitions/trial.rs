@@ -42,7 +42,7 @@ struct Trial {
 pub fn run(options: &TrialOptions) -> Result<(), Failure> {
     let (began, between) = (Instant::now(), Duration::from_secs(options.seconds));
     let mut store = Store::start(&options.dir, &ALL[..NODES], options.partitions)?;
-    store.patience += Duration::from_secs(options.keys / 5_000);
+    store.patience += Duration::from_secs(options.keys / 5_000 + 15 * u64::from(options.partitions));
     store.cluster.introduce();
     let each = options.keys.div_ceil(options.partitions.into());
     let mut trial = Trial { store, began, each, between, runs: 0, peaks: BTreeMap::new(), failed: 0 };
@@ -144,12 +144,12 @@ impl Trial {
         let to = ALL.into_iter().find(|name| !place.is_on(name)).unwrap_or_default();
         let from = std::mem::replace(&mut place.servers[REPLICAS - 1], to.into());
         let began = Instant::now();
-        self.store.ask::<()>(to, Order::Move(1, place.servers))?;
+        self.store.ask::<()>(to, Order::Move(vec![(1, place.servers)]))?;
         let (took, keys) = (began.elapsed(), place.keys);
         let (values, disk) = (mib(keys * VALUE_BYTES as u64), mib(disk::taken(&self.store.replica(to, 1))));
         let size = format!("{keys} keys, {values:.1} MiB of values, {disk:.1} MiB on the new disk");
         self.say(format!("Moved partition 1 from {from} to {to} in {took:.1?}: {size}."));
-        self.store.ask(to, Order::Move(1, Vec::new()))
+        self.store.ask(to, Order::Move(vec![(1, Vec::new())]))
     }
 
     fn add(&mut self) -> Result<(), Failure> {
