@@ -1,4 +1,4 @@
-//! The moderate load inside a node's process. At each tick of the machine's clock, a client reads a register, writes it, and puts a
+//! The moderate load inside a node's process. At each tick of the machine's clock, a client reads, writes and reads a register, and puts a
 //! unique key. All nodes choose the same registers at a tick, so their operations overlap.
 
 use std::collections::BTreeSet;
@@ -27,6 +27,8 @@ use crate::node::runtime;
 /// Clients of a node; each has one register in each partition.
 const CLIENTS: u64 = 2;
 const TICK_NS: u64 = 100_000_000;
+/// Clients begin up to this long after a tick, so that some read just after another's write, when a stale answer is likeliest.
+const JITTER_NS: u64 = 30_000_000;
 /// Timeout of a request.
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -82,12 +84,13 @@ impl Shared {
         let (runtime, mut rng) = (runtime()?, Rng::new(now()));
         let partition = |turn: u64| (turn % self.partitions) as u16 + 1;
         while !self.stopped.load(Ordering::Relaxed) {
-            thread::sleep(Duration::from_nanos(TICK_NS - now() % TICK_NS));
+            thread::sleep(Duration::from_nanos(TICK_NS - now() % TICK_NS + rng.below(JITTER_NS)));
             let register = (partition(now() / TICK_NS + client * self.partitions / CLIENTS), client);
             let unique = self.unique.fetch_add(1, Ordering::Relaxed);
             runtime.block_on(async {
                 let seen = self.get(register).await?;
                 self.set(register, seen.filter(|_| rng.chance(70)), unique).await?;
+                self.get(register).await?;
                 self.put_unique(partition(unique.into()), unique.into()).await
             })?;
         }
