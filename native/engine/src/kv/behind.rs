@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
-use super::layers::{Fill, Layer};
+use super::layers::{Fill, GATHERING_MAX, Layer};
 use super::panics::panic_message;
 use super::shared::{Mode, Shared};
 use super::store::Store;
@@ -179,8 +179,9 @@ impl Behind {
         self.shared.visible.read().layers.fill()
     }
 
+    /// Stores that share a node take longer, so that together they sync about as often as one.
     fn gathering(&self) -> Duration {
-        self.shared.visible.read().layers.gathering()
+        (self.shared.visible.read().layers.gathering() * self.shared.shares as u32).min(GATHERING_MAX)
     }
 
     fn run(&self) {

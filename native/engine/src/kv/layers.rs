@@ -29,7 +29,7 @@ const GATHERING: Duration = Duration::from_secs(1);
 /// It collects as long again for each so many writes that it has spared sled, if it has as many keys: a few are cheap to write, ...
 const SPARED_WRITES: u32 = 512;
 /// ... up to this: after a crash, so much of the log is applied again.
-const GATHERING_MAX: Duration = Duration::from_secs(20);
+pub const GATHERING_MAX: Duration = Duration::from_secs(20);
 
 /// The combined changes of consecutive calls: the last value of each key.
 #[derive(Debug, Default)]
