@@ -65,6 +65,22 @@ pub enum Defect {
     TakenStaysReady = 29,
     /// A scan that goes on after a key leaves out the first entry.
     PageSkips = 30,
+    /// The journal is not replayed.
+    JournalNotReplayed = 31,
+    /// A checkpoint does not sync the log files.
+    CheckpointWithoutSync = 32,
+    /// A partition keeps no outcome for a repeated command.
+    OutcomesNotKept = 33,
+    /// A command that is sent to a partition again takes effect again.
+    ExecutedTwice = 34,
+    /// A leaving replica is deleted before the move has ended.
+    LeaverDeletedEarly = 35,
+    /// A partition's leader reads without a barrier.
+    PartitionReadUnconfirmed = 36,
+    /// A local read goes back behind what its node has shown.
+    LocalReadGoesBack = 37,
+    /// A watch of a partition skips a revision.
+    WatchAfarSkips = 38,
 }
 
 #[cfg(feature = "planted")]

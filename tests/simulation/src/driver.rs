@@ -11,6 +11,8 @@ use crate::agenda::Agenda;
 use crate::beside::Beside;
 use crate::clients::{Clients, Counts};
 use crate::disk::Harm;
+use crate::divided::Replicas;
+use crate::divided::users::Users;
 use crate::host::Host;
 use crate::invariants::Violation;
 use crate::invariants::answered_once::Ticket;
@@ -71,6 +73,8 @@ pub struct Run<'a> {
     pub(crate) clients: Clients,
     pub(crate) owners: Owners,
     pub(crate) besides: Vec<Beside>,
+    pub(crate) users: Users<'a>,
+    pub(crate) replicas: Replicas,
     pub(crate) agenda: Agenda,
     pub(crate) progress: Progress,
     pub(crate) rng: Rng,
@@ -105,6 +109,8 @@ impl<'a> Run<'a> {
             now: 0,
             hosts,
             network,
+            users: Users::new(plan, shared.clone()),
+            replicas: Replicas::default(),
             shared,
             clients: Clients::new(plan),
             owners: Owners::new(plan),
@@ -149,6 +155,7 @@ impl<'a> Run<'a> {
             let index = (first + place) % self.hosts.len();
             if busy {
                 self.clients.act(self.now, &self.hosts[index], &self.shared);
+                self.users.act(self.now, ms, &self.hosts[index]);
                 self.owners.act(self.now, &self.hosts[index], &self.shared);
                 self.besides.iter_mut().for_each(|group| group.act(self.now, &self.hosts[index]));
             }
@@ -168,7 +175,9 @@ impl<'a> Run<'a> {
         }
         self.look(deep);
         self.look_at_damaged();
+        self.look_at_replicas();
         if deep {
+            self.look_for_refusals();
             for host in self.agenda.damaged.keys().copied().collect::<Vec<_>>() {
                 self.begin_anew(host)?;
             }
@@ -271,9 +280,11 @@ impl<'a> Run<'a> {
             self.close_all();
         }
         let mut report = std::mem::take(&mut self.report);
+        report.too_hard = self.clients.judge(&mut self.shared.lock());
+        report.counts = self.clients.counts;
+        self.users.finish(&mut report);
         {
             let mut world = self.shared.lock();
-            report.too_hard = self.clients.judge(&mut world);
             report.violation = world.judge.verdict().cloned();
             report.elections = world.judge.leaders.count();
             report.installed = world.installed;
@@ -284,7 +295,6 @@ impl<'a> Run<'a> {
             }
             report.log = world.take_log();
         }
-        report.counts = self.clients.counts;
         for group in &mut self.besides {
             let (violation, too_hard, acknowledged, log) = group.finish();
             report.too_hard += too_hard;

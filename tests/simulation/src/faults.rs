@@ -178,12 +178,15 @@ impl Run<'_> {
     /// Whether a disk may be lost now: only if no other is lost, and no removal of a member was ever requested. Such a change
     /// may still take effect, and the rest would be no majority.
     fn may_lose(&self, host: usize) -> bool {
-        self.agenda.wiped.is_none() && self.agenda.taken_out.is_empty() && self.agenda.present.contains(&host)
+        self.agenda.wiped.is_none()
+            && self.agenda.taken_out.is_empty()
+            && self.agenda.present.contains(&host)
+            && self.partitions_are_whole()
     }
 
     fn who(&self, who: Who) -> usize {
         let up: Vec<usize> = (0..self.hosts.len()).filter(|host| self.hosts[*host].is_up()).collect();
-        let leader = self.agenda.leader().filter(|leader| up.contains(leader));
+        let leader = self.partition_leader().or(self.agenda.leader()).filter(|leader| up.contains(leader));
         let pick = |all: Vec<usize>, number: u64| match all.is_empty() {
             true => (number % self.plan.founders as u64) as usize,
             false => all[(number % all.len() as u64) as usize],
@@ -269,6 +272,7 @@ impl Run<'_> {
                 self.empty(host, down_ms)?;
             }
             Kind::Damage { who, down_ms, place } => return self.damage(self.who(who), down_ms, place),
+            Kind::Move { via, choice } => return Ok(self.move_some(self.who(via), choice)),
             Kind::Ambush { ms } => self.agenda.ambush = Some(ms),
             Kind::Grow { host } => {
                 self.start(host)?;
@@ -440,7 +444,13 @@ impl Run<'_> {
         self.ask(via, "readmitted", |life| life.node.add_member(&name, &address, true, limit));
     }
 
-    fn ask(&self, via: usize, what: &'static str, ask: impl FnOnce(&Life) -> BoxFuture<'static, Outcome>) -> bool {
+    /// Has the node of `via` do something, and notes the outcome. False if it is down.
+    pub(crate) fn ask(
+        &self,
+        via: usize,
+        what: &'static str,
+        ask: impl FnOnce(&Life) -> BoxFuture<'static, Outcome>,
+    ) -> bool {
         let Some(asked) = self.hosts[via].with(ask) else { return false };
         let shared = self.shared.clone();
         self.hosts[via].spawn(async move {

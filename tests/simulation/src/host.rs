@@ -404,6 +404,10 @@ fn config(plan: &Plan, index: usize, directory: &Path) -> NodeConfig {
     if let Some(hosting) = &plan.hosting {
         config.snapshot_timeout_ms = hosting.timeout_ms;
     }
+    if let Some(division) = &plan.division {
+        config.partitions = Some(division.layout());
+        config.replace_after_ms = division.replace_after_ms;
+    }
     config.join_only = index >= plan.founders;
     config.insecure = true;
     config

@@ -12,6 +12,7 @@ pub mod clients;
 pub mod command;
 pub mod damage;
 pub mod disk;
+pub mod divided;
 pub mod driver;
 mod faults;
 pub mod host;

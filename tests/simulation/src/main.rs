@@ -5,7 +5,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use quorate_simulation::mutants::Mutant;
-use quorate_simulation::plan::{Focus, Plan};
+use quorate_simulation::plan::{DIVIDED, Focus, Plan};
 use quorate_simulation::runner::{self, Order};
 use quorate_simulation::{mutants, shrink, tally};
 
@@ -17,8 +17,8 @@ const CONTROL: u64 = 20;
 const TAIL: usize = 60;
 
 const USAGE: &str = "\
-simulation run [--seeds N] [--from S] [--threads T] [--seconds LIMIT] [--go-on]
-    runs N seeds from S on and stops at the first failure, or continues with --go-on
+simulation run [--seeds N] [--from S] [--threads T] [--seconds LIMIT] [--go-on] [--partitions]
+    runs N seeds from S on and stops at the first failure, or continues with --go-on; --partitions counts among the seeds that have them
 simulation seed N [--log] [--shrink]
     runs one seed; --log shows its events, --shrink looks for the shortest plan that still fails
 simulation mutants [--only N] [--from N] [--seeds MAX] [--threads T] [--seconds LIMIT]
@@ -57,8 +57,9 @@ fn flag(arguments: &[String], name: &str) -> bool {
 }
 
 fn run(arguments: &[String]) -> io::Result<bool> {
+    let before = if flag(arguments, "--partitions") { DIVIDED.start - 1 } else { 0 };
     let order = Order {
-        from: number(arguments, "--from")?.unwrap_or(1),
+        from: before + number(arguments, "--from")?.unwrap_or(1),
         seeds: number(arguments, "--seeds")?.unwrap_or(1_000),
         threads: number(arguments, "--threads")?.unwrap_or(2) as usize,
         limit: number(arguments, "--seconds")?.map(Duration::from_secs),

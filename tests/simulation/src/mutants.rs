@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::plan::{Focus, Plan};
+use crate::plan::{DIVIDED, Focus, Plan};
 #[cfg(feature = "planted")]
 use crate::runner;
 
@@ -18,7 +18,7 @@ pub struct Mutant {
 }
 
 /// All defects. Two in five ordinary seeds have a focus, too, so they would find the same defects.
-pub const ALL: [Mutant; 30] = [
+pub const ALL: [Mutant; 38] = [
     Mutant { number: 1, name: "write acknowledged before it is synced", focus: Focus::PowerCuts },
     Mutant { number: 2, name: "vote not durable", focus: Focus::Elections },
     Mutant { number: 3, name: "vote and append are reordered", focus: Focus::Elections },
@@ -49,6 +49,18 @@ pub const ALL: [Mutant; 30] = [
     Mutant { number: 28, name: "progress between two changes of one transaction", focus: Focus::Lives },
     Mutant { number: 29, name: "a job that was taken still waits", focus: Focus::Lives },
     Mutant { number: 30, name: "a page leaves out its first entry", focus: Focus::Lives },
+    Mutant { number: 31, name: "the journal is not replayed", focus: Focus::Partitions },
+    Mutant { number: 32, name: "a checkpoint does not sync the log files", focus: Focus::Partitions },
+    Mutant { number: 33, name: "a partition keeps no outcome for a repeated command", focus: Focus::Partitions },
+    Mutant {
+        number: 34,
+        name: "a command that is sent to a partition again takes effect again",
+        focus: Focus::Partitions,
+    },
+    Mutant { number: 35, name: "a leaving replica is deleted before the move has ended", focus: Focus::Partitions },
+    Mutant { number: 36, name: "a partition's leader reads without a barrier", focus: Focus::Partitions },
+    Mutant { number: 37, name: "a local read goes back behind what its node has shown", focus: Focus::Partitions },
+    Mutant { number: 38, name: "a watch of a partition skips a revision", focus: Focus::Partitions },
 ];
 
 /// How a defect was found.
@@ -62,8 +74,11 @@ pub struct Caught {
     pub violation: String,
 }
 
-/// The plan of `seed` for finding `mutant`. Every second one is an ordinary plan.
+/// The plan of `seed` for finding `mutant`. Every second one is an ordinary plan; with partitions, all are.
 pub fn plan(mutant: &Mutant, seed: u64) -> Plan {
+    if mutant.focus == Focus::Partitions {
+        return Plan::new(DIVIDED.start - 1 + seed);
+    }
     if seed.is_multiple_of(2) { Plan::new(seed) } else { Plan::focused(seed, mutant.focus) }
 }
 
@@ -121,7 +136,7 @@ mod tests {
 
     #[test]
     fn every_number_is_there_once() {
-        assert!(ALL.iter().map(|mutant| mutant.number).eq(1..=30));
+        assert!(ALL.iter().map(|mutant| mutant.number).eq(1..=38));
         assert_eq!(plan(&ALL[0], 2), Plan::new(2));
         assert_ne!(plan(&ALL[0], 3), Plan::new(3));
     }

@@ -19,6 +19,11 @@ const HELP_MS: u64 = 8_000;
 /// Interval between attempts to add a removed host again, in ms.
 const READMIT_MS: u64 = 2_000;
 
+/// Whether `problem` is that of a node that does not trust its files.
+pub(crate) fn is_refusal(problem: &str) -> bool {
+    ["is damaged", "start the node empty", "Empty the"].iter().any(|said| problem.contains(said))
+}
+
 impl Run<'_> {
     /// Ends all faults and waits until every node has made progress.
     pub(crate) fn recover(&mut self) -> std::io::Result<()> {
@@ -44,6 +49,7 @@ impl Run<'_> {
             let holds = self.progress.judge(self.now).and_then(|()| self.judge_lag(&hosts, until));
             self.shared.lock().judge.note(holds);
         }
+        self.settle_partitions()?;
         self.read_everything(&hosts)?;
         self.judge_end(&hosts);
         Ok(())
@@ -132,10 +138,7 @@ impl Run<'_> {
 
     /// Wipes a running node that refuses its log, and returns whether it did. Its data must have been damaged.
     pub(crate) fn begin_anew(&mut self, host: usize) -> std::io::Result<bool> {
-        let refuses = |problem: &String| {
-            ["is damaged", "start the node empty", "Empty the"].iter().any(|said| problem.contains(said))
-        };
-        let Some(problem) = self.problem(host).filter(refuses) else { return Ok(false) };
+        let Some(problem) = self.problem(host).filter(|problem| is_refusal(problem)) else { return Ok(false) };
         self.shared.lock().note(format_args!("n{host}"), format_args!("refuses: {problem}"));
         self.close(host);
         self.refused(host, &Failure::new(Code::Corrupt, problem))?;

@@ -13,6 +13,7 @@ use super::op::Event;
 use super::reader::KvReader;
 use crate::error::Failure;
 use crate::limits::{FRAME_BYTES_MAX, SCAN_BYTES_MAX};
+use crate::planted::{self, Defect};
 
 /// Changes that are taken from the history at once.
 const CHUNK: usize = 512;
@@ -122,7 +123,7 @@ impl Afar {
         let mut concerned = BTreeSet::new();
         events.iter().for_each(|event| self.deliver_one(event, covered, &mut concerned));
         for (id, watch) in self.watches.range_mut(..=covered).filter(|(_, watch)| watch.from <= changes.upto) {
-            watch.from = changes.upto + 1;
+            watch.from = changes.upto + 1 + u64::from(planted::is(Defect::WatchAfarSkips));
             let due = self.past.remove(id) || concerned.contains(id);
             if due && !self.owing.contains(id) && !watch.complete(changes.upto) {
                 self.owing.insert(*id);

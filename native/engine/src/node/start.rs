@@ -33,7 +33,7 @@ use crate::node::tasks::asking;
 use crate::node::tasks::reads;
 use crate::node::tasks::rebuild;
 use crate::node::tasks::upkeep;
-use crate::partitions::PartitionStatus;
+use crate::partitions::{PartitionStatus, group_name};
 use crate::session::{Consistency, Polled};
 use crate::surroundings::{Surroundings, is_inline};
 
@@ -417,6 +417,11 @@ impl Node {
     /// The consensus state: term, vote, positions, members.
     pub fn inspect(&self) -> Inspection {
         inspect::inspect(&self.core)
+    }
+
+    /// [`Node::inspect`] for this node's replica of partition `number`, if one runs.
+    pub fn inspect_partition(&self, number: u16) -> Option<Inspection> {
+        self.core.groups.get(&group_name(number)).map(|replica| inspect::inspect(&replica))
     }
 
     /// The entries of the log from index `first` to `last`, as far as it holds them, whether committed or not. Blocks for as

@@ -96,7 +96,9 @@ impl State {
             Err(_) => None,
         };
         fs::rename(from, to)?;
-        self.ids.remove(from);
+        // What is in a renamed directory counts as durable: the engine renames one only to be rid of it.
+        self.ids.retain(|path, _| !path.starts_with(from));
+        self.directories.retain(|dir, _| !dir.starts_with(from));
         self.ids.insert(to.to_path_buf(), id);
         let change = Change::Renamed { from: from.to_path_buf(), to: to.to_path_buf(), file: id, replaced };
         self.note(to, change);

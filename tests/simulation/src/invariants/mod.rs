@@ -3,6 +3,7 @@
 pub mod acknowledged;
 pub mod answered_once;
 pub mod completeness;
+pub mod counted;
 pub mod jobs;
 pub mod linearizable;
 pub mod lists;
@@ -16,6 +17,7 @@ pub mod readers;
 pub mod same_everywhere;
 pub mod seen_together;
 pub mod takes_effect_once;
+pub mod unbroken;
 
 use std::fmt;
 

@@ -27,6 +27,8 @@ pub enum Focus {
     Damage,
     /// Leaders that change while much in the key-value store ends by itself.
     Lives,
+    /// A store in partitions that move, under the faults of any other focus.
+    Partitions,
 }
 
 impl Focus {
@@ -45,7 +47,7 @@ impl Focus {
 
     /// All of them.
     pub fn all() -> impl Iterator<Item = Focus> {
-        Focus::FAULTS.into_iter().chain([Focus::Lives])
+        Focus::FAULTS.into_iter().chain([Focus::Lives, Focus::Partitions])
     }
 
     /// The numbers of its faults in `kind`.
@@ -61,6 +63,7 @@ impl Focus {
             Focus::Disks => &[1, 11, 12, 13, 13, 14, 15, 11],
             Focus::Damage => &[1, 2, 24, 24, 23],
             Focus::Lives => &[0, 5, 6, 18, 18, 19, 23, 30, 30, 30, 30],
+            Focus::Partitions => &[2, 21],
         }
     }
 
@@ -84,6 +87,7 @@ impl Focus {
                 plan.weather.jitter_ms = rng.below(4);
                 plan.leased = *rng.pick(&[0, 10, 30]).unwrap_or(&10);
             }
+            Focus::Partitions => {}
             Focus::Disks => plan.padding = 2_000,
             Focus::Lives => {
                 plan.duration_ms += 4_000;

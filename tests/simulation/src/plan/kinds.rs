@@ -86,6 +86,8 @@ pub enum Kind {
     Remove { who: Who, ms: u64 },
     /// A disk is wiped.
     Wipe { who: Who, down_ms: u64 },
+    /// A partition of the store is moved by hand; `choice` says which, and where to.
+    Move { via: Who, choice: u64 },
     /// A new host joins.
     Grow { host: usize },
     /// The next winner of an election is cut off immediately, and all its voters lose power.
@@ -142,6 +144,7 @@ impl Kind {
             Kind::Remove { .. } => "member removed",
             Kind::Wipe { .. } => "disk wiped",
             Kind::Grow { .. } => "member added",
+            Kind::Move { .. } => "move requested",
             Kind::Ambush { .. } => "power cut of all voters",
             Kind::Damage { .. } => "log damaged",
         }

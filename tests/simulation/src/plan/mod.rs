@@ -1,6 +1,7 @@
 //! The plan of a run, drawn from a seed: the cluster, its clients, and the faults with their times. A plan is data, so a
 //! failing one can be shortened.
 
+mod divided;
 mod draw;
 mod focus;
 mod kinds;
@@ -10,10 +11,12 @@ use std::fmt;
 use quorate_linear::rng::Rng;
 
 use crate::chance::Slow;
+use crate::divided::Division;
 use crate::network::Weather;
 use crate::process::Hosting;
 use crate::store;
 
+pub use divided::DIVIDED;
 pub use focus::Focus;
 pub use kinds::{Fault, Kind, Shape, Who};
 
@@ -43,6 +46,8 @@ pub struct Plan {
     pub hosting: Option<Hosting>,
     /// The settings of the key-value store, if the nodes have it.
     pub store: Option<store::Shape>,
+    /// The partitions of the store, if it has any.
+    pub division: Option<Division>,
     /// Named groups beside the nodes.
     pub groups: usize,
     /// Interval of heartbeats, in ms.
@@ -93,8 +98,16 @@ impl Plan {
         }
     }
 
+    /// The numbers of the partitions.
+    pub fn partitions(&self) -> std::ops::RangeInclusive<u16> {
+        1..=self.division.map_or(0, |division| division.partitions)
+    }
+
     /// The plan of a seed.
     pub fn new(seed: u64) -> Plan {
+        if DIVIDED.contains(&seed) {
+            return divided::plan(seed);
+        }
         let rng = &mut Rng::new(seed).split(7);
         let focus = if rng.chance(60) { None } else { rng.pick(&Focus::FAULTS).copied() };
         // Drawn separately, too.
@@ -104,6 +117,9 @@ impl Plan {
 
     /// The plan of a seed with a focus.
     pub fn focused(seed: u64, focus: Focus) -> Plan {
+        if focus == Focus::Partitions {
+            return divided::plan(seed);
+        }
         Plan::build(seed, Some(focus), &mut Rng::new(seed).split(8))
     }
 
@@ -116,6 +132,7 @@ impl Plan {
             datagrams: false,
             hosting: None,
             store: None,
+            division: None,
             groups: 0,
             heartbeat_ms: 50,
             election_ms: 300,
@@ -159,6 +176,7 @@ impl Plan {
             datagrams: rng.chance(25),
             hosting,
             store: store.filter(|_| hosting.is_none()),
+            division: None,
             groups: draw::groups(&mut Rng::new(seed).split(14)),
             heartbeat_ms,
             election_ms: heartbeat_ms * rng.range(3, 8),
@@ -209,6 +227,9 @@ impl fmt::Display for Plan {
         }
         if let Some(store) = &self.store {
             writeln!(f, "  key-value store: {store:?}")?;
+        }
+        if let Some(division) = &self.division {
+            writeln!(f, "  {division:?}")?;
         }
         if self.groups > 0 {
             writeln!(f, "  {} groups beside the nodes", self.groups)?;

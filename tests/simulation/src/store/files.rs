@@ -6,8 +6,14 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-fn directory(data: &Path) -> PathBuf {
-    data.join("group-0/state")
+use quorate_engine::partitions::group_name;
+
+use crate::divided::PARTITIONS_MAX;
+
+/// Where the node's own store is, and those of its replicas may be.
+fn directories(data: &Path) -> impl Iterator<Item = PathBuf> {
+    let replicas = (1..=PARTITIONS_MAX).map(|number| data.join(format!("group-{}", group_name(number))));
+    replicas.chain([data.to_owned()]).map(|data| data.join("group-0/state"))
 }
 
 fn unless_absent(removed: io::Result<()>) -> io::Result<()> {
@@ -16,10 +22,10 @@ fn unless_absent(removed: io::Result<()>) -> io::Result<()> {
 
 /// A killed process has not sealed its store. Fails as the file system does.
 pub fn unseal(data: &Path) -> io::Result<()> {
-    unless_absent(fs::remove_file(directory(data).join("sealed")))
+    directories(data).try_for_each(|state| unless_absent(fs::remove_file(state.join("sealed"))))
 }
 
 /// The power cut damaged the store, so that the engine would start with an empty one. Fails as the file system does.
 pub fn lose(data: &Path) -> io::Result<()> {
-    unless_absent(fs::remove_dir_all(directory(data)))
+    directories(data).try_for_each(|state| unless_absent(fs::remove_dir_all(state)))
 }

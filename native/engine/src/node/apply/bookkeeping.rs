@@ -151,7 +151,9 @@ impl Books {
             return verdict;
         }
         let mut verdict = self.sessions.admit(&command.id, command.low_water);
-        if planted::is(Defect::RetryAppliedTwice) && verdict == Verdict::Repeated {
+        let again =
+            planted::is(Defect::RetryAppliedTwice) || planted::is(Defect::ExecutedTwice) && !self.is_member(node);
+        if again && verdict == Verdict::Repeated {
             verdict = Verdict::New;
         }
         self.touch(command.id.node);

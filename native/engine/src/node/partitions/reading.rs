@@ -17,6 +17,7 @@ use crate::node::state::links::{Link, Links};
 use crate::node::state::messages::decode;
 use crate::node::tasks::serving::{self, Reading, Request};
 use crate::partitions::{EVERYWHERE, end_of};
+use crate::planted::{self, Defect};
 use crate::session::Consistency;
 
 /// One request of a caller.
@@ -135,7 +136,7 @@ impl Asking<'_> {
     pub async fn ask(&self, owner: u16, read: &Read) -> Result<Answer, Failure> {
         let me = &self.core.config.name;
         let Some(link) = self.links.to(owner) else { return self.ask_at(me, owner, self.reading(read, 0, None)).await };
-        let least = link.shown.load(Ordering::Acquire);
+        let least = if planted::is(Defect::LocalReadGoesBack) { 0 } else { link.shown.load(Ordering::Acquire) };
         if self.consistency == Consistency::Local && self.is_here(owner) {
             match self.ask_at(me, owner, self.reading(read, least, None)).await {
                 Ok(answer) => return answer.revision().map(|revision| link.show(revision)).map(|()| answer),

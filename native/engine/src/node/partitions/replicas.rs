@@ -23,6 +23,7 @@ use crate::node::state::problems::Problem;
 use crate::node::tasks::serving::Request;
 use crate::partitions::group_name;
 use crate::partitions::map::Partition;
+use crate::planted::{self, Defect};
 use crate::runtime::durable::blocking;
 
 /// Nobody submits to a replica by ticket, and its leader is asked for.
@@ -69,6 +70,9 @@ impl Keeper<'_> {
         let Some(partition) = map.partition(self.number) else { return Ok(()) };
         if !partition.is_held_by(&core.config.name) {
             return self.leave().await;
+        }
+        if planted::is(Defect::LeaverDeletedEarly) && !partition.is_on(&core.config.name) {
+            return self.delete().await;
         }
         self.may_exist = true;
         let running = match core.groups.get(&self.name) {

@@ -133,7 +133,9 @@ pub async fn read_index(core: &Arc<Core>, policy: ReadPolicy) -> Result<u64, Fai
 /// On the leader: confirms its leadership and gives the log index to wait for.
 pub async fn confirm(core: &Arc<Core>, policy: ReadPolicy) -> Result<u64, Failure> {
     let lease = policy == ReadPolicy::LeaseRead;
-    if (lease && planted::is(Defect::LeaseAfterPause)) || planted::is(Defect::StaleRead) {
+    let stale =
+        planted::is(Defect::StaleRead) || planted::is(Defect::PartitionReadUnconfirmed) && core.config.is_partition();
+    if (lease && planted::is(Defect::LeaseAfterPause)) || stale {
         return Ok(core.applier.progress.borrow().next_log_index.saturating_sub(1));
     }
     match if lease { rounds::leased(core).await } else { None } {

@@ -16,6 +16,7 @@ use crate::kv::afar::Wanted;
 use crate::limits::BATCH_COMMANDS_MAX;
 use crate::machine::Outcome;
 use crate::node::core::Core;
+use crate::node::state::kept;
 use crate::node::state::links::Report;
 use crate::node::state::messages::{decode, encode};
 use crate::node::state::pending::Reply;
@@ -24,6 +25,7 @@ use crate::node::state::requests::Effect;
 use crate::node::tasks::reads;
 use crate::partitions::group_name;
 use crate::partitions::map::{CONTROL_NODE, Control};
+use crate::planted::{self, Defect};
 use crate::session::Consistency;
 use crate::surroundings::wall_ms;
 
@@ -122,7 +124,10 @@ async fn execute(replica: &Core, batch: Batch) -> Result<Vec<Executed>, Failure>
         return Err(Failure::new(Code::Unavailable, "The partition does not know this server as a member yet."));
     }
     let mut decided = replica.applier.kept.answers(&ids);
-    if decided.is_none() {
+    if planted::is(Defect::OutcomesNotKept) {
+        decided.iter_mut().for_each(|all| all.fill(kept::unknown()));
+    }
+    if decided.is_none() || planted::is(Defect::ExecutedTwice) {
         let committed = replica.forwarded.push(commands)?;
         replica.pending.wake.notify_one();
         committed.await.map_err(|_| Failure::not_leader())??;

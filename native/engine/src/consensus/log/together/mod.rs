@@ -27,6 +27,7 @@ use super::state::corrupt;
 use crate::datadir;
 use crate::disk::{Disk, DiskFile, Open, write_all_at};
 use crate::error::Failure;
+use crate::planted::{self, Defect};
 use crate::surroundings::random_u64;
 
 /// The journal's name in the node's data directory.
@@ -103,7 +104,7 @@ impl Together {
         }
         let path = self.dir.join(NAME);
         let failed = |error| Failure::io(format!("Opening {}", path.display()), &error);
-        if let Some(contents) = read(&self.dir)? {
+        if let Some(contents) = read(&self.dir)?.filter(|_| !planted::is(Defect::JournalNotReplayed)) {
             self.replay(&contents).map_err(failed)?;
         }
         let generation = random_u64()?;
@@ -171,7 +172,9 @@ impl Together {
     }
 
     fn checkpoint(&self, journal: &mut Journal) -> io::Result<()> {
-        journal.covered.values().try_for_each(|file| file.sync())?;
+        if !planted::is(Defect::CheckpointWithoutSync) {
+            journal.covered.values().try_for_each(|file| file.sync())?;
+        }
         journal.generation = journal.generation.wrapping_add(1);
         journal.write(0, &format::header(journal.generation, self.bytes))?;
         journal.covered.clear();

@@ -1,0 +1,98 @@
+//! Looks at the groups of the partitions, and asks for moves.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_engine::node::{Inspection, Role};
+use quorate_linear::rng::Rng;
+
+use crate::driver::Run;
+use crate::invariants::Violation;
+use crate::invariants::one_leader::OneLeader;
+
+/// How long a caller waits for a move.
+const MOVE: Duration = Duration::from_secs(5);
+
+/// What was seen of the replicas.
+#[derive(Default)]
+pub struct Replicas {
+    /// By the id of the group.
+    leaders: BTreeMap<Option<[u8; 16]>, OneLeader>,
+    /// What the event log says last about each partition on each host.
+    noted: BTreeMap<(u16, usize), (u64, Role, u64, Option<u64>)>,
+}
+
+impl Run<'_> {
+    /// The running replicas of `partition`, by host.
+    pub(super) fn replicas_of(&self, partition: u16) -> BTreeMap<usize, Inspection> {
+        let seen = self.hosts.iter().map(|host| host.with(|life| life.node.inspect_partition(partition)).flatten());
+        seen.enumerate().filter_map(|(host, seen)| Some((host, seen?))).collect()
+    }
+
+    /// Checks the leaders, and notes what has changed.
+    pub(crate) fn look_at_replicas(&mut self) {
+        for partition in self.plan.partitions() {
+            for (host, seen) in self.replicas_of(partition) {
+                self.users.ledgers[&partition].lock().may_forget |= seen.snapshot.is_some() || seen.incarnation > 1;
+                let mut world = self.shared.lock();
+                if seen.role == Role::Leader && seen.voted_for == Some(seen.node) {
+                    world
+                        .judge
+                        .note(self.replicas.leaders.entry(seen.cluster).or_default().leads(seen.term, seen.node));
+                }
+                let state = (seen.node, seen.role, seen.term, seen.membership.map(|id| id.index));
+                if self.replicas.noted.insert((partition, host), state) != Some(state) {
+                    let members: Vec<_> = seen.members.iter().map(|(_, one, votes)| (&one.name, votes)).collect();
+                    let (id, role, term) = (seen.node, seen.role.name(), seen.term);
+                    let what = format!("p{partition} as {id:x} is {role} in term {term} of {members:?}");
+                    world.note(format_args!("n{host}"), what);
+                }
+            }
+        }
+    }
+
+    /// No fault damages the files of a replica. The engine would copy it anew, which hides the defect.
+    pub(crate) fn look_for_refusals(&self) {
+        let partitions = self.hosts.iter().filter_map(|host| host.with(|life| life.node.partitions())).flatten();
+        for (server, problem) in partitions.flat_map(|partition| partition.problems) {
+            if crate::recovery::is_refusal(&problem) {
+                let what = format!("a replica on {server} refuses undamaged data: {problem}");
+                self.shared.lock().judge.note(Err(Violation::new("progress", what)));
+            }
+        }
+    }
+
+    /// The leader that a fault hits now: that of each partition in turn, and `None` for that of the nodes' own group.
+    pub(crate) fn partition_leader(&self) -> Option<usize> {
+        let partition = self.now % (u64::from(self.plan.division?.partitions) + 1);
+        let leading = self.replicas_of(partition as u16).into_iter().filter(|(_, seen)| seen.role == Role::Leader);
+        leading.max_by_key(|(_, seen)| seen.term).map(|(host, _)| host)
+    }
+
+    /// Whether every partition survives the loss of a disk: it has three voters or more, who all run and agree that they are.
+    pub(crate) fn partitions_are_whole(&self) -> bool {
+        self.plan.partitions().all(|partition| {
+            let all = self.replicas_of(partition);
+            let Some(newest) = all.values().max_by_key(|seen| seen.membership) else { return false };
+            let agrees = |id: u64| all.values().any(|seen| seen.node == id && seen.committed >= newest.membership);
+            let mut voters = newest.members.iter().filter(|(_, _, votes)| *votes);
+            self.plan.division.is_some_and(|division| division.replicas >= 3)
+                && voters.clone().count() >= 3
+                && voters.all(|(id, _, _)| agrees(*id))
+        })
+    }
+
+    /// Asks `via` for the move that `choice` stands for. False if it is down.
+    pub(crate) fn move_some(&self, via: usize, choice: u64) -> bool {
+        let (Some(division), mut rng) = (self.plan.division, Rng::new(choice)) else { return false };
+        let mut servers: Vec<String> = self.agenda.present.iter().map(|host| self.plan.name(*host)).collect();
+        servers.sort_by_cached_key(|_| rng.next_u64());
+        servers.truncate(if rng.chance(15) { 0 } else { division.replicas });
+        self.move_to(via, 1 + rng.below(division.partitions.into()) as u16, servers)
+    }
+
+    pub(super) fn move_to(&self, via: usize, partition: u16, servers: Vec<String>) -> bool {
+        self.shared.lock().note(format_args!("n{via}"), format_args!("moves p{partition} to {servers:?}"));
+        self.ask(via, "moved", |life| life.node.move_partition(partition, servers, MOVE))
+    }
+}
