@@ -8,8 +8,8 @@ deps:    ## check for Leiningen, ring, a C compiler and curl; install missing pa
 	@dev/deps.sh
 build: deps    ## build the native library and the Java classes
 	@lein do native-library, javac
-servers: deps    ## build everything that `lein ring server` needs
-	@lein native-library & nice lein with-profile +compiled compiled-classes; classes=$$?; wait $$! && exit $$classes
+servers:    ## build everything that `lein ring server` needs
+	@dev/build-servers.sh
 test:    ## run all tests; the last line counts passed and failed ones
 	@dev/deps.sh tests
 	@dev/test.sh
@@ -48,8 +48,8 @@ verify-data:    ## check the data directory of a stopped node: DIR=
 	@cargo run --quiet --locked --release -p quorate-cli -- verify "$(DIR)"
 
 CRASH = cargo build --locked --profile checks -p quorate-crash && target/checks/crash
-powercut:    ## cut the power of real disks under load (root): CYCLES=100 LEVEL=1 or 2, SEED=
-	@$(CRASH) powercut --cycles $(or $(CYCLES),100) --level $(or $(LEVEL),1) $(if $(SEED),--seed $(SEED))
+powercut:    ## cut the power of real disks under load (root): CYCLES=100 LEVEL=1 or 2, PARTITIONS=0 SEED=
+	@$(CRASH) powercut --cycles $(or $(CYCLES),100) --level $(or $(LEVEL),1) --partitions $(or $(PARTITIONS),0) $(if $(SEED),--seed $(SEED))
 fuzz:    ## feed malformed input to everything that parses bytes: SECONDS=60 for each parser, SEED=
 	@QUORATE_FUZZ_SECONDS=$(or $(SECONDS),60) $(if $(SEED),QUORATE_FUZZ_SEED=$(SEED)) cargo test --locked --profile checks \
 	  -p quorate-engine -p quorate-bridge --lib --test fuzz -- fuzz --show-output

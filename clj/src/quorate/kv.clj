@@ -12,6 +12,8 @@
   - **Consistency** of reads, `:consistency` in the options: `:linearizable` (default; sees every write that was acknowledged
     before, on any node; costs a message to the leader), `:lease` (asks only the leader; relies on clocks that do not drift
     apart by more than the lease's margin), `:local` (the data that this node has applied, which may be stale).
+  - **Partitions**: with `:replicas` or `:split-at` in the configuration, each range of keys has its own log and its own revisions, on some of the
+    servers. A transaction must stay in one, else it throws `:raft/cross-partition`. See [[partitions]] and `docs/partitions.md`.
 
   Functions that need the cluster exist in two forms: `put!` returns a CompletableFuture at once (`@`, `deref` with a timeout and
   `.thenApply` work; `@` throws the failure itself); `put!!`, with one more `!`, waits and returns the value or throws. `get` and
@@ -35,6 +37,8 @@
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.node.kv-entries :as kv-entries]
             [quorate.impl.node.kv-watches :as kv-watches]
+            [quorate.impl.node.members :as members]
+            [quorate.impl.node.partitions :as partitions]
             [quorate.impl.node :as node]
             [quorate.impl.config.from-java :as from-java]
             [quorate.impl.config.options :as options]
@@ -282,20 +286,20 @@
      (cas-step! store key expected new opts out (deadline store opts) (cas-guards key expected))
      out)))
 
-(defn- delete-range-step! [store command ^Answer out deadline-ns removed]
+(defn- delete-range-step! [store commands ^Answer out deadline-ns removed]
   (proceed! out
-            (command! store (typed store) :delete-range command (until deadline-ns nil))
+            (command! store (typed store) :delete-range (first commands) (until deadline-ns nil))
             (fn [outcome]
               (let [{:keys [revision results]} (fence/outcome outcome)
                     {:keys [count more?]} (first results)
                     removed (+ (long removed) (long count))]
-                (if more?
-                  (delete-range-step! store command out deadline-ns removed)
+                (if-let [left (if more? commands (next commands))]
+                  (delete-range-step! store left out deadline-ns removed)
                   (.complete out {:succeeded? true, :revision revision, :count removed}))))))
 
 (defn delete-range!
   "Removes all keys that begin with `prefix`, see [[scan]]. Returns a CompletableFuture of `{:succeeded? true :revision n :count n}`. More than
-  4,096 keys are removed in several steps, which others may see; if a later one fails, the earlier ones have taken effect.
+  4,096 keys, or those of several partitions, are removed in several steps, which others may see; if a later one fails, the earlier ones have taken effect.
 
   `opts`: `:from k` (only from this key on), `:to k` (only keys before it), `:timeout-ms` (for all steps), `:while grant`."
   ([store prefix] (delete-range! store prefix nil))
@@ -303,9 +307,11 @@
    (let [opts    (options/check! `delete-range! range-options opts)
          coder   (typed store)
          guards  (when-let [grant (:while opts)] (:if (fence/guarded nil grant)))
-         command (kv-op/delete-range-command (kv-op/key-range coder prefix opts) coder guards)
+         whole   (kv-op/key-range coder prefix opts)
+         ;; A grant guards no partition: refused as a whole, before anything is removed.
+         ranges  (if guards [whole] (partitions/pieces (runtime store) whole))
          out     (node/answer (runtime store))]
-     (delete-range-step! store command out (deadline store opts) 0)
+     (delete-range-step! store (mapv #(kv-op/delete-range-command % coder guards) ranges) out (deadline store opts) 0)
      out)))
 
 ;; ------------------------------------------------------------------------------------------------------- reads
@@ -383,7 +389,8 @@
 
 (defn entries
   "The entries of all keys that begin with `prefix`, see [[scan]], in order, as maps `{:key k :value v :create-revision n :mod-revision n}`. Reads
-  part by part, so there may be more than fit into memory, but all from one state, whatever is written meanwhile.
+  part by part, so there may be more than fit into memory, but all from one state, whatever is written meanwhile. With partitions, that is
+  one state of each.
 
   The result works with `reduce`, `into`, `transduce`, `run!`, `seq`, and in Java as an Iterable. It reads nothing before, and each use reads
   the state of its own beginning. A `reduce` always cleans up; if an iteration or a `seq` is not read to its end, `close` the result:
@@ -492,7 +499,9 @@
 
   `opts`: `:prefix? true` (`key` is a prefix, as for [[scan]]), `:from-revision n` (changes from n on, including past ones; 0, the
   default: from now on). Exceptions of `f` go to the log and to `:error-fn`. Throws ex-info `:raft/invalid`, `:raft/overloaded` (too many watches),
-  `:raft/shutdown`."
+  `:raft/shutdown`.
+
+  The changes of a prefix over several partitions are in order within each. Then `:oldest` is 0, and `:from-revision` throws `:raft/cross-partition`."
   [store key opts f]
   (let [{:keys [prefix? from-revision] :or {from-revision 0}} (options/check! `watch! watch-options opts)]
     (when-not (ifn? f)
@@ -504,6 +513,35 @@
   is not interrupted."
   [store watch]
   (kv-watches/unwatch! (runtime store) watch))
+
+;; -------------------------------------------------------------------------------------------------- partitions
+
+(defn partitions
+  "The partitions of `store` in the order of their keys, as this node last heard of them; empty for a store without any. Each is a map:
+
+      :partition          its number, from 1
+      :from :to           it has the keys from `:from` on and before `:to`; nil at either end. A raw border is a string if it is UTF-8
+      :servers :leader    the servers that have it, and the one that leads it, or nil
+      :joining :leaving   servers, while it moves
+      :pinned?            true after a [[move!]] to certain servers
+      :revision :keys     its revision and the number of its keys
+      :problems           [{:server :problem} ...]"
+  [store]
+  (:partitions (node/status (runtime store)) []))
+
+(defn move!
+  "Moves the partition with the number `partition` to `servers`, a vector of names of which the first is to lead, and keeps it there. With nil for
+  `servers` the cluster places it again. Reads and writes go on meanwhile. Returns a CompletableFuture of true.
+
+  `opts`: `:timeout-ms` (ten minutes); after `:raft/command-timeout` the move goes on, see [[partitions]]."
+  ([store partition servers] (move! store partition servers nil))
+  ([store partition servers opts]
+   (members/move! (runtime store) partition servers (:timeout-ms (options/check! `move! #{:timeout-ms} opts) members/moving-ms))))
+
+(defn move!!
+  "[[move!]], and waits: returns true, or throws."
+  ([store partition servers] @(move! store partition servers))
+  ([store partition servers opts] @(move! store partition servers opts)))
 
 ;; --------------------------------------------------------------------------------------------------------- raw
 

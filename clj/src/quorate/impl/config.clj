@@ -8,6 +8,7 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.reader :as reader]
             [quorate.impl.config.from-java :as from-java]
+            [quorate.impl.config.layout :as layout]
             [quorate.impl.config.suggest :as suggest]
             [quorate.impl.codec.writer :as writer])
   (:import (java.io File)
@@ -57,6 +58,10 @@
    :reducer                 ["a function (fn [state entry ctx] [state' result])" ifn?]
    :initial-state           ["any value" any?]
    :machine                 [":kv" #{:kv}]
+   :replicas                amount
+   :split-at                ["a vector of keys other than nil" #(and (sequential? %) (every? some? %))]
+   :raw-split-at            ["a vector of byte arrays or strings" #(and (sequential? %) (every? (some-fn bytes? string?) %))]
+   :replace-after-ms        ms
    :timeout-ms              ms
    :heartbeat-ms            ms
    :default-command-timeout ms
@@ -327,6 +332,7 @@
         config (fluree-snapshots (with-transport config names))]
     (check-machine config)
     (check-times config)
+    (layout/check! config (contains? config ::group))
     (conventions/check! config)
     (with-addresses config names)
     config))
@@ -338,6 +344,14 @@
   [:this-server :servers :addresses :timeout-ms :heartbeat-ms :retry-ms :session-ms :pause-ms :transport :send-rpc-fn :callbacks :tls :insecure
    :join? :compat :strict-config :log-level :engine])
 
+(defn- group-servers
+  "The `:servers` of a group for the engine, which has their addresses; nil for all of the node's."
+  [servers]
+  (when (some? servers)
+    (when-not (and (instance? java.util.Collection servers) (seq servers) (every? server-name? servers))
+      (refuse! :servers (str ":servers of a group must be the names of some of the node's servers, not " (pr-str servers) ".")))
+    (zipmap (map server-text servers) (repeat nil))))
+
 (defn for-group
   "The [[checked]] configuration of the group `group`, a string or a keyword, beside a node with the configuration `node` and the engine's
   `handle`. `config` has the group's own keys. Throws ex-info `:raft/config`."
@@ -346,14 +360,14 @@
     (refuse! nil (str "The name of a group must be a string or a keyword, not " (pr-str group) ".")))
   (let [config (from-java config)
         text   (server-text group)]
-    (when-let [k (some #(when (some? (get config %)) %) (conj of-the-node :listen :log-directory))]
+    (when-let [k (some #(when (some? (get (dissoc config :servers) %)) %) (conj of-the-node :listen :log-directory))]
       (refuse! k (str k " belongs to the node; its groups use the same. Leave it out of the group's configuration.")))
     (checked (merge (select-keys node [:default-command-timeout :forward?])
                     config
                     (select-keys node of-the-node)
                     ;; The engine puts the data there, see `native/engine/src/datadir.rs`.
                     {:log-directory (str (io/file (:log-directory node) (str "group-" text)))
-                     ::group        {:node handle, :group text}}))))
+                     ::group        {:node handle, :group text, :servers (group-servers (:servers config))}}))))
 
 (defn group
   "The name of the group that `config` is of, a string; nil for a node."
@@ -417,7 +431,7 @@
           tls                 (assoc :tls (update-vals tls absolute))
           reducer             (assoc :machine-name "reducer")
           state-machine       (assoc :machine-name "state machine")
-          true                (merge (snapshots-for-engine config)))
+          true                (merge (snapshots-for-engine config) (layout/for-engine config)))
         (keep (fn [[ours theirs]]
                 (when (contains? config ours)
                   [theirs (get config ours)])))

@@ -7,6 +7,8 @@
 
 (def ^:const timeout-code "The engine's code of :raft/command-timeout." 5)
 
+(def ^:const cross-partition-code "The engine's code of :raft/cross-partition." 18)
+
 (def keywords
   "The engine's codes and their keywords."
   {1  :raft/shutdown
@@ -25,7 +27,8 @@
    14 :raft/membership
    15 :raft/compacted
    16 :raft/internal
-   17 :data/no-number})
+   17 :data/no-number
+   18 :raft/cross-partition})
 
 (def ^:private sentences
   "fluree/raft's messages for errors that it has, too; its users may compare them."
@@ -43,6 +46,14 @@
   [e id]
   (if (and id (= :raft/command-timeout (:error (ex-data e))))
     (ex-info (str (ex-message e) " It may still take effect; (quorate.raft/outcome node " (pr-str id) ") returns its outcome.") (ex-data e))
+    e))
+
+(defn may-take-effect-in
+  "[[may-take-effect]] for a write to the partition `number`, whose outcome cannot be asked for."
+  [e number]
+  (if (= :raft/command-timeout (:error (ex-data e)))
+    (ex-info (str (ex-message e) " It may still take effect in partition " number "; repeat it only with a condition, such as :if-revision.")
+             (assoc (ex-data e) :partition number))
     e))
 
 (defn from-code
