@@ -314,14 +314,14 @@ pub fn group_dir(node: &Path, name: &str) -> PathBuf {
 pub fn delete(disk: &dyn Disk, dir: &Path) -> Result<bool, Failure> {
     let (Some(above), Some(name)) = (dir.parent(), dir.file_name()) else { return Ok(false) };
     let aside = above.join(format!("deleted-{}", name.display()));
-    let clear = || if aside.exists() { fs::remove_dir_all(&aside) } else { Ok(()) };
+    // An earlier attempt may have ended before the new name was durable.
+    let clear = || if aside.exists() { disk.sync_dir(above).and_then(|()| fs::remove_dir_all(&aside)) } else { Ok(()) };
     let delete = || {
         clear()?;
         if !dir.exists() {
             return Ok(false);
         }
         disk.rename(dir, &aside)?;
-        disk.sync_dir(above)?;
         clear().map(|()| true)
     };
     delete().map_err(|error| Failure::io(format!("Deleting {}", dir.display()), &error))
