@@ -118,7 +118,9 @@ impl<'a> Group<'a> {
         if !self.wanted.is_on(me) || heir != me && Some(heir) == self.wanted.servers.first() {
             return Some(Step::Change(Change::Transfer { name: heir.clone() }));
         }
-        if let Some((_, member)) = self.members.nodes().find(|(_, member)| !self.wanted.is_on(&member.name)) {
+        // First those that do not work: until they are out, the majority may need the others.
+        let leavers = self.members.nodes().filter(|(_, member)| !self.wanted.is_on(&member.name));
+        if let Some((_, member)) = leavers.min_by_key(|(_, member)| self.is_ready(&member.name)) {
             return Some(Step::Change(Change::Remove { name: member.name.clone() }));
         }
         (!self.wanted.is_settled()).then_some(Step::Tell(Control::Settled { partition, changed: self.wanted.changed }))
