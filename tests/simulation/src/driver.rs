@@ -178,6 +178,7 @@ impl<'a> Run<'a> {
         self.look_at_replicas();
         if deep {
             self.look_for_refusals();
+            self.look_for_deleted();
             for host in self.agenda.damaged.keys().copied().collect::<Vec<_>>() {
                 self.begin_anew(host)?;
             }

@@ -9,12 +9,20 @@ mod settling;
 pub mod users;
 mod words;
 
-use quorate_engine::partitions::Layout;
+use std::path::{Path, PathBuf};
+
+use quorate_engine::datadir::group_dir;
+use quorate_engine::partitions::{Layout, group_name};
 
 pub(crate) use replicas::Replicas;
 
 /// The most partitions of a run.
 pub const PARTITIONS_MAX: u16 = 4;
+
+/// Where the node with the data directory `data` has its replica of `partition`.
+pub fn directory(data: &Path, partition: u16) -> PathBuf {
+    group_dir(data, &group_name(partition))
+}
 
 /// The settings of a run with partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorate_engine::node::{Inspection, Role};
 use quorate_linear::rng::Rng;
 
+use super::directory;
 use crate::driver::Run;
 use crate::invariants::Violation;
 use crate::invariants::one_leader::OneLeader;
@@ -18,11 +19,38 @@ const MOVE: Duration = Duration::from_secs(5);
 pub struct Replicas {
     /// By the id of the group.
     leaders: BTreeMap<Option<[u8; 16]>, OneLeader>,
+    /// For each partition that has taken commands, the replica that had the newest members.
+    newest: BTreeMap<u16, Inspection>,
+    /// By partition and raft id: the host, with the identity of its disk.
+    places: BTreeMap<(u16, u64), (usize, u64)>,
     /// What the event log says last about each partition on each host.
     noted: BTreeMap<(u16, usize), (u64, Role, u64, Option<u64>)>,
 }
 
+impl Replicas {
+    fn remember(&mut self, partition: u16, place: (usize, u64), seen: Inspection) {
+        self.places.insert((partition, seen.node), place);
+        if self.newest.get(&partition).is_none_or(|newest| newest.membership < seen.membership) {
+            self.newest.insert(partition, seen);
+        }
+    }
+}
+
 impl Run<'_> {
+    /// Checks that no replica was deleted while it has a vote.
+    pub(crate) fn look_for_deleted(&self) {
+        for ((partition, id), (host, disk)) in &self.replicas.places {
+            let votes = self.replicas.newest[partition].members.iter().any(|(member, _, votes)| member == id && *votes);
+            if votes
+                && *disk == self.agenda.identity(*host)
+                && !directory(self.hosts[*host].data_dir(), *partition).exists()
+            {
+                let what = format!("node {host} deleted its replica of partition {partition}, which has a vote");
+                self.shared.lock().judge.note(Err(Violation::new("members", what)));
+            }
+        }
+    }
+
     /// The running replicas of `partition`, by host.
     pub(super) fn replicas_of(&self, partition: u16) -> BTreeMap<usize, Inspection> {
         let seen = self.hosts.iter().map(|host| host.with(|life| life.node.inspect_partition(partition)).flatten());
@@ -46,6 +74,9 @@ impl Run<'_> {
                     let (id, role, term) = (seen.node, seen.role.name(), seen.term);
                     let what = format!("p{partition} as {id:x} is {role} in term {term} of {members:?}");
                     world.note(format_args!("n{host}"), what);
+                }
+                if seen.index > 0 {
+                    self.replicas.remember(partition, (host, self.agenda.identity(host)), seen);
                 }
             }
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use quorate_engine::partitions::{PartitionStatus, group_name};
+use quorate_engine::partitions::PartitionStatus;
 
 use super::users::start_of;
 use super::words::{self, Deed};
@@ -116,10 +116,12 @@ impl Run<'_> {
     }
 
     fn is_nowhere_else(&self, partition: &PartitionStatus) -> Reached {
-        let directory = format!("group-{}", group_name(partition.number));
+        let number = partition.number;
         let mut others = self.hosts.iter().filter(|host| !partition.servers.contains(&host.name));
         others.try_for_each(|host| {
-            require(!host.data_dir().join(&directory).exists(), || format!("{} keeps {directory}", host.name))
+            require(!super::directory(host.data_dir(), number).exists(), || {
+                format!("{} keeps partition {number}", host.name)
+            })
         })
     }
 
