@@ -14,6 +14,9 @@ use crate::invariants::one_leader::OneLeader;
 /// How long a caller waits for a move.
 const MOVE: Duration = Duration::from_secs(5);
 
+/// Raft id, role, term, and the index of the membership.
+type Noted = (u64, Role, u64, Option<u64>);
+
 /// What was seen of the replicas.
 #[derive(Default)]
 pub struct Replicas {
@@ -24,7 +27,7 @@ pub struct Replicas {
     /// By partition and raft id: the host, with the identity of its disk.
     places: BTreeMap<(u16, u64), (usize, u64)>,
     /// What the event log says last about each partition on each host.
-    noted: BTreeMap<(u16, usize), (u64, Role, u64, Option<u64>)>,
+    noted: BTreeMap<(u16, usize), Noted>,
 }
 
 impl Replicas {
