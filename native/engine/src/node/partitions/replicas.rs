@@ -23,6 +23,7 @@ use crate::node::state::problems::Problem;
 use crate::node::tasks::serving::Request;
 use crate::partitions::group_name;
 use crate::partitions::map::Partition;
+use crate::planted::{self, Defect};
 use crate::runtime::durable::blocking;
 
 /// Nobody submits to a replica by ticket, and its leader is asked for.
@@ -70,11 +71,14 @@ impl Keeper<'_> {
         if !partition.is_held_by(&core.config.name) {
             return self.leave().await;
         }
+        if planted::is(Defect::LeaverDeletedEarly) && !partition.is_on(&core.config.name) {
+            return self.delete().await;
+        }
         self.may_exist = true;
         let running = match core.groups.get(&self.name) {
             Some(replica) if is_rival(&replica, partition) => return self.delete().await,
             Some(replica) if is_late(&replica, partition) => return self.close().await,
-            Some(replica) => damage(&replica).map_or(Ok(()), Err),
+            Some(replica) => self.check(&replica).await,
             None => self.start(partition).await,
         };
         match running {
@@ -83,6 +87,14 @@ impl Keeper<'_> {
                 self.delete().await
             }
             other => other,
+        }
+    }
+
+    /// Fails if `replica` is damaged, or has given up founding because its disk failed; then it is closed, to be started again.
+    async fn check(&self, replica: &Core) -> Result<(), Failure> {
+        match replica.problems.of(Problem::Bootstrap).filter(|failure| failure.code == Code::Io) {
+            Some(failure) => self.close().await.and(Err(failure)),
+            None => damage(replica).map_or(Ok(()), Err),
         }
     }
 
