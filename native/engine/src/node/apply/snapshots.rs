@@ -16,7 +16,7 @@ use crate::limits::LOG_KEEP_BYTES_MAX;
 use crate::node::apply::adapter::RaftNode;
 use crate::node::apply::apply_queue::Work;
 use crate::node::apply::freezing;
-use crate::node::apply::shared::Shared;
+use crate::node::apply::shared::{Progress, Shared};
 use crate::node::state::problems::Problem;
 use crate::planted::{self, Defect};
 use crate::runtime::durable::blocking;
@@ -146,11 +146,7 @@ impl Snapshots {
                 if config.is_partition() { progress.snapshot_bytes / KEEP_SNAPSHOTS } else { progress.snapshot_bytes };
             let keep_bytes = worth_keeping(weight, config.log_keep_bytes);
             purge.look(&raft, progress.snapshot_log_id, logged, keep_bytes, &self.directory).await;
-            let due = progress.index >= progress.snapshot_index.saturating_add(config.snapshot_commands)
-                || (logged >= logged_at_last + SNAPSHOT_LOG_BYTES && progress.index > progress.snapshot_index);
-            // A partition is meant to be large: writing it whole must not cost more than its log does.
-            let due =
-                due && (!config.is_partition() || (logged - logged_at_last.min(logged)) * 2 >= progress.snapshot_bytes);
+            let due = is_due(config, &progress, logged.saturating_sub(logged_at_last));
             if !due && failed {
                 // Another member sent one before this node could take its own.
                 self.shared.problems.clear(Problem::Snapshot);
@@ -172,6 +168,15 @@ impl Snapshots {
     fn logged_bytes(&self) -> u64 {
         self.shared.log.lock().as_ref().map_or(0, |log| log.stats().bytes)
     }
+}
+
+/// Whether to take a snapshot, with `logged` bytes in the log since the last.
+fn is_due(config: &NodeConfig, progress: &Progress, logged: u64) -> bool {
+    let commands = progress.index.saturating_sub(progress.snapshot_index);
+    // A node has many partitions, each meant to be large: its log must stay small, but writing it whole must not cost much more.
+    let (least, enough) =
+        if config.is_partition() { (progress.snapshot_bytes / 2, config.log_bytes) } else { (0, SNAPSHOT_LOG_BYTES) };
+    logged >= least && (commands >= config.snapshot_commands || commands > 0 && logged >= enough)
 }
 
 /// How many bytes of log to keep behind a snapshot of `snapshot_bytes`; `least` is the configured minimum.
