@@ -44,6 +44,7 @@ mod tests {
         let nonsense = b"{:name \"a\" :servers {\"b\" \"127.0.0.1:1\"} :data-dir \"d\"}";
         assert_eq!(start(nonsense, nobody).err().map(|failure| failure.code), Some(Code::Invalid));
     }
+
     #[test]
     fn a_group_needs_a_running_node() {
         let start_beside = |config: &str, node| start(config.as_bytes(), node).err().map(|failure| failure.code);
@@ -57,6 +58,6 @@ mod tests {
             Some(Code::Invalid)
         );
         assert_eq!(start_beside("{:engine :group :node 1}", nobody), Some(Code::Invalid));
-        assert_eq!(start_beside("{:engine :group :node 1 :group \"a\" :servers {}}", nobody), Some(Code::Invalid));
+        assert_eq!(start_beside("{:engine :group :node 1 :group \"a\" :name \"b\"}", nobody), Some(Code::Invalid));
     }
 }

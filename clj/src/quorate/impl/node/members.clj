@@ -55,7 +55,7 @@
     (not (partitions/divided? rt))
     "This store has no partitions to move: every server has all keys. A new store gets them by :replicas and :split-at."
 
-    (not (and (pos-int? number) (<= number (partitions/highest rt))))
+    (not (and (pos-int? number) (<= (long number) (long (partitions/highest rt)))))
     (str "There is no partition " (pr-str number) "; give a number from 1 to " (partitions/highest rt) ".")
 
     (not (or (nil? servers) (and (instance? List servers) (every? server-name? servers))))
