@@ -7,13 +7,15 @@
       (backup/recover! \"data/b\")                       ; the majority is gone for good, and this directory is left
 
   The node that is started next in such a directory founds a new cluster, alone, under whatever name and address it is given. The others join it with empty
-  directories and `:join? true`. Later releases read the backups of earlier ones."
+  directories and `:join? true`; a store with partitions needs its former `:replicas` and `:split-at`. Later releases read the backups of earlier ones."
   (:require [clojure.java.io :as io]
+            [quorate.impl.codec.borders :as borders]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.config.options :as options]
             [quorate.impl.machine.archive :as archive]
             [quorate.impl.machine.backup-files :as backup-files]
-            [quorate.impl.node.backups :as backups])
+            [quorate.impl.node.backups :as backups]
+            [quorate.impl.node.partitions :as partitions])
   (:import (java.io OutputStream)
            (java.nio.channels Channels FileChannel)))
 
@@ -23,14 +25,15 @@
   "Writes the state of the cluster to `target`, a file or an OutputStream. It has every write that was acknowledged before the call, and nothing half-way.
   Blocks, while the node goes on. A file appears when its checksums hold and it is on the disk. Returns `{:index :bytes}`.
 
-  `opts`: `:timeout-ms`, for the snapshot (60000). Throws ex-info `:raft/no-snapshots` for a `:state-machine`, which keeps its own snapshots, and like
+  A store with partitions is saved one partition after the other, first to a file in the node's data directory.
+
+  `opts`: `:timeout-ms`, for the snapshot (60000; with partitions 600000 for all of them). Throws ex-info `:raft/no-snapshots` for a `:state-machine`, which keeps its own snapshots, and like
   `quorate.raft/sync` and `quorate.raft/snapshot!`."
   ([node target] (save! node target nil))
   ([node target opts]
-   (let [{:keys [timeout-ms] :or {timeout-ms 60000}} (options/check! `save! #{:timeout-ms} opts)
-         {:keys [index ^FileChannel channel]} @(backups/open! (or (:quorate.raft/runtime node)
-                                                                (throw (errors/error :raft/invalid "The backup is that of a running node.")))
-                                                            timeout-ms)]
+   (let [opts (options/check! `save! #{:timeout-ms} opts)
+         rt   (or (:quorate.raft/runtime node) (throw (errors/error :raft/invalid "The backup is that of a running node.")))
+         {:keys [index ^FileChannel channel]} @(backups/open! rt (:timeout-ms opts (if (partitions/divided? rt) 600000 60000)))]
      (with-open [channel channel]
        (if (instance? OutputStream target)
          (io/copy (Channels/newInputStream channel) target)
@@ -62,4 +65,4 @@
 (defn verify
   "Checks all files in the data directory `dir` of a stopped server, or a backup, and changes nothing. Returns `[{:part :ok? :found} ..]`, with a sentence in `:found`."
   [dir]
-  (archive/verify dir))
+  (mapv #(cond-> % (:ok? %) (update :found borders/in-words)) (archive/verify dir)))

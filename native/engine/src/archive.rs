@@ -17,7 +17,7 @@ use crate::history::{self, Source};
 use crate::offline::{Offline, Part};
 use crate::session::{Kind, Op, Polled, Queue, Session};
 use crate::snapshot::{Older, open_whole};
-use crate::{describe, recovery};
+use crate::{describe, partitions, recovery};
 
 /// A page of described entries ends with the one with which it gets this many bytes.
 const PAGE_BYTES: usize = 1 << 20;
@@ -89,7 +89,10 @@ impl Opened {
 
 /// What a backup has.
 fn backup(file: &Path) -> Part {
-    let found = open_whole(file).map(|open| format!("index {}, {} bytes", open.index, open.file.len));
+    let found = open_whole(file).and_then(|open| {
+        let divided = partitions::backup::layout(&open)?.map_or(String::new(), |layout| format!(", {layout}"));
+        Ok(format!("index {}, {} bytes{divided}", open.index, open.file.len))
+    });
     Part { name: "backup".into(), found }
 }
 

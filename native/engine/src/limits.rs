@@ -82,6 +82,10 @@ pub const SHARES_MAX: u64 = 8;
 /// Bytes of results that a replica of a partition keeps for one node; further commands take effect without one. Below
 /// [`FRAME_BYTES_MAX`].
 pub const KEPT_OUTCOME_BYTES_MAX: usize = 32 << 20;
+/// Bytes of a state that go into a backup at once, and of what a snapshot has beside its state. Part of the backup's format.
+pub const BACKUP_PIECE_BYTES_MAX: usize = 1 << 20;
+/// Snapshots of one server that backups read at the same time.
+pub const LOANS_MAX: usize = 8;
 /// Unfinished walks of one node over partitions; then the oldest ends.
 pub const TOURS_MAX: usize = 1_024;
 /// Longest name of a group, in bytes.

@@ -5,17 +5,19 @@
 
 use std::fs::File;
 use std::io::Read;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use bytes::BufMut;
 
 use crate::codec::put_bytes;
 use crate::consensus::log::OfflineLog;
 use crate::consensus::types::Payload;
-use crate::datadir::{DataDir, order_recovery};
+use crate::datadir::{DataDir, group_dir, order_recovery};
 use crate::error::Failure;
+use crate::limits::PARTITIONS_MAX;
 use crate::offline::Offline;
-use crate::snapshot::{SnapshotDir, open_whole};
+use crate::partitions::{backup, group_name};
+use crate::snapshot::{OpenSnapshot, SnapshotDir, open_whole};
 use crate::surroundings::fill_random;
 
 const COPY_BYTES: usize = 1 << 20;
@@ -71,7 +73,7 @@ impl Prospect {
 pub fn recover(dir: &Path, offline: &Offline, log: &OfflineLog, really: bool) -> Result<Vec<u8>, Failure> {
     if offline.is_partitioned()? {
         return Err(Failure::invalid(
-            "One server has only some of a store's partitions, so no cluster can be founded from it: bring a majority of the servers back.",
+            "One server has only some of a store's partitions, so no cluster can be founded from it: bring a majority of the servers back, or restore a backup.",
         ));
     }
     let prospect = Prospect::of(dir, offline, log)?;
@@ -85,18 +87,45 @@ pub fn recover(dir: &Path, offline: &Offline, log: &OfflineLog, really: bool) ->
 /// `backup`. Returns the index of its state. Fails with `Invalid`, `Corrupt`, `Refused` (the backup has a newer format), `Io`; then
 /// there is no data in `dir`.
 pub fn restore(backup: &Path, dir: &Path) -> Result<u64, Failure> {
-    if ["node", "forming", "group-0"].iter().any(|name| dir.join(name).exists()) {
+    let partitions = (1..=PARTITIONS_MAX as u16).map(|number| group_dir(dir, &group_name(number)));
+    let made: Vec<PathBuf> = partitions.chain([dir.join("group-0")]).collect();
+    if ["node", "forming"].iter().any(|name| dir.join(name).exists()) || made.iter().any(|path| path.exists()) {
         return Err(Failure::invalid(format!("{} has data already; restore into an empty directory.", dir.display())));
     }
-    let index = open_whole(backup)?.index;
-    let data = DataDir::open(dir, NOBODY)?;
-    let restored = copy(backup, dir, &data);
+    let open = open_whole(backup)?;
+    let layout = backup::layout(&open)?;
+    let mut data = DataDir::open(dir, NOBODY)?;
+    let restored = match layout {
+        Some(layout) => unpack(&open, layout.partitions(), &data),
+        None => copy(backup, dir, &data),
+    };
     if restored.is_err()
-        && let Err(error) = std::fs::remove_dir_all(dir.join("group-0"))
+        && let Err(failure) = clear(&made, &mut data)
     {
-        tracing::warn!("Cannot remove the unfinished copy in {}: {error}", dir.display());
+        tracing::warn!("Cannot remove the unfinished copy in {}: {failure}", dir.display());
     }
-    restored.map(|()| index)
+    restored.map(|()| open.index)
+}
+
+/// Removes the directories `made`, and then the order in `data`.
+fn clear(made: &[PathBuf], data: &mut DataDir) -> Result<(), Failure> {
+    for path in made.iter().filter(|path| path.exists()) {
+        std::fs::remove_dir_all(path).map_err(|error| Failure::io(format!("Removing {}", path.display()), &error))?;
+    }
+    data.recovered()
+}
+
+/// Gives the node of `data` all `partitions` of `backup`.
+fn unpack(backup: &OpenSnapshot, partitions: u16, data: &DataDir) -> Result<(), Failure> {
+    let (mut payload, own) = (backup.payload()?, SnapshotDir::open(&data.snapshots_dir(0))?);
+    // First the order, last the state: after a crash in between, the node does not start with only some of the partitions.
+    order_recovery(data.path(), fresh_cluster()?)?;
+    for number in 1..=partitions {
+        let replica = DataDir::open(&group_dir(data.path(), &group_name(number)), NOBODY)?;
+        backup::unpack_part(&mut payload, &SnapshotDir::open(&replica.snapshots_dir(0))?)?;
+        order_recovery(replica.path(), fresh_cluster()?)?;
+    }
+    backup::unpack_part(&mut payload, &own)
 }
 
 fn copy(backup: &Path, dir: &Path, data: &DataDir) -> Result<(), Failure> {

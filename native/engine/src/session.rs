@@ -67,6 +67,8 @@ pub enum Kind {
     /// Move a partition, see [`crate::node::Node::move_partition`]: `number u16 · (server: u32 length, UTF-8)*`. Completes with an empty
     /// payload.
     Move = 8,
+    /// Write the backup of a store in partitions, see [`crate::node::Node::backup`]: empty body. Completes with `index u64 · path in UTF-8`.
+    Backup = 9,
 }
 
 /// How fresh a read must be.
@@ -200,7 +202,7 @@ macro_rules! from_u8 {
     };
 }
 
-from_u8!(Kind, "kind of submission", Command, Read, Barrier, Membership, Snapshot, Ask, Rebuild, Move);
+from_u8!(Kind, "kind of submission", Command, Read, Barrier, Membership, Snapshot, Ask, Rebuild, Move, Backup);
 from_u8!(Consistency, "consistency", Linearizable, Lease, Local);
 from_u8!(Queue, "queue", Events, Apply);
 from_u8!(

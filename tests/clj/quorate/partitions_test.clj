@@ -14,8 +14,7 @@
             [quorate.raft :as raft]
             [quorate.raft.configuration :as configuration]
             [quorate.test :as qt])
-  (:import (java.io ByteArrayOutputStream)
-           (quorate.impl.data.picture Event)))
+  (:import (quorate.impl.data.picture Event)))
 
 (set! *warn-on-reflection* true)
 
@@ -61,7 +60,6 @@
 (deftest what-needs-one-log-is-refused
   (let [store (on "a")]
     (doseq [refused [(failure (raft/snapshot! store))
-                     (failure (backup/save! store (ByteArrayOutputStream.)))
                      (failure (into [] (raft/history store)))
                      (failure (kv/move!! store 65538 nil))
                      (failure (kv/move!! store 2 "a"))

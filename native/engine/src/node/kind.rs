@@ -4,6 +4,7 @@
 use crate::config::NodeConfig;
 use crate::datadir::DataDir;
 use crate::error::Failure;
+use crate::node::apply::bookkeeping::Books;
 use crate::node::launch::Machine;
 
 const KEY_VALUE: &str = "key-value store";
@@ -24,8 +25,8 @@ pub fn check(data: &mut DataDir, machine: &Machine, config: &NodeConfig) -> Resu
     }
     if data.identity().is_some()
         && let Some(other) = data.machine().or_else(|| by_its_files(data, machine)).filter(|noted| *noted != kind)
-// A server that was not let in, because it divides the store otherwise, may try again.
-&& !(other.starts_with(KEY_VALUE) && kind.starts_with(KEY_VALUE) && data.load_forming()?.is_some())
+        // A server that was not let in, because it divides the store otherwise, may try again.
+        && !(other.starts_with(KEY_VALUE) && kind.starts_with(KEY_VALUE) && data.load_forming()?.is_some())
     {
         return Err(Failure::invalid(format!(
             "The data directory {} holds the data of a {other}, which a {kind} would destroy: start the node with a {other}, or \
@@ -35,6 +36,19 @@ pub fn check(data: &mut DataDir, machine: &Machine, config: &NodeConfig) -> Resu
     }
     data.note_machine(kind);
     Ok(())
+}
+
+/// Fails with `Invalid` unless `config` divides the store as the `books` do from which the node is about to found a cluster: afterwards
+/// the directory would have the wrong kind for good.
+pub fn check_restored(books: &Books, config: &NodeConfig) -> Result<(), Failure> {
+    let layout = books.placed.map.as_ref().map(|map| &map.layout);
+    if books.applied.log_id.is_none() || layout == config.partitions.as_ref() {
+        return Ok(());
+    }
+    Err(Failure::invalid(match layout {
+        Some(_) => "This backup has partitions: give the :replicas and :split-at that verifying the backup shows.",
+        None => "This backup has no partitions, and cannot be divided: leave out :replicas and :split-at.",
+    }))
 }
 
 /// The kind of a directory from a release that did not record it, if it certainly differs from that of `machine`.

@@ -150,6 +150,9 @@ pub fn open(
     let bounds = surroundings.as_ref().map(|around| around.host_bounds).unwrap_or_default();
     let (machine, sides) = open_machine(machine, &data, &config, bounds, within.shares(&config))?;
     let (applier, shared) = open_applier(machine, &snapshots, &identity, observer, pace)?;
+    if data.recovery().is_some() {
+        kind::check_restored(applier.books(), &config)?;
+    }
     let core = assemble(config, data, identity, shared, sides, snapshots.clone(), within)?;
     core.check_layout()?;
     if core.together.exists()

@@ -181,6 +181,11 @@ impl Session for NodeSession {
             Kind::Membership => self.membership(body, timeout),
             Kind::Ask => self.ask(body, timeout),
             Kind::Move => self.move_partition(body, timeout),
+            Kind::Backup => {
+                let ticket = self.node.open_request(timeout, Reply::Observer, Effect::None)?;
+                self.node.begin_backup(ticket);
+                Ok(ticket)
+            }
             Kind::Rebuild => {
                 let ticket = self.node.open_request(timeout, Reply::Observer, Effect::Possible)?;
                 self.node.begin_rebuild(self.node.core(), ticket);
@@ -220,7 +225,7 @@ impl Session for NodeSession {
             Op::SessionLeft => Ok(self.session_left()),
             Op::History | Op::StateBefore | Op::SnapshotPath if self.node.core().links.is_some() => {
                 Err(Failure::invalid(
-                    "A store with partitions has no single log or snapshot to back up or replay: copy its entries instead.",
+                    "A store with partitions has no single log, and so no history: watch its keys instead.",
                 ))
             }
             Op::History => history::page(&Kept::of(self.node.core())?, body),

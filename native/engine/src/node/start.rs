@@ -17,7 +17,7 @@ use crate::node::core::Core;
 use crate::node::launch::{self, Machine, Within};
 use crate::node::partitions::reading::{self, Question};
 use crate::node::partitions::watching::{self, Watching};
-use crate::node::partitions::{self, orders, writing};
+use crate::node::partitions::{self, orders, saving, writing};
 use crate::node::report::inspect::{self, Inspection, LogEntry};
 use crate::node::report::metrics;
 use crate::node::report::status;
@@ -274,6 +274,18 @@ impl Node {
             };
             core.answer(ticket, outcome.map(|index| Bytes::copy_from_slice(&index.to_le_bytes())));
         });
+    }
+
+    /// Writes the backup of a store in partitions to a file in the data directory, and returns `index u64 · path`; the caller deletes the
+    /// file. It has every write that was acknowledged before the call, and one state of each partition. Fails with `Invalid` for
+    /// another store, whose snapshot is its backup, and with `Unavailable`, `Overloaded`, `Io`.
+    pub fn backup(&self, timeout: Duration) -> BoxFuture<'static, Outcome> {
+        self.request(timeout, Effect::None, |_, ticket| self.begin_backup(ticket))
+    }
+
+    /// Writes a backup and answers `ticket`.
+    pub(crate) fn begin_backup(&self, ticket: u64) {
+        self.handle.spawn(saving::serve(self.core.clone(), ticket));
     }
 
     /// Replaces the wrong state of this node by another member's, and returns the index of the new state. A leader transfers

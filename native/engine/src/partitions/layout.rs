@@ -1,6 +1,6 @@
 //! Which partition a key belongs to.
 
-use std::fmt::Write as _;
+use std::fmt::{self, Write as _};
 
 use serde::{Deserialize, Serialize};
 
@@ -48,6 +48,13 @@ impl Layout {
             return EVERYWHERE;
         }
         self.borders.partition_point(|border| border.as_slice() <= key) as u16 + 1
+    }
+}
+
+impl fmt::Display for Layout {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let borders: Vec<String> = self.borders.iter().map(|border| format!("#x{}", hex(border))).collect();
+        write!(f, "replicas {}, split at [{}]", self.replicas, borders.join(" "))
     }
 }
 

@@ -25,7 +25,7 @@ pub struct Map {
 /// Where one partition is. Servers are named, so one that lost its disk keeps its partitions, and gets them again.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Partition {
-    /// Who shall have it; the first shall lead.
+    /// Who shall have it; the first shall lead. Nobody, in a backup.
     pub servers: Vec<String>,
     /// Those of them that may have no vote yet.
     pub joining: BTreeSet<String>,
@@ -70,6 +70,8 @@ pub enum Control {
     Drain { server: String, drains: bool },
     /// For the group of a partition, not for the map.
     Users(Users),
+    /// `server` has the partition from a backup, and founds its group as `cluster`.
+    Restored { partition: u16, server: String, cluster: [u8; 16] },
 }
 
 impl Map {
@@ -105,6 +107,11 @@ impl Map {
                 self.change(partition, |partition| partition.cluster = partition.cluster.or(Some(cluster)));
             }
             Control::Settled { partition, changed } => self.change(partition, |partition| partition.settle(changed)),
+            Control::Restored { partition, server, cluster } => self.change(partition, |partition| {
+                if partition.servers.is_empty() {
+                    (partition.servers, partition.cluster) = (vec![server], Some(cluster));
+                }
+            }),
             Control::Drain { server, drains: true } => drop(self.draining.insert(server)),
             Control::Drain { server, drains: false } => drop(self.draining.remove(&server)),
             Control::Place { .. } | Control::Found(_) | Control::Users(_) => return,

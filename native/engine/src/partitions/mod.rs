@@ -1,6 +1,7 @@
 //! The key-value store in partitions, as plain data: which keys belong together ([`Layout`]), which servers have them (`map`), and
-//! which should (`placement`). `node::partitions` acts on it.
+//! which should (`placement`); and the file that has it all (`backup`). `node::partitions` acts on it.
 
+pub(crate) mod backup;
 mod layout;
 pub(crate) mod map;
 pub(crate) mod placement;

@@ -27,6 +27,11 @@ impl Temporary {
         Ok(Temporary { path, disk, file, len: 0, kept: false })
     }
 
+    /// Where it is.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
     /// Adds `data`. Fails with `Io`.
     pub fn write(&mut self, data: &[u8]) -> Result<(), Failure> {
         let written = write_all_at(self.file.as_ref(), self.len, data);

@@ -1,6 +1,7 @@
 //! Writes snapshots to disk: the node's own, and those received from other nodes.
 
 use std::io::{self, Write};
+use std::path::PathBuf;
 
 use super::dir::SnapshotDir;
 use super::temporary::Temporary;
@@ -53,12 +54,25 @@ impl SnapshotWriter {
     /// Makes the snapshot durable and current. If a newer one came meanwhile, this one is only readable through the
     /// return value. Fails with `Io`; then the previous snapshot is still the current one.
     pub fn finish(mut self) -> Result<OpenSnapshot, Failure> {
-        self.put_chunk()?;
-        self.temporary.write(&format::encode_end(self.chunks, self.total))?;
+        self.put_end()?;
         let snapshot = format::open(self.temporary.sync()?)?;
         let snapshot = self.dir.install(snapshot)?;
         self.temporary.keep();
         Ok(snapshot)
+    }
+
+    /// Completes the file and returns its path; it is neither durable nor current. The caller deletes it, or else the node's next start.
+    /// Fails with `Io`.
+    pub fn finish_apart(mut self) -> Result<PathBuf, Failure> {
+        self.put_end()?;
+        let path = self.temporary.path().to_owned();
+        self.temporary.keep();
+        Ok(path)
+    }
+
+    fn put_end(&mut self) -> Result<(), Failure> {
+        self.put_chunk()?;
+        self.temporary.write(&format::encode_end(self.chunks, self.total))
     }
 
     fn put_chunk(&mut self) -> Result<(), Failure> {

@@ -21,7 +21,7 @@ fn recover(cluster: &Cluster, name: &str) {
 }
 
 /// The newest snapshot of a stopped node.
-fn backup_of(cluster: &Cluster, name: &str) -> PathBuf {
+pub fn backup_of(cluster: &Cluster, name: &str) -> PathBuf {
     let files = fs::read_dir(cluster.data_dir(name).join("group-0/snapshots")).unwrap();
     files
         .map(|file| file.unwrap().path())

@@ -1,29 +1,32 @@
 //! The key-value store in partitions, on real nodes.
 
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_engine::Code;
 use quorate_engine::kv::WatchSink;
 use quorate_engine::kv::op::{CountAnswer, Event, Life, Read, ScanAnswer, Txn, TxnOutcome, WalkAnswer, Written};
 use quorate_engine::node::Node;
 use quorate_engine::partitions::{Layout, PartitionStatus};
-use quorate_engine::session::Consistency;
+use quorate_engine::session::{Consistency, Op};
+use quorate_engine::{Code, NodeConfig, archive};
 
 use crate::support::{Cluster, Events, LONG, block_on, code, eventually, free_address};
 
 /// Partitions from "", "g" and "n" on; every server has the keys below "i/".
+fn divide(config: &mut NodeConfig) {
+    let (borders, everywhere) = (vec![b"g".into(), b"n".into()], vec![b"i/".into()]);
+    config.partitions = Some(Layout { replicas: 3, borders, everywhere });
+    config.log_bytes = 4 << 20;
+    config.session_ms = 1_000;
+}
+
 fn divided(names: &[&str]) -> Cluster {
     let mut cluster = Cluster::new(names);
-    cluster.tune = |config| {
-        let (borders, everywhere) = (vec![b"g".into(), b"n".into()], vec![b"i/".into()]);
-        config.partitions = Some(Layout { replicas: 3, borders, everywhere });
-        config.log_bytes = 4 << 20;
-        config.session_ms = 1_000;
-    };
+    cluster.tune = divide;
     names.iter().for_each(|name| cluster.start(name));
     rest(&cluster, |_| true);
     cluster
@@ -196,13 +199,18 @@ fn servers_that_lost_a_partition_do_not_begin_it_empty_and_the_others_go_on() {
     );
     assert_eq!(code(cluster.put_within("a", "g", "", Duration::from_millis(100))), Code::Unavailable);
     eventually("the problem", || cluster.node("a").status().contains("their servers runs: 2."));
+
+    let refused = block_on(cluster.node("a").backup(LONG)).unwrap_err();
+    assert!(refused.code == Code::Unavailable && refused.message.contains("Partition 2 has no leader"), "{refused}");
+    let files = std::fs::read_dir(cluster.data_dir("a").join("group-0/snapshots")).unwrap();
+    assert!(files.map(|file| file.unwrap().path()).all(|path| path.extension().unwrap() != "tmp"));
 }
 
 #[test]
 fn a_server_with_other_borders_or_none_neither_reads_nor_writes() {
     let other = Layout { replicas: 3, borders: vec![b"m".into()], everywhere: Vec::new() };
     let start = |cluster: &mut Cluster, name: &str, partitions| {
-        let config = quorate_engine::NodeConfig { partitions, ..cluster.config(name) };
+        let config = NodeConfig { partitions, ..cluster.config(name) };
         cluster.nodes.insert(name.into(), Node::start(config, Arc::new(Events::default())).unwrap());
         eventually("the problem", || cluster.node(name).status().contains("is divided otherwise"));
     };
@@ -229,8 +237,80 @@ fn a_server_with_other_borders_or_none_neither_reads_nor_writes() {
     let mut whole = Cluster::start_all(&["a"]);
     whole.put("a", "h", "right").unwrap();
     whole.stop("a");
-    let config = quorate_engine::NodeConfig { partitions: Some(other), ..whole.config("a") };
+    let config = NodeConfig { partitions: Some(other), ..whole.config("a") };
     assert_eq!(code(Node::start(config, Arc::new(Events::default())).map(drop)), Code::Invalid);
     whole.start("a");
     assert_eq!(whole.get("a", "h").unwrap().as_deref(), Some("right"));
+}
+
+fn backup(node: &Node) -> PathBuf {
+    str::from_utf8(&block_on(node.backup(LONG)).unwrap()[8..]).unwrap().into()
+}
+
+fn restore(backup: &Path, dir: &Path) -> Result<Vec<u8>, quorate_engine::Failure> {
+    archive::open(dir).control(Op::Restore, backup.to_str().unwrap().to_owned().into())
+}
+
+#[test]
+fn a_backup_has_all_partitions_and_founds_a_cluster_that_spreads_them_again() {
+    let mut cluster = divided(&["a", "b", "c", "d"]);
+    block_on(cluster.node("d").move_partition(1, ["a", "b", "c"].map(String::from).into(), LONG)).unwrap();
+    // Partition 1 takes several pieces, and comes over the network.
+    let large = "x".repeat(700_000);
+    let entries = [("a", large.as_str()), ("b", &large), ("g", "2"), ("i/k", "everywhere"), ("z", "3")];
+    backup(cluster.node("d"));
+    let revisions = entries.map(|(key, value)| cluster.put("a", key, value).unwrap().revision);
+    write(cluster.node("a"), Txn::put_for("alive", "yes", Life::Session)).unwrap();
+    let file = backup(cluster.node("d"));
+    cluster.put("a", "g", "later").unwrap();
+    ["a", "b", "c", "d"].iter().for_each(|name| cluster.stop(name));
+
+    let mut other = Cluster::new(&["w", "x", "y", "z"]);
+    restore(&file, &other.data_dir("w")).unwrap();
+    assert_eq!(code(restore(&file, &other.data_dir("w"))), Code::Invalid);
+    let refused = Node::start(other.config("w"), Arc::new(Events::default())).map(drop).unwrap_err();
+    assert!(refused.message.contains("This backup has partitions"), "{refused}");
+    other.tune = divide;
+    ["w", "x", "y", "z"].iter().for_each(|name| other.start(name));
+    let held = |all: &[PartitionStatus]| all.iter().filter(|one| one.servers.contains(&"w".into())).count();
+    rest(&other, |all| all.iter().all(|one| one.servers.len() == 3 && !one.pinned) && held(all) >= 2);
+    other.settle();
+    other.stop("w");
+    for ((key, value), revision) in entries.into_iter().zip(revisions) {
+        assert!(other.get("z", key).unwrap().is_some_and(|found| found == value), "{key}");
+        assert!(other.put("y", key, "new").unwrap().revision > revision);
+    }
+    eventually("the end of the former sessions", || other.get("z", "alive").unwrap().is_none());
+}
+
+#[test]
+fn a_restore_that_was_cut_short_or_is_divided_otherwise_serves_nothing() {
+    let mut cluster = divided(&["a"]);
+    cluster.put("a", "g", "v").unwrap();
+    let file = backup(cluster.node("a"));
+    cluster.stop("a");
+    let mut other = Cluster::new(&["x"]);
+    other.tune = divide;
+    restore(&file, &other.data_dir("x")).unwrap();
+    // What a crash leaves while the last partition is written.
+    for late in ["group-0/snapshots", "group-partition-3"] {
+        std::fs::remove_dir_all(other.data_dir("x").join(late)).unwrap();
+    }
+    other.start("x");
+    eventually("the problem", || other.node("x").status().contains("no snapshot to go on from"));
+    assert!(other.get_within("x", "z", Consistency::Local, Duration::from_millis(300)).is_err());
+    other.stop("x");
+
+    // Once it was taken for a store in partitions, the directory opened neither with nor without them.
+    let mut whole = Cluster::start_all(&["a"]);
+    whole.put("a", "h", "right").unwrap();
+    assert_eq!(code(block_on(whole.node("a").backup(LONG))), Code::Invalid);
+    block_on(whole.node("a").snapshot(LONG)).unwrap();
+    whole.stop("a");
+    other.wipe("x");
+    restore(&crate::anew::backup_of(&whole, "a"), &other.data_dir("x")).unwrap();
+    assert_eq!(code(Node::start(other.config("x"), Arc::new(Events::default())).map(drop)), Code::Invalid);
+    other.tune = |_| {};
+    other.start("x");
+    assert_eq!(other.get("x", "h").unwrap().as_deref(), Some("right"));
 }

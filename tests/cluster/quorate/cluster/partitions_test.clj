@@ -1,6 +1,7 @@
 (ns quorate.cluster.partitions-test
   "Three servers with four partitions, each on one server: so most requests go to another."
-  (:require [clojure.string :as str]
+  (:require [clojure.java.io :as io]
+            [clojure.string :as str]
             [clojure.test :refer [are deftest is testing]]
             [quorate.cluster.conditions-test :as conditions]
             [quorate.cluster.http :as http]
@@ -60,11 +61,24 @@
   (is (re-find #"^400 .* border \"n/5\"" (said (http/fetch a "/_changes?prefix=n/"))))
   (is (re-find #"need a prefix" (last (quorate (:port a) "watch")))))
 
-(defn- queues-and-backups [a b]
+(defn- queues [a b]
   (is (= 201 (:status (post a "/_queues/mail" 1)) (:status (post a "/_logs/events" 2))))
   (is (= "200 1" (said (post b "/_queues/mail/take?wait=15"))))
-  (is (= "2" (get-in (data b "/_logs/events?wait=15") ["entries" 0 "value"])))
-  (is (re-find #"^400 .*partitions" (said (http/fetch a "/_backup")))))
+  (is (= "2" (get-in (data b "/_logs/events?wait=15") ["entries" 0 "value"]))))
+
+(def ^:private layout ["REPLICAS" 1, "SPLIT_AT" "n/5, g,t%2Cu"])
+
+(defn- backups [folder a run]
+  (let [file (str folder "/all.backup")]
+    (is (= 0 (first (run "backup" file))))
+    (is (not-any? #(str/ends-with? % ".tmp") (.list (io/file folder "a/group-0/snapshots"))))
+    (is (str/includes? (second (quorate 0 "verify" file)) "replicas 1, split at [\"g\" \"n/5\" \"t,u\"]"))
+    (is (= 0 (first (quorate 0 "restore" file (str folder "/x")))))
+    (let [[x] (nodes/start (apply nodes/named folder {"x" (first (process/free-ports 1))} "x" layout))]
+      (is (= (keys-in (pages a)) (keys-in (pages x))))
+      (is (= "2" (get-in (data x "/_logs/events?wait=15") ["entries" 0 "value"])))
+      (is (= 201 (:status (http/put x "/z/new" "v"))))
+      (process/kill-9 x))))
 
 (defn- moves [server run]
   (doseq [[number to] {"1" "a", "2" "c", "3" "b", "4" "c"}]
@@ -80,8 +94,8 @@
 
 (defn- other-partitions-do-not-join [folder ports]
   (let [env (nodes/named folder (assoc ports "d" (first (process/free-ports 1))) "d")]
-    (doseq [layout [{} {"REPLICAS" 1, "SPLIT_AT" "g"}]
-            :let [config (config/from-env (update-vals (merge env layout) str))]]
+    (doseq [other [{} {"REPLICAS" 1, "SPLIT_AT" "g"}]
+            :let [config (config/from-env (update-vals (merge env other) str))]]
       (is (thrown-with-msg? clojure.lang.ExceptionInfo #"differs in REPLICAS or SPLIT_AT" (cluster/learn (cluster/client config) config))))))
 
 (defn- without-c [a run]
@@ -107,13 +121,14 @@
   (nodes/with-folder
     (fn [folder]
       (let [ports (zipmap ["a" "b" "c"] (process/free-ports 3))
-            [a b c :as servers] (apply nodes/start (map #(nodes/named folder ports % "REPLICAS" 1, "SPLIT_AT" "n/5, g,t%2Cu") ["a" "b" "c"]))
+            [a b c :as servers] (apply nodes/start (map #(apply nodes/named folder ports % layout) ["a" "b" "c"]))
             run   (partial quorate (ports "a"))]
         (several-keys a b)
         (moves a run)
         (single-keys-as-ever a)
         (changes servers)
-        (queues-and-backups a b)
+        (queues a b)
+        (backups folder a run)
         (other-partitions-do-not-join folder ports)
         (testing "a server dies, and is removed once it has returned and given up its partitions"
           (let [before (keys-in (pages a))]

@@ -66,7 +66,7 @@
 
 (def ^:private key-in-message #"(border )?#x((?:[0-9a-f]{2})*)")
 
-(defn- in-words
+(defn in-words
   "The engine's `message` with readable keys."
   [message]
   (str/replace message key-in-message (fn [[_ before text]] (str before (shown text)))))

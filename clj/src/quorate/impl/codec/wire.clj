@@ -17,6 +17,7 @@
 (def ^:const ask 6)
 (def ^:const rebuild 7)
 (def ^:const move 8)
+(def ^:const backup 9)
 
 ;; synchronous operations
 (def ^:const op-status 1)

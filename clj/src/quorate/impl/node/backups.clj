@@ -2,7 +2,8 @@
   "The state of a running cluster as a file: a snapshot that has everything acknowledged before."
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.wire :as wire]
-            [quorate.impl.node :as node])
+            [quorate.impl.node :as node]
+            [quorate.impl.node.partitions :as partitions])
   (:import (java.io File)
            (java.nio.channels FileChannel)
            (java.nio.charset StandardCharsets)
@@ -24,11 +25,21 @@
                        (when (= 1 attempts) (throw e))))]
       (or found (recur (dec (long attempts)))))))
 
+(defn- written
+  "The backup that the engine names in `payload`, open. Its file is gone once that is closed."
+  [payload]
+  (let [in    (wire/buffer payload)
+        index (.getLong in)
+        path  (.toPath (File. ^String (wire/take-text in (.remaining in))))]
+    {:index index, :channel (FileChannel/open path (into-array OpenOption [StandardOpenOption/READ StandardOpenOption/DELETE_ON_CLOSE]))}))
+
 (defn open!
   "A CompletableFuture of `{:index n :channel c}`, a snapshot of the whole cluster, open for reading. The caller closes it."
   ^CompletableFuture [rt timeout-ms]
   (when (get-in rt [:config :state-machine])
     (throw (errors/error :raft/no-snapshots "A :state-machine keeps its own snapshots: back up those.")))
-  (-> ^CompletableFuture (node/barrier! rt {:timeout-ms timeout-ms})
-      (.thenCompose (reify Function (apply [_ _] (node/snapshot! rt timeout-ms))))
-      (.thenApply (reify Function (apply [_ index] {:index index, :channel (newest rt)})))))
+  (if (partitions/divided? rt)
+    (node/request! rt wire/backup :backup (byte-array 0) (node/check-timeout timeout-ms) written)
+    (-> ^CompletableFuture (node/barrier! rt {:timeout-ms timeout-ms})
+        (.thenCompose (reify Function (apply [_ _] (node/snapshot! rt timeout-ms))))
+        (.thenApply (reify Function (apply [_ index] {:index index, :channel (newest rt)}))))))

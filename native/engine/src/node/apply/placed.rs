@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::error::Failure;
 use crate::kv::op::Txn;
-use crate::partitions::map::{Control, Map, Users};
+use crate::partitions::map::{Control, Map, Partition, Users};
 use crate::partitions::{EVERYWHERE, Routes};
 
 /// The level that commands wait for until there is a map, see [`crate::node::state::pending::Pending::reach`]; above all real ones.
@@ -45,6 +45,14 @@ impl Placed {
             (Control::Found(map), None) if !written => *self = Placed::restore((Some(map), Users::default())),
             (control, Some(map)) => Arc::make_mut(map).apply(control),
             (_, None) => {}
+        }
+    }
+
+    /// For a backup: the cluster that is founded from it has other servers, and other groups.
+    pub fn forget_servers(&mut self) {
+        if let Some(map) = self.map.as_mut().map(Arc::make_mut) {
+            map.partitions.fill(Partition::default());
+            map.draining.clear();
         }
     }
 

@@ -55,6 +55,12 @@ pub async fn leader(link: &Link) -> String {
     }
 }
 
+/// The failure of a request that waited in vain for [`leader`].
+pub fn no_leader(link: &Link) -> Failure {
+    let number = link.number;
+    Failure::new(Code::Unavailable, format!("Partition {number} has no leader; the status names its servers."))
+}
+
 /// [`call`] to `leader`, given up when another server turns out to lead. After a failure that may pass, the leader is looked for again.
 pub async fn call_leader(core: &Arc<Core>, link: &Link, leader: &str, request: Request, within: Duration) -> Outcome {
     let mut known = link.leader.subscribe();

@@ -1,6 +1,6 @@
 //! Runs a key-value store in partitions ([`crate::partitions`]). Each is a named group on some of the servers.
 //!
-//! Every node *uses* all partitions, through their leaders: `writing`, `reading`, `touring`, `watching`. It starts and deletes its own
+//! Every node *uses* all partitions, through their leaders: `writing`, `reading`, `touring`, `watching`, `saving`. It starts and deletes its own
 //! `replicas` as the map says. The leader of a partition makes its members those of the map (`steering`), and the leader of the
 //! cluster changes the map (`placing`), by what the servers report (`survey`) and by `orders` of the operator.
 
@@ -9,6 +9,7 @@ pub mod orders;
 mod placing;
 pub mod reading;
 mod replicas;
+pub mod saving;
 mod steering;
 mod survey;
 mod touring;

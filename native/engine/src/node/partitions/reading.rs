@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{calls, touring, watching};
 use crate::codec::Reader;
-use crate::error::{Code, Failure};
+use crate::error::Failure;
 use crate::kv::op::{CountAnswer, Read, ScanAnswer};
 use crate::machine::Outcome;
 use crate::node::core::Core;
@@ -160,7 +160,8 @@ impl Asking<'_> {
         loop {
             // Just before the request's own deadline, whose failure would not name the partition.
             let leader = tokio::time::timeout_at(self.deadline - calls::RETRY, calls::leader(link)).await;
-            let leader = leader.map_err(|_| self.core.check_layout().err().unwrap_or_else(|| no_leader(link)))?;
+            let leader =
+                leader.map_err(|_| self.core.check_layout().err().unwrap_or_else(|| calls::no_leader(link)))?;
             let request = Request::Read(link.number, self.reading(read, least, None));
             match calls::call_leader(self.core, link, &leader, request, self.left()).await {
                 Err(failure) if calls::may_pass(&failure) => sleep(calls::RETRY).await,
@@ -168,11 +169,6 @@ impl Asking<'_> {
             }
         }
     }
-}
-
-fn no_leader(link: &Link) -> Failure {
-    let number = link.number;
-    Failure::new(Code::Unavailable, format!("Partition {number} has no leader; the status names its servers."))
 }
 
 impl Answer {

@@ -22,7 +22,7 @@ use crate::node::state::observer::{LeaderEvent, Observer};
 use crate::node::state::problems::Problem;
 use crate::node::tasks::serving::Request;
 use crate::partitions::group_name;
-use crate::partitions::map::Partition;
+use crate::partitions::map::{Control, Partition};
 use crate::planted::{self, Defect};
 use crate::runtime::durable::blocking;
 
@@ -68,6 +68,9 @@ impl Keeper<'_> {
         let core = self.core;
         let Some(map) = core.map().filter(|_| !core.is_closing()) else { return Ok(()) };
         let Some(partition) = map.partition(self.number) else { return Ok(()) };
+        if partition.servers.is_empty() {
+            return self.claim().await;
+        }
         if !partition.is_held_by(&core.config.name) {
             return self.leave().await;
         }
@@ -96,6 +99,14 @@ impl Keeper<'_> {
             Some(failure) => self.close().await.and(Err(failure)),
             None => damage(replica).map_or(Ok(()), Err),
         }
+    }
+
+    /// In a cluster that was founded from a backup: tells the map if the partition was restored here.
+    async fn claim(&self) -> Result<(), Failure> {
+        let directory = group_dir(&self.core.config.data_dir, &self.name);
+        let Some(cluster) = blocking(move || datadir::ordered_in(&directory)).await? else { return Ok(()) };
+        let restored = Control::Restored { partition: self.number, server: self.core.config.name.clone(), cluster };
+        calls::control(self.core, restored).await.map(drop)
     }
 
     async fn leave(&mut self) -> Result<(), Failure> {

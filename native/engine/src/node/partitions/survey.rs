@@ -27,6 +27,7 @@ pub async fn run(core: &Arc<Core>, links: &Links) {
             biased;
             Some(server) = answers.next() => drop(asked.remove(&server)),
             _ = tick.tick() => {
+                links.loans.expire();
                 let unasked = members(core, links).into_iter().filter(|server| asked.insert(server.clone()));
                 answers.extend(unasked.map(|server| ask(core, links, server)));
             }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::kv::afar::Afar;
+use crate::node::state::loans::Loans;
 use crate::node::state::pending::{Due, Fate, Pending};
 use crate::partitions::{Layout, Piece, Routes};
 use crate::runtime::watch;
@@ -126,6 +127,10 @@ pub struct Links {
     pub unstarted: Mutex<BTreeMap<u16, String>>,
     /// By the ticket of the request that began them.
     pub tours: Mutex<BTreeMap<u64, Tour>>,
+    /// What backups read from this server.
+    pub loans: Loans,
+    /// Held while this server writes a backup, which takes as much disk as all the data.
+    pub saving: tokio::sync::Mutex<()>,
 }
 
 impl Links {
@@ -142,7 +147,8 @@ impl Links {
             session_writes: watch::channel(0).0,
         };
         let (routes, all) = (Routes::of(layout), (1..=layout.partitions()).map(link).collect());
-        Links { routes, all, heard: Mutex::default(), unstarted: Mutex::default(), tours: Mutex::default() }
+        let (heard, unstarted, tours, loans, saving) = Default::default();
+        Links { routes, all, heard, unstarted, tours, loans, saving }
     }
 
     /// The link to partition `number`; `None` for the node's own group.

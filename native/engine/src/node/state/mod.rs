@@ -9,6 +9,7 @@ pub mod journal;
 pub mod kept;
 pub mod lease;
 pub mod links;
+pub mod loans;
 pub mod loss;
 pub mod memory;
 pub mod messages;

@@ -8,6 +8,7 @@ pub mod forming;
 pub mod judge;
 pub mod leadership;
 pub mod leaving;
+pub mod lending;
 pub mod level;
 pub mod membership;
 pub mod pace;

@@ -18,14 +18,14 @@ use crate::machine::Outcome;
 use crate::node::apply::placed::other_layout;
 use crate::node::core::Core;
 use crate::node::state::kept;
-use crate::node::state::links::Report;
+use crate::node::state::links::{Links, Report};
 use crate::node::state::messages::{PARTITIONS, decode, encode};
 use crate::node::state::pending::Reply;
 use crate::node::state::read_queue::Then;
 use crate::node::state::requests::Effect;
-use crate::node::tasks::reads;
+use crate::node::tasks::{lending, reads};
 use crate::partitions::map::{CONTROL_NODE, Control};
-use crate::partitions::{Layout, group_name};
+use crate::partitions::{EVERYWHERE, Layout, group_name};
 use crate::planted::{self, Defect};
 use crate::session::Consistency;
 use crate::surroundings::wall_ms;
@@ -50,6 +50,10 @@ pub enum Request {
     Changes(u16, Wanted),
     /// → the replica's run and the answer. A local read may go to any replica.
     Read(u16, Reading),
+    /// → see [`lending::lend`]. Any server lends its state of the nodes' own group.
+    Lend(u16),
+    /// To the server that lent → see [`lending::piece`].
+    Piece { id: u64, offset: u64 },
 }
 
 /// Sequence number, index, and the result or the code and message of the failure.
@@ -89,7 +93,14 @@ pub async fn answer(core: &Arc<Core>, request: Request) -> Outcome {
             let replica = leading(core, number)?;
             while_leading(&replica, read(&replica, reading)).await
         }
+        Request::Lend(EVERYWHERE) => lending::lend(&links(core)?.loans, core.clone()).await,
+        Request::Lend(number) => lending::lend(&links(core)?.loans, leading(core, number)?).await,
+        Request::Piece { id, offset } => lending::piece(&links(core)?.loans, id, offset).await,
     }
+}
+
+fn links(core: &Core) -> Result<&Links, Failure> {
+    core.links.as_deref().ok_or_else(|| Failure::invalid("This server has no partitions."))
 }
 
 /// The replica of partition `number` on this server, if it belongs to the group that the map names.
@@ -182,7 +193,7 @@ pub fn walk_lost() -> Failure {
 
 fn reports(core: &Core) -> Result<BTreeMap<u16, Report>, Failure> {
     core.check_layout()?;
-    let links = core.links.as_ref().ok_or_else(|| Failure::invalid("This server has no partitions."))?;
+    let links = links(core)?;
     let of = |number| match core.groups.get(&group_name(number)) {
         Some(replica) => Some(report(&replica, leading(core, number).is_ok())),
         None => {

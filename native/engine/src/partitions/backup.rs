@@ -1,0 +1,173 @@
+//! The backup of a store in partitions: a snapshot file whose payload is the snapshots of all its groups.
+//!
+//! ```text
+//! payload := part*                                     the partitions, ascending, and then the nodes' own group
+//! part    := head bytes · (piece bytes)* · 0 u32       a `Head` as postcard, then the state
+//! ```
+//!
+//! The file's only note is the layout. Its checksums cover everything, so it is checked like any snapshot.
+
+use std::io::{self, Read, Write};
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+use super::layout::Layout;
+use crate::consensus::types::SnapshotMeta;
+use crate::error::{Code, Failure};
+use crate::limits::BACKUP_PIECE_BYTES_MAX;
+use crate::machine::Notes;
+use crate::snapshot::{OpenSnapshot, SnapshotDir, SnapshotWriter};
+
+const LAYOUT_KEY: &[u8] = b"backup of partitions";
+
+/// What a snapshot has beside its state.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Head {
+    pub meta: SnapshotMeta,
+    pub index: u64,
+    pub notes: Notes,
+}
+
+impl Head {
+    /// That of `snapshot`.
+    pub fn of(snapshot: OpenSnapshot) -> Head {
+        Head { meta: snapshot.meta, index: snapshot.index, notes: snapshot.notes }
+    }
+}
+
+/// A backup that is being written; if dropped, it leaves nothing behind. Its functions fail with `Io`.
+pub struct Writer(SnapshotWriter);
+
+impl Writer {
+    /// Begins a temporary file in `dir`. `index` is that of the nodes' own group.
+    pub fn begin(dir: &SnapshotDir, layout: &Layout, index: u64) -> Result<Writer, Failure> {
+        dir.create(&SnapshotMeta::default(), index, &[(LAYOUT_KEY.to_vec(), encode(layout)?)]).map(Writer)
+    }
+
+    /// Begins the next part.
+    pub fn head(&mut self, head: &Head) -> Result<(), Failure> {
+        self.piece(&encode(head)?)
+    }
+
+    /// Adds to the state of the present part; an empty piece ends it. Also fails with `TooLarge`.
+    pub fn piece(&mut self, piece: &[u8]) -> Result<(), Failure> {
+        if piece.len() > BACKUP_PIECE_BYTES_MAX {
+            return Err(Failure::new(Code::TooLarge, format!("A piece of the backup has {} bytes.", piece.len())));
+        }
+        let written = self.0.write_all(&(piece.len() as u32).to_le_bytes()).and_then(|()| self.0.write_all(piece));
+        written.map_err(|error| Failure::io("Writing a backup", &error))
+    }
+
+    /// The path of the complete file, which the caller deletes.
+    pub fn finish(self) -> Result<PathBuf, Failure> {
+        self.0.finish_apart()
+    }
+}
+
+/// The next piece of `state`; empty at its end. Fails with `Corrupt`, `Io`.
+pub fn cut_piece(state: &mut impl Read) -> Result<Vec<u8>, Failure> {
+    let mut piece = Vec::new();
+    state.take(BACKUP_PIECE_BYTES_MAX as u64).read_to_end(&mut piece).map_err(unreadable)?;
+    Ok(piece)
+}
+
+/// How the store in `backup` is divided; `None` for the backup of one without partitions. Fails with `Corrupt`.
+pub fn layout(backup: &OpenSnapshot) -> Result<Option<Layout>, Failure> {
+    let Some((_, stored)) = backup.notes.iter().find(|(key, _)| key == LAYOUT_KEY) else { return Ok(None) };
+    let layout: Layout = postcard::from_bytes(stored).map_err(damaged)?;
+    layout.validate().map_err(damaged)?;
+    Ok(Some(layout))
+}
+
+/// Makes the next part of `payload` the snapshot of `dir`, durably. Fails with `Corrupt`, `Io`.
+pub fn unpack_part(payload: &mut impl Read, dir: &SnapshotDir) -> Result<(), Failure> {
+    let head: Head = postcard::from_bytes(&read_piece(payload)?).map_err(damaged)?;
+    let mut snapshot = dir.create(&head.meta, head.index, &head.notes)?;
+    loop {
+        let piece = read_piece(payload)?;
+        if piece.is_empty() {
+            return snapshot.finish().map(drop);
+        }
+        snapshot.write_all(&piece).map_err(|error| Failure::io("Writing a snapshot", &error))?;
+    }
+}
+
+fn read_piece(payload: &mut impl Read) -> Result<Vec<u8>, Failure> {
+    let mut len = [0; 4];
+    payload.read_exact(&mut len).map_err(unreadable)?;
+    let len = u32::from_le_bytes(len) as usize;
+    if len > BACKUP_PIECE_BYTES_MAX {
+        return Err(damaged("a piece has an impossible length"));
+    }
+    let mut piece = vec![0; len];
+    payload.read_exact(&mut piece).map_err(unreadable)?;
+    Ok(piece)
+}
+
+fn encode(value: &impl Serialize) -> Result<Vec<u8>, Failure> {
+    postcard::to_stdvec(value).map_err(|error| Failure::internal(format!("Cannot encode a backup: {error}")))
+}
+
+fn unreadable(error: io::Error) -> Failure {
+    match error.kind() {
+        io::ErrorKind::UnexpectedEof => damaged("it ends too early"),
+        _ => Failure::io("Reading a snapshot", &error),
+    }
+}
+
+fn damaged(why: impl std::fmt::Display) -> Failure {
+    Failure::new(Code::Corrupt, format!("The backup is damaged ({why}); use another."))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use quorate_fuzz::{Allowance, fuzz};
+
+    use super::*;
+    use crate::snapshot::open_whole;
+
+    /// The payload of a backup with one part.
+    fn packed(dir: &SnapshotDir, mut state: &[u8]) -> Vec<u8> {
+        let divided = Layout { replicas: 3, borders: vec![b"m".into()], everywhere: Vec::new() };
+        let mut writer = Writer::begin(dir, &divided, 5).unwrap();
+        writer.head(&Head { meta: SnapshotMeta::default(), index: 7, notes: vec![(vec![1], vec![2])] }).unwrap();
+        while !state.is_empty() {
+            writer.piece(&cut_piece(&mut state).unwrap()).unwrap();
+        }
+        writer.piece(&[]).unwrap();
+        let backup = open_whole(&writer.finish().unwrap()).unwrap();
+        assert_eq!((layout(&backup).unwrap(), backup.index), (Some(divided), 5));
+        io::BufReader::new(backup.payload().unwrap()).bytes().map(Result::unwrap).collect()
+    }
+
+    #[test]
+    fn a_part_comes_back_whole_or_not_at_all() {
+        for len in [0, 1, BACKUP_PIECE_BYTES_MAX, BACKUP_PIECE_BYTES_MAX + 1] {
+            let root = tempfile::tempdir().unwrap();
+            let dir = SnapshotDir::open(root.path()).unwrap();
+            let state: Vec<u8> = (0..len).map(|at| (at % 251) as u8).collect();
+            let payload = packed(&dir, &state);
+            let short = unpack_part(&mut &payload[..payload.len() - 1], &dir);
+            assert_eq!(short.unwrap_err().code, Code::Corrupt);
+            assert!(dir.latest().unwrap().is_none(), "neither a backup nor half a part is the node's snapshot");
+
+            unpack_part(&mut payload.as_slice(), &dir).unwrap();
+            let (snapshot, mut found) = (dir.latest().unwrap().unwrap(), Vec::new());
+            snapshot.payload().unwrap().read_to_end(&mut found).unwrap();
+            assert!(found == state && layout(&snapshot).unwrap().is_none());
+            assert_eq!((snapshot.index, snapshot.notes), (7, vec![(vec![1], vec![2])]));
+        }
+    }
+
+    #[test]
+    fn fuzz_the_backup_of_partitions() {
+        let root = tempfile::tempdir().unwrap();
+        let dir = SnapshotDir::open(root.path()).unwrap();
+        let allowance = Allowance { fixed: 4 << 20, per_byte: 64 };
+        fuzz("backup of partitions", &[packed(&dir, b"state")], &[], allowance, |input| {
+            drop(unpack_part(&mut &input[..], &dir));
+        });
+    }
+}
