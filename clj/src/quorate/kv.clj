@@ -510,7 +510,7 @@
 
 (defn unwatch!
   "Ends the watch with the number returned by [[watch!]]. Returns true, or false if there is none. A running call of its function
-  is not interrupted."
+  is not interrupted; changes that wait for it are dropped."
   [store watch]
   (kv-watches/unwatch! (runtime store) watch))
 

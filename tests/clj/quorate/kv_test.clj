@@ -277,6 +277,26 @@
             (Thread/sleep 200)
             (is (= n (count @seen)) "an ended watch is silent")))))))
 
+(deftest an-ended-watch-gets-none-of-the-changes-that-waited-for-it
+  (with-store
+    (fn [store]
+      (let [[busy go-on last-seen] (repeatedly promise)
+            seen  (atom [])
+            watch (kv/watch! store :k {} (fn [{:keys [value]}]
+                                           (swap! seen conj value)
+                                           (deliver busy true)
+                                           (deref go-on 20000 nil)))]
+        (kv/put!! store :k 1)
+        (is (true? (deref busy 20000 nil)))
+        (kv/put!! store :k 2)
+        (kv/put!! store :k 3)
+        (kv/unwatch! store watch)
+        (deliver go-on true)
+        (kv/watch! store :later {} last-seen)
+        (kv/put!! store :later true)
+        (is (some? (deref last-seen 20000 nil)))
+        (is (= [1] @seen))))))
+
 (deftest a-watch-can-learn-when-a-transaction-is-complete
   (with-store
     (fn [store]

@@ -57,20 +57,22 @@
   []
   (Queue. (ArrayDeque.) 0 -1 false))
 
-(defn- drain! [rt q coder f]
+(defn- drain!
+  "Calls `f` with the events in `q`, until that is empty or the watch has ended."
+  [rt watch q coder f]
   (loop []
-    (when-let [event (take! q)]
+    (when-let [event (and (contains? @(:kv-watches rt) watch) (take! q))]
       (report/reported [rt :watch]
         (f (if (map? event) event (kv-op/event coder event))))
       (recur))))
 
 (defn- deliverer
   "The function that takes the events of one watch, on the events thread. `others` are those of its prefix, see [[kv-op/others]]."
-  [rt coder others f]
+  [rt watch coder others f]
   (let [q (queue)]
     (fn [event]
       (when (and (kv-op/concerns? others event) (put! q event))
-        (runner/offer! (:watches rt) (fn [] (drain! rt q coder f)))))))
+        (runner/offer! (:watches rt) (fn [] (drain! rt watch q coder f)))))))
 
 (defn- merged
   "`f` for a watch of several partitions, where no revision says which changes are lost."
@@ -83,13 +85,13 @@
   whole transactions: what one transaction changed can then be shown at once. Throws ex-info."
   ([rt coder k prefix? from-revision f] (watch! rt coder k prefix? from-revision false f))
   ([rt coder k prefix? from-revision progress? f]
-   (let [request  (kv-op/watch-request coder from-revision prefix? progress? k)
-         f        (cond-> f (and prefix? (partitions/border-within rt (kv-op/prefix-bytes coder k))) merged)
-         deliver! (deliverer rt coder (when prefix? (kv-op/others coder k)) f)]
+   (let [request (kv-op/watch-request coder from-revision prefix? progress? k)
+         f       (cond-> f (and prefix? (partitions/border-within rt (kv-op/prefix-bytes coder k))) merged)
+         others  (when prefix? (kv-op/others coder k))]
      (pending/shared (:pending rt)
                      (fn []
                        (let [watch (.getLong (wire/buffer (node/control rt wire/op-watch request)))]
-                         (swap! (:kv-watches rt) assoc watch deliver!)
+                         (swap! (:kv-watches rt) assoc watch (deliverer rt watch coder others f))
                          watch))))))
 
 (defn unwatch!
