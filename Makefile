@@ -75,5 +75,6 @@ mutants:    ## plant known defects and see how soon the simulation finds each: O
 BENCH = cargo run --quiet --locked --profile $(or $(PROFILE),release) -p quorate-bench --
 partitions:    ## load five nodes, then kill, add and drain one under load and check every key: KEYS=10000000 PARTITIONS=32
 	@$(BENCH) partitions $(if $(KEYS),--keys $(KEYS)) $(if $(PARTITIONS),--partitions $(PARTITIONS))
-bench-partitions:    ## measure what partitions cost: ONLY=idle,puts,quiet,latency,failover ROUNDS=3 SECONDS=2
-	@$(BENCH) partition-costs $(if $(ONLY),--only $(ONLY)) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(SECONDS),--seconds $(SECONDS))
+bench-partitions:    ## measure what partitions cost: ONLY=idle,puts,quiet,latency,failover ROUNDS=3 SECONDS=2 BYTES=128
+	@$(BENCH) partition-costs $(if $(ONLY),--only $(ONLY)) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(SECONDS),--seconds $(SECONDS)) \
+	    $(if $(BYTES),--bytes $(BYTES))

@@ -16,7 +16,8 @@ quorate-bench report  [--out DIR] [--into FILE]
 quorate-bench writers [--writers N,N,...] [--warm S] [--seconds S] [--bytes B] [--machine counter|kv] [--dir DIR] [--strace] [--threads]
     and settings of the nodes: [--log-bytes B] [--log-keep-entries N] [--snapshot-commands N] [--no-snapshots]
 quorate-bench partitions      [--keys N] [--partitions N] [--seconds S] [--dir DIR]
-quorate-bench partition-costs [--only idle,puts,quiet,latency,failover] [--partitions N] [--rounds N] [--seconds S] [--dir DIR]
+quorate-bench partition-costs [--only idle,puts,quiet,latency,failover] [--partitions N] [--rounds N] [--seconds S]
+                              [--bytes B] [--dir DIR]
 quorate-bench floor   [--seconds S] [--bytes B] [--dir DIR]";
 
 /// The parts.
@@ -31,6 +32,8 @@ const ROUNDS_MAX: u64 = 100;
 const SECONDS_MAX: u64 = 3_600;
 /// Largest command body, in bytes.
 const BYTES_MAX: usize = 1 << 20;
+/// Largest value in `partition-costs`, which prepares a put for each key.
+const PUT_BYTES_MAX: u64 = 64 << 10;
 
 /// Which state machine the nodes run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -240,6 +243,8 @@ pub struct CostOptions {
     pub rounds: usize,
     /// For how long, in seconds.
     pub seconds: u64,
+    /// The size of a value that is put.
+    pub bytes: usize,
     /// Where the data goes: temporary directories in it.
     pub dir: PathBuf,
 }
@@ -370,6 +375,7 @@ fn cost(arguments: &mut Arguments) -> Result<CostOptions, String> {
         partitions: arguments.number("--partitions", 64, PARTITIONS_MAX as u64)? as u16,
         rounds: arguments.number("--rounds", 3, ROUNDS_MAX)? as usize,
         seconds: arguments.number("--seconds", 2, SECONDS_MAX)?,
+        bytes: arguments.number("--bytes", 128, PUT_BYTES_MAX)? as usize,
         dir: dir(arguments)?,
     })
 }

@@ -86,11 +86,14 @@ fn syncs(store: &mut Store) -> Result<(f64, f64), Failure> {
     Ok((sum("quorate_log_syncs_total{group=")?, sum("quorate_groups_syncs_total")?))
 }
 
+fn load(options: &CostOptions, partitions: u16, writers: usize) -> Order {
+    Order::Puts { partitions, writers, bytes: options.bytes, seconds: options.seconds }
+}
+
 /// Puts a second to the first `loaded` partitions, through the leader of the first.
 fn rate(options: &CostOptions, store: &mut Store, loaded: u16) -> Result<f64, Failure> {
     let leader = store.rest()?.first().map_or(NAMES[0].into(), |place| place.servers[0].clone());
-    let answer =
-        store.answer(&leader, Order::Puts { partitions: loaded, writers: WRITERS, seconds: options.seconds })?;
+    let answer = store.answer(&leader, load(options, loaded, WRITERS))?;
     Ok(answer.number::<f64>("ops")? / answer.number::<f64>("seconds")?)
 }
 
@@ -134,7 +137,7 @@ fn latency(options: &CostOptions) -> Result<(), Failure> {
     let ways = [(0, ALL[3], "no replica"), (0, NAMES[1], "a follower"), (1, NAMES[1], "an undivided store's follower")];
     let medians = in_turns(options, ways.len(), |at| {
         let (store, name, _) = ways[at];
-        let answer = stores[store].answer(name, Order::Puts { partitions: 1, writers: 1, seconds: options.seconds })?;
+        let answer = stores[store].answer(name, load(options, 1, 1))?;
         Ok(Latency::read(&answer)?.p50_us)
     })?;
     for ((_, _, way), own) in ways.iter().zip(&medians) {

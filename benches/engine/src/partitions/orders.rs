@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_engine::Failure;
+use quorate_engine::kv::op::Txn;
 use quorate_engine::node::Node;
 use quorate_engine::partitions::PartitionStatus;
 use serde::{Deserialize, Serialize};
@@ -30,7 +31,7 @@ pub enum Order {
     /// Tell how many loaded keys of the partition are intact, and which unique ones.
     ReadBack(u16),
     /// Put in a closed loop, to the first partitions in turn.
-    Puts { partitions: u16, writers: usize, seconds: u64 },
+    Puts { partitions: u16, writers: usize, bytes: usize, seconds: u64 },
     /// See [`Clients::start`].
     StartClients { run: u32, partitions: u16 },
     /// See [`Clients::served`].
@@ -98,9 +99,11 @@ impl Orders {
             Order::ReadBack(partition) => {
                 Ok(Answer::of((keys::intact(node, partition, LOADED)?.len(), keys::intact(node, partition, LEDGER)?)))
             }
-            Order::Puts { partitions, writers, seconds } => {
+            Order::Puts { partitions, writers, bytes, seconds } => {
                 let all = (1..=partitions).cycle().zip(0..load::KEYS as u64);
-                let puts = all.map(|(partition, number)| keys::put(keys::key(partition, LOADED, number)).encode());
+                let puts = all.map(|(partition, number)| {
+                    Txn::put(keys::key(partition, LOADED, number), vec![b'x'; bytes]).encode()
+                });
                 let commands = puts.map(|put| put.map(Into::into)).collect::<Result<_, _>>()?;
                 measured(load::run(node.clone(), commands, writers, Duration::from_secs(seconds))?)
             }
