@@ -15,9 +15,10 @@ use crate::consensus::types::Entry;
 use crate::error::Failure;
 use crate::history::{self, Source};
 use crate::offline::{Offline, Part};
+use crate::partitions::backup;
 use crate::session::{Kind, Op, Polled, Queue, Session};
 use crate::snapshot::{Older, open_whole};
-use crate::{describe, partitions, recovery};
+use crate::{describe, recovery};
 
 /// A page of described entries ends with the one with which it gets this many bytes.
 const PAGE_BYTES: usize = 1 << 20;
@@ -90,8 +91,11 @@ impl Opened {
 /// What a backup has.
 fn backup(file: &Path) -> Part {
     let found = open_whole(file).and_then(|open| {
-        let divided = partitions::backup::layout(&open)?.map_or(String::new(), |layout| format!(", {layout}"));
-        Ok(format!("index {}, {} bytes{divided}", open.index, open.file.len))
+        let (index, divided) = match backup::layout(&open)? {
+            Some(layout) => (backup::index(&open, &layout)?, format!(", {layout}")),
+            None => (open.index, String::new()),
+        };
+        Ok(format!("index {index}, {} bytes{divided}", open.file.len))
     });
     Part { name: "backup".into(), found }
 }

@@ -97,14 +97,14 @@ pub fn restore(backup: &Path, dir: &Path) -> Result<u64, Failure> {
     let mut data = DataDir::open(dir, NOBODY)?;
     let restored = match layout {
         Some(layout) => unpack(&open, layout.partitions(), &data),
-        None => copy(backup, dir, &data),
+        None => copy(backup, dir, &data).map(|()| open.index),
     };
     if restored.is_err()
         && let Err(failure) = clear(&made, &mut data)
     {
         tracing::warn!("Cannot remove the unfinished copy in {}: {failure}", dir.display());
     }
-    restored.map(|()| open.index)
+    restored
 }
 
 /// Removes the directories `made`, and then the order in `data`.
@@ -115,17 +115,19 @@ fn clear(made: &[PathBuf], data: &mut DataDir) -> Result<(), Failure> {
     data.recovered()
 }
 
-/// Gives the node of `data` all `partitions` of `backup`.
-fn unpack(backup: &OpenSnapshot, partitions: u16, data: &DataDir) -> Result<(), Failure> {
+/// Gives the node of `data` all `partitions` of `backup`, and returns its index.
+fn unpack(backup: &OpenSnapshot, partitions: u16, data: &DataDir) -> Result<u64, Failure> {
     let (mut payload, own) = (backup.payload()?, SnapshotDir::open(&data.snapshots_dir(0))?);
     // First the order, last the state: after a crash in between, the node does not start with only some of the partitions.
     order_recovery(data.path(), fresh_cluster()?)?;
+    let mut index = 0_u64;
     for number in 1..=partitions {
         let replica = DataDir::open(&group_dir(data.path(), &group_name(number)), NOBODY)?;
-        backup::unpack_part(&mut payload, &SnapshotDir::open(&replica.snapshots_dir(0))?)?;
+        index =
+            index.saturating_add(backup::unpack_part(&mut payload, &SnapshotDir::open(&replica.snapshots_dir(0))?)?);
         order_recovery(replica.path(), fresh_cluster()?)?;
     }
-    backup::unpack_part(&mut payload, &own)
+    Ok(index.saturating_add(backup::unpack_part(&mut payload, &own)?))
 }
 
 fn copy(backup: &Path, dir: &Path, data: &DataDir) -> Result<(), Failure> {

@@ -139,7 +139,6 @@ function partitionProblems() {
 function showPartitions() {
   const { partitions } = placement;
   at('divided').hidden = at('shares').hidden = !partitions;
-  at('backup').hidden = !!partitions;
   fill(at('partitions'), (partitions ?? []).map(partitionRow));
 }
 

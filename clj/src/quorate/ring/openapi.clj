@@ -54,7 +54,7 @@
    ["/_tokens" :get "The tokens of clients" [] nil {200 json}]
    ["/_tokens" :post "Make a token: name, read and write (arrays of prefixes), admin" [] json {201 json, 409 text}]
    ["/_tokens/{name}" :delete "Remove a token" [] nil {204 nil, 404 text, 409 text}]
-   ["/_backup" :get "The state of the cluster as a file" [] nil {200 octets, 400 text}]
+   ["/_backup" :get "The state of the cluster as a file" [] nil {200 octets}]
    ["/_cluster" :get "All servers with their status, and the partitions" [] nil {200 json}]
    ["/_explain" :get "What happened on this server lately, in words" [] nil {200 json}]
    ["/_trends" :get "Rates and latencies of this server in the last ten minutes" [] nil {200 json}]

@@ -5,7 +5,8 @@
 //! part    := head bytes · (piece bytes)* · 0 u32       a `Head` as postcard, then the state
 //! ```
 //!
-//! The file's only note is the layout. Its checksums cover everything, so it is checked like any snapshot.
+//! The file's own header has nothing but the layout, as a note. Its checksums cover everything, so it is checked like any snapshot.
+//! The *index* of such a backup is the sum of those of its parts: the number of all writes.
 
 use std::io::{self, Read, Write};
 use std::path::PathBuf;
@@ -40,9 +41,9 @@ impl Head {
 pub struct Writer(SnapshotWriter);
 
 impl Writer {
-    /// Begins a temporary file in `dir`. `index` is that of the nodes' own group.
-    pub fn begin(dir: &SnapshotDir, layout: &Layout, index: u64) -> Result<Writer, Failure> {
-        dir.create(&SnapshotMeta::default(), index, &[(LAYOUT_KEY.to_vec(), encode(layout)?)]).map(Writer)
+    /// Begins a temporary file in `dir`.
+    pub fn begin(dir: &SnapshotDir, layout: &Layout) -> Result<Writer, Failure> {
+        dir.create(&SnapshotMeta::default(), 0, &[(LAYOUT_KEY.to_vec(), encode(layout)?)]).map(Writer)
     }
 
     /// Begins the next part.
@@ -80,16 +81,34 @@ pub fn layout(backup: &OpenSnapshot) -> Result<Option<Layout>, Failure> {
     Ok(Some(layout))
 }
 
-/// Makes the next part of `payload` the snapshot of `dir`, durably. Fails with `Corrupt`, `Io`.
-pub fn unpack_part(payload: &mut impl Read, dir: &SnapshotDir) -> Result<(), Failure> {
-    let head: Head = postcard::from_bytes(&read_piece(payload)?).map_err(damaged)?;
+/// The index of `backup`, a store with this `layout`. Reads all of it. Fails with `Corrupt`, `Io`.
+pub fn index(backup: &OpenSnapshot, layout: &Layout) -> Result<u64, Failure> {
+    let mut payload = backup.payload()?;
+    (0..=layout.partitions()).try_fold(0_u64, |sum, _| {
+        let head = read_head(&mut payload)?;
+        copy_state(&mut payload, &mut io::sink()).map(|()| sum.saturating_add(head.index))
+    })
+}
+
+/// Makes the next part of `payload` the snapshot of `dir`, durably, and returns its index. Fails with `Corrupt`, `Io`.
+pub fn unpack_part(payload: &mut impl Read, dir: &SnapshotDir) -> Result<u64, Failure> {
+    let head = read_head(payload)?;
     let mut snapshot = dir.create(&head.meta, head.index, &head.notes)?;
+    copy_state(payload, &mut snapshot)?;
+    snapshot.finish().map(|snapshot| snapshot.index)
+}
+
+fn read_head(payload: &mut impl Read) -> Result<Head, Failure> {
+    postcard::from_bytes(&read_piece(payload)?).map_err(damaged)
+}
+
+fn copy_state(payload: &mut impl Read, out: &mut impl Write) -> Result<(), Failure> {
     loop {
         let piece = read_piece(payload)?;
         if piece.is_empty() {
-            return snapshot.finish().map(drop);
+            return Ok(());
         }
-        snapshot.write_all(&piece).map_err(|error| Failure::io("Writing a snapshot", &error))?;
+        out.write_all(&piece).map_err(|error| Failure::io("Writing a snapshot", &error))?;
     }
 }
 
@@ -131,14 +150,14 @@ mod tests {
     /// The payload of a backup with one part.
     fn packed(dir: &SnapshotDir, mut state: &[u8]) -> Vec<u8> {
         let divided = Layout { replicas: 3, borders: vec![b"m".into()], everywhere: Vec::new() };
-        let mut writer = Writer::begin(dir, &divided, 5).unwrap();
+        let mut writer = Writer::begin(dir, &divided).unwrap();
         writer.head(&Head { meta: SnapshotMeta::default(), index: 7, notes: vec![(vec![1], vec![2])] }).unwrap();
         while !state.is_empty() {
             writer.piece(&cut_piece(&mut state).unwrap()).unwrap();
         }
         writer.piece(&[]).unwrap();
         let backup = open_whole(&writer.finish().unwrap()).unwrap();
-        assert_eq!((layout(&backup).unwrap(), backup.index), (Some(divided), 5));
+        assert_eq!(layout(&backup).unwrap(), Some(divided));
         io::BufReader::new(backup.payload().unwrap()).bytes().map(Result::unwrap).collect()
     }
 

@@ -24,6 +24,7 @@ use tokio::time::{Duration, timeout};
 use crate::codec::{Reader, put_bytes};
 use crate::error::{Code, Failure};
 use crate::limits::{FRAME_BYTES_MAX, HANDSHAKE_FRAME_BYTES_MAX, INTRODUCTION_FRAME_BYTES_MAX};
+use crate::partitions::GROUP_PREFIX;
 
 use super::frame::{Frame, FrameReader, FrameSink, NAMED, OWN, code, kind};
 use super::service::Service;
@@ -295,7 +296,12 @@ fn first(frame: Option<(u16, Frame)>, me: &Identity, remote: &str) -> Result<Hel
 
 /// The server at which somebody asks for a named group does not run it.
 fn not_here(server: &str, group: &str) -> Failure {
-    let message = format!("The server \"{server}\" does not run the group \"{group}\". Start it there, too.");
+    let message = match group.strip_prefix(GROUP_PREFIX) {
+        Some(number) => {
+            format!("The server \"{server}\" has no replica of partition {number}, as is usual around a move.")
+        }
+        None => format!("The server \"{server}\" does not run the group \"{group}\". Start it there, too."),
+    };
     Failure::new(Code::Refused, message)
 }
 

@@ -286,12 +286,14 @@ fn a_backup_has_all_partitions_and_founds_a_cluster_that_spreads_them_again() {
 #[test]
 fn a_restore_that_was_cut_short_or_is_divided_otherwise_serves_nothing() {
     let mut cluster = divided(&["a"]);
-    cluster.put("a", "g", "v").unwrap();
+    ["a", "g", "i/k"].iter().for_each(|key| drop(cluster.put("a", key, "v").unwrap()));
     let file = backup(cluster.node("a"));
+    let found = archive::open(&file).control(Op::Verify, Bytes::new()).unwrap();
+    assert!(String::from_utf8_lossy(&found).contains("index 3, "), "one write in each of three groups");
     cluster.stop("a");
     let mut other = Cluster::new(&["x"]);
     other.tune = divide;
-    restore(&file, &other.data_dir("x")).unwrap();
+    assert_eq!(restore(&file, &other.data_dir("x")).unwrap(), 3_u64.to_le_bytes());
     // What a crash leaves while the last partition is written.
     for late in ["group-0/snapshots", "group-partition-3"] {
         std::fs::remove_dir_all(other.data_dir("x").join(late)).unwrap();

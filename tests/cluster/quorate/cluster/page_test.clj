@@ -144,7 +144,7 @@
   (doseq [[id part] {"partitions" "<b>g", "divided" "a joins, c leaves, pinned", "members" "1, leads 0, draining", "problems" "a, partition 2: Full."
                      "join" "--replicas 1 --split-at g"}]
     (is (shows? b id part)))
-  (is (holds? b "!at('divided').hidden && at('backup').hidden"))
+  (is (holds? b "!at('divided').hidden && !at('backup').hidden"))
   (browser/js b "window.fetch = real"))
 
 (defn- a-token-with-few-rights [b server]

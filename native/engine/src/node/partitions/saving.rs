@@ -34,11 +34,13 @@ async fn save(core: &Arc<Core>, deadline: Instant) -> Outcome {
     core.check_layout()?;
     let busy = |_| Failure::new(Code::Overloaded, "This server is taking a backup already; wait until it is done.");
     let _one_at_a_time = links.saving.try_lock().map_err(busy)?;
-    let (dir, index) = (core.snapshots.directory(), core.applier.progress.borrow().index);
-    let mut writer = blocking(move || backup::Writer::begin(&dir, &layout, index)).await?;
+    let (dir, mut index) = (core.snapshots.directory(), 0);
+    let mut writer = blocking(move || backup::Writer::begin(&dir, &layout)).await?;
     // The own group comes last: a partition takes new users only from a membership that is newer than the one it knows (`Users`).
     for number in links.all.iter().map(|link| link.number).chain([EVERYWHERE]) {
-        writer = copy(core, number, writer, deadline).await.map_err(|failure| without(number, &failure))?;
+        let loan = Loan::of(core, number, deadline).await.map_err(|failure| without(number, &failure))?;
+        index += loan.head.index;
+        writer = loan.copy(core, writer).await.map_err(|failure| without(number, &failure))?;
     }
     let path = blocking(move || writer.finish()).await?;
     let mut answer = Vec::new();
@@ -47,29 +49,37 @@ async fn save(core: &Arc<Core>, deadline: Instant) -> Outcome {
     Ok(answer.into())
 }
 
-async fn copy(
-    core: &Arc<Core>,
-    number: u16,
-    mut writer: backup::Writer,
-    deadline: Instant,
-) -> Result<backup::Writer, Failure> {
-    let (server, lent) = borrow(core, number, deadline).await?;
-    let (id, mut head): (u64, Head) = decode(&lent)?;
-    if number == EVERYWHERE {
-        let mut books = Books::from_notes(&head.notes)?;
-        books.placed.forget_servers();
-        head.notes = books.to_notes()?;
-    }
-    writer = blocking(move || writer.head(&head).map(|()| writer)).await?;
-    let mut offset = 0;
-    loop {
-        let piece = calls::call(core, &server, Request::Piece { id, offset }, PATIENCE).await?;
-        let len = piece.len() as u64;
-        writer = blocking(move || writer.piece(&piece).map(|()| writer)).await?;
-        if len == 0 {
-            return Ok(writer);
+/// A snapshot that `server` keeps open.
+struct Loan {
+    server: String,
+    id: u64,
+    head: Head,
+}
+
+impl Loan {
+    async fn of(core: &Arc<Core>, number: u16, deadline: Instant) -> Result<Loan, Failure> {
+        let (server, lent) = borrow(core, number, deadline).await?;
+        let (id, mut head): (u64, Head) = decode(&lent)?;
+        if number == EVERYWHERE {
+            let mut books = Books::from_notes(&head.notes)?;
+            books.placed.forget_servers();
+            head.notes = books.to_notes()?;
         }
-        offset += len;
+        Ok(Loan { server, id, head })
+    }
+
+    async fn copy(self, core: &Arc<Core>, mut writer: backup::Writer) -> Result<backup::Writer, Failure> {
+        let (Loan { server, id, head }, mut offset) = (self, 0);
+        writer = blocking(move || writer.head(&head).map(|()| writer)).await?;
+        loop {
+            let piece = calls::call(core, &server, Request::Piece { id, offset }, PATIENCE).await?;
+            let len = piece.len() as u64;
+            writer = blocking(move || writer.piece(&piece).map(|()| writer)).await?;
+            if len == 0 {
+                return Ok(writer);
+            }
+            offset += len;
+        }
     }
 }
 
