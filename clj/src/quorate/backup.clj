@@ -27,8 +27,8 @@
 
   A store with partitions is saved one partition after the other, first to a file in the node's data directory.
 
-  `opts`: `:timeout-ms`, for the snapshot (60000; with partitions 600000 for all of them). Throws ex-info `:raft/no-snapshots` for a `:state-machine`, which keeps its own snapshots, and like
-  `quorate.raft/sync` and `quorate.raft/snapshot!`."
+  `opts`: `:timeout-ms`, for the snapshot (60000; with partitions 600000 for all of them). Throws ex-info `:raft/no-snapshots` for a
+  `:state-machine`, which keeps its own snapshots, and like `quorate.raft/sync` and `quorate.raft/snapshot!`."
   ([node target] (save! node target nil))
   ([node target opts]
    (let [opts (options/check! `save! #{:timeout-ms} opts)
@@ -65,4 +65,4 @@
 (defn verify
   "Checks all files in the data directory `dir` of a stopped server, or a backup, and changes nothing. Returns `[{:part :ok? :found} ..]`, with a sentence in `:found`."
   [dir]
-  (mapv #(cond-> % (:ok? %) (update :found borders/in-words)) (archive/verify dir)))
+  (mapv #(cond-> % (and (:ok? %) (= "backup" (:part %))) (update :found borders/in-words)) (archive/verify dir)))
