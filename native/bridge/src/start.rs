@@ -58,6 +58,6 @@ mod tests {
             Some(Code::Invalid)
         );
         assert_eq!(start_beside("{:engine :group :node 1}", nobody), Some(Code::Invalid));
-        assert_eq!(start_beside("{:engine :group :node 1 :group \"a\" :name \"b\"}", nobody), Some(Code::Invalid));
+        assert_eq!(start_beside("{:engine :group :node 1 :group \"a\" :retry-ms 5}", nobody), Some(Code::Invalid));
     }
 }
