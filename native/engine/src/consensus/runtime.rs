@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use openraft::async_runtime::AsyncRuntime;
 use openraft::async_runtime::watch::{RecvError, SendError, Watch, WatchReceiver, WatchSender};
 use openraft::impls::TokioRuntime;
@@ -61,7 +62,8 @@ impl AsyncRuntime for CoreRuntime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        TokioRuntime::spawn(future)
+        // Boxed, so that tokio's code for a task is compiled once for each output, not for each future.
+        TokioRuntime::spawn(future.boxed())
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

@@ -164,7 +164,7 @@ impl Node {
     pub(crate) fn begin_read(&self, ticket: u64, consistency: Consistency, question: Question) {
         match question {
             _ if self.core.links.is_some() => {
-                drop(self.handle.spawn(reading::serve(self.core.clone(), ticket, consistency, question)))
+                self.spawn(reading::serve(self.core.clone(), ticket, consistency, question))
             }
             Question::Read(operation) => reads::submit(&self.core, ticket, consistency, Then::Read(operation)),
             Question::Revision(_) => reads::submit(&self.core, ticket, consistency, Then::Index),
@@ -198,10 +198,15 @@ impl Node {
     /// Moves a partition and answers `ticket`.
     pub(crate) fn begin_move(&self, ticket: u64, number: u16, servers: Vec<String>) {
         let core = self.core.clone();
-        self.handle.spawn(async move {
+        self.spawn(async move {
             let Some(deadline) = core.requests.deadline(ticket) else { return };
             core.answer(ticket, orders::pin(&core, number, servers, deadline).await.map(|()| Bytes::new()));
         });
+    }
+
+    /// Runs `work` on the core thread. Boxed, so that tokio's code for a task is compiled once.
+    fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
+        self.handle.spawn(Box::pin(work) as BoxFuture<'static, ()>);
     }
 
     fn request(
@@ -252,7 +257,7 @@ impl Node {
     /// Carries `change` out and answers `ticket`.
     pub(crate) fn begin_change(&self, core: &Arc<Core>, ticket: u64, change: Change) {
         let core = core.clone();
-        self.handle.spawn(async move {
+        self.spawn(async move {
             let Some(deadline) = core.requests.deadline(ticket) else { return };
             let outcome = orders::change(&core, change, deadline).await;
             core.answer(ticket, outcome.map(|()| Bytes::new()));
@@ -267,7 +272,7 @@ impl Node {
     /// Takes a snapshot and answers `ticket`.
     pub(crate) fn begin_snapshot(&self, core: &Arc<Core>, ticket: u64) {
         let core = core.clone();
-        self.handle.spawn(async move {
+        self.spawn(async move {
             let outcome = match core.raft() {
                 Ok(raft) => core.snapshots.take(&raft).await,
                 Err(failure) => Err(failure),
@@ -285,7 +290,7 @@ impl Node {
 
     /// Writes a backup and answers `ticket`.
     pub(crate) fn begin_backup(&self, ticket: u64) {
-        self.handle.spawn(saving::serve(self.core.clone(), ticket));
+        self.spawn(saving::serve(self.core.clone(), ticket));
     }
 
     /// Replaces the wrong state of this node by another member's, and returns the index of the new state. A leader transfers
@@ -296,7 +301,7 @@ impl Node {
 
     /// Replaces the state and answers `ticket`.
     pub(crate) fn begin_rebuild(&self, core: &Arc<Core>, ticket: u64) {
-        self.handle.spawn(rebuild::serve(core.clone(), ticket));
+        self.spawn(rebuild::serve(core.clone(), ticket));
     }
 
     /// Asks the host of the member `server` and returns its answer. Fails with `Unavailable`, `Timeout`, `StateMachine` (that
@@ -323,7 +328,7 @@ impl Node {
         let place = self.core.asks.begin()?;
         let ticket = self.open_request(timeout, reply, Effect::Possible)?;
         let core = self.core.clone();
-        self.handle.spawn(async move {
+        self.spawn(async move {
             let Some(deadline) = core.requests.deadline(ticket) else { return };
             let outcome = asking::ask(&core, &server, question, deadline).await;
             drop(place);

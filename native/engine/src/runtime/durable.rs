@@ -7,6 +7,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, FutureExt, ready};
+use tokio::sync::oneshot;
 
 use crate::disk::Disk;
 use crate::error::Failure;
@@ -48,12 +49,13 @@ pub fn blocking<T: Send + 'static>(
         let done = catch_unwind(AssertUnwindSafe(work));
         return ready(done.unwrap_or_else(|_| Err(Failure::internal("A disk operation panicked.")))).boxed();
     }
+    let (done, mut result) = oneshot::channel();
+    // One type for all work: tokio's code for a task is compiled once for each.
+    let work: Box<dyn FnOnce() + Send> = Box::new(move || drop(done.send(work())));
     let working = tokio::task::spawn_blocking(work);
     async move {
-        match working.await {
-            Ok(result) => result,
-            Err(error) => Err(Failure::internal(format!("A disk operation was aborted: {error}"))),
-        }
+        working.await.map_err(|error| Failure::internal(format!("A disk operation was aborted: {error}")))?;
+        result.try_recv().map_err(|_| Failure::internal("A disk operation ended without a result."))?
     }
     .boxed()
 }

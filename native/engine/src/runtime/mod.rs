@@ -3,4 +3,5 @@
 pub mod coarse;
 pub mod durable;
 pub mod watch;
+pub mod woken;
 pub mod worker;

@@ -13,6 +13,8 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
+use futures_util::FutureExt;
+
 use crate::error::Failure;
 use crate::surroundings::is_inline;
 
@@ -29,6 +31,7 @@ impl Worker {
     /// Starts `work`: as a task if this thread is inline, else on a thread called `name`. Fails with `Io` when no
     /// thread can be started.
     pub fn start(name: &str, work: impl Future<Output = ()> + Send + 'static) -> Result<Worker, Failure> {
+        let work = work.boxed();
         if is_inline() {
             return Ok(Worker::Task(tokio::spawn(work)));
         }
@@ -136,10 +139,18 @@ pub async fn within<F: Future>(time: Duration, future: F) -> Option<F::Output> {
 /// Runs `work` on a new thread and waits for it: for code that keeps thread-local state. Fails with `Io` when no
 /// thread can be started, else as `work` does. A panic of `work` is passed on.
 pub fn apart<T: Send>(work: impl FnOnce() -> Result<T, Failure> + Send) -> Result<T, Failure> {
+    let mut result = Err(Failure::internal("A thread ended without a result."));
+    run_apart(Box::new(|| result = work()))?;
+    result
+}
+
+/// Not generic, so that it is compiled once.
+fn run_apart(work: Box<dyn FnOnce() + Send + '_>) -> Result<(), Failure> {
     thread::scope(|scope| {
         let thread = thread::Builder::new().name("quorate-apart".into()).spawn_scoped(scope, work);
         let thread = thread.map_err(|error| Failure::io("Starting a thread", &error))?;
-        thread.join().unwrap_or_else(|panic| resume_unwind(panic))
+        thread.join().unwrap_or_else(|panic| resume_unwind(panic));
+        Ok(())
     })
 }
 
