@@ -1,5 +1,5 @@
 ;; The project's own tasks live beside this file; they need no plugin.
-(doseq [task ["native_library" "native_resources" "compiled_classes" "published" "plain_repl"]]
+(doseq [task ["native_library" "native_resources" "compiled_classes" "server_classes" "ring_server" "published" "plain_repl"]]
   (load-file (str (.getParent (clojure.java.io/file *file*)) "/dev/lein/" task ".clj")))
 
 ;; What the ring server and the loader need; programs that use the library do not get it.
@@ -45,7 +45,7 @@
   :jvm-opts ^:replace ~(leiningen.native-library/jvm-options (.getParent (clojure.java.io/file *file*)))
 
   :main ^:skip-aot quorate.ring.main
-  :aliases {"ring"      ["with-profile" "+compiled" "run" "-m" "quorate.ring.main"]
+  :aliases {"ring"      ["ring-server"]
             "run"       ["with-profile" "+compiled" "run"]
             "repl"      ["with-profile" "+compiled" "plain-repl"]
             ;; Jars have the native library.
@@ -90,7 +90,7 @@
              :server [:compiled {:dependencies   ~programs
                                  :resource-paths ["target/jar-resources"]
                                  :auto-clean     false
-                                 :main           quorate.cli
+                                 :main           ^:skip-aot quorate.cli.Main
                                  :uberjar-name   "quorate-server.jar"}]
              ;; For the task `published`. `native-resources` puts the native library there.
              :with-library [:compiled {:resource-paths ["target/jar-resources"]

@@ -12,7 +12,7 @@ fi
 dev/deps.sh
 lein native-library &
 classes=0
-nice -n 19 lein with-profile +compiled compiled-classes || classes=$?
+nice -n 19 lein server-classes >/dev/null || classes=$?
 wait $!
 trap - EXIT
 exit $classes

@@ -129,7 +129,7 @@ clojure() {
 }
 
 # What is left of the processors goes to the Clojure sources.
-nice lein with-profile default,compiled compiled-classes >"$work/compiled" 2>&1 </dev/null &
+nice lein server-classes >"$work/compiled" 2>&1 </dev/null &
 compiled_classes=$!
 # First what the JVM needs: the library. The small test makes Cargo use the features that tests need; without it, the engine would be
 # compiled twice.

@@ -11,7 +11,7 @@
 (defn path
   "The folder for classes of the present sources of the project in the folder `root`, named after the latest change."
   [root]
-  (let [files   (mapcat #(file-seq (io/file root %)) ["clj" "examples" "project.clj"])
+  (let [files   (mapcat #(file-seq (io/file root %)) ["clj" "examples" "project.clj" "dev/lein"])
         changed (transduce (map #(.lastModified ^File %)) max 0 files)]
     (str "target/compiled/" (Long/toHexString changed))))
 
@@ -22,6 +22,16 @@
        (doseq [function (vals (ns-publics 'clojure.tools.logging.impl))]
          (alter-meta! function dissoc :protocol))))
 
+;; Each namespace begins by referring to the 680 names of clojure.core, which is a third of the time for loading it. Only code that is compiled in it
+;; later, as in a REPL, needs them. So Quorate's compiled namespaces leave that out in programs that are not in Clojure.
+(def ^:private refer-in-clojure-only
+  '(alter-meta! #'refer assoc :inline
+                (fn [& arguments]
+                  (let [call (list 'clojure.core/apply 'clojure.core/refer (vec arguments))]
+                    (if (.startsWith (str *ns*) "quorate.")
+                      (list 'if '(quorate.impl.Program/isInJava) nil call)
+                      call)))))
+
 (defn- delete-tree! [^File file]
   (run! delete-tree! (.listFiles file))
   (.delete file))
@@ -31,19 +41,24 @@
   as all of it runs once."
   [project]
   (-> (dissoc project :prep-tasks)
-      (update :injections concat [plain-calls])
+      (update :injections concat [plain-calls refer-in-clojure-only])
       (update :jvm-opts concat ["-XX:TieredStopAtLevel=1"])))
+
+(defn once!
+  "Calls `f` to fill `folder`, unless that was done. Of several processes, one does it and the others wait."
+  [folder f]
+  (let [done (io/file folder "done")]
+    (io/make-parents folder)
+    (with-open [lock (RandomAccessFile. (str folder ".lock") "rw")]
+      (.lock (.getChannel lock))
+      (when-not (.exists done)
+        (delete-tree! (io/file folder)) ; what an interrupted run left
+        (binding [eval/*pump-in* false] ; what is typed meanwhile is for the REPL
+          (f))
+        (spit done "")))))
 
 (defn compiled-classes
   "Compile all Java and Clojure sources, unless that was done since they changed."
   [{:keys [compile-path] :as project} & _]
-  (let [done (io/file compile-path "done")]
-    (io/make-parents compile-path)
-    (with-open [lock (RandomAccessFile. (str compile-path ".lock") "rw")]
-      (.lock (.getChannel lock))
-      (when-not (.exists done)
-        (delete-tree! (io/file compile-path)) ; what an interrupted run left
-        (binding [eval/*pump-in* false] ; what is typed meanwhile is for the REPL
-          (doseq [task ["javac" "compile"]]
-            (main/apply-task task (compiling project) [])))
-        (spit done "")))))
+  (once! compile-path #(doseq [task ["javac" "compile"]]
+                         (main/apply-task task (compiling project) []))))

@@ -37,6 +37,7 @@ no_class_is_missing() {
 cat >"$work/store.clj" <<END
 (require '[quorate.kv :as kv])
 (assert (not (instance? clojure.lang.DynamicClassLoader (.getClassLoader (class kv/open)))) "quorate.kv was loaded from its source.")
+(assert (ns-resolve 'quorate.kv 'reduce) "A REPL in the namespace quorate.kv would lack clojure.core.")
 (with-open [store (kv/open {:this-server "a", :servers ["a"], :log-directory "$work/data"})]
   (kv/put!! store "key" :value)
   (assert (= :value (:value (kv/get!! store "key")))))
@@ -73,6 +74,15 @@ END
     java -cp "$library:$dependencies" clojure.main "$work/all.clj" <"$work/namespaces"
 }
 
+# Leiningen adds nothing to the server's sentence, and the JVM takes the server's classes from the archive.
+lein_ring_refuses() {
+    local status=0
+    JVM_OPTS="-Xlog:class+load:file=$work/loaded" lein ring sever 2>"$work/said" || status=$?
+    grep -v '^Picked up' "$work/said" | tee "$work/sentence"
+    [ $status -eq 1 ] && [ "$(wc -l <"$work/sentence")" -eq 1 ] && grep -q '^The server takes no argument' "$work/sentence" \
+        && grep -q 'quorate.ring.main__init source: shared objects file' "$work/loaded"
+}
+
 # `:aot` in project.clj lists the namespaces that no other one requires.
 check "the jars have the classes of all namespaces" no_namespace_is_missing
 # A protocol's interface, for example, is in no jar if its library is not compiled.
@@ -84,6 +94,7 @@ check "so do the Java classes that deps.edn prepares" \
 check "a program with the jar opens a store, with the native library inside and from compiled classes" \
     java -cp "$library:$dependencies" clojure.main "$work/store.clj"
 check "the tests of examples/bank pass, with Maven" the_tests_of_the_maven_project_pass
+check "lein ring starts from the archive of classes, and refuses in one sentence" lein_ring_refuses
 check "a REPL that started from compiled classes loads changed sources" \
     java "-Dquorate.library=$QUORATE_LIBRARY" -cp "$repl" clojure.main -e \
     "(require 'quorate.reload-test) (System/exit (if (clojure.test/successful? (clojure.test/run-tests 'quorate.reload-test)) 0 1))"

@@ -7,9 +7,7 @@
             [quorate.cli.servers :as servers]
             [quorate.ring.text :as text])
   (:import (java.io IOException)
-           (quorate.impl Program)
-           (quorate.jni NativeLibrary QuorateException))
-  (:gen-class))
+           (quorate.jni NativeLibrary QuorateException)))
 
 (set! *warn-on-reflection* true)
 
@@ -21,7 +19,6 @@
 (defn- serve
   "Runs a server. The native library is loaded while the namespaces are, or the server would start later."
   [flags]
-  (Program/startsInJava)
   (doto (Thread. ^Runnable #(try (NativeLibrary/load)
                                  (catch QuorateException _ nil)) ; the server will say so itself
                  "quorate-library")

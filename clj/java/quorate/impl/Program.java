@@ -1,7 +1,7 @@
 package quorate.impl;
 
 /**
- * Whether this program is one in Java, which uses {@code quorate.java}. It starts in half the time, because it loads later, or never, what a program in Clojure has from the beginning.
+ * Whether this program is one in Java, which uses {@code quorate.java}, or {@code quorate} itself. It starts in half the time, because it loads later, or never, what a program in Clojure has from the beginning.
  */
 public final class Program {
     private static volatile boolean inJava;

@@ -1,12 +1,13 @@
 package quorate.java;
 
-import clojure.java.api.Clojure;
 import clojure.lang.AFn;
 import clojure.lang.ExceptionInfo;
 import clojure.lang.IFn;
 import clojure.lang.IPersistentMap;
 import clojure.lang.Keyword;
 import clojure.lang.PersistentArrayMap;
+import clojure.lang.RT;
+import clojure.lang.Symbol;
 import clojure.lang.Util;
 import java.io.Closeable;
 import java.util.Map;
@@ -25,7 +26,8 @@ final class Clj {
         Program.startsInJava();
     }
 
-    private static final IFn RESOLVE = Clojure.var("clojure.core", "requiring-resolve");
+    /** Not by clojure.java.api.Clojure: that also loads clojure.main and clojure.spec. */
+    private static final IFn RESOLVE = RT.var("clojure.core", "requiring-resolve");
 
     /** Interning a keyword costs some 100 ns. */
     private static final ConcurrentMap<String, Keyword> KEYS = new ConcurrentHashMap<>();
@@ -34,7 +36,7 @@ final class Clj {
 
     /** A function of a namespace, which is loaded if need be. */
     static IFn function(String namespace, String name) {
-        return (IFn) RESOLVE.invoke(Clojure.read(namespace + "/" + name));
+        return (IFn) RESOLVE.invoke(Symbol.intern(namespace, name));
     }
 
     /** The keyword with this name; only for names that stand in the code. */

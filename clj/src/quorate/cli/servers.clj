@@ -30,7 +30,7 @@
   (let [answer (ask context "GET" (key-path k))
         value  (whole answer)]
     (if json?
-      ;; Loaded late: it brings tools.logging, which `quorate.ring.logging` must set up first in a server.
+      ;; Loaded late: it brings the log, which `quorate.ring.logging` must set up first in a server.
       (say context (merge {:key k, :revision (:revision answer)} ((requiring-resolve 'quorate.ring.values/as-json) value)))
       (.writeBytes System/out value))))
 

@@ -30,16 +30,23 @@
     (when (enabled? logger level)
       (log* logger level throwable message))))
 
+(def ^:private other-writer (atom nil))
+
+(defn write-by!
+  "From now on, lines go to `f`, which takes the arguments of [[write!]], and not to tools.logging."
+  [f]
+  (reset! other-writer f))
+
 (defn write!
   "Writes `message` and the exception `throwable`, which may be nil, if the level is on for the logger with this name."
   [logger-name level throwable message]
-  (if (realized? library)
-    (write-now! logger-name level throwable message)
-    (do (.lock first-lines)
-        (try
-          (write-now! logger-name level throwable message)
-          (finally
-            (.unlock first-lines))))))
+  (cond @other-writer       (@other-writer logger-name level throwable message)
+        (realized? library) (write-now! logger-name level throwable message)
+        :else               (do (.lock first-lines)
+                                (try
+                                  (write-now! logger-name level throwable message)
+                                  (finally
+                                    (.unlock first-lines))))))
 
 (defn line!
   "Writes `parts` as one line, with spaces between them; the first may be an exception."

@@ -1,20 +1,14 @@
 (ns quorate.ring.logging
   "The server's log: one line per event on stderr, by java.util.logging. System properties of the JVM take precedence.
-  tools.logging chooses its log when it is loaded, so this namespace configures logging when it is loaded, and must be the first one that the
-  main namespace requires."
+  This namespace configures logging when it is loaded, so it must be the first one that the main namespace requires."
   (:require [clojure.java.io :as io]
             [clojure.string :as str]
-            [clojure.tools.logging.impl :as impl]
             [quorate.ring.text :as text])
   (:import (java.io PrintWriter StringWriter)
            (java.time ZoneId ZonedDateTime)
            (java.util.logging ConsoleHandler Formatter Level LogManager LogRecord Logger)))
 
 (set! *warn-on-reflection* true)
-
-(defn- default-property [property value]
-  (when-not (System/getProperty property)
-    (System/setProperty property value)))
 
 (defn- configured? []
   (or (System/getProperty "java.util.logging.config.file")
@@ -50,27 +44,15 @@
 (def ^:private levels
   {:trace Level/FINEST, :debug Level/FINE, :info Level/INFO, :warn Level/WARNING, :error Level/SEVERE, :fatal Level/SEVERE})
 
-(deftype Factory [])
-
-(defn factory
-  "The logs of java.util.logging for tools.logging. Its own factory is compiled whenever a program starts, which takes a tenth of a second."
-  []
-  (extend Logger impl/Logger
-          {:enabled? (fn [^Logger logger level] (.isLoggable logger (levels level level)))
-           :write!   (fn [^Logger logger level ^Throwable thrown message]
-                       (let [^Level level (levels level level)]
-                         (if thrown
-                           (.log logger level (str message) thrown)
-                           (.log logger level (str message)))))})
-  (extend Factory impl/LoggerFactory
-          {:name       (constantly "java.util.logging")
-           :get-logger (fn [_ logger-ns] (Logger/getLogger (str logger-ns)))})
-  (Factory.))
+(defn- write! [logger-name level ^Throwable thrown message]
+  (.log (Logger/getLogger (str logger-name)) ^Level (levels level) (str message) thrown))
 
 (defn configure
   "Sets all logging properties that are not set yet."
   []
-  (default-property "clojure.tools.logging.factory" "quorate.ring.logging/factory")
+  ;; Unless the program has chosen a log for tools.logging, the server does without: loading it would take a tenth of the start.
+  (when-not (or (System/getProperty "clojure.tools.logging.factory") (find-ns 'clojure.tools.logging))
+    ((requiring-resolve 'quorate.impl.log/write-by!) write!))
   (when-not (configured?)
     (with-open [settings (io/input-stream (io/resource "quorate/logging.properties"))]
       (.readConfiguration (LogManager/getLogManager) settings))

@@ -13,7 +13,7 @@
             [quorate.ring.json :as json])
   (:import (java.io File FileOutputStream)
            (java.util.concurrent TimeUnit)
-           (java.util.jar Attributes$Name JarOutputStream Manifest)))
+           (java.util.jar Attributes$Name JarEntry JarOutputStream Manifest)))
 
 (set! *warn-on-reflection* true)
 
@@ -34,10 +34,13 @@
         paths    (str/split (System/getProperty "quorate.server.classpath") #":")]
     (doto (.getMainAttributes manifest)
       (.put Attributes$Name/MANIFEST_VERSION "1.0")
-      (.put Attributes$Name/MAIN_CLASS "quorate.cli")
+      (.put Attributes$Name/MAIN_CLASS "quorate.cli.Main")
       (.put Attributes$Name/CLASS_PATH (str/join " " (map #(str (.toURI (io/file %))) paths))))
     (io/make-parents file)
-    (.close (JarOutputStream. (FileOutputStream. file) manifest))))
+    (with-open [jar (JarOutputStream. (FileOutputStream. file) manifest)]
+      ;; The list for `quorate.cli.Preloader` may name classes of another JDK.
+      (.putNextEntry jar (JarEntry. "quorate/cli/classes.txt"))
+      (.write jar (.getBytes "no.such.Class\nquorate.ring.main__init\nquorate.kv__init\n")))))
 
 (defn- archive!
   "The unpacked archive of `make dist` in `folder`."

@@ -1,0 +1,34 @@
+package quorate.cli;
+
+import clojure.lang.RT;
+import clojure.lang.Symbol;
+import java.util.List;
+import quorate.impl.Program;
+
+/** Starts the program {@code quorate}, which is the namespace {@code quorate.cli}, in half the time that {@code clojure.main} takes. */
+public final class Main {
+    private Main() {}
+
+    /** Ends the process with the exit status of the command line. */
+    public static void main(String[] arguments) {
+        String command = arguments.length == 0 ? "" : arguments[0];
+        Preloader.start(command.equals("serve"));
+        if (command.equals("replay") || asksForSocketRepl()) {
+            // Loads user.clj, clojure.main and clojure.spec, which only other people's code needs.
+            RT.init();
+        } else {
+            Program.startsInJava();
+        }
+        RT.var("clojure.core", "require").invoke(Symbol.intern("quorate.cli"));
+        RT.var("quorate.cli", "-main").applyTo(RT.seq(List.of(arguments)));
+    }
+
+    private static boolean asksForSocketRepl() {
+        for (String name : System.getProperties().stringPropertyNames()) {
+            if (name.startsWith("clojure.server.")) {
+                return true;
+            }
+        }
+        return false;
+    }
+}

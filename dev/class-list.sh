@@ -1,0 +1,16 @@
+#!/usr/bin/env bash
+# Prints the classes that a server loads until it is ready, in order: the list for quorate.cli.Preloader. Usage: dev/class-list.sh SERVER-JAR
+set -euo pipefail
+# shellcheck source=dev/servers.sh
+source "$(dirname "$0")/servers.sh"
+trap stop_servers EXIT
+
+port=20000
+while port_used $port || port_used $((port + 10000)); do port=$((port + 1)); done
+# None of the caller's variables may reach the server: CLUSTER would make it a member of a real cluster.
+env -i "PATH=$PATH" setsid java "-Xlog:class+load:file=$logs/classes:none" \
+    -jar "$1" serve --port $port --data-dir "$logs/data" >"$logs/$port" 2>&1 </dev/null &
+server_group[$port]=$!
+wait_ready $port
+# Not those of the JDK's own archive, nor those that were generated, nor what `quorate.ring.handler/load-late` loads.
+awk '$1 == "quorate.ring.queues__init" { exit } $3 ~ /^(file|jrt):/ { print $1 }' "$logs/classes"
