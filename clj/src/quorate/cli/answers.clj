@@ -32,9 +32,9 @@
   (run! println (if json? [(json/write data)] lines)))
 
 (defn- sentence
-  "The JDK drops the body of a 401 after a request with a body (`HttpURLConnection.setFixedLengthStreamingMode`)."
+  "The server's sentence, with this program's options. The JDK drops the body of a 401 after a request with a body (`HttpURLConnection.setFixedLengthStreamingMode`)."
   [{:keys [status] :as answer}]
-  (or (not-empty (str/trim (http/text answer)))
+  (or (not-empty (str/replace (str/trim (http/text answer)) "?force=true" "--force"))
       (if (= 401 status) "This needs a valid token in QUORATE_TOKEN." (str "The server answered with status " status "."))))
 
 (defn ask

@@ -64,10 +64,11 @@
   ^CompletableFuture [{:keys [store] :as context} server by force?]
   (then-compose (voting store by (+ (System/nanoTime) (* 1000000 (long join-ms))))
                 (fn [votes?]
-                  (if votes?
-                    (remove! context server force?)
-                    (done (response/sentence 409 (str "The server " by " has not joined, so " server " stays. Start " by
-                                                      " with an empty directory, JOIN=true and a member in CLUSTER, then repeat this.")))))))
+                  (if-let [why (cond (not votes?) (str "The server " by " has not joined, so " server " stays. Start " by
+                                                       " with an empty directory, JOIN=true and a member in CLUSTER, then repeat this.")
+                                     (not force?) (removal/shrinking (:members (store/status store)) server by))]
+                    (done (response/sentence 409 why))
+                    (remove! context server force?)))))
 
 (defn- replace-member [{:keys [store] :as context} server {:keys [query-string]}]
   (let [{:strs [by force]} (request/parameters query-string ["by" "force"])

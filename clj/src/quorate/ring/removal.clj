@@ -26,3 +26,12 @@
     (when (and votes? (seq left) (<= (* 2 answer) (count left)))
       (str "Without " server " only " answer " of " (count left) " servers would answer (no answer from " (str/join ", " silent)
            "). That is no majority, so writes would stop; add ?force=true to remove it anyway."))))
+
+(defn shrinking
+  "An error message if only two of three voters would be left when `by` takes the place of `server`; otherwise nil. A new server is a member before
+  it replaces one, so only the number tells that `by` is probably an old one."
+  [members server by]
+  (let [voters (named (filter :voter members))]
+    (when (and (= 3 (count voters)) (contains? voters server))
+      (str "Only two servers would be left, and writes would stop without either: name a new server that has joined, or add ?force=true if "
+           by " is one."))))

@@ -28,6 +28,11 @@
         (is (process/eventually 20 #(= 0 (first (quorate port "put" "k" "w")))))
         (is (str/includes? (second (quorate port "explain")) (str dead " is not followed any more: nothing was heard from it for ")))
         (is (str/includes? (second (quorate port "add" "d")) "quorate serve --name d --join true --cluster "))
+        (testing "an old member replaces nobody"
+          (let [[status _ said] (quorate port "replace" dead (first (remove #{dead} ["a" "b" "c"])))]
+            (is (= 1 status))
+            (is (re-find #"^Only two servers would be left.* --force " said) said)
+            (is (= ["a" "b" "c"] (sort (names port))))))
         (nodes/start (nodes/named folder ports "d" "JOIN" "true"))
         (is (= [0 (str "d took the place of " dead ".\n") ""] (quorate port "replace" dead "d")))
         (is (= (sort (conj (remove #{dead} ["a" "b" "c"]) "d")) (sort (names port))))
