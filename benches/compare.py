@@ -42,7 +42,8 @@ def free_addresses(count: int) -> list[str]:
     """Different addresses on loopback that are free now."""
     with contextlib.ExitStack() as stack:
         sockets = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
-        return [f"127.0.0.1:{one.getsockname()[1]}" for one in sockets]
+        addresses = [f"127.0.0.1:{one.getsockname()[1]}" for one in sockets]
+    return addresses
 
 
 @contextlib.contextmanager

@@ -37,6 +37,7 @@ missing_packages() {
     [ "$purpose" = tests ] || return 0
     command -v openssl >/dev/null || echo openssl
     command -v shellcheck >/dev/null || echo shellcheck
+    command -v mypy >/dev/null || echo mypy
     # For examples/bank.
     command -v mvn >/dev/null || echo maven
     # For the page of the HTTP server.

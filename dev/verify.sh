@@ -84,5 +84,10 @@ if command -v shellcheck >/dev/null; then
 else
     printf 'skipped shellcheck (not installed)\n'
 fi
+if command -v mypy >/dev/null; then
+    check "mypy"                       mypy --strict --cache-dir /dev/null benches/*.py tests/*/*.py
+else
+    printf 'skipped mypy (not installed)\n'
+fi
 
 [ ${#failed[@]} -eq 0 ] || { printf 'Failed: %s\n' "$(IFS=,; echo "${failed[*]}")"; exit 1; }
