@@ -22,7 +22,7 @@ has_standard_library() { [ -d "$(rustc --print target-libdir --target "$1")" ]; 
 
 # Your own Rust if it can build for the target, otherwise Debian's.
 choose_rust() {
-    export CARGO_TARGET_DIR=$tools/target-own
+    export CARGO_TARGET_DIR=$tools/target-own-${1##*-}
     has_standard_library "$1" && return
     # Set in the shims of rustup, whose cargo would take its own compiler.
     unset RUSTUP_TOOLCHAIN
@@ -60,7 +60,14 @@ macos() { # architecture, folder
     cp "$CARGO_TARGET_DIR/$target/$profile/libquorate.dylib" "$2/"
 }
 
-for platform; do
-    mkdir -p "target/natives/$platform"
-    ("${platform%-*}" "${platform#*-}" "target/natives/$platform")
-done
+those_of() { # system, platforms...
+    local platform
+    for platform in "${@:2}"; do
+        [ "${platform%-*}" = "$1" ] || continue
+        mkdir -p "target/natives/$platform"
+        ("$1" "${platform#*-}" "target/natives/$platform")
+    done
+}
+
+# Side by side, since most of a build uses one processor. As a pipeline, both end by Ctrl-C, which jobs in the background would ignore.
+those_of linux "$@" >&2 | those_of macos "$@"
