@@ -5,12 +5,11 @@ set -euo pipefail
 source "$(dirname "$0")/servers.sh"
 trap stop_servers EXIT
 
-port=20000
-while port_used $port || port_used $((port + 10000)); do port=$((port + 1)); done
+port=$(free_port 17000)
 # None of the caller's variables may reach the server: CLUSTER would make it a member of a real cluster.
 env -i "PATH=$PATH" setsid java "-Xlog:class+load:file=$logs/classes:none" \
-    -jar "$1" serve --port $port --data-dir "$logs/data" >"$logs/$port" 2>&1 </dev/null &
+    -jar "$1" serve --port "$port" --data-dir "$logs/data" >"$logs/$port" 2>&1 </dev/null &
 server_group[$port]=$!
-wait_ready $port
+wait_ready "$port"
 # Not those of the JDK's own archive, nor those that were generated, nor what `quorate.ring.handler/load-late` loads.
 awk '$1 == "quorate.ring.queues__init" { exit } $3 ~ /^(file|jrt):/ { print $1 }' "$logs/classes"

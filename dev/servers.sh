@@ -1,4 +1,4 @@
-# Functions that run ring servers; demo.sh and cluster.sh source this file.
+# Functions that run ring servers; other scripts source this file.
 # shellcheck shell=bash
 
 ready_seconds=180          # three Leiningens and three servers may start on few cores
@@ -8,6 +8,13 @@ logs=$(mktemp -d)
 fail() { printf '\n%s\n' "$*" >&2; exit 1; }
 
 port_used() { (exec 3<>"/dev/tcp/127.0.0.1/$1") 2>/dev/null; }
+
+# free_port FROM: prints the first port from FROM on that is free, as is its raft port.
+free_port() {
+    local port=$1
+    while port_used "$port" || port_used $((port + 10000)); do port=$((port + 1)); done
+    echo "$port"
+}
 
 # need_free_ports PORT...: fails if an HTTP port or its raft port (PORT + 10000) is in use.
 need_free_ports() {

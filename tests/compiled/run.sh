@@ -74,13 +74,23 @@ END
     java -cp "$library:$dependencies" clojure.main "$work/all.clj" <"$work/namespaces"
 }
 
-# Leiningen adds nothing to the server's sentence, and the JVM takes the server's classes from the archive.
+lein_ring_serves() {
+    # shellcheck source=dev/servers.sh
+    source dev/servers.sh
+    trap stop_servers EXIT
+    local ports=("$(free_port 18000)")
+    start_server "${ports[0]}" "$work/ring" "JVM_OPTS=-Xlog:class+load:file=$work/loaded"
+    wait_ready "${ports[0]}"
+    grep 'quorate.ring.main__init source: shared objects file' "$work/loaded"
+    grep -E '^[0-9: .-]+ INFO quorate.engine.*Founding cluster' "$logs/${ports[0]}"
+}
+
+# Leiningen adds nothing to the server's sentence.
 lein_ring_refuses() {
     local status=0
-    JVM_OPTS="-Xlog:class+load:file=$work/loaded" lein ring sever 2>"$work/said" || status=$?
+    lein ring sever 2>"$work/said" || status=$?
     grep -v '^Picked up' "$work/said" | tee "$work/sentence"
-    [ $status -eq 1 ] && [ "$(wc -l <"$work/sentence")" -eq 1 ] && grep -q '^The server takes no argument' "$work/sentence" \
-        && grep -q 'quorate.ring.main__init source: shared objects file' "$work/loaded"
+    [ $status -eq 1 ] && [ "$(wc -l <"$work/sentence")" -eq 1 ] && grep -q '^The server takes no argument' "$work/sentence"
 }
 
 # `:aot` in project.clj lists the namespaces that no other one requires.
@@ -94,7 +104,8 @@ check "so do the Java classes that deps.edn prepares" \
 check "a program with the jar opens a store, with the native library inside and from compiled classes" \
     java -cp "$library:$dependencies" clojure.main "$work/store.clj"
 check "the tests of examples/bank pass, with Maven" the_tests_of_the_maven_project_pass
-check "lein ring starts from the archive of classes, and refuses in one sentence" lein_ring_refuses
+check "lein ring server serves, from the archive of classes" lein_ring_serves
+check "it refuses in one sentence" lein_ring_refuses
 check "a REPL that started from compiled classes loads changed sources" \
     java "-Dquorate.library=$QUORATE_LIBRARY" -cp "$repl" clojure.main -e \
     "(require 'quorate.reload-test) (System/exit (if (clojure.test/successful? (clojure.test/run-tests 'quorate.reload-test)) 0 1))"

@@ -14,8 +14,9 @@
   "`[status output errors]` of a command line, with `env` in its environment."
   [env & arguments]
   (let [{:keys [exit out err]}
-        (apply shell/sh (str (System/getProperty "java.home") "/bin/java") "-XX:TieredStopAtLevel=1" "-XX:+UseSerialGC" "-cp"
-               (System/getProperty "quorate.server.classpath") "clojure.main" "-m" "quorate.cli"
+        (apply shell/sh (str (System/getProperty "java.home") "/bin/java") "-XX:TieredStopAtLevel=1" "-XX:+UseSerialGC"
+               (str "-XX:SharedArchiveFile=" (System/getProperty "quorate.server.archive"))
+               "-cp" (System/getProperty "quorate.server.classpath") "quorate.cli.Main"
                (concat arguments [:env (merge (into {} (System/getenv)) env)]))]
     [exit out err]))
 

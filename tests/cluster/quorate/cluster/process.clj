@@ -43,13 +43,16 @@
   [path]
   (run! #(io/delete-file % true) (reverse (file-seq (io/file path)))))
 
-(defn- command ^List []
+(defn- command
+  "Without an archive, the classes may be those of an earlier release, which has only `quorate.ring.main`."
+  ^List []
   (let [archive (System/getProperty "quorate.server.archive")]
     (-> [(str (System/getProperty "java.home") "/bin/java")
          (str "-Dquorate.library=" (System/getProperty "quorate.library"))
          "-Xmx512m" "-XX:+UseSerialGC" "-XX:TieredStopAtLevel=1"]
         (cond-> archive (conj (str "-XX:SharedArchiveFile=" archive)))
-        (conj "-cp" (System/getProperty "quorate.server.classpath") "clojure.main" "-m" "quorate.ring.main" "server"))))
+        (conj "-cp" (System/getProperty "quorate.server.classpath"))
+        (into (if archive ["quorate.cli.Main" "serve"] ["clojure.main" "-m" "quorate.ring.main" "server"])))))
 
 (defn launch
   "Starts a server with the `variables` (String → anything) in its environment; returns at once."
