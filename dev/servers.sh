@@ -2,7 +2,7 @@
 # shellcheck shell=bash
 
 ready_seconds=180          # three Leiningens and three servers may start on few cores
-declare -A server_group    # port → process group of `lein ring server` and its JVMs
+declare -gA server_group   # port → process group of `lein ring server` and its JVMs
 logs=$(mktemp -d)
 
 fail() { printf '\n%s\n' "$*" >&2; exit 1; }
