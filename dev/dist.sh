@@ -20,12 +20,12 @@ cp bin/quorate "$folder/$name/bin/"
 mkdir "$folder/classes"
 (cd "$folder/classes" && jar --extract --file "$OLDPWD/target/lein/quorate-server.jar" \
     && jar --create --no-compress --manifest META-INF/MANIFEST.MF --file "$folder/$name/lib/quorate-server.jar" .)
-# Only a server that runs can tell which classes it loads.
-if [ -d "$folder/classes/native/$(uname -sm | tr 'A-Z ' 'a-z-' | sed 's/^darwin/macos/; s/arm64$/aarch64/')" ]; then
+# Only a server that runs can tell which classes it loads, and dev/servers.sh needs Linux's setsid.
+if [ "$(uname -s)" = Linux ] && [ -d "$folder/classes/native/linux-$(uname -m)" ]; then
     dev/class-list.sh "$folder/$name/lib/quorate-server.jar" >"$folder/classes/quorate/cli/classes.txt"
     jar --update --no-compress --file "$folder/$name/lib/quorate-server.jar" -C "$folder/classes" quorate/cli/classes.txt
 else
-    echo "The jar has no native library for this machine, so it gets no list of classes, and starts a sixth more slowly." >&2
+    echo "The jar gets no list of classes, so it starts a little more slowly: for one, build on Linux, with a library for this machine." >&2
 fi
 cp dev/dist/* LICENSE "$folder/$name/"
 tar -C "$folder" -czf "target/$name.tar.gz" "$name"

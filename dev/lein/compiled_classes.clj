@@ -22,7 +22,7 @@
        (doseq [function (vals (ns-publics 'clojure.tools.logging.impl))]
          (alter-meta! function dissoc :protocol))))
 
-;; Each namespace begins by referring to the 680 names of clojure.core, which is a third of the time for loading it. Only code that is compiled in it
+;; Each namespace begins by referring to all names of clojure.core, and a server loads some ninety namespaces. Only code that is compiled in it
 ;; later, as in a REPL, needs them. So Quorate's compiled namespaces leave that out in programs that are not in Clojure.
 (def ^:private refer-in-clojure-only
   '(alter-meta! #'refer assoc :inline
