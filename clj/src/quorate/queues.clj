@@ -90,8 +90,8 @@
   "Takes the first job that is ready. Returns a CompletableFuture of the job: `@job` is its value, `(:id job)` its id, `(:attempt job)` 1 for the first. It is this
   process's until [[done!]], [[retry!]] or [[dead!]]; closed before, it goes back to its old place, and so it does when the process ends.
 
-  `opts`: `:timeout-ms n`: the result is nil if there is no job within that time; otherwise it waits for ever. `:within-ms n`: goes back if it has not ended
-  after this time."
+  `opts`: `:timeout-ms n`: the result is nil if there is no job within that time; otherwise it waits for ever. A job that is ready is found however short the
+  time is; if the cluster cannot be asked, it fails with `:raft/command-timeout` after the queue's own timeout. `:within-ms n`: goes back if it has not ended after this time."
   ([queue] (take! queue nil))
   ([queue opts]
    (transaction/check-outside "q/take!")

@@ -77,6 +77,22 @@
         (is (= (set (range 16)) (set (map #(some-> (deref % 20000 nil) deref) waiting))))
         (is (nil? (now!! on-a)))))))
 
+(deftest the-shortest-timeout-finds-a-job-that-is-ready
+  (with-stores ["a" "b" "c"]
+    (fn [a b c]
+      (let [[on-a on-b] (map #(q/queue % :mail {:timeout-ms 60000}) [a b])
+            poll        #(some-> (q/take!! on-b {:timeout-ms 1}) deref)]
+        (dotimes [n 30]
+          (future-cancel (q/take! on-b))
+          (is (nil? (poll)))
+          (q/put!! on-a n)
+          (is (= n (poll))))
+        (testing "and does not call a queue empty that it cannot ask"
+          (let [hasty (q/queue a :mail {:timeout-ms 2000})]
+            (q/put!! on-a :there)
+            (run! kv/close [b c])
+            (is (= :raft/command-timeout (error-of (q/take!! hasty {:timeout-ms 1}))))))))))
+
 (deftest a-job-can-wait-for-its-time
   (with-store
     (fn [store]

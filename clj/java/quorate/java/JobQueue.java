@@ -81,8 +81,8 @@ public final class JobQueue<T> {
     /**
      * Takes the first job that is ready.
      *
-     * @param time more than zero. Taking a job is a write, which counts too: with too short a time the result is empty although a job is ready
-     * @return the job, which must be closed, or empty if there was none in time
+     * @param time more than zero. A job that is ready is found however short it is
+     * @return the job, which must be closed, or empty if there was none in time. Fails with a timeout if the cluster cannot be asked
      */
     public CompletableFuture<Optional<Job<T>>> poll(Duration time) {
         Args.given(time, "time");

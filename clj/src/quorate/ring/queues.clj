@@ -49,8 +49,7 @@
   (let [{:strs [wait for]} (request/parameters query-string ["wait" "for"])
         wait    (request/whole "wait" wait 0 values/wait-seconds-max 0)
         seconds (request/whole "for" for 1 lease-seconds-max lease-seconds)]
-    ;; Even without waiting, the queue must be asked.
-    (then-compose (queues/take! queue {:timeout-ms (max 500 (* 1000 (long wait)))})
+    (then-compose (queues/take! queue {:timeout-ms (max 1 (* 1000 (long wait)))})
                   (partial handed-over queue-path seconds))))
 
 (defn- end!

@@ -2,7 +2,9 @@
   "Hands the jobs of one queue to the threads of this process that wait for one. They share each take: it asks for as many jobs as there are threads for
   which no other take is on its way.
 
-  If there are too few, a bell tells when to ask again. It is hung up before the last look, so nothing that comes in between is missed."
+  If there are too few, a bell tells when to ask again. It is hung up before the last look, so nothing that comes in between is missed.
+
+  A taker is told that there is no job only after a take that was sent after its call has found too few, however short its timeout."
   (:refer-clojure :exclude [deftype])
   (:require [quorate.impl.log :as log]
             [quorate.impl.codec.errors :as errors]
@@ -26,10 +28,11 @@
 (def ^:private ^:const flights-max "Takes on their way: who comes a moment late need not wait until the one before is answered." 8)
 (def ^:private ^:const again-ms "The pause after a take has failed." 500)
 
-(deftype Taker [^Answer out within-ms])
+;; `sent` takes were sent before its call. `looked` completes when a later one has found too few jobs.
+(deftype Taker [^Answer out within-ms ^long sent ^CompletableFuture looked])
 
-;; `waiting` are takers. `state`, an atom, has `:flights`, how many takes are on their way; `:asked`, for how many jobs; `:rung?`, something came after the last
-;; take was sent; `:bell`, the number of the bell, or nil. Both are used under the monitor of the desk.
+;; `waiting` are takers. `state`, an atom, has `:flights`, how many takes are on their way; `:asked`, for how many jobs; `:sent`, how many takes so far;
+;; `:rung?`, something came after the last take was sent; `:bell`, the number of the bell, or nil. Both are used under the monitor of the desk.
 (deftype Desk [queue ^ArrayDeque waiting state lane])
 
 (defn- runtime [^Desk desk]
@@ -54,19 +57,19 @@
   (.isDone ^Answer (.-out taker)))
 
 (defn- begin!
-  "How many jobs to ask for; nil if nobody waits, or takes for all are on their way."
+  "`[jobs number]`: how many jobs to ask for, and the number of that take. Nil if nobody waits, or takes for all are on their way."
   [^Desk desk]
   (locking desk
     (let [^ArrayDeque waiting (.-waiting desk)
-          {:keys [flights asked]} @(.-state desk)]
+          {:keys [flights asked sent]} @(.-state desk)]
       (.removeIf waiting (reify Predicate (test [_ taker] (gone taker))))
       (if (.isEmpty waiting)
         (do (remove-bell! desk)
             nil)
         (let [n (min (- (.size waiting) (long asked)) (long take-max))]
           (when (and (pos? n) (< (long flights) (long flights-max)))
-            (swap! (.-state desk) assoc :flights (inc (long flights)), :asked (+ (long asked) n), :rung? false)
-            n))))))
+            (swap! (.-state desk) assoc :flights (inc (long flights)), :asked (+ (long asked) n), :sent (inc (long sent)), :rung? false)
+            [n (inc (long sent))]))))))
 
 (defn- landed!
   "A take of `asked` jobs is over."
@@ -99,6 +102,15 @@
         (job/dead! job "It was given back, or its process ended, at each attempt.")
         (hand-out! desk job)))))
 
+(defn- too-few!
+  "The take `number` has found too few jobs. Returns whether somebody came after it was sent, and no other take is on its way."
+  [^Desk desk ^long number]
+  (let [[waiting flights] (locking desk [(vec (.toArray ^ArrayDeque (.-waiting desk))) (:flights @(.-state desk))])
+        later?            (fn [^Taker taker] (<= number (.-sent taker)))]
+    (doseq [^Taker taker (remove later? waiting)]
+      (.complete ^CompletableFuture (.-looked taker) nil))
+    (and (zero? (long flights)) (some later? waiting))))
+
 (defn- again?
   "Whether to ask again now, after a take that found `enough?` jobs or not."
   [^Desk desk enough?]
@@ -129,7 +141,7 @@
     (do (log/debug failure "Taking jobs failed; trying again.")
         (runner/later! again-ms (fn [] (ask! desk))))))
 
-(defn- answered! [desk asked outcome failure]
+(defn- answered! [desk [asked number] outcome failure]
   (let [failure (or failure
                     (try
                       (deliver! desk outcome)
@@ -139,19 +151,21 @@
     (try
       (if failure
         (failed! desk failure)
-        (when (again? desk (= asked (count (:entries (first (:results outcome))))))
-          (ask! desk)))
+        (let [enough?  (= asked (count (:entries (first (:results outcome)))))
+              unasked? (and (not enough?) (too-few! desk number))]
+          (when (or (again? desk enough?) unasked?)
+            (ask! desk))))
       (catch Throwable t
         (failed! desk t)))))
 
 (defn- ask!
   "Takes as many jobs as are waited for, unless that is under way."
   [^Desk desk]
-  (when-let [asked (begin! desk)]
+  (when-let [[asked :as flight] (begin! desk)]
     (try
       (let [{:keys [rt ready held]} (.-queue desk)]
         (.whenComplete (entries/submit! rt :take [] [[:take ready held asked]] job/decided-ms)
-                       (reify BiConsumer (accept [_ outcome failure] (answered! desk asked outcome failure)))))
+                       (reify BiConsumer (accept [_ outcome failure] (answered! desk flight outcome failure)))))
       (catch Throwable t
         (landed! desk asked)
         (failed! desk t)))))
@@ -159,24 +173,42 @@
 (defn desk
   "The desk of `queue`. Who waits there fails when the node is closed."
   [{:keys [rt] :as queue}]
-  (let [desk (Desk. queue (ArrayDeque.) (atom {:flights 0, :asked 0}) (task-queues/lane (:pool rt)))]
+  (let [desk (Desk. queue (ArrayDeque.) (atom {:flights 0, :asked 0, :sent 0}) (task-queues/lane (:pool rt)))]
     (swap! (:at-close rt) conj (fn [] (fail-all! desk (closed))))
     desk))
+
+(defn- line-up! ^Taker [^Desk desk out within-ms]
+  (locking desk
+    (when (>= (.size ^ArrayDeque (.-waiting desk)) (long waiting-max))
+      (throw (errors/error :raft/overloaded (str waiting-max " threads wait for jobs of this queue already. Wait for some to finish, then retry.")
+                           {:limit waiting-max})))
+    (let [taker (Taker. out within-ms (:sent @(.-state desk)) (CompletableFuture.))]
+      (.add ^ArrayDeque (.-waiting desk) taker)
+      taker)))
+
+(defn- unless-answered!
+  "Calls `f` after `ms`, unless `taker` has its answer by then."
+  [^Taker taker ms f]
+  (let [timer (runner/later! ms f)]
+    (.whenComplete ^Answer (.-out taker) (reify BiConsumer (accept [_ _ _] (.cancel timer false))))))
+
+(defn- time-is-over!
+  "Answers nil as soon as the queue is known to have no job for `taker`. Fails if that is still unknown after `left-ms`."
+  [^Taker taker ^long left-ms]
+  (let [^Answer out (.-out taker)]
+    (.thenRun ^CompletableFuture (.-looked taker) (fn [] (.complete out nil)))
+    (when-not (.isDone out)
+      (unless-answered! taker (max 0 left-ms)
+                        #(.completeExceptionally out (errors/error :raft/command-timeout "The cluster did not tell in time whether there is a job; try again."))))))
 
 (defn take!
   "See [[quorate.queues/take!]]."
   ^Answer [^Desk desk {:keys [timeout-ms within-ms]}]
-  (let [rt  (runtime desk)
-        out (node/answer rt)]
+  (let [rt (runtime desk)]
     (when (node/closed? rt)
       (throw (closed)))
-    (locking desk
-      (when (>= (.size ^ArrayDeque (.-waiting desk)) (long waiting-max))
-        (throw (errors/error :raft/overloaded (str waiting-max " threads wait for jobs of this queue already. Wait for some to finish, then retry.")
-                             {:limit waiting-max})))
-      (.add ^ArrayDeque (.-waiting desk) (Taker. out within-ms)))
-    (when timeout-ms
-      (let [timer (runner/later! timeout-ms (fn [] (.complete out nil)))]
-        (.whenComplete out (reify BiConsumer (accept [_ _ _] (.cancel ^CompletableFuture timer false))))))
-    (ask! desk)
-    out))
+    (let [taker (line-up! desk (node/answer rt) within-ms)]
+      (when timeout-ms
+        (unless-answered! taker timeout-ms #(time-is-over! taker (- (long (:timeout-ms (.-queue desk))) (long timeout-ms)))))
+      (ask! desk)
+      (.-out taker))))
