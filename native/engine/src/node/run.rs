@@ -39,7 +39,6 @@ use crate::node::tasks::upkeep;
 use crate::node::tasks::witness;
 use crate::planted::{self, Defect};
 use crate::runtime::durable::blocking;
-use crate::runtime::woken::when_woken;
 use crate::snapshot::SnapshotDir;
 use crate::transport::Transport;
 
@@ -87,9 +86,9 @@ pub async fn run(core: Arc<Core>, parts: Parts) {
         tokio::select! {
             biased;
             _ = &mut wake_bell => {}
-            () = when_woken(life) => {}
-            () = when_woken(deadlines) => {}
-            () = when_woken(reads) => {}
+            () = life => {}
+            () = deadlines => {}
+            () = reads => {}
             () = carry(&core) => {}
         }
     }
@@ -163,19 +162,19 @@ async fn serve(core: &Arc<Core>, parts: &Parts) -> Result<(), Failure> {
     tracing::info!("{}{name} ({id:x}) is running.", core.config.of_group());
     tokio::select! {
         biased;
-        failure = when_woken(fatal(raft.clone())) => Err(failure),
-        () = when_woken(elections::run(core.clone(), raft.clone())) => Err(Failure::internal("Elections ended.")),
-        () = when_woken(elections::watch_round_trips(core, raft.clone())) => Err(Failure::internal("The watch over round trips ended.")),
-        () = when_woken(leadership::run(core.clone(), raft.clone())) => Err(Failure::internal("The consensus core went away.")),
-        () = when_woken(telling::run(core.clone(), raft.clone())) => Err(Failure::internal("Comparing states ended.")),
-        () = when_woken(proposer::run(core.clone(), raft.clone())) => Err(Failure::internal("The proposer ended.")),
-        () = when_woken(core.snapshots.run(raft.clone(), &core.config)) => Err(Failure::internal("Snapshots ended.")),
-        failure = when_woken(settle_in(core, raft.clone())) => Err(failure),
-        () = when_woken(membership::finish_changes(core.clone(), raft.clone())) => Err(Failure::internal("Membership work ended.")),
-        () = when_woken(level::run(core, raft.clone())) => Err(Failure::internal("The watch over levels ended.")),
-        () = when_woken(witness::run(core, &raft)) => Err(Failure::internal("The journal ended.")),
-        () = when_woken(upkeep::run(core)) => Err(Failure::internal("Time and sessions ended.")),
-        () = when_woken(hand_over_when_stuck(core, raft.clone())) => Err(Failure::internal("The watch over the host ended.")),
+        failure = fatal(raft.clone()) => Err(failure),
+        () = elections::run(core.clone(), raft.clone()) => Err(Failure::internal("Elections ended.")),
+        () = elections::watch_round_trips(core, raft.clone()) => Err(Failure::internal("The watch over round trips ended.")),
+        () = leadership::run(core.clone(), raft.clone()) => Err(Failure::internal("The consensus core went away.")),
+        () = telling::run(core.clone(), raft.clone()) => Err(Failure::internal("Comparing states ended.")),
+        () = proposer::run(core.clone(), raft.clone()) => Err(Failure::internal("The proposer ended.")),
+        () = core.snapshots.run(raft.clone(), &core.config) => Err(Failure::internal("Snapshots ended.")),
+        failure = settle_in(core, raft.clone()) => Err(failure),
+        () = membership::finish_changes(core.clone(), raft.clone()) => Err(Failure::internal("Membership work ended.")),
+        () = level::run(core, raft.clone()) => Err(Failure::internal("The watch over levels ended.")),
+        () = witness::run(core, &raft) => Err(Failure::internal("The journal ended.")),
+        () = upkeep::run(core) => Err(Failure::internal("Time and sessions ended.")),
+        () = hand_over_when_stuck(core, raft.clone()) => Err(Failure::internal("The watch over the host ended.")),
     }
 }
 

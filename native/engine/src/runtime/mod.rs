@@ -3,5 +3,4 @@
 pub mod coarse;
 pub mod durable;
 pub mod watch;
-pub mod woken;
 pub mod worker;
