@@ -28,7 +28,7 @@
   A store with partitions is saved one partition after the other, first to a file in the node's data directory.
 
   `opts`: `:timeout-ms`, for the snapshot (60000; with partitions 600000 for all of them). Throws ex-info `:raft/no-snapshots` for a
-  `:state-machine`, which keeps its own snapshots, and like `quorate.raft/sync` and `quorate.raft/snapshot!`."
+  `:state-machine`, which keeps its own snapshots; `:raft/unavailable` if this node is `:diverged`; and like `quorate.raft/sync` and `quorate.raft/snapshot!`."
   ([node target] (save! node target nil))
   ([node target opts]
    (let [opts (options/check! `save! #{:timeout-ms} opts)

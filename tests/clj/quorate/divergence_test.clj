@@ -2,6 +2,7 @@
   "One of three nodes has another reducer. All nodes name it, and on request it takes over the others' state."
   (:require [clojure.string :as str]
             [clojure.test :refer [deftest is]]
+            [quorate.backup :as backup]
             [quorate.clusters :as clusters :refer [eventually]]
             [quorate.raft :as raft]))
 
@@ -44,6 +45,8 @@
           (pr-str (map (comp :diverged raft/status) (vals nodes))))
       (is (str/includes? (:problem (raft/status c)) "rebuild!"))
       (is (nil? (:problem (raft/status a))))
+      (is (thrown-with-msg? clojure.lang.ExceptionInfo #"^The state of c differs" (backup/save! c (java.io.OutputStream/nullOutputStream))))
+      (is (= 50 (:index (backup/save! a (java.io.OutputStream/nullOutputStream)))))
       (is (= 50 @(raft/rebuild! c)))
       (is (not (contains? (raft/state c) :oops)))
       (is (eventually 30 (fn [] (everywhere? nodes #(= [] (:diverged %))))))

@@ -23,15 +23,16 @@
     (str server " gives up its partitions and is removed then; do not stop it before.")))
 
 (defn- remove!
-  "Removes a member. Without `force?`, refuses if the remaining members that answer are no majority."
-  [{:keys [store members]} server force?]
+  "Removes a member. Without `force?`, refuses if the remaining members that answer are no majority, or else with `doubt`, a sentence or nil. The graver
+  reason comes first, since `force?` overrides both."
+  [{:keys [store members]} server force? doubt]
   (let [known (:members (store/status store))
         out   (fn [] (response/of-change (store/remove-member store server) #(draining store server)))]
     (if force?
       (out)
       (then-compose (members)
                     (fn [seen]
-                      (if-let [why (removal/objection known (:members seen) server)]
+                      (if-let [why (or (removal/objection known (:members seen) server) doubt)]
                         (done (response/sentence 409 why))
                         (out)))))))
 
@@ -39,7 +40,7 @@
   (let [force? (request/force? query-string)]
     (if-let [why (unknown store server)]
       (done (response/sentence 404 why))
-      (remove! context server force?))))
+      (remove! context server force? nil))))
 
 (defn- transfer-lead [{:keys [store]} server {:keys [query-string]}]
   (request/no-query query-string)
@@ -64,11 +65,10 @@
   ^CompletableFuture [{:keys [store] :as context} server by force?]
   (then-compose (voting store by (+ (System/nanoTime) (* 1000000 (long join-ms))))
                 (fn [votes?]
-                  (if-let [why (cond (not votes?) (str "The server " by " has not joined, so " server " stays. Start " by
-                                                       " with an empty directory, JOIN=true and a member in CLUSTER, then repeat this.")
-                                     (not force?) (removal/shrinking (:members (store/status store)) server by))]
-                    (done (response/sentence 409 why))
-                    (remove! context server force?)))))
+                  (if votes?
+                    (remove! context server force? (removal/shrinking (:members (store/status store)) server by))
+                    (done (response/sentence 409 (str "The server " by " has not joined, so " server " stays. Start " by
+                                                      " with an empty directory, JOIN=true and a member in CLUSTER, then repeat this.")))))))
 
 (defn- replace-member [{:keys [store] :as context} server {:keys [query-string]}]
   (let [{:strs [by force]} (request/parameters query-string ["by" "force"])

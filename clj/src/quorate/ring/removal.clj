@@ -28,10 +28,10 @@
            "). That is no majority, so writes would stop; add ?force=true to remove it anyway."))))
 
 (defn shrinking
-  "An error message if only two of three voters would be left when `by` takes the place of `server`; otherwise nil. A new server is a member before
-  it replaces one, so only the number tells that `by` is probably an old one."
+  "An error message if an even number of voters would be left when `by` takes the place of `server`; otherwise nil. A new server is a member before
+  it replaces one, and clusters have an odd size, so only the number tells that `by` is probably an old one."
   [members server by]
   (let [voters (named (filter :voter members))]
-    (when (and (= 3 (count voters)) (contains? voters server))
-      (str "Only two servers would be left, and writes would stop without either: name a new server that has joined, or add ?force=true if "
-           by " is one."))))
+    (when (and (odd? (count voters)) (contains? voters server))
+      (str "Only " (dec (count voters)) " of " (count voters) " servers would be left, and one fewer could fail: name a new server that has joined, "
+           "or add ?force=true if " by " is one."))))

@@ -316,6 +316,18 @@
     (reset! (get-in server [:store :fault]) (fn [_ _] (throw (ex-info "It is the only voter." {:error :raft/membership}))))
     (is (= [409 "It is the only voter.\n"] ((juxt :status body-text) (out "a?force=true"))))))
 
+(deftest an-old-member-replaces-nobody-and-the-graver-reason-is-told-first
+  (let [seen    (atom #{"a" "b" "c"})
+        five    ["a" "b" "c" "d" "e"]
+        server  (server :members #(CompletableFuture/completedFuture {:members (for [m five] {:name m, :reachable (contains? @seen m)})}))
+        replace #((juxt :status body-text) (ask server :post (str "/_members/e/replace?by=a" %)))]
+    (swap! (get-in server [:store :state]) assoc :members (for [m five] {:name m, :voter true}))
+    (is (= [409 "Only 4 of 5 servers would be left, and one fewer could fail: name a new server that has joined, or add ?force=true if a is one.\n"]
+           (replace "")))
+    (reset! seen #{"a" "b" "e"})
+    (is (re-find #"no majority" (second (replace ""))))
+    (is (= [204 nil] (replace "&force=true")))))
+
 (deftest a-server-that-starts-says-so
   (let [server (server :store-now (constantly nil))]
     (is (= 503 (:status (ask server :get "/k"))))

@@ -31,7 +31,7 @@
         (testing "an old member replaces nobody"
           (let [[status _ said] (quorate port "replace" dead (first (remove #{dead} ["a" "b" "c"])))]
             (is (= 1 status))
-            (is (re-find #"^Only two servers would be left.* --force " said) said)
+            (is (re-find #"^Only 2 of 3 servers would be left.* --force " said) said)
             (is (= ["a" "b" "c"] (sort (names port))))))
         (nodes/start (nodes/named folder ports "d" "JOIN" "true"))
         (is (= [0 (str "d took the place of " dead ".\n") ""] (quorate port "replace" dead "d")))

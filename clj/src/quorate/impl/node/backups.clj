@@ -33,11 +33,19 @@
         path  (.toPath (File. ^String (wire/take-text in (.remaining in))))]
     {:index index, :channel (FileChannel/open path (into-array OpenOption [StandardOpenOption/READ StandardOpenOption/DELETE_ON_CLOSE]))}))
 
+(defn- check-agreed!
+  "Throws ex-info `:raft/unavailable` if this server's state is known to be wrong."
+  [rt]
+  (let [{:keys [name diverged]} (node/status rt)]
+    (when (some #(= name (:server %)) diverged)
+      (throw (errors/error :raft/unavailable (str "The state of " name " differs from the majority's; take the backup from another server."))))))
+
 (defn open!
-  "A CompletableFuture of `{:index n :channel c}`, a snapshot of the whole cluster, open for reading. The caller closes it."
+  "A CompletableFuture of `{:index n :channel c}`, a snapshot of the whole cluster, open for reading. The caller closes it. Throws like [[check-agreed!]]."
   ^CompletableFuture [rt timeout-ms]
   (when (get-in rt [:config :state-machine])
     (throw (errors/error :raft/no-snapshots "A :state-machine keeps its own snapshots: back up those.")))
+  (check-agreed! rt)
   (if (partitions/divided? rt)
     (node/request! rt wire/backup :backup (byte-array 0) (node/check-timeout timeout-ms) written)
     (-> ^CompletableFuture (node/barrier! rt {:timeout-ms timeout-ms})
