@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Prints the classes that a server loads until it is ready, in order: the list for quorate.cli.Preloader. Usage: dev/class-list.sh SERVER-JAR
+# Prints the classes that a server loads until it is ready, in order: the list for quorate.impl.Preloader. Usage: dev/class-list.sh SERVER-JAR
 set -euo pipefail
 # shellcheck source=dev/servers.sh
 source "$(dirname "$0")/servers.sh"

@@ -4,6 +4,7 @@
   (:require [cemerick.pomegranate.aether :as aether]
             [clojure.data.xml :as xml]
             [clojure.java.io :as io]
+            [clojure.java.shell :as shell]
             [clojure.string :as str]
             [leiningen.core.classpath :as classpath]
             [leiningen.core.eval :as eval]
@@ -87,6 +88,21 @@
     (when-not (zero? (.run ^ToolProvider (.get (ToolProvider/findFirst "javadoc")) out out (into-array String (concat options sources))))
       (main/abort (str "javadoc failed:\n" said)))))
 
+(defn- class-list
+  "The classes from jars and folders that a program in Java loads before it opens a store, in order, as lines: the list for quorate.impl.Preloader."
+  [{:keys [target-path] :as project}]
+  (let [program (io/file target-path "Loads.java")
+        log     (io/file target-path "loaded")]
+    (spit program "class Loads { public static void main(String[] none) throws Exception { Class.forName(\"quorate.java.KvStore\"); } }")
+    (let [{:keys [exit err]} (shell/sh (str (io/file (System/getProperty "java.home") "bin" "java")) "-XX:ActiveProcessorCount=1" "-XX:TieredStopAtLevel=1"
+                                       "-Xlog:class+load:file=loaded:none:filecount=0"
+                                       "-cp" (str/join File/pathSeparator (classpath/get-classpath project)) (str program)
+                                       :dir target-path)]
+      (when-not (zero? exit)
+        (main/abort (str "The compiled classes cannot be loaded:\n" err))))
+    (str/join (for [[_ loaded] (re-seq #"(?m)^((?:clojure|quorate)\.\S+) source: file:" (slurp log))]
+                (str loaded "\n")))))
+
 (defn- write-artifact!
   "Writes an artifact's files to `folder`. Returns them as pomegranate takes them."
   [{:keys [root group version compile-path source-paths java-source-paths resource-paths] :as project} folder {:keys [name has?] :as artifact}]
@@ -95,7 +111,8 @@
         licence {"META-INF/LICENSE" (io/file root "LICENSE")}]
     ;; tools.deps reads the pom in a jar that a program names by its file.
     (write-jar! (file ".jar") (concat [compile-path] source-paths resource-paths) has?
-                (assoc licence (str "META-INF/maven/" group "/" name "/pom.xml") (.getBytes ^String pom "UTF-8")))
+                (cond-> (assoc licence (str "META-INF/maven/" group "/" name "/pom.xml") (.getBytes ^String pom "UTF-8"))
+                  (= "quorate" name) (assoc "quorate/java/classes.txt" (class-list project))))
     (write-jar! (file "-sources.jar") (concat source-paths java-source-paths) has? licence)
     (write-jar! (file "-javadoc.jar") [(if (= "quorate" name) (io/file folder "javadoc") (io/file root "docs"))] (constantly true) licence)
     (spit (file ".pom") pom)

@@ -74,6 +74,26 @@ END
     java -cp "$library:$dependencies" clojure.main "$work/all.clj" <"$work/namespaces"
 }
 
+# java_program MORE-CLASS-PATH: runs Hello in an empty folder. Leaves what it said and the classes that it loaded in $work.
+java_program() {
+    [ -d "$work/hello" ] || javac -cp "$library:$dependencies" -d "$work/hello" tests/packages/Hello.java
+    (cd "$(mktemp -d -p "$work")" && java -XX:ActiveProcessorCount=2 "-Xlog:class+load:file=$work/loaded" -cp "$work/hello:$library:$dependencies$1" Hello) 2>&1 | tee "$work/said"
+    grep -q '^stored Ada$' "$work/said"
+}
+
+java_starts_lean() {
+    java_program ""
+    grep -A 1 ' quorate\.engine\.[a-z_.]*$' "$work/said" | grep 'Founding cluster'
+    (cd "$work" && jar --extract --file "$library" quorate/java/classes.txt)
+    grep -x 'quorate.kv__init' "$work/quorate/java/classes.txt"
+    ! grep -m 1 -e ' clojure.tools.logging' -e ' clojure.spec' "$work/loaded"
+}
+
+java_logs_by_slf4j() {
+    java_program "$(lein update-in :dependencies conj '[org.slf4j/slf4j-simple "1.7.36"]' -- classpath | tr : '\n' | grep '/slf4j-' | tr '\n' :)"
+    grep -E '^\[.*\] INFO quorate.engine.* - Founding cluster' "$work/said"
+}
+
 lein_ring_serves() {
     # shellcheck source=dev/servers.sh
     source dev/servers.sh
@@ -103,6 +123,8 @@ check "so do the Java classes that deps.edn prepares" \
     java -cp "dev/deps:$dependencies" clojure.main -e "((requiring-resolve 'prepare/compile-java!) \"$work/prepared\")"
 check "a program with the jar opens a store, with the native library inside and from compiled classes" \
     java -cp "$library:$dependencies" clojure.main "$work/store.clj"
+check "a program in Java has its list of classes, and logs without tools.logging" java_starts_lean
+check "with SLF4J it logs there" java_logs_by_slf4j
 check "the tests of examples/bank pass, with Maven" the_tests_of_the_maven_project_pass
 check "lein ring server serves, from the archive of classes" lein_ring_serves
 check "it refuses in one sentence" lein_ring_refuses

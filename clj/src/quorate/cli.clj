@@ -7,7 +7,7 @@
             [quorate.cli.servers :as servers]
             [quorate.ring.text :as text])
   (:import (java.io IOException)
-           (quorate.jni NativeLibrary QuorateException)))
+           (quorate.impl Preloader)))
 
 (set! *warn-on-reflection* true)
 
@@ -19,11 +19,7 @@
 (defn- serve
   "Runs a server. The native library is loaded while the namespaces are, or the server would start later."
   [flags]
-  (doto (Thread. ^Runnable #(try (NativeLibrary/load)
-                                 (catch QuorateException _ nil)) ; the server will say so itself
-                 "quorate-library")
-    (.setDaemon true)
-    (.start))
+  (Preloader/nativeLibrary)
   ((late 'quorate.ring.main/serve) flags))
 
 (declare help help-of)

@@ -18,12 +18,15 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ConcurrentMap;
 import java.util.concurrent.ExecutionException;
 import java.util.function.Function;
+import quorate.impl.Preloader;
 import quorate.impl.Program;
 
 /** Calls Clojure functions, so that no other class of this package shows them. */
 final class Clj {
     static {
         Program.startsInJava();
+        // dev/lein/maven_artifacts.clj records them.
+        Preloader.classes("/quorate/java/classes.txt", null);
     }
 
     /** Not by clojure.java.api.Clojure: that also loads clojure.main and clojure.spec. */

@@ -14,6 +14,7 @@ import java.util.concurrent.locks.Lock;
 import java.util.function.Consumer;
 import java.util.function.Function;
 import java.util.function.Supplier;
+import quorate.impl.Preloader;
 
 /**
  * A key-value store that all servers of a cluster share, and everything that is built on it: values, maps, locks, queues. Safe for any number of threads.
@@ -110,6 +111,7 @@ public final class KvStore implements AutoCloseable {
 
         @Override
         public KvStore open() {
+            Preloader.nativeLibrary();
             return started(Clj.call(() -> OPEN.invoke(config())));
         }
     }

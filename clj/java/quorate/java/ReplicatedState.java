@@ -11,6 +11,7 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
 import quorate.impl.Answer;
+import quorate.impl.Preloader;
 
 /**
  * A state that all servers of a cluster change in the same way: each applies the same commands in the same order.
@@ -25,7 +26,6 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
     private static final IFn NEW_ENTRY = Clj.function("quorate.raft", "new-entry");
     private static final IFn SYNC = Clj.function("quorate.raft", "sync");
     private static final IFn STATE = Clj.function("quorate.raft", "state");
-    private static final IFn CHECK = Clj.function("quorate.test", "check-reducer");
     private static final IFn STATUS = Clj.function("quorate.raft", "status");
     private static final Symbol TAG = Symbol.intern("quorate.java", "state");
 
@@ -136,6 +136,7 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
 
         @Override
         public ReplicatedState<S, C, R> open() {
+            Preloader.nativeLibrary();
             return started(Clj.call(() -> START.invoke(config())));
         }
 
@@ -149,7 +150,9 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
         public void check(List<C> examples) {
             Args.given(examples, "examples");
             IPersistentMap config = config();
-            Object report = Clj.call(() -> CHECK.invoke(config.valAt(Clj.key("reducer")), Clj.map(
+            // Not a constant: only tests need that namespace.
+            IFn check = Clj.function("quorate.test", "check-reducer");
+            Object report = Clj.call(() -> check.invoke(config.valAt(Clj.key("reducer")), Clj.map(
                     "entries", examples.stream().map(command -> Bytes.write(commands, command)).toList(),
                     "initial-state", config.valAt(Clj.key("initial-state")),
                     "readers", config.valAt(Clj.key("readers")),

@@ -1,8 +1,9 @@
 (ns quorate.impl.log
   "Writes log lines by `clojure.tools.logging`, with macros like its own.
 
-  Its jar has sources only, and compiling them takes most of a second. So a program in Java loads it with the first line, which the thread for the engine's
-  lines writes. Programs in Clojure load it now: two threads must not `require` a namespace at the same time."
+  Its jar has sources only, and compiling them takes most of a second. So a program in Java does without it if the lines would go to java.util.logging anyway,
+  and else loads it with the first line, which the thread for the engine's lines writes. Programs in Clojure load it now: two threads must not `require` a namespace
+  at the same time."
   (:import (java.util.concurrent.locks ReentrantLock)
            (quorate.impl Program)))
 
@@ -16,9 +17,6 @@
      :log*       (resolve 'clojure.tools.logging/log*)
      :get-logger (resolve 'clojure.tools.logging.impl/get-logger)
      :enabled?   (resolve 'clojure.tools.logging.impl/enabled?)}))
-
-(when-not (Program/isInJava)
-  @library)
 
 (def ^:private ^ReentrantLock first-lines
   "Keeps the lines in order that wait for the library: a fair lock."
@@ -36,6 +34,20 @@
   "From now on, lines go to `f`, which takes the arguments of [[write!]], and not to tools.logging."
   [f]
   (reset! other-writer f))
+
+(def ^:private other-logs
+  "What tools.logging prefers to java.util.logging: `find-factory` in clojure.tools.logging.impl."
+  ["org/slf4j/Logger.class" "org/apache/commons/logging/Log.class" "org/apache/logging/log4j/Logger.class" "org/apache/log4j/Logger.class"])
+
+(defn- chosen?
+  "Whether the program has a log of its choice, or has tools.logging already."
+  []
+  (or (System/getProperty "clojure.tools.logging.factory")
+      (find-ns 'clojure.tools.logging)
+      (some #(.getResource (clojure.lang.RT/baseLoader) %) other-logs)))
+
+(cond (not (Program/isInJava)) @library
+      (not (chosen?))          (write-by! (requiring-resolve 'quorate.impl.log.plain/write!)))
 
 (defn write!
   "Writes `message` and the exception `throwable`, which may be nil, if the level is on for the logger with this name."

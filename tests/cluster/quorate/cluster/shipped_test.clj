@@ -38,7 +38,7 @@
       (.put Attributes$Name/CLASS_PATH (str/join " " (map #(str (.toURI (io/file %))) paths))))
     (io/make-parents file)
     (with-open [jar (JarOutputStream. (FileOutputStream. file) manifest)]
-      ;; The list for `quorate.cli.Preloader` may name classes of another JDK.
+      ;; The list for `quorate.impl.Preloader` may name classes of another JDK.
       (.putNextEntry jar (JarEntry. "quorate/cli/classes.txt"))
       (.write jar (.getBytes "no.such.Class\nquorate.ring.main__init\nquorate.kv__init\n")))))
 
