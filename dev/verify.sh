@@ -57,6 +57,14 @@ javadoc_warnings() {
     return $status
 }
 
+# gofmt itself succeeds whatever it finds.
+go_format() {
+    local differences
+    differences=$(gofmt -d benches) || return 1
+    echo "$differences"
+    [ -z "$differences" ]
+}
+
 classpath=$(lein with-profile +dev,+repl,+test classpath) || exit 1
 
 if cargo fmt --version >/dev/null 2>&1; then
@@ -83,6 +91,11 @@ if command -v shellcheck >/dev/null; then
     check "shellcheck"                 shellcheck -x .ci/run bin/* dev/*.sh dev/platforms/*.sh tests/*.sh tests/*/*.sh
 else
     printf 'skipped shellcheck (not installed)\n'
+fi
+if command -v gofmt >/dev/null; then
+    check "gofmt"                      go_format
+else
+    printf 'skipped gofmt (not installed)\n'
 fi
 if command -v mypy >/dev/null; then
     check "mypy"                       mypy --strict --cache-dir /dev/null benches/*.py tests/*/*.py
