@@ -6,7 +6,7 @@
             [quorate.ring.response :as response]
             [quorate.ring.store :as store]
             [quorate.ring.values :as values])
-  (:import (java.util Base64)))
+  (:import (java.util Arrays Base64)))
 
 (set! *warn-on-reflection* true)
 
@@ -37,8 +37,13 @@
   [{k :key}]
   (= (int \_) (first k)))
 
+(defn- past-internal
+  "The key after which a list goes on, instead of `k`, if that is one of the server's own: the cursor would name a token."
+  ^bytes [^bytes k]
+  (if (and (internal? {:key k}) (neg? (Arrays/compareUnsigned k ^bytes after-internal))) after-internal k))
+
 (defn- scan
-  "`store/scan`. Among partitions the server's own keys make pages of their own, which are passed over: their cursor would name a token."
+  "`store/scan`. Among partitions the server's own keys make pages of their own, which are passed over."
   [store prefix opts]
   (then-compose (store/scan store prefix opts)
                 (fn [{:keys [entries next] :as page}]
@@ -60,7 +65,7 @@
                                         :keys     (mapv (fn [{:keys [mod-revision value] k :key}]
                                                           (merge (named k) {:revision mod-revision} (when values? (values/as-json value))))
                                                         (remove internal? entries))}
-                                 next (assoc :next (quorate.ring.keys/cursor next))))))))
+                                 next (assoc :next (quorate.ring.keys/cursor (past-internal next)))))))))
 
 ;; --- changes
 

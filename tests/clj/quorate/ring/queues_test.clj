@@ -171,6 +171,13 @@
     (is (= [] (values two)))
     (is (nil? (next-place two)))))
 
+(deftest no-cursor-names-a-key-of-the-server
+  (doseq [k ["_own/1" "_own/2" "_own/3"]]
+    @(kv/raw-txn! (:kv *store*) {:then [[:put (.getBytes ^String k) (byte-array 1)]]}))
+  (let [pages (iteration #(second (ask :get (str "/_keys?prefix=_own&limit=1" (some->> % (str "&cursor="))))) :kf next-place)]
+    (is (= ["X_8" nil] (map next-place pages)) "the bytes _ and 255")
+    (is (not-any? #(re-find #"own" %) pages))))
+
 (deftest changes-come-once-in-order-and-whole
   (let [[_ begin]  (ask :get "/_changes?prefix=c/")
         place      (fn [text] (second (re-find #"\"next\":(\d+)" text)))
