@@ -214,7 +214,7 @@
                 (press! b "members" "Lead")
                 (answer! b "Yes")
                 (is (process/eventually 60 #(not (contains? #{nil before} (nodes/leader server)))))
-                (is (shows? b "events" "leads in term"))
+                (is (holds? b (str "/" (nodes/leader server) " (leads in|was elected leader of) term/.test(document.getElementById('events').textContent)")))
                 (is (holds? b "document.querySelector('#elections .election')"))))
             (http/delete server (str "/colours/" (http-client/escaped evil)))
             (dotimes [i 40]
