@@ -83,7 +83,7 @@
 
 (defn lock
   "The lock `name` as a java.util.concurrent.locks.Lock, for Java and `locking`-like code: it belongs to the thread that locked it, which may lock it again.
-  It has no conditions. What it protects cannot check a token, so it is advice."
+  `tryLock` gets a free lock however short its time is, and waits up to the node's command timeout for that answer. It has no conditions. What it protects cannot check a token, so it is advice."
   ^java.util.concurrent.locks.Lock [store name]
   (runtime store)
   (java-lock/java-lock store name))

@@ -73,7 +73,7 @@
   "Puts `x`, a value of `quorate.kv`, at the end of `queue`. Returns a CompletableFuture of the job's id: the revision of the store, or `:id`.
 
   `opts`: `:delay-ms n`, nobody gets the job before; `:id k`, a key of `quorate.kv`: while a job with this id is there, nothing is put; `:timeout-ms`.
-  While the queue is full it waits, and fails at its deadline with ex-info `:queues/full`. Puts that wait may overtake each other."
+  While the queue is full it waits, and fails at its deadline with ex-info `:queues/full`; an attempt that is on its way then still gets its answer. Puts that wait may overtake each other."
   ([queue x] (put! queue x nil))
   ([queue x opts]
    (let [opts (options/check! `put! #{:delay-ms :id :timeout-ms} opts)]

@@ -162,6 +162,18 @@
         (is (true? @(future (.tryLock lock))))
         (is (thrown? UnsupportedOperationException (.newCondition lock)))))))
 
+(deftest the-shortest-time-gets-a-lock-that-is-free
+  (with-stores ["a" "b" "c"]
+    (fn [a _ _]
+      (doseq [ms [-1 0 1], n (range 5)]
+        (is (.tryLock (l/lock a [ms n]) ms TimeUnit/MILLISECONDS))))))
+
+(deftest a-campaign-that-cannot-get-in-line-says-so
+  (with-store
+    (fn [store]
+      (with-open [_ (l/lead! store :role (fn [_]) {:note inc})]
+        (is (eventually #(= :lead (:where (:last-error (raft/status store))))))))))
+
 ;; The second holder knew that it was in line before its watch had told it of the first one.
 (deftest a-process-whose-watches-are-late-does-not-take-a-lock-that-is-held
   (with-stores ["a" "b"]

@@ -113,6 +113,25 @@
         (.close r)
         (is (= [2 3] (read! (q/reader log :r) 2)))))))
 
+(deftest seen-is-confirmed-by-the-cluster-also-when-it-is-repeated
+  (with-stores ["a" "b" "c"]
+    (fn [a b c]
+      (let [log (q/log a :events {:timeout-ms 2000})]
+        (q/append!! log :one)
+        (with-open [r (q/reader log :r)]
+          (is (= :one (first r)))
+          (run! kv/close [b c])
+          (is (some? (failure-of @(q/seen! r))))
+          (is (some? (failure-of @(q/seen! r)))))))))
+
+(deftest a-reader-that-is-closed-hands-out-nothing-more
+  (with-store
+    (fn [store]
+      (let [log (q/log store :events)]
+        (run! #(q/append!! log %) (range 20))
+        (let [r (q/reader log :r)]
+          (is (= [0 1 2] (into [] (map #(do (when (= 2 %) (.close r)) %)) r))))))))
+
 (deftest effects-and-seen-are-one-write
   (with-stores ["a" "b" "c"]
     (fn [a b _]
@@ -149,14 +168,14 @@
         (read! fast 5)
         (is (eventually #(= 0 (behind log :fast))))
         (is (= {:error :queues/full, :slowest :slow, :behind 5}
-               (select-keys (failure-of (q/append!! log (entry 1) {:timeout-ms 200})) [:error :slowest :behind])))
+               (select-keys (failure-of (q/append!! log (entry 1) {:timeout-ms 2000})) [:error :slowest :behind])))
         (let [waiting (q/append! log (entry 1000) {:timeout-ms 60000})]
           (read! slow 1)
           (is (pos-int? (deref waiting 20000 nil))))
         (testing "also by weight"
           (read! slow 3)
           (is (eventually #(= 2 (behind log :slow))))
-          (is (= :queues/full (:error (failure-of (q/append!! log (entry 1) {:timeout-ms 200}))))))
+          (is (= :queues/full (:error (failure-of (q/append!! log (entry 1) {:timeout-ms 2000}))))))
         (testing "until it is forgotten"
           (read! fast 1)
           (let [waiting (q/append! log (entry 1) {:timeout-ms 60000})]
@@ -169,7 +188,7 @@
     (fn [store]
       (let [log (q/log store :events {:limit {:count 3}})]
         (run! #(q/append!! log %) [1 2 3])
-        (is (= :queues/full (:error (failure-of (q/append!! log 4 {:timeout-ms 100})))))
+        (is (= :queues/full (:error (failure-of (q/append!! log 4 {:timeout-ms 2000})))))
         (is (eventually #(str/includes? (raft/metrics store) "\nquorate_log_used_ratio{log=\":events\"} 1.0\n")) "the metrics warn")
         (is (= [1 2 3] (read! (q/reader log :late) 3)))
         (is (pos-int? (q/append!! log 4 {:timeout-ms 20000})))))))

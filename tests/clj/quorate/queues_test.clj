@@ -187,12 +187,34 @@
           (is (= :no (try (d/dosync a (q/put! queue :never) (throw (ex-info "" {}))) (catch ExceptionInfo _ :no))))
           (is (= 1 (:count @queue))))))))
 
+(deftest full-is-said-only-of-a-put-that-cannot-take-effect
+  (with-stores ["a" "b" "c"]
+    (fn [a b c]
+      (let [queue (q/queue a :work {:limit {:count 100}})
+            puts  (mapv #(or (error-of (q/put!! queue % {:timeout-ms 1})) :written) (range 30))]
+        (is (not-any? #{:queues/full} puts))
+        (run! kv/close [b c])
+        (is (contains? #{:raft/command-timeout :raft/unavailable} (error-of (q/put!! queue :alone {:timeout-ms 200}))))))))
+
+(deftest puts-that-gave-up-do-not-hold-up-one-that-waits
+  (with-store
+    (fn [store]
+      (let [queue (q/queue store :work {:limit {:count 1}})]
+        (q/put!! queue :first)
+        (is (= #{:queues/full} (set (map #(error-of @%) (mapv #(q/put! queue % {:timeout-ms 2000}) (range 500))))))
+        (let [patient (q/put! queue :patient {:timeout-ms 60000})
+              job     (q/take!! queue)]
+          ;; By the end of this one, the patient one waits.
+          (is (= :queues/full (error-of (q/put!! queue :hasty {:timeout-ms 2000}))))
+          (q/done!! job)
+          (is (int? (deref patient 20000 :late))))))))
+
 (deftest a-full-queue-lets-others-wait
   (with-store
     (fn [store]
       (let [queue (q/queue store :small {:limit {:count 2}})]
         (run! #(q/put!! queue %) [1 2])
-        (is (= :queues/full (error-of (q/put!! queue 3 {:timeout-ms 100}))))
+        (is (= :queues/full (error-of (q/put!! queue 3 {:timeout-ms 2000}))))
         (is (= :queues/full (error-of (d/dosync store (q/put! queue 3)))))
         (let [waiting (mapv #(q/put! queue % {:timeout-ms 30000}) (range 3 9))]
           (is (= (set (range 1 9)) (set (repeatedly 8 #(let [job (q/take!! queue {:timeout-ms 20000})]

@@ -23,6 +23,22 @@
         ;; After an interrupt: gives back what may still come.
         (.cancel answer true)))))
 
+(defn- acquire-now
+  "The grant if the lock is free."
+  [store lock-name]
+  (acquire store lock-name (node/timeout-of (:quorate.raft/runtime store) nil) true))
+
+(defn- acquire-within
+  "The grant if the lock is free, or gets free within `wait-ms`. A short time may be over before the cluster has answered, so then it asks first."
+  [store lock-name ^long wait-ms]
+  (if (< wait-ms (long (node/timeout-of (:quorate.raft/runtime store) nil)))
+    (let [began (System/nanoTime)]
+      (or (acquire-now store lock-name)
+          (let [left-ms (- wait-ms (quot (- (System/nanoTime) began) 1000000))]
+            (when (pos? left-ms)
+              (acquire store lock-name left-ms false)))))
+    (acquire store lock-name wait-ms false)))
+
 (defn- uninterrupted
   "The value of `(f)`, which is called again after an interrupt; that is kept for the caller."
   [f]
@@ -56,9 +72,9 @@
         (enter (fn [] (acquire store lock-name for-ever-ms false)))
         nil)
       (tryLock [_]
-        (enter (fn [] (acquire store lock-name (node/timeout-of (:quorate.raft/runtime store) nil) true))))
+        (enter (fn [] (acquire-now store lock-name))))
       (tryLock [_ time unit]
-        (enter (fn [] (acquire store lock-name (.toMillis ^TimeUnit unit time) false))))
+        (enter (fn [] (acquire-within store lock-name (max 0 (.toMillis ^TimeUnit unit time))))))
       (unlock [_]
         (let [[grant n] (or (.get held (me))
                             (throw (IllegalMonitorStateException. (str "This thread does not hold the lock " (pr-str lock-name) "."))))]

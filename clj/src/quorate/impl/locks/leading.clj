@@ -68,6 +68,8 @@
           (lead-once! store lock-name term f opts)
           true
           (catch clojure.lang.ExceptionInfo e
+            (when-not (contains? #{:raft/shutdown :locks/timeout} (:error (ex-data e)))
+              (report/report! (:quorate.raft/runtime store) :lead e))
             (not= :raft/shutdown (:error (ex-data e)))))
     (when (end-term! term)
       (Thread/sleep (long pause-ms))

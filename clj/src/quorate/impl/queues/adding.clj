@@ -26,40 +26,49 @@
 ;; An addition: `:writes`; `:limits`, a function that returns guards, which may change; `:check`, nil or `[[:absent k] f]`, where `(f)` is the result if
 ;; the key is there, and `:there?`, a function that tells whether this process has it; `:result`, a function of the outcome; `:why-full`, one that returns the ex-info when the time is up.
 
-(defn- attempt! [rt room timeout-ms {:keys [writes limits check result] :as addition} ^Answer out]
-  (when-not (.isDone out)
-    (try
-      (let [seen   (room/seen room)
-            guards (into (if check [(first check)] []) (limits))]
-        (.whenComplete (entries/submit! rt :append guards writes timeout-ms)
-                       (reify BiConsumer
-                         (accept [_ outcome failure]
-                           (try
-                             (cond
-                               failure
-                               (.completeExceptionally out failure)
-
-                               (:succeeded? outcome)
-                               (.complete out (result outcome))
-
-                               (and check (= 0 (:failed-guard outcome)))
-                               (.complete out ((second check)))
-
-                               :else
-                               (room/wait! room seen (fn [] (attempt! rt room timeout-ms addition out))))
-                             (catch Throwable t
-                               (.completeExceptionally out t)))))))
-      (catch Throwable t
-        (.completeExceptionally out t)))))
+(defn- attempt!
+  "Submits the addition once. Completes `out`, or calls `(no-room seen)`, see [[room/seen]]."
+  [rt room timeout-ms {:keys [writes limits check result]} ^Answer out no-room]
+  (try
+    (let [seen   (room/seen room)
+          guards (into (if check [(first check)] []) (limits))]
+      (.whenComplete (entries/submit! rt :append guards writes timeout-ms)
+                     (reify BiConsumer
+                       (accept [_ outcome failure]
+                         (try
+                           (cond failure                                   (.completeExceptionally out failure)
+                                 (:succeeded? outcome)                     (.complete out (result outcome))
+                                 (and check (= 0 (:failed-guard outcome))) (.complete out ((second check)))
+                                 :else                                     (no-room seen))
+                           (catch Throwable t
+                             (.completeExceptionally out t)))))))
+    (catch Throwable t
+      (.completeExceptionally out t))))
 
 (defn- limited!
-  "An addition that may have to wait."
+  "An addition that may have to wait. No attempt begins after `timeout-ms`, and each waits that long for its answer: while one is on its way, nobody can say
+  that nothing was written."
   ^Answer [rt room timeout-ms {:keys [why-full] :as addition}]
   (let [out   (node/answer rt)
-        timer (runner/later! timeout-ms (fn []
-                                          (.completeExceptionally out (try (why-full) (catch Throwable t t)))))]
-    (.whenComplete out (reify BiConsumer (accept [_ _ _] (.cancel ^CompletableFuture timer false))))
-    (attempt! rt room timeout-ms addition out)
+        phase (atom :waiting) ; or :flying, or :late
+        full! (fn [] (.completeExceptionally out (try (why-full) (catch Throwable t t))))
+        again (fn again []
+                (when (and (not (.isDone out)) (compare-and-set! phase :waiting :flying))
+                  (attempt! rt room timeout-ms addition out
+                            (fn [seen]
+                              (if (compare-and-set! phase :flying :waiting)
+                                (do (room/wait! room seen again)
+                                    (when (.isDone out) (room/leave! room again)))
+                                ;; Not on this thread, which answers: `why-full` may wait for a read.
+                                (runner/later! 0 full!))))))]
+    (again)
+    (let [timer (runner/later! timeout-ms (fn []
+                                            (when (= :waiting (first (reset-vals! phase :late)))
+                                              (full!))))]
+      (.whenComplete out (reify BiConsumer
+                           (accept [_ _ _]
+                             (.cancel ^CompletableFuture timer false)
+                             (room/leave! room again)))))
     out))
 
 (defn- plain!

@@ -129,11 +129,13 @@
   (> (long (:count (:seen a))) (long (:count (:seen b)))))
 
 (defn- write!
-  "Writes `place` unless a newer one was or is being written. Returns the answer, or nil. Under one monitor, so that places are sent in their order."
-  ^Answer [{:keys [rt] :as log} k ^Cursor cursor place timeout-ms]
+  "Writes `place` unless a newer one was or is being written; the same one only with `again?`, for a caller that needs an answer of its own. Returns the answer, or nil.
+  Under one monitor, so that places are sent in their order."
+  ^Answer [{:keys [rt] :as log} k ^Cursor cursor place again? timeout-ms]
   (locking cursor
-    (let [grant @(.-grant cursor)]
-      (when (and grant place (or (nil? @(.-place cursor)) (newer? place @(.-place cursor))))
+    (let [grant @(.-grant cursor)
+          sent  @(.-place cursor)]
+      (when (and grant place (or (nil? sent) (if again? (not (newer? sent place)) (newer? place sent))))
         (vreset! (.-place cursor) place)
         (entries/submit! rt :seen (guards k grant) [[:put k (codec/encode place)]] timeout-ms)))))
 
@@ -152,7 +154,7 @@
   (when-not (node/closed? (:rt log))
     (when-let [entry @(.-noted cursor)]
       (let [grant @(.-grant cursor)]
-        (some-> (write! log k cursor (place-of log entry) job/decided-ms)
+        (some-> (write! log k cursor (place-of log entry) false job/decided-ms)
                 (.whenComplete (reify BiConsumer
                                  (accept [_ outcome failure]
                                    (cond
@@ -246,7 +248,7 @@
         place  (before-entry log at entry)
         offset (first (entries/place-of (:key entry) prefix))]
     (vreset! (.-number cursor) (:count (:seen place)))
-    (some-> (write! log k cursor place (:timeout-ms log)) deref)
+    (some-> (write! log k cursor place false (:timeout-ms log)) deref)
     (errors/error :queues/trimmed
                   (str "The reader " (pr-str reader) " of the log " (pr-str name)
                        " missed entries, which :keep did not keep for it. It goes on at the offset " offset ".")
@@ -257,7 +259,7 @@
   [log reader k ^Cursor cursor ^AtomicBoolean closed]
   (note! log k cursor)
   (loop []
-    (if-let [page (when @(.-grant cursor) @(.-page cursor))]
+    (if-let [page (when (and @(.-grant cursor) (not (.get closed))) @(.-page cursor))]
       (let [entry  (first page)
             number (codec/number (:value entry))]
         (when (> number (inc (long @(.-number cursor))))
@@ -352,7 +354,7 @@
                                  :refused (fn [_] (gone))}))
 
       :else
-      (if-let [^Answer written (write! log (.-k reader) cursor (place-of log entry) timeout-ms)]
+      (if-let [^Answer written (write! log (.-k reader) cursor (place-of log entry) true timeout-ms)]
         (.thenApply written (reify Function
                               (apply [_ outcome]
                                 (or (:succeeded? outcome) (gone)))))

@@ -5,7 +5,7 @@
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.types :refer [deftype]]
             [quorate.impl.threads.task-queues :as task-queues])
-  (:import (java.util ArrayDeque)))
+  (:import (java.util LinkedHashSet)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -15,12 +15,12 @@
 
 ;; `waiting` are functions without arguments. `state`, an atom, has `:unhang!`, the result of `(hang! ring)`, after which `ring` is called whenever something
 ;; has left, until that is called, and `:rings`, how often it was. Both are used under the monitor of the room.
-(deftype Room [^ArrayDeque waiting state hang! lane])
+(deftype Room [^LinkedHashSet waiting state hang! lane])
 
 (defn room
   "`(hang! ring)` begins to call `ring` when something leaves, and returns a function that ends that."
   [rt hang!]
-  (Room. (ArrayDeque.) (atom {:rings 0}) hang! (task-queues/lane (:pool rt))))
+  (Room. (LinkedHashSet.) (atom {:rings 0}) hang! (task-queues/lane (:pool rt))))
 
 (defn seen
   "For [[wait!]]: to be read before an attempt."
@@ -31,12 +31,14 @@
   "Some of those that wait. If there are none, nobody needs to know any more when something leaves."
   [^Room room]
   (locking room
-    (let [^ArrayDeque waiting (.-waiting room)
+    (let [^LinkedHashSet waiting (.-waiting room)
           {:keys [unhang!]}   (swap! (.-state room) update :rings inc)]
       (when (and unhang! (.isEmpty waiting))
         (swap! (.-state room) dissoc :unhang!)
         (unhang!))
-      (into [] (take-while some?) (repeatedly at-once #(.pollFirst waiting))))))
+      (let [found (into [] (take at-once) waiting)]
+        (run! #(.remove waiting %) found)
+        found))))
 
 (defn ring!
   "Something has left, or may have."
@@ -55,12 +57,18 @@
                    (not= rings seen-before)
                    true
 
-                   (>= (.size ^ArrayDeque (.-waiting room)) (long waiting-max))
+                   (>= (.size ^LinkedHashSet (.-waiting room)) (long waiting-max))
                    (throw (errors/error :raft/overloaded (str waiting-max " writes wait for room already. Wait for some to finish, then retry.")
                                         {:limit waiting-max}))
 
                    :else
-                   (do (.add ^ArrayDeque (.-waiting room) again)
+                   (do (.add ^LinkedHashSet (.-waiting room) again)
                        false))))]
     (when now?
       (again))))
+
+(defn leave!
+  "`again` waits no longer, so it must not take the turn of those behind it."
+  [^Room room again]
+  (locking room
+    (.remove ^LinkedHashSet (.-waiting room) again)))
