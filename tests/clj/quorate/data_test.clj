@@ -493,7 +493,8 @@
     (is (thrown? IllegalStateException (d/dosync *store* (d/dosync [*store* {:while turn}] (reset! last-run 2)))))
     (is (true? @(d/dosync *store* (locks/release! turn))) "giving a lock back is never refused")
     (is (= :locks/lost (error-of (d/dosync [*store* {:while turn}] (reset! last-run 3)))))
-    (is (= :raft/invalid (error-of (d/dosync [*store* {:while :turn}] (reset! last-run 3)))))
+    (is (= :raft/invalid (error-of (d/dosync [*store* {:while :turn}] (reset! last-run 3)))
+           (error-of (d/dosync [*store* {:while nil}] (reset! last-run 3)))))
     (is (= 1 @last-run))))
 
 (deftest members-know-each-other

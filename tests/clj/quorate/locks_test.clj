@@ -93,7 +93,7 @@
         (kv/put!! store :k 1 {:while turn})
         (is (= {:succeeded? false, :failed-guard 0} (select-keys (kv/txn!! store {:if [[:absent :k]]} {:while turn}) [:succeeded? :failed-guard])))
         (is (= :raft/invalid (error-of (kv/txn!! store {:else [[:put :k 2]]} {:while turn}))))
-        (is (= :raft/invalid (error-of (kv/put!! store :k 2 {:while :turn}))))
+        (is (= :raft/invalid (error-of (kv/put!! store :k 2 {:while :turn})) (error-of (kv/put!! store :k 2 {:while nil}))))
         (testing "taken away by somebody else"
           (kv/delete!! store (:entry turn))
           (doseq [write! [#(kv/put!! store :k 2 {:while turn}) #(kv/delete!! store :k {:while turn}) #(kv/add!! store :k 2 {:while turn})

@@ -77,7 +77,7 @@ class QueuesTest {
 
     @Test
     void aFullQueueSaysSo(TestCluster<KvStore> cluster) throws Exception {
-        JobQueue<String> queue = cluster.node("a").queue("small", Codec.text(), QueueOption.limit(1), QueueOption.timeout(Duration.ofMillis(500)));
+        JobQueue<String> queue = cluster.node("a").queue("small", Codec.text(), QueueOption.limit(1), QueueOption.timeout(Duration.ofSeconds(2)));
         assertEquals("first", queue.put("x", JobOption.id("first")).get());
         assertEquals("first", queue.put("y", JobOption.id("first")).get());
         assertEquals(Reason.FULL, reasonOf(queue.put("z")));

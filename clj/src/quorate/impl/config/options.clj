@@ -60,6 +60,9 @@
   [function known opts k v]
   (when-not (contains? known k)
     (unknown! function known k))
+  ;; `acquire!` gives nil for a lock that is not free; the write would happen without it.
+  (when (and (= :while k) (not v))
+    (refuse! k (str ":while must be a grant of quorate.locks, not " (shown v) "; leave it out to write without a lock.")))
   (if-let [[says ok?] (get meanings k)]
     (cond
       (nil? v) (dissoc opts k)
@@ -69,7 +72,7 @@
 
 (defn check!
   "The user's options `opts` for `function`, a symbol, which takes the options `known`, a set of keywords. Returns a Clojure map, also
-  for a java.util.Map, whose keys may be strings, or nil for nil. A nil value counts as absent. Throws ex-info `:raft/invalid`, with the `:key`, for an unknown
+  for a java.util.Map, whose keys may be strings, or nil for nil. A nil value counts as absent, except for `:while`. Throws ex-info `:raft/invalid`, with the `:key`, for an unknown
   option, naming the nearest one, for an invalid value, and if `opts` is not a map."
   [function known opts]
   (cond
