@@ -5,6 +5,8 @@
             [quorate.clusters :as clusters :refer [eventually]]
             [quorate.data :as d]
             [quorate.fluree.bus :as bus]
+            [quorate.impl.data.following :as following]
+            [quorate.impl.data.ref :as ref]
             [quorate.kv :as kv]
             [quorate.raft :as raft])
   (:import (clojure.lang ExceptionInfo)))
@@ -121,3 +123,16 @@
         (is (= [0 301] [(ffirst @seen) (second (peek @seen))]))
         (is (every? (fn [[[_ a] [b _]]] (= a b)) (partition 2 1 @seen)))
         (is (some (fn [[old new]] (< 10 (- (long new) (long old)))) @seen) "the snapshot is one change")))))
+
+(deftest closing-frees-who-waits-until-a-structure-is-loaded-again
+  (clusters/with-nodes
+    ["a" "b" "c"] kv/open kv/close
+    (fn [{:strs [a b c]}]
+      (let [[p source] (ref/inside (d/map a :users))
+            catch-up!  #(future (following/catch-up! p source Long/MAX_VALUE) :free)]
+        (run! kv/close [b c])
+        (let [waiting (catch-up!)]
+          (is (= :waits (deref waiting 300 :waits)) "without a majority")
+          (kv/close a)
+          (is (= :free (deref waiting 20000 :waits))))
+        (is (= :free (deref (catch-up!) 20000 :waits)) "also after the close")))))

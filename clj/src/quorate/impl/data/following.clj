@@ -118,6 +118,11 @@
                              (.completeExceptionally former failure)
                              (.complete former true))))))
 
+(defn- end-loading!
+  "The node is closed, so no load of `source` will end: lets those go on who wait for one. Their next request fails."
+  [source]
+  (.complete (picture/ready source) true))
+
 (defn- lost!
   "The engine has dropped events of `source`: it must be loaded again."
   [^Picture p ^Source source]
@@ -128,7 +133,9 @@
       (if loading?
         ;; The load in progress notices that it must begin anew.
         (linked! former (picture/ready source))
-        (task-queues/offer! (task-queues/lane (:pool (.-rt p))) (fn [] (load-again! p source)))))))
+        (task-queues/offer! (task-queues/lane (:pool (.-rt p))) (fn [] (load-again! p source))))))
+  (when (node/closed? (.-rt p))
+    (end-loading! source)))
 
 (defn catch-up!
   "Loads `source` again if it may lack changes up to `revision`, and waits for that."
@@ -181,6 +188,7 @@
   (let [watch (watch! p source)]
     (try
       (load! p source timeout-ms)
+      (swap! (:at-close (.-rt p)) conj (fn [] (end-loading! source)))
       (catch Throwable t
         (kv-watches/unwatch! (.-rt p) watch)
         (throw t)))))
