@@ -22,7 +22,7 @@ public final class Preloader {
      * @param end the name before which to stop, or null
      */
     public static void classes(String list, String end) {
-        // Not lambdas: the first one of a program takes some 30 ms.
+        // Not lambdas: the first one of a program loads many classes of the JDK.
         beside(new Thread("quorate-preloader") {
             @Override
             public void run() {

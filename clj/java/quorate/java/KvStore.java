@@ -374,7 +374,8 @@ public final class KvStore implements AutoCloseable {
      * A lock that all programs share. It is free again when its holder has died. {@link #acquire} is safer: it lets writes depend on the lock.
      *
      * @param name the same for all who want this lock
-     * @return unlike with other locks, {@link Lock#tryLock(long, TimeUnit)} is the method to use: without a majority, nobody gets a lock. It has no conditions
+     * @return unlike with other locks, {@link Lock#tryLock(long, TimeUnit)} is the method to use: without a majority, nobody gets a lock. It gets a free lock
+     *     however short its time is, and waits up to the command timeout for that answer. It has no conditions
      */
     public Lock lock(String name) {
         Args.given(name, "name");
