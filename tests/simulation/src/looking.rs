@@ -41,6 +41,10 @@ impl Run<'_> {
             let what = format!("node {host} reports that states differ: {diverged:?}");
             self.shared.lock().judge.note(Err(Violation::new("states_agree", what)));
         }
+        if seen.losses > 0 {
+            let what = format!("node {host} reports that a follower lost entries which it had acknowledged");
+            self.shared.lock().judge.note(Err(Violation::new("acknowledged", what)));
+        }
         // A restarted node is checked as soon as its log is open, before a leader can repair it.
         let new = looked.life != life && seen.last.is_some();
         if new {

@@ -186,6 +186,9 @@ async fn start_raft(core: &Arc<Core>, parts: &Parts) -> Result<RaftNode, Failure
         TransportKind::Tcp => Network::new(peers, me),
         TransportKind::Host => Network::by_name(peers, me),
     };
+    let told = Arc::downgrade(core);
+    let network =
+        network.telling(Arc::new(move |who| told.upgrade().iter().for_each(|core| witness::forgot(core, who))));
     let config = Arc::new(raft_config(&core.config)?);
     let node = core.identity.read().node;
     let raft = RaftNode::new(node, config, network, log.clone(), adapter).await;
@@ -259,6 +262,9 @@ fn raft_config(config: &NodeConfig) -> Result<openraft::Config, Failure> {
         // Entries are committed as soon as two of three have them on disk, the leader or not. A leader that comes back
         // from a power cut may lack such entries: it must stand for election, and then it loses.
         enable_leader_restore: Some(false),
+        // A follower whose disk lost the end of its log gets it again. Otherwise it would get nothing more from this leader
+        // (`Updater::update_conflicting`), and still vote.
+        allow_log_reversion: Some(true),
         install_snapshot_timeout: SNAPSHOT_TIMEOUT_MS,
         max_payload_entries: APPEND_ENTRIES_MAX,
         // Snapshots go to a node only when the log does not reach back far enough for it.

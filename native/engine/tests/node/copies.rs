@@ -6,26 +6,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::{Cluster, Events, LONG, block_on, eventually, free_address, id};
+use crate::support::{Cluster, Events, LONG, block_on, copy, eventually, free_address, id};
 use quorate_engine::error::Code;
 use quorate_engine::node::Node;
 use quorate_engine::session::Consistency;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 const SHORT: Duration = Duration::from_secs(2);
-
-fn copy(from: &Path, to: &Path) {
-    fs::create_dir_all(to).unwrap();
-    for entry in fs::read_dir(from).unwrap() {
-        let entry = entry.unwrap();
-        let target = to.join(entry.file_name());
-        match entry.file_type().unwrap().is_dir() {
-            true => copy(&entry.path(), &target),
-            // A log file may be given back while a running node is copied.
-            false => drop(fs::copy(entry.path(), target)),
-        }
-    }
-}
 
 /// Puts a copy in the place of the directory of `name`.
 fn put_back(cluster: &Cluster, name: &str, from: &Path) {

@@ -10,6 +10,7 @@ mod cluster;
 mod copies;
 mod divergence;
 mod exactly_once;
+mod forgetting;
 mod gathering;
 mod groups;
 mod hosted_snapshots;

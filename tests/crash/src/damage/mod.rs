@@ -252,6 +252,9 @@ fn among_three(plan: &Plan, dir: &Path, rng: &Rng, report: &mut Report, say: &dy
             report.works(&wound, cluster.process(at)?.as_ref(), last);
             written += FURTHER;
         }
+        if !report.wrong.is_empty() {
+            break;
+        }
         if refused {
             cluster.kill(at);
             fs::remove_dir_all(&dirs[at]).map_err(|error| Failure::io("Wiping a node", &error))?;
@@ -260,9 +263,6 @@ fn among_three(plan: &Plan, dir: &Path, rng: &Rng, report: &mut Report, say: &dy
         let process = cluster.process(at)?;
         let usable = wait_for_writes(&process, BOUND).and_then(|()| wait_for_vote(&process, REJOIN));
         usable.map_err(|failure| Failure::internal(format!("After {place}: {failure}")))?;
-        if !report.wrong.is_empty() {
-            break;
-        }
         if trial % 10 == 9 {
             say(format!("among three: {report}"));
         }

@@ -241,7 +241,7 @@ fn judge(path: &Path, file: &Found, before: Option<u64>) -> Result<(), Failure> 
         _ => {
             tracing::info!(
                 target: "quorate::log",
-                "{} ends with a torn write at offset {offset}. The write was never acknowledged; truncating it.",
+                "{} ends with a torn write at offset {offset}, as a crash leaves it; truncating it.",
                 path.display()
             );
             Ok(())

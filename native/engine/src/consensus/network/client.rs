@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 use futures_util::Stream as Requests;
-use futures_util::stream;
+use futures_util::stream::{self, TryStreamExt};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Timeout};
 use openraft::network::{Backoff, RPCOption, RPCTypes, RaftNetworkV2};
@@ -19,6 +19,7 @@ use crate::error::{Code, Failure};
 use crate::snapshot::SnapshotFile;
 use crate::transport::Peers;
 
+use super::acknowledged::Acknowledged;
 use super::appends::{Appends, BACKOFF};
 use super::codec::{Answer, Request, decode, encode, encode_request};
 use super::errors::unreachable;
@@ -41,6 +42,7 @@ pub struct Client {
     target: u64,
     address: String,
     appends: Appends,
+    acknowledged: Acknowledged,
 }
 
 /// openraft passes the heartbeat interval with append streams.
@@ -49,8 +51,8 @@ fn patience(option: &RPCOption) -> Duration {
 }
 
 impl Client {
-    pub(super) fn new(peers: Peers, me: u64, target: u64, address: String) -> Client {
-        Client { peers, me, target, address, appends: Appends::default() }
+    pub(super) fn new(peers: Peers, me: u64, target: u64, address: String, acknowledged: Acknowledged) -> Client {
+        Client { peers, me, target, address, appends: Appends::default(), acknowledged }
     }
 
     fn error(&self, failure: &Failure, action: RPCTypes, within: Duration) -> RPCError<TypeConfig> {
@@ -125,6 +127,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
             let pipeline = Pipeline::new(&mut self.appends, &self.address, input, patience);
             let answers =
                 stream::unfold(pipeline, |mut pipeline| async move { Some((pipeline.next().await?, pipeline)) });
+            let answers = answers.inspect_ok(|answer| self.acknowledged.note(answer));
             let answers: BoxStream<'s, RpcResult<Answer>> = Box::pin(answers);
             Ok(answers)
         })

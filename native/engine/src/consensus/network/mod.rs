@@ -4,6 +4,7 @@
 //! snapshots have separate connections; votes share the connection for calls. [`RaftInbound`] is the other side: it
 //! turns incoming messages into calls of the local core.
 
+mod acknowledged;
 mod alarm;
 mod appends;
 mod client;
@@ -21,14 +22,18 @@ mod stream;
 #[allow(clippy::unwrap_used)]
 mod tests;
 
+use std::sync::Arc;
+
 use openraft::network::RaftNetworkFactory;
 
+pub use acknowledged::Forgot;
 pub use client::Client;
 pub use confirm::{Office, confirm, hands_over};
 pub use inbound::RaftInbound;
 pub use promise::still_leads;
 pub use receive::{SnapshotReceiver, SnapshotSink};
 
+use self::acknowledged::Acknowledged;
 use crate::consensus::types::{Member, TypeConfig};
 use crate::transport::Peers;
 
@@ -52,30 +57,42 @@ pub struct Network {
     peers: Peers,
     me: u64,
     by_name: bool,
+    forgot: Forgot,
 }
 
 impl Network {
     /// For node `me`, over the connections of `peers`.
     pub fn new(peers: Peers, me: u64) -> Network {
-        Network { peers, me, by_name: false }
+        Network { peers, me, by_name: false, forgot: Arc::new(|_| {}) }
     }
 
     /// Like [`Network::new`], but uses a member's name as its address, whatever the membership says.
     pub fn by_name(peers: Peers, me: u64) -> Network {
-        Network { peers, me, by_name: true }
+        Network { by_name: true, ..Network::new(peers, me) }
     }
 
-    fn client(&self, target: u64, node: &Member) -> Client {
-        Client::new(self.peers.clone(), self.me, target, if self.by_name { &node.name } else { &node.address }.clone())
+    /// The same, but calls `forgot` when a follower has lost entries that it had acknowledged.
+    pub fn telling(self, forgot: Forgot) -> Network {
+        Network { forgot, ..self }
+    }
+
+    fn client(&self, target: u64, node: &Member, heartbeats: bool) -> Client {
+        let address = if self.by_name { &node.name } else { &node.address };
+        let acknowledged = Acknowledged::new(node.name.clone(), self.forgot.clone(), heartbeats);
+        Client::new(self.peers.clone(), self.me, target, address.clone(), acknowledged)
     }
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Client;
 
-    // Heartbeat and snapshot clients use this too. Each client opens its own append stream, so heartbeats never wait
-    // behind entries.
+    // Snapshot clients use this too.
     async fn new_client(&mut self, target: u64, node: &Member) -> Client {
-        self.client(target, node)
+        self.client(target, node, false)
+    }
+
+    // Each client opens its own append stream, so heartbeats never wait behind entries.
+    async fn new_heartbeat_client(&mut self, target: u64, node: &Member) -> Client {
+        self.client(target, node, true)
     }
 }

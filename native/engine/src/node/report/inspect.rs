@@ -45,6 +45,8 @@ pub struct Inspection {
     pub membership: Option<LogId>,
     /// That membership: raft id, member, and whether it has a vote in any of the one or two configurations.
     pub members: Vec<(u64, Member, bool)>,
+    /// How often it has reported a follower that lost entries which it had acknowledged.
+    pub losses: u64,
 }
 
 /// What an entry of the log is.
@@ -92,6 +94,7 @@ pub fn inspect(core: &Core) -> Inspection {
         index: progress.index,
         membership: None,
         members: Vec::new(),
+        losses: core.journal.losses(),
     };
     if let Some(running) = &*core.running.read() {
         let (data, server) = (running.raft.data_metrics(), running.raft.server_metrics());

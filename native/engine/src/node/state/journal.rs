@@ -24,7 +24,7 @@ pub enum Kind {
     Members,
     /// The connection to another server.
     Connection,
-    /// The disk under the log.
+    /// The disk under a log.
     Disk,
     /// This node stood still.
     Pause,
@@ -70,6 +70,7 @@ pub struct Journal {
     /// The last slow sync of the log, and the last time that the node stood still.
     slow: Mutex<[Option<(Instant, Duration)>; 2]>,
     late: AtomicU64,
+    losses: AtomicU64,
 }
 
 impl Journal {
@@ -93,6 +94,17 @@ impl Journal {
         };
         self.slow.lock()[place] = Some((Instant::now(), took));
         self.note(kind, term, text);
+    }
+
+    /// Adds that a follower has lost entries.
+    pub fn note_loss(&self, term: u64, text: String) {
+        self.losses.fetch_add(1, Ordering::Relaxed);
+        self.note(Kind::Disk, term, text);
+    }
+
+    /// How many such events were added.
+    pub fn losses(&self) -> u64 {
+        self.losses.load(Ordering::Relaxed)
     }
 
     /// What may explain an event that happens now; begins with a space, or is empty.

@@ -94,6 +94,18 @@ fn members(raft: &RaftNode) -> String {
     names.join(", ")
 }
 
+/// The follower `who` lacks entries that it has acknowledged to this leader.
+pub fn forgot(core: &Core, who: &str) {
+    let text = format!(
+        "{who} lost entries that it had on its disk, and gets them again. Check that disk: if most lose what was synced, \
+         acknowledged writes are gone."
+    );
+    if let Some(text) = core.problems.said.line("forgot", text) {
+        tracing::warn!("{}{text}", core.config.of_group());
+        core.journal.note_loss(core.leadership.borrow().term, text);
+    }
+}
+
 /// Why the leader or this node's role changed, in words.
 pub fn tell(core: &Core, event: &LeaderEvent) {
     let (me, term) = (&core.config.name, event.term);

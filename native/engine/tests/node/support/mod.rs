@@ -6,8 +6,9 @@ pub mod host;
 pub mod inline;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
 use std::net::TcpListener;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -61,6 +62,20 @@ pub fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     while !holds() {
         assert!(started.elapsed() < LONG, "{what} did not happen in {LONG:?}");
         std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
+/// Copies a directory.
+pub fn copy(from: &Path, to: &Path) {
+    fs::create_dir_all(to).unwrap();
+    for entry in fs::read_dir(from).unwrap() {
+        let entry = entry.unwrap();
+        let target = to.join(entry.file_name());
+        match entry.file_type().unwrap().is_dir() {
+            true => copy(&entry.path(), &target),
+            // A log file may be given back while a running node is copied.
+            false => drop(fs::copy(entry.path(), target)),
+        }
     }
 }
 
@@ -136,7 +151,7 @@ impl Cluster {
     }
 
     pub fn wipe(&self, name: &str) {
-        std::fs::remove_dir_all(self.data_dir(name)).unwrap();
+        fs::remove_dir_all(self.data_dir(name)).unwrap();
     }
 
     pub fn node(&self, name: &str) -> &Node {
