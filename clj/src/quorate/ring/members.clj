@@ -22,13 +22,19 @@
   (when (some #{server} (:draining (store/status store)))
     (str server " gives up its partitions and is removed then; do not stop it before.")))
 
+(defn- take-out
+  "A future of the response to the removal of a member. The cluster refuses it if an earlier request has removed the member meanwhile: that is a success."
+  [store server]
+  (then (response/of-change (store/remove-member store server) #(draining store server))
+        #(if (and (= 409 (:status %)) (unknown store server)) (response/empty-body 204) %)))
+
 (defn- remove!
   "Removes a member. Without `force?`, refuses if the remaining members that answer are no majority, or else with `doubt`, a sentence or nil. The graver
-  reason comes first, since `force?` overrides both."
+  reason comes first, since `force?` overrides both. A removal that is under way is not refused: it would go on."
   [{:keys [store members]} server force? doubt]
   (let [known (:members (store/status store))
-        out   (fn [] (response/of-change (store/remove-member store server) #(draining store server)))]
-    (if force?
+        out   #(take-out store server)]
+    (if (or force? (draining store server))
       (out)
       (then-compose (members)
                     (fn [seen]

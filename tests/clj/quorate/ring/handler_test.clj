@@ -316,6 +316,19 @@
     (reset! (get-in server [:store :fault]) (fn [_ _] (throw (ex-info "It is the only voter." {:error :raft/membership}))))
     (is (= [409 "It is the only voter.\n"] ((juxt :status body-text) (out "a?force=true"))))))
 
+(deftest a-removal-that-is-under-way-is-not-refused
+  (let [{{:keys [state fault]} :store :as server} (server :members #(CompletableFuture/completedFuture {:members [{:name "a", :reachable true}]}))
+        out   #(:status (ask server :delete "/_members/c"))
+        fails #(CompletableFuture/failedFuture (ex-info "No." {:error %}))]
+    (is (= 409 (out)))
+    (swap! state assoc :draining ["c"])
+    (reset! fault (fn [_ _] (fails :raft/command-timeout)))
+    (is (= 202 (out)) "though b does not answer")
+    (reset! fault (fn [_ _]
+                    (swap! state update :members (partial remove #(= "c" (:name %))))
+                    (fails :raft/membership)))
+    (is (= 204 (out)) "it ended while the request was on its way")))
+
 (deftest an-old-member-replaces-nobody-and-the-graver-reason-is-told-first
   (let [seen    (atom #{"a" "b" "c"})
         five    ["a" "b" "c" "d" "e"]

@@ -50,7 +50,7 @@
   (changes [_ _ _ _] (CompletableFuture/failedFuture (UnsupportedOperationException. "changes")))
   (queue [_ _] (CompletableFuture/failedFuture (UnsupportedOperationException. "queues")))
   (log [_ _] (CompletableFuture/failedFuture (UnsupportedOperationException. "logs")))
-  (status [_] {:leader "localhost:3000", :problem (when @fault "Nobody answers."), :members (:members @state)})
+  (status [_] {:leader "localhost:3000", :problem (when @fault "Nobody answers."), :members (:members @state), :draining (:draining @state)})
   (metrics [_] "quorate_test 1\n"))
 
 (defn memory-store

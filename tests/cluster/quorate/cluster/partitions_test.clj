@@ -24,6 +24,9 @@
 (defn- said [{:keys [status text]}]
   (str status " " text))
 
+(defn- prints [expected [status output errors]]
+  (is (= [0 expected] [status output]) errors))
+
 (defn- pages [server & options]
   (vec (iteration #(apply data server (str "/_keys?limit=400" (some->> % (str "&cursor="))) options) :kf #(get % "next"))))
 
@@ -82,7 +85,7 @@
 
 (defn- moves [server run]
   (doseq [[number to] {"1" "a", "2" "c", "3" "b", "4" "c"}]
-    (is (= [0 (str "Partition " number " is pinned to " to ".\n")] (pop (run "move" number to)))))
+    (prints (str "Partition " number " is pinned to " to ".\n") (run "move" number to)))
   (are [status path] (= status (:status (post server (str "/_partitions/" path))))
     404 "5/move?to=a", 400 "1/move", 400 "1/move?to=a,b", 409 "1/move?to=nobody")
   (is (process/eventually 30 #(re-find #"(?s)\nc +2 +2 +no\n.*\n2 +\"g\" +\"n/5\" +c +c +\d+ +pinned\n" (second (run "status")))))
@@ -136,7 +139,7 @@
             (process/kill-9 c)
             (without-c a run)
             (let [c (process/launch (:variables c))]
-              (is (= [0 "c is no longer a member.\n"] (pop (run "remove" "c"))))
+              (prints "c is no longer a member.\n" (run "remove" "c"))
               (process/kill-9 c))
             (nodes/wait-ready [a b])
             (is (= before (keys-in (pages b))))))
