@@ -136,3 +136,14 @@
           (kv/close a)
           (is (= :free (deref waiting 20000 :waits))))
         (is (= :free (deref (catch-up!) 20000 :waits)) "also after the close")))))
+
+(deftest a-change-fails-in-time-while-its-structure-is-loaded-again-without-a-majority
+  (clusters/with-nodes
+    ["a" "b" "c"] kv/open kv/close
+    (fn [{:strs [a b c]}]
+      (let [users      (d/map a :users {:timeout-ms 3000})
+            [p source] (ref/inside users)]
+        (run! kv/close [b c])
+        (is (= :waits (deref (future (following/catch-up! p source Long/MAX_VALUE)) 300 :waits)))
+        (is (contains? #{:raft/unavailable :raft/command-timeout}
+                       (deref (future (try (swap! users assoc "ada" 1) (catch ExceptionInfo e (:error (ex-data e))))) 20000 :waits)))))))

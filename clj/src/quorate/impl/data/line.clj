@@ -114,7 +114,10 @@
                                    (.-timeout-ms batch))
                      (reify BiConsumer
                        (accept [_ outcome failure]
-                         (picture/when-ready source (fn [] (landed! p source batch outcome failure))))))
+                         ;; Without a majority, a structure that is being loaded never gets ready.
+                         (if failure
+                           (landed! p source batch nil failure)
+                           (picture/when-ready source (fn [] (landed! p source batch outcome nil)))))))
       (catch Throwable t
         (landed! p source batch nil t)))))
 
