@@ -7,7 +7,9 @@
       (backup/recover! \"data/b\")                       ; the majority is gone for good, and this directory is left
 
   The node that is started next in such a directory founds a new cluster, alone, under whatever name and address it is given. The others join it with empty
-  directories and `:join? true`; a store with partitions needs its former `:replicas` and `:split-at`. Later releases read the backups of earlier ones."
+  directories and `:join? true`; a store with partitions needs its former `:replicas` and `:split-at`. Later releases read the backups of earlier ones.
+
+  The groups of `quorate.raft/start-group` are not a part of their node here: save each by itself, and restore or recover its directory, `group-NAME`."
   (:require [clojure.java.io :as io]
             [quorate.impl.codec.borders :as borders]
             [quorate.impl.codec.errors :as errors]

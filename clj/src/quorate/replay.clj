@@ -18,16 +18,11 @@
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-(defn- first-index
-  "The index of the first entry that `source` has, or nil."
-  [source]
-  (reduce (fn [_ ^Entry e] (reduced (.-index e))) nil (history/entries source nil nil)))
-
 (defn record!
   "Writes the entries of `node` to `file`, with the state before them, and with what its reducer makes of them. `node` may also be the path of a stopped
   node's data directory; then `opts` needs its `:reducer`, and its `:initial-state`, `:readers` and `:writers`, if it had any.
 
-  `opts`: `:from` and `:to`, the first and the last index (all that the log has). Blocks, and applies the entries once more on this thread; the node goes
+  `opts`: `:from` and `:to`, the first and the last index (all since the oldest state that is kept). Blocks, and applies the entries once more on this thread; the node goes
   on meanwhile. Returns `{:from :to :entries n}`. Throws ex-info `:raft/compacted` when the log does not reach back that far, see `:keep-history`, and
   `:raft/invalid` without a reducer."
   ([node file] (record! node file nil))
@@ -35,17 +30,17 @@
    (let [{:keys [from to] :as opts} (options/check! `record! #{:from :to :reducer :initial-state :readers :writers} opts)
          source (history/source node (dissoc opts :from :to))
          _      (history/check-range from to)
-         from   (long (or from (first-index source) 1))
+         from   (long (or from (inc (history/first-state source))))
          m      (history/machine-at source (dec from))
          [n last-index] (recording/write! file from (recording/rules (:config source)) m (history/entries source from to))]
      {:from from, :to last-index, :entries n})))
 
 (defn- difference
-  "What `m` does differently with an item of a recording, or nil."
+  "What `m` does differently with an item of a recording, or nil. `same` is the last index with the same state; nil at the first item, which always has its state."
   [{:keys [types writers] :as rules} m {:keys [^Entry entry result-hash state-hash]} same]
   (let [result (machine/step! m entry)
         found  (fn [what] (cond-> {:ok? false, :index (.-index entry), :differs what, :entry (codec/decode-span types (.-body entry)), :result result}
-                            (and (= :state what) (< (inc (long same)) (.-index entry))) (assoc :since (inc (long same)))))]
+                            (and (= :state what) same (< (inc (long same)) (.-index entry))) (assoc :since (inc (long same)))))]
     (cond
       (not= result-hash (digests/result-hash rules result))                                 (found :result)
       (and state-hash (not= state-hash (digests/state-hash (machine/current m) writers))) (found :state))))
@@ -72,7 +67,7 @@
      (recording/reading file types
                         (fn [state next-item]
                           (let [m (machine/reducer-machine "replay" reducer state types (fn [_ _]))]
-                            (loop [n 0, same 0]
+                            (loop [n 0, same nil]
                               (if-let [item (next-item)]
                                 (or (difference rules m item same)
                                     (recur (inc n) (if (:state-hash item) (.-index ^Entry (:entry item)) same)))

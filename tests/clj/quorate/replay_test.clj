@@ -3,11 +3,14 @@
   (:require [clojure.java.io :as io]
             [clojure.test :refer [deftest is testing]]
             [quorate.clusters :as clusters :refer [eventually]]
+            [quorate.impl.machine.digests :as digests]
+            [quorate.impl.replay.recording :as recording]
             [quorate.kv :as kv]
             [quorate.raft :as raft]
             [quorate.replay :as replay])
   (:import (clojure.lang ExceptionInfo)
            (java.io File RandomAccessFile)
+           (java.nio.file Files)
            (java.util.concurrent Semaphore)))
 
 (set! *warn-on-reflection* true)
@@ -88,15 +91,34 @@
            (is (eventually #(< 1 (long (first-of node)))) "the history begins with the log")
            (is (= :raft/compacted (error-of (into [] (raft/history node {:from 1})))))
            (is (= :raft/compacted (error-of (raft/state-at node 1))))
-           (is (= (after 5000) (raft/state-at node 5000)))))
+           (is (= (after 5000) (raft/state-at node 5000)))
+           (fill! node 5001 5010)
+           (is (= 5010 (:to (replay/record! node (io/file directory "recording")))))))
        (with-node (config directory (assoc short-log :keep-history 3000))
          (fn [node]
-           (fill! node 5001 20000)
+           (fill! node 5011 20000)
            (is (eventually #(<= 19000 (:snapshot-index (raft/status node)))))
            (Thread/sleep 2500)
            (is (< 5001 (long (first-of node)) 17001) "old entries go, but not those that are to be kept")
            (is (= (after 17000) (raft/state-at node 17000)))
+           (is (>= 17001 (:from (replay/record! node (io/file directory "recording")))))
            (is (>= 9 (count (filter #(re-find #"\.(snap|mark)$" %) (.list (io/file directory "group-0/snapshots"))))))))))))
+
+(deftest a-recording-begins-at-the-oldest-state-though-the-log-reaches-further-back
+  (clusters/with-directory
+   (fn [directory]
+     (with-node (config directory {:snapshot-threshold 100, :log-keep-entries 300, :log-keep-bytes 1})
+       (fn [node]
+         (let [file     (io/file directory "recording")
+               first-of #(long (:index (first (into [] (take 1) (raft/history node)))))]
+           (doseq [i (range 1 851)]
+             (raft/submit!! node {:k (mod i 7), :n i}))
+           (is (eventually #(< 1 (first-of) (- (long (:snapshot-index (raft/status node))) 100))))
+           (is (thrown-with-msg? ExceptionInfo #"no snapshot any more" (raft/state-at node (first-of))))
+           (is (= 850 @(raft/snapshot! node {:timeout-ms 30000})))
+           (fill! node 851 860)
+           (is (= {:from 851, :to 860, :entries 10} (replay/record! node file)))
+           (is (= {:ok? true, :entries 10} (replay/run file adding)))))))))
 
 (deftest a-recording-gives-the-same-again-and-shows-what-another-reducer-does-differently
   (clusters/with-directory
@@ -119,9 +141,17 @@
        (let [found (replay/run file (other 555 (fn [[state result]] [(assoc state :new 1) result])))]
          (is (= [false :state] ((juxt :ok? :differs) found)))
          (is (<= (long (:since found (:index found))) 555 (long (:index found))) "large states are not recorded after each entry"))
+       (is (= [500 nil] ((juxt :index :since) (replay/run part (other 500 (fn [[state result]] [(assoc state :new 1) result])))))
+           "nothing before the recording has made the difference")
        (is (= 1001 (:index (replay/run file (fn [state entry ctx] (if (= :boom (:k entry)) [state nil] (adding state entry ctx))))))
            "an exception is a result, too")
        (testing "damage"
+         (let [whole (Files/readAllBytes (.toPath (io/file part)))
+               hurt  (io/file directory "hurt")]
+           ;; After the heads of the file and of gzip, and not in the last byte of the compressed data, which may have unused bits.
+           (doseq [at (concat (range 18 (- (alength whole) 9) 37) [(- (alength whole) 8)])]
+             (io/copy (doto (aclone whole) (aset-byte at (bit-xor 4 (aget whole at)))) hurt)
+             (is (= :raft/corrupt (error-of (replay/run hurt adding))) at)))
          (with-open [raw (RandomAccessFile. ^String part "rw")]
            (.setLength raw (- (.length raw) 20)))
          (is (= :raft/corrupt (error-of (replay/run part adding))))
@@ -131,6 +161,11 @@
            (.seek raw 7)
            (.write raw 2))
          (is (= :raft/refused (error-of (replay/run file adding))) "of a newer release"))))))
+
+(deftest a-result-has-the-same-hash-in-every-process
+  (let [rules (recording/rules {})]
+    (is (= (hash ["java.lang.Exception" "java.lang.Error"]) (digests/result-hash rules (Exception. "why" (Error.)))))
+    (is (= (hash "java.lang.Object") (digests/result-hash rules (Object.))))))
 
 (deftest records-are-recorded
   (clusters/with-directory

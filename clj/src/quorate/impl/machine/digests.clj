@@ -38,18 +38,23 @@
                           (f x)
                           (throw (Refusal. x nil))))))
 
+(defn- class-name
+  "A Class has its identity as its hash, which differs from process to process; recordings go from one to another."
+  [x]
+  (some-> x class .getName))
+
 (defn result-hash
-  "A hash of a result. It may be any object, because results never leave a node; for those that EDN cannot hold it is the hash of the class,
+  "A hash of a result. It may be any object, because results never leave a node; for those that EDN cannot hold it is that of the class's name,
   as their identity means nothing. Of exceptions, only the classes count: messages may name objects by their address. `types` are those of the
   machine, `writers` as for [[state-hash]]."
   ^long [{:keys [types writers]} result]
   (if (machine/failure? result)
-    (hash (mapv class [result (ex-cause result)]))
+    (hash (mapv class-name [result (ex-cause result)]))
     (try
       ;; First, because a result may be infinite.
       (codec/encode types result)
       (state-hash result writers)
-      (catch Exception _ (hash (class result))))))
+      (catch Exception _ (hash (class-name result))))))
 
 (defn- body ^bytes [^long index ^long digest ^long ns]
   (-> (wire/sink) (wire/u64! index) (wire/u64! digest) (wire/u64! (quot ns 1000)) wire/built))

@@ -115,6 +115,43 @@
     (when (pos? (alength answer))
       (.getLong (wire/buffer answer)))))
 
+(defn- with-temporary [f]
+  (let [file (File/createTempFile "quorate" ".state")]
+    (try
+      (f file)
+      (finally
+        (.delete file)))))
+
+(defn- oldest-snapshot
+  "The lowest index from `least` on whose state a snapshot has, or nil."
+  [handle ^long least]
+  (with-temporary
+    (fn [file]
+      (loop [oldest nil]
+        (let [found (state-before! handle (if oldest (dec (long oldest)) Long/MAX_VALUE) file)]
+          (if (and found (<= (max 1 least) (long found)))
+            (recur found)
+            oldest))))))
+
+(defn first-state
+  "The lowest index for which [[machine-at]] works. The log may reach further back: of older snapshots only the bookkeeping stays."
+  ^long [{:keys [using] :as source}]
+  (let [before (reduce (fn [_ ^Entry e] (reduced (dec (.-index e)))) nil (entries source nil nil))]
+    (long (or (when-not (= 0 before) (using #(oldest-snapshot % (long (or before 0)))))
+              0))))
+
+(defn- apply-from!
+  "Lets `m`, with the state after `base`, apply the entries up to `index`. Returns the last index that there was."
+  ^long [m source base index]
+  (try
+    (long (reduce (fn [_ ^Entry e] (machine/step! m e) (.-index e)) base (entries source (inc (long base)) index)))
+    (catch clojure.lang.ExceptionInfo e
+      (throw (if (= :raft/compacted (:error (ex-data e)))
+               (errors/error :raft/compacted (str "This server has no snapshot any more from which its log leads to the state after entry " index
+                                                  ". To keep more, set :keep-history.")
+                             {:index index} e)
+               e)))))
+
 (defn- check-reducer [{:keys [reducer]}]
   (when-not reducer
     (throw (errors/error :raft/invalid
@@ -126,14 +163,12 @@
   [{:keys [using config] :as source} index]
   (check-reducer config)
   (let [{:keys [reducer initial-state]} config
-        m    (machine/reducer-machine "history" reducer initial-state (codec/machine-types config) (fn [_ _]))
-        file (File/createTempFile "quorate" ".state")]
-    (try
-      (let [base    (using (fn [handle] (state-before! handle index file)))
-            _       (when base (machine/replace! m (str file)))
-            reached (reduce (fn [_ ^Entry e] (machine/step! m e) (.-index e)) (or base 0) (entries source (inc (long (or base 0))) index))]
-        (when (< (long reached) (long index))
-          (throw (errors/error :raft/invalid (str "There is no entry " index " yet; the last one is " reached ".") {:index index, :last reached})))
-        m)
-      (finally
-        (.delete file)))))
+        m       (machine/reducer-machine "history" reducer initial-state (codec/machine-types config) (fn [_ _]))
+        base    (with-temporary (fn [file]
+                                  (when-let [base (using #(state-before! % index file))]
+                                    (machine/replace! m (str file))
+                                    base)))
+        reached (apply-from! m source (or base 0) index)]
+    (when (< reached (long index))
+      (throw (errors/error :raft/invalid (str "There is no entry " index " yet; the last one is " reached ".") {:index index, :last reached})))
+    m))

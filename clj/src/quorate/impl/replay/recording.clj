@@ -14,7 +14,8 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.digests :as digests])
-  (:import (java.io BufferedInputStream BufferedOutputStream DataInputStream DataOutputStream EOFException File FileInputStream FileOutputStream)
+  (:import (java.io BufferedInputStream BufferedOutputStream DataInputStream DataOutputStream EOFException File FileInputStream FileOutputStream
+                    OutputStream)
            (java.nio.charset StandardCharsets)
            (java.nio.file CopyOption Files StandardCopyOption)
            (java.util.zip GZIPInputStream GZIPOutputStream ZipException)
@@ -162,7 +163,11 @@
     (check-head! raw file)
     (try
       (let [in (DataInputStream. (BufferedInputStream. (GZIPInputStream. raw (int buffer-bytes)) buffer-bytes))]
-        (.readLong in)
-        (f (read-state in types) (fn [] (read-item in))))
+        (try
+          (.readLong in)
+          (f (read-state in types) (fn [] (read-item in)))
+          ;; GZIPInputStream checks its sum only when it is read beyond the end, and damage explains whatever was found or thrown before.
+          (finally
+            (.transferTo in (OutputStream/nullOutputStream)))))
       (catch EOFException _ (throw (damaged file)))
       (catch ZipException _ (throw (damaged file))))))
