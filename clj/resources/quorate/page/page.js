@@ -157,7 +157,8 @@ async function change(question, method, path) {
       await ask(method, path);
     } catch (error) {
       if (error.status !== 409 || !error.message.includes('force=true')) throw error;
-      error.message = error.message.replace(/; add \?force=true.*/, '; start the silent servers first.');
+      error.message = error.message.replace(/; add \?force=true.*/, '; start the silent servers first.')
+        .replace('or add ?force=true if', 'or go on if');
       if (!await sure(`${error.message} Do it anyway?`)) throw error;
       await ask(method, path + (path.includes('?') ? '&' : '?') + 'force=true');
     }
