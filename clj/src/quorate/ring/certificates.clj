@@ -2,7 +2,7 @@
   "Keys and certificates in PEM files, for HTTPS."
   (:require [clojure.java.io :as io])
   (:import (java.io ByteArrayInputStream File)
-           (java.security KeyFactory KeyStore)
+           (java.security KeyFactory KeyStore PrivateKey Signature)
            (java.security.cert Certificate CertificateFactory)
            (java.security.spec PKCS8EncodedKeySpec)
            (java.util Base64)
@@ -36,6 +36,19 @@
       nil           (refuse file " has no private key.")
       (refuse file " has an \"" kind "\", which HTTPS cannot use; convert it: openssl pkcs8 -topk8 -nodes -in " file " -out NEW."))))
 
+(defn- belongs?
+  "Whether `secret` is the key of `certificate`. A KeyStore takes any, and then every handshake fails."
+  [^PrivateKey secret ^Certificate certificate]
+  (let [kind      (.getAlgorithm secret)
+        signature #(Signature/getInstance (get {"RSA" "SHA256withRSA", "EC" "SHA256withECDSA"} kind kind))
+        ;; JDK 17 verifies no EdDSA signature of nothing.
+        text      (byte-array 1)
+        signed    (.sign (doto ^Signature (signature) (.initSign secret) (.update text)))]
+    (try
+      (.verify (doto ^Signature (signature) (.initVerify (.getPublicKey certificate)) (.update text)) signed)
+      ;; Keys of different sizes.
+      (catch java.security.SignatureException _ false))))
+
 (defn- empty-store ^KeyStore []
   (doto (KeyStore/getInstance "PKCS12")
     (.load nil nil)))
@@ -44,8 +57,11 @@
   "An SSLContext for a server with the certificate and the key of `:cert` and `:key`. Throws an ex-info with a message of one sentence if they cannot be used."
   ^SSLContext [{:keys [cert key]}]
   (let [[certificate :as chain] (certificates cert)
+        secret  (private-key key certificate)
+        _       (when-not (belongs? secret certificate)
+                  (refuse key " is not the key of " cert "; replace one of them."))
         store   (doto (empty-store)
-                  (.setKeyEntry "server" (private-key key certificate) password (into-array Certificate chain)))
+                  (.setKeyEntry "server" secret password (into-array Certificate chain)))
         manager (doto (KeyManagerFactory/getInstance (KeyManagerFactory/getDefaultAlgorithm))
                   (.init store password))]
     (doto (SSLContext/getInstance "TLS")

@@ -6,7 +6,8 @@
             [clojure.test :refer [deftest is testing]]
             [quorate.cluster.http :as http]
             [quorate.cluster.nodes :as nodes]
-            [quorate.cluster.process :as process]))
+            [quorate.cluster.process :as process]
+            [quorate.ring.certificates :as certificates]))
 
 (set! *warn-on-reflection* true)
 
@@ -79,6 +80,17 @@
           (let [before (serial a)]
             (certificate! folder "a")
             (is (process/eventually 20 #(not (contains? #{before ""} (serial a)))))))))))
+
+(deftest a-key-of-another-certificate-is-refused
+  (nodes/with-folder
+    (fn [folder]
+      (doseq [kind [["ec" "-pkeyopt" "ec_paramgen_curve:prime256v1"] ["rsa:2048"] ["ed25519"]]]
+        (doseq [server ["a" "b"]]
+          (apply shell/sh "openssl" "req" "-x509" "-nodes" "-subj" "/CN=s" "-keyout" (str server ".key") "-out" (str server ".pem") "-newkey"
+                 (concat kind [:dir folder])))
+        (let [own #(certificates/own {:cert (str folder "/a.pem"), :key (str folder "/" % ".key")})]
+          (is (some? (own "a")) kind)
+          (is (thrown-with-msg? clojure.lang.ExceptionInfo #"b.key is not the key of .*a.pem" (own "b")) kind))))))
 
 (deftest a-page-of-another-site-changes-nothing
   (nodes/with-folder
