@@ -92,6 +92,12 @@ if command -v shellcheck >/dev/null; then
 else
     printf 'skipped shellcheck (not installed)\n'
 fi
+if command -v biome >/dev/null; then
+    # Qwik is a framework that the page does not use.
+    check "biome"                      biome lint --only=correctness --only=security --skip=correctness/useQwikValidLexicalScope --error-on-warnings clj/resources/quorate/page
+else
+    printf 'skipped biome (not installed)\n'
+fi
 if command -v gofmt >/dev/null; then
     check "gofmt"                      go_format
 else
