@@ -86,6 +86,23 @@
   ([store name opts]
    (opened store :set name (options/check! `set map-options opts))))
 
+(def ^:private ^:const return-ms "The pause between two attempts of a member to come back." 200)
+
+(defn- come-back!
+  "Writes the `entry` of this process into the members, `ref`, until that succeeds or one of the two is closed. It went because it could not reach the
+  cluster for a while, so the first attempts may well fail."
+  [rt ref entry]
+  (when (try
+          (when-not (node/closed? rt)
+            (swap! ref assoc (:this-server rt) entry))
+          false
+          (catch clojure.lang.ExceptionInfo e
+            (or (contains? #{:raft/unavailable :raft/command-timeout :raft/overloaded :data/contended} (:error (ex-data e)))
+                (throw e))))
+    (Thread/sleep return-ms)
+    (when (contains? (.getWatches ^clojure.lang.IRef ref) ::stay)
+      (recur rt ref entry))))
+
 (defn members
   "The living processes that have called this function: a ref of `{\"a\" {:note note, :since n}}`, by the names of their servers, where n is the
   revision of the store when the process came. A process that ends goes at once, one that dies after some 12 seconds. `note` is any value.
@@ -98,8 +115,8 @@
     (swap! ref assoc me entry)
     ;; It also goes if it stands still for too long, and comes back.
     (add-watch ref ::stay (fn [_ _ _ present]
-                            (when-not (or (contains? present me) (node/closed? rt))
-                              (swap! ref assoc me entry))))))
+                            (when-not (contains? present me)
+                              (come-back! rt ref entry))))))
 
 ;; ------------------------------------------------------------------------------------------------------- changing
 

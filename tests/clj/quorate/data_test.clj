@@ -500,9 +500,17 @@
 (deftest members-know-each-other
   (let [members (d/members *store* {:zone 1})]
     (is (= {"s" {:note {:zone 1}}} (update-vals @members #(dissoc % :since))))
-    (is (pos-int? (get-in @members ["s" :since])))
+    (is (nat-int? (get-in @members ["s" :since])))
     (kv/delete!! *store* [:quorate/members "s"])
-    (is (eventually #(contains? @members "s")) "it lives, so it comes back")))
+    (is (eventually #(contains? @members "s")) "it lives, so it comes back")
+    (let [test-thread (Thread/currentThread)
+          refusals    (atom 2)]
+      (set-validator! members #(when (or (identical? test-thread (Thread/currentThread)) (not (contains? % "s")) (neg? (swap! refusals dec))
+                                         (throw (ex-info "No majority." {:error :raft/unavailable})))
+                                 true))
+      (kv/delete!! *store* [:quorate/members "s"])
+      (is (eventually #(and (neg? @refusals) (contains? @members "s"))) "also if the first attempts fail")
+      (set-validator! members nil))))
 
 (deftest closing-a-store-with-members-is-no-error
   ;; Its own entry ends then, and must not be written again.
