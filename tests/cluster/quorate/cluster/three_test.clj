@@ -42,6 +42,7 @@
       (is (some? (:retry-after answer)))
       (is (str/ends-with? (str (:text answer)) ".\n"))
       (is (< (long (:ms answer 99999)) (+ (long command-timeout-ms) 1500))))
+    (is (= 503 (:status (http/ask survivor "POST" "/_queues/idle/take"))) "nobody knows that the queue is empty")
     (is (= "mydata" (:text (http/local survivor "/mykey"))) "a local read still tells what it knows")
     (is (re-find #"^This server could not confirm a leader" (str (:text (http/fetch survivor "/_health")))))
     (is (= [200 "ok\n"] ((juxt :status :text) (http/fetch survivor "/_alive"))) "the process is well")
@@ -53,6 +54,7 @@
     (fn [[a b c :as servers] _folder]
       (testing "write on one, read on all"
         (is (= 201 (:status (http/put b "/mykey" "mydata"))))
+        (is (= [204 204 204] (map #(:status (http/ask % "POST" "/_queues/idle/take")) servers)))
         (doseq [server servers]
           (is (= "mydata" (:text (http/fetch server "/mykey")))))
         (doseq [[n server] (map-indexed vector servers)]
