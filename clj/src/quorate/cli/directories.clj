@@ -5,6 +5,7 @@
             [quorate.cli.answers :refer [ask say stop]]
             [quorate.impl.machine.archive :as archive]
             [quorate.impl.machine.backup-files :as backup-files]
+            [quorate.impl.replay.history :as history]
             [quorate.raft :as raft]
             [quorate.replay :as replay]
             [quorate.ring.json :as json]
@@ -72,7 +73,7 @@
        (catch RuntimeException e (stop 2 "--initial-state is no EDN: " (ex-message e) "."))))
 
 (defn- last-index [directory]
-  (reduce (fn [_ {:keys [index]}] index) 0 (raft/history directory)))
+  (history/last-state (history/source directory nil)))
 
 (defn replay
   "For a recording, whether the reducer does the same as when it was recorded; for a directory, the state that it makes of the entries."

@@ -3,6 +3,7 @@
   (:require [clojure.java.io :as io]
             [clojure.string :as str]
             [clojure.test :refer [are deftest is testing]]
+            [quorate.backup :as backup]
             [quorate.cli :as cli]
             [quorate.cli.tables :as tables]
             [quorate.cluster.http :as http]
@@ -10,6 +11,7 @@
             [quorate.cluster.process :as process]
             [quorate.cluster.program :refer [quorate]]
             [quorate.impl.machine.backup-files :as backup-files]
+            [quorate.raft :as raft]
             [quorate.ring.json :as json])
   (:import (java.io ByteArrayInputStream ByteArrayOutputStream PrintStream StringWriter)
            (java.nio.file Files)))
@@ -59,6 +61,26 @@
       ["replay" "." "reducer"]        "my.ns/reducer")
     (is (= 2 (first (quorate "1 2" "status")) (first (quorate 70000 "status")) (first (quorate "1,localhost:2" "status"))))
     (is (str/includes? (second (quorate port "token" "--help")) "--read PREFIX"))))
+
+(defn total [state n _ctx]
+  [(update state :sum (fnil + 0) n) nil])
+
+(deftest replay-shows-the-last-state-also-if-only-a-snapshot-has-it
+  (nodes/with-folder
+    (fn [folder]
+      (let [[one other file] (map #(str folder "/" %) ["one" "other" "backup"])
+            start  #(raft/start {:this-server "s", :servers ["s"], :log-directory %, :log-level :error, :reducer total, :initial-state {}
+                                 :default-command-timeout 30000})
+            replay #(apply quorate 0 "replay" %1 (str `total) %&)]
+        (with-open [^java.io.Closeable node (start one)]
+          (run! #(raft/submit!! node %) [1 2 4])
+          (backup/save! node file))
+        (backup/restore! file other)
+        (with-open [^java.io.Closeable node (start other)]
+          (raft/sync node))
+        (is (= [0 "{:sum 7}\n" ""] (replay one)))
+        (is (= [0 "{:sum 3}\n" ""] (replay one "--to" "2")))
+        (is (= [0 "{:sum 7}\n" ""] (replay other)))))))
 
 (deftest the-table-says-who-has-no-vote
   (let [status {:members [{:name "a", :voter true} {:name "b", :voter false}]}

@@ -133,12 +133,24 @@
             (recur found)
             oldest))))))
 
+(defn- newest-snapshot
+  "The index of the newest snapshot; 0 without any."
+  ^long [{:keys [using]}]
+  (long (or (with-temporary (fn [file] (using #(state-before! % Long/MAX_VALUE file)))) 0)))
+
+(defn last-state
+  "The highest index for which [[machine-at]] works. The log may have no entry after the newest snapshot."
+  ^long [source]
+  (long (or (reduce (fn [_ ^Entry e] (.-index e)) nil (entries source nil nil))
+            (newest-snapshot source))))
+
 (defn first-state
   "The lowest index for which [[machine-at]] works. The log may reach further back: of older snapshots only the bookkeeping stays."
   ^long [{:keys [using] :as source}]
   (let [before (reduce (fn [_ ^Entry e] (reduced (dec (.-index e)))) nil (entries source nil nil))]
-    (long (or (when-not (= 0 before) (using #(oldest-snapshot % (long (or before 0)))))
-              0))))
+    (long (cond (nil? before) (newest-snapshot source)
+                (= 0 before)  0
+                :else         (or (using #(oldest-snapshot % (long before))) 0)))))
 
 (defn- apply-from!
   "Lets `m`, with the state after `base`, apply the entries up to `index`. Returns the last index that there was."
