@@ -30,7 +30,7 @@
    (let [{:keys [from to] :as opts} (options/check! `record! #{:from :to :reducer :initial-state :readers :writers} opts)
          source (history/source node (dissoc opts :from :to))
          _      (history/check-range from to)
-         from   (long (or from (inc (history/first-state source))))
+         from   (long (or from (min (inc (history/first-state source)) (long (or to Long/MAX_VALUE)))))
          m      (history/machine-at source (dec from))
          [n last-index] (recording/write! file from (recording/rules (:config source)) m (history/entries source from to))]
      {:from from, :to last-index, :entries n})))

@@ -117,6 +117,7 @@
            (is (thrown-with-msg? ExceptionInfo #"no snapshot any more" (raft/state-at node (first-of))))
            (is (= 850 @(raft/snapshot! node {:timeout-ms 30000})))
            (fill! node 851 860)
+           (is (= :raft/compacted (error-of (replay/record! node file {:to 800}))) "not an empty recording")
            (is (= {:from 851, :to 860, :entries 10} (replay/record! node file)))
            (is (= {:ok? true, :entries 10} (replay/run file adding)))))))))
 
