@@ -113,6 +113,22 @@ lein_ring_refuses() {
     [ $status -eq 1 ] && [ "$(wc -l <"$work/sentence")" -eq 1 ] && grep -q '^The server takes no argument' "$work/sentence"
 }
 
+# Only the folder goes that was made by this task, long ago, and whose mark no process has locked.
+unused_classes_are_deleted() {
+    local all=$work/compiled
+    mkdir -p "$all"/{old,running,recent,foreign}
+    touch "$all"/{old,running,recent}.lock "$all/recent.used"
+    touch -d '2 hours ago' "$all"/{old,running}.used
+    java -cp "$dependencies" clojure.main - <<END
+(require 'clojure.java.shell)
+(with-open [mark (java.io.RandomAccessFile. "$all/running.used" "r")]
+  (.lock (.getChannel mark) 0 Long/MAX_VALUE true)
+  (prn (clojure.java.shell/sh "lein" "update-in" ":" "assoc" ":compile-path" (pr-str "$all/new") "--" "compiled-classes")))
+(shutdown-agents)
+END
+    [ "$(cd "$all" && echo ./*/ old*)" = "./foreign/ ./new/ ./recent/ ./running/ old*" ]
+}
+
 # `:aot` in project.clj lists the namespaces that no other one requires.
 check "the jars have the classes of all namespaces" no_namespace_is_missing
 # A protocol's interface, for example, is in no jar if its library is not compiled.
@@ -128,6 +144,7 @@ check "with SLF4J it logs there" java_logs_by_slf4j
 check "the tests of examples/bank pass, with Maven" the_tests_of_the_maven_project_pass
 check "lein ring server serves, from the archive of classes" lein_ring_serves
 check "it refuses in one sentence" lein_ring_refuses
+check "classes of former sources are deleted, unless they may be in use" unused_classes_are_deleted
 check "a REPL that started from compiled classes loads changed sources" \
     java "-Dquorate.library=$QUORATE_LIBRARY" -cp "$repl" clojure.main -e \
     "(require 'quorate.reload-test) (System/exit (if (clojure.test/successful? (clojure.test/run-tests 'quorate.reload-test)) 0 1))"
