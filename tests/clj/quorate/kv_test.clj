@@ -403,6 +403,8 @@
       (is (= :raft/unreadable (error-of (kv/put! store "k" inc))))
       (is (= :raft/too-large (error-of (kv/put! store "k" (range)))))
       (is (= :raft/too-large (error-of (kv/put! store "k" (byte-array (- (* 8 1024 1024) 4))))))
+      (is (= :raft/too-large (error-of (kv/txn! store {:then (repeat 60000 [:put "k" (byte-array (* 1024 1024))])})))
+          "before its 60 GB are put together")
       (is (= :raft/invalid (error-of (kv/put! store "k" 1 {:timeout-ms 0}))))
       (is (= :raft/invalid (error-of (kv/watch! store "k" {:from-revision -1} println))))
       (doseq [call [#(kv/put! {} "k" 1) #(kv/get {} "k") #(kv/scan {} nil) #(kv/count-keys {} nil) #(kv/cas! {} "k" 1 2) #(kv/watch! {} "k" {} println)]]

@@ -207,6 +207,14 @@
     :take   (take! coder out write)
     (key-write! coder out write)))
 
+(defn- check-size
+  "Refuses a transaction as soon as it is too large; all of it might not fit into memory."
+  [out]
+  (when (> (wire/size out) codec/entry-bytes-max)
+    (throw (errors/error :raft/too-large
+                         (str "The keys and values of one write or transaction have more than " codec/entry-bytes-max " bytes; use several.")
+                         {:limit codec/entry-bytes-max}))))
+
 (defn- each! [out what xs one!]
   (let [found (items xs)
         n     (count found)]
@@ -217,7 +225,10 @@
                            {:limit operations-max})))
     (wire/u16! out n)
     (when (pos? n)
-      (run! one! found))))
+      (run! (fn [x]
+              (one! x)
+              (check-size out))
+            found))))
 
 (defn- check-transaction [txn]
   (when-not (or (nil? txn) (instance? Map txn))

@@ -1,9 +1,9 @@
 (ns quorate.impl.codec.wire
   "The byte format between JVM and engine: little-endian numbers, `u32` lengths. The layouts and numbers are those of
   `native/engine/src/session.rs`."
-  (:import (java.io ByteArrayOutputStream)
-           (java.nio ByteBuffer ByteOrder)
-           (java.nio.charset StandardCharsets)))
+  (:import (java.nio ByteBuffer ByteOrder)
+           (java.nio.charset StandardCharsets)
+           (quorate.impl WireSink)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -90,36 +90,28 @@
 ;; ---------------------------------------------------------------------------------------------------- building
 
 (defn sink
-  "An empty buffer for building a request."
-  ^ByteArrayOutputStream []
-  (ByteArrayOutputStream. 64))
+  "An empty buffer for building a request. The functions that append to it return it."
+  ^WireSink []
+  (WireSink.))
 
-(defn u8! [^ByteArrayOutputStream out ^long n]
-  (.write out (unchecked-int n))
-  out)
+(defn u8! [^WireSink out ^long n] (.number out n 1))
+(defn u16! [^WireSink out ^long n] (.number out n 2))
+(defn u32! [^WireSink out ^long n] (.number out n 4))
+(defn u64! [^WireSink out ^long n] (.number out n 8))
 
-(defn u16! [^ByteArrayOutputStream out ^long n]
-  (u8! out n)
-  (u8! out (unsigned-bit-shift-right n 8)))
+(defn raw! [^WireSink out ^bytes bytes]
+  (.raw out bytes))
 
-(defn u32! [^ByteArrayOutputStream out ^long n]
-  (u16! out n)
-  (u16! out (unsigned-bit-shift-right n 16)))
+(defn blob! [^WireSink out ^bytes bytes]
+  (-> out (.number (alength bytes) 4) (.raw bytes)))
 
-(defn u64! [^ByteArrayOutputStream out ^long n]
-  (u32! out n)
-  (u32! out (unsigned-bit-shift-right n 32)))
+(defn size
+  "The number of bytes in `out`."
+  ^long [^WireSink out]
+  (.length out))
 
-(defn raw! [^ByteArrayOutputStream out ^bytes bytes]
-  (.write out bytes 0 (alength bytes))
-  out)
-
-(defn blob! [^ByteArrayOutputStream out ^bytes bytes]
-  (u32! out (alength bytes))
-  (raw! out bytes))
-
-(defn built ^bytes [^ByteArrayOutputStream out]
-  (.toByteArray out))
+(defn built ^bytes [^WireSink out]
+  (.toBytes out))
 
 (defn snapshot-answer
   "The body of op-snapshot-done and op-install-done: the `ticket`, and the reason of a failure, nil on success."
