@@ -215,7 +215,7 @@
 (defn- quick?
   "Whether a request is for a key, so that it may be handled on a thread that must not block."
   [^String uri]
-  (not (or (str/starts-with? uri "/_") (contains? #{"/" "/metrics"} uri))))
+  (not (or (str/starts-with? uri "/_") (= "/" uri) (= "/metrics" uri))))
 
 (defn- data?
   "Whether a request reads or writes keys, and does not wait for news."
@@ -247,9 +247,7 @@
         store   (store-now)
         context (-> options (assoc :store store) (assoc :tokens (when tokens (if store (tokens) {}))))
         finish  (fn [answer]
-                  (metrics/ended! registry request-method (:status answer) began)
-                  (when (data? uri)
-                    (metrics/worked! registry request-method began))
+                  (metrics/ended! registry request-method (:status answer) began (data? uri))
                   (send-answer (response/as-asked answer headers) respond raise))
         answer  (try (route context request)
                      (catch Throwable thrown (response/failure thrown)))]

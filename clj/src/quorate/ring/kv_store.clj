@@ -29,7 +29,8 @@
 (defn- outcome
   "The result of a transaction in the form of `store/Store`."
   [{:keys [current] :as result}]
-  (assoc result :current (when current {:revision (:mod-revision current)})))
+  (cond-> result
+    current (assoc :current {:revision (:mod-revision current)})))
 
 (def ^:private no-key
   "The key that [[store/confirm]] reads. Keys of clients never begin with an underscore."

@@ -9,28 +9,24 @@
 
 (def content-type "The content type of the text format." "text/plain; version=0.0.4; charset=utf-8")
 
-(def ^:private new-adder
-  (reify Function (apply [_ _] (LongAdder.))))
-
 (defn registry
   "New counters."
   []
-  {:requests (ConcurrentHashMap.), :nanos (ConcurrentHashMap.), :in-flight (LongAdder.), :work (ConcurrentHashMap.)})
+  {:answers (ConcurrentHashMap.), :in-flight (LongAdder.)})
 
-(defn- add! [^ConcurrentHashMap counters k ^long n]
-  (let [^LongAdder adder (or (.get counters k) (.computeIfAbsent counters k new-adder))]
-    (.add adder n)))
+(def ^:private labels
+  "Those of the methods; unknown methods share one, so that clients cannot create new series."
+  ["GET" "HEAD" "PUT" "POST" "DELETE" "other"])
 
-(defn- method-label
-  "The label for a method; unknown methods share one label, so that clients cannot create new series."
-  [method]
-  (case method
-    :get    "GET"
-    :head   "HEAD"
-    :put    "PUT"
-    :post   "POST"
-    :delete "DELETE"
-    "other"))
+(defn- kind
+  "A number for the answers that are counted together; it is found faster than a vector."
+  ^long [method ^long status data?]
+  (let [label (long (case method :get 0, :head 1, :put 2, :post 3, :delete 4, 5))]
+    (+ (* 16 status) (* 2 label) (if data? 1 0))))
+
+(def ^:private new-adders
+  "For the number of answers, and their nanoseconds."
+  (reify Function (apply [_ _] [(LongAdder.) (LongAdder.)])))
 
 (defn began!
   "Counts a new request; returns the current time for `ended!`."
@@ -39,24 +35,29 @@
   (System/nanoTime))
 
 (defn ended!
-  "Counts the response to a request that began at `began`."
-  [{:keys [requests nanos in-flight]} method status ^long began]
-  (let [label (method-label method)]
-    (.decrement ^LongAdder in-flight)
-    (add! requests [label status] 1)
-    (add! nanos label (- (System/nanoTime) began))))
+  "Counts the response to a request that began at `began`; with `data?` it has read or written keys."
+  ([registry method status began] (ended! registry method status began false))
+  ([{:keys [^ConcurrentHashMap answers ^LongAdder in-flight]} method status began data?]
+   (let [[^LongAdder n ^LongAdder nanos] (.computeIfAbsent answers (kind method status data?) new-adders)]
+     (.decrement in-flight)
+     (.increment n)
+     (.add nanos (- (System/nanoTime) (long began))))))
 
-(defn worked!
-  "Counts the response to a request that read or wrote data, begun at `began`."
-  [{:keys [work]} method ^long began]
-  (let [read? (or (= :get method) (= :head method))]
-    (add! work (if read? :reads :writes) 1)
-    (add! work (if read? :read-nanos :write-nanos) (- (System/nanoTime) began))))
+(defn- counted
+  "A map for each [[kind]] of answers so far: `:label :status :data? :n :nanos`."
+  [{:keys [answers]}]
+  (vec (for [[kind [^LongAdder n ^LongAdder nanos]] answers
+             :let [kind (long kind)]]
+         {:label (labels (quot (rem kind 16) 2)), :status (quot kind 16), :data? (odd? kind), :n (.sum n), :nanos (.sum nanos)})))
+
+(defn- total [k all]
+  (transduce (map k) + 0 all))
 
 (defn work
-  "The `:reads` and `:writes` so far, and their `:read-nanos` and `:write-nanos`."
-  [{:keys [work]}]
-  (into {} (map (fn [k] [k (if-let [^LongAdder counted (get work k)] (.sum counted) 0)])) [:reads :writes :read-nanos :write-nanos]))
+  "The `:reads` and `:writes` of keys so far, and their `:read-nanos` and `:write-nanos`."
+  [registry]
+  (let [{reads true, writes false} (group-by #(contains? #{"GET" "HEAD"} (:label %)) (filter :data? (counted registry)))]
+    {:reads (total :n reads), :read-nanos (total :nanos reads), :writes (total :n writes), :write-nanos (total :nanos writes)}))
 
 (defn- family
   "One metric: its help, its type, its samples as `[suffix labels value]`."
@@ -65,23 +66,17 @@
        (str/join (for [[suffix labels value] samples]
                    (str metric suffix labels " " value "\n")))))
 
-(defn- sum [^LongAdder adder] (.sum adder))
-
-(defn- requests-by-method [requests]
-  (reduce (fn [counts [[label _] adder]] (update counts label (fnil + 0) (sum adder)))
-          (sorted-map) requests))
-
 (defn exposition
   "The counters as text."
-  [{:keys [requests nanos in-flight]}]
-  (str (family "quorate_http_requests_total" "Requests answered, by method and status." "counter"
-               (for [[[label status] adder] (sort-by key requests)]
-                 ["" (str "{method=\"" label "\",status=\"" status "\"}") (sum adder)]))
-       (family "quorate_http_request_seconds" "Time from a request's headers to its answer." "summary"
-               (mapcat (fn [[label n]]
-                         (let [labels (str "{method=\"" label "\"}")]
-                           [["_sum" labels (/ (double (sum (get nanos label (LongAdder.)))) 1e9)]
-                            ["_count" labels n]]))
-                       (requests-by-method requests)))
-       (family "quorate_http_requests_in_flight" "Requests not answered yet." "gauge"
-               [["" "" (sum in-flight)]])))
+  [{:keys [^LongAdder in-flight] :as registry}]
+  (let [all (counted registry)
+        by  #(sort-by key (group-by % all))]
+    (str (family "quorate_http_requests_total" "Requests answered, by method and status." "counter"
+                 (for [[[label status] these] (by (juxt :label :status))]
+                   ["" (str "{method=\"" label "\",status=\"" status "\"}") (total :n these)]))
+         (family "quorate_http_request_seconds" "Time from a request's headers to its answer." "summary"
+                 (for [[label these]  (by :label)
+                       [suffix value] [["_sum" (/ (double (total :nanos these)) 1e9)] ["_count" (total :n these)]]]
+                   [suffix (str "{method=\"" label "\"}") value]))
+         (family "quorate_http_requests_in_flight" "Requests not answered yet." "gauge"
+                 [["" "" (.sum in-flight)]]))))
