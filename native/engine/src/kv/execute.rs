@@ -1,6 +1,6 @@
 //! Runs one command against the overlay.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use sled::IVec;
 
 use super::lives;
@@ -25,8 +25,30 @@ pub(super) struct Budget {
     pub found_bytes: usize,
 }
 
+/// One buffer for the small outcomes of a call. Allocated one by one and freed together, they would be more than glibc caches for a
+/// thread (seven of a size, `TCACHE_FILL_COUNT`), and it would cut them out of memory that is in no processor's cache.
+pub(super) struct Outcomes(BytesMut);
+
+impl Outcomes {
+    /// A little more than the outcome of a put has.
+    const USUAL_BYTES: usize = 24;
+
+    pub fn of(commands: usize) -> Outcomes {
+        Outcomes(BytesMut::with_capacity(commands * Outcomes::USUAL_BYTES))
+    }
+
+    /// The buffer never grows, so an outcome that is kept holds little memory besides its own.
+    fn add(&mut self, encoded: Vec<u8>) -> Bytes {
+        if self.0.capacity() < encoded.len() {
+            return Bytes::from(encoded);
+        }
+        self.0.extend_from_slice(&encoded);
+        self.0.split().freeze()
+    }
+}
+
 /// The outcome of `command`, which may be a refusal. `Err` means that the store failed.
-pub(super) fn execute(overlay: &mut Overlay, command: &Committed) -> Result<Outcome, Failure> {
+pub(super) fn execute(overlay: &mut Overlay, command: &Committed, outcomes: &mut Outcomes) -> Result<Outcome, Failure> {
     if let Some(upkeep) = Upkeep::decode(&command.body) {
         return lives::execute(overlay, &upkeep, command).map(Ok);
     }
@@ -48,7 +70,7 @@ pub(super) fn execute(overlay: &mut Overlay, command: &Committed) -> Result<Outc
             }
         }
     }
-    Ok(Ok(Bytes::from(TxnOutcome { revision: command.index, failed, results }.encode())))
+    Ok(Ok(outcomes.add(TxnOutcome { revision: command.index, failed, results }.encode())))
 }
 
 fn perform(

@@ -11,7 +11,7 @@ use sled::IVec;
 
 use super::behind::{Behind, Drive};
 use super::database::{Database, Ending};
-use super::execute::execute;
+use super::execute::{Outcomes, execute};
 use super::fronts::Fronts;
 use super::layers::{self, Layers};
 use super::merged::{Merged, Order};
@@ -116,13 +116,13 @@ impl KvMachine {
     fn apply_all(&mut self, commands: &[Committed], notes: &[Note]) -> Result<Applied, Failure> {
         let mut meta = self.meta;
         let mut overlay = Overlay::new(&self.shared, &self.db, (&mut self.declared, &mut self.fronts), commands.len());
-        let mut outcomes = Vec::with_capacity(commands.len());
+        let (mut outcomes, mut encoded) = (Vec::with_capacity(commands.len()), Outcomes::of(commands.len()));
         for command in commands {
             if command.index <= meta.revision {
                 let (index, revision) = (command.index, meta.revision);
                 return Err(Failure::internal(format!("Command {index} is not newer than revision {revision}.")));
             }
-            outcomes.push(execute(&mut overlay, command)?);
+            outcomes.push(execute(&mut overlay, command, &mut encoded)?);
             meta.revision = command.index;
         }
         let mut effects = overlay.finish(&mut meta.entries);

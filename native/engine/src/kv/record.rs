@@ -56,6 +56,7 @@ impl<'a> Record<'a> {
     /// Encodes the entry; `scratch` is reused memory.
     pub fn store(&self, scratch: &mut Vec<u8>) -> IVec {
         scratch.clear();
+        scratch.reserve(HEADER_BYTES + self.value.len());
         scratch.put_u64_le(self.create);
         scratch.put_u64_le(self.modified);
         scratch.put_slice(self.value);
