@@ -6,6 +6,7 @@
 //! from fsync Failures?", USENIX ATC 2020.) Nothing is written after a failure either: after a power cut, a batch in
 //! the next file would follow a gap.
 
+use std::any::Any;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 use std::sync::Arc;
@@ -207,6 +208,13 @@ pub(super) fn explained(error: io::Error) -> io::Error {
     let last = io::Error::last_os_error();
     let same = error.raw_os_error().is_none() && last.kind() == error.kind() && last.raw_os_error() != Some(0);
     if same { io::Error::new(error.kind(), format!("{error}: {last}")) } else { error }
+}
+
+/// The system's error, if raft-engine has panicked for one. It syncs its directory past the file system that it is given, and unwraps the
+/// result (`SinglePipe::sync_dir`), so there is only the text of `io::Error`'s `Debug`.
+pub(super) fn system_error(panic: &(dyn Any + Send)) -> Option<io::Error> {
+    let (_, rest) = panic.downcast_ref::<String>()?.split_once("Os { code: ")?;
+    Some(io::Error::from_raw_os_error(rest.split_once(',')?.0.parse().ok()?))
 }
 
 /// The file at `path`, or its first `most` bytes.

@@ -8,7 +8,7 @@ use raft_engine::{Command, LogBatch};
 
 use super::env::FileSystem;
 use super::files::Ledger;
-use super::guard::Seen;
+use super::guard::{Seen, system_error};
 use super::marks::{self, Marks};
 use super::plants::{self, Plants};
 use super::reader::Engine;
@@ -116,6 +116,9 @@ impl<F: FileSystem> Writer<F> {
 
     fn write_caught(&mut self, operations: &[Operation], sync: bool) -> Result<(), Failure> {
         catch_unwind(AssertUnwindSafe(|| self.write(operations, sync))).unwrap_or_else(|panic| {
+            if let Some(error) = system_error(panic.as_ref()) {
+                return Err(self.failed(&error.into()));
+            }
             let why = panic.downcast_ref::<String>().cloned().unwrap_or_default();
             Err(Failure::new(Code::Io, format!("Writing the log in {} failed: {why}", self.engine.path())))
         })

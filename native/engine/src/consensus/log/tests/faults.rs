@@ -4,7 +4,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use parking_lot::Mutex;
 
@@ -18,6 +18,8 @@ struct Plan {
     sync: AtomicU32,
     write: AtomicU32,
     slow_sync_ms: AtomicU32,
+    /// Moves the directory away once a log file is begun, so that syncing the directory fails.
+    directory: AtomicBool,
     /// What was written and not synced: file and place.
     dirty: Mutex<Vec<(PathBuf, Range<u64>)>>,
     /// What a failed sync left in memory as if it were on the disk: no later sync writes it.
@@ -59,6 +61,10 @@ impl FileSystem for Failing {
     }
 
     fn new_writer(&self, handle: Arc<FailingHandle>) -> io::Result<FailingWriter> {
+        if handle.2.extension().is_some_and(|end| end == "raftlog") && self.0.directory.swap(false, Ordering::SeqCst) {
+            let dir = handle.2.parent().unwrap();
+            std::fs::rename(dir, dir.with_extension("away"))?;
+        }
         Ok(FailingWriter(DefaultFileSystem.new_writer(handle.0.clone())?, self.0.clone(), handle.2.clone()))
     }
 }
@@ -318,4 +324,15 @@ async fn a_disk_that_fails_at_open_fails_the_open() {
     let failure = LogStore::open_on(dir.path(), small(), Arc::new(disk)).err().unwrap();
     assert_eq!(failure.code, Code::Io);
     open(dir.path());
+}
+
+#[tokio::test]
+async fn a_directory_that_cannot_be_synced_is_reported_in_the_systems_words() {
+    let parent = tempfile::tempdir().unwrap();
+    let (mut store, disk) = open_failing(&parent.path().join("log"));
+    disk.0.directory.store(true, Ordering::SeqCst);
+    let full = entry(1, 0, small().file_bytes as usize);
+    soon(send(&mut store, vec![full]).await).await.unwrap().unwrap();
+    let why = refused(&mut store, 1).await;
+    assert!(why.contains("No such file") && !why.contains("unwrap"), "{why}");
 }
