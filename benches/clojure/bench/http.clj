@@ -178,29 +178,27 @@
     {:seconds (:seconds summary), :ops_per_s ops-per-s, :p50_us p50-us, :p99_us p99-us, :p999_us p999-us, :max_us max-us
      :operations (:operations summary)}))
 
-(def ^:private keys-file
-  "A file with the keys in base64, since Lua has none."
-  (memoize (fn []
-             (let [file (doto (File/createTempFile "quorate-bench" ".keys") (.deleteOnExit))]
-               (spit file (str/join "\n" (map #(.encodeToString (Base64/getEncoder) (.getBytes (str "load-" %))) (range keys-count))))
-               (str file)))))
+(defn- base-64 [^String text]
+  (.encodeToString (Base64/getEncoder) (.getBytes text)))
+
+(defn- wrk-request
+  "The request for the key `k`, in Lua; `value` is a variable there."
+  [{:keys [variant system]} k]
+  (cond (= :etcd system)  (str "wrk.format('POST', '/v3/kv/put', nil, '{\"key\":\"" (base-64 k) "\",\"value\":\"' .. value .. '\"}')")
+        (= "PUT" variant) (str "wrk.format('PUT', '/" k "', nil, value)")
+        :else             (str "wrk.format('GET', '/" k (when (= "GET local" variant) "?consistency=local") "')")))
 
 (defn- wrk-script
-  "What wrk sends, in Lua."
-  [{:keys [variant bytes system]}]
+  "What wrk sends, in Lua. It shares the processors with the servers, so it makes all requests before it begins."
+  [{:keys [bytes system] :as what}]
   (str "math.randomseed(os.time())\n"
-       (when (= :etcd system)
-         ;; The gateway takes keys and values in base64.
-         (str "local keys, json = {}, '{\"key\":\"%s\",\"value\":\"" (.encodeToString (Base64/getEncoder) (.getBytes (str/join (repeat bytes "v")))) "\"}'\n"
-              "for line in io.lines('" (keys-file) "') do keys[#keys + 1] = line end\n"))
-       "local put, value, query = " (= "PUT" variant) ", string.rep('v', " bytes "), '" (if (= "GET local" variant) "?consistency=local" "") "'\n"
-       "function request()\n"
-       (when (= :etcd system)
-         "  if true then return wrk.format('POST', '/v3/kv/put', nil, json:format(keys[math.random(#keys)])) end\n")
-       "  local path = '/load-' .. math.random(0, " (dec (long keys-count)) ") .. query\n"
-       "  if put then return wrk.format('PUT', path, nil, value) end\n"
-       "  return wrk.format('GET', path)\n"
+       ;; The gateway takes keys and values in base64.
+       "local all, value = {}, '" (cond-> (str/join (repeat bytes "v")) (= :etcd system) base-64) "'\n"
+       "function init()\n"
+       (str/join (for [i (range keys-count)]
+                   (str "  all[#all + 1] = " (wrk-request what (str "load-" i)) "\n")))
        "end\n"
+       "function request() return all[math.random(#all)] end\n"
        "function done(summary, latency, requests)\n"
        "  io.write(string.format('FIGURES %d %d %f %f %f %f %d\\n', summary.requests, summary.duration, latency:percentile(50),\n"
        "    latency:percentile(99), latency:percentile(99.9), latency.max, summary.errors.status + summary.errors.connect +\n"
