@@ -72,6 +72,7 @@
             (let [jvms   (when threads? (if (= :jvm followers) @members [leader]))
                   ran    (ask-threads jvms)
                   before (harness/ask! leader {:op :facts} 30)
+                  times  (harness/processor-times)
                   found  (harness/ask! leader {:op :load, :kind kind, :n n, :bytes bytes, :seconds seconds, :warm-up warm-up}
                                        (+ 90 seconds))
                   after  (harness/ask! leader {:op :facts} 30)]
@@ -82,7 +83,8 @@
               (row! (-> (select-keys found [:seconds :ops_per_s :p50_us :p99_us :p999_us :max_us])
                         (assoc :system "quorate clojure", :variant variant, :n n, :bytes bytes, :round round
                                :more {:followers (name followers), :allocated_per_op (:allocated_per_op found)
-                                      :log_syncs (- (:syncs after) (:syncs before)), :load_average (harness/load-average)})))))))
+                                      :log_syncs (- (:syncs after) (:syncs before)), :load_average (harness/load-average)
+                                      :stolen (harness/stolen times)})))))))
       (finally
         (harness/delete-tree! dir)))))
 

@@ -61,6 +61,20 @@
   (let [load (.getSystemLoadAverage (java.lang.management.ManagementFactory/getOperatingSystemMXBean))]
     (when-not (neg? load) load)))
 
+(defn processor-times
+  "The first eight counters of /proc/stat, of which the last is *steal* (proc_stat(5)), for [[stolen]]; nil without that file."
+  []
+  (let [file (io/file "/proc/stat")]
+    (when (.exists file)
+      (mapv parse-long (take 8 (re-seq #"\d+" (Files/readString (.toPath file))))))))
+
+(defn stolen
+  "The share of the processors' time since the [[processor-times]] `before` that the host of a virtual machine took, 0 to 1; nil if it is not known."
+  [before]
+  (when before
+    (let [spent (mapv - (processor-times) before)]
+      (/ (Math/rint (/ (* 100.0 (double (peek spent))) (max 1.0 (double (reduce + spent))))) 100.0))))
+
 ;; ------------------------------------------------------------------------------------------------ command line
 
 (defn- usage! [known said]

@@ -9,7 +9,8 @@
 
   Rows go to target/bench/http.jsonl. `more` has the processor time per request: of this process (client_us; not with wrk) and of
   the three servers together (servers_us), both from the kernel."
-  (:require [clojure.java.io :as io]
+  (:require [bench.harness :as harness]
+            [clojure.java.io :as io]
             [clojure.java.shell :as shell]
             [clojure.string :as str]
             [clojure.tools.cli :as cli]
@@ -254,12 +255,13 @@
   (let [servers  (map #(.toHandle ^Process %) processes)
         own      [(ProcessHandle/current)]
         before   [(cpu-us servers) (cpu-us own)]
+        times    (harness/processor-times)
         figures  (client what)
         [s o]    (map - [(cpu-us servers) (cpu-us own)] before)
         total    (:operations figures)
         row      (merge (array-map :part "http", :system system, :variant variant, :n n, :bytes bytes, :round round)
                         (dissoc figures :operations)
-                        {:more (cond-> {:to "leader", :servers_us (per-operation s total)}
+                        {:more (cond-> {:to "leader", :servers_us (per-operation s total), :stolen (harness/stolen times)}
                                  (= own-client client) (assoc :client_us (per-operation o total)))})]
     (spit file (str (json/write row) "\n") :append true)
     (println (format "%-20s %-17s N %3d  round %d  %,9.0f/s  p50 %,8.0f us  p99 %,8.0f us  %s"
