@@ -9,7 +9,7 @@
 (defn etag
   "The ETag of a revision. It is strong, because a key's bytes never change without its revision."
   [revision]
-  (-> "\"" (.concat (str revision)) (.concat "\"")))
+  (str \" revision \"))
 
 ;; --- headers
 

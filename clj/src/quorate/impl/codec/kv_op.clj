@@ -212,7 +212,7 @@
   [out]
   (when (> (wire/size out) codec/entry-bytes-max)
     (throw (errors/error :raft/too-large
-                         (str "The keys and values of one write or transaction have more than " codec/entry-bytes-max " bytes; use several.")
+                         (str "The keys and values of one write or transaction have more than " codec/entry-bytes-max " bytes; split it.")
                          {:limit codec/entry-bytes-max}))))
 
 (defn- each! [out what xs one!]
