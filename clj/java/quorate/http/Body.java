@@ -45,10 +45,21 @@ final class Body {
         return complete;
     }
 
+    /** Reads and returns all of it if it has a length, of at most {@code most} bytes, and has arrived; null otherwise. */
+    byte[] arrived(int most) {
+        if (chunks != null || Math.min(most, input.length()) < left) {
+            return null;
+        }
+        if (!complete) {
+            first = nextOfLength();
+        }
+        return first;
+    }
+
     /** A future of the body. {@code taken} decides for each number of bytes whether to keep them; when it refuses, the future completes early. */
     CompletableFuture<byte[]> ask(IFn taken) {
         if (complete) {
-            return CompletableFuture.completedFuture(NOTHING);
+            return CompletableFuture.completedFuture(first.length == 0 || RT.booleanCast(taken.invoke(first.length)) ? first : NOTHING);
         }
         this.taken = taken;
         CompletableFuture<byte[]> asked = new CompletableFuture<>();

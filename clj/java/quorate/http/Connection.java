@@ -39,6 +39,8 @@ public final class Connection implements IOEventHandler {
     private static final int READ_BYTES = 65536;
     /** A client that sends more than this before it is wanted must wait. */
     private static final int AHEAD_BYTES = 65536;
+    /** A body of up to this size that comes with its head is handed over with it. */
+    private static final int SMALL_BODY_BYTES = 4096;
     /** A record of TLS; the reactor sends one for each event, so that it holds no more for a slow client. */
     private static final int TLS_PART_BYTES = 16384;
     private static final ThreadLocal<ByteBuffer> ARRIVED = ThreadLocal.withInitial(() -> ByteBuffer.allocateDirect(READ_BYTES));
@@ -307,7 +309,8 @@ public final class Connection implements IOEventHandler {
         Exchange next = new Exchange(head, new Body(input, head.length));
         IPersistentMap request;
         try {
-            request = head.ring(service, scheme, remoteAddress, localAddress, localPort, next.readBody());
+            request = head.ring(service, scheme, remoteAddress, localAddress, localPort, next.readBody(),
+                                head.expectsContinue ? null : next.body.arrived(SMALL_BODY_BYTES));
         } catch (Refused e) {
             exchange = next;
             move(Phase.EXCHANGE);

@@ -26,6 +26,7 @@ final class Head {
     private static final Keyword PROTOCOL = Keyword.intern("protocol");
     private static final Keyword HEADERS = Keyword.intern("headers");
     private static final Keyword READ_BODY = Keyword.intern("read-body");
+    private static final Keyword SMALL_BODY = Keyword.intern("small-body");
 
     /** Whether it is one of HTTP/1.0. */
     final boolean old;
@@ -124,8 +125,8 @@ final class Head {
         return old ? options.contains("keep-alive") : !options.contains("close");
     }
 
-    /** The ring map; {@code readBody} is a function, see `quorate.ring.server`. */
-    IPersistentMap ring(Service service, Keyword scheme, String remoteAddress, String localAddress, int port, Object readBody) {
+    /** The ring map; for {@code readBody} and {@code smallBody} see `quorate.ring.server`. */
+    IPersistentMap ring(Service service, Keyword scheme, String remoteAddress, String localAddress, int port, Object readBody, byte[] smallBody) {
         String target = target();
         int query = target.indexOf('?');
         String path = query < 0 ? target : target.substring(0, query);
@@ -136,6 +137,7 @@ final class Head {
             HEADERS, headers,
             QUERY_STRING, query < 0 ? null : target.substring(query + 1),
             READ_BODY, readBody,
+            SMALL_BODY, smallBody,
             REMOTE_ADDR, remoteAddress,
             SERVER_NAME, localAddress,
             SERVER_PORT, port,

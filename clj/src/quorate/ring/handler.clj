@@ -20,12 +20,13 @@
             [quorate.ring.writes :as writes])
   (:import (java.util.concurrent CompletableFuture Executor Semaphore TimeUnit)
            (java.util.concurrent.atomic AtomicBoolean AtomicInteger)
-           (java.util.function BiConsumer)))
+           (java.util.function BiConsumer)
+           (quorate.ring.store Plain)))
 
 (set! *warn-on-reflection* true)
 
 (def body-budget-bytes
-  "How many bytes of PUT bodies a server holds at a time."
+  "How many bytes of PUT bodies a server holds at a time, besides small ones."
   (* 128 1024 1024))
 
 (def ^:private grace-ms
@@ -70,9 +71,13 @@
 
 (def ^:private created (response/text 201 "created"))
 
-(defn- put-value [{:keys [store]} k condition life value]
-  (written (writes/write! store [:put k value life] condition)
-           #(response/header created "ETag" (conditions/etag %))))
+(defn- created-at [revision]
+  (response/header created "ETag" (conditions/etag revision)))
+
+(defn- put-value [{:keys [store] :as context} k condition life value]
+  (if (and (nil? condition) (nil? life) (instance? Plain store))
+    (then (store/put-plainly store k value) created-at)
+    (within context (written (writes/write! store [:put k value life] condition) created-at))))
 
 (defn- room
   "One request's share of the budget for bodies, which grows with the bytes received, not with the announced length. Functions:
@@ -87,8 +92,8 @@
      :refused?  #(.get refused)
      :give-back #(.release budget (.getAndSet mine 0))}))
 
-(defn- with-body
-  "Reads the body and gives it to `use`, which returns an answer or a future of one. Its bytes count against the budget until the request is done."
+(defn- with-read-body
+  "Reads the body and gives it to `use`, which returns a future of an answer. Its bytes count against the budget until the request is done."
   [{:keys [body-budget body-bytes-max body-ms]} request use]
   (let [{:keys [taken? refused? give-back]} (room body-budget)
         answer (fn [octets]
@@ -100,6 +105,13 @@
         (then-compose answer)
         (.whenComplete (reify BiConsumer (accept [_ _ _] (give-back)))))))
 
+(defn- with-body
+  "Gives the body to `use`, which returns a future of an answer. Small ones need no budget, since the number of connections is limited."
+  [context {:keys [small-body] :as request} use]
+  (if small-body
+    (use small-body)
+    (with-read-body context request use)))
+
 (defn- put-key
   "Checks everything that does not need the body before asking the client to send it (RFC 9110, 10.1.1)."
   [{:keys [store body-bytes-max] :as context} k {:keys [headers query-string] :as request}]
@@ -108,7 +120,7 @@
   (let [k         (request/key-bytes k)
         condition (conditions/of-headers headers)
         life      (some->> (request/ttl-ms query-string) (hash-map :ttl-ms))
-        put       (fn [] (with-body context request #(within context (put-value context k condition life %))))]
+        put       (fn [] (with-body context request #(put-value context k condition life %)))]
     (if (and condition (request/expects-continue? headers))
       (then-compose (within context (store/fetch store k :linearizable))
                     (fn [{:keys [revision]}]

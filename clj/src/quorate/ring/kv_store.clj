@@ -123,6 +123,10 @@
   (metrics [_]
     (raft/metrics kv))
 
+  store/Plain
+  (put-plainly [_ k v]
+    (runtime/command-at-once! (:quorate.raft/runtime kv) :put (kv-op/plain-put kv-op/raw k v) timeout-ms kv-op/revision))
+
   store/Partitioned
   (divided? [_]
     (partitions/divided? (:quorate.raft/runtime kv)))

@@ -3,7 +3,8 @@
             [clojure.test :refer [deftest is testing]]
             [quorate.ring.handler :as handler]
             [quorate.ring.memory-store :refer [memory-store]]
-            [quorate.ring.metrics :as metrics])
+            [quorate.ring.metrics :as metrics]
+            [quorate.ring.store :as store])
   (:import (java.io ByteArrayInputStream InputStream)
            (java.util.concurrent CompletableFuture CountDownLatch Executor ForkJoinPool)))
 
@@ -54,6 +55,20 @@
     (testing "an empty one too"
       (is (= 201 (:status (ask server :put "/empty"))))
       (is (= [200 ""] ((juxt :status body-text) (ask server :get "/empty")))))))
+
+(deftest only-a-put-without-condition-or-time-goes-the-plain-way
+  (let [plain  (reify
+                 store/Store
+                 (transact [_ _] (CompletableFuture/completedFuture {:succeeded? true, :revision 1}))
+                 store/Plain
+                 (put-plainly [_ _ v] (CompletableFuture/completedFuture (+ 100 (count v)))))
+        server (server :store-now (constantly plain) :body-bytes-max 5)
+        small  (fn [n] ((:ask server) {:request-method :put, :uri "/k", :headers {"content-length" (str n)}, :small-body (byte-array n)}))]
+    (is (= "\"102\"" (etag (ask server :put "/k" :body "ab"))))
+    (is (= "\"1\"" (etag (ask server :put "/k?ttl=5" :body "ab"))))
+    (is (= "\"1\"" (etag (ask server :put "/k" :body "ab" :headers {"if-none-match" "*"}))))
+    (is (= "\"105\"" (etag (small 5))))
+    (is (= 413 (:status (small 6))))))
 
 (deftest a-deleted-key-is-gone
   (let [server (server)]

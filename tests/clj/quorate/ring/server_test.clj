@@ -30,10 +30,12 @@
     {:status 200, :headers {"X-Stored" "a\r\nSet-Cookie: b"}, :body (.getBytes text StandardCharsets/ISO_8859_1)}))
 
 (defn- handler
-  "Repeats the request; /later and odd numbers answer on another thread, /unread does without the body, /fail throws."
-  [{:keys [uri read-body] :as request} respond _]
+  "Repeats the request; /later and odd numbers answer on another thread, /unread does without the body, /small tells the length of a
+  small one, /fail throws."
+  [{:keys [uri read-body small-body] :as request} respond _]
   (case uri
     "/unread" (respond {:status 403, :headers {}, :body (.getBytes "no;")})
+    "/small"  (respond {:status 200, :headers {}, :body (.getBytes (str "put " (some-> small-body count) ";"))})
     "/file"   (future (Thread/sleep 200) (respond {:status 200, :headers {"Content-Length" "10"}, :body (open-file!)}))
     "/fail"   (throw (ex-info "defect" {}))
     (.whenComplete ^CompletableFuture (read-body (constantly true))
@@ -85,6 +87,13 @@
          (bodies (talk "PUT /a HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nab" "c\r\n3;e=1\r\ndef\r\n0\r" "\nTrailer: 1\r\n\r\nGET /b HTTP/1.1\r\nHost: x\r\n\r\n"))))
   (is (= [400] (statuses (talk "PUT /a HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\nab"))))
   (is (= [400] (statuses (talk "PUT /a HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\nabc")))))
+
+(deftest a-small-body-is-handed-over-if-it-came-with-its-head
+  (let [put (fn [headers n] (str "PUT /small HTTP/1.1\r\nHost: x\r\n" headers "\r\n\r\n" (str/join (repeat n "x"))))]
+    (is (= ["put 0;" "put 4096;" "put ;" "put 3;"]
+           (bodies (talk (str/join (map #(put (str "Content-Length: " %) %) [0 4096 4097 3]))))))
+    (is (= ["put ;"] (bodies (talk (put "Content-Length: 3" 2)))))
+    (is (= ["put ;"] (bodies (talk (str (put "Transfer-Encoding: chunked" 0) "1\r\nx\r\n0\r\n\r\n")))))))
 
 (deftest the-connection-stays-usable-if-the-body-was-read
   (is (= ["no;" "get /b ;"] (bodies (talk "PUT /unread HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n\r\nabcGET /b HTTP/1.1\r\nHost: x\r\n\r\n"))))
