@@ -10,6 +10,9 @@ pub const IN_FLIGHT_MAX: usize = 65_536;
 pub const IN_FLIGHT_BYTES_MAX: usize = 256 << 20;
 /// Maximum number of commands in one Raft entry.
 pub const BATCH_COMMANDS_MAX: usize = 4_096;
+/// Lists with room for up to so many commands or keys are kept from one batch to the next. glibc sorts each freed block of a kilobyte
+/// or more into a list (`_int_malloc`), which is a large part of what a small batch costs.
+pub const REUSED_ITEMS_MAX: usize = 256;
 /// Maximum size of the commands in one Raft entry, in bytes; a single larger command gets its own entry.
 pub const BATCH_BYTES_MAX: usize = 1 << 20;
 /// Raft entries proposed and not yet committed. A small number costs no speed, since the log writes everything that

@@ -78,11 +78,11 @@ impl History {
         *self = History { first, ..History::bounded(current, self.changes_max, self.bytes_max) };
     }
 
-    /// Appends the changes of the revisions up to `current`.
-    pub fn append(&mut self, current: u64, changes: Vec<Change>) {
+    /// Takes all `changes`, those of the revisions up to `current`.
+    pub fn append(&mut self, current: u64, changes: &mut Vec<Change>) {
         self.current = current;
         self.bytes += changes.iter().map(Change::bytes).sum::<usize>();
-        self.changes.extend(changes);
+        self.changes.extend(changes.drain(..));
         self.evict();
     }
 

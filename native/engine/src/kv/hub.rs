@@ -97,8 +97,8 @@ impl Hub {
         true
     }
 
-    /// Delivers the changes of the revisions up to `revision`.
-    pub fn publish(&mut self, revision: u64, changes: Vec<Change>) {
+    /// Takes and delivers all `changes`, those of the revisions up to `revision`.
+    pub fn publish(&mut self, revision: u64, changes: &mut Vec<Change>) {
         self.settle();
         if !self.watches.is_empty() {
             let mut concerned = BTreeSet::new();

@@ -53,7 +53,7 @@ impl Journal {
         out.write_all(&number.to_le_bytes())?;
         put(&mut out, &layer.meta.store())?;
         out.write_all(&(layer.slots.len() as u32).to_le_bytes())?;
-        for (key, stored) in &layer.slots {
+        for (key, stored) in layer.slots.iter() {
             put(&mut out, key)?;
             out.write_all(&[u8::from(stored.is_some())])?;
             if let Some(stored) = stored {
@@ -211,7 +211,7 @@ mod tests {
         journal.write(7, &layer()).unwrap();
         let found = journal.read(7).unwrap().unwrap();
         assert_eq!(found.meta.revision, 9);
-        assert!(found.changes.iter().map(|(key, stored)| (key, stored)).eq(&layer().slots));
+        assert!(found.changes.iter().map(|(key, stored)| (key, stored)).eq(layer().slots.iter()));
         assert!(journal.read(5).unwrap().is_none() && journal.read(8).unwrap().is_none());
         let path = dir.path().join(NAMES[1]);
         let whole = std::fs::read(&path).unwrap();

@@ -4,8 +4,6 @@
 //! to sled, and then removes it. Data only moves from newer layers to older ones, so a reader that starts at the
 //! newest misses nothing.
 
-use std::collections::BTreeMap;
-use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,16 +11,14 @@ use sled::IVec;
 
 use super::merged::Order;
 use super::record::{DATA, Meta};
+use super::slots::Slots;
 use crate::limits::{UNWRITTEN_BYTES_MAX, UNWRITTEN_KEYS_MAX};
-
-/// New values of keys; `None` for keys to be removed.
-pub(super) type Slots = BTreeMap<IVec, Option<IVec>>;
 
 /// A key (with its space byte) and its new value.
 pub(super) type Change = (IVec, Option<IVec>);
 
 /// Memory used by a slot besides its bytes.
-const OVERHEAD_BYTES: usize = 96;
+const OVERHEAD_BYTES: usize = 192;
 
 /// How long a layer that is less than half full collects changes, so that repeated writes of a key become one.
 const GATHERING: Duration = Duration::from_secs(1);
@@ -134,22 +130,14 @@ impl Layers {
     /// Copies the first `max` fresh slots of `from..end` in `order`. Also returns the sealed layer, and the place up to which the
     /// copy has them all.
     pub fn part(&self, from: &[u8], end: &[u8], order: Order, max: usize) -> (Slots, Option<Arc<Layer>>, Vec<u8>) {
-        let range = self.fresh.slots.range::<[u8], _>((Bound::Included(from), Bound::Excluded(end)));
-        let copy = |(key, stored): (&IVec, &Option<IVec>)| (key.clone(), stored.clone());
-        let (copied, last, all): (Slots, _, _) = match order {
-            Order::Ascending => {
-                let copied: Slots = range.take(max).map(copy).collect();
-                let last = copied.last_key_value().map(|(key, _)| key.clone());
-                (copied, last, end)
-            }
-            Order::Descending => {
-                let copied: Slots = range.rev().take(max).map(copy).collect();
-                let last = copied.first_key_value().map(|(key, _)| key.clone());
-                (copied, last, from)
-            }
+        let range = self.fresh.slots.range(from, end);
+        let (copied, all): (Slots, _) = match order {
+            Order::Ascending => (range.take(max).collect(), end),
+            Order::Descending => (range.rev().take(max).collect(), from),
         };
+        let last = if order == Order::Ascending { copied.iter().next_back() } else { copied.iter().next() };
         let place = match last {
-            Some(last) if copied.len() == max => order.beyond(&last),
+            Some((last, _)) if copied.len() == max => order.beyond(last),
             _ => all.to_vec(),
         };
         (copied, self.sealed.clone(), place)
@@ -233,7 +221,7 @@ mod tests {
         let part = |from, end, order, max| {
             let (copied, sealed, place) = layers.part(from, end, order, max);
             assert!(sealed.is_none());
-            (copied.into_keys().map(|key| key[0]).collect::<Vec<u8>>(), place)
+            (copied.iter().map(|(key, _)| key[0]).collect::<Vec<u8>>(), place)
         };
         assert_eq!(part(b"b", b"z", Order::Ascending, 2), (b"bc".to_vec(), b"c\0".to_vec()));
         assert_eq!(part(b"b", b"d", Order::Ascending, 9), (b"bc".to_vec(), b"d".to_vec()));

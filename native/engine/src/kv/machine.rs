@@ -44,6 +44,8 @@ pub struct KvMachine {
     pub(super) notes: HashMap<Vec<u8>, u64>,
     pub(super) declared: Declared,
     pub(super) fronts: Fronts,
+    /// The memory of the last call.
+    spent: Effects,
     broken: Option<Failure>,
     reset: Option<String>,
 }
@@ -75,8 +77,8 @@ impl KvMachine {
         let Store { db, dir, .. } = &store;
         let (db, dir) = (db.clone(), dir.clone());
         let behind = Behind::start(store, shared.clone(), drive)?;
-        let fronts = Fronts::default();
-        let machine = KvMachine { behind, db, dir, shared, meta, notes, declared, fronts, broken: None, reset };
+        let (fronts, spent) = (Fronts::default(), Effects::default());
+        let machine = KvMachine { behind, db, dir, shared, meta, notes, declared, fronts, spent, broken: None, reset };
         machine.publish_lives()?;
         Ok(machine)
     }
@@ -115,7 +117,8 @@ impl KvMachine {
 
     fn apply_all(&mut self, commands: &[Committed], notes: &[Note]) -> Result<Applied, Failure> {
         let mut meta = self.meta;
-        let mut overlay = Overlay::new(&self.shared, &self.db, (&mut self.declared, &mut self.fronts), commands.len());
+        let (kept, spent) = ((&mut self.declared, &mut self.fronts), std::mem::take(&mut self.spent));
+        let mut overlay = Overlay::new(&self.shared, &self.db, kept, spent, commands.len());
         let (mut outcomes, mut encoded) = (Vec::with_capacity(commands.len()), Outcomes::of(commands.len()));
         for command in commands {
             if command.index <= meta.revision {
@@ -128,7 +131,8 @@ impl KvMachine {
         let mut effects = overlay.finish(&mut meta.entries);
         let lives_changed = effects.changed.iter().any(|(key, _)| key[0] == LIFE);
         effects.changed.extend(self.take_notes(notes, &mut meta));
-        self.commit(effects, meta)?;
+        self.commit(&mut effects, meta)?;
+        self.spent = effects.spent();
         if lives_changed {
             self.publish_lives()?;
         }
@@ -153,14 +157,14 @@ impl KvMachine {
         changed
     }
 
-    fn commit(&mut self, effects: Effects, meta: Meta) -> Result<(), Failure> {
+    fn commit(&mut self, effects: &mut Effects, meta: Meta) -> Result<(), Failure> {
         self.behind.await_room()?;
         let mut visible = self.shared.visible.write();
         // If the writer fails from here on, it sets the mode after this call has.
         self.behind.check()?;
         self.shared.undo.record(&effects.before);
         let fill = visible.layers.fill();
-        visible.layers.enter(effects.changed, meta);
+        visible.layers.enter(effects.changed.drain(..), meta);
         let filled = visible.layers.fill();
         let before = visible.revision;
         visible.mode = Mode::at(meta.revision, before);
@@ -169,8 +173,8 @@ impl KvMachine {
         drop(visible);
         if meta.revision > before {
             // A reopened machine repeats changes that were already delivered.
-            let news = effects.changes.into_iter().filter(|change| change.revision > before);
-            self.shared.hub.lock().publish(meta.revision, news.collect());
+            effects.changes.retain(|change| change.revision > before);
+            self.shared.hub.lock().publish(meta.revision, &mut effects.changes);
         }
         self.meta = meta;
         self.behind.applied(fill, filled)

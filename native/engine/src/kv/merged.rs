@@ -6,8 +6,8 @@ use std::ops::Bound;
 use sled::IVec;
 
 use super::database::Database;
-use super::layers::Slots;
 use super::record::just_after;
+use super::slots::{Slot, Slots};
 use crate::error::Failure;
 
 /// An entry as sled has it or will have it: full key and stored bytes.
@@ -38,8 +38,6 @@ impl Order {
     }
 }
 
-type Slot<'a> = (&'a IVec, &'a Option<IVec>);
-
 /// The entries of a range, in order.
 pub(super) struct Merged<'a> {
     order: Order,
@@ -64,7 +62,7 @@ impl<'a> Merged<'a> {
         }
         let range = (Bound::Included(from), Bound::Excluded(end));
         let slots = |slots: &'a Slots| -> Box<dyn Iterator<Item = Slot<'a>> + 'a> {
-            let slots = slots.range::<[u8], _>(range);
+            let slots = slots.range(from, end);
             if order == Order::Ascending { Box::new(slots) } else { Box::new(slots.rev()) }
         };
         let layers = layers.map(|layer| slots(layer).peekable()).collect();

@@ -32,6 +32,7 @@ mod record;
 mod recover;
 mod seal;
 mod shared;
+mod slots;
 mod snapshot;
 mod store;
 #[cfg(test)]

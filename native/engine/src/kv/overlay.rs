@@ -9,15 +9,16 @@ use sled::IVec;
 use super::database::Database;
 use super::fronts::{self, First, Fronts};
 use super::history::Change;
-use super::layers::{self, Slots};
+use super::layers;
 use super::lives::{self, Mark};
 use super::merged::{Merged, Order};
 use super::record::{DATA, Digest, Record, TOTAL, end_of_prefix, key_in};
 use super::shared::Shared;
+use super::slots::Slots;
 use super::totals::{Declared, Sums, Total};
 use super::walk::Walk;
 use crate::error::{Code, Failure};
-use crate::limits::DECLARED_MAX;
+use crate::limits::{DECLARED_MAX, REUSED_ITEMS_MAX};
 
 /// A key that a command read or wrote.
 struct Slot {
@@ -33,7 +34,8 @@ pub(super) struct Overlay<'a> {
     declared: &'a mut Declared,
     fronts: &'a mut Fronts,
     slots: HashMap<IVec, Slot>,
-    changes: Vec<Change>,
+    /// Only the changes, until the end.
+    effects: Effects,
     /// What the present command changed, in order, and how it was before.
     former: Vec<(IVec, Option<IVec>)>,
     /// Number of changes before that command.
@@ -43,6 +45,7 @@ pub(super) struct Overlay<'a> {
 }
 
 /// The combined effects of an `apply` call.
+#[derive(Default)]
 pub(super) struct Effects {
     /// Each changed key and its new value.
     pub changed: Vec<layers::Change>,
@@ -50,29 +53,48 @@ pub(super) struct Effects {
     pub before: Vec<(IVec, Option<IVec>)>,
     /// Every change in order, for watches.
     pub changes: Vec<Change>,
+    /// Empty.
+    slots: HashMap<IVec, Slot>,
+}
+
+impl Effects {
+    /// Nothing but their memory, for [`Overlay::new`].
+    pub fn spent(mut self) -> Effects {
+        if REUSED_ITEMS_MAX < self.slots.capacity().max(self.changes.capacity()) {
+            return Effects::default();
+        }
+        self.changed.clear();
+        self.before.clear();
+        self.changes.clear();
+        self
+    }
 }
 
 impl<'a> Overlay<'a> {
+    /// For so many `commands`; `effects` are empty.
     pub fn new(
         shared: &'a Arc<Shared>,
         db: &'a Database,
         (declared, fronts): (&'a mut Declared, &'a mut Fronts),
+        mut effects: Effects,
         commands: usize,
     ) -> Overlay<'a> {
-        let (slots, changes) = (HashMap::with_capacity(commands), Vec::with_capacity(commands));
+        let mut slots = std::mem::take(&mut effects.slots);
+        slots.reserve(commands);
+        effects.changes.reserve(commands);
         let (former, key_scratch, value_scratch) = (Vec::new(), Vec::new(), Vec::new());
-        Overlay { shared, db, declared, fronts, slots, changes, former, begun: 0, key_scratch, value_scratch }
+        Overlay { shared, db, declared, fronts, slots, effects, former, begun: 0, key_scratch, value_scratch }
     }
 
     /// Begins a command, which [`Overlay::undo`] takes back.
     pub fn begin(&mut self) {
         self.former.clear();
-        self.begun = self.changes.len();
+        self.begun = self.effects.changes.len();
     }
 
     /// Takes back everything since [`Overlay::begin`].
     pub fn undo(&mut self) {
-        self.changes.truncate(self.begun);
+        self.effects.changes.truncate(self.begun);
         for (key, former) in self.former.drain(..).rev() {
             if key[0] == TOTAL && former.is_none() {
                 self.declared.remove(&key[1..]);
@@ -159,7 +181,7 @@ impl<'a> Overlay<'a> {
     pub fn keys(&self, from: &[u8], to: &[u8], max: usize) -> Result<Vec<IVec>, Failure> {
         let within = |key: &IVec| from <= key.as_ref() && key.as_ref() < to;
         let own = self.slots.iter().filter(|(key, slot)| slot.changed && within(key));
-        let own: Slots = own.map(|(key, slot)| (key.clone(), slot.now.clone())).collect();
+        let own: Slots = own.map(|(key, slot)| (key, &slot.now)).collect();
         let visible = self.shared.visible.read();
         let layers = std::iter::once(&own).chain(visible.layers.slots());
         Merged::over(layers, self.db, from, to, Order::Ascending)
@@ -192,7 +214,7 @@ impl<'a> Overlay<'a> {
             self.count(&total, &change, former.as_deref())?;
         }
         self.former.push((change.key.clone(), former));
-        self.changes.push(change);
+        self.effects.changes.push(change);
         Ok(())
     }
 
@@ -294,10 +316,10 @@ impl<'a> Overlay<'a> {
 
     /// The combined effects; updates `digest` accordingly.
     pub fn finish(self, digest: &mut Digest) -> Effects {
-        let slots = self.slots.len();
-        let (changed, before) = (Vec::with_capacity(slots), Vec::with_capacity(slots));
-        let mut effects = Effects { changed, before, changes: self.changes };
-        for (key, Slot { before, now, changed }) in self.slots {
+        let Overlay { mut slots, mut effects, .. } = self;
+        effects.changed.reserve(slots.len());
+        effects.before.reserve(slots.len());
+        for (key, Slot { before, now, changed }) in slots.drain() {
             if !changed || (before.is_none() && now.is_none()) {
                 continue;
             }
@@ -310,7 +332,7 @@ impl<'a> Overlay<'a> {
             effects.changed.push((key.clone(), now));
             effects.before.push((key, before));
         }
-        effects
+        Effects { slots, ..effects }
     }
 }
 

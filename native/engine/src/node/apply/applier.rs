@@ -16,7 +16,7 @@ use crate::consensus::log::LogStore;
 use crate::consensus::types::{Entry, SnapshotMeta, StoredMembership};
 use crate::dedup::Verdict;
 use crate::error::{Code, Failure};
-use crate::limits::BATCH_BYTES_MAX;
+use crate::limits::{BATCH_BYTES_MAX, REUSED_ITEMS_MAX};
 use crate::machine::{Applied as Answer, Committed, StateMachine};
 use crate::node::apply::apply_queue::{FrozenState, Hold, Replacement, Work, entry_bytes};
 use crate::node::apply::bookkeeping::Books;
@@ -53,6 +53,8 @@ pub struct Applier {
     /// Failures since the last success.
     failures: u32,
     clock: BatchClock,
+    /// Empty; its memory serves one round after the other.
+    commands: Vec<Committed>,
 }
 
 impl Applier {
@@ -66,8 +68,9 @@ impl Applier {
         let books = Books::from_notes(&machine.load_notes()?)?;
         let taken = books.applied.log_id.map(|log_id| log_id.index);
         let former = StoredMembership::default();
-        let clock = BatchClock::default();
-        let mut applier = Applier { machine, books, former, shared, revival: None, taken, failures: 0, clock };
+        let (clock, commands) = (BatchClock::default(), Vec::new());
+        let mut applier =
+            Applier { machine, books, former, shared, revival: None, taken, failures: 0, clock, commands };
         // Before the snapshot counts: nobody may read what is not installed yet.
         applier.publish();
         if let Some(snapshot) = snapshot {
@@ -206,7 +209,7 @@ impl Applier {
 
     /// False when the entries were not applied: the node closes, or they are in the queue again.
     async fn apply(&mut self, entries: Vec<Entry>) -> bool {
-        let mut round = Round::default();
+        let mut round = Round { commands: std::mem::take(&mut self.commands), ..Round::default() };
         for entry in entries {
             // Entries that a snapshot already covers come again after a restart.
             if Some(entry.log_id) <= self.books.applied.log_id {
@@ -289,9 +292,13 @@ impl Applier {
         };
         // Note what took effect before publishing the low-water mark: otherwise it would look discarded.
         self.keep(&round, &answer);
-        let due = self.resolve(round, answer);
+        let due = self.resolve(&round, answer);
         self.publish();
         self.answer(due);
+        if round.commands.capacity() <= REUSED_ITEMS_MAX {
+            self.commands = round.commands;
+            self.commands.clear();
+        }
         true
     }
 
@@ -326,7 +333,7 @@ impl Applier {
         );
     }
 
-    fn resolve(&self, round: Round, answer: Answer) -> Vec<Due> {
+    fn resolve(&self, round: &Round, answer: Answer) -> Vec<Due> {
         let pending = &self.shared.pending;
         let mut due = match answer {
             Answer::Now(outcomes) => {
@@ -342,7 +349,9 @@ impl Applier {
         if !round.stale.is_empty() {
             let astray =
                 self.books.placed.map.is_some() && pending.identity().is_some_and(|(me, _)| self.books.is_member(me));
-            due.extend(pending.discard(round.stale.into_iter(), &if astray { other_layout() } else { no_member() }));
+            due.extend(
+                pending.discard(round.stale.iter().copied(), &if astray { other_layout() } else { no_member() }),
+            );
         }
         due
     }

@@ -1,0 +1,62 @@
+//! New values of keys, found by hash and listed in order.
+//!
+//! Every write looks up its key and then replaces the value. In a tree alone that reads some twenty lines of memory, which on a busy
+//! machine are in no cache; here the tree is only touched for a new key, and for ranges.
+
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeSet, HashMap};
+use std::ops::Bound;
+
+use sled::IVec;
+
+/// A key (with its space byte) and its new value; `None` if it is to be removed.
+pub(super) type Slot<'a> = (&'a IVec, &'a Option<IVec>);
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(super) struct Slots {
+    values: HashMap<IVec, Option<IVec>>,
+    /// The keys of `values`.
+    keys: BTreeSet<IVec>,
+}
+
+impl Slots {
+    pub fn len(&self) -> usize {
+        self.values.len()
+    }
+
+    /// An `IVec` hashes and compares as its bytes do (sled 0.34.7, `ivec.rs`).
+    pub fn get(&self, key: &[u8]) -> Option<&Option<IVec>> {
+        self.values.get(key)
+    }
+
+    /// Returns what the key's slot held, if there was one.
+    pub fn insert(&mut self, key: IVec, stored: Option<IVec>) -> Option<Option<IVec>> {
+        match self.values.entry(key) {
+            Entry::Occupied(mut slot) => Some(slot.insert(stored)),
+            Entry::Vacant(place) => {
+                self.keys.insert(place.key().clone());
+                place.insert(stored);
+                None
+            }
+        }
+    }
+
+    /// All slots, ascending.
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = Slot<'_>> {
+        self.keys.iter().map(|key| (key, &self.values[key]))
+    }
+
+    /// The slots of `from..end`, ascending. `from` must not come after `end`.
+    pub fn range<'a>(&'a self, from: &[u8], end: &[u8]) -> impl DoubleEndedIterator<Item = Slot<'a>> + use<'a> {
+        let keys = self.keys.range::<[u8], _>((Bound::Included(from), Bound::Excluded(end)));
+        keys.map(|key| (key, &self.values[key]))
+    }
+}
+
+impl<'a> FromIterator<Slot<'a>> for Slots {
+    fn from_iter<I: IntoIterator<Item = Slot<'a>>>(slots: I) -> Slots {
+        let values: HashMap<_, _> = slots.into_iter().map(|(key, stored)| (key.clone(), stored.clone())).collect();
+        Slots { keys: values.keys().cloned().collect(), values }
+    }
+}
