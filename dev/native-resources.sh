@@ -23,13 +23,14 @@ arch=$(uname -m | sed 's/^arm64$/aarch64/')
 case $os in macos) file=libquorate.dylib ;; *) file=libquorate.so ;; esac
 
 library=${QUORATE_LIBRARY:-}
-options=()
-# Code changed since `make profile` does not match the profile and is built without it. That is fine, so the warning is off.
-[ ! -f target/quorate.profdata ] || options=(--config \
-    "build.rustflags=['''-Cprofile-use=$PWD/target/quorate.profdata''', '-Cllvm-args=-no-pgo-warn-mismatch']")
 if [ -z "$library" ]; then
+    # shellcheck source=dev/profiled.sh
+    . dev/profiled.sh
+    options=() library=${CARGO_TARGET_DIR:-target}/release/$file
+    if [ -f "$profdata" ]; then
+        options=(--target "$host" "${alike[@]}" "${by_profile[@]}") library=${CARGO_TARGET_DIR:-target}/$host/release/$file
+    fi
     cargo build --locked --release -p quorate-bridge "${options[@]}"
-    library=${CARGO_TARGET_DIR:-target}/release/$file
 fi
 mkdir -p "$inside/$os-$arch"
 cp "$library" "$inside/$os-$arch/$file"

@@ -17,7 +17,13 @@ if newer "$out/driver/Drive.class" "$here/driver"; then
     javac --release 17 -Xlint:all -Werror -d "$out/driver" "$here"/driver/*.java
 fi
 
-# Quorate's own: the engine.
+# Quorate's own: the engine, with the compiler profile if `make profile` or `make dist` has recorded one.
+if [ -z "${PEERS_ENGINE+given}" ] && [ -f target/quorate.profdata ]; then
+    # shellcheck source=dev/profiled.sh
+    . dev/profiled.sh
+    cargo build --locked --release -p quorate-bench --target "$host" "${alike[@]}" "${by_profile[@]}"
+    PEERS_ENGINE=target/$host/release/quorate-bench
+fi
 export PEERS_ENGINE=${PEERS_ENGINE-target/release/quorate-bench}
 if [ -n "$PEERS_ENGINE" ] && [ ! -x "$PEERS_ENGINE" ]; then
     if ! command -v cargo >/dev/null || ! cargo build --locked --release -p quorate-bench; then

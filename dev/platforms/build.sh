@@ -13,6 +13,8 @@ for platform; do
 done
 
 dev/platforms/tools.sh
+# shellcheck source=dev/profiled.sh
+. dev/profiled.sh
 tools=$PWD/target/platforms
 export CARGO_INCREMENTAL=0 XDG_CACHE_HOME=$tools/cache
 export CARGO_ZIGBUILD_CACHE_DIR=$tools/cache/zigbuild ZIG_GLOBAL_CACHE_DIR=$tools/cache/zig
@@ -32,7 +34,10 @@ choose_rust() {
 
 # The linker strips the library, not rustc: for macOS that would call a program afterwards, and only the linker's signature is known to fit.
 build() { # target, Cargo's arguments...
-    cargo-zigbuild rustc --locked --profile "$profile" --config "profile.$profile.debug=0" --config "profile.$profile.strip='none'" \
+    local options=(--config "profile.$profile.debug=0" --config "profile.$profile.strip='none'")
+    # Cargo gives these flags only to this machine's target.
+    [ "$profile" != release ] || [ ! -f "$profdata" ] || options=("${alike[@]}" "${by_profile[@]}")
+    cargo-zigbuild rustc --locked --profile "$profile" "${options[@]}" \
         -p quorate-bridge --target "$@" -- -Clink-arg=-s "-Lframework=$PWD/dev/platforms/frameworks"
 }
 
@@ -42,6 +47,9 @@ linux() { # architecture, folder
     local target=$1-unknown-linux-gnu
     choose_rust "$target"
     build "$target.2.17"
+    if [ "$target/$profile" = "$host/release" ] && [ -f "$profdata" ] && ! fits "$CARGO_TARGET_DIR/$target/$profile"; then
+        echo "The compiler profile does not fit this build, so the library is slower than it could be; see dev/profiled.sh." >&2
+    fi
     patchelf --remove-needed ld-linux-x86-64.so.2 --remove-needed ld-linux-aarch64.so.1 \
         --output "$2/libquorate.so" "$CARGO_TARGET_DIR/$target/$profile/libquorate.so"
 }
