@@ -30,7 +30,7 @@ pub(super) fn framed(body: &[u8]) -> Vec<u8> {
 }
 
 async fn server(warned: &Warned) -> (Transport, tracing::subscriber::DefaultGuard) {
-    let guard = tracing::subscriber::set_default(warned.clone());
+    let guard = warned.listen();
     let options = TransportOptions { connections_max: 4, handshake: Duration::from_millis(300) };
     let service = Arc::new(EchoService(Arc::new(Echo::new(identity(1, Some(7))))));
     (Transport::listen_on(&wire::Tcp, HERE, service, options).await.unwrap(), guard)

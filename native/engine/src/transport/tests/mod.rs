@@ -198,7 +198,26 @@ impl tracing::Subscriber for Warned {
 }
 
 impl Warned {
+    /// Collects until the guard is dropped.
+    fn listen(&self) -> tracing::subscriber::DefaultGuard {
+        // While there is only one subscriber, the first thread to reach a warning decides for all whether anybody wants it
+        // (tracing-core, `Rebuilder::JustOne`), and that may be the thread of another test.
+        static SECOND: std::sync::OnceLock<tracing::Dispatch> = std::sync::OnceLock::new();
+        SECOND.get_or_init(|| tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new()));
+        tracing::subscriber::set_default(self.clone())
+    }
+
     fn contains(&self, part: &str) -> bool {
         self.0.lock().iter().any(|line| line.contains(part))
     }
+}
+
+#[test]
+fn a_warning_is_collected_although_another_thread_gave_it_first() {
+    let warn = || tracing::warn!("both warn");
+    let warned = Warned::default();
+    let _guard = warned.listen();
+    std::thread::spawn(warn).join().unwrap();
+    warn();
+    assert!(warned.contains("both warn"));
 }

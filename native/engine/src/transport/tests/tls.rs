@@ -158,7 +158,7 @@ async fn extracted(connector: TlsConnector, address: &str) -> Vec<u8> {
 async fn who_has_no_certificate_of_the_ca_gets_not_one_byte_of_the_protocol() {
     let world = World::new();
     let warned = Warned::default();
-    let _guard = tracing::subscriber::set_default(warned.clone());
+    let _guard = warned.listen();
     let echo = echo();
     let files = world.member("a");
     let transport = serve_on(&wire(files.clone()), &echo).await;
@@ -226,7 +226,7 @@ async fn a_server_whose_certificate_is_not_right_hears_not_one_byte() {
 async fn plain_text_and_tls_do_not_mix_and_both_sides_say_so() {
     let world = World::new();
     let warned = Warned::default();
-    let _guard = tracing::subscriber::set_default(warned.clone());
+    let _guard = warned.listen();
     let echo = echo();
     let secured = serve_on(&wire(world.member("a")), &echo).await;
     let sentence = turned_away(Tcp, &secured, &echo).await;
@@ -242,7 +242,7 @@ async fn plain_text_and_tls_do_not_mix_and_both_sides_say_so() {
 async fn a_handshake_that_does_not_go_on_holds_up_nobody_and_is_cut() {
     let world = World::new();
     let warned = Warned::default();
-    let _guard = tracing::subscriber::set_default(warned.clone());
+    let _guard = warned.listen();
     let transport = serve_on(&wire(world.member("a")), &echo()).await;
     let mut slow = Vec::new();
     for _ in 0..32 {
