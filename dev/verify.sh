@@ -57,6 +57,13 @@ javadoc_warnings() {
     return $status
 }
 
+# In the page's folder: biome reads all that is below the present one, and crashes on what `make dist` fetches into target.
+# Qwik is a framework that the page does not use.
+page_lints() (
+    cd clj/resources/quorate/page &&
+        biome lint --only=correctness --only=security --skip=correctness/useQwikValidLexicalScope --error-on-warnings .
+)
+
 # gofmt itself succeeds whatever it finds.
 go_format() {
     local differences
@@ -93,8 +100,7 @@ else
     printf 'skipped shellcheck (not installed)\n'
 fi
 if command -v biome >/dev/null; then
-    # Qwik is a framework that the page does not use.
-    check "biome"                      biome lint --only=correctness --only=security --skip=correctness/useQwikValidLexicalScope --error-on-warnings clj/resources/quorate/page
+    check "biome"                      page_lints
 else
     printf 'skipped biome (not installed)\n'
 fi
