@@ -30,7 +30,7 @@ cluster: servers    ## run three servers on ports 3000, 4000 and 5000 until Ctrl
 	@dev/cluster.sh
 jar: deps    ## build the jars for other projects, fully optimised, with the native library of this machine
 	@dev/jar.sh
-dist: deps    ## build the jar and the archive for Linux and macOS on x86-64 and ARM64, an hour the first time: PLATFORMS="linux-x86_64 ..."
+dist: deps    ## build the jar and the archive for Linux and macOS on x86-64 and ARM64, over an hour the first time: PLATFORMS="linux-x86_64 ..."
 	@PLATFORMS="$(PLATFORMS)" dev/release.sh
 clean: deps    ## delete all build output
 	@lein clean && cargo clean
