@@ -72,7 +72,7 @@ go_format() {
     [ -z "$differences" ]
 }
 
-classpath=$(lein with-profile +dev,+repl,+test classpath) || exit 1
+classpath=$(lein with-profile +dev,+test classpath) || exit 1
 
 if cargo fmt --version >/dev/null 2>&1; then
     check "cargo fmt"                  cargo fmt --all --check
