@@ -7,7 +7,10 @@
 (set! *warn-on-reflection* true)
 
 (def ^:private timeout-ms 300)
-(def ^:private wanted "Collections longer than the election timeout." 4)
+(def ^:private long-ms "A collection is long if an election would have begun meanwhile: after 1.8 timeouts at the latest." (* 3 timeout-ms))
+(def ^:private wanted "Long collections." 4)
+(def ^:private objects-step 1000000)
+(def ^:private steps-max "Bounds the heap." 24)
 
 (defn- live-objects
   "Many small objects, linked in random order, which make a collection slow."
@@ -21,30 +24,29 @@
     nodes))
 
 (defn- collect!
-  "Forces full collections until enough of them exceed the election timeout, for a minute at most. Returns their number."
+  "Forces full collections, and keeps more objects after each one that was not long. Returns the number of long ones."
   []
-  (let [end (+ (System/currentTimeMillis) 60000)]
-    (loop [long-ones 0]
-      (if (or (= wanted long-ones) (> (System/currentTimeMillis) end))
-        long-ones
-        (let [began (System/nanoTime)]
-          (System/gc)
-          (let [took-ms (quot (- (System/nanoTime) began) 1000000)]
-            (Thread/sleep 50)
-            (recur (if (> took-ms (long timeout-ms)) (inc long-ones) long-ones))))))))
+  (loop [long-ones 0, live []]
+    (if (or (= wanted long-ones) (< (long steps-max) (count live)))
+      long-ones
+      (let [began (System/nanoTime)]
+        (System/gc)
+        (let [took-ms (quot (- (System/nanoTime) began) 1000000)]
+          (Thread/sleep 50)
+          (if (> took-ms (long long-ms))
+            (recur (inc long-ones) live)
+            (recur long-ones (conj live (live-objects objects-step)))))))))
 
 (deftest collections-longer-than-the-election-timeout-cost-no-election
-  (let [live (live-objects 12000000)]
-    (clusters/with-nodes ["a" "b" "c"]
-      (fn [config] (raft/start (merge config {:reducer (fn [n _ _] [(inc (long n)) n]), :initial-state 0
-                                              :timeout-ms timeout-ms, :heartbeat-ms 50})))
-      raft/close
-      (fn [nodes]
-        (let [node   (get nodes "a")
-              before (raft/status node)]
-          (is (= wanted (collect!)) "so many collections were longer than the election timeout")
-          (is (= (select-keys before [:term :leader]) (select-keys (raft/status node) [:term :leader])) "and none cost an election")
-          (let [answer (promise)]
-            (raft/new-entry node :after #(deliver answer %))
-            (is (= 0 (deref answer 10000 :none)) "and the nodes go on")))))
-    (is (= 12000000 (alength ^objects live)))))
+  (clusters/with-nodes ["a" "b" "c"]
+    (fn [config] (raft/start (merge config {:reducer (fn [n _ _] [(inc (long n)) n]), :initial-state 0
+                                            :timeout-ms timeout-ms, :heartbeat-ms 50})))
+    raft/close
+    (fn [nodes]
+      (let [node   (get nodes "a")
+            before (raft/status node)]
+        (is (= wanted (collect!)) "so many collections were long")
+        (is (= (select-keys before [:term :leader]) (select-keys (raft/status node) [:term :leader])) "and none cost an election")
+        (let [answer (promise)]
+          (raft/new-entry node :after #(deliver answer %))
+          (is (= 0 (deref answer 10000 :none)) "and the nodes go on"))))))
