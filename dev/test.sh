@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs all tests, and with VERIFY=1 the checks of `make verify`. The last line is "N passed, N failed"; a runner that dies counts as a failure.
-# Two lanes of about the same length run side by side: the tests in Clojure and most of the servers'; and all others. The checks of `make verify` take
-# what is left of the processors.
+# Two lanes of about the same length run side by side. They begin with the tests that wait much, and end with the simulation, which never does. Compiling
+# Rust's tests and the checks of `make verify` take what is left of the processors.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
 
@@ -38,18 +38,19 @@ beside() {
     printf '%s took %d s.\n' "$name" $((SECONDS - began)) >>"$work/$name"
 }
 
-# Servers that die and come back, locks whose holders die, the page, the manual; slow clients, the loader, the command line, what is shipped.
-operation=(quorate.cluster.disaster-test quorate.cluster.locks-test quorate.cluster.page-test quorate.cluster.access-test quorate.cluster.manual-test
-           quorate.cluster.slow-test quorate.cluster.load-test quorate.cluster.cli-test quorate.cluster.shipped-test)
+rust_tests=(cargo test --locked --profile "$QUORATE_PROFILE" --workspace --no-fail-fast)
 
-jvm_tests() {
-    beside clojure lein test
-    beside servers tests/cluster/run.sh --without "${operation[@]}"
+one_jvm() {
+    # Several tests start JVMs of their own, which would each compile the sources.
+    beside clojure lein with-profile +compiled test
+    beside compiled tests/compiled/run.sh
+    beside bridge tests/bridge/run.sh
 }
 
-verify() {
-    sleep 10 # `cargo test` locks the build directory until its first test runs.
-    beside verify nice -n 19 dev/verify.sh
+meanwhile() {
+    # What fails here fails again, and is shown, when the tests are run.
+    beside compiling nice -n 19 "${rust_tests[@]}" --no-run
+    [ -z "${VERIFY:-}" ] || beside verify nice -n 19 dev/verify.sh
 }
 
 # lane FUNCTION: runs it in the background, in a process group of its own, which this script can kill.
@@ -87,11 +88,8 @@ cargo_sum() {
 }
 
 rust() {
-    local tests=(cargo test --locked --profile "$QUORATE_PROFILE" --workspace --no-fail-fast)
-    run "Rust, compiling" "${tests[@]}" --no-run
-    [ -z "${VERIFY:-}" ] || lane verify
     # More than there are processors: most tests wait for elections, timeouts or the disk.
-    RUST_TEST_THREADS=4 run "Rust" "${tests[@]}"
+    RUST_TEST_THREADS=4 run "Rust" "${rust_tests[@]}"
     count "$(cargo_sum passed)" "$(cargo_sum failed)"
     keep '/^error/ || /^test .* FAILED$/; /^---- .* stdout ----$/ { show = 40 } /^failures:$/ { show = 0 } show-- > 0'
 }
@@ -129,7 +127,7 @@ clojure() {
 }
 
 # What is left of the processors goes to the Clojure sources.
-nice lein server-classes >"$work/compiled" 2>&1 </dev/null &
+nice lein server-classes >"$work/classes" 2>&1 </dev/null &
 compiled_classes=$!
 # First what the JVM needs: the library. The small test makes Cargo use the features that tests need; without it, the engine would be
 # compiled twice.
@@ -138,23 +136,22 @@ if [ "$status" -ne 0 ]; then
     printf '\nThe build failed, so no test ran.\n0 passed, 1 failed\n'
     exit 1
 fi
-wait "$compiled_classes" || cat "$work/compiled"
+wait "$compiled_classes" || cat "$work/classes"
 QUORATE_LIBRARY=$(realpath -- "${CARGO_TARGET_DIR:-target}/$QUORATE_PROFILE/libquorate.so")
 export QUORATE_LIBRARY
 
-lane jvm_tests
+lane one_jvm
+lane meanwhile
+run "Servers" tests/cluster/run.sh
+count_last_line
 rust
-run "Bridge" tests/bridge/run.sh
-count_last_line
-run "Compiled classes" tests/compiled/run.sh
-count_last_line
-run "Operation" tests/cluster/run.sh "${operation[@]}"
-count_last_line
 wait "${lanes[@]}"
 lanes=()
 clojure
-show servers
-count_last_line
+for runner in compiled bridge; do
+    show $runner
+    count_last_line
+done
 [ -z "${VERIFY:-}" ] || verified
 
 if [ "$failed" -ne 0 ]; then

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Tests ring servers as processes: HTTP requests, refusals at the start, durability, three nodes, the loader.
-# Usage: tests/cluster/run.sh [[--without] namespace...]. The last line is "N passed, N failed".
+# Usage: tests/cluster/run.sh [namespace...]. The last line is "N passed, N failed".
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 # Some tests use file names with non-ASCII characters.

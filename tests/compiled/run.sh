@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
-# Tests the compiled classes: those in the jar with a plain `java` and in the Maven project examples/bank, and those that `lein repl` starts from, where namespaces
-# are loaded again.
+# Tests the compiled classes: those in the jar with a plain `java` and in the Maven project examples/bank, and those that `lein ring server` starts from.
 # The last line is "N passed, N failed".
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -13,7 +12,7 @@ export JAVA_TOOL_OPTIONS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
 QUORATE_LIBRARY=$(realpath -- "${QUORATE_LIBRARY:-${CARGO_TARGET_DIR:-target}/${QUORATE_PROFILE:-checks}/libquorate.so}")
 export QUORATE_LIBRARY
 # Not in target/lein, which has the jars of `make jar` and the classes of tests that run meanwhile.
-lein "do" update-in : assoc :target-path "\"$work\"" -- published, with-profile +compiled,+repl,+test classpath >"$work/lein"
+lein "do" update-in : assoc :target-path "\"$work\"" -- published, with-profile +repl,+test classpath >"$work/lein"
 repl=$(tail -n 1 "$work/lein")
 library=$(echo "$work"/quorate-[0-9]*[0-9].jar)
 server=$(echo "$work"/quorate-server-[0-9]*[0-9].jar)
@@ -145,7 +144,8 @@ check "the tests of examples/bank pass, with Maven" the_tests_of_the_maven_proje
 check "lein ring server serves, from the archive of classes" lein_ring_serves
 check "it refuses in one sentence" lein_ring_refuses
 check "classes of former sources are deleted, unless they may be in use" unused_classes_are_deleted
-check "a REPL that started from compiled classes loads changed sources" \
-    java "-Dquorate.library=$QUORATE_LIBRARY" -cp "$repl" clojure.main -e \
+# `make test` runs this test from compiled classes too.
+check "a REPL that started without compiled namespaces loads changed sources" \
+    java "-Dquorate.library=$QUORATE_LIBRARY" -cp "$work/prepared:$repl" clojure.main -e \
     "(require 'quorate.reload-test) (System/exit (if (clojure.test/successful? (clojure.test/run-tests 'quorate.reload-test)) 0 1))"
 summary

@@ -30,7 +30,7 @@
     quorate.cluster.places-test quorate.cluster.slow-test quorate.cluster.durability-test quorate.cluster.three-test
     quorate.cluster.members-test quorate.cluster.locks-test quorate.cluster.data-test quorate.cluster.queues-test quorate.cluster.load-test
     quorate.cluster.cli-test quorate.cluster.shipped-test quorate.cluster.disaster-test quorate.cluster.page-test
-    quorate.cluster.access-test quorate.cluster.partitions-test])
+    quorate.cluster.access-test quorate.cluster.partitions-test quorate.cluster.manual-test])
 
 (def ^:private totals (atom {:ran 0, :failed #{}}))
 
@@ -49,14 +49,11 @@
     (report event)))
 
 (defn -main
-  "Runs the suites named in `names`, or all; after --without, all but those."
+  "Runs the suites named in `names`, or all."
   [& names]
   (.addShutdownHook (Runtime/getRuntime) (Thread. ^Runnable process/kill-all))
   (with-redefs [test/report (observed test/report)]
-    (apply test/run-tests (let [named (map symbol names)]
-                            (cond (empty? names)                suites
-                                  (= "--without" (first names)) (remove (set named) suites)
-                                  :else                         named))))
+    (apply test/run-tests (or (seq (map symbol names)) suites)))
   (let [{:keys [ran failed]} @totals
         failures (count failed)]
     (println (str (max 0 (- (long ran) failures)) " passed, " failures " failed"))
