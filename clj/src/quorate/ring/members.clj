@@ -22,11 +22,18 @@
   (when (some #{server} (:draining (store/status store)))
     (str server " gives up its partitions and is removed then; do not stop it before.")))
 
+(defn- drained?
+  "Whether `server` has left a store with partitions for good: it counts as draining until its removal is committed."
+  [store server]
+  (let [{:keys [members draining]} (store/status store)]
+    (and draining (seq members) (not-any? #{server} (concat draining (map :name members))))))
+
 (defn- take-out
-  "A future of the response to the removal of a member. The cluster refuses it if an earlier request has removed the member meanwhile: that is a success."
+  "A future of the response to the removal of a member. An earlier request may have removed it meanwhile, so that the cluster refuses this one; or it
+  ends just as the time runs out. Both are successes."
   [store server]
   (then (response/of-change (store/remove-member store server) #(draining store server))
-        #(if (and (= 409 (:status %)) (unknown store server)) (response/empty-body 204) %)))
+        #(if (or (and (= 409 (:status %)) (unknown store server)) (drained? store server)) (response/empty-body 204) %)))
 
 (defn- remove!
   "Removes a member. Without `force?`, refuses if the remaining members that answer are no majority, or else with `doubt`, a sentence or nil. The graver

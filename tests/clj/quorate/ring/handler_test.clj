@@ -344,6 +344,14 @@
                     (fails :raft/membership)))
     (is (= 204 (out)) "it ended while the request was on its way")))
 
+(deftest a-removal-that-ends-as-the-time-runs-out-is-a-success-only-if-it-is-committed
+  (doseq [[draining status] {[] 204, ["c"] 202, nil 503}
+          :let [{{:keys [state fault]} :store :as server} (server)]]
+    (reset! fault (fn [_ _]
+                    (swap! state assoc :draining draining, :members [{:name "a", :voter true} {:name "b", :voter true}])
+                    (CompletableFuture/failedFuture (ex-info "Late." {:error :raft/command-timeout}))))
+    (is (= status (:status (ask server :delete "/_members/c?force=true"))))))
+
 (deftest an-old-member-replaces-nobody-and-the-graver-reason-is-told-first
   (let [seen    (atom #{"a" "b" "c"})
         five    ["a" "b" "c" "d" "e"]
