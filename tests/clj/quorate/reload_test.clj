@@ -46,13 +46,19 @@
     (prn {:before before, :reloaded reloaded, :removed removed, :closed closed, :again again, :threads (vec threads), :stuck stuck})
     (shutdown-agents)])
 
+(defn- class-path
+  "That of this JVM. With compiled namespaces it is that of `lein repl`, whose user.clj has them reloaded from their sources."
+  []
+  (cond-> (System/getProperty "java.class.path")
+    (io/resource "quorate/kv__init.class") (str java.io.File/pathSeparator "clj/dev")))
+
 (defn- run-program
   "What `program` prints, in a JVM as this one."
   [directory]
   (let [file    (io/file directory "program.clj")
         out     (io/file directory "out")
         _       (spit file (apply str (map prn-str (cons (list 'def 'directory (str directory)) program))))
-        process (-> (ProcessBuilder. (clusters/java-command "-cp" (System/getProperty "java.class.path") "clojure.main" (str file)))
+        process (-> (ProcessBuilder. (clusters/java-command "-cp" (class-path) "clojure.main" (str file)))
                     (.redirectErrorStream true)
                     (.redirectOutput out)
                     (.start))]
