@@ -6,6 +6,7 @@
             [quorate.impl.node.kv-changes :as changes]
             [quorate.impl.node.kv-watches :as kv-watches]
             [quorate.impl.node.partitions :as partitions]
+            [quorate.impl.node.polling :as polling]
             [quorate.impl.threads.runner :as runner]
             [quorate.impl.threads.task-queues :as task-queues]
             [quorate.kv :as kv]
@@ -16,7 +17,8 @@
             [quorate.ring.store :as store])
   (:import (java.nio.charset StandardCharsets)
            (java.util.concurrent CompletableFuture)
-           (java.util.function BiConsumer)))
+           (java.util.function BiConsumer Consumer Supplier)
+           (quorate.http Gathering)))
 
 (set! *warn-on-reflection* true)
 
@@ -88,7 +90,7 @@
     (kv-watches/watch! (:quorate.raft/runtime kv) kv-op/raw prefix true 0 (fn [_] (look)))
     (look)))
 
-(defrecord KvStore [kv timeout-ms tokens known]
+(defrecord KvStore [kv timeout-ms tokens known ^Gathering gathering]
   store/Store
   (fetch [_ k consistency]
     (then (kv/raw-get kv k {:consistency consistency, :timeout-ms timeout-ms}) found))
@@ -125,7 +127,9 @@
 
   store/Plain
   (put-plainly [_ k v]
-    (runtime/command-at-once! (:quorate.raft/runtime kv) :put (kv-op/plain-put kv-op/raw k v) timeout-ms kv-op/revision))
+    (let [command (kv-op/plain-put kv-op/raw k v)]
+      (.write gathering (reify Supplier
+                          (get [_] (runtime/command-at-once! (:quorate.raft/runtime kv) :put command timeout-ms kv-op/revision))))))
 
   store/Partitioned
   (divided? [_]
@@ -150,7 +154,8 @@
         tokens (atom :unknown)
         known  (CompletableFuture.)]
     (follow-tokens! kv tokens known (access/administrator admin-token))
-    (->KvStore kv command-timeout-ms tokens known)))
+    (->KvStore kv command-timeout-ms tokens known
+               (Gathering. (reify Consumer (accept [_ writes] (polling/together! (:quorate.raft/runtime kv) writes)))))))
 
 (defn tokens
   "The tokens for clients, see `quorate.ring.access/grants`; `:unknown` at first."

@@ -80,19 +80,27 @@
     (session/control handle wire/op-gather body)
     (catch clojure.lang.ExceptionInfo e
       ;; This is only an optimisation, and fails when the node is closed.
-      (log/debug e "Submissions of callbacks are sent one by one."))))
+      (log/debug e "Submissions are sent one by one."))))
+
+(defn together!
+  "Runs `submissions`, and sends what they submit to `node` in one batch."
+  [node ^Runnable submissions]
+  (gather! node wire/gather-begins)
+  (try
+    (.run submissions)
+    (finally
+      (gather! node wire/gather-ends))))
 
 (defn- answer-all!
   "Answers the waiters in `batch`, alternating waiters and outcomes, whose `items` this thread can claim."
   [{:keys [pending] :as node} ^objects batch items]
-  (let [many? (> (alength batch) 2)]
-    (when many?
-      (gather! node wire/gather-begins))
-    (runner/each-item [i items]
-      (let [at (* 2 i)]
-        (answer-one! pending (aget batch at) (aget batch (inc at)))))
-    (when many?
-      (gather! node wire/gather-ends))))
+  (let [all! (fn []
+               (runner/each-item [i items]
+                 (let [at (* 2 i)]
+                   (answer-one! pending (aget batch at) (aget batch (inc at))))))]
+    (if (> (alength batch) 2)
+      (together! node all!)
+      (all!))))
 
 (defn- settle!
   "Answers `outcomes`, alternating waiters and outcomes, in order, on the callbacks thread; on this thread if that has ended."
