@@ -12,7 +12,7 @@ import java.util.function.Supplier;
  * Holds writes back while more are unanswered, so that they reach the engine in fewer, larger batches.
  *
  * <p>The engine begins a batch as soon as the last one is committed. It cannot know that the server is still sending the answers of that one, whose
- * clients write again right after. Where processors are short, 64 clients get about 6 % more writes a second this way.
+ * clients write again right after. On two cores this way gives 9 % more writes a second to 16 clients, and 3 to 6 % more to 64.
  */
 public final class Gathering {
     /** While fewer writes are unanswered, none is held. */
