@@ -7,10 +7,10 @@
 (set! *warn-on-reflection* true)
 
 (def ^:private timeout-ms 300)
-(def ^:private long-ms "A collection is long if an election would have begun meanwhile: after 1.8 timeouts at the latest." (* 3 timeout-ms))
+(def ^:private long-ms "A collection is long if an election would have begun meanwhile: after 1.8 timeouts at the latest." (* 2 timeout-ms))
 (def ^:private wanted "Long collections." 4)
-(def ^:private objects-step 1000000)
-(def ^:private steps-max "Bounds the heap." 24)
+(def ^:private objects-step "The nth step adds n times as many, so that their links soon outgrow any cache." 1000000)
+(def ^:private steps-max "Bounds the heap." 6)
 
 (defn- live-objects
   "Many small objects, linked in random order, which make a collection slow."
@@ -35,7 +35,7 @@
           (Thread/sleep 50)
           (if (> took-ms (long long-ms))
             (recur (inc long-ones) live)
-            (recur long-ones (conj live (live-objects objects-step)))))))))
+            (recur long-ones (conj live (live-objects (* (inc (count live)) (long objects-step)))))))))))
 
 (deftest collections-longer-than-the-election-timeout-cost-no-election
   (clusters/with-nodes ["a" "b" "c"]
