@@ -89,7 +89,8 @@ cargo_sum() {
 
 rust() {
     # More than there are processors: most tests wait for elections, timeouts or the disk.
-    RUST_TEST_THREADS=4 run "Rust" "${rust_tests[@]}"
+    # With huge pages from malloc, the simulation takes a tenth less.
+    GLIBC_TUNABLES=glibc.malloc.hugetlb=1 RUST_TEST_THREADS=4 run "Rust" "${rust_tests[@]}"
     count "$(cargo_sum passed)" "$(cargo_sum failed)"
     keep '/^error/ || /^test .* FAILED$/; /^---- .* stdout ----$/ { show = 40 } /^failures:$/ { show = 0 } show-- > 0'
 }

@@ -58,7 +58,7 @@
   (let [file    (io/file directory "program.clj")
         out     (io/file directory "out")
         _       (spit file (apply str (map prn-str (cons (list 'def 'directory (str directory)) program))))
-        process (-> (ProcessBuilder. (clusters/java-command "-cp" (class-path) "clojure.main" (str file)))
+        process (-> (ProcessBuilder. (clusters/java-command "-Dclojure.spec.skip-macros=true" "-cp" (class-path) "clojure.main" (str file)))
                     (.redirectErrorStream true)
                     (.redirectOutput out)
                     (.start))]

@@ -76,7 +76,7 @@
   ^Process [main args ^File out]
   (let [command (into [(str (System/getProperty "java.home") "/bin/java")
                        (str "-Dquorate.library=" (System/getProperty "quorate.library"))
-                       "-Xmx512m" "-XX:+UseSerialGC" "-XX:TieredStopAtLevel=1"
+                       "-Xmx512m" "-XX:+UseSerialGC" "-XX:TieredStopAtLevel=1" "-Dclojure.spec.skip-macros=true"
                        "-cp" (System/getProperty "java.class.path")
                        "clojure.main" "-m" (str main)]
                       args)]
