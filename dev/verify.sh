@@ -20,6 +20,10 @@ check() {
     fi
 }
 
+rust_lints() {
+    RUSTC_WORKSPACE_WRAPPER=$PWD/dev/rustc-for-lints.sh cargo build --locked --profile checks --workspace --all-targets --keep-going
+}
+
 engine_without_jni() {
     local tree
     tree=$(cargo tree --locked -p quorate-engine --edges normal,build --prefix none) || return 1
@@ -31,7 +35,8 @@ engine_without_jni() {
 
 clojure_warnings() {
     lein "do" native-library, javac >/dev/null || return 1
-    java -cp "$classpath:tests/cluster" clojure.main dev/warnings.clj clj/src clj/dev dev/deps tests
+    # Without clojure.spec, a quarter of the time: it checks the sources when they are compiled for the tests.
+    java -Dclojure.spec.skip-macros=true -cp "$classpath:tests/cluster" clojure.main dev/warnings.clj clj/src clj/dev dev/deps tests
 }
 
 java_warnings() {
@@ -80,11 +85,10 @@ else
     printf 'skipped cargo fmt (not installed)\n'
 fi
 if cargo clippy --version >/dev/null 2>&1; then
-    check "clippy"                     cargo clippy --locked --profile checks --workspace --all-targets -- -D warnings
+    check "clippy and rustdoc"         rust_lints
 else
-    printf 'skipped clippy (not installed)\n'
+    printf 'skipped clippy and rustdoc (clippy is not installed)\n'
 fi
-check "rustdoc"                        env RUSTDOCFLAGS="-D warnings -A rustdoc::private-intra-doc-links" cargo doc --locked --profile checks --workspace --no-deps --document-private-items
 check "the engine does not use jni"    engine_without_jni
 check "javac -Xlint:all"               java_warnings
 check "javadoc"                        javadoc_warnings
