@@ -91,7 +91,7 @@ public final class Connection implements IOEventHandler {
         remoteAddress = address(session.getRemoteAddress());
         localAddress = address(session.getLocalAddress());
         localPort = session.getLocalAddress() instanceof InetSocketAddress local ? local.getPort() : 0;
-        parser = new DefaultHttpRequestParser<>(Http1Config.custom().setMaxLineLength(all.limits().headerBytes()).build(), new Requests());
+        parser = new DefaultHttpRequestParser<>(Http1Config.custom().setMaxLineLength(all.limits().headerBytes()).build(), new Lines(), new Requests());
     }
 
     private static String address(SocketAddress address) {

@@ -8,9 +8,15 @@
            (java.nio.channels FileChannel)
            (java.nio.charset StandardCharsets)
            (java.nio.file OpenOption StandardOpenOption)
-           (java.util Random)
+           (java.time ZonedDateTime)
+           (java.time.format DateTimeFormatter)
+           (java.util Locale Random)
            (java.util.concurrent CompletableFuture)
-           (java.util.function BiConsumer)))
+           (java.util.function BiConsumer)
+           (org.apache.hc.core5.http ParseException)
+           (org.apache.hc.core5.http.message LazyLineParser LineParser)
+           (org.apache.hc.core5.util CharArrayBuffer)
+           (quorate.http Lines ReplyHead)))
 
 (set! *warn-on-reflection* true)
 
@@ -29,14 +35,22 @@
   (let [text (str (name request-method) " " uri (when query-string (str "?" query-string)) " " (String. body StandardCharsets/ISO_8859_1) ";")]
     {:status 200, :headers {"X-Stored" "a\r\nSet-Cookie: b"}, :body (.getBytes text StandardCharsets/ISO_8859_1)}))
 
+(defn- letters ^String [n]
+  (str/join (map #(char (+ 97 (mod % 23))) (range n))))
+
+(defn- sized [{:keys [query-string]}]
+  (let [[head body] (map parse-long (str/split query-string #","))]
+    {:status 200, :headers {"X" (str/join (repeat head "h"))}, :body (.getBytes (letters body))}))
+
 (defn- handler
   "Repeats the request; /later and odd numbers answer on another thread, /unread does without the body, /small tells the length of a
-  small one, /fail throws."
+  small one, /sized?HEAD,BODY has so many bytes in a header and in the body, /fail throws."
   [{:keys [uri read-body small-body] :as request} respond _]
   (case uri
     "/unread" (respond {:status 403, :headers {}, :body (.getBytes "no;")})
     "/small"  (respond {:status 200, :headers {}, :body (.getBytes (str "put " (some-> small-body count) ";"))})
     "/file"   (future (Thread/sleep 200) (respond {:status 200, :headers {"Content-Length" "10"}, :body (open-file!)}))
+    "/sized"  (respond (sized request))
     "/fail"   (throw (ex-info "defect" {}))
     (.whenComplete ^CompletableFuture (read-body (constantly true))
                    (reify BiConsumer
@@ -114,6 +128,7 @@
     400 ["GET /a HTTP/1.1" "Host: x" "Host: y"]
     400 ["GET /a HTTP/1.1" "Host: x" "X : y"]
     400 ["GET /a HTTP/1.1" "Host: x" "nonsense"]
+    400 ["PUT /a HTTP/1.1" " Content-Length: 5" "Host: x"]
     400 ["PUT /a HTTP/1.1" "Host: x" "Content-Length: 5" "Transfer-Encoding: chunked"]
     400 ["PUT /a HTTP/1.1" "Host: x" "Content-Length: 5" "Content-Length: 6"]
     400 ["PUT /a HTTP/1.1" "Host: x" "Content-Length: -5"]
@@ -124,6 +139,21 @@
 
 (deftest a-header-has-one-line
   (is (not (re-find #"(?m)^Set-Cookie" (talk "GET /a HTTP/1.1\r\nHost: x\r\n\r\n")))))
+
+(deftest the-date-is-english-on-every-machine
+  (let [usual (Locale/getDefault)]
+    (try
+      (Locale/setDefault Locale/JAPAN)
+      (Thread/sleep 1100)
+      (let [[_ date] (re-find #"\r\nDate: (\w{3}, \d\d \w{3} \d{4} \d\d:\d\d:\d\d GMT)\r\n" (talk "GET /a HTTP/1.1\r\nHost: x\r\n\r\n"))]
+        (is (< -1 (- (quot (System/currentTimeMillis) 1000) (.toEpochSecond (ZonedDateTime/parse date DateTimeFormatter/RFC_1123_DATE_TIME))) 60)))
+      (finally (Locale/setDefault usual))))
+  (is (= "Sun, 06 Nov 1994 08:49:37 GMT" (ReplyHead/date 784111777)) "the example of RFC 9110"))
+
+(deftest answers-of-all-sizes-come-whole
+  (doseq [head [0 1 100 200 70000], body [0 1 150 65000 65536 200000]
+          :let [[_ header content] (re-find #"(?s)\r\nX: (h*)\r\n.*?\r\n\r\n(.*)" (talk-with-pauses 0 [(str "GET /sized?" head "," body " HTTP/1.1\r\nHost: x\r\n\r\n")]))]]
+    (is (true? (and (= head (count header)) (= (letters body) content))) (str head " and " body))))
 
 (deftest clients-of-http-1-0-are-told-that-the-connection-stays
   (is (str/includes? (talk "GET /a HTTP/1.0\r\nConnection: keep-alive\r\n\r\n") "Connection: keep-alive\r\n"))
@@ -185,6 +215,19 @@
       (let [requests (vec (repeatedly (inc (.nextInt random 5)) #(any-request random)))
             pieces   (in-pieces random (str/join (map first requests)))]
         (is (= (map second requests) (bodies (talk-with-pauses 0 pieces))) (str "seed " seed ": " (pr-str pieces)))))))
+
+(defn- request-line [^LineParser parser ^String text]
+  (try (let [line (.parseRequestLine parser (doto (CharArrayBuffer. 16) (.append text)))]
+         [(.getMethod line) (.getUri line) (.getProtocolVersion line)])
+       (catch ParseException _ :refused)))
+
+(deftest first-lines-are-read-as-httpcore-reads-them
+  (let [seed (System/nanoTime), random (Random. seed)]
+    (dotimes [_ 20000]
+      (let [usual ["PUT" " " "/a" " " "HTTP/1.1" ""]
+            other ["" " " "\t" "\r" "\u0000" "\u00e4" "\"a b\"" "(c)" "HTTP/1.0" "HTTP/1.10" " HTTP/1.1" "x"]
+            text  (str/join (map #(case (.nextInt random 10) 0 (any-of random other), 1 (str % (any-of random other)), %) usual))]
+        (is (= (request-line LazyLineParser/INSTANCE text) (request-line (Lines.) text)) (str "seed " seed ": " (pr-str text)))))))
 
 (deftest nothing-that-is-sent-harms-the-server
   (let [seed (System/nanoTime), random (Random. seed)]
