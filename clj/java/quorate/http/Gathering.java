@@ -19,8 +19,8 @@ public final class Gathering {
     public static final int FEW = 8;
     /** The most writes that are held. */
     public static final int HELD_MAX = 64;
-    /** A write is held for twice this time at most, however long the others take. */
-    private static final long LOOK_MS = 2;
+    /** A write is held for twice this time at most, however long the others take. It should be longer than a batch takes. */
+    private static final long LOOK_MS = 5;
 
     private final Consumer<Runnable> together;
     private final Executor later;

@@ -7,8 +7,18 @@ public final class WireSink {
     /** The first size, and what is left after an array was appended: a few numbers usually follow. */
     private static final int SPARE_BYTES = 64;
 
-    private byte[] bytes = new byte[SPARE_BYTES];
+    private byte[] bytes;
     private int length;
+
+    /** An empty one. */
+    public WireSink() {
+        this(SPARE_BYTES);
+    }
+
+    /** An empty one with room for {@code expected} bytes. If just so many come, they are never copied. */
+    public WireSink(int expected) {
+        bytes = new byte[expected];
+    }
 
     /** Appends the lowest {@code size} bytes of {@code n}, little-endian. Returns this. */
     public WireSink number(long n, int size) {
@@ -33,9 +43,9 @@ public final class WireSink {
         return length;
     }
 
-    /** A copy of them. */
+    /** The bytes so far; appending more does not change them. */
     public byte[] toBytes() {
-        return Arrays.copyOf(bytes, length);
+        return length == bytes.length ? bytes : Arrays.copyOf(bytes, length);
     }
 
     private void makeRoom(int more) {

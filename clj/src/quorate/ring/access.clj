@@ -71,12 +71,12 @@
         reads?  (reads? request-method)]
     (cond (open-to-all k)                                     nil
           (contains? #{"metrics" "_cluster" "_explain" "_trends"} k) :any
+          (not (str/starts-with? k "_"))                      [(if reads? :read :write) k]
           (= "_txn" k)                                        :later
           (= "_keys" k)                                       (if reads? [:read (listing)] :later)
           (= "_changes" k)                                    [:read (listing)]
           (re-find #"^_(?:queues|logs)/" k)                   [(if reads? :read :write) (place)]
-          (str/starts-with? k "_")                            :admin
-          :else                                               [(if reads? :read :write) k])))
+          :else                                               :admin)))
 
 (defn- bearer [headers]
   (second (re-matches #"(?i)bearer +(\S+) *" (get headers "authorization" ""))))

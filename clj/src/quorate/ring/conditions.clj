@@ -9,7 +9,8 @@
 (defn etag
   "The ETag of a revision. It is strong, because a key's bytes never change without its revision."
   [revision]
-  (str \" revision \"))
+  ;; Several times as fast as `str` of three.
+  (-> (StringBuilder.) (.append \") (.append (str revision)) (.append \") .toString))
 
 ;; --- headers
 

@@ -255,8 +255,10 @@
 (defn plain-put
   "The [[command]] `{:then [[:put k v]]}`, made faster."
   ^bytes [coder k v]
-  (let [out (-> (wire/sink) (wire/u8! 1) (wire/u16! 0) (wire/u16! 1))]
-    (put! coder out k v nil nil)
+  (let [^bytes k (key-bytes coder k)
+        ^bytes v (value-bytes coder v)
+        ;; Version, no guards, one write: a put. 16 is the size of all numbers.
+        out      (-> (wire/sink (+ 16 (alength k) (alength v))) (wire/u8! 1) (wire/u16! 0) (wire/u16! 1) (wire/u8! 1) (wire/blob! k) (wire/blob! v))]
     (check-size out)
     (wire/built (wire/u16! out 0))))
 

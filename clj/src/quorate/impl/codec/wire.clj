@@ -90,9 +90,9 @@
 ;; ---------------------------------------------------------------------------------------------------- building
 
 (defn sink
-  "An empty buffer for building a request. The functions that append to it return it."
-  ^WireSink []
-  (WireSink.))
+  "An empty buffer for building a request. The functions that append to it return it. One of exactly the `expected` bytes is built faster."
+  (^WireSink [] (WireSink.))
+  (^WireSink [^long expected] (WireSink. (int expected))))
 
 (defn u8! [^WireSink out ^long n] (.number out n 1))
 (defn u16! [^WireSink out ^long n] (.number out n 2))
