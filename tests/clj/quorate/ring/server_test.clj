@@ -10,7 +10,7 @@
            (java.nio.file OpenOption StandardOpenOption)
            (java.time ZonedDateTime)
            (java.time.format DateTimeFormatter)
-           (java.util Locale Random)
+           (java.util Random)
            (java.util.concurrent CompletableFuture)
            (java.util.function BiConsumer)
            (org.apache.hc.core5.http ParseException)
@@ -140,14 +140,14 @@
 (deftest a-header-has-one-line
   (is (not (re-find #"(?m)^Set-Cookie" (talk "GET /a HTTP/1.1\r\nHost: x\r\n\r\n")))))
 
-(deftest the-date-is-english-on-every-machine
-  (let [usual (Locale/getDefault)]
-    (try
-      (Locale/setDefault Locale/JAPAN)
-      (Thread/sleep 1100)
-      (let [[_ date] (re-find #"\r\nDate: (\w{3}, \d\d \w{3} \d{4} \d\d:\d\d:\d\d GMT)\r\n" (talk "GET /a HTTP/1.1\r\nHost: x\r\n\r\n"))]
-        (is (< -1 (- (quot (System/currentTimeMillis) 1000) (.toEpochSecond (ZonedDateTime/parse date DateTimeFormatter/RFC_1123_DATE_TIME))) 60)))
-      (finally (Locale/setDefault usual))))
+(defn- seconds-of-date []
+  (let [[_ date] (re-find #"\r\nDate: (.*)\r\n" (talk "GET /a HTTP/1.1\r\nHost: x\r\n\r\n"))]
+    (.toEpochSecond (ZonedDateTime/parse date DateTimeFormatter/RFC_1123_DATE_TIME))))
+
+(deftest answers-tell-the-present-time
+  (dotimes [_ 2]
+    (Thread/sleep 1000)
+    (is (<= (quot (System/currentTimeMillis) 1000) (seconds-of-date) (quot (System/currentTimeMillis) 1000))))
   (is (= "Sun, 06 Nov 1994 08:49:37 GMT" (ReplyHead/date 784111777)) "the example of RFC 9110"))
 
 (deftest answers-of-all-sizes-come-whole

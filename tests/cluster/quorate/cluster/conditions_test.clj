@@ -29,6 +29,12 @@
     (testing language
       (f server))))
 
+(deftest the-date-is-english
+  (on-each
+   (fn [server]
+     (is (re-find #"\r\nDate: (Mon|Tue|Wed|Thu|Fri|Sat|Sun), \d\d [A-Z][a-z]{2} \d{4} \d\d:\d\d:\d\d GMT\r\n"
+                  (http/raw server (.getBytes "GET /_alive HTTP/1.0\r\n\r\n")))))))
+
 (deftest preconditions-hold-or-answer-412
   (on-each
    (fn [server]
