@@ -35,7 +35,7 @@ engine_without_jni() {
 
 clojure_warnings() {
     lein "do" native-library, javac >/dev/null || return 1
-    # Without clojure.spec, a quarter of the time: it checks the sources when they are compiled for the tests.
+    # A quarter faster without clojure.spec, which checks the sources when they are compiled for the tests.
     java -Dclojure.spec.skip-macros=true -cp "$classpath:tests/cluster" clojure.main dev/warnings.clj clj/src clj/dev dev/deps tests
 }
 

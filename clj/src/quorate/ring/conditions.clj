@@ -9,7 +9,7 @@
 (defn etag
   "The ETag of a revision. It is strong, because a key's bytes never change without its revision."
   [revision]
-  ;; Several times as fast as `str` of three.
+  ;; `str` of three would allocate a sequence and a string for each, at every write.
   (-> (StringBuilder.) (.append \") (.append (str revision)) (.append \") .toString))
 
 ;; --- headers
