@@ -38,7 +38,7 @@
       :note x         any value, for others to see: [[leader]]
       :on-lost f      called once with the grant if the lock is lost before it is released
 
-  Fails with ex-info `:locks/timeout`; then nobody is left in line."
+  Fails with ex-info `:locks/timeout`; then nobody is left in line. Cancelling the future leaves the line, too, and so does an interrupt of a thread that waits for it."
   ([store name] (acquire! store name nil))
   ([store name opts]
    (let [rt   (runtime store)

@@ -88,7 +88,8 @@
 
 (defn take!
   "Takes the first job that is ready. Returns a CompletableFuture of the job: `@job` is its value, `(:id job)` its id, `(:attempt job)` 1 for the first. It is this
-  process's until [[done!]], [[retry!]] or [[dead!]]; closed before, it goes back to its old place, and so it does when the process ends.
+  process's until [[done!]], [[retry!]] or [[dead!]]; closed before, it goes back to its old place, and so it does when the process ends. Cancelling the future
+  ends the wait, and so does an interrupt of a thread that waits for it.
 
   `opts`: `:timeout-ms n`: the result is nil if there is no job within that time; otherwise it waits for ever. A job that is ready is found however short the
   time is; if the cluster cannot be asked, it fails with `:raft/command-timeout` after the queue's own timeout. `:within-ms n`: goes back if it has not ended after this time."

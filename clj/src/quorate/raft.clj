@@ -170,7 +170,7 @@
 (defn close
   "Closes `node`, and its groups before it: pending requests fail with `:raft/shutdown`, the threads end, the directory is unlocked, the channels are closed, and
   `:close-fn` is called. Returns the result of `:close-fn`, or `:closed`; a second call does nothing and returns the same. `with-open`
-  closes a node, too.
+  closes a node, too. An interrupt does not end it, and is kept for the caller.
 
   First, if entries were applied since the last snapshot, the state of a `:reducer` is written to a new one. A node that is started
   again with a new reducer then applies only new entries with it. When the snapshot fails, or takes longer than `:snapshot-timeout-ms`

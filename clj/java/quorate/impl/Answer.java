@@ -16,6 +16,25 @@ import java.util.concurrent.TimeoutException;
  * derived by {@code thenApply} and similar methods. A callback may wait for it; the callbacks after it continue meanwhile.
  */
 public final class Answer extends CompletableFuture<Object> implements IDeref, IBlockingDeref, IPending {
+    private final boolean claim;
+
+    /** An answer that is not complete yet. */
+    public Answer() {
+        this(false);
+    }
+
+    private Answer(boolean claim) {
+        this.claim = claim;
+    }
+
+    /**
+     * An answer that brings something which its receiver must give back, such as a lock. An interrupt of a thread that waits for it cancels it, since
+     * nobody would give that back. If the value came first, the thread gets it, and stays interrupted.
+     */
+    public static Answer claim() {
+        return new Answer(true);
+    }
+
     /** {@inheritDoc} */
     @Override
     @SuppressWarnings("unchecked")
@@ -55,13 +74,30 @@ public final class Answer extends CompletableFuture<Object> implements IDeref, I
     @Override
     public Object get() throws InterruptedException, ExecutionException {
         letOthersGoOn();
-        return super.get();
+        try {
+            return super.get();
+        } catch (InterruptedException e) {
+            return despite(e);
+        }
     }
 
     @Override
     public Object get(long timeout, TimeUnit unit) throws InterruptedException, ExecutionException, TimeoutException {
         letOthersGoOn();
-        return super.get(timeout, unit);
+        try {
+            return super.get(timeout, unit);
+        } catch (InterruptedException e) {
+            return despite(e);
+        }
+    }
+
+    private Object despite(InterruptedException interrupt) throws InterruptedException, ExecutionException {
+        if (!claim || cancel(true)) {
+            throw interrupt;
+        }
+        // CompletableFuture.get looks at the interrupt only if it has to wait.
+        Thread.currentThread().interrupt();
+        return super.get();
     }
 
     @Override

@@ -18,6 +18,7 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ConcurrentMap;
 import java.util.concurrent.ExecutionException;
 import java.util.function.Function;
+import quorate.impl.Answer;
 import quorate.impl.Preloader;
 import quorate.impl.Program;
 
@@ -158,11 +159,11 @@ final class Clj {
         });
     }
 
-    /** Like {@link #then}, for something that belongs to whoever gets it: it is given back if the caller has cancelled the future, or let it time out. */
+    /** Like {@link #then}, for something that belongs to whoever gets it: it is given back if the caller has cancelled the future, let it time out, or was interrupted in its {@code get}. */
     @SuppressWarnings("unchecked")
     static <T> CompletableFuture<T> handedOver(Callable<Object> answer, Function<Object, T> convert) {
         CompletableFuture<Object> source = (CompletableFuture<Object>) asked(answer);
-        CompletableFuture<T> result = source.newIncompleteFuture();
+        CompletableFuture<T> result = (CompletableFuture<T>) Answer.claim();
         source.whenComplete((value, failure) -> {
             if (failure != null) {
                 result.completeExceptionally(failure(failure));

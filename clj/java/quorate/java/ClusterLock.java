@@ -37,8 +37,7 @@ final class ClusterLock implements Lock {
     @Override
     public boolean tryLock(long time, TimeUnit unit) throws InterruptedException {
         try {
-            // Lock promises a free lock also to those who do not wait.
-            return time <= 0 ? inner.tryLock() : inner.tryLock(Args.millis(Duration.ofNanos(unit.toNanos(time))), TimeUnit.MILLISECONDS);
+            return inner.tryLock(time <= 0 ? 0 : Args.millis(Duration.ofNanos(unit.toNanos(time))), TimeUnit.MILLISECONDS);
         } catch (ExceptionInfo failure) {
             throw QuorateException.of(failure);
         }

@@ -69,7 +69,7 @@ public final class JobQueue<T> {
     }
 
     /**
-     * Takes the first job that is ready, and waits for one if need be. Cancelling the future ends the wait.
+     * Takes the first job that is ready, and waits for one if need be. Cancelling the future ends the wait, and so does an interrupt in its {@code get}.
      *
      * @return the job; close it
      */

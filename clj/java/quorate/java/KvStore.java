@@ -383,7 +383,7 @@ public final class KvStore implements AutoCloseable {
     }
 
     /**
-     * Gets in line for a lock, first come, first served. Cancelling the future leaves the line.
+     * Gets in line for a lock, first come, first served. Cancelling the future leaves the line, and so does an interrupt in its {@code get}.
      *
      * @param name the same for all who want this lock
      * @param options how long to wait, how many may hold it

@@ -53,6 +53,10 @@ class LocksTest {
         given.cancel(true);
         CompletableFuture<Grant> late = cluster.node("b").acquire("line", LockOption.timeout(PATIENCE)).orTimeout(1, TimeUnit.MILLISECONDS);
         assertThrows(ExecutionException.class, late::get);
+        CompletableFuture<Grant> interrupted = cluster.node("b").acquire("line", LockOption.timeout(PATIENCE));
+        Thread.currentThread().interrupt();
+        assertThrows(InterruptedException.class, interrupted::get);
+        assertTrue(interrupted.isCancelled());
         first.close();
         cluster.node("c").acquire("line", LockOption.timeout(PATIENCE)).get().close();
     }

@@ -172,10 +172,14 @@ class SharedDataTest {
     }
 
     @Test
-    void anInterruptEndsTheWait(TestCluster<KvStore> cluster) {
-        SharedSet set = cluster.node("a").set("interrupted");
-        Thread.currentThread().interrupt();
-        assertEquals(Reason.INTERRUPTED, assertThrows(QuorateException.class, () -> set.add("x")).reason());
-        assertTrue(Thread.interrupted());
+    void anInterruptEndsTheWait() {
+        try (TestCluster<KvStore> cluster = TestCluster.start(2)) {
+            SharedSet set = cluster.node("a").set("interrupted");
+            // Otherwise the answer may be there before the wait begins.
+            cluster.partition("a");
+            Thread.currentThread().interrupt();
+            assertEquals(Reason.INTERRUPTED, assertThrows(QuorateException.class, () -> set.add("x")).reason());
+        }
+        assertTrue(Thread.interrupted(), "The interrupt is kept, also by closing.");
     }
 }

@@ -193,13 +193,16 @@
         (kv-watches/unwatch! (.-rt p) watch)
         (throw t)))))
 
+(defn- not-loaded []
+  (errors/error :raft/unavailable "The data could not be loaded in time; nothing was done. Try again."))
+
 (defn- await! [^CompletableFuture ready timeout-ms]
   (try
     (.get ready (long timeout-ms) TimeUnit/MILLISECONDS)
     (catch ExecutionException e
       (throw (ex-cause e)))
     (catch TimeoutException _
-      (throw (errors/error :raft/unavailable "The data could not be loaded in time; nothing was done. Try again.")))))
+      (throw (not-loaded)))))
 
 (defn open!
   "The source for the structure `[kind k form]`, see [[view/view]], with the state that the cluster had when this was called, or a newer one.
@@ -215,7 +218,8 @@
         (follow! p source timeout-ms)
         (catch Throwable t
           (picture/forget! p what)
-          (.completeExceptionally (picture/ready source) t)
+          ;; Other threads may wait for the same source, and were not interrupted.
+          (.completeExceptionally (picture/ready source) (if (instance? InterruptedException t) (not-loaded) t))
           (throw t)))
       (await! ready timeout-ms))
     source))

@@ -223,7 +223,7 @@
   ^Answer [store lock-name wait-ms {:keys [permits note on-lost now?] :or {permits 1}}]
   (let [rt      (runtime store)
         turn    (CompletableFuture.)
-        out     (node/answer rt)
+        out     (Answer/claim)
         line    (line/use! store lock-name)
         attempt {:store store, :lock-name lock-name, :line line, :permits permits, :now? now?, :on-lost on-lost, :turn turn,
                  :value {:server (:this-server rt), :note note}, :place (atom nil), :granted (atom nil)}]

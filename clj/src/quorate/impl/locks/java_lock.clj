@@ -1,10 +1,10 @@
 (ns quorate.impl.locks.java-lock
   "A lock of the cluster as a java.util.concurrent.locks.Lock."
   (:require [quorate.impl.locks.grant :as grant]
-            [quorate.impl.node :as node])
+            [quorate.impl.node :as node]
+            [quorate.impl.threads.interrupts :as interrupts])
   (:import (java.util.concurrent TimeUnit)
-           (java.util.concurrent.locks Lock)
-           (quorate.impl Answer)))
+           (java.util.concurrent.locks Lock)))
 
 (set! *warn-on-reflection* true)
 
@@ -13,15 +13,11 @@
 (defn- acquire
   "The grant, or nil if the lock is not free within `wait-ms`; with `now?`, if it is not free now."
   [store lock-name wait-ms now?]
-  (let [^Answer answer (grant/acquire! store lock-name (max 1 (long wait-ms)) {:now? now?})]
-    (try
-      @answer
-      (catch clojure.lang.ExceptionInfo e
-        (when-not (= :locks/timeout (:error (ex-data e)))
-          (throw e)))
-      (finally
-        ;; After an interrupt: gives back what may still come.
-        (.cancel answer true)))))
+  (try
+    @(grant/acquire! store lock-name (max 1 (long wait-ms)) {:now? now?})
+    (catch clojure.lang.ExceptionInfo e
+      (when-not (= :locks/timeout (:error (ex-data e)))
+        (throw e)))))
 
 (defn- acquire-now
   "The grant if the lock is free."
@@ -39,16 +35,11 @@
               (acquire store lock-name left-ms false)))))
     (acquire store lock-name wait-ms false)))
 
-(defn- uninterrupted
-  "The value of `(f)`, which is called again after an interrupt; that is kept for the caller."
-  [f]
-  (loop [interrupted? false]
-    (let [value (try (f) (catch InterruptedException _ ::interrupted))]
-      (if (= ::interrupted value)
-        (recur true)
-        (do (when interrupted?
-              (.interrupt (Thread/currentThread)))
-            value)))))
+(defn- check-interrupt!
+  "Lock demands this on entry, also where there is nothing to wait for."
+  []
+  (when (Thread/interrupted)
+    (throw (InterruptedException.))))
 
 (defn java-lock
   "See [[quorate.locks/lock]]."
@@ -66,14 +57,16 @@
                     false)))]
     (reify Lock
       (lock [_]
-        (uninterrupted (fn [] (enter (fn [] (acquire store lock-name for-ever-ms false)))))
+        (interrupts/uninterrupted (fn [] (enter (fn [] (acquire store lock-name for-ever-ms false)))))
         nil)
       (lockInterruptibly [_]
+        (check-interrupt!)
         (enter (fn [] (acquire store lock-name for-ever-ms false)))
         nil)
       (tryLock [_]
-        (enter (fn [] (acquire-now store lock-name))))
+        (interrupts/uninterrupted (fn [] (enter (fn [] (acquire-now store lock-name))))))
       (tryLock [_ time unit]
+        (check-interrupt!)
         (enter (fn [] (acquire-within store lock-name (max 0 (.toMillis ^TimeUnit unit time))))))
       (unlock [_]
         (let [[grant n] (or (.get held (me))

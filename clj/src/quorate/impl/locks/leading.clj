@@ -4,11 +4,11 @@
   (:require [quorate.impl.codec.types :refer [deftype]]
             [quorate.impl.locks.grant :as grant]
             [quorate.impl.locks.line :as line]
+            [quorate.impl.threads.interrupts :as interrupts]
             [quorate.impl.threads.report :as report]
             [quorate.impl.threads.runner :as runner])
   (:import (clojure.lang IDeref IRef)
-           (java.io Closeable)
-           (quorate.impl Answer)))
+           (java.io Closeable)))
 
 (set! *warn-on-reflection* true)
 
@@ -25,7 +25,7 @@
       (reset! term :over)
       (.interrupt thread))
     (when-not (identical? thread (Thread/currentThread))
-      (.join thread))))
+      (interrupts/join! thread))))
 
 (defn- interrupt-if! [^Thread thread term grant]
   (locking term
@@ -52,9 +52,7 @@
 (defn- lead-once!
   "Stays in line until this process has the role, and calls `f` then."
   [store lock-name term f opts]
-  (let [^Answer answer (grant/acquire! store lock-name wait-ms opts)
-        ;; After an interrupt, cancelling leaves the line.
-        grant          (try @answer (finally (.cancel answer true)))]
+  (let [grant @(grant/acquire! store lock-name wait-ms opts)]
     (try
       (when (begin-term! term grant)
         (report/reported [(:quorate.raft/runtime store) :lead]

@@ -9,6 +9,7 @@
             [quorate.impl.machine :as machine]
             [quorate.impl.fluree.monitor :as monitor]
             [quorate.impl.node :as node]
+            [quorate.impl.threads.interrupts :as interrupts]
             [quorate.impl.threads.pending :as pending]
             [quorate.impl.fluree.registered :as registered]
             [quorate.impl.threads.report :as report]
@@ -24,7 +25,7 @@
 (defn- join-threads! [rt]
   (doseq [^Thread thread @(:threads rt)
           :when (not (identical? thread (Thread/currentThread)))]
-    (.join thread join-ms)
+    (interrupts/join! thread join-ms)
     (when (.isAlive thread)
       (log/warn "The thread" (.getName thread) "is still busy; the node closes without waiting for it."))))
 
@@ -47,7 +48,7 @@
 
 (defn- closed-by-user [rt]
   (if-let [f (:close-fn (:config rt))]
-    (report/reported [rt :close-fn] (f))
+    (interrupts/uninterrupted (fn [] (report/reported [rt :close-fn] (f))))
     :closed))
 
 (defn- remember-last!
@@ -84,7 +85,7 @@
         end        (+ (now-ms) timeout-ms (long join-ms))
         answer     (node/snapshot! rt timeout-ms)]
     (loop [at (.get applied), since (now-ms)]
-      (let [found (deref answer look-ms ::not-yet)
+      (let [found (interrupts/uninterrupted (fn [] (deref answer look-ms ::not-yet)))
             now   (now-ms)
             moves (or (not= at (.get applied)) (not= begun (.get snapshots-begun)))]
         (cond
@@ -132,8 +133,8 @@
 
 (defn close!
   "Closes the groups of the node. Writes a reducer's state, closes the engine, fails pending requests, ends the threads, calls `:close-fn`. Returns the result of
-  `:close-fn`, or `:closed`; a second call returns the same. Takes seconds at most, plus the time for a snapshot. With `abruptly?`, for tests,
-  it neither writes the state nor calls `:close-fn`, as when the process dies."
+  `:close-fn`, or `:closed`; a second call returns the same. Takes seconds at most, plus the time for a snapshot; an interrupt does not end it.
+  With `abruptly?`, for tests, it neither writes the state nor calls `:close-fn`, as when the process dies."
   ([rt] (close! rt false))
   ([{:keys [ended] :as rt} abruptly?]
    (if (.compareAndSet ^AtomicBoolean (:closing rt) false true)
@@ -159,4 +160,4 @@
          result))
      (if (mine? rt)
        (if (realized? ended) @ended :closed)
-       (deref ended (+ (snapshot-timeout-ms rt) (* 7 (long join-ms))) :closed)))))
+       (interrupts/uninterrupted (fn [] (deref ended (+ (snapshot-timeout-ms rt) (* 7 (long join-ms))) :closed)))))))

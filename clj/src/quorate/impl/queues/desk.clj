@@ -207,7 +207,7 @@
   (let [rt (runtime desk)]
     (when (node/closed? rt)
       (throw (closed)))
-    (let [taker (line-up! desk (node/answer rt) within-ms)]
+    (let [taker (line-up! desk (Answer/claim) within-ms)]
       (when timeout-ms
         (unless-answered! taker timeout-ms #(time-is-over! taker (- (long (:timeout-ms (.-queue desk))) (long timeout-ms)))))
       (ask! desk)

@@ -26,7 +26,7 @@
            (java.util Iterator NoSuchElementException)
            (java.util.concurrent Semaphore TimeUnit)
            (java.util.concurrent.atomic AtomicBoolean)
-           (java.util.function BiConsumer Function)
+           (java.util.function BiConsumer Consumer Function)
            (quorate.impl Answer)))
 
 (set! *warn-on-reflection* true)
@@ -175,9 +175,7 @@
 (defn- begin!
   "This process has its turn, with `grant`: goes on where the reader was."
   [log reader k ^Cursor cursor grant]
-  (let [place (or (stored-place log k)
-                  (do (grant/release! grant)
-                      (throw (lost log reader))))]
+  (let [place (or (stored-place log k) (throw (lost log reader)))]
     (locking cursor
       (vreset! (.-entry cursor) nil)
       (vreset! (.-noted cursor) nil)
@@ -186,6 +184,18 @@
       (vreset! (.-number cursor) (:count (:seen place)))
       (vreset! (.-ahead cursor) (entries/scan! (:rt log) (:prefix log) (after-place log place) page-entries false the-log/look-ms))
       (vreset! (.-grant cursor) grant))))
+
+(defn- use-turn!
+  "[[begin!]], unless that fails or the reader is `closed` meanwhile: then the turn is the next one's. Returns whether it has begun."
+  [log reader k ^Cursor cursor ^AtomicBoolean closed grant]
+  (try
+    (begin! log reader k cursor grant)
+    (catch Throwable t
+      (grant/release! grant)
+      (throw t)))
+  (or (not (.get closed))
+      (do (grant/release! grant)
+          false)))
 
 (defn- turn!
   "Waits until this process has its turn. False when `closed`."
@@ -198,10 +208,11 @@
         (loop []
           (if (or (.get closed) (node/closed? (:rt log)))
             (do (.cancel coming true)
+                ;; The turn may have come just now.
+                (.thenAccept coming (reify Consumer (accept [_ grant] (grant/release! grant))))
                 false)
             (if-let [grant (deref coming look-ms nil)]
-              (do (begin! log reader k cursor grant)
-                  true)
+              (use-turn! log reader k cursor closed grant)
               (recur))))))))
 
 ;; ------------------------------------------------------------------------------------------------------- reading
@@ -212,7 +223,10 @@
 (defn- turn-page!
   "Takes the page ahead, and begins to read the one after it. False if there is nothing more yet."
   [log ^Cursor cursor after]
-  (let [{:keys [entries more?]} @(or @(.-ahead cursor) (scan-after! log after))]
+  (let [ahead (or @(.-ahead cursor) (scan-after! log after))
+        ;; A read that fails is made anew at the next attempt.
+        _     (vreset! (.-ahead cursor) nil)
+        {:keys [entries more?]} @ahead]
     (vreset! (.-ahead cursor) (when more? (scan-after! log (:key (peek entries)))))
     (vreset! (.-page cursor) (seq entries))
     (boolean (seq entries))))

@@ -4,6 +4,7 @@
   (:require [quorate.impl.codec.types :refer [deftype]]
             [quorate.impl.queues.desk :as desk]
             [quorate.impl.queues.job :as job]
+            [quorate.impl.threads.interrupts :as interrupts]
             [quorate.impl.threads.report :as report]
             [quorate.impl.threads.runner :as runner])
   (:import (java.io Closeable)
@@ -48,6 +49,8 @@
 (defn- work!
   "What one thread does until `closed`."
   [{:keys [rt] :as queue} f within-ms ^AtomicBoolean closed asking]
+  ;; An interrupt that `f` has left is not meant for the next job. Closing sets `closed` before it interrupts.
+  (Thread/interrupted)
   (when-not (.get closed)
     (when (try
             (when-let [job (next-job! queue within-ms closed asking)]
@@ -72,11 +75,10 @@
     (let [others (remove #(identical? % (Thread/currentThread)) (map first threads))
           end    (+ (System/nanoTime) (* 1000000 (long patience-ms)))]
       (doseq [^Thread thread others]
-        (.join thread (max 1 (quot (- end (System/nanoTime)) 1000000)))
+        (interrupts/join! thread (max 1 (quot (- end (System/nanoTime)) 1000000)))
         (when (.isAlive thread)
           (.interrupt thread)))
-      (doseq [^Thread thread others]
-        (.join thread)))))
+      (run! interrupts/join! others))))
 
 (defn work-off!
   "See [[quorate.queues/work!]]."

@@ -7,6 +7,7 @@
   Each connection has two threads, which end with it."
   (:require [quorate.impl.log :as log]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.threads.interrupts :as interrupts]
             [quorate.impl.threads.runner :as runner])
   (:import (java.io Closeable DataInputStream IOException InputStream)
            (java.net InetAddress InetSocketAddress ServerSocket Socket)
@@ -208,5 +209,4 @@
   (change! net assoc :closed? true)
   (run! (fn [^Closeable listener] (.close listener)) (.values listeners))
   (close-links! net (constantly true))
-  (doseq [^Thread thread (vec threads)]
-    (.join thread join-ms)))
+  (run! #(interrupts/join! % join-ms) (vec threads)))

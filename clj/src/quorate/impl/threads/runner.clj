@@ -2,7 +2,8 @@
   "Daemon threads that run tasks in order. User code runs here, not on the polling threads.
 
   Exceptions of a task are logged. The queue for callbacks is limited by `quorate.impl.threads.pending`, all others by their capacity."
-  (:require [quorate.impl.log :as log])
+  (:require [quorate.impl.log :as log]
+            [quorate.impl.threads.interrupts :as interrupts])
   (:import (java.util.concurrent CompletableFuture TimeUnit)
            (quorate.impl Items Runner)))
 
@@ -89,4 +90,4 @@
   "Accepts no more tasks, and waits up to `wait-ms` until the queued ones have run. Returns true if the threads have ended; on one of them it
   returns false at once."
   [^Runner r ^long wait-ms]
-  (.stop r wait-ms))
+  (interrupts/uninterrupted (fn [] (.stop r wait-ms))))

@@ -3,6 +3,7 @@
   idle lane uses no thread."
   (:refer-clojure :exclude [deftype])
   (:require [quorate.impl.log :as log]
+            [quorate.impl.threads.interrupts :as interrupts]
             [quorate.impl.threads.runner :as runner]
             [quorate.impl.codec.types :refer [deftype]])
   (:import (java.util.concurrent Executors ExecutorService LinkedBlockingQueue RejectedExecutionException ThreadFactory TimeUnit)
@@ -38,7 +39,7 @@
   (let [^ExecutorService executor (.-executor pool)]
     (.shutdown executor)
     (when-not (mine? pool)
-      (.awaitTermination executor wait-ms TimeUnit/MILLISECONDS))))
+      (interrupts/uninterrupted (fn [] (.awaitTermination executor wait-ms TimeUnit/MILLISECONDS))))))
 
 (deftype Lane [^Pool pool ^LinkedBlockingQueue tasks ^AtomicBoolean running])
 
