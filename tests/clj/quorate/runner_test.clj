@@ -4,7 +4,7 @@
             [clojure.tools.logging :as log]
             [quorate.clusters :refer [eventually]]
             [quorate.impl.threads.runner :as runner])
-  (:import (java.util.concurrent CountDownLatch TimeUnit)
+  (:import (java.util.concurrent CountDownLatch ForkJoinPool TimeUnit)
            (java.util.concurrent.atomic AtomicLong)
            (quorate.impl Runner)))
 
@@ -89,3 +89,22 @@
       (runner/offer! r #(deliver ran true))
       (is (true? (deref ran 5000 :never)))
       (is (true? (runner/stop! r 5000))))))
+
+(deftest timers-do-not-wait-for-the-application-s-common-pool
+  (let [n (ForkJoinPool/getCommonPoolParallelism), busy (CountDownLatch. n), over (promise), ran (promise)]
+    (try
+      (dotimes [_ n]
+        (.execute (ForkJoinPool/commonPool) ^Runnable (fn [] (.countDown busy) @over)))
+      (is (.await busy 20 TimeUnit/SECONDS))
+      ;; Nor for each other.
+      (runner/later! 0 #(deref over))
+      (runner/later! 10 #(deliver ran true))
+      (is (true? (deref ran 10000 :never)))
+      (finally
+        (deliver over true)))))
+
+(deftest what-a-timer-throws-is-logged
+  (let [logged (promise)]
+    (with-redefs [log/log* (fn [_ level failure _] (deliver logged [level (ex-message failure)]))]
+      (runner/later! 0 #(throw (IllegalStateException. "on purpose")))
+      (is (= [:error "on purpose"] (deref logged 10000 :never))))))

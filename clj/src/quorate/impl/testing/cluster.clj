@@ -6,6 +6,7 @@
             [quorate.impl.config :as config]
             [quorate.impl.node.closing :as closing]
             [quorate.impl.testing.network :as network]
+            [quorate.impl.threads.runner :as runner]
             [quorate.kv :as kv]
             [quorate.raft :as raft])
   (:import (java.io Closeable File Writer)
@@ -13,7 +14,7 @@
            (java.net InetAddress ServerSocket)
            (java.nio.file Files)
            (java.nio.file.attribute FileAttribute)
-           (java.util.concurrent ExecutionException)))
+           (java.util.concurrent Callable ExecutionException FutureTask)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -107,7 +108,9 @@
 (defn- start-all!
   "Starts all nodes at once: those that are there found the cluster, and one that comes later would have to join it."
   [{:keys [servers] :as cluster}]
-  (let [started (mapv #(future (start! cluster %)) servers)]
+  ;; Not `future`, whose threads keep a JVM from exiting for a minute.
+  (let [started (mapv (fn [server] (FutureTask. ^Callable (bound-fn [] (start! cluster server)))) servers)]
+    (run! #(.start (runner/daemon "quorate-test-start" %)) started)
     ;; Waits for all, also when one fails: whoever closes the cluster must find them.
     (run! #(try @% (catch Exception _)) started)
     (try

@@ -4,7 +4,7 @@
   Exceptions of a task are logged. The queue for callbacks is limited by `quorate.impl.threads.pending`, all others by their capacity."
   (:require [quorate.impl.log :as log]
             [quorate.impl.threads.interrupts :as interrupts])
-  (:import (java.util.concurrent CompletableFuture TimeUnit)
+  (:import (java.util.concurrent CompletableFuture ForkJoinPool ForkJoinPool$ForkJoinWorkerThreadFactory TimeUnit)
            (quorate.impl Items Runner)))
 
 (set! *warn-on-reflection* true)
@@ -24,11 +24,29 @@
   (doto (Thread. f thread-name)
     (.setDaemon true)))
 
+(def ^:private timers
+  "The threads of [[later!]], which come and go as needed. Not the JVM's common pool: an application may keep that busy for any time."
+  (delay (ForkJoinPool. Runner/HELD_UP_MAX
+                        (reify ForkJoinPool$ForkJoinWorkerThreadFactory
+                          (newThread [_ pool]
+                            (doto (.newThread ForkJoinPool/defaultForkJoinWorkerThreadFactory pool)
+                              (.setName "quorate-timer"))))
+                        nil true)))
+
+(defn- run-due! [f]
+  (try
+    (f)
+    (catch Throwable t
+      ;; Timers outlive their node.
+      (when-not (= :raft/shutdown (:error (ex-data t)))
+        (log/error t "A timer's task threw.")))))
+
 (defn later!
-  "Runs `f` after `ms` on a thread of the JVM's common pool. Returns a CompletableFuture; cancelling it before then leaves `f` out."
-  ^CompletableFuture [ms ^Runnable f]
+  "Calls `f` after `ms` on another thread, and logs what it throws. Returns a CompletableFuture of nil, which completes when the time has come; cancelling it
+  before then leaves `f` out."
+  ^CompletableFuture [ms f]
   (let [due (CompletableFuture.)]
-    (.thenRunAsync due f)
+    (.thenRunAsync due ^Runnable (fn [] (run-due! f)) ^ForkJoinPool @timers)
     (.completeOnTimeout due nil ms TimeUnit/MILLISECONDS)))
 
 (defn- started [thread-name capacity relays?]
