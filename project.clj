@@ -92,7 +92,7 @@
              :server [:compiled {:dependencies   ~programs
                                  :resource-paths ["target/jar-resources"]
                                  :auto-clean     false
-                                 :main           ^:skip-aot quorate.cli.Main
+                                 :main           ^:skip-aot quorate.cli.JarMain
                                  :uberjar-name   "quorate-server.jar"}]
              ;; For the task `published`. `native-resources` puts the native library there.
              :with-library [:compiled {:resource-paths ["target/jar-resources"]

@@ -19,6 +19,8 @@ public final class Main {
     public static void main(String[] arguments) {
         String command = arguments.length == 0 ? "" : arguments[0];
         Preloader.classes(CLASSES, command.equals("serve") ? null : FIRST_OF_SERVER);
+        // Threads of the JDK, and timers, have the JDK's loader as that of their context. Under JarMain it would load Clojure a second time.
+        RT.USE_CONTEXT_CLASSLOADER.bindRoot(false);
         if (command.equals("replay") || asksForSocketRepl()) {
             // Loads user.clj, clojure.main and clojure.spec, which only other people's code needs.
             RT.init();

@@ -11,9 +11,10 @@
             [quorate.queues :as queues]
             [quorate.raft :as raft]
             [quorate.ring.json :as json])
-  (:import (java.io File FileOutputStream)
+  (:import (java.io BufferedReader ByteArrayOutputStream)
+           (java.net Socket)
            (java.util.concurrent TimeUnit)
-           (java.util.jar Attributes$Name JarEntry JarOutputStream Manifest)))
+           (java.util.jar Attributes$Name JarEntry JarFile JarOutputStream Manifest)))
 
 (set! *warn-on-reflection* true)
 
@@ -27,20 +28,29 @@
       (is (= 0 exit) (str out err)))
     (println (str "    skipped: " tool " is not installed (Debian: " package ")"))))
 
-(defn- server-jar!
-  "A jar that starts the program `quorate`, as that of `make dist` does, from the classes of these tests."
-  [^File file]
-  (let [manifest (Manifest.)
-        paths    (str/split (System/getProperty "quorate.server.classpath") #":")]
-    (doto (.getMainAttributes manifest)
-      (.put Attributes$Name/MANIFEST_VERSION "1.0")
-      (.put Attributes$Name/MAIN_CLASS "quorate.cli.Main")
-      (.put Attributes$Name/CLASS_PATH (str/join " " (map #(str (.toURI (io/file %))) paths))))
-    (io/make-parents file)
-    (with-open [jar (JarOutputStream. (FileOutputStream. file) manifest)]
-      ;; The list for `quorate.impl.Preloader` may name classes of another JDK.
-      (.putNextEntry jar (JarEntry. "quorate/cli/classes.txt"))
-      (.write jar (.getBytes "no.such.Class\nquorate.ring.main__init\nquorate.kv__init\n")))))
+(defn- entries-of
+  "The names and contents of the files in the jar at `path`."
+  [^String path]
+  (with-open [jar (JarFile. path)]
+    (into {} (for [^JarEntry entry (enumeration-seq (.entries jar)) :when (not (str/starts-with? (.getName entry) "META-INF/"))]
+               [(.getName entry) (.readAllBytes (.getInputStream jar entry))]))))
+
+(def ^:private server-jar
+  "The bytes of a jar like that of `make dist`, from the classes of these tests."
+  (delay
+    (let [manifest (Manifest.)
+          out      (ByteArrayOutputStream.)
+          entries  (into {} (map entries-of) (str/split (System/getProperty "quorate.server.classpath") #":"))]
+      (doto (.getMainAttributes manifest)
+        (.put Attributes$Name/MANIFEST_VERSION "1.0")
+        (.put Attributes$Name/MAIN_CLASS (second (re-find #":main +\^:skip-aot (quorate\.cli\.\w+)" (slurp "project.clj")))))
+      (with-open [jar (doto (JarOutputStream. out manifest) (.setLevel 0))]
+        ;; The list for `quorate.impl.Preloader` may name classes of another JDK.
+        (doseq [[^String path ^bytes content] (assoc entries "quorate/cli/classes.txt" (.getBytes "no.such.Class\nquorate.ring.main__init\nquorate.kv__init\n"))]
+          ;; Clojure takes a class only if it is newer than its source.
+          (.putNextEntry jar (cond-> (JarEntry. path) (str/ends-with? path ".clj") (doto (.setTime 0))))
+          (.write jar content)))
+      (.toByteArray out))))
 
 (defn- archive!
   "The unpacked archive of `make dist` in `folder`."
@@ -48,7 +58,8 @@
   (io/make-parents (io/file folder "bin/quorate"))
   (io/copy (io/file "bin/quorate") (io/file folder "bin/quorate"))
   (.setExecutable (io/file folder "bin/quorate") true)
-  (server-jar! (io/file folder "lib/quorate-server.jar")))
+  (io/make-parents (io/file folder "lib/quorate-server.jar"))
+  (io/copy @server-jar (io/file folder "lib/quorate-server.jar")))
 
 (deftest systemd-accepts-the-unit
   (nodes/with-folder
@@ -144,24 +155,40 @@ tests:
     (doseq [command (str/split run #"\s*&&\s*") :when (str/starts-with? command "install ")]
       (is (= 0 (:exit (shell/sh "sh" "-c" (within root (str/replace command "-o quorate " "")))))))))
 
+(defn- evaluated
+  "The line that the socket REPL on `port` prints for `form`."
+  [port form]
+  (with-open [socket (doto (Socket. "127.0.0.1" (int port)) (.setSoTimeout 60000))]
+    (.write (.getOutputStream socket) (.getBytes (prn-str form)))
+    (.readLine ^BufferedReader (io/reader socket))))
+
+(def ^:private one-clojure
+  "Whether a timer's thread, whose context has the JDK's class loader, finds the classes that all others use."
+  '(let [found (promise)]
+     (quorate.impl.threads.runner/later! 0 (fn [] (deliver found (clojure.lang.RT/classForName "clojure.lang.Var"))))
+     (identical? (class (var map)) @found)))
+
 (deftest the-image-of-the-dockerfile-serves
   (nodes/with-folder
     (fn [folder]
       (archive! folder)
-      (let [root    (str folder "/image")
-            [port]  (process/free-ports 1)
-            words   #(json/read (first (all-of %)))
-            setting (str/join " " (map #(within root %) (all-of "ENV")))
-            command (str "export " setting "; exec " (str/join " " (concat (words "ENTRYPOINT") (words "CMD"))))]
+      (let [root        (str folder "/image")
+            [port repl] (process/free-ports 2)
+            words       #(json/read (first (all-of %)))
+            setting     (str/join " " (map #(within root %) (all-of "ENV")))
+            options     (str "-XX:TieredStopAtLevel=1 -Dquorate.library=" (System/getProperty "quorate.library")
+                             " -Dclojure.server.repl={:port," repl ",:accept,clojure.core.server/repl}")
+            command     (str "export " setting "; exec " (str/join " " (concat (words "ENTRYPOINT") (words "CMD"))))]
         (build! folder root)
         (let [process (-> (ProcessBuilder. ^"[Ljava.lang.String;" (into-array ["sh" "-c" command]))
-                          (doto (-> .environment (.putAll {"PORT" (str port), "JAVA_OPTS" (str "-Dquorate.library=" (System/getProperty "quorate.library"))})))
+                          (doto (-> .environment (.putAll {"PORT" (str port), "JAVA_OPTS" options})))
                           (.redirectErrorStream true)
                           (.redirectOutput (io/file folder "output"))
                           (.start))]
           (try
             (is (process/eventually nodes/ready-seconds #(http/ready? {:port port})) (slurp (io/file folder "output")))
             (is (seq (.list (io/file root "data"))) "its data is in the volume")
+            (is (= "user=> true" (evaluated repl one-clojure)))
             (finally
               (.destroy process)
               (is (.waitFor process 20 TimeUnit/SECONDS)))))))))
