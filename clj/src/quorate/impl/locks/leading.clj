@@ -90,8 +90,8 @@
 
 ;; ---------------------------------------------------------------------------------------------------- the leader
 
-;; `inner`, an atom, holds the leader; `seen`, another, the version of the line that it is from.
-(deftype Leader [line inner]
+;; `inner`, an atom, holds the leader; `open`, another, is true until it is closed.
+(deftype Leader [line inner open]
   IDeref
   (deref [_] @inner)
   IRef
@@ -106,8 +106,10 @@
     this)
   Closeable
   (close [this]
-    (line/unwatch! line this)
-    (line/leave! line)))
+    ;; Leaving twice would take the line from others who use it.
+    (when (compare-and-set! open true false)
+      (line/unwatch! line this)
+      (line/leave! line))))
 
 (defn leader
   "See [[quorate.locks/leader]]."
@@ -115,7 +117,7 @@
   (let [line  (line/use! store lock-name)
         inner (atom nil)
         seen  (atom -1)
-        ref   (Leader. line inner)]
+        ref   (Leader. line inner (atom true))]
     (line/watch! line ref (fn [version leader]
                             (locking seen
                               (when (> (long version) (long @seen))

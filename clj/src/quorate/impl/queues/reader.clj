@@ -287,8 +287,14 @@
             (await-entries! log cursor closed))
         (recur)))))
 
-(defn- next-value! [log reader k cursor closed]
-  (when-let [entry (next-entry! log reader k cursor closed)]
+(defn- next-value!
+  "A vector of the next entry's value; nil when the reader or the store is closed."
+  [log reader k cursor closed]
+  (when-let [entry (try
+                     (next-entry! log reader k cursor closed)
+                     (catch clojure.lang.ExceptionInfo e
+                       (when-not (= :raft/shutdown (:error (ex-data e)))
+                         (throw e))))]
     [(codec/decode (:types log) (:value entry))]))
 
 (defn- each-value [log reader k cursor closed]

@@ -14,13 +14,23 @@
 (def ^:private ^:const at-once "Writes that are tried again when something has left." 64)
 
 ;; `waiting` are functions without arguments. `state`, an atom, has `:unhang!`, the result of `(hang! ring)`, after which `ring` is called whenever something
-;; has left, until that is called, and `:rings`, how often it was. Both are used under the monitor of the room.
+;; has left, until that is called, `:rings`, how often it was, and `:closed?`. Both are used under the monitor of the room.
 (deftype Room [^LinkedHashSet waiting state hang! lane])
+
+(defn- close!
+  "The node is closed: all try again, and so learn that."
+  [^Room room]
+  (run! (fn [again] (again))
+        (locking room
+          (swap! (.-state room) assoc :closed? true)
+          (vec (.toArray ^LinkedHashSet (.-waiting room))))))
 
 (defn room
   "`(hang! ring)` begins to call `ring` when something leaves, and returns a function that ends that."
   [rt hang!]
-  (Room. (LinkedHashSet.) (atom {:rings 0}) hang! (task-queues/lane (:pool rt))))
+  (let [room (Room. (LinkedHashSet.) (atom {:rings 0}) hang! (task-queues/lane (:pool rt)))]
+    (swap! (:at-close rt) conj (fn [] (close! room)))
+    room))
 
 (defn seen
   "For [[wait!]]: to be read before an attempt."
@@ -49,8 +59,11 @@
   "Calls `again` when there may be room: now, if something has left since [[seen]] returned `seen-before`. Throws ex-info `:raft/overloaded`."
   [^Room room seen-before again]
   (let [now? (locking room
-               (let [{:keys [unhang! rings]} @(.-state room)]
+               (let [{:keys [unhang! rings closed?]} @(.-state room)]
                  (cond
+                   closed?
+                   true
+
                    (nil? unhang!)
                    (swap! (.-state room) assoc :unhang! ((.-hang! room) (fn [] (ring! room))))
 

@@ -1,0 +1,89 @@
+(ns quorate.closing-test
+  "Everything that can be closed can be closed twice, and after its store; everybody who waits learns that the store is closed."
+  (:require [clojure.test :refer [deftest is]]
+            [quorate.clusters :as clusters :refer [eventually]]
+            [quorate.data :as d]
+            [quorate.kv :as kv]
+            [quorate.locks :as l]
+            [quorate.queues :as q])
+  (:import (clojure.lang ExceptionInfo)
+           (java.io Closeable)))
+
+(set! *warn-on-reflection* true)
+
+(defn- with-store [f]
+  (clusters/with-nodes ["s"] kv/open kv/close (fn [stores] (f (stores "s")))))
+
+(defn- close! [^Closeable x]
+  (.close x))
+
+(defn- closeables [store]
+  (let [mail   (doto (q/queue store :mail) (q/put!! 1))
+        events (doto (q/log store :events) (q/append!! 1))
+        number (d/atom store :number 0)]
+    {:grant    (l/acquire!! store :lock)
+     :leader   (l/leader store :lock)
+     :campaign (l/lead! store :lock (fn [_]))
+     :job      (q/take!! mail)
+     :workers  (q/work! (q/queue store :other) (fn [_]))
+     :reader   (doto (q/reader events :reader) (->> (into [] (take 1))))
+     :atom     number
+     :changes  (d/changes number)
+     :members  (d/members store nil)
+     :entries  (kv/entries store [])}))
+
+(deftest everything-can-be-closed-twice-and-after-its-store
+  (doseq [store-first? [false true]]
+    (with-store
+      (fn [store]
+        (let [all (closeables store)]
+          (when store-first?
+            (kv/close store))
+          (doseq [[kind closeable] all, _ (range 2)]
+            (is (nil? (close! closeable)) kind)))))))
+
+(deftest closing-a-view-of-the-leader-again-takes-nothing-from-those-in-line
+  (with-store
+    (fn [store]
+      (let [grant   (l/acquire!! store :lock)
+            waiting (l/acquire! store :lock {:timeout-ms 10000})
+            leader  (l/leader store :lock)]
+        (is (eventually #(= 2 (kv/count-keys!! store [:quorate.locks/line]))))
+        (dotimes [_ 3]
+          (close! leader))
+        (close! grant)
+        (is (l/held? @waiting))))))
+
+(defn- waiting
+  "Calls `f` on a thread of its own, and returns when that waits: a promise of its value, or of the `:error`."
+  [f]
+  (let [outcome (promise)
+        thread  (doto (Thread. ^Runnable (fn [] (deliver outcome (try (f) (catch ExceptionInfo e (:error (ex-data e)))))))
+                  (.setDaemon true)
+                  (.start))]
+    (is (eventually #(contains? #{Thread$State/WAITING Thread$State/TIMED_WAITING} (.getState thread))))
+    outcome))
+
+(deftest nobody-waits-on-when-the-store-is-closed
+  (with-store
+    (fn [store]
+      (let [long-time {:timeout-ms 600000}
+            full      (doto (q/queue store :full {:limit {:count 1}}) (q/put!! 1))
+            full-log  (doto (q/log store :full-log {:limit {:count 1}}) (q/reader :slow) (q/append!! 1))
+            events    (q/log store :events)
+            readers   [(q/reader events :reader) (q/reader events :reader)]
+            number    (d/atom store :number 0)
+            _         (l/acquire!! store :lock)
+            all       (mapv (fn [[kind expected f]] [kind expected (waiting f)])
+                            [[:acquire :raft/shutdown #(l/acquire!! store :lock long-time)]
+                             [:put :raft/shutdown #(q/put!! full 2 long-time)]
+                             [:append :raft/shutdown #(q/append!! full-log 2 long-time)]
+                             [:wait-for :raft/shutdown #(d/wait-for number pos? 600000 :late)]
+                             [:reader [] #(into [] (first readers))]
+                             [:next-reader [] #(into [] (second readers))]
+                             [:changes [] #(into [] (d/changes number))]])]
+        ;; Until their commands are answered, closing would end them anyway.
+        (Thread/sleep 500)
+        (kv/close store)
+        (doseq [[kind expected outcome] all]
+          (is (= expected (deref outcome 10000 :still-waiting)) kind))))))
