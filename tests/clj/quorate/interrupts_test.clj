@@ -2,6 +2,7 @@
   "What an interrupted thread leaves behind: no lock, no job, no node that is half closed."
   (:require [clojure.test :refer [deftest is testing]]
             [quorate.clusters :as clusters :refer [eventually]]
+            [quorate.impl.node.opening :as opening]
             [quorate.impl.queues.entries :as entries]
             [quorate.kv :as kv]
             [quorate.locks :as l]
@@ -125,3 +126,12 @@
        (is (= [:called true] (interrupted #(raft/close node))))
        (is (not-any? #{node} (raft/running)))
        (is (= 1 (:snapshot-index (raft/status node))))))))
+
+(deftest a-start-that-is-interrupted-leaves-no-thread
+  (clusters/with-directory
+   (fn [directory]
+     (let [config {:this-server "impatient", :servers ["impatient"], :log-directory (str directory), :log-level :error}]
+       (with-redefs [opening/read-from-disk? (constantly false)]
+         (is (= [:thrown false] (interrupted #(kv/open config)))))
+       (is (eventually #(not-any? (fn [^Thread thread] (re-find #"impatient" (.getName thread))) (keys (Thread/getAllStackTraces)))))
+       (is (= :closed (kv/close (kv/open config))))))))

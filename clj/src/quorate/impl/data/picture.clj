@@ -12,7 +12,8 @@
             [quorate.impl.codec.types :refer [deftype]]
             [quorate.impl.data.observer :as observer]
             [quorate.impl.data.view :as view]
-            [quorate.impl.node.partitions :as partitions])
+            [quorate.impl.node.partitions :as partitions]
+            [quorate.impl.threads.runner :as runner])
   (:import (clojure.lang Volatile)
            (java.util ArrayList)
            (java.util.concurrent CompletableFuture)
@@ -105,12 +106,12 @@
   (.get ^AtomicReference (.-ready source)))
 
 (defn when-ready
-  "Calls `f` when [[ready]] completes: now, unless `source` is being loaded."
+  "Calls `f` when [[ready]] completes: now, unless `source` is being loaded. Then each `f` has a thread of its own, since one may wait for another."
   [source f]
   (let [ready (ready source)]
     (if (.isDone ready)
       (f)
-      (.thenRun ready ^Runnable f))))
+      (.thenRun ready ^Runnable (fn [] (runner/later! 0 f))))))
 
 (defn then
   "A CompletableFuture of `(f outcome)`, where `outcome` is that of `answer`, the answer to a command that changed `source`. It completes when the

@@ -210,7 +210,7 @@
   ^Ref [rt kind k {:keys [sorted? life validator meta timeout-ms init] :as opts}]
   (let [p      (picture/of rt)
         source (following/open! p kind k {:sorted? (boolean sorted?), :life life} (line/line) timeout-ms)
-        r      (Ref. p source timeout-ms (atom nil) (atom meta) (atom {}) (sends/sends (:pool rt)))]
+        r      (Ref. p source timeout-ms (atom nil) (atom meta) (atom {}) (sends/sends rt))]
     (when (contains? opts :init)
       (validate validator init)
       (begin-with! p source init timeout-ms))

@@ -4,6 +4,7 @@
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.types :refer [deftype]]
             [quorate.impl.data.change :as change]
+            [quorate.impl.threads.runner :as runner]
             [quorate.impl.threads.task-queues :as task-queues])
   (:import (java.util ArrayList)
            (java.util.concurrent LinkedBlockingQueue)
@@ -14,14 +15,14 @@
 
 (def ^:private ^:const waiting-max "Changes of one reference that wait." 65536)
 
-(deftype Sends [lane ^LinkedBlockingQueue waiting])
+(deftype Sends [lane callbacks ^LinkedBlockingQueue waiting])
 
 (deftype ^:private Sent [f ^Answer answer])
 
 (defn sends
-  "An empty queue, worked off on the threads of `pool`."
-  [pool]
-  (Sends. (task-queues/lane pool) (LinkedBlockingQueue. (int waiting-max))))
+  "An empty queue, worked off on the pool of the node `rt`."
+  [{:keys [pool callbacks] :as _rt}]
+  (Sends. (task-queues/lane pool) callbacks (LinkedBlockingQueue. (int waiting-max))))
 
 (defn- one-after-another
   "`[value results]` after the functions of `all`, beginning with `value`. The results are pairs of a new value and an exception, one of them
@@ -36,28 +37,33 @@
                 [value (conj results [nil t])])))
           [value []] all))
 
+(defn- answer!
+  "Completes the answers of `all` with `results`, pairs of a value and an exception. Not on this thread: what depends on one may wait for the next change."
+  [^Sends sends all results]
+  (runner/offer-each! (.-callbacks sends)
+                      (fn [[^Sent sent [value failure]]]
+                        (if failure
+                          (.completeExceptionally ^Answer (.-answer sent) failure)
+                          (.complete ^Answer (.-answer sent) value)))
+                      (mapv vector all results)))
+
 (defn- make!
   "Makes the changes `all`, a vector, as one. If they are too large for that, makes the first half and then the second. `(change! f)` changes the
   reference by `(f look)`, `check` is its validator, and `plain` ends the notes of a value."
-  [all change! check plain]
+  [sends all change! check plain]
   (let [results (volatile! nil)]
     (try
       (change! (fn [look]
                  (let [[value found] (one-after-another all check (look))]
                    (vreset! results found)
                    (if (every? second found) change/same value))))
-      (dorun (map (fn [^Sent sent [value failure]]
-                    (if failure
-                      (.completeExceptionally ^Answer (.-answer sent) failure)
-                      (.complete ^Answer (.-answer sent) (plain value))))
-                  all @results))
+      (answer! sends all (map (fn [[value failure]] [(when-not failure (plain value)) failure]) @results))
       (catch Throwable t
         (let [half (quot (count all) 2)]
           (if (and (pos? half) (= :raft/too-large (:error (ex-data t))))
-            (do (make! (subvec all 0 half) change! check plain)
-                (make! (subvec all half) change! check plain))
-            (doseq [^Sent sent all]
-              (.completeExceptionally ^Answer (.-answer sent) t))))))))
+            (do (make! sends (subvec all 0 half) change! check plain)
+                (make! sends (subvec all half) change! check plain))
+            (answer! sends all (repeat [nil t]))))))))
 
 (defn- work-off!
   "Makes all waiting changes. For the rest see [[make!]]."
@@ -65,7 +71,7 @@
   (let [all (ArrayList.)]
     (.drainTo ^LinkedBlockingQueue (.-waiting sends) all)
     (when-not (.isEmpty all)
-      (make! (vec (.toArray all)) change! check plain))))
+      (make! sends (vec (.toArray all)) change! check plain))))
 
 (defn send!
   "Queues the change by `f`, a function of the present value. Returns a CompletableFuture of the new value. For the rest see [[make!]].

@@ -208,8 +208,10 @@
   "The attempt is over: passes its result to `out`, or leaves the line."
   [{:keys [store line place] :as attempt} wait-ms ^Answer out grant failure]
   (if grant
-    (when-not (.complete out grant)
-      (release! grant))
+    ;; Not on the thread that tells the line's members, for what depends on `out` may take long.
+    (runner/offer-each! (:callbacks (runtime store))
+                        (fn [grant] (when-not (.complete out grant) (release! grant)))
+                        [grant])
     (do (when-let [[entry token] @place]
           (line/forget! line entry)
           (remove! store entry token))

@@ -10,6 +10,7 @@
             [quorate.impl.machine :as machine]
             [quorate.impl.fluree.monitor :as monitor]
             [quorate.impl.node :as node]
+            [quorate.impl.node.closing :as closing]
             [quorate.impl.threads.pending :as pending]
             [quorate.impl.fluree.raft-state :as raft-state]
             [quorate.impl.fluree.registered :as registered]
@@ -229,23 +230,32 @@
 (defn- snapshot? [rt]
   (pos? (long (:snapshot-index (node/status rt) 0))))
 
+(defn- begin!
+  "Starts the threads of `rt`, and waits until it has its state."
+  [{:keys [config] :as rt}]
+  (when-let [f (:leader-change-fn config)]
+    (watches/add! rt watches/default-key f nil))
+  (reset! (:last-raft-state rt) (node/raft-state rt))
+  (let [snapshot? (snapshot? rt)]
+    (when-not snapshot?
+      (user-snapshots/tried! (:machine rt)))
+    (start-threads! rt)
+    (await-disk! rt (and snapshot? (user-snapshots/present? config)))
+    (user-snapshots/await-restored! (:machine rt))))
+
 (defn start
-  "Opens the engine for `config`, [[config/checked]], and starts the node's threads. Returns the runtime. Throws ex-info."
+  "Opens the engine for `config`, [[config/checked]], and starts the node's threads. Returns the runtime. Throws ex-info; then nothing of it is left."
   [config]
   (user-snapshots/check! config)
-  (let [handle (session/open (config/for-engine config))]
+  (let [handle (session/open (config/for-engine config))
+        rt     (try
+                 (with-hooks (assembled config handle))
+                 (catch Throwable t
+                   (session/close! handle)
+                   (throw t)))]
     (try
-      (let [rt (with-hooks (assembled config handle))]
-        (when-let [f (:leader-change-fn config)]
-          (watches/add! rt watches/default-key f nil))
-        (reset! (:last-raft-state rt) (node/raft-state rt))
-        (let [snapshot? (snapshot? rt)]
-          (when-not snapshot?
-            (user-snapshots/tried! (:machine rt)))
-          (start-threads! rt)
-          (await-disk! rt (and snapshot? (user-snapshots/present? config)))
-          (user-snapshots/await-restored! (:machine rt)))
-        rt)
+      (doto rt begin!)
       (catch Throwable t
-        (session/close! handle)
+        ;; The user's channels may serve another attempt.
+        (closing/close! (update rt :config dissoc :command-chan :event-chan) true)
         (throw t)))))

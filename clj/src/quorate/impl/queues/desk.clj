@@ -79,28 +79,37 @@
                                (update :flights dec)
                                (update :asked - asked)))))
 
-(defn- next-taker! ^Taker [^Desk desk]
-  (locking desk
-    (.pollFirst ^ArrayDeque (.-waiting desk))))
+(defn- next-taker!
+  "The next who still waits, or nil."
+  ^Taker [^Desk desk]
+  (let [taker (locking desk (.pollFirst ^ArrayDeque (.-waiting desk)))]
+    (if (and taker (gone taker))
+      (recur desk)
+      taker)))
 
-(defn- hand-out!
-  "Gives `job` to the next who still waits, or back to the queue."
-  [desk job]
-  (if-let [taker (next-taker! desk)]
-    (if (.complete ^Answer (.-out taker) job)
-      (when-let [ms (.-within-ms taker)]
-        (job/end-within! job ms))
-      (recur desk job))
+(defn- hand-over!
+  "Gives `job` to `taker`; if that is nil, or waits no longer, to the next, or back to the queue."
+  [desk job ^Taker taker]
+  (if taker
+    ;; The time runs first: completing may call a function that works on the job.
+    (do (when-let [ms (.-within-ms taker)]
+          (job/end-within! job ms))
+        (when-not (.complete ^Answer (.-out taker) job)
+          (job/forget-time! job)
+          (recur desk job (next-taker! desk))))
     (job/give-back-unseen! job)))
 
 (defn- deliver!
-  "Hands out what was taken. What was taken too often without an end is dead."
+  "Hands out what was taken, each job in a callback of its own, so that no taker holds up the others. What was taken too often without an end is dead."
   [^Desk desk {:keys [revision results]}]
-  (doseq [entry (:entries (first results))]
-    (let [{:keys [attempt] :as job} (job/job (.-queue desk) revision entry)]
-      (if (> (long attempt) (long (:attempts (.-queue desk))))
-        (job/dead! job "It was given back, or its process ended, at each attempt.")
-        (hand-out! desk job)))))
+  (let [queue (.-queue desk)
+        jobs  (mapv #(job/job queue revision %) (:entries (first results)))
+        dead? (fn [{:keys [attempt]}] (> (long attempt) (long (:attempts queue))))]
+    (runner/offer-each! (:callbacks (runtime desk))
+                        (fn [[job taker]] (hand-over! desk job taker))
+                        (mapv (fn [job] [job (next-taker! desk)]) (remove dead? jobs)))
+    (doseq [job (filter dead? jobs)]
+      (job/dead! job "It was given back, or its process ended, at each attempt."))))
 
 (defn- too-few!
   "The take `number` has found too few jobs. Returns whether somebody came after it was sent, and no other take is on its way."

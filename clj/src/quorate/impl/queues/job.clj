@@ -36,7 +36,9 @@
 
 (declare close!)
 
-(defn- forget-time! [{:keys [inside]}]
+(defn forget-time!
+  "Undoes [[end-within!]]."
+  [{:keys [inside]}]
   (when-let [timer @(:timer inside)]
     (.cancel ^CompletableFuture timer false)))
 

@@ -89,6 +89,12 @@
            ~@body
            (recur))))))
 
+(defn offer-each!
+  "Calls `(f x)` for each x of the vector `xs`, each as an item of its own, see [[offer-items!]]. For completing futures, on which users' functions may wait."
+  [r f xs]
+  (when (seq xs)
+    (offer-items! r (count xs) (fn [items] (each-item [i items] (guarded "A callback threw." (f (nth xs i))))))))
+
 (defn backlog
   "The number of queued tasks."
   ^long [^Runner r]

@@ -1,0 +1,80 @@
+(ns quorate.futures-test
+  "A function that depends on a future may wait, also for another one of the same kind, and holds up nobody."
+  (:require [clojure.test :refer [deftest is]]
+            [quorate.clusters :as clusters :refer [eventually]]
+            [quorate.data :as d]
+            [quorate.impl.data.following :as following]
+            [quorate.impl.data.picture :as picture]
+            [quorate.impl.data.ref :as ref]
+            [quorate.kv :as kv]
+            [quorate.locks :as l]
+            [quorate.queues :as q])
+  (:import (java.util.concurrent CompletableFuture CountDownLatch TimeUnit)))
+
+(set! *warn-on-reflection* true)
+
+(defn- with-store [f]
+  (clusters/with-nodes ["s"] kv/open kv/close (fn [stores] (f (stores "s")))))
+
+(defn- after
+  "A promise of `(f)`, which is called when `future` completes."
+  [^CompletableFuture future f]
+  (let [out (promise)]
+    (.thenRun future (fn [] (deliver out (f))))
+    out))
+
+(defn- meet?
+  "Whether functions that depend on `futures` all run at the same time, once `(go!)` has let those complete."
+  [futures go!]
+  (let [all (CountDownLatch. (count futures))
+        met (mapv #(after % (fn [] (.countDown all) (.await all 10 TimeUnit/SECONDS))) futures)]
+    (go!)
+    (every? #(deref % 20000 false) met)))
+
+(deftest what-depends-on-a-send-may-wait-for-another
+  (with-store
+    (fn [store]
+      (let [number (d/atom store :number 0)
+            go     (promise)
+            result (after (d/send number (fn [n] @go (inc (long n))))
+                          #(deref (d/send number inc) 10000 :held-up))]
+        (deliver go true)
+        (is (= 2 (deref result 20000 :never)))))))
+
+(deftest what-depends-on-changes-during-a-load-runs-side-by-side
+  (with-store
+    (fn [store]
+      (let [number     (d/atom store :number 0)
+            [p source] (ref/inside number)
+            _          (locking p (picture/begin-loading! source))
+            added      [(d/add! number 1) (d/add! number 1)]]
+        (is (eventually #(= 2 (:value (kv/get!! store :number)))))
+        (is (meet? added #(future (#'following/load! p source 10000))))))))
+
+(deftest takers-whose-jobs-come-together-work-side-by-side
+  (with-store
+    (fn [store]
+      (let [mail (q/queue store :mail)]
+        (is (meet? (vec (repeatedly 3 #(q/take! mail)))
+                   #(d/dosync store (dotimes [n 3] (q/put! mail n)))))))))
+
+(deftest a-job-goes-back-after-its-time-while-what-depends-on-its-take-still-runs
+  (with-store
+    (fn [store]
+      (let [mail  (q/queue store :mail)
+            again (after (q/take! mail {:within-ms 50})
+                         #(:attempt (q/take!! mail {:timeout-ms 10000})))]
+        (q/put!! mail "one")
+        (is (= 2 (deref again 20000 :never)))))))
+
+(deftest a-lost-lock-is-told-while-what-depends-on-its-grant-still-runs
+  (with-store
+    (fn [store]
+      (let [before (l/acquire!! store :lock)
+            lost   (promise)
+            told   (after (l/acquire! store :lock {:timeout-ms 20000, :on-lost (fn [_] (deliver lost true))})
+                          (fn []
+                            (future (kv/close store))
+                            (deref lost 4000 false)))]
+        (l/release! before)
+        (is (true? (deref told 20000 :never)))))))
