@@ -1,11 +1,13 @@
 (ns quorate.closing-test
   "Everything that can be closed can be closed twice, and after its store; everybody who waits learns that the store is closed."
-  (:require [clojure.test :refer [deftest is]]
+  (:require [clojure.java.io :as io]
+            [clojure.test :refer [deftest is]]
             [quorate.clusters :as clusters :refer [eventually]]
             [quorate.data :as d]
             [quorate.kv :as kv]
             [quorate.locks :as l]
-            [quorate.queues :as q])
+            [quorate.queues :as q]
+            [quorate.raft :as raft])
   (:import (clojure.lang ExceptionInfo)
            (java.io Closeable)))
 
@@ -87,3 +89,20 @@
         (kv/close store)
         (doseq [[kind expected outcome] all]
           (is (= expected (deref outcome 10000 :still-waiting)) kind))))))
+
+(defn- open-files
+  "How many this process has; 0 where the system does not tell."
+  []
+  (count (.list (io/file "/dev/fd"))))
+
+(deftest closed-nodes-leave-no-open-files
+  (let [rounds 5
+        round! (fn []
+                 (with-store #(kv/put!! % :k 1))
+                 (clusters/with-nodes ["s"] #(raft/start (assoc % :reducer (fn [_ entry _] [entry nil]))) raft/close
+                                      (fn [{node "s"}] @(raft/submit node 1))))
+        before (do (round!) (open-files))]
+    (dotimes [_ rounds]
+      (round!))
+    ;; Other tests may have left something that opens a file now and then.
+    (is (< (long (open-files)) (+ (long before) rounds)))))

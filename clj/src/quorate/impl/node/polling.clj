@@ -35,8 +35,8 @@
     buffer))
 
 (defn- poll-loop
-  "Polls `queue` until it is closed. `(acknowledged)` is called before each poll. `(take! buffer n)` gets the n bytes of a poll and
-  returns true when the queue is closed."
+  "Polls `queue` until it is closed. `(acknowledged)` is called before each poll. `(take! buffer n)` gets the n bytes of a poll.
+  The last record does not end it: the library frees a session only when a poll of each queue has returned -1 (`Slot::finished`)."
   [handle queue acknowledged take!]
   (loop [^ByteBuffer buffer (fresh-buffer handle queue buffer-bytes)]
     (let [n (long (session/poll! handle queue (acknowledged) poll-wait-ms))]
@@ -44,8 +44,8 @@
         (zero? n)  (recur buffer)
         (= n -1)   nil
         (neg? n)   (recur (fresh-buffer handle queue (- n)))
-        :else      (when-not (take! buffer n)
-                     (recur buffer))))))
+        :else      (do (take! buffer n)
+                       (recur buffer))))))
 
 (defn- survives!
   "Calls `f`. Returns true if it returned, false if it threw; then logs the exception, unless the session is closed."
