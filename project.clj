@@ -39,7 +39,8 @@
   :target-path "target/lein"
   ;; What `lein uberjar` builds on its way. The task `published` makes the library's jar.
   :jar-name "with-everything-%s.jar"
-  :javac-options ["--release" "17" "-Xlint:all,-path"]
+  ;; Strings are joined by StringBuilder: for invokedynamic, a starting server would generate some twenty classes.
+  :javac-options ["--release" "17" "-Xlint:all,-path" "-XDstringConcat=inline"]
   :prep-tasks ["native-library" "javac" "compile"]
   ;; Replaces Leiningen's own options: those would stop the compiler at its first tier.
   :jvm-opts ^:replace ~(leiningen.native-library/jvm-options (.getParent (clojure.java.io/file *file*)))

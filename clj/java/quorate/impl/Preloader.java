@@ -1,9 +1,7 @@
 package quorate.impl;
 
-import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.InputStream;
-import java.io.InputStreamReader;
 import java.nio.charset.StandardCharsets;
 import quorate.jni.NativeLibrary;
 import quorate.jni.QuorateException;
@@ -58,8 +56,11 @@ public final class Preloader {
         if (list == null) {
             return;
         }
-        try (BufferedReader names = new BufferedReader(new InputStreamReader(list, StandardCharsets.UTF_8))) {
-            for (String name = names.readLine(); name != null && !name.equals(end); name = names.readLine()) {
+        try (list) {
+            for (String name : new String(list.readAllBytes(), StandardCharsets.UTF_8).split("\n")) {
+                if (name.equals(end)) {
+                    return;
+                }
                 load(name);
             }
         } catch (IOException e) {
