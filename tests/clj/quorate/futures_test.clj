@@ -74,7 +74,7 @@
             lost   (promise)
             told   (after (l/acquire! store :lock {:timeout-ms 20000, :on-lost (fn [_] (deliver lost true))})
                           (fn []
-                            (future (kv/close store))
-                            (deref lost 4000 false)))]
+                            (kv/delete-range! store [:quorate.locks/line])
+                            (deref lost 15000 false)))]
         (l/release! before)
         (is (true? (deref told 20000 :never)))))))

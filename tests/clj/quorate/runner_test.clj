@@ -104,7 +104,7 @@
         (deliver over true)))))
 
 (deftest what-a-timer-throws-is-logged
-  (let [logged (promise)]
-    (with-redefs [log/log* (fn [_ level failure _] (deliver logged [level (ex-message failure)]))]
+  (let [logged (atom #{})]
+    (with-redefs [log/log* (fn [_ level failure _] (swap! logged conj [level (ex-message failure)]))]
       (runner/later! 0 #(throw (IllegalStateException. "on purpose")))
-      (is (= [:error "on purpose"] (deref logged 10000 :never))))))
+      (is (eventually #(contains? @logged [:error "on purpose"]))))))
