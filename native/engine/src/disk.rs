@@ -28,6 +28,10 @@ pub trait DiskFile: Send + Sync {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<usize>;
     /// Truncates the file, or extends it with zeros, to `len` bytes.
     fn set_len(&self, len: u64) -> io::Result<()>;
+    /// Extends the file with zeros, if it ends before the `len` bytes at `offset`. Where it can, it reserves room for them.
+    fn allocate(&self, offset: u64, len: u64) -> io::Result<()> {
+        extend(self, offset + len)
+    }
     /// The current length in bytes.
     fn len(&self) -> io::Result<u64>;
     /// True when the file is empty.
@@ -50,6 +54,26 @@ pub trait Disk: Send + Sync + 'static {
     fn create_dir(&self, dir: &Path) -> io::Result<()>;
     /// Makes the names in `dir` durable.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
+}
+
+fn extend(file: &(impl DiskFile + ?Sized), len: u64) -> io::Result<()> {
+    if file.len()? < len { file.set_len(len) } else { Ok(()) }
+}
+
+/// Fills `into` from `offset`. Fails as [`DiskFile::read_at`] does, and when the file ends before.
+pub fn read_exact_at(file: &dyn DiskFile, mut offset: u64, mut into: &mut [u8]) -> io::Result<()> {
+    while !into.is_empty() {
+        match file.read_at(offset, into) {
+            Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+            Ok(read) => {
+                offset += read as u64;
+                into = &mut into[read..];
+            }
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
 }
 
 /// Writes all of `bytes` at `offset`. Fails as [`DiskFile::write_at`] does, and when that writes nothing.
@@ -112,6 +136,14 @@ impl DiskFile for File {
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         File::set_len(self, len)
+    }
+
+    #[cfg(target_os = "linux")]
+    fn allocate(&self, offset: u64, len: u64) -> io::Result<()> {
+        match rustix::fs::fallocate(self, rustix::fs::FallocateFlags::empty(), offset, len) {
+            Err(rustix::io::Errno::OPNOTSUPP) => extend(self, offset + len),
+            outcome => Ok(outcome?),
+        }
     }
 
     fn len(&self) -> io::Result<u64> {

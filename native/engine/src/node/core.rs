@@ -211,11 +211,11 @@ impl Core {
             let options =
                 LogOptions { prefill_bytes: 0, cache_bytes: options.cache_bytes / self.shares as usize, ..options };
             let together = self.together.clone();
-            return blocking(move || LogStore::open_inline(&directory, options, together.for_log()?, pace)).await;
+            return blocking(move || LogStore::open_on(&directory, options, together.for_log()?, pace)).await;
         }
         match &self.surroundings {
             None => blocking(move || LogStore::open(&directory, options)).await,
-            Some(around) => LogStore::open_inline(&directory, options, around.disk.clone(), pace),
+            Some(around) => LogStore::open_on(&directory, options, around.disk.clone(), pace),
         }
     }
 

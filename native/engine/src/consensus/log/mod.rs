@@ -15,10 +15,9 @@
 //! read   ─► cache, or ─► reader thread ─► raft-engine
 //! ```
 //!
-//! Only this module uses raft-engine; [`mod@env`] is its file-system interface, for a simulated disk.
+//! Only this module uses raft-engine.
 
 mod files;
-mod guard;
 mod marks;
 mod offline;
 mod on_disk;
@@ -27,6 +26,7 @@ mod plants;
 mod reader;
 mod record;
 mod scan;
+mod seen;
 mod state;
 mod store;
 #[cfg(test)]
@@ -35,11 +35,6 @@ mod tests;
 pub(crate) mod together;
 pub(crate) mod traits;
 mod writer;
-
-/// raft-engine's file-system interface, which a simulated disk implements for [`LogStore::open_on`].
-pub mod env {
-    pub use raft_engine::env::{DefaultFileSystem, FileSystem, Handle, Permission, WriteExt};
-}
 
 pub use offline::OfflineLog;
 pub use options::{LogOptions, LogStats};

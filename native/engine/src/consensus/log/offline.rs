@@ -9,13 +9,13 @@ use std::path::{Path, PathBuf};
 use protobuf::Message;
 use raft_proto::eraftpb;
 
-use super::env::DefaultFileSystem;
 use super::files::append_seq;
 use super::marks::Marks;
+use super::record;
 use super::scan::{self, BATCH_HEADER, COMMAND, COMPACT, ENTRIES, FILE_HEADER, Items, KEY_VALUE};
 use super::state::corrupt;
-use super::{guard, record};
 use crate::consensus::types::{Entry, LogId, Payload, Vote};
+use crate::disk::OsDisk;
 use crate::error::{Code, Failure};
 
 const REWRITTEN: &str = "rewrite";
@@ -51,7 +51,7 @@ impl OfflineLog {
     pub fn read(dir: &Path, group: u64) -> Result<OfflineLog, Failure> {
         refuse_rewritten(dir)?;
         let found = scan::list(dir)?;
-        scan::verify(&DefaultFileSystem, &found.live, group, u64::MAX)?;
+        scan::verify(&OsDisk, &found.live, group, u64::MAX)?;
         let mut log = OfflineLog {
             dir: dir.to_path_buf(),
             files: found.live,
@@ -162,7 +162,7 @@ impl OfflineLog {
     fn replay(&mut self, file: usize, group: u64) -> Result<(), Failure> {
         let path = self.files[file].clone();
         let failed = |error: std::io::Error| Failure::io(format!("Reading {}", path.display()), &error);
-        let data = guard::read_file(&DefaultFileSystem, &path, u64::MAX).map_err(failed)?;
+        let data = fs::read(&path).map_err(failed)?;
         let seq = append_seq(&path).unwrap_or(0);
         let mut at = FILE_HEADER;
         while let Some(batch) = scan::batch(&data, at, seq, group) {

@@ -1,21 +1,50 @@
-//! raft-engine's file system over a [`Disk`].
+//! raft-engine's file system over a [`Disk`], real or simulated. Its own one would sync with fsync(2) on macOS, which leaves data in
+//! the disk's cache (its env/log_fd/unix.rs); the standard library uses F_FULLFSYNC.
 
+use std::any::Any;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 use std::sync::Arc;
 
-use super::env::{FileSystem, Handle, Permission, WriteExt};
+use raft_engine::env::{FileSystem, Handle, Permission, WriteExt};
+
+use super::files::append_seq;
+use super::seen::Seen;
 use crate::disk::{Disk, DiskFile, Open};
+use crate::planted::{self, Defect};
+
+/// The most bytes of one write to a spare file; raft-engine writes the rest with further ones. Linux caches a file in folios as
+/// large as the write that made them, up to 2 MiB, and ext4 visits every block of a folio when it syncs a part
+/// (`mpage_process_page_bufs`). After raft-engine's writes of 16 MiB, each sync of a small batch takes a quarter longer.
+const FILL_BYTES_MAX: usize = 64 << 10;
+
+/// By this word in an error raft-engine knows a full disk (`is_no_space_err`). It then goes on in the next file, which may be a spare
+/// one and need no more room; and it gives up spare files that it could not fill.
+const FULL: &str = "nospace";
 
 /// See the module.
-pub(super) struct OnDisk(pub Arc<dyn Disk>);
+pub(super) struct OnDisk {
+    pub disk: Arc<dyn Disk>,
+    pub seen: Arc<Seen>,
+}
 
-pub(super) struct OpenFile(Box<dyn DiskFile>);
+pub(super) struct OpenFile {
+    file: Box<dyn DiskFile>,
+    /// Its number in the log; `None` for a spare file.
+    seq: Option<u64>,
+    seen: Arc<Seen>,
+}
 
 /// A position in a file, for reading and writing.
 pub(super) struct Cursor {
-    file: Arc<OpenFile>,
+    open: Arc<OpenFile>,
     at: u64,
+}
+
+impl OnDisk {
+    fn open_file(&self, path: &Path, how: Open) -> io::Result<OpenFile> {
+        Ok(OpenFile { file: self.disk.open(path, how)?, seq: append_seq(path), seen: self.seen.clone() })
+    }
 }
 
 impl FileSystem for OnDisk {
@@ -24,56 +53,69 @@ impl FileSystem for OnDisk {
     type Writer = Cursor;
 
     fn create<P: AsRef<Path>>(&self, path: P) -> io::Result<OpenFile> {
-        self.0.open(path.as_ref(), Open::Create).map(OpenFile)
+        self.open_file(path.as_ref(), Open::Create)
     }
 
     fn open<P: AsRef<Path>>(&self, path: P, permission: Permission) -> io::Result<OpenFile> {
-        let how = if permission == Permission::ReadOnly { Open::Read } else { Open::ReadWrite };
-        self.0.open(path.as_ref(), how).map(OpenFile)
+        self.open_file(path.as_ref(), if permission == Permission::ReadOnly { Open::Read } else { Open::ReadWrite })
     }
 
     fn delete<P: AsRef<Path>>(&self, path: P) -> io::Result<()> {
-        self.0.remove(path.as_ref())
+        self.disk.remove(path.as_ref())
     }
 
     fn rename<P: AsRef<Path>>(&self, from: P, to: P) -> io::Result<()> {
-        self.0.rename(from.as_ref(), to.as_ref())
+        self.disk.rename(from.as_ref(), to.as_ref())
     }
 
-    fn new_reader(&self, handle: Arc<OpenFile>) -> io::Result<Cursor> {
-        Ok(Cursor { file: handle, at: 0 })
+    fn new_reader(&self, open: Arc<OpenFile>) -> io::Result<Cursor> {
+        Ok(Cursor { open, at: 0 })
     }
 
-    fn new_writer(&self, handle: Arc<OpenFile>) -> io::Result<Cursor> {
-        Ok(Cursor { file: handle, at: 0 })
+    fn new_writer(&self, open: Arc<OpenFile>) -> io::Result<Cursor> {
+        Ok(Cursor { open, at: 0 })
     }
 }
 
 impl Handle for OpenFile {
     fn truncate(&self, offset: usize) -> io::Result<()> {
-        self.0.set_len(offset as u64)
+        self.file.set_len(offset as u64)
     }
 
     fn file_size(&self) -> io::Result<usize> {
-        self.0.len().map(|len| len as usize)
+        self.file.len().map(|len| len as usize)
     }
 
+    /// Never fails; see [`Seen`].
     fn sync(&self) -> io::Result<()> {
-        self.0.sync()
+        self.seen.sync(|| self.file.sync());
+        Ok(())
     }
 }
 
 impl Read for Cursor {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        let read = self.file.0.read_at(self.at, out)?;
+        let read = self.open.file.read_at(self.at, out)?;
         self.at += read as u64;
         Ok(read)
     }
 }
 
 impl Write for Cursor {
-    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
-        let written = self.file.0.write_at(self.at, data)?;
+    fn write(&mut self, mut data: &[u8]) -> io::Result<usize> {
+        let OpenFile { file, seq, seen } = self.open.as_ref();
+        if let Some(failure) = seen.failure() {
+            return Err(io::Error::other(failure.message));
+        }
+        match seq {
+            Some(seq) => seen.writing(*seq),
+            None => data = &data[..data.len().min(FILL_BYTES_MAX)],
+        }
+        let written = match file.write_at(self.at, data) {
+            Err(error) if is_full(&error) && planted::is(Defect::FullDiskSwallowed) => data.len(),
+            Err(error) if is_full(&error) => return Err(io::Error::new(error.kind(), FULL)),
+            written => written?,
+        };
         self.at += written as u64;
         Ok(written)
     }
@@ -88,7 +130,7 @@ impl Seek for Cursor {
         let at = match position {
             SeekFrom::Start(at) => Some(at),
             SeekFrom::Current(by) => self.at.checked_add_signed(by),
-            SeekFrom::End(by) => self.file.0.len()?.checked_add_signed(by),
+            SeekFrom::End(by) => self.open.file.len()?.checked_add_signed(by),
         };
         self.at = at.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "a place before the beginning"))?;
         Ok(self.at)
@@ -97,14 +139,32 @@ impl Seek for Cursor {
 
 impl WriteExt for Cursor {
     fn truncate(&mut self, offset: usize) -> io::Result<()> {
-        self.file.truncate(offset)?;
+        self.open.truncate(offset)?;
         self.at = offset as u64;
         Ok(())
     }
 
-    /// Extends the file with zeros, as fallocate does.
     fn allocate(&mut self, offset: usize, size: usize) -> io::Result<()> {
-        let len = (offset + size) as u64;
-        if self.file.0.len()? < len { self.file.0.set_len(len) } else { Ok(()) }
+        self.open.file.allocate(offset as u64, size as u64)
     }
+}
+
+fn is_full(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::StorageFull
+}
+
+/// The system's error behind one of raft-engine, if there is one. It asks to try again only after a full disk (`SinglePipe::append`).
+pub(super) fn system_error(error: raft_engine::Error) -> Result<io::Error, raft_engine::Error> {
+    match error {
+        raft_engine::Error::Io(error) if !is_full(&error) => Ok(error),
+        raft_engine::Error::Io(_) | raft_engine::Error::TryAgain(_) => Ok(rustix::io::Errno::NOSPC.into()),
+        other => Err(other),
+    }
+}
+
+/// The system's error, if raft-engine has panicked for one. It syncs its directory past the file system that it is given, and unwraps the
+/// result (`SinglePipe::sync_dir`), so there is only the text of `io::Error`'s `Debug`.
+pub(super) fn system_error_in(panic: &(dyn Any + Send)) -> Option<io::Error> {
+    let (_, rest) = panic.downcast_ref::<String>()?.split_once("Os { code: ")?;
+    Some(io::Error::from_raw_os_error(rest.split_once(',')?.0.parse().ok()?))
 }

@@ -3,7 +3,6 @@
 use raft_engine::LogBatch;
 use raft_proto::eraftpb;
 
-use super::env::FileSystem;
 use super::reader::Engine;
 use super::record::Record;
 use super::state::Operation;
@@ -54,7 +53,7 @@ impl Plants {
     }
 
     /// Keeps the entries `first..=tail` that are being truncated.
-    pub fn keep_behind<F: FileSystem>(&mut self, engine: &Engine<F>, group: u64, first: u64, tail: Option<LogId>) {
+    pub fn keep_behind(&mut self, engine: &Engine, group: u64, first: u64, tail: Option<LogId>) {
         let Some(last) = tail.filter(|tail| tail.index >= first) else { return };
         let read = apart(|| {
             let mut records = Vec::new();

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use raft_engine::Error;
 use tokio::sync::{mpsc, oneshot};
 
-use super::env::FileSystem;
-use super::guard::Guard;
+use super::on_disk::OnDisk;
 use super::record::{self, Record};
 use super::state::corrupt;
 use crate::consensus::types::Entry;
@@ -23,15 +22,10 @@ pub(super) struct Request {
     pub reply: oneshot::Sender<Result<Option<Vec<Entry>>, Failure>>,
 }
 
-pub(super) type Engine<F> = raft_engine::Engine<Guard<F>>;
+pub(super) type Engine = raft_engine::Engine<OnDisk>;
 
 /// Answers requests until all senders are dropped.
-pub(super) async fn run<F: FileSystem>(
-    engine: Arc<Engine<F>>,
-    group: u64,
-    mut requests: mpsc::Receiver<Request>,
-    pace: Pace,
-) {
+pub(super) async fn run(engine: Arc<Engine>, group: u64, mut requests: mpsc::Receiver<Request>, pace: Pace) {
     while let Some(request) = requests.recv().await {
         pace.pass(Stage::LogRead).await;
         let read = || read(&engine, group, request.first, request.end, request.bytes);
@@ -43,8 +37,8 @@ pub(super) async fn run<F: FileSystem>(
 
 /// Reads entries; `None` when they are missing (purged meanwhile). Fails with `Corrupt` or `Io`. All calls for one
 /// store must be on the same thread.
-pub(super) fn read<F: FileSystem>(
-    engine: &Engine<F>,
+pub(super) fn read(
+    engine: &Engine,
     group: u64,
     first: u64,
     end: u64,

@@ -16,16 +16,13 @@
 //! had failed, or when the power went.
 
 use std::fs;
-use std::io::{Read, Seek, SeekFrom, Write};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
-use super::env::{FileSystem, Handle, Permission};
 use super::files::{append_name, append_seq};
-use super::guard::{explained, read_file, read_into};
 use super::marks::{self, Marks};
 use super::state::corrupt;
+use crate::disk::{Disk, Open, read_exact_at, write_all_at};
 use crate::error::Failure;
 use crate::planted::{self, Defect};
 
@@ -127,8 +124,8 @@ pub(super) fn list(dir: &Path) -> Result<Files, Failure> {
 /// Checks the newest `budget` bytes (whole files, at least two) of the log in `files`, and the headers of all files.
 /// Returns the contents of the newest [`EXAMINED_MAX`], newest first, and for each of `files` an upper bound for the
 /// indexes of its entries that were not overwritten; `u64::MAX` where unknown. Fails with `Corrupt` or `Io`.
-pub(super) fn verify<F: FileSystem>(
-    file_system: &F,
+pub(super) fn verify(
+    disk: &dyn Disk,
     files: &[PathBuf],
     group: u64,
     budget: u64,
@@ -138,12 +135,12 @@ pub(super) fn verify<F: FileSystem>(
     for (age, path) in files.iter().rev().enumerate() {
         let failed = |error: std::io::Error| Failure::io(format!("Reading {}", path.display()), &error);
         if age >= 2 && bytes >= budget {
-            let head = read_file(file_system, path, FILE_HEADER as u64).map_err(failed)?;
-            file_header(&head).then_some(()).ok_or_else(|| damaged(path, 0))?;
+            read_into(disk, path, FILE_HEADER as u64, &mut data).map_err(failed)?;
+            file_header(&data).then_some(()).ok_or_else(|| damaged(path, 0))?;
             continue;
         }
         // Reuses the same memory, to avoid page faults.
-        read_into(file_system, path, u64::MAX, &mut data).map_err(failed)?;
+        read_into(disk, path, u64::MAX, &mut data).map_err(failed)?;
         bytes += data.len() as u64;
         let found = examine(&data, append_seq(path).unwrap_or(0), group);
         if let Some(offset) = found.broken_at.filter(|_| age > newest || foreign_header(&data)) {
@@ -179,8 +176,8 @@ fn bounds(files: usize, examined: &[Examined]) -> Vec<u64> {
 /// created, so it is empty. raft-engine would continue it in an older format without signatures. Also removes it if
 /// it has no batch and the file before it has a torn end, because raft-engine truncates only the newest file. Fails
 /// with `Io`.
-pub(super) fn remove_empty<F: FileSystem>(
-    file_system: &F,
+pub(super) fn remove_empty(
+    disk: &dyn Disk,
     files: &mut Vec<PathBuf>,
     examined: &mut Vec<Examined>,
 ) -> Result<(), Failure> {
@@ -188,7 +185,7 @@ pub(super) fn remove_empty<F: FileSystem>(
     let torn = examined.get(1).is_some_and(|before| before.found.broken_at.is_some());
     if newest.headless || newest.found.has_no_batch() && torn {
         let failed = |error: std::io::Error| Failure::io(format!("Removing {}", newest.path.display()), &error);
-        file_system.delete(&newest.path).map_err(failed)?;
+        disk.remove(&newest.path).map_err(failed)?;
         files.pop();
         examined.remove(0);
     }
@@ -199,28 +196,31 @@ pub(super) fn remove_empty<F: FileSystem>(
 /// failed sync the page cache holds data that the disk does not have and that no later sync writes. Without the
 /// rewrite, such a batch would be read back, accepted, and lost at the next power cut. Batches recorded as durable
 /// are safe: nothing is written after a failed sync. Fails with `Io`.
-pub(super) fn write_again<F: FileSystem>(file_system: &F, examined: &[Examined]) -> Result<(), Failure> {
+pub(super) fn write_again(disk: &dyn Disk, examined: &[Examined]) -> Result<(), Failure> {
     let synced = examined.iter().map(|file| file.found.synced).max().unwrap_or(0);
     for (age, file) in examined.iter().enumerate() {
         let batches = file.found.after(synced);
         if age < 2 || !batches.is_empty() {
-            write_file_again(file_system, &file.path, batches)
-                .map_err(|error| Failure::io(format!("Writing {} again", file.path.display()), &explained(error)))?;
+            write_file_again(disk, &file.path, batches)
+                .map_err(|error| Failure::io(format!("Writing {} again", file.path.display()), &error))?;
         }
     }
     Ok(())
 }
 
-fn write_file_again<F: FileSystem>(file_system: &F, path: &Path, part: Range<usize>) -> std::io::Result<()> {
-    let handle = Arc::new(file_system.open(path, Permission::ReadWrite)?);
+fn write_file_again(disk: &dyn Disk, path: &Path, part: Range<usize>) -> std::io::Result<()> {
+    let file = disk.open(path, Open::ReadWrite)?;
     let mut data = vec![0; part.len()];
-    let mut reader = file_system.new_reader(handle.clone())?;
-    reader.seek(SeekFrom::Start(part.start as u64))?;
-    reader.read_exact(&mut data)?;
-    let mut writer = file_system.new_writer(handle.clone())?;
-    writer.seek(SeekFrom::Start(part.start as u64))?;
-    writer.write_all(&data)?;
-    handle.sync()
+    read_exact_at(file.as_ref(), part.start as u64, &mut data)?;
+    write_all_at(file.as_ref(), part.start as u64, &data)?;
+    file.sync()
+}
+
+/// Replaces `data` by the file at `path`, or by its first `most` bytes.
+fn read_into(disk: &dyn Disk, path: &Path, most: u64, data: &mut Vec<u8>) -> std::io::Result<()> {
+    let file = disk.open(path, Open::Read)?;
+    data.resize(most.min(file.len()?) as usize, 0);
+    read_exact_at(file.as_ref(), 0, data)
 }
 
 /// Checks a file against the last batch number of the file before it.

@@ -10,13 +10,12 @@ use parking_lot::Mutex;
 use raft_engine::{Config, ReadableSize, RecoveryMode};
 use tokio::sync::mpsc;
 
-use super::env::{DefaultFileSystem, FileSystem};
 use super::files::{Ledger, append_seq};
-use super::guard::{Guard, Seen};
 use super::marks::{self, Marks};
-use super::on_disk::OnDisk;
+use super::on_disk::{OnDisk, system_error};
 use super::options::{LogOptions, LogStats};
 use super::reader::{self, Engine, Request};
+use super::seen::Seen;
 use super::state::{Shared, corrupt};
 use super::writer::Writer;
 use super::{scan, state};
@@ -68,9 +67,9 @@ pub struct Extent {
 }
 
 /// The result of opening.
-struct Opened<F: FileSystem> {
-    engine: Arc<Engine<F>>,
-    writer: Writer<F>,
+struct Opened {
+    engine: Arc<Engine>,
+    writer: Writer,
     marks: Marks,
     seen: Arc<Seen>,
 }
@@ -81,41 +80,15 @@ impl LogStore {
     /// open, with `Corrupt` when anything acknowledged is damaged or missing (naming file and offset where known),
     /// and with `Io`.
     pub fn open(dir: &Path, options: LogOptions) -> Result<LogStore, Failure> {
-        if cfg!(target_os = "linux") {
-            LogStore::open_on(dir, options, Arc::new(DefaultFileSystem))
-        } else {
-            // There raft-engine syncs with fsync(2), which on macOS leaves data in the disk's cache (its
-            // env/log_fd/unix.rs). The standard library's files use F_FULLFSYNC.
-            LogStore::open_on(dir, options, Arc::new(OnDisk(Arc::new(OsDisk))))
-        }
-    }
-
-    /// [`LogStore::open`] with all access to log files through `file_system`. Like raft-engine, it lists and syncs
-    /// the directory itself through the operating system.
-    pub fn open_on<F: FileSystem + 'static>(
-        dir: &Path,
-        options: LogOptions,
-        file_system: Arc<F>,
-    ) -> Result<LogStore, Failure> {
-        LogStore::open_all(dir, options, file_system, &OsDisk, Pace::default())
+        LogStore::open_on(dir, options, Arc::new(OsDisk), Pace::default())
     }
 
     /// [`LogStore::open`] on `disk`, slowed down by `pace`. If this thread is inline, the store uses workers in the
     /// current runtime instead of threads.
-    pub fn open_inline(dir: &Path, options: LogOptions, disk: Arc<dyn Disk>, pace: Pace) -> Result<LogStore, Failure> {
-        LogStore::open_all(dir, options, Arc::new(OnDisk(disk.clone())), disk.as_ref(), pace)
-    }
-
-    fn open_all<F: FileSystem + 'static>(
-        dir: &Path,
-        options: LogOptions,
-        file_system: Arc<F>,
-        disk: &dyn Disk,
-        pace: Pace,
-    ) -> Result<LogStore, Failure> {
+    pub fn open_on(dir: &Path, options: LogOptions, disk: Arc<dyn Disk>, pace: Pace) -> Result<LogStore, Failure> {
         // With one thread, raft-engine is deterministic.
         let threads = if is_inline() { 1 } else { RECOVERY_THREADS };
-        let Opened { engine, writer, marks, seen } = apart(|| prepare(dir, &options, file_system, disk, threads))?;
+        let Opened { engine, writer, marks, seen } = apart(|| prepare(dir, &options, &disk, threads))?;
         let (sender, requests) = mpsc::channel(LOG_READS_MAX);
         let inner = Inner {
             dir: dir.to_path_buf(),
@@ -275,24 +248,18 @@ impl Drop for Inner {
 }
 
 /// Checks and opens the log in `dir`; runs on its own thread, because raft-engine has a cache for each thread.
-fn prepare<F: FileSystem + 'static>(
-    dir: &Path,
-    options: &LogOptions,
-    file_system: Arc<F>,
-    disk: &dyn Disk,
-    threads: usize,
-) -> Result<Opened<F>, Failure> {
-    make_dir(disk, dir).map_err(|error| Failure::io(format!("Making the log directory {}", dir.display()), &error))?;
+fn prepare(dir: &Path, options: &LogOptions, disk: &Arc<dyn Disk>, threads: usize) -> Result<Opened, Failure> {
+    make_dir(disk.as_ref(), dir)
+        .map_err(|error| Failure::io(format!("Making the log directory {}", dir.display()), &error))?;
     check_unlocked(dir)?;
     let mut files = scan::list(dir)?;
-    let (mut examined, bounds) = scan::verify(file_system.as_ref(), &files.live, options.group, options.verify_bytes)?;
-    scan::remove_empty(file_system.as_ref(), &mut files.live, &mut examined)?;
-    scan::write_again(file_system.as_ref(), &examined)?;
+    let (mut examined, bounds) = scan::verify(disk.as_ref(), &files.live, options.group, options.verify_bytes)?;
+    scan::remove_empty(disk.as_ref(), &mut files.live, &mut examined)?;
+    scan::write_again(disk.as_ref(), &examined)?;
     let seen = Arc::new(Seen::default());
-    let guard = Guard { inner: file_system.clone(), seen: seen.clone() };
-    let engine = open_engine(dir, options, guard, threads)?;
+    let engine = open_engine(dir, options, OnDisk { disk: disk.clone(), seen: seen.clone() }, threads)?;
     let marks = load_marks(&engine, dir, options.group, files.missing.as_deref())?;
-    remove_stale(file_system.as_ref(), &files.stale);
+    remove_stale(disk.as_ref(), &files.stale);
     let ledger = make_ledger(&files.live, &bounds, &marks, engine.last_index(options.group), options);
     let shared = Arc::new(Shared::new(marks.clone(), options.cache_bytes));
     let mut writer = Writer::new(engine.clone(), options.group, seen.clone(), shared, marks.clone(), ledger);
@@ -311,12 +278,7 @@ fn check_unlocked(dir: &Path) -> Result<(), Failure> {
         .map_err(|_| Failure::new(Code::Locked, format!("The log in {} is already open.", dir.display())))
 }
 
-fn open_engine<F: FileSystem>(
-    dir: &Path,
-    options: &LogOptions,
-    guard: Guard<F>,
-    threads: usize,
-) -> Result<Arc<Engine<F>>, Failure> {
+fn open_engine(dir: &Path, options: &LogOptions, files: OnDisk, threads: usize) -> Result<Arc<Engine>, Failure> {
     let path = dir
         .to_str()
         .ok_or_else(|| Failure::invalid(format!("The directory {} has a name that is not UTF-8.", dir.display())))?;
@@ -333,25 +295,20 @@ fn open_engine<F: FileSystem>(
         prefill_limit: (options.prefill_bytes > 0).then_some(ReadableSize(options.prefill_bytes * 2 / 3)),
         ..Config::default()
     };
-    let opened = catch_unwind(AssertUnwindSafe(|| Engine::open_with_file_system(config, Arc::new(guard))));
-    match opened {
-        Ok(Ok(engine)) => Ok(Arc::new(engine)),
-        Ok(Err(raft_engine::Error::Io(error))) => Err(Failure::io(format!("Opening the log in {path}"), &error)),
-        Ok(Err(error @ raft_engine::Error::Other(_))) => {
-            Err(Failure::new(Code::Io, format!("Opening the log in {path}: {error}")))
+    let opened = catch_unwind(AssertUnwindSafe(|| Engine::open_with_file_system(config, Arc::new(files))));
+    let opened =
+        opened.map_err(|_| corrupt(format!("The log in {path} is damaged: entries are missing in the middle.")))?;
+    opened.map(Arc::new).map_err(|error| match system_error(error) {
+        Ok(error) => Failure::io(format!("Opening the log in {path}"), &error),
+        Err(error @ raft_engine::Error::Other(_)) => {
+            Failure::new(Code::Io, format!("Opening the log in {path}: {error}"))
         }
-        Ok(Err(error)) => Err(corrupt(format!("The log in {path} is damaged: {error}."))),
-        Err(_) => Err(corrupt(format!("The log in {path} is damaged: entries are missing in the middle."))),
-    }
+        Err(error) => corrupt(format!("The log in {path} is damaged: {error}.")),
+    })
 }
 
 /// The marks, checked against the existing entries.
-fn load_marks<F: FileSystem>(
-    engine: &Engine<F>,
-    dir: &Path,
-    group: u64,
-    missing: Option<&Path>,
-) -> Result<Marks, Failure> {
+fn load_marks(engine: &Engine, dir: &Path, group: u64, missing: Option<&Path>) -> Result<Marks, Failure> {
     let span = engine.first_index(group).zip(engine.last_index(group));
     let dir = dir.display();
     let Some(data) = engine.get(group, marks::KEY) else {
@@ -378,7 +335,7 @@ fn load_marks<F: FileSystem>(
 }
 
 /// Checks that the first and the last entry exist and match the marks.
-fn check_ends<F: FileSystem>(engine: &Engine<F>, group: u64, marks: &Marks) -> Result<(), Failure> {
+fn check_ends(engine: &Engine, group: u64, marks: &Marks) -> Result<(), Failure> {
     let Some(tail) = marks.tail.filter(|_| !marks.is_empty()) else { return Ok(()) };
     for index in [marks.first, tail.index] {
         let entry = reader::read(engine, group, index, index + 1, 0)?.and_then(|mut entries| entries.pop());
@@ -394,9 +351,9 @@ fn check_ends<F: FileSystem>(engine: &Engine<F>, group: u64, marks: &Marks) -> R
 }
 
 /// Removes the files before a gap; the marks, already checked, show that they are obsolete.
-fn remove_stale<F: FileSystem>(file_system: &F, stale: &[PathBuf]) {
+fn remove_stale(disk: &dyn Disk, stale: &[PathBuf]) {
     for path in stale {
-        if let Err(error) = file_system.delete(path) {
+        if let Err(error) = disk.remove(path) {
             tracing::warn!(target: "quorate::log", "Cannot delete {}: {error}", path.display());
         }
     }

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use raft_engine::{Command, LogBatch};
 
-use super::env::FileSystem;
 use super::files::Ledger;
-use super::guard::{Seen, system_error};
 use super::marks::{self, Marks};
+use super::on_disk::{system_error, system_error_in};
 use super::plants::{self, Plants};
 use super::reader::Engine;
 use super::record::Record;
+use super::seen::Seen;
 use super::state::{Operation, Shared};
 use crate::error::{Code, Failure};
 use crate::limits::LOG_BATCH_BYTES;
@@ -24,8 +24,8 @@ use crate::surroundings::{Pace, Stage, is_inline};
 const LINGER: Duration = Duration::from_millis(20);
 
 /// See the module.
-pub(super) struct Writer<F: FileSystem> {
-    engine: Arc<Engine<F>>,
+pub(super) struct Writer {
+    engine: Arc<Engine>,
     group: u64,
     seen: Arc<Seen>,
     pub shared: Arc<Shared>,
@@ -46,16 +46,16 @@ struct Contents {
     purges: bool,
 }
 
-impl<F: FileSystem> Writer<F> {
+impl Writer {
     /// A writer that continues after `marks`.
     pub fn new(
-        engine: Arc<Engine<F>>,
+        engine: Arc<Engine>,
         group: u64,
         seen: Arc<Seen>,
         shared: Arc<Shared>,
         marks: Marks,
         ledger: Ledger,
-    ) -> Writer<F> {
+    ) -> Writer {
         let span = engine.first_index(group).zip(engine.last_index(group));
         Writer {
             engine,
@@ -116,8 +116,8 @@ impl<F: FileSystem> Writer<F> {
 
     fn write_caught(&mut self, operations: &[Operation], sync: bool) -> Result<(), Failure> {
         catch_unwind(AssertUnwindSafe(|| self.write(operations, sync))).unwrap_or_else(|panic| {
-            if let Some(error) = system_error(panic.as_ref()) {
-                return Err(self.failed(&error.into()));
+            if let Some(error) = system_error_in(panic.as_ref()) {
+                return Err(self.failed(error.into()));
             }
             let why = panic.downcast_ref::<String>().cloned().unwrap_or_default();
             Err(Failure::new(Code::Io, format!("Writing the log in {} failed: {why}", self.engine.path())))
@@ -132,8 +132,8 @@ impl<F: FileSystem> Writer<F> {
         if planted::is(Defect::PurgedNotDurable) {
             self.marks.purged = None;
         }
-        self.batch.put(self.group, marks::KEY.to_vec(), self.marks.encode()).map_err(|error| self.failed(&error))?;
-        let bytes = self.engine.write(&mut self.batch, sync).map_err(|error| self.failed(&error))?;
+        self.batch.put(self.group, marks::KEY.to_vec(), self.marks.encode()).map_err(|error| self.failed(error))?;
+        let bytes = self.engine.write(&mut self.batch, sync).map_err(|error| self.failed(error))?;
         if let Some(failure) = self.seen.failure() {
             return Err(failure);
         }
@@ -158,7 +158,7 @@ impl<F: FileSystem> Writer<F> {
                 Operation::Append { records, tail, .. } => {
                     let Some(first) = records.first() else { continue };
                     self.make_way(first.index, tail.index);
-                    self.batch.add_entries::<Record>(self.group, records).map_err(|error| self.failed(&error))?;
+                    self.batch.add_entries::<Record>(self.group, records).map_err(|error| self.failed(error))?;
                     self.marks.append(first.index, *tail);
                     if let Some(last) = self.plants.leave_behind(&mut self.batch, self.group, tail.index) {
                         self.marks.append(first.index, last);
@@ -231,14 +231,15 @@ impl<F: FileSystem> Writer<F> {
 
     /// raft-engine may read here, and would mix up several stores on one thread.
     fn purge_files(&self) -> Result<(), Failure> {
-        let purge = || self.engine.purge_expired_files().map(drop).map_err(|error| self.failed(&error));
+        let purge = || self.engine.purge_expired_files().map(drop).map_err(|error| self.failed(error));
         if is_inline() { apart(purge) } else { purge() }
     }
 
-    fn failed(&self, error: &raft_engine::Error) -> Failure {
-        match error {
-            raft_engine::Error::Io(error) => Failure::io(format!("Writing the log in {}", self.engine.path()), error),
-            other => Failure::new(Code::Io, format!("Writing the log in {}: {other}", self.engine.path())),
+    fn failed(&self, error: raft_engine::Error) -> Failure {
+        let doing = format!("Writing the log in {}", self.engine.path());
+        match system_error(error) {
+            Ok(error) => Failure::io(doing, &error),
+            Err(other) => Failure::new(Code::Io, format!("{doing}: {other}")),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Disks that fail, and how many syncs many appends take.
 
-use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -9,13 +9,15 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use parking_lot::Mutex;
 
 use super::*;
-use crate::consensus::log::env::{DefaultFileSystem, FileSystem, Handle, Permission, WriteExt};
+use crate::disk::{Disk, DiskFile, Open, OsDisk};
 use crate::error::Code;
+use crate::surroundings::Pace;
 
 /// What fails next; 0 for nothing.
 #[derive(Default)]
 struct Plan {
     sync: AtomicU32,
+    /// So many writes find the disk full.
     write: AtomicU32,
     slow_sync_ms: AtomicU32,
     /// Moves the directory away once a log file is begun, so that syncing the directory fails.
@@ -29,60 +31,69 @@ struct Plan {
 #[derive(Clone, Default)]
 struct Failing(Arc<Plan>);
 
-struct FailingHandle(Arc<<DefaultFileSystem as FileSystem>::Handle>, Arc<Plan>, PathBuf);
-struct FailingWriter(<DefaultFileSystem as FileSystem>::Writer, Arc<Plan>, PathBuf);
-struct PlainReader(<DefaultFileSystem as FileSystem>::Reader);
+struct FailingFile(Box<dyn DiskFile>, Arc<Plan>, PathBuf);
 
-impl FileSystem for Failing {
-    type Handle = FailingHandle;
-    type Reader = PlainReader;
-    type Writer = FailingWriter;
-
-    fn create<P: AsRef<Path>>(&self, path: P) -> io::Result<FailingHandle> {
-        let path = path.as_ref();
-        Ok(FailingHandle(Arc::new(DefaultFileSystem.create(path)?), self.0.clone(), path.into()))
-    }
-
-    fn open<P: AsRef<Path>>(&self, path: P, permission: Permission) -> io::Result<FailingHandle> {
-        let path = path.as_ref();
-        Ok(FailingHandle(Arc::new(DefaultFileSystem.open(path, permission)?), self.0.clone(), path.into()))
-    }
-
-    fn delete<P: AsRef<Path>>(&self, path: P) -> io::Result<()> {
-        DefaultFileSystem.delete(path)
-    }
-
-    fn rename<P: AsRef<Path>>(&self, from: P, to: P) -> io::Result<()> {
-        DefaultFileSystem.rename(from, to)
-    }
-
-    fn new_reader(&self, handle: Arc<FailingHandle>) -> io::Result<PlainReader> {
-        Ok(PlainReader(DefaultFileSystem.new_reader(handle.0.clone())?))
-    }
-
-    fn new_writer(&self, handle: Arc<FailingHandle>) -> io::Result<FailingWriter> {
-        if handle.2.extension().is_some_and(|end| end == "raftlog") && self.0.directory.swap(false, Ordering::SeqCst) {
-            let dir = handle.2.parent().unwrap();
+impl Disk for Failing {
+    fn open(&self, path: &Path, how: Open) -> io::Result<Box<dyn DiskFile>> {
+        let file = OsDisk.open(path, how)?;
+        if path.extension().is_some_and(|end| end == "raftlog") && self.0.directory.swap(false, Ordering::SeqCst) {
+            let dir = path.parent().unwrap();
             std::fs::rename(dir, dir.with_extension("away"))?;
         }
-        Ok(FailingWriter(DefaultFileSystem.new_writer(handle.0.clone())?, self.0.clone(), handle.2.clone()))
+        Ok(Box::new(FailingFile(file, self.0.clone(), path.into())))
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        OsDisk.rename(from, to)
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        OsDisk.remove(path)
+    }
+
+    fn create_dir(&self, dir: &Path) -> io::Result<()> {
+        OsDisk.create_dir(dir)
+    }
+
+    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        OsDisk.sync_dir(dir)
     }
 }
 
-impl Handle for FailingHandle {
-    fn truncate(&self, offset: usize) -> io::Result<()> {
-        self.0.truncate(offset)
+/// Whether `count` was above 0; counts it down.
+fn is_due(count: &AtomicU32) -> bool {
+    count.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |count| count.checked_sub(1)).is_ok()
+}
+
+impl DiskFile for FailingFile {
+    fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize> {
+        self.0.read_at(offset, into)
     }
 
-    fn file_size(&self) -> io::Result<usize> {
-        self.0.file_size()
+    fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<usize> {
+        if is_due(&self.1.write) {
+            return Err(rustix::io::Errno::NOSPC.into());
+        }
+        let written = self.0.write_at(offset, data)?;
+        let place = offset..offset + written as u64;
+        let covered = |lost: &Range<u64>| place.start <= lost.start && lost.end <= place.end;
+        self.1.lost.lock().retain(|(path, lost)| *path != self.2 || !covered(lost));
+        self.1.dirty.lock().push((self.2.clone(), place));
+        Ok(written)
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.0.set_len(len)
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.0.len()
     }
 
     fn sync(&self) -> io::Result<()> {
         std::thread::sleep(Duration::from_millis(self.1.slow_sync_ms.load(Ordering::SeqCst).into()));
         let own: Vec<_> = self.1.dirty.lock().extract_if(.., |(path, _)| *path == self.2).collect();
-        if self.1.sync.load(Ordering::SeqCst) > 0 {
-            self.1.sync.fetch_sub(1, Ordering::SeqCst);
+        if is_due(&self.1.sync) {
             self.1.lost.lock().extend(own);
             return Err(io::Error::other("the disk is on fire"));
         }
@@ -90,56 +101,13 @@ impl Handle for FailingHandle {
     }
 }
 
-impl Write for FailingWriter {
-    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
-        if self.1.write.load(Ordering::SeqCst) > 0 {
-            return Err(io::Error::new(io::ErrorKind::StorageFull, "nospace"));
-        }
-        let from = self.0.stream_position()?;
-        let written = self.0.write(data)?;
-        let place = from..from + written as u64;
-        let covered = |lost: &Range<u64>| place.start <= lost.start && lost.end <= place.end;
-        self.1.lost.lock().retain(|(path, lost)| *path != self.2 || !covered(lost));
-        self.1.dirty.lock().push((self.2.clone(), place));
-        Ok(written)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.0.flush()
-    }
-}
-
-impl Seek for FailingWriter {
-    fn seek(&mut self, position: SeekFrom) -> io::Result<u64> {
-        self.0.seek(position)
-    }
-}
-
-impl WriteExt for FailingWriter {
-    fn truncate(&mut self, offset: usize) -> io::Result<()> {
-        self.0.truncate(offset)
-    }
-
-    fn allocate(&mut self, offset: usize, size: usize) -> io::Result<()> {
-        self.0.allocate(offset, size)
-    }
-}
-
-impl Read for PlainReader {
-    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        self.0.read(out)
-    }
-}
-
-impl Seek for PlainReader {
-    fn seek(&mut self, position: SeekFrom) -> io::Result<u64> {
-        self.0.seek(position)
-    }
+fn open_on(dir: &Path, disk: &Failing) -> Result<LogStore, crate::Failure> {
+    LogStore::open_on(dir, small(), Arc::new(disk.clone()), Pace::default())
 }
 
 fn open_failing(dir: &Path) -> (LogStore, Failing) {
     let disk = Failing::default();
-    (LogStore::open_on(dir, small(), Arc::new(disk.clone())).unwrap(), disk)
+    (open_on(dir, &disk).unwrap(), disk)
 }
 
 /// The log files, the oldest first, and their lengths.
@@ -223,7 +191,7 @@ async fn what_a_failed_sync_left_in_memory_is_written_again_before_it_is_vouched
     store.close();
     assert!(!disk.0.lost.lock().is_empty());
 
-    let mut store = LogStore::open_on(dir.path(), small(), Arc::new(disk.clone())).unwrap();
+    let mut store = open_on(dir.path(), &disk).unwrap();
     assert!(disk.0.lost.lock().is_empty(), "{:?}", disk.0.lost.lock());
     assert_eq!(read(&mut store, 0..=3).await, entries(1, 0..=3));
 }
@@ -252,11 +220,11 @@ async fn a_full_disk_is_reported_and_reopening_goes_on_when_there_is_space() {
     let dir = tempfile::tempdir().unwrap();
     let (mut store, disk) = open_failing(dir.path());
     append(&mut store, entries(1, 0..=3)).await;
-    disk.0.write.store(1, Ordering::SeqCst);
+    disk.0.write.store(u32::MAX, Ordering::SeqCst);
     let why = refused(&mut store, 4).await;
-    assert!(why.contains("nospace"), "{why}");
+    assert!(why.contains("No space left") && !why.contains("nospace"), "{why}");
     disk.0.write.store(0, Ordering::SeqCst);
-    assert!(refused(&mut store, 5).await.contains("nospace"), "only reopening helps");
+    assert!(refused(&mut store, 5).await.contains("No space left"), "only reopening helps");
     assert_eq!(store.health().unwrap().code, Code::Io);
     store.close();
 
@@ -264,6 +232,18 @@ async fn a_full_disk_is_reported_and_reopening_goes_on_when_there_is_space() {
     assert_eq!(ends(&mut store).await, (None, Some(3)));
     append(&mut store, entries(2, 4..=5)).await;
     assert_eq!(read(&mut store, 0..=9).await, [entries(1, 0..=3), entries(2, 4..=5)].concat());
+}
+
+#[tokio::test]
+async fn a_write_that_finds_no_room_in_its_file_goes_into_the_next() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut store, disk) = open_failing(dir.path());
+    append(&mut store, entries(1, 0..=3)).await;
+    disk.0.write.store(1, Ordering::SeqCst);
+    append(&mut store, entries(1, 4..=5)).await;
+    assert_eq!(log_lengths(dir.path()).len(), 2);
+    store.close();
+    assert_eq!(read(&mut open(dir.path()), 0..=9).await, entries(1, 0..=5));
 }
 
 /// raft-engine goes on in a file whose header is missing, in its first format, which has no signatures: the next start found
@@ -321,7 +301,7 @@ async fn a_disk_that_fails_at_open_fails_the_open() {
     let dir = tempfile::tempdir().unwrap();
     let disk = Failing::default();
     disk.0.sync.store(100, Ordering::SeqCst);
-    let failure = LogStore::open_on(dir.path(), small(), Arc::new(disk)).err().unwrap();
+    let failure = open_on(dir.path(), &disk).err().unwrap();
     assert_eq!(failure.code, Code::Io);
     open(dir.path());
 }
