@@ -120,13 +120,15 @@
                         (agree? text))))))
 
 (deftest damaged-text-is-read-as-clojure-edn-reads-it-or-left-to-it
-  (check! 5000 (prop/for-all [value plain-value
-                              at    gen/nat
-                              piece (gen/elements pieces)]
-                 (let [text (pr-str value)
-                       at   (min at (count text))]
-                   (and (agree? (str (subs text 0 at) piece (subs text at)))
-                        (agree? (subs text 0 at)))))))
+  ;; Making a value takes ten times as long as checking a text, so each is damaged in several ways.
+  (check! 600 (prop/for-all [value   plain-value
+                             damages (gen/vector (gen/tuple (gen/choose 0 1000000) (gen/elements pieces)) 10)]
+                (let [text (pr-str value)]
+                  (every? (fn [[place piece]]
+                            (let [at (mod place (inc (count text)))]
+                              (and (agree? (str (subs text 0 at) piece (subs text at)))
+                                   (agree? (subs text 0 at)))))
+                          damages)))))
 
 (deftest bytes-that-are-no-utf-8-are-left-to-clojure-edn
   (doseq [broken [[0xe2 0x82] [0xff] [0xc0 0x80] [0xed 0xa0 0x80] [0xf0 0x9f 0x98]]
