@@ -1,6 +1,8 @@
 (ns quorate.options-test
   (:require [clojure.test :refer [deftest is testing]]
-            [quorate.impl.config.options :as options])
+            [clojure.tools.logging]
+            [quorate.impl.config.options :as options]
+            [quorate.impl.log :as log])
   (:import (java.util HashMap Map)))
 
 (set! *warn-on-reflection* true)
@@ -35,6 +37,15 @@
   (testing "and its strings keywords"
     (is (= {:consistency :local, :after "local"}
            (options/check! 'scan #{:consistency :after} (java-map {"consistency" "local", "after" "local"}))))))
+
+(deftest a-revision-that-is-nil-is-warned-of-once
+  (let [lines (atom [])]
+    (with-redefs [log/warned                 (atom #{})
+                  clojure.tools.logging/log* (fn [_ level _ message] (swap! lines conj [level message]))]
+      (run! check [{:if-revision 3} {:if-absent? nil}])
+      (is (empty? (filter #(re-find #":if-revision" (second %)) @lines)))
+      (run! check [{:if-revision nil} {:if-revision nil}])
+      (is (= [:warn] (keep (fn [[level message]] (when (re-find #":if-revision nil" message) level)) @lines))))))
 
 (deftest an-unknown-option-is-refused-with-the-nearest
   (is (= ["put! has no option :if-absent; perhaps you mean :if-absent?." :if-absent] (refusal {:if-absent true})))

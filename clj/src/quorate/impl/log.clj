@@ -72,3 +72,17 @@
 (defmacro info  "Writes a line for the present namespace, see [[line!]]." [& parts] `(line! ~(str *ns*) :info ~@parts))
 (defmacro debug "Writes a line for the present namespace, see [[line!]]." [& parts] `(line! ~(str *ns*) :debug ~@parts))
 (defmacro trace "Writes a line for the present namespace, see [[line!]]." [& parts] `(line! ~(str *ns*) :trace ~@parts))
+
+(defonce ^:private warned (atom #{}))
+
+(defn first-time?
+  "True at the first call with `text` in this process."
+  [text]
+  (and (not (contains? @warned text))
+       (not (contains? (first (swap-vals! warned conj text)) text))))
+
+(defmacro warn-once
+  "Like [[warn]], but once in a process: for what a program may do on purpose, and often. `text` is a literal, so that the memory is bounded."
+  [text]
+  {:pre [(string? text)]}
+  `(when (first-time? ~text) (warn ~text)))

@@ -3,7 +3,8 @@
   (:require [clojure.string :as str]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.config.from-java :as from-java]
-            [quorate.impl.config.suggest :as suggest])
+            [quorate.impl.config.suggest :as suggest]
+            [quorate.impl.log :as log])
   (:import (java.util Map)))
 
 (set! *warn-on-reflection* true)
@@ -63,6 +64,9 @@
   ;; `acquire!` gives nil for a lock that is not free; the write would happen without it.
   (when (and (= :while k) (not v))
     (refuse! k (str ":while must be a grant of quorate.locks, not " (shown v) "; leave it out to write without a lock.")))
+  ;; Not refused: programs for release 31e8860 may pass nil on purpose.
+  (when (and (= :if-revision k) (nil? v))
+    (log/warn-once "A write with :if-revision nil has no condition; for a key that did not exist, use :if-absent? true."))
   (if-let [[says ok?] (get meanings k)]
     (cond
       (nil? v) (dissoc opts k)
