@@ -9,11 +9,12 @@
   The node that is started next in such a directory founds a new cluster, alone, under whatever name and address it is given. The others join it with empty
   directories and `:join? true`; a store with partitions needs its former `:replicas` and `:split-at`. Later releases read the backups of earlier ones.
 
-  The groups of `quorate.raft/start-group` are not a part of their node here: save each by itself, and restore or recover its directory, `group-NAME`."
+  The groups of `quorate.raft/start-group` are not in their node's backup: save each by itself, and restore it into `group-NAME` in the node's directory."
   (:require [clojure.java.io :as io]
             [quorate.impl.codec.borders :as borders]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.config.options :as options]
+            [quorate.impl.log :as log]
             [quorate.impl.machine.archive :as archive]
             [quorate.impl.machine.backup-files :as backup-files]
             [quorate.impl.node.backups :as backups]
@@ -23,9 +24,15 @@
 
 (set! *warn-on-reflection* true)
 
+(defn- left-out [rt]
+  (when-let [groups (keys @(:groups rt))]
+    (log/warn-once "The backup of a node does not have its groups; save each of (quorate.raft/groups node) by itself.")
+    {:groups-left-out (vec groups)}))
+
 (defn save!
   "Writes the state of the cluster to `target`, a file or an OutputStream. It has every write that was acknowledged before the call, and nothing half-way.
-  Blocks, while the node goes on. A file appears when its checksums hold and it is on the disk. Returns `{:index :bytes}`.
+  Blocks, while the node goes on. A file appears when its checksums hold and it is on the disk. Returns `{:index :bytes}`, and `:groups-left-out` with their names if groups run
+  beside the node.
 
   A store with partitions is saved one partition after the other, first to a file in the node's data directory.
 
@@ -40,7 +47,7 @@
        (if (instance? OutputStream target)
          (io/copy (Channels/newInputStream channel) target)
          (backup-files/write! (Channels/newInputStream channel) target))
-       {:index index, :bytes (.size channel)}))))
+       (merge {:index index, :bytes (.size channel)} (left-out rt))))))
 
 (defn restore!
   "Puts the state in the file `backup` into the directory `dir`, which may exist but not have data. Returns `{:index n}`. Throws ex-info `:raft/corrupt` if the
@@ -54,7 +61,8 @@
       :server           whose it is
       :last-entry       the last entry of its log; later ones are lost
       :time-ms          when the last writes in it were sent, in ms since 1970
-      :committed-entry  up to where it knows that the majority had the entries. The rest stays, too; some of it may not have been acknowledged"
+      :committed-entry  up to where it knows that the majority had the entries. The rest stays, too; some of it may not have been acknowledged
+      :groups           the names of the groups in it; each goes on with what this server has of it"
   [dir]
   (archive/recover! dir false))
 

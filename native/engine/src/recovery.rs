@@ -12,7 +12,7 @@ use bytes::BufMut;
 use crate::codec::put_bytes;
 use crate::consensus::log::OfflineLog;
 use crate::consensus::types::Payload;
-use crate::datadir::{DataDir, group_dir, order_recovery};
+use crate::datadir::{DataDir, group_dir, groups_in, order_recovery, stored_in};
 use crate::error::Failure;
 use crate::limits::PARTITIONS_MAX;
 use crate::offline::Offline;
@@ -27,7 +27,7 @@ const NOBODY: &str = "-";
 /// What a cluster that is founded from a directory begins with.
 ///
 /// ```text
-/// answer := name text · last u64 · committed u64 · time_ms u64
+/// answer := name text · last u64 · committed u64 · time_ms u64 · count u32 · group text*
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Prospect {
@@ -39,6 +39,8 @@ pub struct Prospect {
     pub committed: u64,
     /// When the last commands in its log were sent, in ms since 1970; 0 if the log has none.
     pub time_ms: u64,
+    /// The named groups that have data in the directory. Each is founded anew, too.
+    pub groups: Vec<String>,
 }
 
 impl Prospect {
@@ -57,15 +59,28 @@ impl Prospect {
             }
         }
         let (last, committed) = (index(log.last()), index(log.committed().max(log.purged())));
-        Ok(Prospect { name: identity.name, last, committed, time_ms })
+        Ok(Prospect { name: identity.name, last, committed, time_ms, groups: founded_groups(dir)? })
     }
 
     fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         put_bytes(&mut out, self.name.as_bytes());
         [self.last, self.committed, self.time_ms].into_iter().for_each(|number| out.put_u64_le(number));
+        out.put_u32_le(self.groups.len() as u32);
+        self.groups.iter().for_each(|group| put_bytes(&mut out, group.as_bytes()));
         out
     }
+}
+
+/// The groups in `dir` that have been members of a cluster.
+fn founded_groups(dir: &Path) -> Result<Vec<String>, Failure> {
+    let mut founded = Vec::new();
+    for group in groups_in(dir)? {
+        if stored_in(&group_dir(dir, &group))?.is_some() {
+            founded.push(group);
+        }
+    }
+    Ok(founded)
 }
 
 /// What a new cluster would begin with that is founded from `dir`, encoded; with `really`, the node that is started there next
@@ -78,6 +93,9 @@ pub fn recover(dir: &Path, offline: &Offline, log: &OfflineLog, really: bool) ->
     }
     let prospect = Prospect::of(dir, offline, log)?;
     if really {
+        for group in &prospect.groups {
+            order_recovery(&group_dir(dir, group), fresh_cluster()?)?;
+        }
         order_recovery(dir, fresh_cluster()?)?;
     }
     Ok(prospect.encode())

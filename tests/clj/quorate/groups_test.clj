@@ -8,7 +8,8 @@
             [quorate.fluree.bus :as bus]
             [quorate.kv :as kv]
             [quorate.raft :as raft])
-  (:import (clojure.lang ExceptionInfo)))
+  (:import (clojure.lang ExceptionInfo)
+           (java.io Closeable)))
 
 (set! *warn-on-reflection* true)
 
@@ -69,8 +70,42 @@
          (kv/put!! store :k "the node's" long-enough)
          (is (= 1 (:revision (kv/put!! stock :k "the group's" long-enough))))
          (is (= ["the node's" "the group's"] (map #(:value (kv/get!! % :k)) [store stock])))
-         (is (= 1 (:index (backup/save! group (io/file directory "stock.backup")))))
+         (is (= [1 nil] ((juxt :index :groups-left-out) (backup/save! group (io/file directory "stock.backup")))))
+         (is (= ["stock"] (:groups-left-out (backup/save! store (io/file directory "s.backup")))))
          (is (= "group-stock" (.getName (.getParentFile (.getParentFile ^java.io.File (raft/logfile group)))))))))))
+
+(defn- with-three
+  "`(f nodes orders)` with three nodes under `directory` and their groups \"orders\". With `join?`, only the first may found a cluster."
+  [directory join? f]
+  (let [servers (zipmap ["a" "b" "c"] (clusters/free-addresses 3))
+        start   #(raft/start (merge sums {:this-server %, :servers servers, :log-directory (io/file directory %), :log-level :error
+                                          :join? (and join? (not= "a" %))}))]
+    (with-open [^Closeable a (start "a"), ^Closeable b (start "b"), ^Closeable c (start "c")]
+      (f [a b c] (mapv #(raft/start-group % "orders" sums) [a b c])))))
+
+(deftest groups-outlive-a-disaster
+  (clusters/with-directory
+   (fn [directory]
+     (let [place  #(io/file directory %)
+           states (fn [nodes orders]
+                    (is (= [1 1 1 7 7 7] (map #(raft/state % (assoc long-enough :consistency :linearizable)) (concat nodes orders))))
+                    (is (empty? (filter #(re-find #"(\w) has no leader[^\"]* \1 at " (pr-str (raft/explain %))) (concat nodes orders)))
+                        "those that join do not miss the former servers of their names"))]
+       (with-three directory false
+         (fn [[node] [orders]]
+           (raft/submit!! node 1 long-enough)
+           (raft/submit!! orders 7 long-enough)
+           (backup/save! node (place "node.backup"))
+           (backup/save! orders (place "orders.backup"))))
+       (testing "with their node's directory"
+         (run! (comp clusters/delete-tree place) ["b" "c"])
+         (is (= ["orders"] (:groups (backup/survey (place "a"))) (:groups (backup/recover! (place "a")))))
+         (with-three directory true states))
+       (testing "from their backups"
+         (run! (comp clusters/delete-tree place) ["a" "b" "c"])
+         (backup/restore! (place "node.backup") (place "a"))
+         (backup/restore! (place "orders.backup") (place "a/group-orders"))
+         (with-three directory true states))))))
 
 (deftest what-belongs-to-the-node-or-cannot-be-is-refused-with-the-way-out
   (clusters/with-directory

@@ -1,6 +1,7 @@
 (ns quorate.cli.directories
   "Commands for backups, and for the data directory of a stopped server. They need the native library, so they start more slowly than the others."
   (:require [clojure.edn :as edn]
+            [clojure.string :as str]
             [quorate.backup :as backup]
             [quorate.cli.answers :refer [ask say stop]]
             [quorate.impl.machine.archive :as archive]
@@ -55,12 +56,14 @@
   (let [restored (refusing (backup/restore! file directory))]
     (say context restored (str directory " has the state of the backup, index " (:index restored) ".") founding)))
 
-(defn- findings [directory {:keys [server last-entry committed-entry time-ms]}]
+(defn- findings [directory {:keys [server last-entry committed-entry time-ms groups]}]
   (cond-> [(str directory " has the data of the server " server ", up to log entry " last-entry
                 (when (pos? (long time-ms)) (str ", written " (Instant/ofEpochMilli time-ms))) ".")
            "What only the lost servers had is missing: everything written after that."]
     (< (long committed-entry) (long last-entry))
-    (conj (str "The entries after " committed-entry " may never have been acknowledged; they stay."))))
+    (conj (str "The entries after " committed-entry " may never have been acknowledged; they stay."))
+    (seq groups)
+    (conj (str "So it is with its groups, which are founded anew, too: " (str/join ", " groups) "."))))
 
 (defn recover [{:keys [force?] :as context} [directory]]
   (let [found (refusing (if force? (backup/recover! directory) (backup/survey directory)))]

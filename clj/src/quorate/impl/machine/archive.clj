@@ -49,11 +49,12 @@
                      (recur next)))))))
 
 (defn recover!
-  "What a cluster that is founded from `dir` begins with: `{:server :last-entry :committed-entry :time-ms}`. With `really?`, the node that is started there
+  "What a cluster that is founded from `dir` begins with: `{:server :last-entry :committed-entry :time-ms :groups}`. With `really?`, the node that is started there
   next founds it."
   [dir really?]
   (let [in (wire/buffer (using dir #(session/control % wire/op-recover (byte-array [(if really? 1 0)]))))]
-    {:server (wire/take-string in), :last-entry (.getLong in), :committed-entry (.getLong in), :time-ms (.getLong in)}))
+    {:server (wire/take-string in), :last-entry (.getLong in), :committed-entry (.getLong in), :time-ms (.getLong in)
+     :groups (vec (repeatedly (.getInt in) #(wire/take-string in)))}))
 
 (defn restore!
   "Makes the directory `dir` one from which a new cluster is founded, with the state in the file `backup`. Returns its index."

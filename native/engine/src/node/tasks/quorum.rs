@@ -31,6 +31,8 @@ pub struct Voters {
     me: u64,
     /// A majority of each is needed: one, or two while the membership changes.
     sets: Vec<BTreeSet<u64>>,
+    /// This node is in the membership, with or without a vote.
+    member: bool,
     /// The other voters: how messages name them, and their addresses.
     others: BTreeMap<u64, (String, String)>,
 }
@@ -47,7 +49,8 @@ impl Voters {
             let who = if address == member.name { address.into() } else { format!("{} at {address}", member.name) };
             Some((id, (who, address.to_string())))
         });
-        Voters { me: metrics.id, sets: membership.get_joint_config().to_vec(), others: others.collect() }
+        let member = membership.get_node(&metrics.id).is_some();
+        Voters { me: metrics.id, member, sets: membership.get_joint_config().to_vec(), others: others.collect() }
     }
 
     /// How many voters a majority lacks, besides this node and those that `answers` accepts.
@@ -176,8 +179,9 @@ impl Watch<'_> {
         self.leaderless = if led { None } else { self.leaderless.or(Some(Instant::now())) };
         let loss = self.roll.loss(voters, self.leaderless?);
         let late = loss.since.elapsed() > self.timeout * ELECTIONS_EXPECTED;
-        // Servers that are started together do not come up at the same moment.
-        let lost = loss.lacking > 0 && self.led;
+        // Servers that are started together do not come up at the same moment. A newcomer that catches up sees former
+        // memberships, whose voters may all be gone.
+        let lost = loss.lacking > 0 && self.led && voters.member;
         (lost || late || self.core.problems.loss().is_some()).then_some(loss)
     }
 }
@@ -245,7 +249,7 @@ mod tests {
         let sets: Vec<BTreeSet<u64>> = sets.iter().map(|set| set.iter().copied().collect()).collect();
         let others = sets.iter().flatten().filter(|id| **id != 1);
         let others = others.map(|id| (*id, (format!("n{id} at h:{id}"), format!("h:{id}")))).collect();
-        Voters { me: 1, sets, others }
+        Voters { me: 1, member: true, sets, others }
     }
 
     /// What is said when `answering` do and the others were silent for 4 s.
