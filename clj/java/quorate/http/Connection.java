@@ -56,6 +56,7 @@ public final class Connection implements IOEventHandler {
     private final int localPort;
     private final Thread io = Thread.currentThread();
     private final DefaultHttpRequestParser<HttpRequest> parser;
+    private final IFn whenGone = new WhenGone();
 
     // Of the I/O thread.
     private final Input input = new Input();
@@ -132,6 +133,7 @@ public final class Connection implements IOEventHandler {
             if (session.read(arrived) < 0) {
                 ended = true;
                 session.clearEvent(SelectionKey.OP_READ);
+                tellGone();
             }
             arrived.flip();
         }
@@ -188,6 +190,26 @@ public final class Connection implements IOEventHandler {
         Exchange present = exchange;
         if (present != null) {
             present.body.fail();
+        }
+        tellGone();
+    }
+
+    private void tellGone() {
+        Exchange present = exchange;
+        if (present != null && present.whenGone != null) {
+            present.whenGone.invoke();
+        }
+    }
+
+    /** See `quorate.ring.server`. */
+    private final class WhenGone extends AFn {
+        @Override
+        public Object invoke(Object f) {
+            exchange.whenGone = (IFn) f;
+            if (ended || phase == Phase.CLOSED) {
+                tellGone();
+            }
+            return null;
         }
     }
 
@@ -310,7 +332,7 @@ public final class Connection implements IOEventHandler {
         IPersistentMap request;
         try {
             request = head.ring(service, scheme, remoteAddress, localAddress, localPort, next.readBody(),
-                                head.expectsContinue ? null : next.body.arrived(SMALL_BODY_BYTES));
+                                head.expectsContinue ? null : next.body.arrived(SMALL_BODY_BYTES), whenGone);
         } catch (Refused e) {
             exchange = next;
             move(Phase.EXCHANGE);
@@ -362,6 +384,7 @@ public final class Connection implements IOEventHandler {
         private final Body body;
         private boolean answered;
         private volatile IPersistentMap handedOver;
+        private volatile IFn whenGone;
 
         /** {@code head} is null if it could not be read. */
         Exchange(Head head, Body body) {

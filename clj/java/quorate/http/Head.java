@@ -27,6 +27,7 @@ final class Head {
     private static final Keyword HEADERS = Keyword.intern("headers");
     private static final Keyword READ_BODY = Keyword.intern("read-body");
     private static final Keyword SMALL_BODY = Keyword.intern("small-body");
+    private static final Keyword WHEN_GONE = Keyword.intern("when-gone");
 
     /** Whether it is one of HTTP/1.0. */
     final boolean old;
@@ -125,8 +126,9 @@ final class Head {
         return old ? options.contains("keep-alive") : !options.contains("close");
     }
 
-    /** The ring map; for {@code readBody} and {@code smallBody} see `quorate.ring.server`. */
-    IPersistentMap ring(Service service, Keyword scheme, String remoteAddress, String localAddress, int port, Object readBody, byte[] smallBody) {
+    /** The ring map; for {@code readBody}, {@code smallBody} and {@code whenGone} see `quorate.ring.server`. */
+    IPersistentMap ring(Service service, Keyword scheme, String remoteAddress, String localAddress, int port, Object readBody, byte[] smallBody,
+                        Object whenGone) {
         String target = target();
         int query = target.indexOf('?');
         String path = query < 0 ? target : target.substring(0, query);
@@ -142,6 +144,7 @@ final class Head {
             SERVER_NAME, localAddress,
             SERVER_PORT, port,
             SCHEME, scheme,
+            WHEN_GONE, whenGone,
             PROTOCOL, old ? "HTTP/1.0" : "HTTP/1.1"});
     }
 

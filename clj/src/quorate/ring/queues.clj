@@ -45,12 +45,18 @@
                 (response/header "Attempt" (:attempt job)))))
     (CompletableFuture/completedFuture done)))
 
-(defn- take! [queue queue-path {:keys [query-string]}]
+(defn- take! [queue queue-path {:keys [query-string when-gone]}]
   (let [{:strs [wait for]} (request/parameters query-string ["wait" "for"])
         wait    (request/whole "wait" wait 0 values/wait-seconds-max 0)
-        seconds (request/whole "for" for 1 lease-seconds-max lease-seconds)]
-    (then-compose (queues/take! queue {:timeout-ms (max 1 (* 1000 (long wait)))})
-                  (partial handed-over queue-path seconds))))
+        seconds (request/whole "for" for 1 lease-seconds-max lease-seconds)
+        ^CompletableFuture taking (queues/take! queue {:timeout-ms (max 1 (* 1000 (long wait)))})]
+    ;; A job that went to a worker that has ended would lie idle for its whole time, and lose an attempt.
+    (when (and when-gone (pos? (long wait)))
+      (when-gone #(.complete taking ::gone)))
+    (then-compose taking
+                  #(if (= ::gone %)
+                     (request/refuse 400 "No job was taken, since the client closed its side of the connection; keep it open while you wait.")
+                     (handed-over queue-path seconds %)))))
 
 (defn- end!
   "Ends a job by its ticket: `how` is nil, \"retry\" or \"dead\"."

@@ -55,10 +55,11 @@
           (.setDaemon true))))))
 
 (defn- service
-  "What the connections need. The handler is an asynchronous one of ring's, with two differences. The body is not in `:body`: `(:read-body request)` is a function
+  "What the connections need. The handler is an asynchronous one of ring's, with some differences. The body is not in `:body`: `(:read-body request)` is a function
   that reads it, and asks the client for it if that waits for `100 Continue`. It takes a function `taken?`, which decides for each piece of n bytes whether to keep
   it, and returns a CompletableFuture of the bytes, or of those kept so far when `taken?` returns false. `:small-body` has the bytes already if they are few and
-  came with the headers. And `respond` never blocks, so any thread may call it."
+  came with the headers. `((:when-gone request) f)`, before the answer, has `f` called, perhaps twice, when the client closes its side; it must not block.
+  And `respond` never blocks, so any thread may call it."
   ^Service [handler scheme]
   (Service. handler
             (fn [path]

@@ -9,8 +9,10 @@
             [quorate.raft :as raft]
             [quorate.ring.handler :as handler]
             [quorate.ring.kv-store :as kv-store]
-            [quorate.ring.metrics :as metrics])
+            [quorate.ring.metrics :as metrics]
+            [quorate.ring.server :as server])
   (:import (java.io ByteArrayInputStream)
+           (java.net Socket)
            (java.util.concurrent ForkJoinPool)))
 
 (set! *warn-on-reflection* true)
@@ -246,3 +248,26 @@
   (let [token (fn [n] [:put (.getBytes (str "_tokens/" n)) (.getBytes (pr-str {:hash n, :read [(.repeat "x" 600000)]}))])]
     @(kv/raw-txn! (:kv *store*) {:then (map token (range 3))})
     (is (true? (clusters/eventually #(= 3 (count (kv-store/tokens *store*))))))))
+
+(deftest a-client-that-goes-while-it-waits-gets-no-job
+  (let [port     (parse-long (last (str/split (first (clusters/free-addresses 1)) #":")))
+        handler  *handler*
+        asked    (atom 0)
+        answers  (atom [])
+        counting (fn [request respond raise]
+                   (handler request #(do (swap! answers conj (:status %)) (respond %)) raise)
+                   (swap! asked inc))
+        running  (server/start counting {:listen "127.0.0.1", :port port, :http server/defaults})]
+    (try
+      (doseq [[n reset?] [[1 false] [2 true]]]
+        (with-open [socket (Socket. "127.0.0.1" (int port))]
+          (.setSoLinger socket (boolean reset?) 0)
+          (.write (.getOutputStream socket) (.getBytes "POST /_queues/left/take?wait=20 HTTP/1.1\r\nHost: x\r\n\r\n"))
+          (is (clusters/eventually #(= n @asked))))
+        (clusters/eventually #(= n (count @answers))))
+      (is (= [400 400] @answers))
+      (ask :post "/_queues/left" "job")
+      (let [[status text headers] (ask :post "/_queues/left/take?wait=5")]
+        (is (= [200 "job" "1"] [status text (get headers "Attempt")])))
+      (finally
+        (server/stop running)))))
