@@ -39,14 +39,14 @@
          (finally (delete-tree directory)))))
 
 (defn eventually
-  "Calls `f` until it returns a true value, for `seconds` at most. Returns its last value or exception."
+  "Calls `f` until it returns a true value, for `seconds` at most. Returns its last value, or throws its last exception."
   ([f] (eventually 20 f))
   ([seconds f]
    (let [end (+ (System/nanoTime) (* 1000000000 (long seconds)))]
      (loop []
        (let [found (try (f) (catch Exception e e))]
          (if (or (and found (not (instance? Exception found))) (> (System/nanoTime) end))
-           found
+           (if (instance? Exception found) (throw found) found)
            (do (Thread/sleep 20)
                (recur))))))))
 

@@ -88,7 +88,9 @@
          (fn [node]
            (fill! node 1 5000)
            (is (eventually #(purged? node)))
-           (is (eventually #(< 1 (long (first-of node)))) "the history begins with the log")
+           (is (eventually #(let [indexes (into [] (map :index) (raft/history node))]
+                              (and (< (count indexes) 5000) (= indexes (range (- 5001 (count indexes)) 5001)))))
+               "the history begins with the log")
            (is (= :raft/compacted (error-of (into [] (raft/history node {:from 1})))))
            (is (= :raft/compacted (error-of (raft/state-at node 1))))
            (is (= (after 5000) (raft/state-at node 5000)))

@@ -156,13 +156,13 @@
            (is (= [1 0 nil] [(count @dones) (snapshot-index node) (purged node)]) "no second one is written meanwhile, and nothing is purged")
            (is (true? ((first @dones) :any "thing")))
            (is (eventually #(= index (snapshot-index node))))
-           (is (eventually #(pos? (long (purged node)))))
            ((first @dones))
            ((first @dones) nil nil)
            (is (eventually #(= 2 (count @dones))) "the next one is due at once")
            (is (< (long index) (long (:snapshot-pending (raft/raft-state node)))))
            ((second @dones))
            (is (eventually #(nil? (:snapshot-pending (raft/raft-state node)))))
+           (is (eventually #(pos? (long (purged node)))))
            (is (= 121 (do (entry! node [:set :x 1]) (raft/sync node))) "the node is well")))))))
 
 (deftest no-second-snapshot-begins-while-one-is-being-written
