@@ -117,6 +117,8 @@ clojure() {
     ran=$(sed -n 's/^Ran \([0-9]*\) tests.*/\1/p' "$log" | tail -n 1)
     # Leiningen names a test once for each failed assertion. Failures while loading, or in a fixture, have no name.
     bad=$(sed -n 's/^lein test :only //p' "$log" | sort -u | wc -l)
+    # clojure.test prints an assertion that fails on a thread of Quorate, but does not count it.
+    if [ "$bad" -eq 0 ] && grep -qE '^(FAIL|ERROR) in ' "$log"; then bad=1; fi
     # -Xcheck:jni prints only violations.
     if grep -qE '^(WARNING|FATAL ERROR) in native method|^WARNING: JNI' "$log"; then
         echo "The JVM reported a violation of the JNI rules; see above."
