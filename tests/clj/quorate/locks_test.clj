@@ -2,7 +2,9 @@
   "quorate.locks with the real engine, and keys that end by themselves."
   (:require [clojure.test :refer [deftest is testing]]
             [quorate.clusters :as clusters :refer [eventually]]
+            [quorate.impl.locks.grant :as grant]
             [quorate.impl.locks.line :as line]
+            [quorate.impl.machine.session :as session]
             [quorate.kv :as kv]
             [quorate.locks :as l]
             [quorate.raft :as raft])
@@ -144,8 +146,48 @@
             (is (eventually #(= #{"a"} @running)))))
         (is (nobody-in-line? c))
         (is (eventually #(nil? @leader)))
-        (is (= [nil "a"] (first @changes)))
+        (is (= [nil "a"] (eventually #(first @changes))))
         (.close leader)))))
+
+(deftest a-watch-of-the-leader-may-wait-for-the-lock
+  (with-store
+    (fn [store]
+      (let [before (l/acquire!! store :role)
+            leader (l/leader store :role)
+            got    (promise)]
+        (is (eventually #(deref leader)))
+        (add-watch leader :take-over (fn [_ _ _ new]
+                                       (when (nil? new)
+                                         (let [grant (l/acquire!! store :role {:timeout-ms 30000})]
+                                           (deliver got (= (:token grant) (eventually #(:token @leader))))))))
+        (l/release! before)
+        (is (true? (deref got 10000 :held-up)))))))
+
+(deftest no-lock-is-granted-to-a-store-that-closes
+  (with-stores ["a" "b" "c"]
+    (fn [a b _]
+      (let [held    (l/acquire!! b :lock)
+            waiting (l/acquire! a :lock {:timeout-ms 60000})
+            close!  session/close!]
+        (is (eventually #(= 2 (kv/count-keys!! a [:quorate.locks/line]))))
+        (with-redefs [session/close! (fn [handle]
+                                       (l/release! held)
+                                       (eventually #(future-done? waiting))
+                                       (close! handle))]
+          (kv/close a))
+        (is (= :raft/shutdown (error-of @waiting)))))))
+
+(deftest a-waiter-whose-session-may-be-over-gets-in-line-again
+  (with-store
+    (fn [store]
+      (let [held    (l/acquire!! store :lock)
+            waiting (l/acquire! store :lock {:timeout-ms 60000})
+            _       (eventually #(= 2 (kv/count-keys!! store [:quorate.locks/line])))
+            former  (apply max (map :create-revision (:entries (kv/scan!! store [:quorate.locks/line]))))]
+        (with-redefs [grant/certain? #(< (long former) (long (:token %)))]
+          (l/release! held)
+          (is (l/held? @waiting)))
+        (is (= 1 (kv/count-keys!! store [:quorate.locks/line])))))))
 
 (deftest java-programs-get-a-reentrant-lock
   (with-store

@@ -147,14 +147,22 @@
       (catch clojure.lang.ExceptionInfo e
         (.completeExceptionally turn e)))))
 
+(defn- grant! [{:keys [on-lost ^CompletableFuture turn granted]} grant]
+  (reset! granted grant)
+  (cond
+    (not (.complete turn grant)) (reset! (:state (:inside grant)) :released)
+    on-lost                      (watch-over! grant)))
+
 (defn- turn!
-  "It is this attempt's turn."
-  [{:keys [store lock-name line on-lost ^CompletableFuture turn granted]} entry token since-ns]
+  "It is this attempt's turn. So it seems, too, while a session ends: its entries go one after the other, and this one may be the next."
+  [{:keys [store lock-name line on-lost ^CompletableFuture turn] :as attempt} entry token since-ns]
   (let [grant (->Grant lock-name token entry {:store store, :line line, :state (atom :held), :on-lost on-lost, :since-ns since-ns})]
-    (reset! granted grant)
     (cond
-      (not (.complete turn grant)) (reset! (:state (:inside grant)) :released)
-      on-lost                      (watch-over! grant))))
+      (node/closed? (runtime store)) (.completeExceptionally turn (errors/error :raft/shutdown "The store was closed."))
+      (certain? grant)               (grant! attempt grant)
+      :else                          (do (line/forget! line entry)
+                                         (remove! store entry token)
+                                         (enter-again! attempt)))))
 
 (defn- told! [{:keys [^CompletableFuture turn granted] :as attempt} entry token since-ns what]
   (case what

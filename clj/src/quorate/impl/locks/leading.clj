@@ -6,9 +6,11 @@
             [quorate.impl.locks.line :as line]
             [quorate.impl.threads.interrupts :as interrupts]
             [quorate.impl.threads.report :as report]
-            [quorate.impl.threads.runner :as runner])
+            [quorate.impl.threads.runner :as runner]
+            [quorate.impl.threads.task-queues :as task-queues])
   (:import (clojure.lang IDeref IRef)
-           (java.io Closeable)))
+           (java.io Closeable)
+           (java.util ArrayDeque)))
 
 (set! *warn-on-reflection* true)
 
@@ -90,10 +92,10 @@
 
 ;; ---------------------------------------------------------------------------------------------------- the leader
 
-;; `inner`, an atom, holds the leader; `open`, another, is true until it is closed.
-(deftype Leader [line inner open]
+;; Three atoms: `known` has the line's `:version` and its `:leader`; `inner` the leader that the watches have heard of; `open` is true until it is closed.
+(deftype Leader [line known inner open]
   IDeref
-  (deref [_] @inner)
+  (deref [_] (:leader @known))
   IRef
   (setValidator [_ f] (set-validator! inner f))
   (getValidator [_] (get-validator inner))
@@ -111,17 +113,37 @@
       (line/unwatch! line this)
       (line/leave! line))))
 
+(defn- teller
+  "A function that has the atom `inner` take each leader that it is given, in order. That calls the user's watches, which may wait, even for the lock; so it
+  happens in a lane. A watch that is too slow misses leaders in between."
+  [rt inner]
+  (let [lane (task-queues/lane (:pool rt))
+        news (ArrayDeque.)
+        tell (fn []
+               (when-let [[leader] (locking news (.pollFirst news))]
+                 (when (not= leader @inner)
+                   (report/reported [rt :watch] (reset! inner leader)))
+                 (recur)))]
+    (fn [leader]
+      (locking news
+        (when (<= (long task-queues/lane-max) (.size news))
+          (.pollLast news))
+        (.add news [leader]))
+      (task-queues/offer! lane tell))))
+
 (defn leader
   "See [[quorate.locks/leader]]."
   ^Closeable [store lock-name]
   (let [line  (line/use! store lock-name)
+        known (atom {:version -1})
         inner (atom nil)
-        seen  (atom -1)
-        ref   (Leader. line inner (atom true))]
+        tell! (teller (:quorate.raft/runtime store) inner)
+        ref   (Leader. line known inner (atom true))]
     (line/watch! line ref (fn [version leader]
-                            (locking seen
-                              (when (> (long version) (long @seen))
-                                (reset! seen version)
-                                (when (not= leader @inner)
-                                  (reset! inner leader))))))
+                            (locking known
+                              (let [before @known]
+                                (when (> (long version) (long (:version before)))
+                                  (reset! known {:version version, :leader leader})
+                                  (when (not= leader (:leader before))
+                                    (tell! leader)))))))
     ref))
