@@ -34,7 +34,7 @@ use crate::surroundings::random_u64;
 const NAME: &str = "groups-journal";
 /// The journal's size: at a checkpoint all groups wait until so much is on disk.
 const BYTES_MAX: u64 = 16 << 20;
-/// It is filled in writes of this size, for the reason in `guard`.
+/// It is filled in writes of this size, for the reason in `on_disk`.
 const FILL_BYTES: u64 = 64 << 10;
 
 /// The journal of one node.
