@@ -9,6 +9,11 @@ cd "$(dirname "$0")/.." || exit
 export QUORATE_PROFILE=${QUORATE_PROFILE:-checks}
 [ "$QUORATE_PROFILE" != checks ] || export RUSTC_WRAPPER=${RUSTC_WRAPPER:-$PWD/dev/rustc-for-tests.sh}
 
+# What hangs is ended and counts as a failure. Both limits are several times what a slow machine needs.
+rust_binary_limit=10m
+runner_limit=50m
+within=(timeout --foreground --verbose --kill-after 30)
+
 passed=0
 failed=0
 lanes=() # process groups in the background
@@ -33,7 +38,7 @@ run() {
 beside() {
     local name=$1 began=$SECONDS
     shift
-    "$@" >"$work/$name" 2>&1 </dev/null
+    "${within[@]}" $runner_limit "$@" >"$work/$name" 2>&1 </dev/null
     echo $? >"$work/$name.status"
     printf '%s took %d s.\n' "$name" $((SECONDS - began)) >>"$work/$name"
 }
@@ -90,9 +95,10 @@ cargo_sum() {
 rust() {
     # More than there are processors: most tests wait for elections, timeouts or the disk.
     # With huge pages from malloc, the simulation takes a tenth less.
-    GLIBC_TUNABLES=glibc.malloc.hugetlb=1 RUST_TEST_THREADS=4 run "Rust" "${rust_tests[@]}"
+    GLIBC_TUNABLES=glibc.malloc.hugetlb=1 RUST_TEST_THREADS=4 run "Rust" "${rust_tests[@]}" \
+        --config "target.'cfg(all())'.runner='${within[*]} $rust_binary_limit'"
     count "$(cargo_sum passed)" "$(cargo_sum failed)"
-    keep '/^error/ || /^test .* FAILED$/; /^---- .* stdout ----$/ { show = 40 } /^failures:$/ { show = 0 } show-- > 0'
+    keep '/^error/ || /^test .* FAILED$/ || /^test .* has been running for over/; /^---- .* stdout ----$/ { show = 40 } /^failures:$/ { show = 0 } show-- > 0'
 }
 
 # For runners that end with "N passed, N failed".
@@ -145,7 +151,7 @@ export QUORATE_LIBRARY
 
 lane one_jvm
 lane meanwhile
-run "Servers" tests/cluster/run.sh
+run "Servers" "${within[@]}" $runner_limit tests/cluster/run.sh
 count_last_line
 rust
 wait "${lanes[@]}"

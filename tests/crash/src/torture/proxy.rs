@@ -19,6 +19,9 @@ const LOOK: Duration = Duration::from_millis(2);
 const READ: Duration = Duration::from_millis(20);
 /// Timeout for connecting to a listening node.
 const CONNECT: Duration = Duration::from_millis(500);
+/// How often the kernel's table of sockets is read before a client counts as gone. The kernel hands it out a page at a time, and skips
+/// lines if sockets close meanwhile (`tcp_seek_last_pos` in net/ipv4/tcp_ipv4.c).
+const TABLE_READS: usize = 3;
 
 /// The links of a cluster.
 pub struct Network {
@@ -117,7 +120,7 @@ impl Network {
     fn carry(self: &Arc<Network>, inward: TcpStream, peer: SocketAddr, to: usize, target: &str) {
         let epoch = self.epoch.load(Ordering::Acquire);
         // The socket is in the table before the connection is accepted. If it is missing, the client has gone.
-        let Some(from) = self.owner(peer) else { return };
+        let Some(from) = inward.local_addr().ok().and_then(|proxy| self.owner(peer, proxy)) else { return };
         while self.is_shut(from, to) {
             if self.is_over(epoch) {
                 return;
@@ -160,9 +163,9 @@ impl Network {
         drop(sink.shutdown(Shutdown::Both));
     }
 
-    /// The node whose process has the socket bound to `peer`.
-    fn owner(&self, peer: SocketAddr) -> Option<usize> {
-        let inode = inode(peer)?;
+    /// The node whose process has the socket that is connected from `peer` to `proxy`.
+    fn owner(&self, peer: SocketAddr, proxy: SocketAddr) -> Option<usize> {
+        let inode = (0..TABLE_READS).find_map(|_| inode(peer, proxy))?;
         let link = format!("socket:[{inode}]");
         (0..self.count).find(|at| {
             let pid = self.pids[*at].load(Ordering::Acquire);
@@ -173,13 +176,18 @@ impl Network {
     }
 }
 
-/// The inode of the socket with the local address `address`, from the kernel's table.
-fn inode(address: SocketAddr) -> Option<u64> {
-    let SocketAddr::V4(address) = address else { return None };
-    let own = format!("{:08X}:{:04X}", u32::from_le_bytes(address.ip().octets()), address.port());
+/// The inode of the socket that is connected from `local` to `remote`, from the kernel's table. It takes both: connections to different
+/// places share local ports, also with closed ones that linger.
+fn inode(local: SocketAddr, remote: SocketAddr) -> Option<u64> {
+    let ends = format!(": {} {} ", as_in_table(local)?, as_in_table(remote)?);
     let table = fs::read_to_string("/proc/net/tcp").ok()?;
-    let line = table.lines().find(|line| line.split_whitespace().nth(1) == Some(&own))?;
+    let line = table.lines().find(|line| line.contains(&ends))?;
     line.split_whitespace().nth(9)?.parse().ok()
+}
+
+fn as_in_table(address: SocketAddr) -> Option<String> {
+    let SocketAddr::V4(address) = address else { return None };
+    Some(format!("{:08X}:{:04X}", u32::from_ne_bytes(address.ip().octets()), address.port()))
 }
 
 fn spawn(name: &str, body: impl FnOnce() + Send + 'static) -> Result<(), Failure> {
@@ -189,7 +197,32 @@ fn spawn(name: &str, body: impl FnOnce() + Send + 'static) -> Result<(), Failure
 
 #[cfg(test)]
 mod tests {
+    use std::os::fd::AsRawFd;
+    use std::sync::mpsc;
+
     use super::*;
+
+    const SOON: Duration = Duration::from_secs(30);
+
+    fn accepted(listener: &TcpListener) -> TcpStream {
+        let (listener, (tell, told)) = (listener.try_clone().unwrap(), mpsc::channel());
+        std::thread::spawn(move || tell.send(listener.accept().unwrap().0));
+        let stream = told.recv_timeout(SOON).expect("a connection");
+        stream.set_read_timeout(Some(SOON)).unwrap();
+        stream
+    }
+
+    #[test]
+    fn sockets_that_share_a_local_address_are_told_apart() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let local = listener.local_addr().unwrap();
+        let pairs = [(); 2].map(|()| (TcpStream::connect(local).unwrap(), accepted(&listener)));
+        for (_, socket) in &pairs {
+            let found = (0..TABLE_READS).find_map(|_| inode(local, socket.peer_addr().unwrap())).unwrap();
+            let link = fs::read_link(format!("/proc/self/fd/{}", socket.as_raw_fd())).unwrap();
+            assert_eq!(link.to_str().unwrap(), format!("socket:[{found}]"));
+        }
+    }
 
     #[test]
     fn a_shut_direction_holds_bytes_back_and_the_other_goes_on() {
@@ -198,8 +231,9 @@ mod tests {
             Network::start(&[node.local_addr().unwrap().to_string(), "127.0.0.1:1".into()]).unwrap();
         network.runs_as(1, std::process::id());
         let mut caller = TcpStream::connect(&addresses[0]).unwrap();
+        caller.set_read_timeout(Some(SOON)).unwrap();
         caller.write_all(b"1").unwrap();
-        let (mut called, _) = node.accept().unwrap();
+        let mut called = accepted(&node);
         let mut byte = [0];
         called.read_exact(&mut byte).unwrap();
         network.set(1, 0, true);
@@ -210,10 +244,11 @@ mod tests {
         called.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
         assert!(called.read_exact(&mut byte).is_err(), "the way there is shut");
         network.heal();
-        called.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+        called.set_read_timeout(Some(SOON)).unwrap();
         called.read_exact(&mut byte).unwrap();
         assert_eq!(byte, *b"2", "and nothing was lost");
         network.close();
-        assert_eq!(caller.read(&mut byte).unwrap_or(0), 0, "closed");
+        let end = caller.read(&mut byte).map_err(|error| error.kind());
+        assert!(matches!(end, Ok(0) | Err(ErrorKind::ConnectionReset)), "closed, not {end:?}");
     }
 }
