@@ -10,13 +10,16 @@ use raft_engine::env::{FileSystem, Handle, Permission, WriteExt};
 
 use super::files::append_seq;
 use super::seen::Seen;
-use crate::disk::{Disk, DiskFile, Open};
+use crate::disk::{Disk, DiskFile, Open, write_all_at};
 use crate::planted::{self, Defect};
 
 /// The most bytes of one write to a spare file; raft-engine writes the rest with further ones. Linux caches a file in folios as
 /// large as the write that made them, up to 2 MiB, and ext4 visits every block of a folio when it syncs a part
 /// (`mpage_process_page_bufs`). After raft-engine's writes of 16 MiB, each sync of a small batch takes a quarter longer.
 const FILL_BYTES_MAX: usize = 64 << 10;
+
+/// Size of a file system's block, as is usual for ext4 and XFS. With another size, [`Cursor::claim_last_block`] only gains nothing.
+const BLOCK_BYTES: usize = 4 << 10;
 
 /// By this word in an error raft-engine knows a full disk (`is_no_space_err`). It then goes on in the next file, which may be a spare
 /// one and need no more room; and it gives up spare files that it could not fill.
@@ -39,6 +42,8 @@ pub(super) struct OpenFile {
 pub(super) struct Cursor {
     open: Arc<OpenFile>,
     at: u64,
+    /// Up to here a writer finds what the file held before it was reused.
+    former_len: u64,
 }
 
 impl OnDisk {
@@ -69,11 +74,11 @@ impl FileSystem for OnDisk {
     }
 
     fn new_reader(&self, open: Arc<OpenFile>) -> io::Result<Cursor> {
-        Ok(Cursor { open, at: 0 })
+        Ok(Cursor { open, at: 0, former_len: 0 })
     }
 
     fn new_writer(&self, open: Arc<OpenFile>) -> io::Result<Cursor> {
-        Ok(Cursor { open, at: 0 })
+        Ok(Cursor { former_len: open.file.len()?, open, at: 0 })
     }
 }
 
@@ -89,6 +94,20 @@ impl Handle for OpenFile {
     /// Never fails; see [`Seen`].
     fn sync(&self) -> io::Result<()> {
         self.seen.sync(|| self.file.sync());
+        Ok(())
+    }
+}
+
+impl Cursor {
+    /// Fills the block in which a write of `len` bytes will end with zeros, if that write is the first to reach it. Linux reads a block
+    /// from the disk before it changes a part (`ext4_block_write_begin`), unless it is cached; so where memory is short, every batch in a
+    /// reused file would wait for a read. raft-engine only appends (`LogFileWriter`), so nothing beyond the position is in use.
+    fn claim_last_block(&self, len: usize) -> io::Result<()> {
+        let end = self.at + len as u64;
+        let block = end - end % BLOCK_BYTES as u64;
+        if self.at < block && block < end && block + BLOCK_BYTES as u64 <= self.former_len {
+            write_all_at(self.open.file.as_ref(), block, &[0; BLOCK_BYTES])?;
+        }
         Ok(())
     }
 }
@@ -111,7 +130,7 @@ impl Write for Cursor {
             Some(seq) => seen.writing(*seq),
             None => data = &data[..data.len().min(FILL_BYTES_MAX)],
         }
-        let written = match file.write_at(self.at, data) {
+        let written = match self.claim_last_block(data.len()).and_then(|()| file.write_at(self.at, data)) {
             Err(error) if is_full(&error) && planted::is(Defect::FullDiskSwallowed) => data.len(),
             Err(error) if is_full(&error) => return Err(io::Error::new(error.kind(), FULL)),
             written => written?,
@@ -141,6 +160,7 @@ impl WriteExt for Cursor {
     fn truncate(&mut self, offset: usize) -> io::Result<()> {
         self.open.truncate(offset)?;
         self.at = offset as u64;
+        self.former_len = self.former_len.min(self.at);
         Ok(())
     }
 

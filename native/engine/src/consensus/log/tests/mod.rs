@@ -5,6 +5,8 @@ mod damage;
 mod faults;
 mod fuzz;
 mod restart;
+#[cfg(target_os = "linux")]
+mod reuse;
 
 use std::path::Path;
 use std::time::Duration;

@@ -20,6 +20,7 @@ import java.util.List;
 final class MicroRaftStore implements RaftStore, AutoCloseable {
     private static final int FILE_BYTES = 64 * 1024 * 1024;
     private static final int BUFFER_BYTES = 8 * 1024 * 1024;
+    private static final int BLOCK_BYTES = 4096;
     private static final byte ENTRY = 1;
     private static final byte TERM = 2;
     private static final byte MEMBERS = 3;
@@ -34,6 +35,7 @@ final class MicroRaftStore implements RaftStore, AutoCloseable {
     /** The last index in each file. */
     private final long[] last = new long[2];
     private final ByteBuffer buffer = ByteBuffer.allocateDirect(BUFFER_BYTES);
+    private final ByteBuffer emptyBlock = ByteBuffer.allocateDirect(BLOCK_BYTES);
     private int current;
     private long position;
     /** The last index that is not needed any more. */
@@ -130,6 +132,11 @@ final class MicroRaftStore implements RaftStore, AutoCloseable {
 
     private void write() throws IOException {
         buffer.flip();
+        // As Quorate does: a block that is written whole need not be read from the disk first.
+        final long lastBlock = (position + buffer.remaining()) / BLOCK_BYTES * BLOCK_BYTES;
+        if (position < lastBlock && lastBlock < FILE_BYTES) {
+            files[current].write(emptyBlock.clear(), lastBlock);
+        }
         while (buffer.hasRemaining()) {
             position += files[current].write(buffer, position);
         }
