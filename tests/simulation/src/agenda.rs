@@ -24,6 +24,8 @@ pub(crate) enum Act {
     Mute(usize, u64),
     /// Ends all extra delays of messages.
     InTime,
+    /// A step of a fault whose suspension lasts so long, in ms.
+    Outdate(crate::outdated::Step, u64),
 }
 
 /// The pending events and the current faults.

@@ -78,6 +78,8 @@ pub struct Counts {
 /// See the module.
 pub struct Clients {
     all: Vec<Client>,
+    /// None begins an operation before this time.
+    resting_until: u64,
     next: u64,
     writes: BTreeMap<Ticket, Write>,
     reads: BTreeMap<u64, Reading>,
@@ -121,6 +123,7 @@ impl Clients {
         };
         Clients {
             all: (0..clients).map(client).collect(),
+            resting_until: 0,
             next: 1,
             writes: BTreeMap::new(),
             reads: BTreeMap::new(),
@@ -139,11 +142,17 @@ impl Clients {
         }
     }
 
+    /// No client begins an operation before `time`.
+    pub fn rest_until(&mut self, time: u64) {
+        self.resting_until = time;
+    }
+
     /// Idle clients whose next operation is for `host` start it.
     pub fn act(&mut self, now: u64, host: &Host, shared: &Shared) {
         for number in 0..self.all.len() {
             let client = &mut self.all[number];
-            if client.busy || client.idle_from > now || client.node != host.index || host.suspended_until > now {
+            let idle_from = client.idle_from.max(self.resting_until);
+            if client.busy || idle_from > now || client.node != host.index || host.suspended_until > now {
                 continue;
             }
             let rng = &mut client.rng;

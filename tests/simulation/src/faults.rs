@@ -13,7 +13,7 @@ use crate::disk::Full;
 use crate::driver::Run;
 use crate::host::Life;
 use crate::invariants::Violation;
-use crate::network::Blocked;
+use crate::network::{Belated, Blocked};
 use crate::plan::{Kind, Shape, Who};
 use crate::store::files;
 use crate::world::Happening;
@@ -69,6 +69,7 @@ impl Run<'_> {
             Act::Cut(_) => {}
             Act::Mute(host, ms) => self.part(Shape::Mute(Who::Exactly(host)), ms),
             Act::InTime => self.network.belate(None),
+            Act::Outdate(step, ms) => self.outdate_further(step, ms)?,
         }
         Ok(())
     }
@@ -184,7 +185,7 @@ impl Run<'_> {
             && self.partitions_are_whole()
     }
 
-    fn who(&self, who: Who) -> usize {
+    pub(crate) fn who(&self, who: Who) -> usize {
         let up: Vec<usize> = (0..self.hosts.len()).filter(|host| self.hosts[*host].is_up()).collect();
         let leader = self.partition_leader().or(self.agenda.leader()).filter(|leader| up.contains(leader));
         let pick = |all: Vec<usize>, number: u64| match all.is_empty() {
@@ -200,7 +201,7 @@ impl Run<'_> {
     }
 
     /// Causes a fault. Returns false if it is not possible now.
-    fn inflict(&mut self, kind: Kind) -> std::io::Result<bool> {
+    pub(crate) fn inflict(&mut self, kind: Kind) -> std::io::Result<bool> {
         self.shared.lock().note("fault", format_args!("{kind:?}"));
         match kind {
             Kind::Crash { who, power, down_ms } => self.crash(self.who(who), power, down_ms)?,
@@ -227,10 +228,11 @@ impl Run<'_> {
             }
             Kind::Belated { by_ms, ms } => {
                 let leader = self.who(Who::Leader);
-                self.network.belate(Some((leader, by_ms)));
+                self.network.belate(Some(Belated { to: leader, least_ms: 0, more_ms: by_ms }));
                 self.agenda.later(self.now + by_ms / 10, Act::Mute(leader, ms));
                 self.agenda.later(self.now + ms, Act::InTime);
             }
+            Kind::Outdated { ms } => self.outdate(ms),
             Kind::Heirs { ms } => {
                 let leader = self.who(Who::Leader);
                 self.part(Shape::Alone(Who::Exactly(leader)), ms);
@@ -340,7 +342,7 @@ impl Run<'_> {
     }
 
     /// Partitions the network for `ms`.
-    fn part(&mut self, shape: Shape, ms: u64) {
+    pub(crate) fn part(&mut self, shape: Shape, ms: u64) {
         let count = self.hosts.len();
         let all = (0..count).flat_map(|from| (0..count).map(move |to| (from, to))).filter(|(from, to)| from != to);
         let side = |sides: u64, host: usize| sides >> host & 1;

@@ -21,6 +21,7 @@ mod looking;
 pub mod machine;
 pub mod mutants;
 pub mod network;
+mod outdated;
 pub mod panics;
 pub mod plan;
 pub mod process;

@@ -18,7 +18,7 @@ use quorate_linear::rng::Rng;
 
 use state::State;
 pub use state::{Datagram, Traffic};
-pub use weather::{Blocked, Weather};
+pub use weather::{Belated, Blocked, Weather};
 pub use wire::SimWire;
 
 /// The network of one cluster. Cloning shares it.
@@ -58,9 +58,9 @@ impl Network {
         self.lock().weather = weather;
     }
 
-    /// Delays everything sent to a node by up to so many ms.
-    pub fn belate(&self, node: Option<(usize, u64)>) {
-        self.lock().belated = node;
+    /// Delays everything sent to a node from now on, or ends that.
+    pub fn belate(&self, belated: Option<Belated>) {
+        self.lock().belated = belated;
     }
 
     /// Changes which directions are blocked.

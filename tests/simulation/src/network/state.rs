@@ -9,7 +9,7 @@ use quorate_linear::rng::Rng;
 use tokio::sync::oneshot;
 
 use super::pipe::{Item, Pipe};
-use super::weather::{Blocked, Weather};
+use super::weather::{Belated, Blocked, Weather};
 
 /// Timeout of a connection attempt that a partition blocks, in ms.
 const CONNECT_PATIENCE_MS: u64 = 2_000;
@@ -73,8 +73,7 @@ pub struct State {
     rng: Rng,
     pub weather: Weather,
     pub blocked: Blocked,
-    /// A node, with the longest extra delay of messages to it, in ms.
-    pub belated: Option<(usize, u64)>,
+    pub belated: Option<Belated>,
     names: BTreeMap<String, usize>,
     pub listening: BTreeMap<usize, Backlog>,
     pub pipes: BTreeMap<PipeId, Pipe>,
@@ -125,8 +124,8 @@ impl State {
     pub fn send(&mut self, pipe: PipeId, item: Item) {
         let mut due = self.due();
         if let Some(open) = self.pipes.get_mut(&pipe) {
-            if let Some((_, ms)) = self.belated.filter(|(node, _)| *node == open.to) {
-                due += self.rng.below(ms + 1);
+            if let Some(belated) = self.belated.filter(|belated| belated.to == open.to) {
+                due += belated.least_ms + self.rng.below(belated.more_ms + 1);
             }
             if let Item::Bytes(bytes) = &item {
                 let (now, from, to) = (self.now, open.from, open.to);

@@ -27,6 +27,17 @@ impl Weather {
     }
 }
 
+/// An extra delay of the messages to one node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Belated {
+    /// The node.
+    pub to: usize,
+    /// Shortest delay, in ms.
+    pub least_ms: u64,
+    /// Longest additional delay, in ms.
+    pub more_ms: u64,
+}
+
 /// The blocked directions between nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Blocked(BTreeSet<(usize, usize)>);

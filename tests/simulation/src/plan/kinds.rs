@@ -51,6 +51,8 @@ pub enum Kind {
     Suspend { who: Who, ms: u64 },
     /// Messages to the leader are delayed by up to `by_ms`, and soon nothing that it sends arrives.
     Belated { by_ms: u64, ms: u64 },
+    /// The leader sends an entry and is suspended. The others go on without it. Then it is asked to read, and only then gets their answers.
+    Outdated { ms: u64 },
     /// The leader is cut off, and all others are killed and restarted immediately.
     Heirs { ms: u64 },
     /// The leader is paused for a short time, and cut off for `ms`. What it then does as the leader, another leader gets late.
@@ -117,6 +119,7 @@ impl Kind {
             Kind::Pause { .. } => "pause",
             Kind::Suspend { .. } => "machine suspended",
             Kind::Belated { .. } => "leader receives late, sends nothing",
+            Kind::Outdated { .. } => "leader suspended, then gets old answers",
             Kind::Heirs { .. } => "leader cut off, all others restarted",
             Kind::Doze { .. } => "leader paused, then cut off",
             Kind::Part { shape, .. } => match shape {

@@ -5,6 +5,7 @@ mod divided;
 mod draw;
 mod focus;
 mod kinds;
+mod stale;
 
 use std::fmt;
 
@@ -200,6 +201,9 @@ impl Plan {
         }
         let mix = focus.map_or_else(|| draw::mix(rng), |focus| focus.kinds().to_vec());
         plan.faults = draw::faults(&plan, &mix, rng);
+        if focus == Some(Focus::Leases) && rng.chance(50) {
+            stale::stage(&mut plan, rng);
+        }
         if plan.groups > 0 {
             plan.faults.retain(|fault| !fault.kind.is_of_members());
         }
