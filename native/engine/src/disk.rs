@@ -6,6 +6,9 @@ use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::path::Path;
 
+/// What direct writes are aligned to, in bytes: the largest sector of disks in use.
+pub const BLOCK_BYTES: usize = 4 << 10;
+
 /// How a file is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Open {
@@ -17,6 +20,9 @@ pub enum Open {
     Create,
     /// Reading and writing a new file; fails if it exists.
     CreateNew,
+    /// Writing an existing file past the page cache. Offset, length and address of each write are multiples of [`BLOCK_BYTES`]. It still
+    /// needs a sync. Fails with `Unsupported` or `InvalidInput`, at once or at a write, where the file system has no such writes.
+    Direct,
 }
 
 /// An open file. All calls take an offset in bytes; there is no cursor. Every call fails with the operating system's
@@ -92,6 +98,11 @@ pub fn write_all_at(file: &dyn DiskFile, mut offset: u64, mut bytes: &[u8]) -> i
     Ok(())
 }
 
+/// The kernel writes cached changes of the same range first, and drops the range from the cache (`iomap_dio_rw`). So reads and writes
+/// through other descriptors see direct writes, and the reverse.
+#[cfg(target_os = "linux")]
+const DIRECT: i32 = rustix::fs::OFlags::DIRECT.bits().cast_signed();
+
 /// The operating system's files.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OsDisk;
@@ -104,6 +115,10 @@ impl Disk for OsDisk {
             Open::Read | Open::ReadWrite => &mut options,
             Open::Create => options.create(true).truncate(true),
             Open::CreateNew => options.create_new(true),
+            #[cfg(target_os = "linux")]
+            Open::Direct => std::os::unix::fs::OpenOptionsExt::custom_flags(&mut options, DIRECT),
+            #[cfg(not(target_os = "linux"))]
+            Open::Direct => return Err(io::ErrorKind::Unsupported.into()),
         };
         Ok(Box::new(options.open(path)?))
     }

@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use quorate_engine::disk::DiskFile;
+use quorate_engine::disk::{BLOCK_BYTES, DiskFile};
 
 use super::Power;
 use super::names::FileId;
@@ -18,6 +18,8 @@ pub struct SimFile {
     pub power: Arc<Power>,
     pub file: File,
     pub id: FileId,
+    /// Takes only whole blocks. They are as volatile as other writes, for a real disk has a cache of its own.
+    pub direct: bool,
 }
 
 impl SimFile {
@@ -34,6 +36,10 @@ impl DiskFile for SimFile {
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<usize> {
+        let aligned = [offset as usize, bytes.len(), bytes.as_ptr().addr()].iter().all(|at| at % BLOCK_BYTES == 0);
+        if self.direct && !aligned {
+            return Err(io::ErrorKind::InvalidInput.into());
+        }
         self.change(|state| state.write(&self.file, self.id, offset, bytes))
     }
 

@@ -102,10 +102,10 @@ impl Disk for SimDisk {
     fn open(&self, path: &Path, how: Open) -> io::Result<Box<dyn DiskFile>> {
         let state = || self.state.clone();
         let (file, id) = match how {
-            Open::Read | Open::ReadWrite => self.state.lock().open(path, how == Open::ReadWrite)?,
+            Open::Read | Open::ReadWrite | Open::Direct => self.state.lock().open(path, how != Open::Read)?,
             Open::Create | Open::CreateNew => self.change(|state| state.create(path, how == Open::CreateNew))?,
         };
-        Ok(Box::new(SimFile { state: state(), power: self.power.clone(), file, id }))
+        Ok(Box::new(SimFile { state: state(), power: self.power.clone(), file, id, direct: how == Open::Direct }))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {

@@ -17,6 +17,7 @@
 //!
 //! Only this module uses raft-engine.
 
+mod direct;
 mod files;
 mod marks;
 mod offline;

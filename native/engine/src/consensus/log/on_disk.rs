@@ -3,23 +3,22 @@
 
 use std::any::Any;
 use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use raft_engine::env::{FileSystem, Handle, Permission, WriteExt};
 
+use super::direct::Direct;
 use super::files::append_seq;
+use super::scan::FILE_HEADER;
 use super::seen::Seen;
-use crate::disk::{Disk, DiskFile, Open, write_all_at};
+use crate::disk::{Disk, DiskFile, Open};
 use crate::planted::{self, Defect};
 
 /// The most bytes of one write to a spare file; raft-engine writes the rest with further ones. Linux caches a file in folios as
 /// large as the write that made them, up to 2 MiB, and ext4 visits every block of a folio when it syncs a part
 /// (`mpage_process_page_bufs`). After raft-engine's writes of 16 MiB, each sync of a small batch takes a quarter longer.
 const FILL_BYTES_MAX: usize = 64 << 10;
-
-/// Size of a file system's block, as is usual for ext4 and XFS. With another size, [`Cursor::claim_last_block`] only gains nothing.
-const BLOCK_BYTES: usize = 4 << 10;
 
 /// By this word in an error raft-engine knows a full disk (`is_no_space_err`). It then goes on in the next file, which may be a spare
 /// one and need no more room; and it gives up spare files that it could not fill.
@@ -33,6 +32,7 @@ pub(super) struct OnDisk {
 
 pub(super) struct OpenFile {
     file: Box<dyn DiskFile>,
+    path: PathBuf,
     /// Its number in the log; `None` for a spare file.
     seq: Option<u64>,
     seen: Arc<Seen>,
@@ -42,13 +42,20 @@ pub(super) struct OpenFile {
 pub(super) struct Cursor {
     open: Arc<OpenFile>,
     at: u64,
-    /// Up to here a writer finds what the file held before it was reused.
-    former_len: u64,
+    /// For a writer: the file is at least this long.
+    len: u64,
+    /// For a writer of batches, where the disk has direct writes.
+    direct: Option<Direct>,
 }
 
 impl OnDisk {
     fn open_file(&self, path: &Path, how: Open) -> io::Result<OpenFile> {
-        Ok(OpenFile { file: self.disk.open(path, how)?, seq: append_seq(path), seen: self.seen.clone() })
+        Ok(OpenFile {
+            file: self.disk.open(path, how)?,
+            path: path.into(),
+            seq: append_seq(path),
+            seen: self.seen.clone(),
+        })
     }
 }
 
@@ -74,11 +81,15 @@ impl FileSystem for OnDisk {
     }
 
     fn new_reader(&self, open: Arc<OpenFile>) -> io::Result<Cursor> {
-        Ok(Cursor { open, at: 0, former_len: 0 })
+        Ok(Cursor { open, at: 0, len: 0, direct: None })
     }
 
     fn new_writer(&self, open: Arc<OpenFile>) -> io::Result<Cursor> {
-        Ok(Cursor { former_len: open.file.len()?, open, at: 0 })
+        let direct = match open.seq.map(|_| self.disk.open(&open.path, Open::Direct)) {
+            Some(Err(error)) if is_not_direct(&error) => None,
+            file => file.transpose()?.map(Direct::new),
+        };
+        Ok(Cursor { len: open.file.len()?, direct, open, at: 0 })
     }
 }
 
@@ -99,17 +110,18 @@ impl Handle for OpenFile {
 }
 
 impl Cursor {
-    /// Fills the block in which a write of `len` bytes will end with zeros, if that write is the first to reach it. Linux reads a block
-    /// from the disk before it changes a part (`ext4_block_write_begin`), unless it is cached; so where memory is short, every batch in a
-    /// reused file would wait for a read. raft-engine only appends (`LogFileWriter`), so nothing beyond the position is in use.
-    /// With little cache, this gives 1.18 times the commands a second with 256 in flight (`benches/compare.py`).
-    fn claim_last_block(&self, len: usize) -> io::Result<()> {
-        let end = self.at + len as u64;
-        let block = end - end % BLOCK_BYTES as u64;
-        if self.at < block && block < end && block + BLOCK_BYTES as u64 <= self.former_len {
-            write_all_at(self.open.file.as_ref(), block, &[0; BLOCK_BYTES])?;
+    /// The header goes through the cache, and alone: it is written while a power cut may still bring back the former name of a reused file,
+    /// and the zeros of a direct write would then be damage within the log.
+    fn write_some(&mut self, data: &[u8]) -> io::Result<usize> {
+        let cached = self.open.file.as_ref();
+        if let Some(direct) = self.direct.as_mut().filter(|_| self.at >= FILE_HEADER as u64) {
+            match direct.write(cached, self.len, self.at, data) {
+                Ok(0) => {}
+                Err(error) if is_not_direct(&error) => self.direct = None,
+                outcome => return outcome,
+            }
         }
-        Ok(())
+        cached.write_at(self.at, data)
     }
 }
 
@@ -123,7 +135,7 @@ impl Read for Cursor {
 
 impl Write for Cursor {
     fn write(&mut self, mut data: &[u8]) -> io::Result<usize> {
-        let OpenFile { file, seq, seen } = self.open.as_ref();
+        let OpenFile { seq, seen, .. } = self.open.as_ref();
         if let Some(failure) = seen.failure() {
             return Err(io::Error::other(failure.message));
         }
@@ -131,7 +143,7 @@ impl Write for Cursor {
             Some(seq) => seen.writing(*seq),
             None => data = &data[..data.len().min(FILL_BYTES_MAX)],
         }
-        let written = match self.claim_last_block(data.len()).and_then(|()| file.write_at(self.at, data)) {
+        let written = match self.write_some(data) {
             Err(error) if is_full(&error) && planted::is(Defect::FullDiskSwallowed) => data.len(),
             Err(error) if is_full(&error) => return Err(io::Error::new(error.kind(), FULL)),
             written => written?,
@@ -160,14 +172,20 @@ impl Seek for Cursor {
 impl WriteExt for Cursor {
     fn truncate(&mut self, offset: usize) -> io::Result<()> {
         self.open.truncate(offset)?;
-        self.at = offset as u64;
-        self.former_len = self.former_len.min(self.at);
+        (self.at, self.len) = (offset as u64, offset as u64);
         Ok(())
     }
 
     fn allocate(&mut self, offset: usize, size: usize) -> io::Result<()> {
-        self.open.file.allocate(offset as u64, size as u64)
+        self.open.file.allocate(offset as u64, size as u64)?;
+        self.len = self.len.max((offset + size) as u64);
+        Ok(())
     }
+}
+
+/// See [`Open::Direct`].
+fn is_not_direct(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::Unsupported | io::ErrorKind::InvalidInput)
 }
 
 fn is_full(error: &io::Error) -> bool {

@@ -2,11 +2,11 @@
 
 mod cache;
 mod damage;
+#[cfg(target_os = "linux")]
+mod direct;
 mod faults;
 mod fuzz;
 mod restart;
-#[cfg(target_os = "linux")]
-mod reuse;
 
 use std::path::Path;
 use std::time::Duration;

@@ -52,6 +52,10 @@ struct Unsynced {
 
 impl Disk for Through {
     fn open(&self, path: &Path, how: Open) -> io::Result<Box<dyn DiskFile>> {
+        if how == Open::Direct {
+            // It would wait for the disk, which is what the journal is there to avoid.
+            return Err(io::ErrorKind::Unsupported.into());
+        }
         let name = path.strip_prefix(&self.0.dir).ok().and_then(Path::to_str).filter(|_| how != Open::Read);
         let Some(name) = name else { return self.0.disk.open(path, how) };
         self.0.release(path)?;

@@ -132,7 +132,7 @@ final class MicroRaftStore implements RaftStore, AutoCloseable {
 
     private void write() throws IOException {
         buffer.flip();
-        // As Quorate does: a block that is written whole need not be read from the disk first.
+        // A block that is written whole need not be read from the disk first.
         final long lastBlock = (position + buffer.remaining()) / BLOCK_BYTES * BLOCK_BYTES;
         if (position < lastBlock && lastBlock < FILE_BYTES) {
             files[current].write(emptyBlock.clear(), lastBlock);
