@@ -46,4 +46,18 @@ public final class Quorate {
         Args.given(apply, "apply");
         return new ReplicatedState.Builder<>(name, initial, apply);
     }
+
+    /**
+     * {@link #state(String, Object, ReplicatedState.Apply)} on a server with the name {@code local}, for a program that runs alone, and for tests.
+     *
+     * @param initial the first state
+     * @param apply makes the next state of a state and a command. It runs again after a restart, and must then do the same
+     * @param <S> the type of the state, which cannot be changed
+     * @param <C> the type of the commands
+     * @param <R> the type of their results
+     * @return its settings, for {@link ReplicatedState.Builder#open}
+     */
+    public static <S, C, R> ReplicatedState.Builder<S, C, R> state(S initial, ReplicatedState.Apply<S, C, R> apply) {
+        return state("local", initial, apply);
+    }
 }

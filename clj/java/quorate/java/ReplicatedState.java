@@ -86,8 +86,7 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
     public static final class Builder<S, C, R> extends ServerOptions<ReplicatedState<S, C, R>, Builder<S, C, R>> {
         private final S initial;
         private final Apply<S, C, R> apply;
-        private Codec<S> states;
-        private Codec<C> commands;
+        private StateCodec<C, S> codec;
 
         Builder(String name, S initial, Apply<S, C, R> apply) {
             super(name);
@@ -103,35 +102,43 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
         /**
          * How commands and states become bytes. Needed.
          *
+         * @param codec for both
+         * @return this
+         */
+        public Builder<S, C, R> codec(StateCodec<C, S> codec) {
+            Args.given(codec, "codec");
+            this.codec = codec;
+            return this;
+        }
+
+        /**
+         * {@link #codec}, by its parts.
+         *
          * @param commands for commands, which go to disk and to the other servers
          * @param states for states, which are written to snapshots
          * @return this
          */
         public Builder<S, C, R> codecs(Codec<C> commands, Codec<S> states) {
-            Args.given(commands, "commands");
-            Args.given(states, "states");
-            this.commands = commands;
-            this.states = states;
-            return this;
+            return codec(new StateCodec<>(commands, states));
         }
 
         @Override
         IPersistentMap config() {
-            if (commands == null) {
+            if (codec == null) {
                 throw new IllegalStateException("Say by codecs(..) how commands and states become bytes.");
             }
             // The server must not see what is done to this builder later.
-            Codec<S> states = this.states;
+            Codec<S> states = codec.states();
             return Clj.with(settings(),
                     "initial-state", new Held<>(initial, states),
-                    "reducer", reducer(commands, states),
+                    "reducer", reducer(codec.commands(), states),
                     "readers", Map.of(TAG, Clj.fn(bytes -> new Held<>(Bytes.read(states, bytes), states))),
                     "writers", Map.of(Held.class, Clj.fn(held -> RT.vector(TAG, encoded((Held<?>) held)))));
         }
 
         @Override
         ReplicatedState<S, C, R> started(Object node) {
-            return new ReplicatedState<>(node, commands);
+            return new ReplicatedState<>(node, codec.commands());
         }
 
         @Override
@@ -150,6 +157,7 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
         public void check(List<C> examples) {
             Args.given(examples, "examples");
             IPersistentMap config = config();
+            Codec<C> commands = codec.commands();
             // Not a constant: only tests need that namespace.
             IFn check = Clj.function("quorate.test", "check-reducer");
             Object report = Clj.call(() -> check.invoke(config.valAt(Clj.key("reducer")), Clj.map(

@@ -4,8 +4,11 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.nio.file.Path;
 import java.util.List;
+import java.util.Map;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
 import quorate.java.ReplicatedState.Step;
 
 /** Replicated states in a test's cluster, and the check of their functions. */
@@ -23,6 +26,32 @@ class StateTest {
             assertEquals("now 5", cluster.node(cluster.untilLeader()).submit(3L).get());
             assertEquals(5L, cluster.restart(old).current());
         }
+    }
+
+    private record Cart(String items) {
+        static final Cart EMPTY = new Cart("");
+        static final StateCodec<Long, Cart> CODEC = new StateCodec<>(Codec.number(), Codec.text().as(Cart::new, Cart::items));
+
+        Step<Cart, String> apply(Long item) {
+            return new Step<>(new Cart(items + item), "added " + item);
+        }
+    }
+
+    @Test
+    void aServerThatIsAloneNeedsNoName(@TempDir Path directory) throws Exception {
+        try (ReplicatedState<Cart, Long, String> cart = Quorate.state(Cart.EMPTY, Cart::apply).codec(Cart.CODEC).directory(directory).open()) {
+            assertEquals("added 7", cart.submit(7L).get());
+        }
+        try (var named = Quorate.state("local", Cart.EMPTY, Cart::apply).codec(Cart.CODEC).directory(directory).open()) {
+            assertEquals(new Cart("7"), named.current());
+        }
+    }
+
+    @Test
+    void aServerAmongOthersNeedsItsName(@TempDir Path directory) {
+        var nameless = Quorate.state(Cart.EMPTY, Cart::apply).codec(Cart.CODEC).directory(directory).servers(Map.of("a", "127.0.0.1:7001"));
+        String message = assertThrows(QuorateException.class, nameless::open).getMessage();
+        assertTrue(message.contains("\"local\", is not among"), message);
     }
 
     @Test
