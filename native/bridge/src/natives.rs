@@ -7,7 +7,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use jni::objects::{JByteArray, JByteBuffer, JClass, JString};
 use jni::sys::{JNIEnv, jbyteArray, jint, jlong};
 use jni::{Env, EnvUnowned};
@@ -17,7 +17,7 @@ use quorate_engine::{Code, Failure, limits};
 use crate::buffer::DirectBuffer;
 use crate::table::Table;
 use crate::throw::{Fault, Throw, out_of_range};
-use crate::{VERSION, log_lines, slab, start};
+use crate::{VERSION, log_lines, start};
 
 /// Largest body of `control`, in bytes: the host's answer to another node's question, with its ticket, rounded up.
 const CONTROL_BYTES_MAX: usize = limits::FRAME_BYTES_MAX;
@@ -173,12 +173,12 @@ fn submit(
     let kind = number::<Kind>("The kind of submission", kind)?;
     let timeout = duration("The timeout", timeout_ms)?;
     let session = SESSIONS.open_session(handle)?;
-    let body = joined(env, kind, first, rest)?;
+    let body = joined(env, first, rest)?;
     Ok(session.submit(kind, body, timeout)? as jlong)
 }
 
 /// `first`, if there is one, followed by a copy of the Java array `rest`, which the caller of this native passed.
-fn joined(env: *mut JNIEnv, kind: Kind, first: Option<u8>, rest: jbyteArray) -> Result<Bytes, Fault> {
+fn joined(env: *mut JNIEnv, first: Option<u8>, rest: jbyteArray) -> Result<Bytes, Fault> {
     if rest.is_null() {
         return Err(Failure::invalid("The body is null.").into());
     }
@@ -187,18 +187,15 @@ fn joined(env: *mut JNIEnv, kind: Kind, first: Option<u8>, rest: jbyteArray) -> 
     let length = unsafe { ((**env).v1_1.GetArrayLength)(env, rest) };
     let (prefix, rest_bytes) = (usize::from(first.is_some()), length as usize);
     check_size("The body", prefix + rest_bytes, limits::ENTRY_BYTES_MAX)?;
-    let fill = |body: &mut BytesMut| {
-        body.extend(first);
-        let room = &mut body.spare_capacity_mut()[..rest_bytes];
-        // SAFETY: as above. The region is the whole array, so this throws nothing. It writes `length` bytes, which is
-        // all of `room`, before the buffer's length includes them.
-        unsafe {
-            ((**env).v1_1.GetByteArrayRegion)(env, rest, 0, length, room.as_mut_ptr().cast());
-            body.set_len(body.len() + rest_bytes);
-        }
-    };
-    let len = prefix + rest_bytes;
-    Ok(if kind == Kind::Command { slab::shared(len, fill) } else { slab::alone(len, fill) })
+    let mut body = Vec::with_capacity(prefix + rest_bytes);
+    body.extend(first);
+    // SAFETY: as above. The region is the whole array, so this throws nothing. It writes `length` bytes after the
+    // first, for which there is room, before the vector's length includes them.
+    unsafe {
+        ((**env).v1_1.GetByteArrayRegion)(env, rest, 0, length, body.as_mut_ptr().add(prefix).cast());
+        body.set_len(prefix + rest_bytes);
+    }
+    Ok(Bytes::from(body))
 }
 
 fn check_size(what: &str, bytes: usize, max: usize) -> Result<(), Failure> {
