@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs all tests, and with VERIFY=1 the checks of `make verify`. The last line is "N passed, N failed"; a runner that dies counts as a failure.
 # Two lanes of about the same length run side by side. They begin with the tests that wait much, and end with the simulation, which never does. Compiling
-# Rust's tests and the checks of `make verify` take what is left of the processors.
+# Rust's tests, the checks of `make verify` and the tests of the jars take what is left of the processors.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
 
@@ -48,8 +48,11 @@ rust_tests=(cargo test --locked --profile "$QUORATE_PROFILE" --workspace --no-fa
 one_jvm() {
     # Several tests start JVMs of their own, which would each compile the sources.
     beside clojure lein with-profile +compiled test
-    beside compiled tests/compiled/run.sh
-    beside bridge tests/bridge/run.sh
+}
+
+jars() {
+    beside compiled nice -n 5 tests/compiled/run.sh
+    beside bridge nice -n 5 tests/bridge/run.sh
 }
 
 meanwhile() {
@@ -153,6 +156,7 @@ lane one_jvm
 lane meanwhile
 run "Servers" "${within[@]}" $runner_limit tests/cluster/run.sh
 count_last_line
+lane jars
 rust
 wait "${lanes[@]}"
 lanes=()

@@ -15,4 +15,4 @@ java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Dclojure.spec.skip-macros=true \
      "-Dquorate.library=$library" \
      "-Dquorate.server.classpath=$servers" \
      "-Dquorate.server.archive=$archive" \
-     -cp "$classpath:$PWD/tests/cluster" clojure.main -m quorate.cluster.runner "$@" </dev/null
+     "-XX:SharedArchiveFile=$archive" -cp "$servers:$classpath:$PWD/tests/cluster" clojure.main -m quorate.cluster.runner "$@" </dev/null

@@ -89,7 +89,7 @@ fn explain(seed: u64) -> io::Result<()> {
     let smallest = shrink::shrink(&plan, report, &base, TRIES)?;
     println!("Shortest plan of seed {seed} that still fails ({} tried):\n{}", smallest.tried, smallest.plan);
     print_tail(&smallest.report.log, TAIL);
-    println!("For tests/regressions.rs: {:?}", smallest.plan);
+    println!("For tests/plans/regressions.rs: {:?}", smallest.plan);
     println!("The files are in {}.", base.display());
     Ok(())
 }

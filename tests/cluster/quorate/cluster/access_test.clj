@@ -15,10 +15,7 @@
   "`[status output errors]` of a command line, with `env` in its environment."
   [env & arguments]
   (let [{:keys [exit out err]}
-        (apply shell/sh (str (System/getProperty "java.home") "/bin/java") "-XX:TieredStopAtLevel=1" "-XX:+UseSerialGC"
-               (str "-XX:SharedArchiveFile=" (System/getProperty "quorate.server.archive"))
-               "-cp" (System/getProperty "quorate.server.classpath") "quorate.cli.Main"
-               (concat arguments [:env (merge (into {} (System/getenv)) env)]))]
+        (apply shell/sh (concat process/java ["-cp" (process/classpath) "quorate.cli.Main"] arguments [:env (merge (into {} (System/getenv)) env)]))]
     [exit out err]))
 
 (defn- certificate!

@@ -15,6 +15,16 @@
 
 (set! *warn-on-reflection* true)
 
+(def ^:private path
+  "A PATH whose `java` starts quickly."
+  (delay
+    (let [folder (doto (File. (str (process/temporary-folder))) (.deleteOnExit))]
+      (doto (File. folder "java")
+        (spit (str "#!/bin/sh\nexec '" (str/join "' '" process/java) "' \"$@\"\n"))
+        (.setExecutable true)
+        (.deleteOnExit))
+      (str folder ":" (System/getenv "PATH")))))
+
 (defn- start
   "Starts a command with the loader's class path in its environment."
   [command]
@@ -24,7 +34,7 @@
                   (.redirectOutput out)
                   (.redirectError err))]
     (run! #(.deleteOnExit ^File %) [out err])
-    (.put ^Map (.environment builder) "QUORATE_CLASSPATH" (System/getProperty "quorate.server.classpath"))
+    (.putAll ^Map (.environment builder) {"QUORATE_CLASSPATH" (process/classpath), "PATH" @path})
     {:process (.start builder), :out out, :err err}))
 
 (defn- loader

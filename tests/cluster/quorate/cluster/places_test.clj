@@ -34,8 +34,9 @@
         _       (Files/copy (Path/of (System/getProperty "quorate.library") (make-array String 0)) (.toPath inside)
                             ^"[Ljava.nio.file.CopyOption;" (into-array [StandardCopyOption/REPLACE_EXISTING]))
         command (concat before
-                        [(str (System/getProperty "java.home") "/bin/java") "-Djava.library.path=/nowhere" (str "-Djava.io.tmpdir=" directory)
-                         "-cp" (str folder ":" (System/getProperty "quorate.server.classpath")) "clojure.main" "-e"
+                        process/java
+                        ["-Djava.library.path=/nowhere" (str "-Djava.io.tmpdir=" directory)
+                         "-cp" (str (process/classpath) ":" folder) "clojure.main" "-e"
                          "(print (try (quorate.jni.NativeLibrary/load) (catch quorate.jni.QuorateException e (ex-message e))))"])
         builder (doto (ProcessBuilder. ^List (vec command))
                   (.redirectErrorStream true))]

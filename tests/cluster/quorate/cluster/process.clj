@@ -43,16 +43,26 @@
   [path]
   (run! #(io/delete-file % true) (reverse (file-seq (io/file path)))))
 
+(def ^:private archive (System/getProperty "quorate.server.archive"))
+
+(defn classpath
+  "That of the servers. `quorate.cluster.upgrade` changes it, as it does the library."
+  []
+  (System/getProperty "quorate.server.classpath"))
+
+(def java
+  "The command for a JVM that starts quickly, if its class path begins with [[classpath]]."
+  (cond-> [(str (System/getProperty "java.home") "/bin/java") "-Xmx512m" "-XX:+UseSerialGC" "-XX:TieredStopAtLevel=1"]
+    archive (conj (str "-XX:SharedArchiveFile=" archive))))
+
+(defn- java-with-library []
+  (conj java (str "-Dquorate.library=" (System/getProperty "quorate.library"))))
+
 (defn- command
   "Without an archive, the classes may be those of an earlier release, which has only `quorate.ring.main`."
   ^List []
-  (let [archive (System/getProperty "quorate.server.archive")]
-    (-> [(str (System/getProperty "java.home") "/bin/java")
-         (str "-Dquorate.library=" (System/getProperty "quorate.library"))
-         "-Xmx512m" "-XX:+UseSerialGC" "-XX:TieredStopAtLevel=1"]
-        (cond-> archive (conj (str "-XX:SharedArchiveFile=" archive)))
-        (conj "-cp" (System/getProperty "quorate.server.classpath"))
-        (into (if archive ["quorate.cli.Main" "serve"] ["clojure.main" "-m" "quorate.ring.main" "server"])))))
+  (into (conj (java-with-library) "-cp" (classpath))
+        (if archive ["quorate.cli.Main" "serve"] ["clojure.main" "-m" "quorate.ring.main" "server"])))
 
 (defn launch
   "Starts a server with the `variables` (String → anything) in its environment; returns at once."
@@ -74,11 +84,7 @@
 (defn program
   "Starts the namespace `main` of the tests as a process, with `args`, texts. What it prints goes to the file `out`."
   ^Process [main args ^File out]
-  (let [command (into [(str (System/getProperty "java.home") "/bin/java")
-                       (str "-Dquorate.library=" (System/getProperty "quorate.library"))
-                       "-Xmx512m" "-XX:+UseSerialGC" "-XX:TieredStopAtLevel=1" "-Dclojure.spec.skip-macros=true"
-                       "-cp" (System/getProperty "java.class.path")
-                       "clojure.main" "-m" (str main)]
+  (let [command (into (conj (java-with-library) "-Dclojure.spec.skip-macros=true" "-cp" (System/getProperty "java.class.path") "clojure.main" "-m" (str main))
                       args)]
     (.start (doto (ProcessBuilder. ^List command)
               (.redirectErrorStream true)

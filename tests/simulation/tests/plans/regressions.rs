@@ -1,8 +1,6 @@
 //! Defects that the simulation has found. Each test has the plan that led to the defect, and runs it with a few seeds, because
 //! every change of the engine shifts the exact times.
 
-#![allow(clippy::unwrap_used)]
-
 use quorate_simulation::plan::{Fault, HostShape, Kind, Plan, Shape, Who};
 use quorate_simulation::runner;
 

@@ -1,7 +1,5 @@
 //! A few seeds with partitions, and defects of partitions that were mended. `make sim PARTITIONS=1` runs more.
 
-#![allow(clippy::unwrap_used)]
-
 use std::fs;
 
 use quorate_engine::datadir;

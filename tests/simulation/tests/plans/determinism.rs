@@ -1,7 +1,5 @@
 //! The same seed gives the same events, byte for byte.
 
-#![allow(clippy::unwrap_used)]
-
 use quorate_simulation::plan::{Focus, Plan};
 use quorate_simulation::runner;
 
