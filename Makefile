@@ -16,8 +16,8 @@ test:    ## run all tests; the last line counts passed and failed ones
 test-packages:    ## get Quorate in each way there is, from empty folders: deps.edn, Leiningen, Maven, Gradle (3 minutes after `make jar`)
 	@dev/deps.sh packages
 	@tests/packages/run.sh
-test-platforms: deps    ## test the libraries for other platforms with emulators (5 minutes after `make dist`)
-	@tests/platforms/run.sh
+test-platforms: deps    ## test the libraries for other platforms with emulators (5 minutes after `make dist`): JVMS="more programs java"
+	@tests/platforms/run.sh $(JVMS)
 verify: deps    ## check format, lints, reflection and docs; changes no file
 	@dev/verify.sh
 fix: deps    ## format the Rust sources and apply clippy's automatic fixes

@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Tests the native libraries of other platforms, as far as they run on Linux for x86-64: the one for aarch64 with a JVM under qemu, both with musl's
 # loader, and a data directory that is written on one processor and read on the other. macOS's are only looked at.
-# Usage: tests/platforms/run.sh, after dev/platforms/build.sh. The last line is "N passed, N failed".
+# Usage: tests/platforms/run.sh [JAVA...], after dev/platforms/build.sh. JAVA is a further program `java` to test with, such as one for musl.
+# The last line is "N passed, N failed".
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 root=$PWD
@@ -17,11 +18,13 @@ unpack "$tools/qemu" "download qemu-user-static musl:amd64 musl:arm64"
 unpack "$arm" "download openjdk-17-jre-headless:arm64 libc6:arm64 libgcc-s1:arm64 libstdc++6:arm64 zlib1g:arm64"
 
 javac --release 17 -d "$work/classes" clj/java/quorate/jni/*.java tests/bridge/quorate/jni/*.java
-classpath=$(lein with-profile +compiled classpath)
+# As in the jar, so that each JVM chooses its library.
+mkdir "$work/libraries"
+cp -r "$natives" "$work/libraries/native"
+lein with-profile default,compiled compiled-classes >&2
+classpath=$(lein with-profile +compiled classpath):$work/libraries
 
 on_arm() { "$tools/qemu/usr/bin/qemu-aarch64-static" -L "$arm" "$arm/usr/lib/jvm/java-17-openjdk-arm64/bin/java" -XX:TieredStopAtLevel=1 -XX:+UseSerialGC "$@"; }
-
-boundary() { on_arm -Xcheck:jni -cp "$work/classes" -Dquorate.library="$natives/linux-aarch64/libquorate.so" quorate.jni.BridgeTest; }
 
 # Whether musl's loader takes the library.
 with_musl() { # processor
@@ -44,30 +47,39 @@ like_linux() { # processor
     [ "$1" = x86_64 ] || "$tools/python/bin/python" tests/platforms/signed.py "$natives/macos-$1/libquorate.dylib"
 }
 
-# program JAVA PLATFORM CODE: runs the code with a store of 50 keys in $work/data.
+# Whether no symbol has a later version.
+needs_only_glibc_2_17() { # processor
+    [ "$(readelf --version-info "$natives/linux-$1/libquorate.so" | grep -o 'GLIBC_[0-9A-Z._]*' | sort --version-sort | tail -n 1)" = GLIBC_2.17 ]
+}
+
+# program JAVA FOLDER CODE: runs the code for each of 50 keys of the store in the folder.
 program() {
-    local java=$1 platform=$2
     cat >"$work/program.clj" <<END
 (require '[quorate.kv :as kv])
-(with-open [store (kv/open {:this-server "a", :servers ["a"], :log-directory "$work/data"})]
+(with-open [store (kv/open {:this-server "a", :servers ["a"], :log-directory "$2"})]
   (dotimes [n 50] $3))
 (shutdown-agents)
 END
-    "$java" -cp "$classpath" -Dquorate.library="$natives/$platform/libquorate.so" clojure.main "$work/program.clj"
+    "$1" -cp "$classpath" clojure.main "$work/program.clj"
 }
-write='(kv/put!! store (str "key/" n) {:n n})'
-read='(assert (= {:n n} (:value (kv/get!! store (str "key/" n)))))'
 
-check "the boundary with the JVM, on aarch64" boundary
-check "a store on aarch64 is written" program on_arm linux-aarch64 "$write"
-check "a store on aarch64 is opened again" program on_arm linux-aarch64 "$read"
-check "x86-64 reads what aarch64 wrote" program java linux-x86_64 "$read"
-rm -rf "$work/data"
-check "a store on x86-64 is written" program java linux-x86_64 "$write"
-check "aarch64 reads what x86-64 wrote" program on_arm linux-aarch64 "$read"
-check "musl loads the library on x86-64" with_musl x86_64
-check "musl loads the library on aarch64" with_musl aarch64
+moves() { # the JVM that writes a store, the one that reads it
+    local folder
+    folder=$(mktemp -d -p "$work")
+    program "$1" "$folder" '(kv/put!! store (str "key/" n) {:n n})'
+    program "$2" "$folder" '(assert (= {:n n} (:value (kv/get!! store (str "key/" n)))))'
+}
+
+for java in java on_arm "$@"; do
+    check "$java: the boundary with the JVM" "$java" -Xcheck:jni -cp "$work/classes:$work/libraries" quorate.jni.BridgeTest
+    check "$java: three servers outlive their leader" "$java" -cp "$classpath:$root/tests/platforms" clojure.main -m cluster "$(mktemp -d -p "$work")"
+    [ "$java" != java ] || continue
+    check "$java: this machine reads its store" moves "$java" java
+    check "$java: it reads this machine's store" moves java "$java"
+done
 for processor in aarch64 x86_64; do
+    check "musl loads the library for $processor" with_musl $processor
+    check "the library for $processor needs only glibc 2.17" needs_only_glibc_2_17 $processor
     [ ! -d "$llvm" ] || check "macOS's library for $processor has the form that it needs" like_linux $processor
 done
 summary
