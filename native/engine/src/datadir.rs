@@ -33,10 +33,10 @@ use std::time::Duration;
 
 use fs2::FileExt;
 
-use crate::disk::{Disk, Open, OsDisk, write_all_at};
 use crate::error::{Code, Failure};
 use crate::level::LEVEL;
 use crate::planted::{self, Defect};
+use crate::runtime::disk::{Disk, Open, OsDisk, write_all_at};
 use crate::runtime::durable::{make_dir, wait_at_most};
 
 pub use lives::{Life, Lives, Meeting};

@@ -21,7 +21,7 @@ extern crate self as quorate_engine;
 
 pub mod command;
 pub mod config;
-pub mod disk;
+pub use runtime::disk;
 pub mod error;
 pub mod kv;
 pub mod limits;
@@ -59,7 +59,7 @@ pub mod records;
 #[doc(hidden)]
 pub mod recovery;
 #[doc(hidden)]
-pub mod repetitions;
+pub use runtime::repetitions;
 mod runtime;
 #[doc(hidden)]
 pub mod snapshot;

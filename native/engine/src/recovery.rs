@@ -17,8 +17,8 @@ use crate::error::Failure;
 use crate::limits::PARTITIONS_MAX;
 use crate::offline::Offline;
 use crate::partitions::{backup, group_name};
+use crate::runtime::chance::fill_random;
 use crate::snapshot::{OpenSnapshot, SnapshotDir, open_whole};
-use crate::surroundings::fill_random;
 
 const COPY_BYTES: usize = 1 << 20;
 /// A data directory is opened under some name, even before its node has one.

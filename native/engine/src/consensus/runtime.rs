@@ -10,8 +10,8 @@ use openraft::impls::TokioRuntime;
 use openraft::{OptionalSend, OptionalSync};
 use rand_core::TryRng;
 
+use crate::runtime::chance::{fill_random, random_u64, wall_ms};
 use crate::runtime::watch;
-use crate::surroundings::{fill_random, random_u64, wall_ms};
 
 /// openraft's tokio runtime, except for the source of random numbers.
 #[derive(Debug)]

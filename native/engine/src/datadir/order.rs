@@ -4,8 +4,8 @@
 use std::path::Path;
 
 use super::{FORMING, LIVES, WAY_OUT, read, replace, text};
-use crate::disk::OsDisk;
 use crate::error::{Code, Failure};
+use crate::runtime::disk::OsDisk;
 
 /// Its file in the data directory.
 pub const FILE: &str = "recovery";

@@ -26,7 +26,7 @@ use super::store::Store;
 use super::totals::Declared;
 use crate::error::{Code, Failure};
 use crate::machine::{Alarm, Applied, Committed, Digested, Frozen, Note, Reviver, StateMachine};
-use crate::surroundings::is_inline;
+use crate::runtime::chance::is_inline;
 
 /// The key-value store. One thread drives it; [`KvReader`]s read concurrently.
 ///

@@ -18,7 +18,7 @@ use super::store::{Store, sync_dir};
 use super::totals::Declared;
 use crate::error::{Code, Failure};
 use crate::limits::{KEPT_DATABASES_MAX, SET_ASIDE_MAX};
-use crate::surroundings::wall_ms;
+use crate::runtime::chance::wall_ms;
 
 /// An open, intact store and its metadata.
 pub(super) struct Recovered {

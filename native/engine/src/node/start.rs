@@ -34,8 +34,9 @@ use crate::node::tasks::reads;
 use crate::node::tasks::rebuild;
 use crate::node::tasks::upkeep;
 use crate::partitions::{PartitionStatus, group_name};
+use crate::runtime::chance::is_inline;
 use crate::session::{Consistency, Polled};
-use crate::surroundings::{Surroundings, is_inline};
+use crate::surroundings::Surroundings;
 
 /// One running member of a cluster. Dropping it closes it.
 pub struct Node {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::time::Instant;
 
-use crate::surroundings::is_inline;
+use crate::runtime::chance::is_inline;
 
 /// Longest time between two ticks of a kernel (`HZ=100`).
 pub const TICK_MAX: Duration = Duration::from_millis(10);

@@ -9,9 +9,9 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, FutureExt, ready};
 use tokio::sync::oneshot;
 
-use crate::disk::Disk;
 use crate::error::Failure;
-use crate::surroundings::is_inline;
+use crate::runtime::chance::is_inline;
+use crate::runtime::disk::Disk;
 
 /// Creates `dir` and its missing parents, and makes their names durable up to two levels above `dir`, even if they
 /// existed: a log is lost if its directory is gone after a power cut. Fails with the operating system's error.

@@ -1,6 +1,10 @@
-//! Foundations for all other modules: worker threads, clocks, a watch channel, durable files.
+//! What the other modules run on: worker threads, clocks, random numbers, a watch channel, the disk, durable files.
 
+pub mod chance;
 pub mod coarse;
+pub mod delays;
+pub mod disk;
 pub mod durable;
+pub mod repetitions;
 pub mod watch;
 pub mod worker;

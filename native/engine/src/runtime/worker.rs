@@ -1,5 +1,5 @@
 //! Workers: loops written as async functions that run on their own thread, or as tasks of the runtime in a node
-//! without threads ([`crate::surroundings::is_inline`]).
+//! without threads ([`is_inline`]).
 //!
 //! On its thread a worker may block. It waits by parking the thread: there is no runtime, so its only timer is
 //! [`pause`].
@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use futures_util::FutureExt;
 
 use crate::error::Failure;
-use crate::surroundings::is_inline;
+use crate::runtime::chance::is_inline;
 
 /// A running worker.
 #[derive(Debug)]

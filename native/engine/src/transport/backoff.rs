@@ -2,7 +2,7 @@
 
 use tokio::time::Duration;
 
-use crate::surroundings::random_u64;
+use crate::runtime::chance::random_u64;
 
 const FIRST: Duration = Duration::from_millis(20);
 const LONGEST: Duration = Duration::from_secs(1);

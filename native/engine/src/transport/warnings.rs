@@ -1,6 +1,6 @@
 //! Limits warnings that anybody on the network can provoke, so that they do not fill the log.
 
-use crate::repetitions::Repetitions;
+use crate::runtime::repetitions::Repetitions;
 
 /// Writes the same warning at most once a minute, with the number of suppressed ones, and only a few different ones.
 #[derive(Debug, Default)]

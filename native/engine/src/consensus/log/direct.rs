@@ -11,7 +11,7 @@ use std::io;
 
 use memmap2::MmapMut;
 
-use crate::disk::{BLOCK_BYTES, DiskFile, read_exact_at, write_all_at};
+use crate::runtime::disk::{BLOCK_BYTES, DiskFile, read_exact_at, write_all_at};
 
 /// Bytes of a large page of memory, and the most of one write; a larger batch takes several.
 const LARGE_BYTES: usize = 2 << 20;
@@ -29,7 +29,7 @@ pub(super) struct Direct {
 }
 
 impl Direct {
-    /// Writes through `file`, which was opened with [`crate::disk::Open::Direct`].
+    /// Writes through `file`, which was opened with [`crate::runtime::disk::Open::Direct`].
     pub fn new(file: Box<dyn DiskFile>) -> Direct {
         Direct { file, memory: Memory::default(), end: None, begun: Vec::new() }
     }

@@ -15,8 +15,8 @@ use super::record;
 use super::scan::{self, BATCH_HEADER, COMMAND, COMPACT, ENTRIES, FILE_HEADER, Items, KEY_VALUE};
 use super::state::corrupt;
 use crate::consensus::types::{Entry, LogId, Payload, Vote};
-use crate::disk::OsDisk;
 use crate::error::{Code, Failure};
+use crate::runtime::disk::OsDisk;
 
 const REWRITTEN: &str = "rewrite";
 

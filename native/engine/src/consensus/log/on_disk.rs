@@ -12,8 +12,8 @@ use super::direct::Direct;
 use super::files::append_seq;
 use super::scan::FILE_HEADER;
 use super::seen::Seen;
-use crate::disk::{Disk, DiskFile, Open};
 use crate::planted::{self, Defect};
+use crate::runtime::disk::{Disk, DiskFile, Open};
 
 /// The most bytes of one write to a spare file; raft-engine writes the rest with further ones. Linux caches a file in folios as
 /// large as the write that made them, up to 2 MiB, and ext4 visits every block of a folio when it syncs a part

@@ -11,8 +11,9 @@ use super::record::{self, Record};
 use super::state::corrupt;
 use crate::consensus::types::Entry;
 use crate::error::Failure;
+use crate::runtime::chance::is_inline;
+use crate::runtime::delays::{Pace, Stage};
 use crate::runtime::worker::apart;
-use crate::surroundings::{Pace, Stage, is_inline};
 
 /// Request for the entries `first..end`: as many as fit into `bytes`, at least one.
 pub(super) struct Request {

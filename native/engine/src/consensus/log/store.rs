@@ -20,12 +20,13 @@ use super::state::{Shared, corrupt};
 use super::writer::Writer;
 use super::{scan, state};
 use crate::consensus::types::{Entry, LogId, Vote};
-use crate::disk::{Disk, OsDisk};
 use crate::error::{Code, Failure};
 use crate::limits::{LOG_READ_BYTES, LOG_READS_MAX};
+use crate::runtime::chance::is_inline;
+use crate::runtime::delays::Pace;
+use crate::runtime::disk::{Disk, OsDisk};
 use crate::runtime::durable::{blocking, make_dir};
 use crate::runtime::worker::{Worker, apart};
-use crate::surroundings::{Pace, is_inline};
 
 /// Threads that read the log's files at open.
 const RECOVERY_THREADS: usize = 2;

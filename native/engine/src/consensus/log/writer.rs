@@ -17,8 +17,9 @@ use super::state::{Operation, Shared};
 use crate::error::{Code, Failure};
 use crate::limits::LOG_BATCH_BYTES;
 use crate::planted::{self, Defect};
+use crate::runtime::chance::is_inline;
+use crate::runtime::delays::{Pace, Stage};
 use crate::runtime::worker::apart;
-use crate::surroundings::{Pace, Stage, is_inline};
 
 /// How long the writer waits for an operation before it writes the committed position alone.
 const LINGER: Duration = Duration::from_millis(20);

@@ -29,9 +29,9 @@ use crate::node::state::observer::Observer;
 use crate::node::state::pending::{Due, Reply};
 use crate::node::state::problems::Problem;
 use crate::planted::{self, Defect};
+use crate::runtime::delays::Stage;
 use crate::runtime::worker::Worker;
 use crate::snapshot::{OpenSnapshot, SnapshotDir};
-use crate::surroundings::Stage;
 
 use self::revival::Revival;
 

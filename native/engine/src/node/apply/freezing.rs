@@ -8,9 +8,9 @@ use crate::error::Failure;
 use crate::node::apply::apply_queue::{ApplyQueue, FrozenState, Work};
 use crate::node::apply::shared::Shared;
 use crate::node::apply::until_closed::UntilClosed;
+use crate::runtime::delays::{Pace, Stage};
 use crate::runtime::durable::blocking;
 use crate::snapshot::{OpenSnapshot, SnapshotDir};
-use crate::surroundings::{Pace, Stage};
 
 /// A view of the state that the applying thread will provide.
 pub struct Frozen {

@@ -15,9 +15,9 @@ use crate::node::state::kept::Kept;
 use crate::node::state::observer::Observer;
 use crate::node::state::pending::Pending;
 use crate::node::state::problems::Problems;
+use crate::runtime::delays::Pace;
 use crate::runtime::watch;
 use crate::snapshot::OpenSnapshot;
-use crate::surroundings::Pace;
 
 /// How far this node has applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::limits::JOURNAL_EVENTS_MAX;
-use crate::surroundings::wall_ms;
+use crate::runtime::chance::wall_ms;
 
 /// How long before an event something may have happened that explains it.
 const AROUND: Duration = Duration::from_secs(5);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::consensus::types::LeaderId;
-use crate::surroundings::Moment;
+use crate::runtime::chance::Moment;
 
 /// The part of the voters' promise that a leader relies on, in quarters: clocks run at different speeds.
 const TRUSTED_QUARTERS: u32 = 3;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use crate::surroundings::Moment;
+use crate::runtime::chance::Moment;
 
 /// What is known about this node's session in the key-value store.
 #[derive(Default)]

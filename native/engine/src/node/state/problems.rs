@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::error::Failure;
 use crate::limits::PROBLEMS_KEPT_MAX;
 use crate::node::state::loss::Loss;
-use crate::repetitions::Repetitions;
+use crate::runtime::repetitions::Repetitions;
 
 /// The part of a node that has a problem.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -18,7 +18,7 @@ use crate::node::tasks::forming;
 use crate::node::tasks::recovery;
 use crate::node::tasks::returning;
 use crate::planted::{self, Defect};
-use crate::surroundings::random_u64;
+use crate::runtime::chance::random_u64;
 
 /// How long a node waits for another to introduce itself.
 const ABOUT_TIMEOUT: Duration = Duration::from_millis(1_000);

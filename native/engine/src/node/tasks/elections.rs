@@ -24,7 +24,7 @@ use crate::node::apply::adapter::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::problems::Problem;
 use crate::planted::{self, Defect};
-use crate::surroundings::random_u64;
+use crate::runtime::chance::random_u64;
 use crate::transport::PeerStats;
 
 /// Checks in one election timeout.

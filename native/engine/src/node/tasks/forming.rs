@@ -16,7 +16,7 @@ use crate::datadir::DataDir;
 use crate::error::{Code, Failure};
 use crate::node::core::Core;
 use crate::node::state::messages::{ACCEPT, Accept, Ballot, ClusterId, PREPARE, Prepare, Promise, decode, encode};
-use crate::surroundings::fill_random;
+use crate::runtime::chance::fill_random;
 
 /// How long one phase waits for answers.
 const PHASE_TIMEOUT: Duration = Duration::from_millis(1_000);

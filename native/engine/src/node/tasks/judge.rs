@@ -9,10 +9,10 @@ use futures_util::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
 
 use crate::datadir::{self, Life, Meeting};
-use crate::disk::{Disk, OsDisk};
 use crate::error::{Code, Failure};
 use crate::node::core::Core;
 use crate::node::state::problems::Problem;
+use crate::runtime::disk::{Disk, OsDisk};
 use crate::runtime::durable::blocking;
 use crate::transport::{Acquaintance, Peer};
 

@@ -12,8 +12,8 @@ use crate::node::state::loans::Loans;
 use crate::node::state::messages::encode;
 use crate::node::tasks::reads;
 use crate::partitions::backup::{self, Head};
+use crate::runtime::chance::random_u64;
 use crate::runtime::durable::blocking;
-use crate::surroundings::random_u64;
 
 /// Lends a snapshot of `group` with all that it had committed: the id of the loan and a [`Head`], encoded. Fails with `Unavailable`,
 /// `NotLeader`, `Overloaded`, and as a snapshot does.

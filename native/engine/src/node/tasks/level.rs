@@ -28,8 +28,8 @@ use crate::node::apply::placed::MAPPED;
 use crate::node::core::Core;
 use crate::node::state::messages::ABOUT;
 use crate::node::state::view::Leader;
+use crate::runtime::chance::wall_ms;
 use crate::runtime::durable::blocking;
-use crate::surroundings::wall_ms;
 
 /// How often the members' levels are checked.
 const LOOK: Duration = Duration::from_millis(500);

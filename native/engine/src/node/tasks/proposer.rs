@@ -21,7 +21,7 @@ use crate::node::state::messages::FORWARD;
 use crate::node::state::problems::Problem;
 use crate::node::state::view::{Leader, View};
 use crate::node::tasks::pace::Pace;
-use crate::surroundings::{random_u64, wall_ms};
+use crate::runtime::chance::{random_u64, wall_ms};
 
 /// The wait before refused commands are sent again.
 const RESEND: Duration = Duration::from_millis(20);

@@ -19,9 +19,9 @@ use crate::node::state::problems::Problem;
 use crate::node::state::read_queue::{Then, Waiting};
 use crate::node::state::view::Leader;
 use crate::planted::{self, Defect};
+use crate::runtime::delays::Stage;
 use crate::runtime::worker::Worker;
 use crate::session::Consistency;
-use crate::surroundings::Stage;
 
 /// The wait before a failed barrier is tried again.
 const RETRY: Duration = Duration::from_millis(20);

@@ -24,9 +24,9 @@ use crate::node::state::messages::{Change, GIVE_STATE, decode, encode};
 use crate::node::state::view::Leader;
 use crate::node::tasks::membership;
 use crate::node::tasks::telling::level;
+use crate::runtime::chance::random_u64;
 use crate::runtime::durable::blocking;
 use crate::snapshot::OpenSnapshot;
-use crate::surroundings::random_u64;
 
 /// How long one member may take to become the leader instead.
 const HAND_OVER: Duration = Duration::from_secs(10);

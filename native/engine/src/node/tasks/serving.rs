@@ -27,8 +27,8 @@ use crate::node::tasks::{lending, reads};
 use crate::partitions::map::{CONTROL_NODE, Control};
 use crate::partitions::{EVERYWHERE, Layout, group_name};
 use crate::planted::{self, Defect};
+use crate::runtime::chance::wall_ms;
 use crate::session::Consistency;
-use crate::surroundings::wall_ms;
 
 /// A replica is ready while it has to apply at most so many entries.
 pub const READY_ENTRIES: u64 = 64;

@@ -14,8 +14,8 @@ use crate::machine::Outcome;
 use crate::node::core::Core;
 use crate::node::state::pending::{Pending, Reply};
 use crate::node::state::view::{Leader, View};
+use crate::runtime::chance::Moment;
 use crate::runtime::watch;
-use crate::surroundings::Moment;
 
 /// The pause between two ticks.
 const TICK: Duration = Duration::from_millis(500);

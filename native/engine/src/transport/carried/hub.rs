@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::error::Failure;
 use crate::limits::{CARRIED_BACKLOG, CARRIED_CONNECTIONS_MAX};
-use crate::surroundings::random_u64;
+use crate::runtime::chance::random_u64;
 
 use super::connection::{Connection, Key, State};
 use super::datagram::{Datagram, Packet, decode, encode};

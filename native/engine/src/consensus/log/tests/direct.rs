@@ -14,7 +14,7 @@ use rustix::io::Errno;
 use super::super::files::append_name;
 use super::super::on_disk::{Cursor, OnDisk};
 use super::super::scan::FILE_HEADER;
-use crate::disk::{BLOCK_BYTES, Disk, DiskFile, Open, OsDisk};
+use crate::runtime::disk::{BLOCK_BYTES, Disk, DiskFile, Open, OsDisk};
 
 const FILE_BYTES: usize = (4 << 20) + 100;
 const FORMER: u8 = 0xff;

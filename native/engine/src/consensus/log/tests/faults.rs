@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use parking_lot::Mutex;
 
 use super::*;
-use crate::disk::{Disk, DiskFile, Open, OsDisk};
 use crate::error::Code;
-use crate::surroundings::Pace;
+use crate::runtime::delays::Pace;
+use crate::runtime::disk::{Disk, DiskFile, Open, OsDisk};
 
 /// What fails next; 0 for nothing.
 #[derive(Default)]

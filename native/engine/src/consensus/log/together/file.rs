@@ -7,7 +7,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::{Together, format};
-use crate::disk::{Disk, DiskFile, Open};
+use crate::runtime::disk::{Disk, DiskFile, Open};
 
 /// More than this is synced in its own file: writing it twice would take longer.
 const PARTS_BYTES_MAX: usize = 128 << 10;

@@ -25,10 +25,10 @@ use self::file::{LogFile, Through};
 use self::format::{Contents, SECTOR};
 use super::state::corrupt;
 use crate::datadir;
-use crate::disk::{Disk, DiskFile, Open, write_all_at};
 use crate::error::Failure;
 use crate::planted::{self, Defect};
-use crate::surroundings::random_u64;
+use crate::runtime::chance::random_u64;
+use crate::runtime::disk::{Disk, DiskFile, Open, write_all_at};
 
 /// The journal's name in the node's data directory.
 const NAME: &str = "groups-journal";

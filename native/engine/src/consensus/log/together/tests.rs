@@ -3,8 +3,8 @@ use std::fs;
 use quorate_fuzz::{Allowance, fuzz};
 
 use super::*;
-use crate::disk::OsDisk;
 use crate::error::Code;
+use crate::runtime::disk::OsDisk;
 
 fn journal(dir: &Path) -> Arc<Together> {
     Arc::new(Together::new(Arc::new(OsDisk), dir, 1 << 20))

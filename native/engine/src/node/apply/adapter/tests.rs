@@ -19,9 +19,9 @@ use crate::node::apply::shared::Progress;
 use crate::node::state::pending::Pending;
 use crate::node::state::problems::Problems;
 use crate::node::{LeaderEvent, Observer};
+use crate::runtime::delays::Pace;
 use crate::runtime::watch;
 use crate::runtime::worker::Worker;
-use crate::surroundings::Pace;
 
 struct Nobody;
 

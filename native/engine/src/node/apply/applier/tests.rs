@@ -18,9 +18,9 @@ use crate::limits::APPLY_WINDOW_COMMANDS;
 use crate::machine::{Frozen, Note, Notes, Outcome, Reviver};
 use crate::node::apply::shared::Progress;
 use crate::node::state::observer::LeaderEvent;
+use crate::runtime::delays::Pace;
 use crate::runtime::watch;
 use crate::snapshot::SnapshotDir;
-use crate::surroundings::Pace;
 
 struct Silent;
 

@@ -13,7 +13,7 @@ use crate::node::apply::adapter::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::lease::Lease;
 use crate::planted::{self, Defect};
-use crate::surroundings::Moment;
+use crate::runtime::chance::Moment;
 
 /// Runs rounds on request, until dropped.
 pub(super) async fn run(core: &Core) {
@@ -92,7 +92,7 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
     use super::*;
-    use crate::surroundings::{Chance, enter};
+    use crate::runtime::chance::{Chance, enter};
 
     /// A machine that was suspended for so many ms.
     struct Sleeper(AtomicU64);
