@@ -11,11 +11,11 @@ use parking_lot::Mutex;
 
 use crate::codec::{Reader, put_bytes};
 use crate::consensus::log::OfflineLog;
-use crate::consensus::types::Entry;
 use crate::error::Failure;
 use crate::history::{self, Source};
 use crate::offline::{Offline, Part};
 use crate::partitions::backup;
+use crate::raft_types::Entry;
 use crate::session::{Kind, Op, Polled, Queue, Session};
 use crate::snapshot::{Older, open_whole};
 use crate::{describe, recovery};

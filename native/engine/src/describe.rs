@@ -2,8 +2,8 @@
 
 use std::fmt::Write;
 
-use crate::consensus::types::{Entry, Membership, Payload};
 use crate::kv::op::{Append, Condition, Guard, Life, Txn, Upkeep, Write as Change};
+use crate::raft_types::{Entry, Membership, Payload};
 use crate::{Command, Failure};
 
 /// How many characters of a key, value or body are shown.

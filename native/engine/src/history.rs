@@ -17,10 +17,10 @@ use std::path::Path;
 use bytes::{BufMut, Bytes};
 
 use crate::codec::{Reader, put_bytes};
-use crate::consensus::types::{Entry, Payload};
 use crate::dedup::Verdict;
 use crate::error::{Code, Failure};
 use crate::node::apply::bookkeeping::Books;
+use crate::raft_types::{Entry, Payload};
 use crate::snapshot::Older;
 
 /// A page ends with the log entry with which it gets this many bytes.

@@ -8,7 +8,7 @@
 //! `node::apply::applier` drops repetitions (`dedup`) and passes the rest to the [`machine::StateMachine`] →
 //! `node::state::pending` answers the callers on this node.
 //!
-//! Only `consensus` and `node` use openraft, only `consensus::log` uses raft-engine, only `kv` uses sled. Nothing
+//! Only `consensus` and `node` call openraft, only `consensus::log` uses raft-engine, only `kv` uses sled. Nothing
 //! here depends on a JVM: the bridge drives a [`session::Session`].
 //!
 //! Programs use the items on this page; `tests/public.rs` keeps them stable. Start with [`node::Node`] and
@@ -60,6 +60,8 @@ pub mod records;
 pub mod recovery;
 #[doc(hidden)]
 pub use runtime::repetitions;
+#[doc(hidden)]
+pub mod raft_types;
 mod runtime;
 #[doc(hidden)]
 pub mod snapshot;

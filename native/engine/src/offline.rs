@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 
 use crate::consensus::log::OfflineLog;
 use crate::consensus::log::together;
-use crate::consensus::types::LogId;
 use crate::datadir::{self, NodeIdentity};
 use crate::error::{Code, Failure};
 use crate::kv::KvMachine;
 use crate::machine::StateMachine;
 use crate::node::apply::bookkeeping::Books;
 use crate::node::tasks::forming;
+use crate::raft_types::LogId;
 use crate::snapshot::{self, Older};
 
 const GROUP: &str = "group-0";

@@ -11,12 +11,12 @@ use bytes::BufMut;
 
 use crate::codec::put_bytes;
 use crate::consensus::log::OfflineLog;
-use crate::consensus::types::Payload;
 use crate::datadir::{DataDir, group_dir, groups_in, order_recovery, stored_in};
 use crate::error::Failure;
 use crate::limits::PARTITIONS_MAX;
 use crate::offline::Offline;
 use crate::partitions::{backup, group_name};
+use crate::raft_types::Payload;
 use crate::runtime::chance::fill_random;
 use crate::snapshot::{OpenSnapshot, SnapshotDir, open_whole};
 
@@ -49,7 +49,7 @@ impl Prospect {
         let identity = identity.ok_or_else(|| {
             Failure::invalid(format!("{} has no data of a cluster, so there is nothing to recover.", dir.display()))
         })?;
-        let index = |log_id: Option<crate::consensus::types::LogId>| log_id.map_or(0, |log_id| log_id.index);
+        let index = |log_id: Option<crate::raft_types::LogId>| log_id.map_or(0, |log_id| log_id.index);
         let (first, end) = log.range();
         let mut time_ms = 0;
         for index in (first..end).rev() {

@@ -8,11 +8,11 @@ use quorate_fuzz::{Allowance, Rng, fuzz};
 use crate::codec::put_bytes;
 use crate::command::{Command, CommandId};
 use crate::config::{NodeConfig, TransportKind};
-use crate::consensus::types::Member;
 use crate::kv::op::{Read, Txn};
 use crate::node::apply::bookkeeping::Books;
 use crate::node::state::messages::{About, Accept, Ballot, Change, Invite, Prepare, Promise, Stage, decode, encode};
 use crate::node::tasks::forming::Acceptor;
+use crate::raft_types::Member;
 use crate::session::{Kind, Op, Queue};
 
 /// serde allocates at most one mebibyte ahead for each level of nesting, whatever count a message claims.

@@ -14,10 +14,10 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use super::layout::Layout;
-use crate::consensus::types::SnapshotMeta;
 use crate::error::{Code, Failure};
 use crate::limits::BACKUP_PIECE_BYTES_MAX;
 use crate::machine::Notes;
+use crate::raft_types::SnapshotMeta;
 use crate::snapshot::{OpenSnapshot, SnapshotDir, SnapshotWriter};
 
 const LAYOUT_KEY: &[u8] = b"backup of partitions";

@@ -13,9 +13,9 @@ use parking_lot::Mutex;
 
 use super::temporary::{Temporary, remove};
 use super::{OpenSnapshot, SnapshotFile, format};
-use crate::consensus::types::{LogId, SnapshotMeta};
 use crate::error::{Code, Failure};
 use crate::planted::{self, Defect};
+use crate::raft_types::{LogId, SnapshotMeta};
 use crate::runtime::disk::{Disk, OsDisk};
 use crate::runtime::durable::make_dir;
 

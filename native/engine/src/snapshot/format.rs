@@ -14,9 +14,9 @@ use std::io::{self, Read};
 use serde::{Deserialize, Serialize};
 
 use super::{OpenSnapshot, SnapshotFile};
-use crate::consensus::types::SnapshotMeta;
 use crate::error::{Code, Failure};
 use crate::limits::SNAPSHOT_CHUNK_BYTES;
+use crate::raft_types::SnapshotMeta;
 
 const MAGIC: &[u8; 8] = b"quorsnap";
 const VERSION: u32 = 1;

@@ -17,8 +17,8 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::consensus::types::SnapshotMeta;
 use crate::error::Failure;
+use crate::raft_types::SnapshotMeta;
 
 pub use dir::{Checked, Older, SnapshotDir, all_heads, check_all, open_whole};
 pub use format::Payload;

@@ -5,9 +5,9 @@ use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 
 use super::*;
-use crate::consensus::types::{LeaderId, LogId, SnapshotMeta};
 use crate::error::Code;
 use crate::limits::SNAPSHOT_CHUNK_BYTES;
+use crate::raft_types::{LeaderId, LogId, SnapshotMeta};
 
 fn meta(index: u64) -> SnapshotMeta {
     let leader_id = LeaderId { term: 3, node_id: 1 };

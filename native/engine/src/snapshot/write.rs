@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use super::dir::SnapshotDir;
 use super::temporary::Temporary;
 use super::{OpenSnapshot, format};
-use crate::consensus::types::SnapshotMeta;
 use crate::error::Failure;
 use crate::limits::SNAPSHOT_CHUNK_BYTES;
+use crate::raft_types::SnapshotMeta;
 
 impl SnapshotDir {
     /// Begins a snapshot of the state at the user-visible `index`, with the bookkeeping `notes`. Fails with `Io`.

@@ -13,8 +13,8 @@
 use bytes::{BufMut, Bytes};
 
 use crate::codec::Reader;
-use crate::consensus::types::{Candidate, LeaderId, LogId, Vote};
 use crate::error::{Code, Failure};
+use crate::raft_types::{Candidate, LeaderId, LogId, Vote};
 
 /// The key under which the marks are stored.
 pub(super) const KEY: &[u8] = b"marks";

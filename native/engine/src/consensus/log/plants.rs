@@ -6,8 +6,8 @@ use raft_proto::eraftpb;
 use super::reader::Engine;
 use super::record::Record;
 use super::state::Operation;
-use crate::consensus::types::{LogId, Vote};
 use crate::planted::{self, Defect};
+use crate::raft_types::{LogId, Vote};
 use crate::runtime::worker::apart;
 
 /// State of the planted defects of one log.

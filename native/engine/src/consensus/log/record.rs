@@ -8,8 +8,8 @@ use raft_proto::eraftpb;
 
 use crate::codec::Reader;
 use crate::command::Batch;
-use crate::consensus::types::{Entry, LeaderId, LogId, Payload};
 use crate::error::{Code, Failure};
+use crate::raft_types::{Entry, LeaderId, LogId, Payload};
 
 const BATCH: u8 = 1;
 const BLANK: u8 = 2;

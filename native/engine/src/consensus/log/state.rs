@@ -11,10 +11,10 @@ use tokio::sync::{Notify, Semaphore, oneshot};
 
 use super::marks::Marks;
 use super::record;
-use crate::consensus::types::{Entry, LogId, TypeConfig, Vote};
 use crate::datadir::WAY_OUT;
 use crate::error::{Code, Failure};
 use crate::limits::LOG_QUEUE_OPERATIONS;
+use crate::raft_types::{Entry, LogId, TypeConfig, Vote};
 use crate::runtime::worker::within;
 
 /// One operation for the writer to make durable.

@@ -13,9 +13,9 @@ use super::reader::Request;
 use super::record;
 use super::state::{Operation, corrupt};
 use super::store::LogStore;
-use crate::consensus::types::{Entry, LogId, TypeConfig, Vote};
 use crate::error::{Code, Failure};
 use crate::limits::LOG_READ_BYTES;
+use crate::raft_types::{Entry, LogId, TypeConfig, Vote};
 
 impl LogStore {
     /// The first of the entries `first..end`, at most about [`LOG_READ_BYTES`] but at least one if there is one, and

@@ -14,8 +14,8 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Duration, timeout};
 
 use crate::consensus::Snapshot;
-use crate::consensus::types::{TypeConfig, Vote};
 use crate::error::{Code, Failure};
+use crate::raft_types::{TypeConfig, Vote};
 use crate::snapshot::SnapshotFile;
 use crate::transport::Peers;
 

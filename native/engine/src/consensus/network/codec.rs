@@ -18,8 +18,8 @@ use serde::de::DeserializeOwned;
 
 use crate::codec::Reader;
 use crate::command::Batch;
-use crate::consensus::types::{Candidate, Entry, LeaderId, LogId, Payload, TypeConfig, Vote};
 use crate::error::{Code, Failure};
+use crate::raft_types::{Candidate, Entry, LeaderId, LogId, Payload, TypeConfig, Vote};
 
 /// An append request.
 pub(super) type Request = AppendEntriesRequest<TypeConfig>;
@@ -214,7 +214,7 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
     use super::*;
-    use crate::consensus::types::{Member, Membership};
+    use crate::raft_types::{Member, Membership};
 
     fn log_id(term: u64, index: u64) -> LogId {
         LogId { leader_id: LeaderId { term, node_id: 9 }, index }

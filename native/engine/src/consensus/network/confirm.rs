@@ -16,8 +16,8 @@ use openraft::storage::RaftStateMachine;
 use openraft::{Raft, ReadPolicy};
 use tokio::time::Duration;
 
-use crate::consensus::types::{LogId, TypeConfig, Vote};
 use crate::error::{Code, Failure};
+use crate::raft_types::{LogId, TypeConfig, Vote};
 use crate::transport::Peers;
 
 use super::APPEND;
@@ -104,7 +104,7 @@ fn unconfirmed(refusal: Option<Failure>) -> Failure {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::consensus::types::Candidate;
+    use crate::raft_types::Candidate;
 
     #[test]
     fn while_the_voters_change_a_majority_of_both_sets_is_needed() {

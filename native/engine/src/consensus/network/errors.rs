@@ -2,8 +2,8 @@
 
 use openraft::errors::{NetworkError, RPCError, Unreachable};
 
-use crate::consensus::types::TypeConfig;
 use crate::error::Failure;
+use crate::raft_types::TypeConfig;
 
 /// A node that is unreachable or does not answer: openraft pauses before it retries.
 pub(super) fn unreachable(failure: &Failure) -> RPCError<TypeConfig> {

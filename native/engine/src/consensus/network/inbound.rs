@@ -15,8 +15,8 @@ use parking_lot::Mutex;
 use tokio::time::Duration;
 
 use crate::consensus::Snapshot;
-use crate::consensus::types::{LogId, SnapshotMeta, TypeConfig, Vote};
 use crate::error::{Code, Failure};
+use crate::raft_types::{LogId, SnapshotMeta, TypeConfig, Vote};
 use crate::snapshot::SnapshotFile;
 use crate::transport::Peer;
 

@@ -34,7 +34,7 @@ pub use promise::still_leads;
 pub use receive::{SnapshotReceiver, SnapshotSink};
 
 use self::acknowledged::Acknowledged;
-use crate::consensus::types::{Member, TypeConfig};
+use crate::raft_types::{Member, TypeConfig};
 use crate::transport::Peers;
 
 /// Call: a candidate asks for a vote.

@@ -11,9 +11,9 @@ use futures_util::{Stream as Requests, StreamExt};
 use openraft::errors::RPCError;
 use tokio::time::{Duration, Instant};
 
-use crate::consensus::types::TypeConfig;
 use crate::error::{Code, Failure};
 use crate::planted::{self, Defect};
+use crate::raft_types::TypeConfig;
 
 use super::alarm::Alarm;
 use super::appends::Appends;

@@ -10,9 +10,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use openraft::raft::{VoteRequest, VoteResponse};
 use tokio::time::{Duration, Instant};
 
-use crate::consensus::types::{Candidate, TypeConfig, Vote};
 use crate::error::Failure;
 use crate::planted::{self, Defect};
+use crate::raft_types::{Candidate, TypeConfig, Vote};
 use crate::transport::Peers;
 
 use super::PRE_VOTE;

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 
-use crate::consensus::types::SnapshotMeta;
 use crate::error::Failure;
+use crate::raft_types::SnapshotMeta;
 use crate::runtime::durable::blocking;
 use crate::snapshot::SnapshotFile;
 

@@ -39,7 +39,7 @@ mod tests {
 
     use super::*;
     use crate::command::Batch;
-    use crate::consensus::types::{Candidate, Entry, LeaderId, LogId, Vote};
+    use crate::raft_types::{Candidate, Entry, LeaderId, LogId, Vote};
 
     fn request(sizes: &[usize]) -> Request {
         let leader_id = LeaderId { term: 1, node_id: 1 };

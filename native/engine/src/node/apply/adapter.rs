@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use crate::consensus::Snapshot;
 use crate::consensus::network::{SnapshotReceiver, SnapshotSink};
-use crate::consensus::types::{Done, LogId, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::error::Failure;
 use crate::node::apply::apply_queue::Work;
 use crate::node::apply::freezing::{self, Frozen};
 use crate::node::apply::shared::Shared;
 use crate::node::state::problems::Problem;
+use crate::raft_types::{Done, LogId, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::runtime::delays::Stage;
 use crate::runtime::durable::blocking;
 use crate::snapshot::{IncomingSnapshot, OpenSnapshot, SnapshotDir, SnapshotFile};

@@ -13,7 +13,6 @@ use openraft::storage::RaftLogReader;
 
 use crate::command::CommandId;
 use crate::consensus::log::LogStore;
-use crate::consensus::types::{Entry, SnapshotMeta, StoredMembership};
 use crate::dedup::Verdict;
 use crate::error::{Code, Failure};
 use crate::limits::{BATCH_BYTES_MAX, REUSED_ITEMS_MAX};
@@ -29,6 +28,7 @@ use crate::node::state::observer::Observer;
 use crate::node::state::pending::{Due, Reply};
 use crate::node::state::problems::Problem;
 use crate::planted::{self, Defect};
+use crate::raft_types::{Entry, SnapshotMeta, StoredMembership};
 use crate::runtime::delays::Stage;
 use crate::runtime::worker::Worker;
 use crate::snapshot::{OpenSnapshot, SnapshotDir};

@@ -7,10 +7,10 @@ use std::collections::VecDeque;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
-use crate::consensus::types::{Entry, SnapshotMeta};
 use crate::error::Failure;
 use crate::limits::{APPLY_WINDOW_BYTES, APPLY_WINDOW_COMMANDS};
 use crate::machine::Frozen;
+use crate::raft_types::{Entry, SnapshotMeta};
 use crate::snapshot::OpenSnapshot;
 
 /// A consistent view and what goes into its snapshot's header.

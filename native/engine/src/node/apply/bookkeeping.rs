@@ -7,7 +7,6 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::command::Command;
-use crate::consensus::types::{LogId, Membership, StoredMembership};
 use crate::dedup::{SessionTable, Verdict, Window};
 use crate::error::{Code, Failure};
 use crate::level::LEVEL;
@@ -15,6 +14,7 @@ use crate::machine::{Note, Notes};
 use crate::node::apply::placed::Placed;
 use crate::partitions::map::CONTROL_NODE;
 use crate::planted::{self, Defect};
+use crate::raft_types::{LogId, Membership, StoredMembership};
 
 const APPLIED_KEY: &[u8] = b"applied";
 const MEMBERSHIP_KEY: &[u8] = b"membership";
@@ -214,7 +214,7 @@ fn decode<T: DeserializeOwned>(value: &[u8]) -> Result<T, Failure> {
 mod tests {
     use super::*;
     use crate::command::CommandId;
-    use crate::consensus::types::{LeaderId, Member};
+    use crate::raft_types::{LeaderId, Member};
     use bytes::Bytes;
     use std::collections::{BTreeMap, BTreeSet};
 

@@ -8,8 +8,8 @@
 use openraft::storage::{RaftLogReader, RaftLogStorage};
 
 use crate::consensus::log::LogStore;
-use crate::consensus::types::LogId;
 use crate::error::{Code, Failure};
+use crate::raft_types::LogId;
 
 /// Returns `applied`, the last entry of the state, if it is missing in the log although it was not purged. Fails with `Corrupt`
 /// when the log has another committed entry in its place, and with `Io`.

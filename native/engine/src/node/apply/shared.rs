@@ -7,7 +7,6 @@ use openraft::EntryPayload;
 use parking_lot::Mutex;
 
 use crate::consensus::log::LogStore;
-use crate::consensus::types::{Entry, LogId, StoredMembership};
 use crate::node::apply::apply_queue::ApplyQueue;
 use crate::node::apply::placed::Placed;
 use crate::node::state::divergence::Divergence;
@@ -15,6 +14,7 @@ use crate::node::state::kept::Kept;
 use crate::node::state::observer::Observer;
 use crate::node::state::pending::Pending;
 use crate::node::state::problems::Problems;
+use crate::raft_types::{Entry, LogId, StoredMembership};
 use crate::runtime::delays::Pace;
 use crate::runtime::watch;
 use crate::snapshot::OpenSnapshot;

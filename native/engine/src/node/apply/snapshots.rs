@@ -10,7 +10,6 @@ use tokio::sync::MutexGuard;
 use tokio::time::Instant;
 
 use crate::config::NodeConfig;
-use crate::consensus::types::LogId;
 use crate::error::{Code, Failure};
 use crate::limits::LOG_KEEP_BYTES_MAX;
 use crate::node::apply::adapter::RaftNode;
@@ -19,6 +18,7 @@ use crate::node::apply::freezing;
 use crate::node::apply::shared::{Progress, Shared};
 use crate::node::state::problems::Problem;
 use crate::planted::{self, Defect};
+use crate::raft_types::LogId;
 use crate::runtime::durable::blocking;
 use crate::snapshot::{OpenSnapshot, SnapshotDir};
 

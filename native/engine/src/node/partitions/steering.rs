@@ -9,7 +9,6 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::calls;
-use crate::consensus::types::{Member, StoredMembership};
 use crate::error::Failure;
 use crate::node::core::Core;
 use crate::node::report::partitions::reports;
@@ -19,6 +18,7 @@ use crate::node::tasks::membership;
 use crate::node::tasks::serving::{self, READY_ENTRIES};
 use crate::partitions::group_name;
 use crate::partitions::map::{Control, Partition, Users, user};
+use crate::raft_types::{Member, StoredMembership};
 
 /// How long a change of members is waited for before the map is looked at again; the change goes on.
 const CHANGE_PATIENCE: Duration = Duration::from_secs(5);

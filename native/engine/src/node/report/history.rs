@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use crate::consensus::log::LogStore;
-use crate::consensus::types::Entry;
 use crate::error::Failure;
 use crate::history::Source;
 use crate::node::core::Core;
+use crate::raft_types::Entry;
 use crate::snapshot::{Older, SnapshotDir};
 
 /// The log and the snapshots of a running node.

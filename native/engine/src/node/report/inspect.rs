@@ -6,11 +6,11 @@ use bytes::Bytes;
 use openraft::EntryPayload;
 use openraft::async_runtime::WatchReceiver;
 
-use crate::consensus::types::{Entry, LogId, Member};
 use crate::error::Failure;
 use crate::node::core::Core;
 use crate::node::state::messages::{ClusterId, encode};
 use crate::node::state::observer::Role;
+use crate::raft_types::{Entry, LogId, Member};
 
 /// A node's consensus state at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]

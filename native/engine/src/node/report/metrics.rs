@@ -105,8 +105,7 @@ fn consensus(core: &Core, out: &mut String) {
     let Some(running) = core.running.read().clone() else { return };
     let data = running.raft.data_metrics();
     let data = data.borrow_watched();
-    let number =
-        |log_id: &Option<crate::consensus::types::LogId>| log_id.as_ref().map_or(0.0, |log_id| log_id.index as f64);
+    let number = |log_id: &Option<crate::raft_types::LogId>| log_id.as_ref().map_or(0.0, |log_id| log_id.index as f64);
     gauge(out, "quorate_last_log_index", "Index of the newest log entry.", number(&data.last_log));
     gauge(out, "quorate_committed_log_index", "Index of the newest committed entry.", number(&data.cluster_committed));
     gauge(out, "quorate_purged_log_index", "Index of the newest purged entry.", number(&data.purged));

@@ -212,7 +212,7 @@ fn voted_for(core: &Core) -> Option<String> {
 /// next index is the one after that.
 fn members(
     raft: &crate::node::apply::adapter::RaftNode,
-    data: &openraft::metrics::RaftDataMetrics<crate::consensus::types::TypeConfig>,
+    data: &openraft::metrics::RaftDataMetrics<crate::raft_types::TypeConfig>,
 ) -> String {
     let server = raft.server_metrics();
     let membership = server.borrow_watched().membership_config.clone();

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::consensus::types::LeaderId;
+use crate::raft_types::LeaderId;
 use crate::runtime::chance::Moment;
 
 /// The part of the voters' promise that a leader relies on, in quarters: clocks run at different speeds.

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::consensus::types::Member;
 use crate::error::{Code, Failure};
+use crate::raft_types::Member;
 
 /// Identifies a cluster; chosen at random when the cluster is founded.
 pub type ClusterId = [u8; 16];

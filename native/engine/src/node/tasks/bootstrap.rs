@@ -8,7 +8,6 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use crate::consensus::types::StoredMembership;
 use crate::datadir::{DataDir, NodeIdentity};
 use crate::error::{Code, Failure};
 use crate::node::core::{Core, Identity};
@@ -18,6 +17,7 @@ use crate::node::tasks::forming;
 use crate::node::tasks::recovery;
 use crate::node::tasks::returning;
 use crate::planted::{self, Defect};
+use crate::raft_types::StoredMembership;
 use crate::runtime::chance::random_u64;
 
 /// How long a node waits for another to introduce itself.

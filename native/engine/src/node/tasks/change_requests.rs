@@ -6,13 +6,13 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
-use crate::consensus::types::LogId;
 use crate::error::{Code, Failure};
 use crate::node::core::Core;
 use crate::node::state::loss::Loss;
 use crate::node::state::messages::{CHANGE, Change, encode};
 use crate::node::state::view::Leader;
 use crate::node::tasks::membership::change_here;
+use crate::raft_types::LogId;
 
 /// After this many election timeouts without a majority, changes are refused: no election takes that long.
 const MAJORITY_PATIENCE: u32 = 4;

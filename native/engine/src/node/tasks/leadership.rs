@@ -9,7 +9,6 @@ use openraft::metrics::RaftServerMetrics;
 use openraft::type_config::alias::InstantOf;
 use tokio::time::Instant;
 
-use crate::consensus::types::{StoredMembership, TypeConfig};
 use crate::node::apply::adapter::RaftNode;
 use crate::node::apply::applier;
 use crate::node::core::Core;
@@ -18,6 +17,7 @@ use crate::node::state::problems::Problem;
 use crate::node::state::view::{Leader, View};
 use crate::node::tasks::quorum::{self, LOOKS};
 use crate::node::tasks::{vouching, witness};
+use crate::raft_types::{StoredMembership, TypeConfig};
 use crate::runtime::watch;
 
 /// A missing majority is detected only if this many round trips fit into an election timeout.

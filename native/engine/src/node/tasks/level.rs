@@ -19,7 +19,6 @@ use futures_util::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 
 use crate::command::Batch;
-use crate::consensus::types::Member;
 use crate::error::{Code, Failure};
 use crate::kv::op::{Txn, Upkeep};
 use crate::level::LEVEL;
@@ -28,6 +27,7 @@ use crate::node::apply::placed::MAPPED;
 use crate::node::core::Core;
 use crate::node::state::messages::ABOUT;
 use crate::node::state::view::Leader;
+use crate::raft_types::Member;
 use crate::runtime::chance::wall_ms;
 use crate::runtime::durable::blocking;
 

@@ -13,7 +13,6 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, Fatal, RaftError};
 use tokio::time::Instant;
 
-use crate::consensus::types::{Member, Membership, TypeConfig};
 use crate::error::{Code, Failure};
 use crate::limits::MEMBERS_MAX;
 use crate::node::apply::adapter::RaftNode;
@@ -23,6 +22,7 @@ use crate::node::state::view::Leader;
 use crate::node::tasks::change_requests::{late, majority_lost, unfinished};
 use crate::node::tasks::serving;
 use crate::node::tasks::upkeep;
+use crate::raft_types::{Member, Membership, TypeConfig};
 
 pub use crate::node::tasks::change_requests::change;
 

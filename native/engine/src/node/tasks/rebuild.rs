@@ -15,7 +15,6 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::consensus::types::Member;
 use crate::error::{Code, Failure};
 use crate::node::apply::apply_queue::{Hold, Replacement, Work};
 use crate::node::core::Core;
@@ -24,6 +23,7 @@ use crate::node::state::messages::{Change, GIVE_STATE, decode, encode};
 use crate::node::state::view::Leader;
 use crate::node::tasks::membership;
 use crate::node::tasks::telling::level;
+use crate::raft_types::Member;
 use crate::runtime::chance::random_u64;
 use crate::runtime::durable::blocking;
 use crate::snapshot::OpenSnapshot;

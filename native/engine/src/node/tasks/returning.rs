@@ -16,7 +16,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 
-use crate::consensus::types::Member;
 use crate::datadir::NodeIdentity;
 use crate::error::{Code, Failure};
 use crate::node::core::Core;
@@ -25,6 +24,7 @@ use crate::node::state::problems::Problem;
 use crate::node::tasks::bootstrap;
 use crate::node::tasks::standing::taken_out;
 use crate::node::tasks::survivor;
+use crate::raft_types::Member;
 
 /// How long another member is given to answer.
 const PATIENCE: Duration = Duration::from_secs(1);

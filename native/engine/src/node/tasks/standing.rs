@@ -103,7 +103,7 @@ fn excluding(me: u64, answers: &[About]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::consensus::types::Member;
+    use crate::raft_types::Member;
 
     fn said(node: u64, members: &[u64]) -> About {
         let member = |id: &u64| (*id, Member { name: format!("s{id}"), address: String::new() });

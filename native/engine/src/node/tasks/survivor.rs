@@ -13,10 +13,10 @@ use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 
 use crate::consensus::log::LogStore;
-use crate::consensus::types::{Candidate, Entry, LeaderId, LogId, Member, Membership, Payload, TypeConfig, Vote};
 use crate::error::{Code, Failure};
 use crate::node::apply::conflict;
 use crate::node::core::Core;
+use crate::raft_types::{Candidate, Entry, LeaderId, LogId, Member, Membership, Payload, TypeConfig, Vote};
 
 /// How far log and state of this node reach: term and log index. A log that cannot be read counts as empty; the error is
 /// reported when the log is used.

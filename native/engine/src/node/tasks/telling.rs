@@ -9,7 +9,6 @@ use futures_util::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
-use crate::consensus::types::StoredMembership;
 use crate::error::{Code, Failure};
 use crate::node::apply::adapter::RaftNode;
 use crate::node::apply::apply_queue::Work;
@@ -17,6 +16,7 @@ use crate::node::core::Core;
 use crate::node::state::divergence::{Digest, Diverged, Range};
 use crate::node::state::messages::{ABOUT, DIGESTS, decode, encode};
 use crate::node::state::problems::Problem;
+use crate::raft_types::StoredMembership;
 
 /// How often to check whether there is work; new digests are sent at once.
 const LOOK: Duration = Duration::from_secs(1);

@@ -9,7 +9,7 @@ use super::restart::{copy_files, paths};
 use super::*;
 use crate::consensus::log::marks::Marks;
 use crate::consensus::log::record;
-use crate::consensus::types::Membership;
+use crate::raft_types::Membership;
 
 #[test]
 fn fuzz_marks_and_entries() {

@@ -18,7 +18,7 @@ use openraft::type_config::alias::OneshotReceiverOf;
 
 use super::{LogOptions, LogStore};
 use crate::command::Batch;
-use crate::consensus::types::{Candidate, Entry, LeaderId, LogId, Payload, TypeConfig, Vote};
+use crate::raft_types::{Candidate, Entry, LeaderId, LogId, Payload, TypeConfig, Vote};
 
 /// Files so small that tests fill many of them.
 pub fn small() -> LogOptions {

@@ -6,7 +6,7 @@ use openraft::raft::VoteRequest;
 use super::SOON;
 use super::node::{Node, cluster, leader};
 use crate::consensus::network::Network;
-use crate::consensus::types::{Candidate, Vote};
+use crate::raft_types::{Candidate, Vote};
 
 fn by_id(nodes: &[Node], id: u64) -> &Node {
     nodes.iter().find(|node| node.id == id).unwrap()

@@ -12,7 +12,7 @@ use crate::consensus::network::codec::{
     Answer, Request, decode, decode_answer, decode_request, encode, encode_answer, encode_request,
 };
 use crate::consensus::network::split::split;
-use crate::consensus::types::{
+use crate::raft_types::{
     Candidate, Entry, LeaderId, LogId, Member, Membership, SnapshotMeta, StoredMembership, TypeConfig, Vote,
 };
 

@@ -17,8 +17,8 @@ use super::{SOON, identity};
 use crate::consensus::Snapshot;
 use crate::consensus::network::codec::encode;
 use crate::consensus::network::{APPEND, PRE_VOTE, RaftInbound, TRANSFER, VOTE};
-use crate::consensus::types::{Candidate, SnapshotMeta, StoredMembership, Vote};
 use crate::error::{Code, Failure};
+use crate::raft_types::{Candidate, SnapshotMeta, StoredMembership, Vote};
 use crate::snapshot::SnapshotFile;
 use crate::transport::{Peer, Peers};
 

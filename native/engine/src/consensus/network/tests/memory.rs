@@ -13,8 +13,8 @@ use parking_lot::Mutex;
 
 use crate::consensus::Snapshot;
 use crate::consensus::network::{SnapshotReceiver, SnapshotSink};
-use crate::consensus::types::*;
 use crate::error::{Code, Failure};
+use crate::raft_types::*;
 use crate::snapshot::SnapshotFile;
 
 /// The machine's state: everything that was ever written, one after the other.

@@ -16,8 +16,8 @@ use super::{SOON, identity};
 use crate::command::Batch;
 use crate::consensus::log::{LogOptions, LogStore};
 use crate::consensus::network::{Network, RaftInbound, is_consensus_call};
-use crate::consensus::types::{Member, TypeConfig, Vote};
 use crate::error::Failure;
+use crate::raft_types::{Member, TypeConfig, Vote};
 use crate::transport::{Identity, Peer, Peers, Service, Transport};
 
 #[derive(Clone)]

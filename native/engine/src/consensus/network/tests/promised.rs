@@ -6,7 +6,7 @@ use super::node::Node;
 use super::{SOON, identity};
 use crate::consensus::network::codec::{decode, encode};
 use crate::consensus::network::{PRE_VOTE, VOTE};
-use crate::consensus::types::{Candidate, TypeConfig, Vote};
+use crate::raft_types::{Candidate, TypeConfig, Vote};
 use crate::transport::Peers;
 
 fn vote(term: u64, node_id: u64, committed: bool) -> Vote {

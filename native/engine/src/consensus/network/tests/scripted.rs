@@ -14,8 +14,8 @@ use super::identity;
 use crate::command::Batch;
 use crate::consensus::network::codec::{Answer, Request, decode_request, encode_answer};
 use crate::consensus::network::{Client, Network};
-use crate::consensus::types::{Candidate, Entry, LeaderId, LogId, Member, Vote};
 use crate::error::Failure;
+use crate::raft_types::{Candidate, Entry, LeaderId, LogId, Member, Vote};
 use crate::transport::{Identity, Peer, Peers, Service, Transport};
 
 type Script = dyn Fn(usize, BoxStream<'static, Request>) -> BoxStream<'static, Answer> + Send + Sync;

@@ -21,8 +21,8 @@ use super::{SOON, identity};
 use crate::command::Batch;
 use crate::consensus::network::codec::{Request, decode, decode_request, encode, encode_answer};
 use crate::consensus::network::{APPEND, Office, PRE_VOTE, VOTE, confirm, hands_over};
-use crate::consensus::types::{Member, TypeConfig};
 use crate::error::Failure;
+use crate::raft_types::{Member, TypeConfig};
 use crate::transport::{Identity, Peer, Service, Transport};
 
 /// What a [`Reserved`] follower answers.

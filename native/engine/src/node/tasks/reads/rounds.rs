@@ -7,12 +7,12 @@ use openraft::vote::RaftLeaderId;
 use openraft::{ReadPolicy, ServerState};
 
 use crate::consensus::network::{Office, confirm, hands_over};
-use crate::consensus::types::{LeaderId, LogId};
 use crate::error::{Code, Failure};
 use crate::node::apply::adapter::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::lease::Lease;
 use crate::planted::{self, Defect};
+use crate::raft_types::{LeaderId, LogId};
 use crate::runtime::chance::Moment;
 
 /// Runs rounds on request, until dropped.

@@ -1,12 +1,14 @@
 //! openraft's type configuration, and short names for its types.
 
+pub mod runtime;
+
 use std::cmp::Ordering;
 use std::fmt;
 
 use openraft::vote::RaftLeaderId;
 use serde::{Deserialize, Serialize};
 
-use super::runtime::CoreRuntime;
+use self::runtime::CoreRuntime;
 use crate::command::Batch;
 
 /// What the cluster knows about a member besides its id: stored in the membership record, hence in the log.
