@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use crate::codec::{Reader, put_bytes};
 use crate::consensus::log::OfflineLog;
 use crate::error::Failure;
-use crate::history::{self, Source};
+use crate::node::apply::history::{self, Source};
 use crate::offline::{Offline, Part};
 use crate::partitions::backup;
 use crate::raft_types::Entry;

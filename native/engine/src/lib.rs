@@ -45,7 +45,6 @@ pub mod datadir;
 pub mod dedup;
 #[doc(hidden)]
 pub mod describe;
-mod history;
 #[doc(hidden)]
 pub mod hosted;
 #[doc(hidden)]

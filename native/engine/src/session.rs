@@ -133,7 +133,7 @@ pub enum Op {
     /// How long this node's session in the key-value store certainly lasts, 0 when it may be over, and the revision at which it
     /// began: `ms u64 · began u64`. Empty body.
     SessionLeft = 13,
-    /// A page of the commands that took effect, see [`crate::history`]. Blocks while it reads the log.
+    /// A page of the commands that took effect, see [`crate::node::apply::history`]. Blocks while it reads the log.
     History = 14,
     /// Writes the newest state that a snapshot has up to an index to a file: `index u64 · path in UTF-8` → the state's index, or
     /// nothing when there is none. Blocks while it writes.

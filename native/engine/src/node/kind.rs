@@ -1,11 +1,27 @@
-//! Records which kind of state machine a data directory belongs to. Another kind would misread its entries, and the next
+//! The kinds of state machines, and to which a data directory belongs. Another kind would misread its entries, and the next
 //! snapshot would overwrite the data of the first.
 
 use crate::config::NodeConfig;
 use crate::datadir::DataDir;
 use crate::error::Failure;
+use crate::kv::{KvMachine, KvReader};
+use crate::machine::StateMachine;
 use crate::node::apply::bookkeeping::Books;
-use crate::node::launch::Machine;
+
+/// Puts a machine around the key-value store, which the node has just opened.
+pub type Around = Box<dyn FnOnce(KvMachine, KvReader) -> Box<dyn StateMachine> + Send>;
+
+/// What a node applies its log to.
+pub enum Machine {
+    /// The key-value store on sled.
+    KeyValue,
+    /// The same, behind a machine that passes everything on to it. With this a simulation sees what is applied.
+    KeyValueWithin(Around),
+    /// A machine behind [`crate::hosted`].
+    Hosted,
+    /// The caller's own.
+    Own(Box<dyn StateMachine>),
+}
 
 const KEY_VALUE: &str = "key-value store";
 const HOSTED: &str = "hosted state machine";

@@ -23,7 +23,7 @@ use crate::node::apply::placed::Placed;
 use crate::node::apply::shared::{Progress, Shared};
 use crate::node::apply::snapshots::Snapshots;
 use crate::node::core::{Core, Identity as Known, Workers};
-use crate::node::kind;
+use crate::node::kind::{self, Machine};
 use crate::node::run::{self, Parts};
 use crate::node::state::arrivals::Arrivals;
 use crate::node::state::asks::Asks;
@@ -61,21 +61,6 @@ use crate::transport::{Identity, Peers, Transport, TransportOptions};
 const DISK_THREADS: usize = 4;
 /// How long closing waits for work on disks.
 const RUNTIME_PATIENCE: Duration = Duration::from_secs(1);
-
-/// Puts a machine around the key-value store, which the node has just opened.
-pub type Around = Box<dyn FnOnce(KvMachine, KvReader) -> Box<dyn StateMachine> + Send>;
-
-/// What a node applies its log to.
-pub enum Machine {
-    /// The key-value store on sled.
-    KeyValue,
-    /// The same, behind a machine that passes everything on to it. With this a simulation sees what is applied.
-    KeyValueWithin(Around),
-    /// A machine behind [`crate::hosted`].
-    Hosted,
-    /// The caller's own.
-    Own(Box<dyn StateMachine>),
-}
 
 /// What a node runs in.
 pub enum Within {

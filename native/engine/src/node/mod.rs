@@ -23,7 +23,7 @@ mod start;
 mod state;
 pub(crate) mod tasks;
 
-pub use self::launch::{Around, Machine};
+pub use self::kind::{Around, Machine};
 pub use self::partitions::watching::Watching;
 pub use self::report::inspect::{EntryKind, Inspection, LogEntry};
 pub use self::session::start;

@@ -64,7 +64,7 @@
     (Entry. index term time-ms seed false node incarnation number (Span. payload from (+ from size)))))
 
 (defn- page!
-  "The next entries, and the `:state` for the request after that unless these are the last. The layouts are those of `native/engine/src/history.rs`."
+  "The next entries, and the `:state` for the request after that unless these are the last. The layouts are those of `native/engine/src/node/apply/history.rs`."
   [handle from to state]
   (let [request (-> (wire/sink) (wire/u64! from) (wire/u64! to) (wire/blob! state) wire/built)
         payload (session/control handle wire/op-history request)

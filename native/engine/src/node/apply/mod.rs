@@ -6,6 +6,7 @@ pub mod apply_queue;
 pub mod bookkeeping;
 pub mod conflict;
 pub mod freezing;
+pub mod history;
 pub mod placed;
 pub mod shared;
 pub mod snapshots;

@@ -1,10 +1,10 @@
-//! What this node's log has of the past, see [`crate::history`].
+//! What this node's log has of the past, see [`crate::node::apply::history`].
 
 use std::sync::Arc;
 
 use crate::consensus::log::LogStore;
 use crate::error::Failure;
-use crate::history::Source;
+use crate::node::apply::history::Source;
 use crate::node::core::Core;
 use crate::raft_types::Entry;
 use crate::snapshot::{Older, SnapshotDir};
