@@ -34,7 +34,7 @@ pub mod surroundings;
 // Internals, which may change in any release. They are public only for the bridge, the tools and the tests of this
 // workspace.
 #[doc(hidden)]
-pub mod archive;
+pub use stopped::archive;
 #[doc(hidden)]
 pub mod codec;
 #[doc(hidden)]
@@ -44,26 +44,27 @@ pub mod datadir;
 #[doc(hidden)]
 pub mod dedup;
 #[doc(hidden)]
-pub mod describe;
+pub use stopped::describe;
 #[doc(hidden)]
 pub mod hosted;
 #[doc(hidden)]
 pub mod level;
 #[doc(hidden)]
-pub mod offline;
+pub use stopped::offline;
 #[doc(hidden)]
 pub mod planted;
 #[doc(hidden)]
 pub mod records;
 #[doc(hidden)]
-pub mod recovery;
-#[doc(hidden)]
 pub use runtime::repetitions;
+#[doc(hidden)]
+pub use stopped::recovery;
 #[doc(hidden)]
 pub mod raft_types;
 mod runtime;
 #[doc(hidden)]
 pub mod snapshot;
+mod stopped;
 #[doc(hidden)]
 pub mod transport;
 

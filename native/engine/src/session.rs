@@ -142,13 +142,13 @@ pub enum Op {
     SnapshotPath = 16,
     /// The last events of this node: an EDN vector of maps with `:time-ms :term :event :text`, oldest first. Empty body.
     Explain = 21,
-    /// Only for a stopped node's data directory, as all below; see [`crate::archive`]. Checks all files, or a backup: the path of an empty directory
+    /// Only for a stopped node's data directory, as all below; see [`crate::stopped::archive`]. Checks all files, or a backup: the path of an empty directory
     /// for copies → `parts u32`, for each `sound u8 · name text · what was found text`.
     Verify = 17,
     /// A page of log entries as text: `from u64 · to u64` → `next u64 · text`; `next` is 0 at the end.
     Describe = 18,
     /// What founding a new cluster from the directory would keep, and with `1 u8` also the order to do it at the node's next start:
-    /// `really u8` → see [`crate::recovery::Prospect`].
+    /// `really u8` → see [`crate::stopped::recovery::Prospect`].
     Recover = 19,
     /// Makes the directory, which must be empty, one from which a new cluster is founded: the path of a backup → `index u64`.
     Restore = 20,

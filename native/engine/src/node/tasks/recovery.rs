@@ -1,5 +1,5 @@
 //! How a node founds a new cluster from what its directory has: a backup, or the data of a cluster whose majority is gone for good
-//! ([`crate::recovery`]). It gets a new Raft id, and is the only voter at first; the others join it.
+//! ([`crate::stopped::recovery`]). It gets a new Raft id, and is the only voter at first; the others join it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -14,11 +14,11 @@ use crate::consensus::log::OfflineLog;
 use crate::datadir::{DataDir, group_dir, groups_in, order_recovery, stored_in};
 use crate::error::Failure;
 use crate::limits::PARTITIONS_MAX;
-use crate::offline::Offline;
 use crate::partitions::{backup, group_name};
 use crate::raft_types::Payload;
 use crate::runtime::chance::fill_random;
 use crate::snapshot::{OpenSnapshot, SnapshotDir, open_whole};
+use crate::stopped::offline::Offline;
 
 const COPY_BYTES: usize = 1 << 20;
 /// A data directory is opened under some name, even before its node has one.

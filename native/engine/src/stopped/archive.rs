@@ -13,12 +13,12 @@ use crate::codec::{Reader, put_bytes};
 use crate::consensus::log::OfflineLog;
 use crate::error::Failure;
 use crate::node::apply::history::{self, Source};
-use crate::offline::{Offline, Part};
 use crate::partitions::backup;
 use crate::raft_types::Entry;
 use crate::session::{Kind, Op, Polled, Queue, Session};
 use crate::snapshot::{Older, open_whole};
-use crate::{describe, recovery};
+use crate::stopped::offline::{Offline, Part};
+use crate::stopped::{describe, recovery};
 
 /// A page of described entries ends with the one with which it gets this many bytes.
 const PAGE_BYTES: usize = 1 << 20;
