@@ -42,7 +42,7 @@ build "$old" "$old_target"
 build "$new" "$new_target"
 old_classpath=$(classpath "$old" "$old_target" old)
 new_classpath=$(classpath "$new" "$new_target" new)
-level=$(sed -n 's/^pub const LEVEL: u16 = \([0-9]*\);$/\1/p' native/engine/src/level.rs)
+level=$(sed -n 's/^pub const LEVEL: u16 = \([0-9]*\);$/\1/p' native/engine/src/base/level.rs)
 
 timeout --foreground "$upgrade_seconds" java -cp "$new_classpath:$new/tests/cluster" clojure.main -m quorate.cluster.upgrade \
     "$old_target/checks/libquorate.so" "$old_classpath" "$new_target/checks/libquorate.so" "$new_classpath" "$level" </dev/null

@@ -5,10 +5,10 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::base::error::{Code, Failure};
+use crate::base::level::LEVEL;
+use crate::base::limits::{GROUP_NAME_BYTES_MAX, MEMBERS_MAX, NAME_BYTES_MAX, SHARES_MAX};
 use crate::datadir::group_dir;
-use crate::error::{Code, Failure};
-use crate::level::LEVEL;
-use crate::limits::{GROUP_NAME_BYTES_MAX, MEMBERS_MAX, NAME_BYTES_MAX, SHARES_MAX};
 use crate::partitions::{GROUP_PREFIX, Layout, group_name};
 
 /// Which state machine a node runs.
@@ -83,7 +83,7 @@ pub struct NodeConfig {
     pub log_keep_entries: u64,
     /// Limit for these entries in bytes, or eight times the size of the snapshot if that is more: sending a small
     /// state is faster than sending a long log, and a short log reuses the same files. At most
-    /// [`crate::limits::LOG_KEEP_BYTES_MAX`].
+    /// [`crate::base::limits::LOG_KEEP_BYTES_MAX`].
     pub log_keep_bytes: u64,
     /// For how many commands back the history is kept: the log, and snapshots to begin with. The log alone reaches as far as
     /// `log_keep_entries` and `log_keep_bytes` say.

@@ -33,9 +33,9 @@ use std::time::Duration;
 
 use fs2::FileExt;
 
-use crate::error::{Code, Failure};
-use crate::level::LEVEL;
-use crate::planted::{self, Defect};
+use crate::base::error::{Code, Failure};
+use crate::base::level::LEVEL;
+use crate::base::planted::{self, Defect};
 use crate::runtime::disk::{Disk, Open, OsDisk, write_all_at};
 use crate::runtime::durable::{make_dir, wait_at_most};
 

@@ -11,7 +11,7 @@
 //! Only `consensus` and `node` call openraft, only `consensus::log` uses raft-engine, only `kv` uses sled. Nothing
 //! here depends on a JVM: the bridge drives a [`session::Session`].
 //!
-//! Programs use the items on this page; `tests/public.rs` keeps them stable. Start with [`node::Node`] and
+//! Programs use the items on this page; `tests/node/public.rs` keeps them stable. Start with [`node::Node`] and
 //! `examples/counter`.
 #![deny(unsafe_code)]
 
@@ -19,55 +19,43 @@
 #[cfg(test)]
 extern crate self as quorate_engine;
 
-pub mod command;
+mod base;
+mod runtime;
+mod stopped;
+
 pub mod config;
-pub use runtime::disk;
-pub mod error;
 pub mod kv;
-pub mod limits;
-pub mod machine;
 pub mod node;
 pub mod partitions;
 pub mod session;
 pub mod surroundings;
 
+pub use base::command::{self, Command, CommandId};
+pub use base::error::{self, Code, Failure};
+pub use base::{limits, machine};
+pub use config::NodeConfig;
+pub use runtime::disk;
+
 // Internals, which may change in any release. They are public only for the bridge, the tools and the tests of this
 // workspace.
-#[doc(hidden)]
-pub use stopped::archive;
-#[doc(hidden)]
-pub mod codec;
 #[doc(hidden)]
 pub mod consensus;
 #[doc(hidden)]
 pub mod datadir;
 #[doc(hidden)]
-pub mod dedup;
-#[doc(hidden)]
-pub use stopped::describe;
-#[doc(hidden)]
 pub mod hosted;
 #[doc(hidden)]
-pub mod level;
-#[doc(hidden)]
-pub use stopped::offline;
-#[doc(hidden)]
-pub mod planted;
+pub mod raft_types;
 #[doc(hidden)]
 pub mod records;
 #[doc(hidden)]
-pub use runtime::repetitions;
-#[doc(hidden)]
-pub use stopped::recovery;
-#[doc(hidden)]
-pub mod raft_types;
-mod runtime;
-#[doc(hidden)]
 pub mod snapshot;
-mod stopped;
 #[doc(hidden)]
 pub mod transport;
 
-pub use command::{Command, CommandId};
-pub use config::NodeConfig;
-pub use error::{Code, Failure};
+#[doc(hidden)]
+pub use base::{codec, dedup, level, planted};
+#[doc(hidden)]
+pub use runtime::repetitions;
+#[doc(hidden)]
+pub use stopped::{archive, describe, offline, recovery};

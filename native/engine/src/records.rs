@@ -7,7 +7,7 @@ mod queue;
 
 use bytes::BufMut;
 
-use crate::machine::{Committed, Outcome};
+use crate::base::machine::{Committed, Outcome};
 
 pub use queue::RecordQueue;
 
@@ -154,9 +154,9 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::codec::Reader;
-    use crate::command::CommandId;
-    use crate::error::{Code, Failure};
+    use crate::base::codec::Reader;
+    use crate::base::command::CommandId;
+    use crate::base::error::{Code, Failure};
 
     #[test]
     fn each_record_is_read_back_field_by_field() {

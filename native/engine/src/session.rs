@@ -34,8 +34,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::base::error::Failure;
 use crate::config::NodeConfig;
-use crate::error::Failure;
 
 /// The kind of a submission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,10 +55,10 @@ pub enum Kind {
     /// Take a snapshot now: empty body. Completes with the snapshot's index as `u64` when it is durable.
     Snapshot = 5,
     /// Ask the host of a member (possibly this one): `server (u32 length, UTF-8) · question`. The question has at
-    /// most [`crate::limits::ASK_QUESTION_BYTES_MAX`] bytes. Completes with that host's answer. Fails with
+    /// most [`crate::base::limits::ASK_QUESTION_BYTES_MAX`] bytes. Completes with that host's answer. Fails with
     /// `Unavailable` (no such member, unreachable, or its host takes no questions), `Timeout`, `StateMachine` (the
     /// host refused, with its message), `TooLarge` (the answer), and at once with `Overloaded` when
-    /// [`crate::limits::ASKS_MAX`] are open.
+    /// [`crate::base::limits::ASKS_MAX`] are open.
     Ask = 6,
     /// Replace this node's state, which differs from that of the other members, by theirs: empty body. Completes with
     /// the index, as `u64`, at which it was replaced. Fails with `Membership` (nobody has a different state),
@@ -118,7 +118,7 @@ pub enum Op {
     Identity = 8,
     /// The host answers an ASK: `ticket u64 · ok u8 · the answer, or the message of a refusal in UTF-8`. Empty
     /// answer. `Invalid` for a ticket that is not open (any more): harmless. `TooLarge` beyond
-    /// [`crate::limits::ASK_ANSWER_BYTES_MAX`]; the asking host then gets that failure too.
+    /// [`crate::base::limits::ASK_ANSWER_BYTES_MAX`]; the asking host then gets that failure too.
     Answered = 9,
     /// A datagram from another server's DATAGRAM record arrived: its bytes. Empty answer; `Invalid` when it is
     /// malformed (it is dropped and counted) or this node does not use the host's transport.

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use super::{FORMING, LIVES, WAY_OUT, read, replace, text};
-use crate::error::{Code, Failure};
+use crate::base::error::{Code, Failure};
 use crate::runtime::disk::OsDisk;
 
 /// Its file in the data directory.

@@ -18,9 +18,9 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
-use crate::error::{Code, Failure};
-use crate::limits::{APPLY_WINDOW_BYTES, APPLY_WINDOW_COMMANDS};
-use crate::machine::{Applied, Committed, Digested, Frozen, Note, StateMachine};
+use crate::base::error::{Code, Failure};
+use crate::base::limits::{APPLY_WINDOW_BYTES, APPLY_WINDOW_COMMANDS};
+use crate::base::machine::{Applied, Committed, Digested, Frozen, Note, StateMachine};
 use crate::records::{self, RecordQueue};
 use crate::session::Polled;
 

@@ -11,9 +11,9 @@ use super::hub::{Watch, WatchSink};
 use super::interest::Interest;
 use super::op::Event;
 use super::reader::KvReader;
-use crate::error::Failure;
-use crate::limits::{FRAME_BYTES_MAX, SCAN_BYTES_MAX};
-use crate::planted::{self, Defect};
+use crate::base::error::Failure;
+use crate::base::limits::{FRAME_BYTES_MAX, SCAN_BYTES_MAX};
+use crate::base::planted::{self, Defect};
 
 /// Changes that are taken from the history at once.
 const CHUNK: usize = 512;

@@ -16,8 +16,8 @@ use super::layers::{Fill, GATHERING_MAX, Layer};
 use super::panics::panic_message;
 use super::shared::{Mode, Shared};
 use super::store::Store;
-use crate::error::Failure;
-use crate::machine::Alarm;
+use crate::base::error::Failure;
+use crate::base::machine::Alarm;
 
 /// After each part of a layer the writer pauses this many times as long as the write took: applying has priority.
 const PAUSE_SHARE: u32 = 4;

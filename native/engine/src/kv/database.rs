@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use sled::{Batch, Db, Error};
 
 use super::seal;
-use crate::error::{Code, Failure};
+use crate::base::error::{Code, Failure};
 
 /// Number of databases that this process never drops.
 static KEPT: AtomicUsize = AtomicUsize::new(0);

@@ -10,9 +10,9 @@ use super::overlay::Overlay;
 use super::queues;
 use super::record::Record;
 use super::totals::{self, Total};
-use crate::error::{Code, Failure};
-use crate::limits::{DELETE_RANGE_MAX, ENTRY_BYTES_MAX};
-use crate::machine::{Committed, Outcome};
+use crate::base::error::{Code, Failure};
+use crate::base::limits::{DELETE_RANGE_MAX, ENTRY_BYTES_MAX};
+use crate::base::machine::{Committed, Outcome};
 
 /// The outer error means that the store failed, the inner one that the whole command is refused.
 pub(super) type Refusable<T> = Result<Result<T, Failure>, Failure>;

@@ -9,7 +9,7 @@ use sled::IVec;
 
 use super::prefixes::Prefixes;
 use super::record::{DATA, end_of_prefix, just_after, key_in};
-use crate::limits::{FRONT_KEYS_MAX, FRONTS_MAX};
+use crate::base::limits::{FRONT_KEYS_MAX, FRONTS_MAX};
 
 /// How many keys are looked up at once.
 pub(super) const PART: usize = FRONT_KEYS_MAX / 2;

@@ -6,7 +6,7 @@ use sled::IVec;
 
 use super::op::Event;
 use super::record::Record;
-use crate::limits::{WATCH_HISTORY_BYTES, WATCH_HISTORY_CHANGES};
+use crate::base::limits::{WATCH_HISTORY_BYTES, WATCH_HISTORY_CHANGES};
 
 /// One change of one key.
 #[derive(Clone, Debug)]

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use super::history::{Change, History};
 use super::interest::Interest;
 use super::op::Event;
-use crate::error::{Code, Failure};
-use crate::limits::WATCHES_MAX;
-use crate::planted::{self, Defect};
+use crate::base::error::{Code, Failure};
+use crate::base::limits::WATCHES_MAX;
+use crate::base::planted::{self, Defect};
 
 /// Receives the events of a watch. Called under a lock, by the applying thread and by threads that call
 /// [`KvReader`](super::KvReader): it must not block and must not call the reader.

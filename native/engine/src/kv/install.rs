@@ -17,14 +17,14 @@ use super::shared::Mode;
 use super::snapshot::{Loaded, PayloadReader};
 use super::store::Store;
 use super::totals::Declared;
-use crate::error::{Code, Failure};
-use crate::machine::Note;
+use crate::base::error::{Code, Failure};
+use crate::base::machine::Note;
 
 const BATCH_ENTRIES: usize = 512;
 const BATCH_BYTES: usize = 1 << 20;
 
 impl KvMachine {
-    /// See [`crate::machine::StateMachine::install`]. Reads fail with `Unavailable` meanwhile; running snapshots fail; every
+    /// See [`crate::base::machine::StateMachine::install`]. Reads fail with `Unavailable` meanwhile; running snapshots fail; every
     /// watch gets a compacted event. Durable on return.
     pub(super) fn install_all(
         &mut self,

@@ -17,8 +17,8 @@ use sled::IVec;
 
 use super::layers::{Change, Layer};
 use super::record::Meta;
-use crate::error::{Code, Failure};
-use crate::limits::{ENTRY_BYTES_MAX, KEY_BYTES_MAX};
+use crate::base::error::{Code, Failure};
+use crate::base::limits::{ENTRY_BYTES_MAX, KEY_BYTES_MAX};
 
 const NAMES: [&str; 2] = ["layer-0", "layer-1"];
 const MAGIC: &[u8; 4] = b"QKVL";

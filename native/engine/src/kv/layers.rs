@@ -12,7 +12,7 @@ use sled::IVec;
 use super::merged::Order;
 use super::record::{DATA, Meta};
 use super::slots::Slots;
-use crate::limits::{UNWRITTEN_BYTES_MAX, UNWRITTEN_KEYS_MAX};
+use crate::base::limits::{UNWRITTEN_BYTES_MAX, UNWRITTEN_KEYS_MAX};
 
 /// A key (with its space byte) and its new value.
 pub(super) type Change = (IVec, Option<IVec>);

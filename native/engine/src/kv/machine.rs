@@ -24,8 +24,8 @@ use super::shared::{Mode, Shared};
 use super::snapshot::KvFrozen;
 use super::store::Store;
 use super::totals::Declared;
-use crate::error::{Code, Failure};
-use crate::machine::{Alarm, Applied, Committed, Digested, Frozen, Note, Reviver, StateMachine};
+use crate::base::error::{Code, Failure};
+use crate::base::machine::{Alarm, Applied, Committed, Digested, Frozen, Note, Reviver, StateMachine};
 use crate::runtime::chance::is_inline;
 
 /// The key-value store. One thread drives it; [`KvReader`]s read concurrently.

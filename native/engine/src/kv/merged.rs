@@ -8,7 +8,7 @@ use sled::IVec;
 use super::database::Database;
 use super::record::just_after;
 use super::slots::{Slot, Slots};
-use crate::error::Failure;
+use crate::base::error::Failure;
 
 /// An entry as sled has it or will have it: full key and stored bytes.
 pub(super) type Stored = (IVec, IVec);

@@ -62,11 +62,11 @@
 //! - An add counts an absent key as 0, and stores the number as `quorate.kv` does: the byte 1 and the number as EDN text. If the
 //!   value is no integer of 64 bits, or the sum is none, the command is refused whole with `NoNumber` and changes nothing.
 //! - A delete range removes at most `limit` keys (0: as many as allowed), the first ones. All of one command remove at most
-//!   [`DELETE_RANGE_MAX`](crate::limits::DELETE_RANGE_MAX).
+//!   [`DELETE_RANGE_MAX`](crate::base::limits::DELETE_RANGE_MAX).
 //! - A get sees the earlier writes of its command. If all of one command find more than
-//!   [`ENTRY_BYTES_MAX`](crate::limits::ENTRY_BYTES_MAX), the command is refused whole with `TooLarge`.
+//!   [`ENTRY_BYTES_MAX`](crate::base::limits::ENTRY_BYTES_MAX), the command is refused whole with `TooLarge`.
 //! - From a declare on, the store keeps the number and size of all keys with the prefix, and the revision of their last change:
-//!   at first that of the declare, which reads them all. At most [`DECLARED_MAX`](crate::limits::DECLARED_MAX) prefixes can be
+//!   at first that of the declare, which reads them all. At most [`DECLARED_MAX`](crate::base::limits::DECLARED_MAX) prefixes can be
 //!   declared; further commands are refused whole with `Overloaded`.
 //! - The guard *unchanged* holds when no key with that prefix was changed or removed after the given revision. When it fails, what
 //!   was found has the revisions of the declaration and of the last change, and an empty value; nothing is found when the prefix is
@@ -81,12 +81,12 @@
 //!   declared.
 //! - A take moves the first `max` entries of the prefix (0: as many as allowed) to the same keys below `aside`, and adds one to `taken`. They
 //!   stay there as long as the session of the node that submits it; then they go back to their old keys. Together with what delete
-//!   ranges remove, all takes of one command move at most [`DELETE_RANGE_MAX`](crate::limits::DELETE_RANGE_MAX) entries, and they stop before
-//!   [`ENTRY_BYTES_MAX`](crate::limits::ENTRY_BYTES_MAX). The time that a take needs does not depend on how many entries there are.
+//!   ranges remove, all takes of one command move at most [`DELETE_RANGE_MAX`](crate::base::limits::DELETE_RANGE_MAX) entries, and they stop before
+//!   [`ENTRY_BYTES_MAX`](crate::base::limits::ENTRY_BYTES_MAX). The time that a take needs does not depend on how many entries there are.
 //! - An entry that goes home by itself does so with a delete and a put event, and replaces what is there. A write of its key before then ends
 //!   that, like a life.
 //! - A scan answers at most `limit` entries (0: as many as the caps allow), capped by
-//!   [`SCAN_ENTRIES_MAX`](crate::limits::SCAN_ENTRIES_MAX) and [`SCAN_BYTES_MAX`](crate::limits::SCAN_BYTES_MAX), in
+//!   [`SCAN_ENTRIES_MAX`](crate::base::limits::SCAN_ENTRIES_MAX) and [`SCAN_BYTES_MAX`](crate::base::limits::SCAN_BYTES_MAX), in
 //!   the order of the keys' bytes, only keys greater than `after`; with `keys_only` every value is empty. `more` says
 //!   that further keys match: ask again with `after` set to the last key of the answer.
 //! - All parts of a walk show the state at its begin, whatever changes meanwhile. Its revision is that of the begin. With the part
@@ -106,8 +106,8 @@ pub use query::{CountAnswer, GetAnswer, Read, ScanAnswer, ScanEntry, WalkAnswer}
 pub use txn::{Append, Condition, Guard, Life, Measure, Txn, Write};
 pub use upkeep::Upkeep;
 
-use crate::error::Failure;
-use crate::limits::KEY_BYTES_MAX;
+use crate::base::error::Failure;
+use crate::base::limits::KEY_BYTES_MAX;
 
 /// Fails with `Invalid` unless `key` may be the key of an entry.
 pub fn check_key(key: &[u8]) -> Result<(), Failure> {

@@ -17,8 +17,8 @@ use super::shared::Shared;
 use super::slots::Slots;
 use super::totals::{Declared, Sums, Total};
 use super::walk::Walk;
-use crate::error::{Code, Failure};
-use crate::limits::{DECLARED_MAX, REUSED_ITEMS_MAX};
+use crate::base::error::{Code, Failure};
+use crate::base::limits::{DECLARED_MAX, REUSED_ITEMS_MAX};
 
 /// A key that a command read or wrote.
 struct Slot {

@@ -14,9 +14,9 @@ use super::op::{Append, Life, Written, check_key};
 use super::overlay::Overlay;
 use super::record::Record;
 use super::totals::Sums;
-use crate::limits::{DELETE_RANGE_MAX, ENTRY_BYTES_MAX};
-use crate::machine::Committed;
-use crate::planted::{self, Defect};
+use crate::base::limits::{DELETE_RANGE_MAX, ENTRY_BYTES_MAX};
+use crate::base::machine::Committed;
+use crate::base::planted::{self, Defect};
 
 /// The first byte of such a value.
 const NUMBERED: u8 = 4;

@@ -14,9 +14,9 @@ use super::shared::Shared;
 use super::totals::{self, Total};
 use super::walk::Walk;
 use super::walks::Walks;
-use crate::error::{Code, Failure};
-use crate::limits::{COUNTS_MAX, SCAN_BYTES_MAX, SCAN_ENTRIES_MAX};
-use crate::planted::{self, Defect};
+use crate::base::error::{Code, Failure};
+use crate::base::limits::{COUNTS_MAX, SCAN_BYTES_MAX, SCAN_ENTRIES_MAX};
+use crate::base::planted::{self, Defect};
 use crate::runtime::watch;
 
 /// Reads and watches the key-value store. Cheap to clone. It outlives its machine; then every call fails with
@@ -52,7 +52,7 @@ impl KvReader {
     /// short; a count does not. Blocks on the disk.
     ///
     /// Fails with `Invalid` when the operation is malformed, `Overloaded` when [`COUNTS_MAX`] counts are running or
-    /// [`WALKS_MAX`](crate::limits::WALKS_MAX) walks are open, `Compacted` when a walk has ended,
+    /// [`WALKS_MAX`](crate::base::limits::WALKS_MAX) walks are open, `Compacted` when a walk has ended,
     /// `Unavailable` while a snapshot is being installed, `Corrupt` or `Io` when sled fails, `StateMachine` when the
     /// machine is broken, `Closed` after it was dropped.
     pub fn read(&self, operation: &[u8]) -> Result<Vec<u8>, Failure> {

@@ -16,7 +16,7 @@ use bytes::{Buf, BufMut};
 use sled::IVec;
 
 use super::lives;
-use crate::error::{Code, Failure};
+use crate::base::error::{Code, Failure};
 
 pub(super) const DATA: u8 = b'd';
 /// Right after the entries, so that a snapshot reads both in one walk.

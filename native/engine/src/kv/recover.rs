@@ -16,8 +16,8 @@ use super::record::{DATA, Digest, LIFE, META, Meta, NOTE, NOTE_END, Phase, Recor
 use super::seal;
 use super::store::{Store, sync_dir};
 use super::totals::Declared;
-use crate::error::{Code, Failure};
-use crate::limits::{KEPT_DATABASES_MAX, SET_ASIDE_MAX};
+use crate::base::error::{Code, Failure};
+use crate::base::limits::{KEPT_DATABASES_MAX, SET_ASIDE_MAX};
 use crate::runtime::chance::wall_ms;
 
 /// An open, intact store and its metadata.

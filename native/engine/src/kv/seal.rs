@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use bytes::BufMut;
 use fs2::FileExt;
 
-use crate::limits::SEALED_BYTES_MAX;
+use crate::base::limits::SEALED_BYTES_MAX;
 
 pub(super) const NAME: &str = "sealed";
 const MAGIC: &[u8; 4] = b"QKVS";

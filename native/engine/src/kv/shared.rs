@@ -12,7 +12,7 @@ use super::layers::Layers;
 use super::lives::Lives;
 use super::merged::{Merged, Order};
 use super::undo::UndoLogs;
-use crate::error::{Code, Failure};
+use crate::base::error::{Code, Failure};
 use crate::runtime::watch;
 
 /// Whether the store can be read.

@@ -18,10 +18,10 @@ use super::merged::{Order, Stored};
 use super::record::{DATA, Digest, HEADER_BYTES, LIFE, Meta, Record, STATE_END};
 use super::shared::Shared;
 use super::walk::Walk;
-use crate::codec::put_bytes;
-use crate::error::{Code, Failure};
-use crate::limits::{ENTRY_BYTES_MAX, KEY_BYTES_MAX};
-use crate::machine::Frozen;
+use crate::base::codec::put_bytes;
+use crate::base::error::{Code, Failure};
+use crate::base::limits::{ENTRY_BYTES_MAX, KEY_BYTES_MAX};
+use crate::base::machine::Frozen;
 
 const MAGIC: &[u8; 4] = b"QKV1";
 

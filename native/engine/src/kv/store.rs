@@ -19,8 +19,8 @@ use super::journal::{Journal, Journaled};
 use super::layers::Layer;
 use super::mark::DurableMark;
 use super::record::{DATA, LIFE, META, Meta, NOTE, TOTAL};
-use crate::error::{Code, Failure};
-use crate::limits::{SLED_CACHE_BYTES, UNFLUSHED_BATCHES_MAX};
+use crate::base::error::{Code, Failure};
+use crate::base::limits::{SLED_CACHE_BYTES, UNFLUSHED_BATCHES_MAX};
 
 const CLEAR_BATCH: usize = 1_024;
 /// How many keys of a layer are written without a pause.

@@ -15,7 +15,7 @@ use super::lives;
 use super::op::{Entry, Measure};
 use super::prefixes::Prefixes;
 use super::record::{HEADER_BYTES, Record};
-use crate::error::{Code, Failure};
+use crate::base::error::{Code, Failure};
 
 /// The declared prefixes, each with its key in the store. The totals themselves are there.
 pub(super) type Declared = Prefixes<IVec>;

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use parking_lot::Mutex;
 use sled::IVec;
 
-use crate::error::{Code, Failure};
-use crate::limits::UNDO_BYTES_MAX;
+use crate::base::error::{Code, Failure};
+use crate::base::limits::UNDO_BYTES_MAX;
 
 /// Memory used by a recorded entry besides its bytes.
 const OVERHEAD_BYTES: usize = 96;

@@ -12,7 +12,7 @@ use sled::IVec;
 
 use super::merged::{Merged, Order, Stored};
 use super::shared::Shared;
-use crate::error::Failure;
+use crate::base::error::Failure;
 
 const CHUNK_ENTRIES: usize = 512;
 const CHUNK_BYTES: usize = 256 << 10;

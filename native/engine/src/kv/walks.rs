@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 use super::op::{ScanWriter, WalkAnswer};
 use super::record::Record;
 use super::walk::Walk;
-use crate::error::{Code, Failure};
-use crate::limits::WALKS_MAX;
+use crate::base::error::{Code, Failure};
+use crate::base::limits::WALKS_MAX;
 
 /// After this time without a request, another client may have the place of a walk.
 const IDLE: Duration = Duration::from_secs(60);

@@ -6,7 +6,7 @@ use super::history::Change;
 use super::hub::{Watch, WatchSink};
 use super::op::{Event, check_key, check_prefix};
 use super::reader::KvReader;
-use crate::error::Failure;
+use crate::base::error::Failure;
 
 /// How many past changes are delivered at once; applies wait meanwhile.
 const REPLAY_CHANGES: usize = 512;
@@ -19,7 +19,7 @@ impl KvReader {
     /// start and after the installation of a snapshot), the first event is *compacted*. Returns the watch's id.
     ///
     /// Fails with `Invalid` when `key` is out of bounds, `Overloaded` when there are
-    /// [`WATCHES_MAX`](crate::limits::WATCHES_MAX) watches; perhaps after events were delivered.
+    /// [`WATCHES_MAX`](crate::base::limits::WATCHES_MAX) watches; perhaps after events were delivered.
     pub fn watch(&self, from: u64, exact: bool, key: &[u8], sink: Arc<dyn WatchSink>) -> Result<u64, Failure> {
         if exact {
             check_key(key)?

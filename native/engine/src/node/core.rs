@@ -13,13 +13,13 @@ use crate::consensus::log::{LogOptions, LogStore};
 use crate::node::apply::placed::other_layout;
 use crate::node::state::links::{Link, Links};
 
+use crate::base::error::Failure;
+use crate::base::machine::Outcome;
 use crate::config::NodeConfig;
 use crate::consensus::network::RaftInbound;
 use crate::datadir::DataDir;
-use crate::error::Failure;
 use crate::hosted::Host;
 use crate::kv::KvReader;
-use crate::machine::Outcome;
 use crate::node::apply::adapter::RaftNode;
 use crate::node::apply::applier;
 use crate::node::apply::shared::Shared;
@@ -174,7 +174,7 @@ impl Core {
     /// The error for requests that come before the node is ready.
     pub fn not_ready(&self) -> Failure {
         let waiting = self.waiting_for.lock().clone().unwrap_or_else(|| "The node is starting.".into());
-        Failure::new(crate::error::Code::Unavailable, waiting)
+        Failure::new(crate::base::error::Code::Unavailable, waiting)
     }
 
     /// Sets what the node waits for. Logs each change, but repeats no line within a minute.

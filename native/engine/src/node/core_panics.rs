@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
+use crate::base::error::Code;
+use crate::base::machine::Outcome;
 use crate::config::NodeConfig;
 use crate::consensus::log::traits::panics;
-use crate::error::Code;
 use crate::kv::op::Txn;
-use crate::machine::Outcome;
 use crate::node::{LeaderEvent, Node, Observer, Reply};
 
 const PATIENCE: Duration = Duration::from_secs(20);

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use bytes::{BufMut, Bytes};
 use quorate_fuzz::{Allowance, Rng, fuzz};
 
-use crate::codec::put_bytes;
-use crate::command::{Command, CommandId};
+use crate::base::codec::put_bytes;
+use crate::base::command::{Command, CommandId};
 use crate::config::{NodeConfig, TransportKind};
 use crate::kv::op::{Read, Txn};
 use crate::node::apply::bookkeeping::Books;

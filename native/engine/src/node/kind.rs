@@ -1,11 +1,11 @@
 //! The kinds of state machines, and to which a data directory belongs. Another kind would misread its entries, and the next
 //! snapshot would overwrite the data of the first.
 
+use crate::base::error::Failure;
+use crate::base::machine::StateMachine;
 use crate::config::NodeConfig;
 use crate::datadir::DataDir;
-use crate::error::Failure;
 use crate::kv::{KvMachine, KvReader};
-use crate::machine::StateMachine;
 use crate::node::apply::bookkeeping::Books;
 
 /// Puts a machine around the key-value store, which the node has just opened.
@@ -84,8 +84,8 @@ mod tests {
     use std::fs;
 
     use super::*;
+    use crate::base::error::Code;
     use crate::datadir::NodeIdentity;
-    use crate::error::Code;
 
     fn named(name: Option<&str>) -> NodeConfig {
         let mut config = NodeConfig::new("a", [("a".to_string(), String::new())].into(), "");

@@ -10,13 +10,13 @@ use parking_lot::{Mutex, RwLock};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
+use crate::base::error::Failure;
+use crate::base::machine::StateMachine;
 use crate::config::{NodeConfig, TransportKind};
 use crate::consensus::log::together::Together;
 use crate::datadir::DataDir;
-use crate::error::Failure;
 use crate::hosted::{self, Host};
 use crate::kv::{KvMachine, KvReader};
-use crate::machine::StateMachine;
 use crate::node::apply::applier::{self, Applier};
 use crate::node::apply::apply_queue::ApplyQueue;
 use crate::node::apply::placed::Placed;

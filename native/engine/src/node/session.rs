@@ -8,13 +8,15 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes};
 use parking_lot::Mutex;
 
-use crate::codec::Reader;
+use crate::base::codec::Reader;
+use crate::base::error::{Code, Failure};
+use crate::base::limits::{
+    DATAGRAMS_BYTES_MAX, DATAGRAMS_MAX, EVENTS_BYTES_MAX, EVENTS_MAX, LEADER_EVENTS_MAX, WATCHES_MAX,
+};
+use crate::base::machine::Outcome;
 use crate::config::NodeConfig;
-use crate::error::{Code, Failure};
 use crate::hosted::host_failure;
 use crate::kv::WatchSink;
-use crate::limits::{DATAGRAMS_BYTES_MAX, DATAGRAMS_MAX, EVENTS_BYTES_MAX, EVENTS_MAX, LEADER_EVENTS_MAX, WATCHES_MAX};
-use crate::machine::Outcome;
 use crate::node::apply::history;
 use crate::node::partitions::reading::Question;
 use crate::node::partitions::watching::Watching;

@@ -8,10 +8,10 @@ use futures_util::future::BoxFuture;
 use tokio::runtime::EnterGuard;
 use tokio::sync::oneshot;
 
+use crate::base::error::Failure;
+use crate::base::machine::Outcome;
 use crate::config::{MachineKind, NodeConfig};
-use crate::error::Failure;
 use crate::kv::WatchSink;
-use crate::machine::Outcome;
 use crate::node::closing;
 use crate::node::core::Core;
 use crate::node::kind::Machine;
@@ -340,7 +340,7 @@ impl Node {
     }
 
     /// Answers the question `ticket` of [`Observer::asked`]; an error rejects it. Fails with `Invalid` when nobody waits for
-    /// the answer, with `TooLarge` beyond [`crate::limits::ASK_ANSWER_BYTES_MAX`].
+    /// the answer, with `TooLarge` beyond [`crate::base::limits::ASK_ANSWER_BYTES_MAX`].
     pub fn answer(&self, ticket: u64, outcome: Outcome) -> Result<(), Failure> {
         self.core.asks.answered(ticket, outcome)
     }

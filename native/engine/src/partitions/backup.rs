@@ -14,9 +14,9 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use super::layout::Layout;
-use crate::error::{Code, Failure};
-use crate::limits::BACKUP_PIECE_BYTES_MAX;
-use crate::machine::Notes;
+use crate::base::error::{Code, Failure};
+use crate::base::limits::BACKUP_PIECE_BYTES_MAX;
+use crate::base::machine::Notes;
 use crate::raft_types::SnapshotMeta;
 use crate::snapshot::{OpenSnapshot, SnapshotDir, SnapshotWriter};
 

@@ -4,9 +4,9 @@ use std::fmt::{self, Write as _};
 
 use serde::{Deserialize, Serialize};
 
-use crate::error::{Code, Failure};
+use crate::base::error::{Code, Failure};
+use crate::base::limits::{MEMBERS_MAX, PARTITIONS_MAX};
 use crate::kv::op::{Condition, Txn, Write, check_key};
-use crate::limits::{MEMBERS_MAX, PARTITIONS_MAX};
 
 /// Stands for the node's own group where the number of a partition is expected.
 pub const EVERYWHERE: u16 = 0;

@@ -9,7 +9,7 @@ use openraft::vote::RaftLeaderId;
 use serde::{Deserialize, Serialize};
 
 use self::runtime::CoreRuntime;
-use crate::command::Batch;
+use crate::base::command::Batch;
 
 /// What the cluster knows about a member besides its id: stored in the membership record, hence in the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

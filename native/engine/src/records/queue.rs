@@ -275,7 +275,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::codec::Reader;
+    use crate::base::codec::Reader;
     use crate::records::{COMPLETION, completion, events_closed};
 
     const NOW: Duration = Duration::ZERO;

@@ -7,8 +7,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use rustix::time::{ClockId, clock_gettime};
 use tokio::time::Instant;
 
-use crate::error::Failure;
-use crate::planted::{self, Defect};
+use crate::base::error::Failure;
+use crate::base::planted::{self, Defect};
 
 /// The source of random numbers and wall-clock time for one thread.
 pub trait Chance {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, FutureExt, ready};
 use tokio::sync::oneshot;
 
-use crate::error::Failure;
+use crate::base::error::Failure;
 use crate::runtime::chance::is_inline;
 use crate::runtime::disk::Disk;
 

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
 
-use crate::error::Failure;
+use crate::base::error::Failure;
 use crate::runtime::chance::is_inline;
 
 /// A running worker.

@@ -13,8 +13,8 @@ use parking_lot::Mutex;
 
 use super::temporary::{Temporary, remove};
 use super::{OpenSnapshot, SnapshotFile, format};
-use crate::error::{Code, Failure};
-use crate::planted::{self, Defect};
+use crate::base::error::{Code, Failure};
+use crate::base::planted::{self, Defect};
 use crate::raft_types::{LogId, SnapshotMeta};
 use crate::runtime::disk::{Disk, OsDisk};
 use crate::runtime::durable::make_dir;

@@ -14,8 +14,8 @@ use std::io::{self, Read};
 use serde::{Deserialize, Serialize};
 
 use super::{OpenSnapshot, SnapshotFile};
-use crate::error::{Code, Failure};
-use crate::limits::SNAPSHOT_CHUNK_BYTES;
+use crate::base::error::{Code, Failure};
+use crate::base::limits::SNAPSHOT_CHUNK_BYTES;
 use crate::raft_types::SnapshotMeta;
 
 const MAGIC: &[u8; 8] = b"quorsnap";

@@ -17,7 +17,7 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::error::Failure;
+use crate::base::error::Failure;
 use crate::raft_types::SnapshotMeta;
 
 pub use dir::{Checked, Older, SnapshotDir, all_heads, check_all, open_whole};

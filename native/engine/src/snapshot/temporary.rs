@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::SnapshotFile;
-use crate::error::Failure;
-use crate::planted::{self, Defect};
+use crate::base::error::Failure;
+use crate::base::planted::{self, Defect};
 use crate::runtime::disk::{Disk, DiskFile, Open, write_all_at};
 
 /// A temporary file that is deleted on drop, unless [`Temporary::keep`] was called.

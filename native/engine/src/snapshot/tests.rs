@@ -5,8 +5,8 @@ use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 
 use super::*;
-use crate::error::Code;
-use crate::limits::SNAPSHOT_CHUNK_BYTES;
+use crate::base::error::Code;
+use crate::base::limits::SNAPSHOT_CHUNK_BYTES;
 use crate::raft_types::{LeaderId, LogId, SnapshotMeta};
 
 fn meta(index: u64) -> SnapshotMeta {

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use super::dir::SnapshotDir;
 use super::temporary::Temporary;
 use super::{OpenSnapshot, format};
-use crate::error::Failure;
-use crate::limits::SNAPSHOT_CHUNK_BYTES;
+use crate::base::error::Failure;
+use crate::base::limits::SNAPSHOT_CHUNK_BYTES;
 use crate::raft_types::SnapshotMeta;
 
 impl SnapshotDir {

@@ -9,9 +9,9 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes};
 use parking_lot::Mutex;
 
-use crate::codec::{Reader, put_bytes};
+use crate::base::codec::{Reader, put_bytes};
+use crate::base::error::Failure;
 use crate::consensus::log::OfflineLog;
-use crate::error::Failure;
 use crate::node::apply::history::{self, Source};
 use crate::partitions::backup;
 use crate::raft_types::Entry;

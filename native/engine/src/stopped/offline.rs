@@ -4,12 +4,12 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::base::error::{Code, Failure};
+use crate::base::machine::StateMachine;
 use crate::consensus::log::OfflineLog;
 use crate::consensus::log::together;
 use crate::datadir::{self, NodeIdentity};
-use crate::error::{Code, Failure};
 use crate::kv::KvMachine;
-use crate::machine::StateMachine;
 use crate::node::apply::bookkeeping::Books;
 use crate::node::tasks::forming;
 use crate::raft_types::LogId;

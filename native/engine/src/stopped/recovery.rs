@@ -9,11 +9,11 @@ use std::path::{Path, PathBuf};
 
 use bytes::BufMut;
 
-use crate::codec::put_bytes;
+use crate::base::codec::put_bytes;
+use crate::base::error::Failure;
+use crate::base::limits::PARTITIONS_MAX;
 use crate::consensus::log::OfflineLog;
 use crate::datadir::{DataDir, group_dir, groups_in, order_recovery, stored_in};
-use crate::error::Failure;
-use crate::limits::PARTITIONS_MAX;
 use crate::partitions::{backup, group_name};
 use crate::raft_types::Payload;
 use crate::runtime::chance::fill_random;

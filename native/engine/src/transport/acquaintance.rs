@@ -3,7 +3,7 @@
 
 use futures_util::future::{BoxFuture, ready};
 
-use crate::error::Failure;
+use crate::base::error::Failure;
 
 use super::handshake::Peer;
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use tokio::time::{Duration, Instant};
 
-use crate::error::{Code, Failure};
+use crate::base::error::{Code, Failure};
 
 use super::frame::{Frame, FrameReader, FrameSink, kind};
 use super::handshake::Purpose;

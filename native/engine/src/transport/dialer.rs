@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::time::{Duration, Instant, timeout_at};
 
-use crate::error::{Code, Failure};
+use crate::base::error::{Code, Failure};
 
 use super::acquaintance::Acquaintance;
 use super::frame::{FrameReader, FrameSink, failure_in};

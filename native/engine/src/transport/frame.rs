@@ -16,8 +16,8 @@ use tokio::time::{Duration, Instant, timeout_at};
 use tokio_util::codec::{FramedRead, LengthDelimitedCodec};
 use tokio_util::io::poll_write_buf;
 
-use crate::codec::Reader;
-use crate::error::{Code, Failure};
+use crate::base::codec::Reader;
+use crate::base::error::{Code, Failure};
 
 use super::segments::Segments;
 use super::wire::{ReadHalf, WriteHalf};

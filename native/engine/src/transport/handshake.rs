@@ -21,9 +21,9 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes};
 use tokio::time::{Duration, timeout};
 
-use crate::codec::{Reader, put_bytes};
-use crate::error::{Code, Failure};
-use crate::limits::{FRAME_BYTES_MAX, HANDSHAKE_FRAME_BYTES_MAX, INTRODUCTION_FRAME_BYTES_MAX};
+use crate::base::codec::{Reader, put_bytes};
+use crate::base::error::{Code, Failure};
+use crate::base::limits::{FRAME_BYTES_MAX, HANDSHAKE_FRAME_BYTES_MAX, INTRODUCTION_FRAME_BYTES_MAX};
 use crate::partitions::GROUP_PREFIX;
 
 use super::frame::{Frame, FrameReader, FrameSink, NAMED, OWN, code, kind};

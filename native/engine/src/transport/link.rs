@@ -10,9 +10,9 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::{Duration, Instant, MissedTickBehavior, interval};
 
-use crate::codec::Reader;
-use crate::error::{Code, Failure};
-use crate::limits::{CALLS_IN_FLIGHT_MAX, CALLS_QUEUED_MAX, SEND_QUEUE_BYTES};
+use crate::base::codec::Reader;
+use crate::base::error::{Code, Failure};
+use crate::base::limits::{CALLS_IN_FLIGHT_MAX, CALLS_QUEUED_MAX, SEND_QUEUE_BYTES};
 
 use super::frame::{Frame, FrameReader, FrameSink, decode_outcome, kind};
 use super::handshake::{Host, strangers};

@@ -28,7 +28,7 @@ pub mod tls;
 mod warnings;
 pub mod wire;
 
-pub use crate::level::LEVEL;
+pub use crate::base::level::LEVEL;
 pub use acquaintance::{Acquaintance, Anybody};
 pub use append::{AppendReceiver, AppendSender};
 pub use handshake::{Identity, Life, PROTOCOL_MAX, PROTOCOL_MIN, Peer, Purpose};

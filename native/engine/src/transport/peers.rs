@@ -7,8 +7,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::time::{Duration, timeout};
 
-use crate::error::{Code, Failure};
-use crate::limits::PEERS_MAX;
+use crate::base::error::{Code, Failure};
+use crate::base::limits::PEERS_MAX;
 
 use super::acquaintance::{Acquaintance, Anybody};
 use super::dialer::{Dialer, no_answer};

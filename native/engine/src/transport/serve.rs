@@ -9,9 +9,9 @@ use futures_util::{FutureExt, StreamExt};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Duration, MissedTickBehavior, interval, timeout};
 
-use crate::codec::Reader;
-use crate::error::{Code, Failure};
-use crate::limits::{CALLS_SERVED_MAX, SEND_QUEUE_BYTES};
+use crate::base::codec::Reader;
+use crate::base::error::{Code, Failure};
+use crate::base::limits::{CALLS_SERVED_MAX, SEND_QUEUE_BYTES};
 
 use super::MEMBER_CALLS_FROM;
 use super::frame::{Frame, FrameReader, FrameSink, encode_outcome, kind};

@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Duration, sleep};
 
-use crate::error::{Code, Failure};
-use crate::limits::{CONNECTIONS_MAX, HANDSHAKE_FRAME_BYTES_MAX};
+use crate::base::error::{Code, Failure};
+use crate::base::limits::{CONNECTIONS_MAX, HANDSHAKE_FRAME_BYTES_MAX};
 
 use super::frame::{FrameSink, OWN};
 use super::handshake::{Purpose, Received, receive, refuse};

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 
-use crate::error::Failure;
+use crate::base::error::Failure;
 
 use super::acquaintance::{Acquaintance, Anybody};
 use super::handshake::{Identity, Peer};

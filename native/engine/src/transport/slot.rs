@@ -8,7 +8,7 @@ use futures_util::future::{BoxFuture, Shared};
 use parking_lot::Mutex;
 use tokio::time::{Duration, Instant};
 
-use crate::error::{Code, Failure};
+use crate::base::error::{Code, Failure};
 
 use super::MEMBER_CALLS_FROM;
 use super::backoff::backoff;

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use tokio::time::{Duration, timeout};
 
-use crate::codec::Reader;
-use crate::error::{Code, Failure};
-use crate::limits::SNAPSHOT_CHUNK_BYTES;
+use crate::base::codec::Reader;
+use crate::base::error::{Code, Failure};
+use crate::base::limits::SNAPSHOT_CHUNK_BYTES;
 use crate::runtime::durable::blocking;
 use crate::snapshot::SnapshotFile;
 

@@ -8,8 +8,8 @@ use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 
+use crate::base::error::Code;
 use crate::config::plain_text_refused;
-use crate::error::Code;
 
 /// The reading half of a connection.
 pub type ReadHalf = Box<dyn AsyncRead + Send + Sync + Unpin>;

@@ -1,7 +1,7 @@
 (ns quorate.impl.codec.errors
   "Creates all ex-infos of Quorate, and maps the engine's error codes to keywords.
 
-  An ex-info of Quorate always has `:error`, a keyword, in its data. The codes are those of `native/engine/src/error.rs`.")
+  An ex-info of Quorate always has `:error`, a keyword, in its data. The codes are those of `native/engine/src/base/error.rs`.")
 
 (set! *warn-on-reflection* true)
 

@@ -12,8 +12,8 @@
 
 use bytes::{BufMut, Bytes};
 
-use crate::codec::Reader;
-use crate::error::{Code, Failure};
+use crate::base::codec::Reader;
+use crate::base::error::{Code, Failure};
 use crate::raft_types::{Candidate, LeaderId, LogId, Vote};
 
 /// The key under which the marks are stored.

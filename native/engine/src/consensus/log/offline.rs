@@ -14,7 +14,7 @@ use super::marks::Marks;
 use super::record;
 use super::scan::{self, BATCH_HEADER, COMMAND, COMPACT, ENTRIES, FILE_HEADER, Items, KEY_VALUE};
 use super::state::corrupt;
-use crate::error::{Code, Failure};
+use crate::base::error::{Code, Failure};
 use crate::raft_types::{Entry, LogId, Payload, Vote};
 use crate::runtime::disk::OsDisk;
 

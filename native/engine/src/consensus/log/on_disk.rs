@@ -12,7 +12,7 @@ use super::direct::Direct;
 use super::files::append_seq;
 use super::scan::FILE_HEADER;
 use super::seen::Seen;
-use crate::planted::{self, Defect};
+use crate::base::planted::{self, Defect};
 use crate::runtime::disk::{Disk, DiskFile, Open};
 
 /// The most bytes of one write to a spare file; raft-engine writes the rest with further ones. Linux caches a file in folios as

@@ -1,7 +1,7 @@
 //! Options and statistics of a log store.
 
+use crate::base::limits::LOG_CACHE_BYTES;
 use crate::config::LOG_BYTES;
-use crate::limits::LOG_CACHE_BYTES;
 
 /// More would delay the first start.
 const PREFILL_BYTES_MAX: u64 = 48 << 20;

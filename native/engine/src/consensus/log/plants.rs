@@ -1,4 +1,4 @@
-//! Planted defects of the log that need state; see [`crate::planted`].
+//! Planted defects of the log that need state; see [`crate::base::planted`].
 
 use raft_engine::LogBatch;
 use raft_proto::eraftpb;
@@ -6,7 +6,7 @@ use raft_proto::eraftpb;
 use super::reader::Engine;
 use super::record::Record;
 use super::state::Operation;
-use crate::planted::{self, Defect};
+use crate::base::planted::{self, Defect};
 use crate::raft_types::{LogId, Vote};
 use crate::runtime::worker::apart;
 

@@ -9,7 +9,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::on_disk::OnDisk;
 use super::record::{self, Record};
 use super::state::corrupt;
-use crate::error::Failure;
+use crate::base::error::Failure;
 use crate::raft_types::Entry;
 use crate::runtime::chance::is_inline;
 use crate::runtime::delays::{Pace, Stage};

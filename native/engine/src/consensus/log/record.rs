@@ -6,9 +6,9 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use raft_proto::eraftpb;
 
-use crate::codec::Reader;
-use crate::command::Batch;
-use crate::error::{Code, Failure};
+use crate::base::codec::Reader;
+use crate::base::command::Batch;
+use crate::base::error::{Code, Failure};
 use crate::raft_types::{Entry, LeaderId, LogId, Payload};
 
 const BATCH: u8 = 1;

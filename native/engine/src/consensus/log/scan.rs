@@ -22,8 +22,8 @@ use std::path::{Path, PathBuf};
 use super::files::{append_name, append_seq};
 use super::marks::{self, Marks};
 use super::state::corrupt;
-use crate::error::Failure;
-use crate::planted::{self, Defect};
+use crate::base::error::Failure;
+use crate::base::planted::{self, Defect};
 use crate::runtime::disk::{Disk, Open, read_exact_at, write_all_at};
 
 const MAGIC: &[u8] = b"RAFT-LOG-FILE-HEADER-9986AB3E47F320B394C8E84916EB0ED5";

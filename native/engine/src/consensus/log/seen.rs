@@ -12,8 +12,8 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 
-use crate::error::Failure;
-use crate::planted::{self, Defect};
+use crate::base::error::Failure;
+use crate::base::planted::{self, Defect};
 
 /// See the module.
 #[derive(Debug, Default)]

@@ -11,9 +11,9 @@ use tokio::sync::{Notify, Semaphore, oneshot};
 
 use super::marks::Marks;
 use super::record;
+use crate::base::error::{Code, Failure};
+use crate::base::limits::LOG_QUEUE_OPERATIONS;
 use crate::datadir::WAY_OUT;
-use crate::error::{Code, Failure};
-use crate::limits::LOG_QUEUE_OPERATIONS;
 use crate::raft_types::{Entry, LogId, TypeConfig, Vote};
 use crate::runtime::worker::within;
 

@@ -13,8 +13,8 @@ use super::reader::Request;
 use super::record;
 use super::state::{Operation, corrupt};
 use super::store::LogStore;
-use crate::error::{Code, Failure};
-use crate::limits::LOG_READ_BYTES;
+use crate::base::error::{Code, Failure};
+use crate::base::limits::LOG_READ_BYTES;
 use crate::raft_types::{Entry, LogId, TypeConfig, Vote};
 
 impl LogStore {

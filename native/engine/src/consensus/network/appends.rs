@@ -2,7 +2,7 @@
 
 use tokio::time::Duration;
 
-use crate::error::Failure;
+use crate::base::error::Failure;
 use crate::transport::Peers;
 
 use super::hold::Hold;

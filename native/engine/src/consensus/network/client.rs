@@ -13,8 +13,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{Duration, timeout};
 
+use crate::base::error::{Code, Failure};
 use crate::consensus::Snapshot;
-use crate::error::{Code, Failure};
 use crate::raft_types::{TypeConfig, Vote};
 use crate::snapshot::SnapshotFile;
 use crate::transport::Peers;

@@ -16,9 +16,9 @@ use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::codec::Reader;
-use crate::command::Batch;
-use crate::error::{Code, Failure};
+use crate::base::codec::Reader;
+use crate::base::command::Batch;
+use crate::base::error::{Code, Failure};
 use crate::raft_types::{Candidate, Entry, LeaderId, LogId, Payload, TypeConfig, Vote};
 
 /// An append request.

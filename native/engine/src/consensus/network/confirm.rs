@@ -16,7 +16,7 @@ use openraft::storage::RaftStateMachine;
 use openraft::{Raft, ReadPolicy};
 use tokio::time::Duration;
 
-use crate::error::{Code, Failure};
+use crate::base::error::{Code, Failure};
 use crate::raft_types::{LogId, TypeConfig, Vote};
 use crate::transport::Peers;
 

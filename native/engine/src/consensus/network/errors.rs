@@ -2,7 +2,7 @@
 
 use openraft::errors::{NetworkError, RPCError, Unreachable};
 
-use crate::error::Failure;
+use crate::base::error::Failure;
 use crate::raft_types::TypeConfig;
 
 /// A node that is unreachable or does not answer: openraft pauses before it retries.

@@ -14,8 +14,8 @@ use openraft::storage::RaftStateMachine;
 use parking_lot::Mutex;
 use tokio::time::Duration;
 
+use crate::base::error::{Code, Failure};
 use crate::consensus::Snapshot;
-use crate::error::{Code, Failure};
 use crate::raft_types::{LogId, SnapshotMeta, TypeConfig, Vote};
 use crate::snapshot::SnapshotFile;
 use crate::transport::Peer;

@@ -11,8 +11,8 @@ use futures_util::{Stream as Requests, StreamExt};
 use openraft::errors::RPCError;
 use tokio::time::{Duration, Instant};
 
-use crate::error::{Code, Failure};
-use crate::planted::{self, Defect};
+use crate::base::error::{Code, Failure};
+use crate::base::planted::{self, Defect};
 use crate::raft_types::TypeConfig;
 
 use super::alarm::Alarm;

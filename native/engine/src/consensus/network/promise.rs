@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use openraft::raft::{VoteRequest, VoteResponse};
 use tokio::time::{Duration, Instant};
 
-use crate::error::Failure;
-use crate::planted::{self, Defect};
+use crate::base::error::Failure;
+use crate::base::planted::{self, Defect};
 use crate::raft_types::{Candidate, TypeConfig, Vote};
 use crate::transport::Peers;
 

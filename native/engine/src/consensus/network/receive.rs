@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 
-use crate::error::Failure;
+use crate::base::error::Failure;
 use crate::raft_types::SnapshotMeta;
 use crate::runtime::durable::blocking;
 use crate::snapshot::SnapshotFile;

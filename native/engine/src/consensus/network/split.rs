@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::limits::APPEND_BYTES_MAX;
+use crate::base::limits::APPEND_BYTES_MAX;
 
 use super::codec::{Request, weight};
 
@@ -38,7 +38,7 @@ mod tests {
     use openraft::EntryPayload;
 
     use super::*;
-    use crate::command::Batch;
+    use crate::base::command::Batch;
     use crate::raft_types::{Candidate, Entry, LeaderId, LogId, Vote};
 
     fn request(sizes: &[usize]) -> Request {

@@ -8,8 +8,8 @@ use futures_util::FutureExt;
 use tokio::task::JoinHandle;
 use tokio::time::{Duration, Instant, sleep};
 
-use crate::error::{Code, Failure};
-use crate::limits::{APPENDS_IN_FLIGHT_MAX, SEND_QUEUE_BYTES};
+use crate::base::error::{Code, Failure};
+use crate::base::limits::{APPENDS_IN_FLIGHT_MAX, SEND_QUEUE_BYTES};
 use crate::transport::{AppendReceiver, AppendSender, Peers};
 
 use super::codec::{Answer, Request, decode_answer, encode_request};

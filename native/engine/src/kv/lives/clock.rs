@@ -6,10 +6,10 @@ use sled::IVec;
 
 use super::mark::{AT, Mark};
 use super::{Ending, TICK_MAX_MS, sessions};
-use crate::error::{Code, Failure};
+use crate::base::error::{Code, Failure};
+use crate::base::planted::{self, Defect};
 use crate::kv::overlay::Overlay;
 use crate::kv::record::{LIFE, key_in};
-use crate::planted::{self, Defect};
 
 /// The keys of all entries that end at a time of their own, with their space byte, are in this range.
 const TIMED: ([u8; 2], [u8; 2]) = ([LIFE, AT], [LIFE, AT + 1]);

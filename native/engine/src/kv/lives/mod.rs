@@ -34,11 +34,11 @@ use sled::IVec;
 use super::op::{Life, Upkeep};
 use super::overlay::Overlay;
 use super::record::{LIFE, Record};
-use crate::command::CommandId;
-use crate::error::{Code, Failure};
-use crate::limits::{LIVES_ENDED_MAX, LIVES_MOVED_BYTES};
-use crate::machine::Committed;
-use crate::planted::{self, Defect};
+use crate::base::command::CommandId;
+use crate::base::error::{Code, Failure};
+use crate::base::limits::{LIVES_ENDED_MAX, LIVES_MOVED_BYTES};
+use crate::base::machine::Committed;
+use crate::base::planted::{self, Defect};
 
 pub(super) use mark::{MARK_BYTES, Mark, split};
 pub use news::{Lives, SessionId};

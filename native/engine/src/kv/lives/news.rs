@@ -2,7 +2,7 @@
 
 use super::clock::{self, CLOCK};
 use super::sessions::{self, ALL};
-use crate::error::Failure;
+use crate::base::error::Failure;
 use crate::kv::machine::KvMachine;
 use crate::kv::record::{LIFE, key_in};
 use crate::kv::shared::View;

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 
 use super::tests::{Store, store};
+use crate::base::limits::{DELETE_RANGE_MAX, FRONT_KEYS_MAX, FRONTS_MAX, LIVES_MOVED_BYTES, SESSION_MS};
+use crate::base::machine::StateMachine;
 use crate::kv::op::{Append, Condition, Guard, Life, Measure, Txn, Upkeep, Write, Written};
 use crate::kv::tests::support::{Rng, count, get, scan_all};
-use crate::limits::{DELETE_RANGE_MAX, FRONT_KEYS_MAX, FRONTS_MAX, LIVES_MOVED_BYTES, SESSION_MS};
-use crate::machine::StateMachine;
 
 /// What a value of an appended entry has before the user's.
 const NUMBERS: usize = 29;

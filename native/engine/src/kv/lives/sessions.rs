@@ -6,10 +6,10 @@ use sled::IVec;
 use super::mark::{MARK_BYTES, Mark};
 use super::news::SessionId;
 use super::{Ending, TICK_MAX_MS, clock};
-use crate::error::{Code, Failure};
+use crate::base::error::{Code, Failure};
+use crate::base::limits::SESSION_MS;
 use crate::kv::overlay::Overlay;
 use crate::kv::record::{LIFE, end_of_prefix, key_in};
-use crate::limits::SESSION_MS;
 
 const SESSION: u8 = 3;
 const OVER: u64 = 0;

@@ -3,13 +3,13 @@
 use std::path::Path;
 
 use super::{Lives, SessionId};
-use crate::command::CommandId;
-use crate::error::Code;
+use crate::base::command::CommandId;
+use crate::base::error::Code;
+use crate::base::limits::{LIVES_ENDED_MAX, SESSION_MS};
+use crate::base::machine::{Committed, Outcome, StateMachine};
 use crate::kv::op::{Event, Life, Txn, TxnOutcome, Upkeep, Write};
 use crate::kv::tests::support::{apply_noting, committed, copy_store, count, get, open};
 use crate::kv::{KvMachine, KvReader, WatchSink};
-use crate::limits::{LIVES_ENDED_MAX, SESSION_MS};
-use crate::machine::{Committed, Outcome, StateMachine};
 
 /// A machine whose commands come from node 1 in its first incarnation, unless a test says otherwise.
 pub struct Store {

@@ -3,8 +3,8 @@
 use bytes::{BufMut, Bytes};
 
 use super::malformed;
-use crate::codec::{Reader, put_bytes};
-use crate::error::Failure;
+use crate::base::codec::{Reader, put_bytes};
+use crate::base::error::Failure;
 
 /// One event of a watch.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,8 +4,8 @@ use bytes::{BufMut, Bytes};
 
 use super::txn::take_list;
 use super::{flag, malformed};
-use crate::codec::{Reader, put_bytes};
-use crate::error::Failure;
+use crate::base::codec::{Reader, put_bytes};
+use crate::base::error::Failure;
 
 const NO_GUARD: u16 = u16::MAX;
 

@@ -4,8 +4,8 @@ use bytes::{BufMut, Bytes};
 
 use super::outcome::Entry;
 use super::{check_key, check_prefix, flag, malformed};
-use crate::codec::{Reader, put_bytes};
-use crate::error::Failure;
+use crate::base::codec::{Reader, put_bytes};
+use crate::base::error::Failure;
 
 /// A read of the store.
 #[derive(Clone, Debug, PartialEq, Eq)]

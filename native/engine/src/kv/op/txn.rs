@@ -3,8 +3,8 @@
 use bytes::{BufMut, Bytes};
 
 use super::{check_key, check_prefix, flag, malformed};
-use crate::codec::{Reader, put_bytes};
-use crate::error::Failure;
+use crate::base::codec::{Reader, put_bytes};
+use crate::base::error::Failure;
 
 const VERSION: u8 = 1;
 
@@ -62,7 +62,7 @@ pub struct Guard {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Life {
     /// With the session of the node that submitted the write: when that node closes, starts again, or does not answer for
-    /// [`SESSION_MS`](crate::limits::SESSION_MS).
+    /// [`SESSION_MS`](crate::base::limits::SESSION_MS).
     Session,
     /// This many milliseconds after the write, never earlier.
     Ttl(u64),
@@ -324,7 +324,7 @@ impl Write {
         }
     }
 
-    /// The level (see [`crate::level`]) of the first release that knows this write.
+    /// The level (see [`crate::base::level`]) of the first release that knows this write.
     fn level(&self) -> u16 {
         match self {
             Write::Put { .. } | Write::Delete { .. } => 0,
@@ -432,7 +432,7 @@ impl Txn {
         decode_txn(Reader::new(command)).map_err(|reason| malformed("command", &reason))
     }
 
-    /// The level (see [`crate::level`]) that a cluster needs for this command: members of older releases would refuse it.
+    /// The level (see [`crate::base::level`]) that a cluster needs for this command: members of older releases would refuse it.
     pub fn level(&self) -> u16 {
         let guards = self.guards.iter().map(|guard| guard.condition.level());
         let writes = self.writes.iter().chain(&self.else_writes).map(Write::level);
@@ -481,8 +481,8 @@ pub(super) fn take_list<T>(
 mod tests {
     use super::super::{Entry, FailedGuard, TxnOutcome, Written};
     use super::*;
-    use crate::error::Code;
-    use crate::limits::KEY_BYTES_MAX;
+    use crate::base::error::Code;
+    use crate::base::limits::KEY_BYTES_MAX;
 
     fn bytes(text: &'static str) -> Bytes {
         Bytes::from_static(text.as_bytes())

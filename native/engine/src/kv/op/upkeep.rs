@@ -10,8 +10,8 @@
 
 use bytes::{BufMut, Bytes};
 
-use crate::codec::Reader;
-use crate::error::Failure;
+use crate::base::codec::Reader;
+use crate::base::error::Failure;
 
 /// What a node submits for time and sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

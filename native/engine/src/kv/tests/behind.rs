@@ -8,13 +8,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::support::*;
-use crate::error::Code;
+use crate::base::error::Code;
+use crate::base::limits::UNWRITTEN_KEYS_MAX;
+use crate::base::machine::StateMachine;
 use crate::kv::behind::Drive;
 use crate::kv::layers::Layer;
 use crate::kv::op::{Read, Txn};
 use crate::kv::{KvMachine, KvReader};
-use crate::limits::UNWRITTEN_KEYS_MAX;
-use crate::machine::StateMachine;
 
 const KEYS: usize = 60;
 

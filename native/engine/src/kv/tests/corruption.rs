@@ -6,10 +6,10 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use super::support::*;
+use crate::base::limits::SET_ASIDE_MAX;
+use crate::base::machine::StateMachine;
 use crate::kv::op::Txn;
 use crate::kv::{KvMachine, KvReader};
-use crate::limits::SET_ASIDE_MAX;
-use crate::machine::StateMachine;
 
 const CALLS: u64 = 40;
 const PER_CALL: u64 = 10;

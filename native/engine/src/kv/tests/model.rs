@@ -3,11 +3,13 @@
 use bytes::Bytes;
 
 use super::support::*;
-use crate::error::Code;
+use crate::base::error::Code;
+use crate::base::limits::{
+    DECLARED_MAX, DELETE_RANGE_MAX, ENTRY_BYTES_MAX, KEY_BYTES_MAX, SCAN_BYTES_MAX, SCAN_ENTRIES_MAX,
+};
+use crate::base::machine::{Applied, StateMachine};
 use crate::kv::KvMachine;
 use crate::kv::op::{Condition, Event, Guard, Read, ScanAnswer, Txn, TxnOutcome, Upkeep, Write, Written};
-use crate::limits::{DECLARED_MAX, DELETE_RANGE_MAX, ENTRY_BYTES_MAX, KEY_BYTES_MAX, SCAN_BYTES_MAX, SCAN_ENTRIES_MAX};
-use crate::machine::{Applied, StateMachine};
 
 #[test]
 fn random_commands_do_what_the_model_does() {

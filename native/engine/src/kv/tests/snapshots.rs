@@ -7,11 +7,11 @@ use std::thread;
 use bytes::Bytes;
 
 use super::support::*;
-use crate::error::{Code, Failure};
+use crate::base::error::{Code, Failure};
+use crate::base::limits::WALKS_MAX;
+use crate::base::machine::{Frozen, StateMachine};
 use crate::kv::op::{Read, Txn, WalkAnswer};
 use crate::kv::{KvMachine, KvReader};
-use crate::limits::WALKS_MAX;
-use crate::machine::{Frozen, StateMachine};
 
 fn written(frozen: Box<dyn Frozen>) -> Vec<u8> {
     let mut payload = Vec::new();

@@ -5,8 +5,9 @@ use std::path::Path;
 
 use bytes::Bytes;
 
-use crate::command::CommandId;
-use crate::error::Code;
+use crate::base::command::CommandId;
+use crate::base::error::Code;
+use crate::base::machine::{Applied, Committed, Note, Outcome, StateMachine};
 use crate::kv::op::{
     Append, Condition, CountAnswer, Entry, FailedGuard, GetAnswer, Guard, Life, Measure, Read, ScanAnswer, ScanEntry,
     Txn, TxnOutcome, Write, Written,
@@ -14,7 +15,6 @@ use crate::kv::op::{
 use crate::kv::record::{Record, TOTAL, TOTAL_END};
 use crate::kv::totals::{Sums, Total};
 use crate::kv::{KvMachine, KvReader};
-use crate::machine::{Applied, Committed, Note, Outcome, StateMachine};
 
 /// xorshift64*: seeded, so that a failure can be repeated.
 pub struct Rng(u64);

@@ -7,11 +7,11 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::support::*;
-use crate::error::Code;
+use crate::base::error::Code;
+use crate::base::limits::{WATCH_HISTORY_CHANGES, WATCHES_MAX};
+use crate::base::machine::StateMachine;
 use crate::kv::op::{Event, Txn, Write};
 use crate::kv::{KvMachine, KvReader, WatchSink};
-use crate::limits::{WATCH_HISTORY_CHANGES, WATCHES_MAX};
-use crate::machine::StateMachine;
 
 /// Keeps events, up to a capacity.
 struct Sink {

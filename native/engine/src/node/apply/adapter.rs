@@ -4,9 +4,9 @@
 use std::io;
 use std::sync::Arc;
 
+use crate::base::error::Failure;
 use crate::consensus::Snapshot;
 use crate::consensus::network::{SnapshotReceiver, SnapshotSink};
-use crate::error::Failure;
 use crate::node::apply::apply_queue::Work;
 use crate::node::apply::freezing::{self, Frozen};
 use crate::node::apply::shared::Shared;

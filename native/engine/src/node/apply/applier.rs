@@ -11,12 +11,13 @@ use std::sync::atomic::Ordering;
 use futures_util::FutureExt;
 use openraft::storage::RaftLogReader;
 
-use crate::command::CommandId;
+use crate::base::command::CommandId;
+use crate::base::dedup::Verdict;
+use crate::base::error::{Code, Failure};
+use crate::base::limits::{BATCH_BYTES_MAX, REUSED_ITEMS_MAX};
+use crate::base::machine::{Applied as Answer, Committed, StateMachine};
+use crate::base::planted::{self, Defect};
 use crate::consensus::log::LogStore;
-use crate::dedup::Verdict;
-use crate::error::{Code, Failure};
-use crate::limits::{BATCH_BYTES_MAX, REUSED_ITEMS_MAX};
-use crate::machine::{Applied as Answer, Committed, StateMachine};
 use crate::node::apply::apply_queue::{FrozenState, Hold, Replacement, Work, entry_bytes};
 use crate::node::apply::bookkeeping::Books;
 use crate::node::apply::placed::{MAPPED, other_layout};
@@ -27,7 +28,6 @@ use crate::node::state::kept::{self, Decided};
 use crate::node::state::observer::Observer;
 use crate::node::state::pending::{Due, Reply};
 use crate::node::state::problems::Problem;
-use crate::planted::{self, Defect};
 use crate::raft_types::{Entry, SnapshotMeta, StoredMembership};
 use crate::runtime::delays::Stage;
 use crate::runtime::worker::Worker;
@@ -323,7 +323,7 @@ impl Applier {
         let (Answer::Now(outcomes), false) = (answer, users.is_empty()) else { return };
         let low =
             |user: &u64| self.books.sessions.window(*user).map(|window| (*user, (window.incarnation, window.low)));
-        let decided = |(command, outcome): (&Committed, &crate::machine::Outcome)| -> (CommandId, Decided) {
+        let decided = |(command, outcome): (&Committed, &crate::base::machine::Outcome)| -> (CommandId, Decided) {
             (command.id, (command.index, outcome.clone()))
         };
         let repeated = round.repeated.iter().map(|id| (*id, kept::unknown()));

@@ -7,9 +7,9 @@ use std::collections::VecDeque;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 
-use crate::error::Failure;
-use crate::limits::{APPLY_WINDOW_BYTES, APPLY_WINDOW_COMMANDS};
-use crate::machine::Frozen;
+use crate::base::error::Failure;
+use crate::base::limits::{APPLY_WINDOW_BYTES, APPLY_WINDOW_COMMANDS};
+use crate::base::machine::Frozen;
 use crate::raft_types::{Entry, SnapshotMeta};
 use crate::snapshot::OpenSnapshot;
 

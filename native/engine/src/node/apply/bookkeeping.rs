@@ -6,14 +6,14 @@
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::command::Command;
-use crate::dedup::{SessionTable, Verdict, Window};
-use crate::error::{Code, Failure};
-use crate::level::LEVEL;
-use crate::machine::{Note, Notes};
+use crate::base::command::Command;
+use crate::base::dedup::{SessionTable, Verdict, Window};
+use crate::base::error::{Code, Failure};
+use crate::base::level::LEVEL;
+use crate::base::machine::{Note, Notes};
+use crate::base::planted::{self, Defect};
 use crate::node::apply::placed::Placed;
 use crate::partitions::map::CONTROL_NODE;
-use crate::planted::{self, Defect};
 use crate::raft_types::{LogId, Membership, StoredMembership};
 
 const APPLIED_KEY: &[u8] = b"applied";
@@ -213,7 +213,7 @@ fn decode<T: DeserializeOwned>(value: &[u8]) -> Result<T, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::CommandId;
+    use crate::base::command::CommandId;
     use crate::raft_types::{LeaderId, Member};
     use bytes::Bytes;
     use std::collections::{BTreeMap, BTreeSet};

@@ -7,8 +7,8 @@
 
 use openraft::storage::{RaftLogReader, RaftLogStorage};
 
+use crate::base::error::{Code, Failure};
 use crate::consensus::log::LogStore;
-use crate::error::{Code, Failure};
 use crate::raft_types::LogId;
 
 /// Returns `applied`, the last entry of the state, if it is missing in the log although it was not purged. Fails with `Corrupt`

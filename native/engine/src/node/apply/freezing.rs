@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
-use crate::error::Failure;
+use crate::base::error::Failure;
 use crate::node::apply::apply_queue::{ApplyQueue, FrozenState, Work};
 use crate::node::apply::shared::Shared;
 use crate::node::apply::until_closed::UntilClosed;

@@ -16,9 +16,9 @@ use std::path::Path;
 
 use bytes::{BufMut, Bytes};
 
-use crate::codec::{Reader, put_bytes};
-use crate::dedup::Verdict;
-use crate::error::{Code, Failure};
+use crate::base::codec::{Reader, put_bytes};
+use crate::base::dedup::Verdict;
+use crate::base::error::{Code, Failure};
 use crate::node::apply::bookkeeping::Books;
 use crate::raft_types::{Entry, Payload};
 use crate::snapshot::Older;

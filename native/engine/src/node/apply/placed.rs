@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::error::Failure;
+use crate::base::error::Failure;
 use crate::kv::op::Txn;
 use crate::partitions::map::{Control, Map, Partition, Users};
 use crate::partitions::{EVERYWHERE, Routes};

@@ -9,15 +9,15 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::sync::MutexGuard;
 use tokio::time::Instant;
 
+use crate::base::error::{Code, Failure};
+use crate::base::limits::LOG_KEEP_BYTES_MAX;
+use crate::base::planted::{self, Defect};
 use crate::config::NodeConfig;
-use crate::error::{Code, Failure};
-use crate::limits::LOG_KEEP_BYTES_MAX;
 use crate::node::apply::adapter::RaftNode;
 use crate::node::apply::apply_queue::Work;
 use crate::node::apply::freezing;
 use crate::node::apply::shared::{Progress, Shared};
 use crate::node::state::problems::Problem;
-use crate::planted::{self, Defect};
 use crate::raft_types::LogId;
 use crate::runtime::durable::blocking;
 use crate::snapshot::{OpenSnapshot, SnapshotDir};

@@ -9,8 +9,8 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use openraft::ReadPolicy;
 use tokio::time::{sleep, timeout};
 
-use crate::error::{Code, Failure};
-use crate::machine::Outcome;
+use crate::base::error::{Code, Failure};
+use crate::base::machine::Outcome;
 use crate::node::core::Core;
 use crate::node::state::links::Link;
 use crate::node::state::messages::{PARTITIONS, decode, encode};

@@ -22,7 +22,7 @@ use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::runtime::Handle;
 
-use crate::error::Failure;
+use crate::base::error::Failure;
 use crate::node::core::Core;
 use crate::node::state::links::Links;
 use crate::node::state::problems::Problem;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tokio::time::{Instant, sleep};
 
 use super::{calls, survey};
-use crate::error::{Code, Failure};
+use crate::base::error::{Code, Failure};
 use crate::node::core::Core;
 use crate::node::state::links::Links;
 use crate::node::state::messages::Change;

@@ -8,16 +8,16 @@ use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep};
 
 use super::{calls, touring, watching};
-use crate::codec::Reader;
-use crate::error::Failure;
+use crate::base::codec::Reader;
+use crate::base::error::Failure;
+use crate::base::machine::Outcome;
+use crate::base::planted::{self, Defect};
 use crate::kv::op::{CountAnswer, Read, ScanAnswer};
-use crate::machine::Outcome;
 use crate::node::core::Core;
 use crate::node::state::links::{Link, Links};
 use crate::node::state::messages::decode;
 use crate::node::tasks::serving::{self, Reading, Request};
 use crate::partitions::{EVERYWHERE, end_of};
-use crate::planted::{self, Defect};
 use crate::session::Consistency;
 
 /// One request of a caller.

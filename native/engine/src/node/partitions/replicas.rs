@@ -10,10 +10,11 @@ use tokio::runtime::Handle;
 use tokio::time::sleep;
 
 use super::calls;
+use crate::base::error::{Code, Failure};
+use crate::base::machine::Outcome;
+use crate::base::planted::{self, Defect};
 use crate::config::NodeConfig;
 use crate::datadir::{self, group_dir};
-use crate::error::{Code, Failure};
-use crate::machine::Outcome;
 use crate::node::closing;
 use crate::node::core::Core;
 use crate::node::kind::Machine;
@@ -24,7 +25,6 @@ use crate::node::state::problems::Problem;
 use crate::node::tasks::serving::Request;
 use crate::partitions::group_name;
 use crate::partitions::map::{Control, Partition};
-use crate::planted::{self, Defect};
 use crate::runtime::durable::blocking;
 
 /// Nobody submits to a replica by ticket, and its leader is asked for.

@@ -7,8 +7,8 @@ use bytes::{BufMut, Bytes};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::calls;
-use crate::error::{Code, Failure};
-use crate::machine::Outcome;
+use crate::base::error::{Code, Failure};
+use crate::base::machine::Outcome;
 use crate::node::apply::bookkeeping::Books;
 use crate::node::core::Core;
 use crate::node::state::messages::decode;

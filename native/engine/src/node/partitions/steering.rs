@@ -9,7 +9,7 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::calls;
-use crate::error::Failure;
+use crate::base::error::Failure;
 use crate::node::core::Core;
 use crate::node::report::partitions::reports;
 use crate::node::state::links::{Links, Report};

@@ -4,10 +4,10 @@ use bytes::Bytes;
 
 use super::calls;
 use super::reading::{Answer, Asking};
-use crate::error::Failure;
+use crate::base::error::Failure;
+use crate::base::limits::TOURS_MAX;
+use crate::base::machine::Outcome;
 use crate::kv::op::{Read, WalkAnswer};
-use crate::limits::TOURS_MAX;
-use crate::machine::Outcome;
 use crate::node::state::links::{Tour, Walking};
 use crate::node::tasks::serving::walk_lost;
 use crate::partitions::Piece;

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use tokio::time::sleep;
 
 use super::calls;
-use crate::error::Failure;
+use crate::base::error::Failure;
 use crate::kv::WatchSink;
 use crate::kv::afar::{Changes, Wanted};
 use crate::kv::op::{check_key, check_prefix};

@@ -10,10 +10,10 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
 use super::{calls, watching};
-use crate::command::{Batch, BatchBuilder};
-use crate::error::{Code, Failure};
+use crate::base::command::{Batch, BatchBuilder};
+use crate::base::error::{Code, Failure};
+use crate::base::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
 use crate::kv::op::{Life, Txn, Upkeep, Write};
-use crate::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
 use crate::node::apply::applier;
 use crate::node::apply::placed::MAPPED;
 use crate::node::core::Core;
@@ -45,7 +45,7 @@ pub fn submit(core: &Core, links: &Links, body: Bytes, timeout: Duration, reply:
 /// Sends what is submitted, until dropped.
 pub async fn run(core: &Arc<Core>, link: &Link) {
     // No older release has partitions.
-    link.pending.reach(crate::level::LEVEL);
+    link.pending.reach(crate::base::level::LEVEL);
     while link.pending.identity().is_none() {
         match core.pending.identity() {
             Some((node, incarnation)) => link.pending.identify(user(node), incarnation),

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use crate::base::error::Failure;
 use crate::consensus::log::LogStore;
-use crate::error::Failure;
 use crate::node::apply::history::Source;
 use crate::node::core::Core;
 use crate::raft_types::Entry;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use openraft::EntryPayload;
 use openraft::async_runtime::WatchReceiver;
 
-use crate::error::Failure;
+use crate::base::error::Failure;
 use crate::node::core::Core;
 use crate::node::state::messages::{ClusterId, encode};
 use crate::node::state::observer::Role;
@@ -67,7 +67,7 @@ pub struct LogEntry {
     pub log_id: LogId,
     /// Its kind.
     pub kind: EntryKind,
-    /// Its content: the batch of commands ([`crate::command::Batch`]), or the encoded membership.
+    /// Its content: the batch of commands ([`crate::base::command::Batch`]), or the encoded membership.
     pub content: Bytes,
 }
 

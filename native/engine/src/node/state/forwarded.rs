@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::command::Command;
-use crate::error::{Code, Failure};
-use crate::limits::{IN_FLIGHT_BYTES_MAX, IN_FLIGHT_MAX};
+use crate::base::command::Command;
+use crate::base::error::{Code, Failure};
+use crate::base::limits::{IN_FLIGHT_BYTES_MAX, IN_FLIGHT_MAX};
 
 /// Commands that another node forwarded, and where their result goes.
 pub struct Forwarded {

@@ -5,8 +5,8 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
-use crate::error::{Code, Failure};
-use crate::limits::GROUPS_MAX;
+use crate::base::error::{Code, Failure};
+use crate::base::limits::GROUPS_MAX;
 
 /// The groups of a node, which does not keep them alive. `T` is what runs.
 pub struct Groups<T>(Mutex<Known<T>>);

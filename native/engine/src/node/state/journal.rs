@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::limits::JOURNAL_EVENTS_MAX;
+use crate::base::limits::JOURNAL_EVENTS_MAX;
 use crate::runtime::chance::wall_ms;
 
 /// How long before an event something may have happened that explains it.

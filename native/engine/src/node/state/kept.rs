@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 
-use crate::command::CommandId;
-use crate::error::{Code, Failure};
-use crate::limits::KEPT_OUTCOME_BYTES_MAX;
-use crate::machine::Outcome;
+use crate::base::command::CommandId;
+use crate::base::error::{Code, Failure};
+use crate::base::limits::KEPT_OUTCOME_BYTES_MAX;
+use crate::base::machine::Outcome;
 
 /// The index of a command, 0 if it is not known or there is none, and its outcome.
 pub type Decided = (u64, Outcome);

@@ -6,8 +6,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::error::{Code, Failure};
-use crate::limits::LOANS_MAX;
+use crate::base::error::{Code, Failure};
+use crate::base::limits::LOANS_MAX;
 use crate::snapshot::Payload;
 
 /// A loan that nobody reads for this long ends, so that its file's space is freed.

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::error::{Code, Failure};
+use crate::base::error::{Code, Failure};
 use crate::raft_types::Member;
 
 /// Identifies a cluster; chosen at random when the cluster is founded.

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use crate::error::{Code, Failure};
-use crate::machine::Outcome;
+use crate::base::error::{Code, Failure};
+use crate::base::machine::Outcome;
 
 /// A change of leadership or of this node's role.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -16,10 +16,10 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::command::{BatchBuilder, CommandId};
-use crate::error::{Code, Failure};
-use crate::limits::{ENTRY_BYTES_MAX, IN_FLIGHT_BYTES_MAX, IN_FLIGHT_MAX};
-use crate::machine::Outcome;
+use crate::base::command::{BatchBuilder, CommandId};
+use crate::base::error::{Code, Failure};
+use crate::base::limits::{ENTRY_BYTES_MAX, IN_FLIGHT_BYTES_MAX, IN_FLIGHT_MAX};
+use crate::base::machine::Outcome;
 use crate::runtime::coarse;
 
 /// Slots between the oldest unanswered submission and the newest; answered ones in between count too.

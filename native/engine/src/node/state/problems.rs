@@ -6,8 +6,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::error::Failure;
-use crate::limits::PROBLEMS_KEPT_MAX;
+use crate::base::error::Failure;
+use crate::base::limits::PROBLEMS_KEPT_MAX;
 use crate::node::state::loss::Loss;
 use crate::runtime::repetitions::Repetitions;
 

@@ -5,8 +5,8 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, mpsc, oneshot};
 
-use crate::error::{Code, Failure};
-use crate::limits::READS_MAX;
+use crate::base::error::{Code, Failure};
+use crate::base::limits::READS_MAX;
 use crate::node::state::lease::Lease;
 use crate::session::Consistency;
 

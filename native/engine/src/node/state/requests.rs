@@ -6,9 +6,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::error::{Code, Failure};
-use crate::limits::READS_MAX;
-use crate::machine::Outcome;
+use crate::base::error::{Code, Failure};
+use crate::base::limits::READS_MAX;
+use crate::base::machine::Outcome;
 use crate::node::state::pending::{Due, Reply};
 
 /// The first ticket of requests; those of commands never get so high.

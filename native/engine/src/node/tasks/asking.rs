@@ -8,9 +8,9 @@ use bytes::{BufMut, Bytes, BytesMut};
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
-use crate::codec::Reader;
-use crate::error::{Code, Failure};
-use crate::machine::Outcome;
+use crate::base::codec::Reader;
+use crate::base::error::{Code, Failure};
+use crate::base::machine::Outcome;
 use crate::node::core::Core;
 use crate::node::state::asks;
 use crate::node::state::messages::ASK;

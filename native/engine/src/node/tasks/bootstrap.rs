@@ -8,15 +8,15 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
+use crate::base::error::{Code, Failure};
+use crate::base::planted::{self, Defect};
 use crate::datadir::{DataDir, NodeIdentity};
-use crate::error::{Code, Failure};
 use crate::node::core::{Core, Identity};
 use crate::node::state::messages::{ABOUT, About, ClusterId, Stage, decode};
 use crate::node::state::problems::Problem;
 use crate::node::tasks::forming;
 use crate::node::tasks::recovery;
 use crate::node::tasks::returning;
-use crate::planted::{self, Defect};
 use crate::raft_types::StoredMembership;
 use crate::runtime::chance::random_u64;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
-use crate::error::{Code, Failure};
+use crate::base::error::{Code, Failure};
 use crate::node::core::Core;
 use crate::node::state::loss::Loss;
 use crate::node::state::messages::{CHANGE, Change, encode};

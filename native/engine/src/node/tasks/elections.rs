@@ -17,12 +17,12 @@ use openraft::type_config::alias::InstantOf;
 use openraft::{Instant as _, ServerState};
 use tokio::time::Instant;
 
+use crate::base::error::{Code, Failure};
+use crate::base::planted::{self, Defect};
 use crate::consensus::network::still_leads;
-use crate::error::{Code, Failure};
 use crate::node::apply::adapter::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::problems::Problem;
-use crate::planted::{self, Defect};
 use crate::raft_types::{Member, TypeConfig, Vote};
 use crate::runtime::chance::random_u64;
 use crate::transport::PeerStats;

@@ -12,8 +12,8 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use crate::base::error::{Code, Failure};
 use crate::datadir::DataDir;
-use crate::error::{Code, Failure};
 use crate::node::core::Core;
 use crate::node::state::messages::{ACCEPT, Accept, Ballot, ClusterId, PREPARE, Prepare, Promise, decode, encode};
 use crate::runtime::chance::fill_random;

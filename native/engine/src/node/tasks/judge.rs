@@ -8,8 +8,8 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
 
+use crate::base::error::{Code, Failure};
 use crate::datadir::{self, Life, Meeting};
-use crate::error::{Code, Failure};
 use crate::node::core::Core;
 use crate::node::state::problems::Problem;
 use crate::runtime::disk::{Disk, OsDisk};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use crate::error::Failure;
+use crate::base::error::Failure;
 use crate::node::core::Core;
 use crate::node::state::messages::Change;
 use crate::node::tasks::membership::{change, no_such_member};

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use openraft::ReadPolicy;
 use tokio::time::timeout;
 
-use crate::error::{Code, Failure};
-use crate::machine::Outcome;
+use crate::base::error::{Code, Failure};
+use crate::base::machine::Outcome;
 use crate::node::core::Core;
 use crate::node::state::loans::Loans;
 use crate::node::state::messages::encode;

@@ -18,10 +18,10 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 
-use crate::command::Batch;
-use crate::error::{Code, Failure};
+use crate::base::command::Batch;
+use crate::base::error::{Code, Failure};
+use crate::base::level::LEVEL;
 use crate::kv::op::{Txn, Upkeep};
-use crate::level::LEVEL;
 use crate::node::apply::adapter::RaftNode;
 use crate::node::apply::placed::MAPPED;
 use crate::node::core::Core;

@@ -13,8 +13,8 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, Fatal, RaftError};
 use tokio::time::Instant;
 
-use crate::error::{Code, Failure};
-use crate::limits::MEMBERS_MAX;
+use crate::base::error::{Code, Failure};
+use crate::base::limits::MEMBERS_MAX;
 use crate::node::apply::adapter::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::messages::{ABOUT, AS_LEARNER, About, Change, INVITE, Invite, LEAVE, Stage, decode, encode};
@@ -420,7 +420,7 @@ fn refused(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Failur
 mod tests {
     use super::*;
     use crate::NodeConfig;
-    use crate::machine::Outcome;
+    use crate::base::machine::Outcome;
     use crate::node::{LeaderEvent, Node, Observer};
 
     struct Silent;

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-use crate::command::BatchBuilder;
-use crate::limits::{BATCH_BYTES_MAX, PROPOSALS_IN_FLIGHT_MAX};
+use crate::base::command::BatchBuilder;
+use crate::base::limits::{BATCH_BYTES_MAX, PROPOSALS_IN_FLIGHT_MAX};
 
 /// The longest that commands gather.
 const GATHER: Duration = Duration::from_millis(2);
@@ -82,7 +82,7 @@ mod tests {
     use tokio::time::advance;
 
     use super::*;
-    use crate::command::CommandId;
+    use crate::base::command::CommandId;
 
     fn batch(commands: u64, bytes: usize) -> BatchBuilder {
         let mut batch = BatchBuilder::default();

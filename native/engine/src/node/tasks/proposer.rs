@@ -12,9 +12,9 @@ use openraft::impls::ProgressResponder;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::command::BatchBuilder;
-use crate::error::{Code, Failure};
-use crate::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
+use crate::base::command::BatchBuilder;
+use crate::base::error::{Code, Failure};
+use crate::base::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
 use crate::node::apply::adapter::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::messages::FORWARD;

@@ -11,14 +11,14 @@ use bytes::{Buf, Bytes};
 use openraft::ReadPolicy;
 use tokio::time::Instant;
 
-use crate::error::{Code, Failure};
+use crate::base::error::{Code, Failure};
+use crate::base::planted::{self, Defect};
 use crate::kv::KvReader;
 use crate::node::core::Core;
 use crate::node::state::messages::READ_INDEX;
 use crate::node::state::problems::Problem;
 use crate::node::state::read_queue::{Then, Waiting};
 use crate::node::state::view::Leader;
-use crate::planted::{self, Defect};
 use crate::runtime::delays::Stage;
 use crate::runtime::worker::Worker;
 use crate::session::Consistency;

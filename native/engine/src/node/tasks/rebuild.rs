@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::error::{Code, Failure};
+use crate::base::error::{Code, Failure};
 use crate::node::apply::apply_queue::{Hold, Replacement, Work};
 use crate::node::core::Core;
 use crate::node::state::divergence::Expected;

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::base::error::Failure;
 use crate::datadir::NodeIdentity;
-use crate::error::Failure;
 use crate::node::core::Core;
 use crate::node::tasks::{bootstrap, survivor};
 

@@ -16,8 +16,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 
+use crate::base::error::{Code, Failure};
 use crate::datadir::NodeIdentity;
-use crate::error::{Code, Failure};
 use crate::node::core::Core;
 use crate::node::state::messages::{ABOUT, About, Claim, REMEMBERED, Remembered, Stage, decode, encode};
 use crate::node::state::problems::Problem;

@@ -12,10 +12,10 @@ use openraft::ReadPolicy;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
-use crate::command::Batch;
+use crate::base::command::Batch;
+use crate::base::error::{Code, Failure};
+use crate::base::limits::BATCH_COMMANDS_MAX;
 use crate::consensus::network::is_consensus_call;
-use crate::error::{Code, Failure};
-use crate::limits::BATCH_COMMANDS_MAX;
 use crate::node::core::{Core, Running};
 use crate::node::state::messages::{
     ABOUT, ACCEPT, AS_LEARNER, ASK, About, CHANGE, Change, DIGESTS, FORWARD, GIVE_STATE, INVITE, Invite, JOIN, LEAVE,

@@ -10,11 +10,12 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use crate::command::{Batch, Command, CommandId};
-use crate::error::{Code, Failure};
+use crate::base::command::{Batch, Command, CommandId};
+use crate::base::error::{Code, Failure};
+use crate::base::limits::BATCH_COMMANDS_MAX;
+use crate::base::machine::Outcome;
+use crate::base::planted::{self, Defect};
 use crate::kv::afar::Wanted;
-use crate::limits::BATCH_COMMANDS_MAX;
-use crate::machine::Outcome;
 use crate::node::apply::placed::other_layout;
 use crate::node::core::Core;
 use crate::node::state::kept;
@@ -26,7 +27,6 @@ use crate::node::state::requests::Effect;
 use crate::node::tasks::{lending, reads};
 use crate::partitions::map::{CONTROL_NODE, Control};
 use crate::partitions::{EVERYWHERE, Layout, group_name};
-use crate::planted::{self, Defect};
 use crate::runtime::chance::wall_ms;
 use crate::session::Consistency;
 

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Instant as _, ServerState};
 
-use crate::error::{Code, Failure};
+use crate::base::error::{Code, Failure};
 use crate::node::apply::adapter::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::messages::{ABOUT, About, Stage, decode};

@@ -12,8 +12,8 @@ use std::sync::Arc;
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 
+use crate::base::error::{Code, Failure};
 use crate::consensus::log::LogStore;
-use crate::error::{Code, Failure};
 use crate::node::apply::conflict;
 use crate::node::core::Core;
 use crate::raft_types::{Candidate, Entry, LeaderId, LogId, Member, Membership, Payload, TypeConfig, Vote};

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
-use crate::error::{Code, Failure};
+use crate::base::error::{Code, Failure};
 use crate::node::apply::adapter::RaftNode;
 use crate::node::apply::apply_queue::Work;
 use crate::node::core::Core;

@@ -7,10 +7,10 @@ use bytes::{Buf, Bytes};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-use crate::error::{Code, Failure};
+use crate::base::error::{Code, Failure};
+use crate::base::machine::Outcome;
 use crate::kv::Lives;
 use crate::kv::op::{Life, Txn, Upkeep, Write};
-use crate::machine::Outcome;
 use crate::node::core::Core;
 use crate::node::state::pending::{Pending, Reply};
 use crate::node::state::view::{Leader, View};

@@ -9,7 +9,7 @@ use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
-use crate::error::Code;
+use crate::base::error::Code;
 use crate::node::apply::adapter::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::messages::READ_INDEX;

@@ -16,9 +16,9 @@
 
 use bytes::{Buf, BufMut, Bytes};
 
-use crate::codec::Reader;
-use crate::error::Failure;
-use crate::limits::{CARRIED_DATAGRAM_BYTES_MAX, NAME_BYTES_MAX};
+use crate::base::codec::Reader;
+use crate::base::error::Failure;
+use crate::base::limits::{CARRIED_DATAGRAM_BYTES_MAX, NAME_BYTES_MAX};
 
 const VERSION: u8 = 1;
 /// Version and checksum.

@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 
-use crate::error::Failure;
-use crate::limits::{CARRIED_BACKLOG, CARRIED_CONNECTIONS_MAX};
+use crate::base::error::Failure;
+use crate::base::limits::{CARRIED_BACKLOG, CARRIED_CONNECTIONS_MAX};
 use crate::runtime::chance::random_u64;
 
 use super::connection::{Connection, Key, State};

@@ -30,7 +30,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use tokio::sync::mpsc;
 
-use crate::error::Failure;
+use crate::base::error::Failure;
 
 pub use hub::Carrier;
 

@@ -7,7 +7,7 @@ use bytes::{Buf, Bytes};
 use tokio::io::ReadBuf;
 use tokio::time::Instant;
 
-use crate::limits::{CARRIED_SEGMENTS_MAX, CARRIED_WINDOW_BYTES};
+use crate::base::limits::{CARRIED_SEGMENTS_MAX, CARRIED_WINDOW_BYTES};
 
 use super::datagram::{Ack, PAYLOAD_BYTES_MAX, RANGES_MAX};
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use tokio::time::Instant;
 
-use crate::limits::{CARRIED_SEGMENTS_MAX, CARRIED_WINDOW_BYTES};
+use crate::base::limits::{CARRIED_SEGMENTS_MAX, CARRIED_WINDOW_BYTES};
 
 use super::datagram::{Ack, PAYLOAD_BYTES_MAX};
 

@@ -3,7 +3,7 @@
 use futures_util::future::join_all;
 
 use super::*;
-use crate::limits::{CALLS_SERVED_MAX, FRAME_BYTES_MAX};
+use crate::base::limits::{CALLS_SERVED_MAX, FRAME_BYTES_MAX};
 
 async fn pair() -> (Arc<Echo>, Transport, Peers) {
     let echo = Arc::new(Echo::new(identity(1, Some(7))));

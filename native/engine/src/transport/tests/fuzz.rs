@@ -5,8 +5,8 @@ use std::io::Cursor;
 use quorate_fuzz::{Allowance, fuzz};
 
 use super::*;
-use crate::codec::Reader;
-use crate::limits::{HANDSHAKE_FRAME_BYTES_MAX, INTRODUCTION_FRAME_BYTES_MAX};
+use crate::base::codec::Reader;
+use crate::base::limits::{HANDSHAKE_FRAME_BYTES_MAX, INTRODUCTION_FRAME_BYTES_MAX};
 use crate::transport::frame::{FrameReader, decode_outcome};
 use crate::transport::handshake::{introduce, receive};
 use crate::transport::wire::Duplex;

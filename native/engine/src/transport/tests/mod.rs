@@ -20,7 +20,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::time::{Duration, sleep, timeout};
 
 use super::*;
-use crate::error::{Code, Failure};
+use crate::base::error::{Code, Failure};
 
 const SOON: Duration = Duration::from_secs(20);
 const HERE: &str = "127.0.0.1:0";

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::Write;
 
 use super::*;
-use crate::limits::SNAPSHOT_CHUNK_BYTES;
+use crate::base::limits::SNAPSHOT_CHUNK_BYTES;
 use crate::snapshot::SnapshotFile;
 
 fn file(len: usize) -> (SnapshotFile, u32, tempfile::TempDir) {

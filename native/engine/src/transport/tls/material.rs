@@ -13,9 +13,9 @@ use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::version::TLS13;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
+use crate::base::error::Failure;
+use crate::base::limits::TLS_FILE_BYTES_MAX;
 use crate::config::TlsFiles;
-use crate::error::Failure;
-use crate::limits::TLS_FILE_BYTES_MAX;
 
 /// The content of the three files.
 #[derive(Clone, PartialEq, Eq)]

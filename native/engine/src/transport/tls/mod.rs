@@ -28,8 +28,8 @@ use tokio::task::AbortHandle;
 use tokio::time::Duration;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
+use crate::base::error::{Code, Failure};
 use crate::config::TlsFiles;
-use crate::error::{Code, Failure};
 
 use self::material::Material;
 use self::stream::duplex;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use tokio::time::{MissedTickBehavior, interval};
 
+use crate::base::error::Failure;
 use crate::config::TlsFiles;
-use crate::error::Failure;
 
 use super::Tls;
 use super::material::{Material, Texts};

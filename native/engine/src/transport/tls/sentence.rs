@@ -4,7 +4,7 @@ use std::io;
 
 use rustls::{AlertDescription, CertificateError, Error, InvalidMessage};
 
-use crate::error::{Code, Failure};
+use crate::base::error::{Code, Failure};
 
 /// A handshake with the server at `address` failed.
 pub(super) fn of_dialled(address: &str, error: &io::Error) -> io::Error {

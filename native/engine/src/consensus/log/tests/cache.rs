@@ -6,7 +6,7 @@ use futures_util::StreamExt;
 use parking_lot::Mutex;
 
 use super::*;
-use crate::limits::LOG_READ_BYTES;
+use crate::base::limits::LOG_READ_BYTES;
 
 fn forget(store: &LogStore) {
     store.inner.shared.state.lock().drop_cache();

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use super::restart::{copy_files, paths};
 use super::*;
-use crate::error::{Code, Failure};
+use crate::base::error::{Code, Failure};
 
 /// A log of a hundred entries in batches of one, as a killed process leaves it (files not cut to size), in `to`.
 async fn crashed(to: &Path) {

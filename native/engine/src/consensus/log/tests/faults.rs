@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use parking_lot::Mutex;
 
 use super::*;
-use crate::error::Code;
+use crate::base::error::Code;
 use crate::runtime::delays::Pace;
 use crate::runtime::disk::{Disk, DiskFile, Open, OsDisk};
 

@@ -17,7 +17,7 @@ use openraft::type_config::TypeConfigExt;
 use openraft::type_config::alias::OneshotReceiverOf;
 
 use super::{LogOptions, LogStore};
-use crate::command::Batch;
+use crate::base::command::Batch;
 use crate::raft_types::{Candidate, Entry, LeaderId, LogId, Payload, TypeConfig, Vote};
 
 /// Files so small that tests fill many of them.

@@ -4,8 +4,8 @@ use std::fs;
 use std::time::Instant;
 
 use super::*;
+use crate::base::error::Code;
 use crate::consensus::log::state::{Operation, State};
-use crate::error::Code;
 
 #[tokio::test]
 async fn everything_is_there_after_a_restart() {

@@ -15,7 +15,7 @@ use std::path::{Component, Path};
 
 use bytes::{BufMut, Bytes};
 
-use crate::codec::{Reader, put_bytes};
+use crate::base::codec::{Reader, put_bytes};
 
 /// What disks write whole or not at all.
 pub const SECTOR: usize = 512;

@@ -24,9 +24,9 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use self::file::{LogFile, Through};
 use self::format::{Contents, SECTOR};
 use super::state::corrupt;
+use crate::base::error::Failure;
+use crate::base::planted::{self, Defect};
 use crate::datadir;
-use crate::error::Failure;
-use crate::planted::{self, Defect};
 use crate::runtime::chance::random_u64;
 use crate::runtime::disk::{Disk, DiskFile, Open, write_all_at};
 
@@ -229,7 +229,7 @@ pub fn check_complete(dir: &Path, within: &Path) -> Result<(), Failure> {
             let (path, dir) = (path.display(), dir.display());
             let message =
                 format!("The end of {path} is still in the node's journal: start and stop the node of {dir} once.");
-            return Err(Failure::new(crate::error::Code::Unavailable, message));
+            return Err(Failure::new(crate::base::error::Code::Unavailable, message));
         }
     }
     Ok(())

@@ -3,7 +3,7 @@ use std::fs;
 use quorate_fuzz::{Allowance, fuzz};
 
 use super::*;
-use crate::error::Code;
+use crate::base::error::Code;
 use crate::runtime::disk::OsDisk;
 
 fn journal(dir: &Path) -> Arc<Together> {

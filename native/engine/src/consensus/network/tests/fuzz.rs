@@ -7,7 +7,7 @@ use openraft::EntryPayload;
 use openraft::raft::{StreamAppendError, VoteRequest, VoteResponse};
 use quorate_fuzz::{Allowance, fuzz};
 
-use crate::command::{Batch, Command, CommandId};
+use crate::base::command::{Batch, Command, CommandId};
 use crate::consensus::network::codec::{
     Answer, Request, decode, decode_answer, decode_request, encode, encode_answer, encode_request,
 };

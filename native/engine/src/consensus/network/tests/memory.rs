@@ -11,9 +11,9 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, RaftSnapshotBuilder};
 use parking_lot::Mutex;
 
+use crate::base::error::{Code, Failure};
 use crate::consensus::Snapshot;
 use crate::consensus::network::{SnapshotReceiver, SnapshotSink};
-use crate::error::{Code, Failure};
 use crate::raft_types::*;
 use crate::snapshot::SnapshotFile;
 

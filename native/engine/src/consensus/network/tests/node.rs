@@ -13,10 +13,10 @@ use parking_lot::Mutex;
 
 use super::memory::{Directory, MemoryMachine, State};
 use super::{SOON, identity};
-use crate::command::Batch;
+use crate::base::command::Batch;
+use crate::base::error::Failure;
 use crate::consensus::log::{LogOptions, LogStore};
 use crate::consensus::network::{Network, RaftInbound, is_consensus_call};
-use crate::error::Failure;
 use crate::raft_types::{Member, TypeConfig, Vote};
 use crate::transport::{Identity, Peer, Peers, Service, Transport};
 

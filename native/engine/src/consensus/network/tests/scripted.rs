@@ -11,10 +11,10 @@ use openraft::EntryPayload;
 use openraft::network::RaftNetworkFactory;
 
 use super::identity;
-use crate::command::Batch;
+use crate::base::command::Batch;
+use crate::base::error::Failure;
 use crate::consensus::network::codec::{Answer, Request, decode_request, encode_answer};
 use crate::consensus::network::{Client, Network};
-use crate::error::Failure;
 use crate::raft_types::{Candidate, Entry, LeaderId, LogId, Member, Vote};
 use crate::transport::{Identity, Peer, Peers, Service, Transport};
 

@@ -18,10 +18,10 @@ use tokio::time::{sleep, timeout};
 use super::node::Node;
 use super::scripted::matching;
 use super::{SOON, identity};
-use crate::command::Batch;
+use crate::base::command::Batch;
+use crate::base::error::Failure;
 use crate::consensus::network::codec::{Request, decode, decode_request, encode, encode_answer};
 use crate::consensus::network::{APPEND, Office, PRE_VOTE, VOTE, confirm, hands_over};
-use crate::error::Failure;
 use crate::raft_types::{Member, TypeConfig};
 use crate::transport::{Identity, Peer, Service, Transport};
 

@@ -9,10 +9,10 @@ use parking_lot::Mutex;
 use tempfile::TempDir;
 
 use super::*;
+use crate::base::machine::{Outcome, StateMachine};
 use crate::consensus::log::{LogOptions, LogStore};
 use crate::hosted::{self, Bounds, Host};
 use crate::kv::KvMachine;
-use crate::machine::{Outcome, StateMachine};
 use crate::node::apply::applier::Applier;
 use crate::node::apply::apply_queue::ApplyQueue;
 use crate::node::apply::shared::Progress;

@@ -4,8 +4,8 @@ use std::io::Read;
 use std::time::Duration;
 
 use super::Applier;
-use crate::error::{Code, Failure};
-use crate::machine::{Applied as Answer, Committed, Frozen, Note, Notes, Reviver, StateMachine};
+use crate::base::error::{Code, Failure};
+use crate::base::machine::{Applied as Answer, Committed, Frozen, Note, Notes, Reviver, StateMachine};
 use crate::node::apply::bookkeeping::Books;
 use crate::node::state::problems::Problem;
 use crate::runtime::worker::pause;

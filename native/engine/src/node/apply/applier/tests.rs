@@ -11,10 +11,10 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use super::*;
-use crate::command::{Batch, Command};
+use crate::base::command::{Batch, Command};
+use crate::base::limits::APPLY_WINDOW_COMMANDS;
+use crate::base::machine::{Frozen, Note, Notes, Outcome, Reviver};
 use crate::consensus::log::LogOptions;
-use crate::limits::APPLY_WINDOW_COMMANDS;
-use crate::machine::{Frozen, Note, Notes, Outcome, Reviver};
 use crate::node::apply::shared::Progress;
 use crate::node::state::observer::LeaderEvent;
 use crate::raft_types::{LeaderId, LogId, Member, Membership};

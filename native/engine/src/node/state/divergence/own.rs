@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::{DIGESTS_KEPT, Digest};
-use crate::machine::Digested;
+use crate::base::machine::Digested;
 
 const PERIOD_MS: u64 = 10_000;
 const PERIOD_DOUBLINGS_MAX: u32 = 16;

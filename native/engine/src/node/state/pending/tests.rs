@@ -1,7 +1,7 @@
 //! The submission window: each submission leaves it once.
 
 use super::*;
-use crate::command::Command;
+use crate::base::command::Command;
 use crate::runtime::coarse::TICK_MAX;
 
 const LONG: Duration = Duration::from_secs(60);

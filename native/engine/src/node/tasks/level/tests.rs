@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
+use crate::base::error::Code;
+use crate::base::level::LEVEL;
+use crate::base::machine::Outcome;
 use crate::config::NodeConfig;
-use crate::error::Code;
 use crate::kv::op::{GetAnswer, Read, Txn};
-use crate::level::LEVEL;
-use crate::machine::Outcome;
 use crate::node::{LeaderEvent, Node, Observer};
 use crate::session::Consistency;
 

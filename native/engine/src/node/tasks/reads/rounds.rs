@@ -6,12 +6,12 @@ use std::time::Duration;
 use openraft::vote::RaftLeaderId;
 use openraft::{ReadPolicy, ServerState};
 
+use crate::base::error::{Code, Failure};
+use crate::base::planted::{self, Defect};
 use crate::consensus::network::{Office, confirm, hands_over};
-use crate::error::{Code, Failure};
 use crate::node::apply::adapter::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::lease::Lease;
-use crate::planted::{self, Defect};
 use crate::raft_types::{LeaderId, LogId};
 use crate::runtime::chance::Moment;
 

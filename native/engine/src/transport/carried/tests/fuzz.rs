@@ -6,7 +6,7 @@ use quorate_fuzz::{Allowance, fuzz};
 
 use super::super::datagram::{Ack, Packet, encode};
 use super::super::{Carried, Wire};
-use crate::limits::{CARRIED_CONNECTIONS_MAX, CARRIED_WINDOW_BYTES};
+use crate::base::limits::{CARRIED_CONNECTIONS_MAX, CARRIED_WINDOW_BYTES};
 
 fn samples() -> Vec<Vec<u8>> {
     let ack = Ack { next: 7, window: 8 };

@@ -13,7 +13,7 @@ use super::super::connection::State;
 use super::super::datagram::{Packet, decode, encode};
 use super::super::receiving::WINDOW_FIRST;
 use super::Dice;
-use crate::limits::{CARRIED_DATAGRAM_BYTES_MAX, CARRIED_WINDOW_BYTES};
+use crate::base::limits::{CARRIED_DATAGRAM_BYTES_MAX, CARRIED_WINDOW_BYTES};
 
 #[derive(Clone, Copy)]
 struct Weather {

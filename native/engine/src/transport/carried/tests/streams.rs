@@ -12,8 +12,8 @@ use tokio::time::{Duration, timeout};
 use super::super::datagram::{Packet, encode};
 use super::super::{Carried, Listener, Wire};
 use super::Dice;
-use crate::error::Code;
-use crate::limits::{CARRIED_BACKLOG, CARRIED_DATAGRAM_BYTES_MAX};
+use crate::base::error::Code;
+use crate::base::limits::{CARRIED_BACKLOG, CARRIED_DATAGRAM_BYTES_MAX};
 
 const SOON: Duration = Duration::from_secs(20);
 

@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::command::CommandId;
-use crate::limits::{FORMER_MEMBERS_MAX, MEMBERS_MAX};
+use crate::base::command::CommandId;
+use crate::base::limits::{FORMER_MEMBERS_MAX, MEMBERS_MAX};
 
 /// What a replica does with a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -22,9 +22,9 @@ use std::fmt;
 use bytes::{BufMut, Bytes};
 use serde::{Deserialize, Serialize};
 
-use crate::codec::{Reader, put_bytes};
-use crate::error::{Code, Failure};
-use crate::limits::BATCH_COMMANDS_MAX;
+use crate::base::codec::{Reader, put_bytes};
+use crate::base::error::{Code, Failure};
+use crate::base::limits::BATCH_COMMANDS_MAX;
 
 /// Identifies one submission for ever: the node that accepted it, the node's incarnation, and a sequence number. The
 /// id is stored in the log, so every replica recognises a repetition.

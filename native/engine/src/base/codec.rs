@@ -5,7 +5,7 @@
 
 use bytes::{Buf, BufMut, Bytes};
 
-use crate::error::{Code, Failure};
+use crate::base::error::{Code, Failure};
 
 /// Appends `data` as a `u32` length in bytes and the bytes themselves.
 pub fn put_bytes(out: &mut Vec<u8>, data: &[u8]) {

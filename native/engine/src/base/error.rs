@@ -12,7 +12,7 @@ pub enum Code {
     Invalid = 2,
     /// A bounded queue is full; nothing was accepted.
     Overloaded = 3,
-    /// The entry is larger than [`crate::limits::ENTRY_BYTES_MAX`].
+    /// The entry is larger than [`crate::base::limits::ENTRY_BYTES_MAX`].
     TooLarge = 4,
     /// The outcome did not arrive in time. The command may still commit.
     Timeout = 5,

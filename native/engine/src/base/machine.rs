@@ -10,8 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt, ready};
 
-use crate::command::CommandId;
-use crate::error::Failure;
+use crate::base::command::CommandId;
+use crate::base::error::Failure;
 
 /// A committed command; each is passed once, in log order.
 #[derive(Clone, Debug)]

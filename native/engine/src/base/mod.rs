@@ -1,0 +1,10 @@
+//! The terms that all other modules share: commands, state machines, errors, limits.
+
+pub mod codec;
+pub mod command;
+pub mod dedup;
+pub mod error;
+pub mod level;
+pub mod limits;
+pub mod machine;
+pub mod planted;
