@@ -2,9 +2,10 @@
 
 use std::fmt::Write;
 
+use crate::base::command::Command;
+use crate::base::error::Failure;
 use crate::kv::op::{Append, Condition, Guard, Life, Txn, Upkeep, Write as Change};
 use crate::raft_types::{Entry, Membership, Payload};
-use crate::{Command, Failure};
 
 /// How many characters of a key, value or body are shown.
 const SHOWN_CHARACTERS: usize = 100;

@@ -15,6 +15,7 @@ mod gathering;
 mod groups;
 mod hosted_snapshots;
 mod inline;
+mod layers;
 mod learners;
 mod lives;
 mod lives_in_time;

@@ -1,0 +1,54 @@
+//! Dependencies between the engine's modules point one way. The compiler allows circles, so this reads the sources.
+
+use std::fs;
+use std::path::Path;
+
+/// From the bottom up: each may use only those before it.
+const ENGINE: &str = "base runtime raft_types datadir snapshot kv partitions config session records hosted transport \
+                      surroundings consensus node stopped";
+const NODE: &str = "state apply core tasks report run kind closing launch partitions start session";
+
+/// The code of a file or a folder, without comments and tests.
+fn code(path: &Path) -> String {
+    if ["tests", "fuzz", "core_panics"].iter().any(|tests| path.file_stem().unwrap() == *tests) {
+        return String::new();
+    }
+    if path.is_dir() {
+        return fs::read_dir(path).unwrap().map(|entry| code(&entry.unwrap().path())).collect();
+    }
+    if path.extension().is_none_or(|ending| ending != "rs") {
+        return String::new();
+    }
+    let text = fs::read_to_string(path).unwrap();
+    let lines = text.split_inclusive('\n').take_while(|line| !line.ends_with("mod tests {\n"));
+    lines.filter(|line| !line.trim_start().starts_with("//")).collect()
+}
+
+/// The modules that the `path` behind a prefix such as `crate::` names: `a::B` or `{a, b}`.
+fn modules_in(path: &str) -> Vec<&str> {
+    let paths =
+        path.strip_prefix('{').map_or(vec![path], |group| group.split('}').next().unwrap().split(',').collect());
+    paths.iter().map(|path| path.trim().split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap()).collect()
+}
+
+/// Where a module in `folder` uses one that is not below it in `layers`.
+fn upwards(folder: &str, prefix: &str, layers: &str) -> Vec<String> {
+    let level = |module: &str| layers.split(' ').position(|layer| layer == module);
+    let mut found = Vec::new();
+    for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(folder)).unwrap() {
+        let path = entry.unwrap().path();
+        let user = path.file_stem().unwrap().to_str().unwrap();
+        for used in code(&path).split(prefix).skip(1).flat_map(modules_in) {
+            if level(used).is_none() || level(used) > level(user) {
+                found.push(format!("{user} uses {prefix}{used}"));
+            }
+        }
+    }
+    found
+}
+
+#[test]
+fn modules_use_only_those_below_them() {
+    let found = [upwards("src", "crate::", ENGINE), upwards("src/node", "crate::node::", NODE)].concat();
+    assert!(found.is_empty(), "Move the code down, or give its module a place in this test: {found:#?}");
+}
