@@ -35,8 +35,8 @@ choose_rust() {
 # The linker strips the library, not rustc: for macOS that would call a program afterwards, and only the linker's signature is known to fit.
 build() { # target, Cargo's arguments...
     local options=(--config "profile.$profile.debug=0" --config "profile.$profile.strip='none'")
-    # Cargo gives these flags only to this machine's target.
-    [ "$profile" != release ] || [ ! -f "$profdata" ] || options=("${alike[@]}" "${by_profile[@]}")
+    # Other targets gain nothing by these options, and Cargo would build them again once there is a profile.
+    [ "${1%%.*}/$profile" != "$host/release" ] || [ ! -f "$profdata" ] || options=("${alike[@]}" "${by_profile[@]}")
     cargo-zigbuild rustc --locked --profile "$profile" "${options[@]}" \
         -p quorate-bridge --target "$@" -- -Clink-arg=-s "-Lframework=$PWD/dev/platforms/frameworks"
 }
