@@ -1,7 +1,7 @@
 //! The part `recovery`: how long a node takes to return after a stop, to join, or to take over. The time runs from before the
 //! start of its process until it answers a linearizable barrier, so it has applied everything that was committed before.
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use quorate_engine::Failure;
 
@@ -10,6 +10,7 @@ use crate::ask::Question;
 use crate::cluster::{Cluster, NAMES, Plan, SLACK};
 use crate::disk;
 use crate::options::{MachineName, Part, Tuning};
+use crate::outage;
 use crate::row::{Row, Sink};
 
 /// Bytes of a command.
@@ -131,16 +132,15 @@ fn leader_killed(part: &Part, sink: &mut Sink) -> Result<(), Failure> {
         cluster.lead()?;
         cluster.begin(NAMES[1], Question::Outage(OUTAGE_SECONDS))?;
         std::thread::sleep(KILLED_AFTER);
-        let killed = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64;
+        let killed = outage::now_us();
         cluster.kill(NAMES[0])?;
-        let answer = cluster.finish(NAMES[1], Duration::from_secs(OUTAGE_SECONDS) + SLACK)?;
-        let (gap, ended): (u64, u64) = (answer.number("gap_us")?, answer.number("ended_us")?);
-        if ended < killed {
-            let message = "The longest wait for a write was over before the leader was killed: nothing was measured.";
-            return Err(Failure::internal(message));
-        }
-        let row = Row::new(ENGINE, variant).bytes(BYTES).round(round).seconds((ended - killed) as f64 / 1e6);
-        sink.write(row.more("longest_gap_s", gap as f64 / 1e6))?;
+        let killing = killed..outage::now_us();
+        let times: Vec<u64> = cluster.finish(NAMES[1], Duration::from_secs(OUTAGE_SECONDS) + SLACK)?.value()?;
+        let wait = outage::caused_by(killing, &times)
+            .ok_or_else(|| Failure::internal("The writes ended before the leader was killed: nothing was measured."))?;
+        let seconds_since = |time: u64| wait.end.saturating_sub(time) as f64 / 1e6;
+        let row = Row::new(ENGINE, variant).bytes(BYTES).round(round).seconds(seconds_since(killed));
+        sink.write(row.more("longest_gap_s", seconds_since(wait.start)))?;
         cluster.spawn(NAMES[0], &NAMES)?;
         cluster.ready(NAMES[0], PATIENCE)?;
     }
