@@ -110,7 +110,7 @@ count_last_line() {
     line=$(sed -n 's/^\([0-9][0-9]*\) passed, \([0-9][0-9]*\) failed$/\1 \2/p' "$log" | tail -n 1)
     # shellcheck disable=SC2086  # two numbers, or nothing
     count $line
-    keep '/^FAIL/ && !/^FAIL in/; /^(FAIL|ERROR) in/ { show = 30 } /^$/ { show = 0 } show-- > 0'
+    keep '/^(FAIL|ERROR in)/ { show = 30 } /^(PASS |$)/ { show = 0 } show-- > 0'
 }
 
 # Counts each check of `make verify` as a test.

@@ -93,6 +93,14 @@ java_logs_by_slf4j() {
     grep -E '^\[.*\] INFO quorate.engine.* - Founding cluster' "$work/said"
 }
 
+# Longer than close waits for a user's function, as on a busy machine.
+java_waits_for_a_slow_log() {
+    mkdir "$work/slow"
+    echo '(ns slow) (defn factory [] (Thread/sleep 9000) (clojure.tools.logging.impl/jul-factory))' >"$work/slow/slow.clj"
+    JAVA_TOOL_OPTIONS+=" -Dclojure.tools.logging.factory=slow/factory" java_program "$work/slow"
+    grep 'Founding cluster' "$work/said"
+}
+
 lein_ring_serves() {
     # shellcheck source=dev/servers.sh
     source dev/servers.sh
@@ -140,6 +148,7 @@ check "a program with the jar opens a store, with the native library inside and 
     java -cp "$library:$dependencies" clojure.main "$work/store.clj"
 check "a program in Java has its list of classes, and logs without tools.logging" java_starts_lean
 check "with SLF4J it logs there" java_logs_by_slf4j
+check "its lines are not lost if the log is slow to start" java_waits_for_a_slow_log
 check "the tests of examples/bank pass, with Maven" the_tests_of_the_maven_project_pass
 check "lein ring server serves, from the archive of classes" lein_ring_serves
 check "it refuses in one sentence" lein_ring_refuses

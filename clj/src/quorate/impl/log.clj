@@ -60,6 +60,11 @@
                                   (finally
                                     (.unlock first-lines))))))
 
+(defn loading?
+  "True while lines wait for tools.logging to load. Those on daemon threads are lost if the program ends first."
+  []
+  (or (.isLocked first-lines) (.hasQueuedThreads first-lines)))
+
 (defn line!
   "Writes `parts` as one line, with spaces between them; the first may be an exception."
   [logger-name level & [x & more :as parts]]

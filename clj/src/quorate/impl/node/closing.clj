@@ -21,6 +21,7 @@
 (set! *warn-on-reflection* true)
 
 (def ^:private ^:const join-ms "How long close waits for each thread." 5000)
+(def ^:private ^:const log-loading-ms "How long it waits for log lines while the logging library loads." 60000)
 
 (defn- join-threads! [rt]
   (doseq [^Thread thread @(:threads rt)
@@ -114,11 +115,18 @@
   (when (realized? transfers)
     (runner/stop! @transfers join-ms)))
 
+(defn- stop-watches!
+  "Their thread also writes the engine's log lines. On a busy machine, the first one takes longer than close waits for a user's function."
+  [watches]
+  (when (or (log/loading?)
+            (and (not (runner/stop! watches join-ms)) (log/loading?)))
+    (runner/stop! watches log-loading-ms)))
+
 (defn- stop-runners!
   "Ends the threads that run the user's functions, after their queued tasks."
   [{:keys [callbacks watches pool]}]
   (runner/stop! callbacks join-ms)
-  (runner/stop! watches join-ms)
+  (stop-watches! watches)
   (task-queues/stop! pool join-ms))
 
 (defn- mine?
