@@ -17,6 +17,7 @@
             [quorate.impl.threads.runner :as runner]
             [quorate.impl.codec.types :refer [defprotocol deftype]])
   (:import (clojure.lang IPersistentVector)
+           (java.util.concurrent.atomic AtomicReference)
            (quorate.impl LazyMap UnknownRecord$ClassMissing)
            (quorate.impl.codec.records Entry)))
 
@@ -111,7 +112,7 @@
   [types report! reducer state ^Entry e]
   (try
     (let [pair (reducer state (codec/decode-span types (.-body e)) (context e))]
-      (if (and (vector? pair) (= 2 (.length ^IPersistentVector pair)))
+      (if (and (instance? IPersistentVector pair) (== 2 (.length ^IPersistentVector pair)))
         pair
         (let [failure (machine-failure (.-index e) (rubbish pair) nil)]
           (failed! report! e failure)
@@ -132,18 +133,19 @@
   (try (f) nil
        (catch Throwable t t)))
 
-(deftype ReducerMachine [node-name types report! reducer ^:volatile-mutable state]
+(deftype ReducerMachine [node-name types report! reducer ^AtomicReference state]
   Machine
   (step! [_ entry]
-    (let [^IPersistentVector pair (reduced-by types report! reducer state entry)]
-      (set! state (.nth pair 0))
+    (let [^IPersistentVector pair (reduced-by types report! reducer (.get state) entry)]
+      ;; Without the fence of a volatile write. Who learns of the entry does so by a later write of this thread.
+      (.setRelease state (.nth pair 0))
       (.nth pair 1)))
   (begin-snapshot! [_ path finish!]
-    (let [value state]
+    (let [value (.get state)]
       (apart! node-name (fn [] (finish! (failure-of #(codec/write-file! types value path)))))))
   (replace! [_ path]
-    (set! state (codec/read-file types path)))
-  (current [_] state)
+    (.set state (codec/read-file types path)))
+  (current [_] (.get state))
   (pending-index [_] nil))
 
 (defn reducer-machine
@@ -153,7 +155,7 @@
   ([node-name reducer initial-state]
    (reducer-machine node-name reducer initial-state (codec/machine-types nil) (fn [_ _])))
   ([node-name reducer initial-state types report!]
-   (ReducerMachine. node-name types report! reducer initial-state)))
+   (ReducerMachine. node-name types report! reducer (AtomicReference. initial-state))))
 
 ;; ------------------------------------------------------------------------------------------ fluree's state machine
 

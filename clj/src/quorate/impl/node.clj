@@ -164,8 +164,8 @@
                          (str "A timeout must be a positive whole number of milliseconds, not " (pr-str timeout-ms) ".")
                          {:timeout-ms timeout-ms}))))
 
-(defn- check-open [rt]
-  (when (closed? rt)
+(defn- check-open [^Inside rt]
+  (when (.get ^AtomicBoolean (.-closing rt))
     (throw (errors/from-code 1 "The node is closed."))))
 
 (defn- register! [^Inside rt kind body timeout-ms waiter]
@@ -219,7 +219,7 @@
   pending/Waiter
   (done! [_ result]
     (when persist (call! rt persist true))
-    (when callback (call! rt callback result)))
+    (when callback (report/reported [rt :callback] (callback result))))
   (failed! [_ ticket code message]
     (when (or callback persist)
       (let [failure (entry-failure rt ticket code message id)]

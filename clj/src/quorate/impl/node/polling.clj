@@ -1,6 +1,8 @@
 (ns quorate.impl.node.polling
   "The two threads of a node that poll the engine. They parse records, find the waiters, and pass results on. The only user code that runs
-  on them is the state machine, on the apply thread."
+  on them is the state machine, on the apply thread.
+
+  What runs for each entry calls methods, not the functions of protocols: the JIT compiles every function on the way with all that it calls."
   (:refer-clojure :exclude [deftype])
   (:require [quorate.impl.log :as log]
             [quorate.impl.codec.errors :as errors]
@@ -15,7 +17,8 @@
            (java.util ArrayList)
            (java.util.concurrent.atomic AtomicLong)
            (quorate.impl Records)
-           (quorate.impl.threads.pending Immediate)
+           (quorate.impl.machine Machine)
+           (quorate.impl.threads.pending Immediate Waiter)
            (quorate.impl.codec.records Entry)))
 
 (set! *warn-on-reflection* true)
@@ -25,6 +28,7 @@
 (def ^:private ^:const poll-wait-ms "How long one poll waits for a record." 1000)
 (def ^:private ^:const retry-wait-ms "Pause after a failed poll, which prevents a busy loop." 100)
 (def ^:private ^:const gathered-max "Size of a batch for the callbacks thread, in objects; each outcome is two." 512)
+(def ^:private ^:const clock-stride "A batch that has grown to so many objects in time has its age checked only after as many more." 32)
 (def ^:private ^:const outcomes-wait-ns "Maximum age of a batch for the callbacks thread." 1000000)
 
 (def ^:private ^:const log-lines-max "Log lines are dropped while this many tasks wait for the watches thread." 4096)
@@ -63,14 +67,11 @@
 ;; The outcome of a failed submission.
 (deftype ^:private Failed [ticket code message])
 
-(defn- answer! [waiter outcome]
-  (if (instance? Failed outcome)
-    (pending/failed! waiter (.-ticket ^Failed outcome) (.-code ^Failed outcome) (.-message ^Failed outcome))
-    (pending/done! waiter outcome)))
-
-(defn- answer-one! [pending waiter outcome]
-  (runner/guarded "A callback threw." (answer! waiter outcome))
-  (pending/settled! pending 1))
+(defn- answer! [^Waiter waiter outcome]
+  (runner/guarded "A callback threw."
+    (if (instance? Failed outcome)
+      (.failed! waiter (.-ticket ^Failed outcome) (.-code ^Failed outcome) (.-message ^Failed outcome))
+      (.done! waiter outcome))))
 
 (defn- gather!
   "Starts to collect the submissions of this thread if `body` is [[wire/gather-begins]]; sends them together if it is
@@ -97,7 +98,8 @@
   (let [all! (fn []
                (runner/each-item [i items]
                  (let [at (* 2 i)]
-                   (answer-one! pending (aget batch at) (aget batch (inc at))))))]
+                   (answer! (aget batch at) (aget batch (inc at)))
+                   (pending/settled! pending 1))))]
     (if (> (alength batch) 2)
       (together! node all!)
       (all!))))
@@ -211,7 +213,7 @@
   "Passes the outcomes on if there are many or the first is old. `since` holds the time of the first one."
   [node ^ArrayList outcomes ^longs since]
   (let [now (System/nanoTime)]
-    (when (= 2 (.size outcomes))
+    (when (== 2 (.size outcomes))
       (aset since 0 now))
     (when (or (>= (.size outcomes) gathered-max)
               (> (- now (aget since 0)) outcomes-wait-ns))
@@ -225,17 +227,17 @@
     (Failed. (.-sequence entry) errors/timeout-code within-a-snapshot)
     result))
 
-(defn- apply-sink [{:keys [machine ^AtomicLong applied on-applied on-digest pending] :as node} ^ArrayList outcomes]
+(defn- apply-sink [{:keys [^Machine machine ^AtomicLong applied on-applied on-digest pending] :as node} ^ArrayList outcomes]
   (let [since (long-array 1)]
     (reify records/Applies
       (entry! [_ entry]
         (let [^Entry entry entry
-              result (machine/step! machine entry)]
+              result (.step! machine entry)]
           (.setRelease applied (.-index entry))
           (on-applied (.-body entry) result)
-          (when (.-local? entry)
-            (outcome! pending outcomes (.-sequence entry) (outcome-of entry result))
-            (when-not (.isEmpty outcomes)
+          (when-let [waiter (and (.-local? entry) (pending/take! pending (.-sequence entry)))]
+            (doto outcomes (.add waiter) (.add (outcome-of entry result)))
+            (when (or (< (.size outcomes) clock-stride) (zero? (rem (.size outcomes) clock-stride)))
               (gathered! node outcomes since)))))
       (snapshot! [_ ticket _index path] (write-snapshot! node ticket path))
       (install! [_ ticket index path] (install-snapshot! node ticket index path))

@@ -27,7 +27,7 @@
   (done! [_ result] "The result.")
   (failed! [_ ticket code message] "An engine code and its message."))
 
-;; Marks a waiter that is answered on the polling thread: it must neither block nor call the user's functions.
+;; Marks a waiter that is answered on the thread that polls events: it must neither block nor call the user's functions.
 (definterface Immediate)
 
 (def ^:private ^:const ring-places "A power of two." 8192)
