@@ -34,7 +34,6 @@ engine_without_jni() {
 }
 
 clojure_warnings() {
-    lein "do" native-library, javac >/dev/null || return 1
     # A quarter faster without clojure.spec, which checks the sources when they are compiled for the tests.
     java -Dclojure.spec.skip-macros=true -cp "$classpath:tests/cluster" clojure.main dev/warnings.clj clj/src clj/dev dev/deps tests
 }
@@ -77,7 +76,7 @@ go_format() {
     [ -z "$differences" ]
 }
 
-classpath=$(lein with-profile +dev,+test classpath) || exit 1
+classpath=$(lein "do" native-library, javac, with-profile +dev,+test classpath | tail -n 1) || exit 1
 
 if cargo fmt --version >/dev/null 2>&1; then
     check "cargo fmt"                  cargo fmt --all --check
