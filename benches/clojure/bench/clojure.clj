@@ -27,7 +27,7 @@
 (def ^:private warm-up-first
   "How a new cluster is warmed up, like those of the peers. With one operation at a time it would take minutes until all code is
   compiled and the logs reuse their files."
-  {:n 1024, :seconds 1})
+  {:n 1024, :warm-up 0})
 (def ^:private warm-up "Seconds before each measurement." 1)
 
 (defn- say! [{:keys [system variant n round ops_per_s p50_us p99_us more]}]
@@ -67,7 +67,7 @@
     (try
       (harness/with-members [members]
         (let [leader (cluster/start! members dir how)]
-          (harness/ask! leader (merge {:op :load, :kind kind, :bytes bytes, :warm-up warm-first} warm-up-first) (+ 90 warm-first))
+          (harness/ask! leader (merge {:op :load, :kind kind, :bytes bytes, :seconds warm-first} warm-up-first) (+ 90 warm-first))
           (doseq [n ns]
             (let [jvms   (when threads? (if (= :jvm followers) @members [leader]))
                   ran    (ask-threads jvms)

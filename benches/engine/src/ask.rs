@@ -27,7 +27,7 @@ pub enum Question {
     Fill(u64, u64, usize, usize),
     /// Read keys of the key-value store: consistency, readers, seconds.
     Read(Freshness, usize, u64),
-    /// Write one command after another for so many seconds, and report the longest time without an answer.
+    /// Write one command after another for so many seconds, and report the time of each answer.
     Outage(u64),
     /// Do something with a store in partitions.
     Partitions(Order),
