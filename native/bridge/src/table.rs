@@ -31,6 +31,16 @@ struct Entries<B> {
     slots: BTreeMap<i64, Arc<Slot<B>>>,
 }
 
+impl<B> Entries<B> {
+    /// `None` when the session has finished. Fails with `Invalid` when the handle never existed.
+    fn get(&self, handle: i64) -> Result<Option<&Arc<Slot<B>>>, Failure> {
+        if handle < 1 || handle > self.last {
+            return Err(Failure::invalid(format!("No node has the handle {handle}.")));
+        }
+        Ok(self.slots.get(&handle))
+    }
+}
+
 struct Slot<B> {
     session: Arc<dyn Session>,
     closed: AtomicBool,
@@ -107,17 +117,19 @@ impl<B: AsMut<[u8]>> Table<B> {
 
     /// The session of `handle`. Fails with `Closed`, or with `Invalid` when the handle never existed.
     pub fn open_session(&self, handle: i64) -> Result<Arc<dyn Session>, Failure> {
-        Ok(self.open_slot(handle)?.session.clone())
+        let entries = self.entries.read();
+        let open = entries.get(handle)?.filter(|slot| !slot.closed.load(Ordering::SeqCst));
+        open.map(|slot| slot.session.clone()).ok_or_else(Failure::closed)
     }
 
     /// See [`Session::control`].
     pub fn control(&self, handle: i64, op: Op, body: Bytes) -> Result<Vec<u8>, Failure> {
-        self.open_slot(handle)?.session.control(op, body)
+        self.open_session(handle)?.control(op, body)
     }
 
     /// Fails as [`Table::open_session`] does; for a check before the caller copies anything.
     pub fn check_open(&self, handle: i64) -> Result<(), Failure> {
-        self.open_slot(handle).map(drop)
+        self.open_session(handle).map(drop)
     }
 
     /// Polls into the attached buffer; log lines come with the events. Fails with `Invalid` when no buffer is
@@ -165,16 +177,7 @@ impl<B: AsMut<[u8]>> Table<B> {
 
     /// The slot of `handle`; `None` when it is closed and drained. No lock is held on return.
     fn slot(&self, handle: i64) -> Result<Option<Arc<Slot<B>>>, Failure> {
-        let entries = self.entries.read();
-        if handle < 1 || handle > entries.last {
-            return Err(Failure::invalid(format!("No node has the handle {handle}.")));
-        }
-        Ok(entries.slots.get(&handle).cloned())
-    }
-
-    fn open_slot(&self, handle: i64) -> Result<Arc<Slot<B>>, Failure> {
-        let slot = self.slot(handle)?;
-        slot.filter(|slot| !slot.closed.load(Ordering::SeqCst)).ok_or_else(Failure::closed)
+        Ok(self.entries.read().get(handle)?.cloned())
     }
 
     fn forget_if_finished(&self, handle: i64, slot: &Slot<B>) {

@@ -107,15 +107,19 @@ pub fn events_closed(out: &mut Vec<u8>) {
 
 /// Appends the ENTRY record of a committed command.
 pub fn entry(out: &mut Vec<u8>, command: &Committed) {
+    // In an array, which needs no check of the capacity for each field.
+    let mut head = [0; 7 * 8 + 1];
+    let mut fields = &mut head[..];
+    fields.put_u64_le(command.index);
+    fields.put_u64_le(command.term);
+    fields.put_u64_le(command.time_ms);
+    fields.put_u64_le(command.seed);
+    fields.put_u8(u8::from(command.local));
+    fields.put_u64_le(command.id.node);
+    fields.put_u64_le(command.id.incarnation);
+    fields.put_u64_le(command.id.sequence);
     record(out, ENTRY, |out| {
-        out.put_u64_le(command.index);
-        out.put_u64_le(command.term);
-        out.put_u64_le(command.time_ms);
-        out.put_u64_le(command.seed);
-        out.put_u8(u8::from(command.local));
-        out.put_u64_le(command.id.node);
-        out.put_u64_le(command.id.incarnation);
-        out.put_u64_le(command.id.sequence);
+        out.put_slice(&head);
         out.put_slice(&command.body);
     });
 }

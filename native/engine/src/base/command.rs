@@ -62,7 +62,7 @@ pub struct Batch(pub Bytes);
 
 /// A decoded batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Decoded {
+pub struct Decoded<Commands = Vec<Command>> {
     /// Wall-clock time of the leader when it made the batch, in milliseconds since 1970.
     pub time_ms: u64,
     /// The level of the cluster from here on, unless it is already higher; 0 in batches of commands.
@@ -71,7 +71,7 @@ pub struct Decoded {
     /// nodes.
     pub seed: u64,
     /// The commands in log order.
-    pub commands: Vec<Command>,
+    pub commands: Commands,
 }
 
 const BATCH_HEADER_BYTES: usize = 8 + 8 + 4;
@@ -211,6 +211,14 @@ impl Batch {
 
     /// Decodes the batch; bodies share its memory. Fails with `Corrupt` on malformed input.
     pub fn decode(&self) -> Result<Decoded, Failure> {
+        let Decoded { time_ms, level, seed, commands: unread } = self.decode_header()?;
+        let mut commands = Vec::with_capacity(unread.count());
+        unread.for_each(|command| commands.push(command))?;
+        Ok(Decoded { time_ms, level, seed, commands })
+    }
+
+    /// Like [`Batch::decode`], for a caller that needs no list of the commands.
+    pub(crate) fn decode_header(&self) -> Result<Decoded<Unread>, Failure> {
         let mut reader = Reader::new(self.0.clone());
         let (time_ms, seed, count) = (reader.u64()?, reader.u64()?, reader.u32()? as usize);
         let in_runs = time_ms & IN_RUNS != 0;
@@ -219,19 +227,36 @@ impl Batch {
             let message = format!("The batch has {count} commands; at most {BATCH_COMMANDS_MAX} are allowed.");
             return Err(Failure::new(Code::Corrupt, message));
         }
-        let mut commands = Vec::with_capacity(count.min(reader.remaining() / BODY_HEADER_BYTES));
-        while commands.len() < count {
+        let (level, time_ms) = ((time_ms & !IN_RUNS) >> LEVEL_AT, time_ms & ((1 << LEVEL_AT) - 1));
+        Ok(Decoded { time_ms, level: level as u16, seed, commands: Unread { reader, count, in_runs } })
+    }
+}
+
+/// The commands of a batch, still encoded.
+pub(crate) struct Unread {
+    reader: Reader,
+    count: usize,
+    in_runs: bool,
+}
+
+impl Unread {
+    /// Their number, unless the batch is too short for so many.
+    pub fn count(&self) -> usize {
+        self.count.min(self.reader.remaining() / BODY_HEADER_BYTES)
+    }
+
+    /// Gives them to `take` in log order. Fails with `Corrupt` on malformed input, after those before it.
+    pub fn for_each(self, mut take: impl FnMut(Command)) -> Result<(), Failure> {
+        let Unread { mut reader, count: mut left, in_runs } = self;
+        while left > 0 {
             let run = if in_runs { Run::decode(&mut reader)? } else { single(&mut reader)? };
-            if run.count as usize > count - commands.len() {
-                return Err(Failure::new(Code::Corrupt, "More commands than the batch header states."));
-            }
+            let too_many = || Failure::new(Code::Corrupt, "More commands than the batch header states.");
+            left = left.checked_sub(run.count as usize).ok_or_else(too_many)?;
             for offset in 0..run.count {
-                commands.push(run.command(offset, &mut reader)?);
+                take(run.command(offset, &mut reader)?);
             }
         }
-        reader.end()?;
-        let (level, time_ms) = ((time_ms & !IN_RUNS) >> LEVEL_AT, time_ms & ((1 << LEVEL_AT) - 1));
-        Ok(Decoded { time_ms, level: level as u16, seed, commands })
+        reader.end()
     }
 }
 

@@ -1,5 +1,6 @@
 //! The queue of records from the engine to the host, which polls them.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
@@ -24,6 +25,8 @@ pub struct RecordQueue {
     max_aside_bytes: usize,
     state: Mutex<State>,
     arrived: Condvar,
+    /// Whether the main lane has records. Written under the lock; each submission reads it without.
+    occupied: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -52,7 +55,8 @@ impl RecordQueue {
 
     /// Like [`RecordQueue::new`], with room for `max_aside` records of `max_aside_bytes` in total aside.
     pub fn with_aside(max_records: usize, max_aside: usize, max_aside_bytes: usize) -> RecordQueue {
-        RecordQueue { max_records, max_aside, max_aside_bytes, state: Mutex::default(), arrived: Condvar::new() }
+        let (state, arrived, occupied) = Default::default();
+        RecordQueue { max_records, max_aside, max_aside_bytes, state, arrived, occupied }
     }
 
     /// Appends `records`, one or more whole ones. Returns false only when the queue is closed; then they are lost.
@@ -108,6 +112,9 @@ impl RecordQueue {
 
     /// Number and bytes of the queued records, without those aside.
     pub fn size(&self) -> (usize, usize) {
+        if !self.occupied.load(Ordering::Relaxed) {
+            return (0, 0);
+        }
         let state = self.state.lock();
         (state.main.records, state.main.len())
     }
@@ -123,7 +130,9 @@ impl RecordQueue {
         if state.is_empty() && !state.closed && !wait.is_zero() {
             self.wait_for_records(&mut state, wait);
         }
-        state.take(out)
+        let polled = state.take(out);
+        self.occupied.store(state.main.records > 0, Ordering::Relaxed);
+        polled
     }
 
     fn append(&self, records: &[u8], limit: usize) -> bool {
@@ -138,6 +147,7 @@ impl RecordQueue {
 
     /// Wakes a waiting poller once, after releasing the lock, so that it does not have to wait for it.
     fn wake(&self, mut state: MutexGuard<'_, State>) {
+        self.occupied.store(state.main.records > 0, Ordering::Relaxed);
         let waiting = std::mem::take(&mut state.waiting);
         drop(state);
         if waiting {

@@ -27,7 +27,7 @@
 (def ^:private ^:const buffer-bytes "Initial size of a poll's buffer." (* 1024 1024))
 (def ^:private ^:const poll-wait-ms "How long one poll waits for a record." 1000)
 (def ^:private ^:const retry-wait-ms "Pause after a failed poll, which prevents a busy loop." 100)
-(def ^:private ^:const gathered-max "Size of a batch for the callbacks thread, in objects; each outcome is two." 512)
+(def ^:private ^:const gathered-max "Size of a batch for the callbacks thread, in objects; each outcome is two. What its callbacks submit is a large batch, see pace.rs." 1024)
 (def ^:private ^:const clock-stride "A batch that has grown to so many objects in time has its age checked only after as many more." 32)
 (def ^:private ^:const outcomes-wait-ns "Maximum age of a batch for the callbacks thread." 1000000)
 

@@ -61,8 +61,8 @@ impl Direct {
     }
 }
 
-/// What direct writes are made from. A disk fetches it page by page, so a large page gives 1.07 times the commands with 1,024 in
-/// flight (switched within one run of `bench.clojure`).
+/// What direct writes are made from. A disk fetches it page by page, so a large page gives 1.12 and 1.06 times the commands with
+/// 256 and 1,024 in flight (two clusters of `bench.node` in turns, one under `PR_SET_THP_DISABLE`).
 #[derive(Default)]
 struct Memory {
     small: Option<MmapMut>,

@@ -244,11 +244,11 @@ impl Applier {
                 Ok(())
             }
             openraft::EntryPayload::Normal(batch) => {
-                let decoded = batch.decode()?;
+                let decoded = batch.decode_header()?;
                 round.ends_period = self.clock.passes(decoded.time_ms, self.shared.divergence.own.period_ms());
                 self.books.raise(decoded.level)?;
-                round.commands.reserve(decoded.commands.len());
-                for command in decoded.commands {
+                round.commands.reserve(decoded.commands.count());
+                decoded.commands.for_each(|command| {
                     let local = self.is_local(&command.id);
                     match self.books.admit(&command) {
                         Verdict::New => round.commands.push(Committed {
@@ -266,8 +266,7 @@ impl Applier {
                         }
                         Verdict::Stale | Verdict::Repeated => {}
                     }
-                }
-                Ok(())
+                })
             }
         }
     }

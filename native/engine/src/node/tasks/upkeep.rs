@@ -108,8 +108,11 @@ fn has_session(core: &Core, lives: &Lives) -> bool {
 /// Refuses a `command` that writes entries that end with this node's session if there can be none: with `Invalid` on a node that does
 /// not forward, and thus cannot renew it unless it leads; with `Unavailable` on one that is being removed.
 pub fn check_session(core: &Core, command: &Bytes) -> Result<(), Failure> {
+    if core.reader.is_none() {
+        return Ok(());
+    }
     let leaves = core.own_session.is_given_up(session_lasts(core));
-    if core.reader.is_none() || (core.config.forward && !leaves) {
+    if core.config.forward && !leaves {
         return Ok(());
     }
     let with_session = |write: &Write| matches!(write, Write::PutFor { life: Life::Session, .. });
