@@ -6,6 +6,7 @@
             [quorate.impl.machine.digests :as digests]
             [quorate.impl.replay.recording :as recording]
             [quorate.kv :as kv]
+            [quorate.impl.replay.history :as history]
             [quorate.raft :as raft]
             [quorate.replay :as replay])
   (:import (clojure.lang ExceptionInfo)
@@ -122,6 +123,22 @@
            (is (= :raft/compacted (error-of (replay/record! node file {:to 800}))) "not an empty recording")
            (is (= {:from 851, :to 860, :entries 10} (replay/record! node file)))
            (is (= {:ok? true, :entries 10} (replay/run file adding)))))))))
+
+(deftest a-history-begins-again-if-the-log-is-purged-before-its-first-entry
+  (clusters/with-directory
+   (fn [directory]
+     (with-node (config directory {})
+       (fn [node]
+         (fill! node 1 3)
+         (let [page!  @#'history/page!
+               purges (atom 2)]
+           (with-redefs [history/page! (fn [& arguments]
+                                         (if (neg? (swap! purges dec))
+                                           (apply page! arguments)
+                                           (throw (ex-info "The log was purged." {:error :raft/compacted}))))]
+             (is (= [1 2 3] (into [] (map :index) (raft/history node))))
+             (reset! purges 3)
+             (is (= :raft/compacted (error-of (into [] (raft/history node)))) "not for ever"))))))))
 
 (deftest a-recording-gives-the-same-again-and-shows-what-another-reducer-does-differently
   (clusters/with-directory

@@ -73,9 +73,22 @@
     {:state   (when (pos? (alength state)) state)
      :entries (vec (repeatedly (.getInt in) (fn [] (entry payload in))))}))
 
+(def ^:private ^:const beginnings-max "How often a reading begins before a purge of the log is reported." 3)
+
+(defn- first-page!
+  "A purge may take the place at which the engine began to read. No entry was passed on yet, so this begins again, at what is left."
+  [handle from to]
+  (loop [beginnings 1]
+    (or (try
+          (page! handle from to (byte-array 0))
+          (catch clojure.lang.ExceptionInfo e
+            (when-not (and (= :raft/compacted (:error (ex-data e))) (< beginnings beginnings-max))
+              (throw e))))
+        (recur (inc beginnings)))))
+
 (defn- reduce-pages [handle from to f init]
-  (loop [acc init, state (byte-array 0)]
-    (let [{:keys [state entries]} (page! handle from to state)
+  (loop [acc init, state nil]
+    (let [{:keys [state entries]} (if state (page! handle from to state) (first-page! handle from to))
           ;; A reduced value must also end the outer loop.
           acc (reduce (fn [acc e] (let [acc (f acc e)] (if (reduced? acc) (reduced acc) acc))) acc entries)]
       (cond
