@@ -141,7 +141,7 @@
 
 (defn close!
   "Closes the groups of the node. Writes a reducer's state, closes the engine, fails pending requests, ends the threads, calls `:close-fn`. Returns the result of
-  `:close-fn`, or `:closed`; a second call returns the same. Takes seconds at most, plus the time for a snapshot; an interrupt does not end it.
+  `:close-fn`, or `:closed`; a second call returns the same. Takes seconds at most, plus the time for a snapshot and [[log-loading-ms]]; an interrupt does not end it.
   With `abruptly?`, for tests and after a failed start, it neither writes the state nor calls `:close-fn`, as when the process dies."
   ([rt] (close! rt false))
   ([{:keys [ended] :as rt} abruptly?]

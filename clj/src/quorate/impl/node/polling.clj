@@ -28,7 +28,6 @@
 (def ^:private ^:const poll-wait-ms "How long one poll waits for a record." 1000)
 (def ^:private ^:const retry-wait-ms "Pause after a failed poll, which prevents a busy loop." 100)
 (def ^:private ^:const gathered-max "Size of a batch for the callbacks thread, in objects; each outcome is two. What its callbacks submit is a large batch, see pace.rs." 1024)
-(def ^:private ^:const clock-stride "A batch that has grown to so many objects in time has its age checked only after as many more." 32)
 (def ^:private ^:const outcomes-wait-ns "Maximum age of a batch for the callbacks thread." 1000000)
 
 (def ^:private ^:const log-lines-max "Log lines are dropped while this many tasks wait for the watches thread." 4096)
@@ -237,8 +236,7 @@
           (on-applied (.-body entry) result)
           (when-let [waiter (and (.-local? entry) (pending/take! pending (.-sequence entry)))]
             (doto outcomes (.add waiter) (.add (outcome-of entry result)))
-            (when (or (< (.size outcomes) clock-stride) (zero? (rem (.size outcomes) clock-stride)))
-              (gathered! node outcomes since)))))
+            (gathered! node outcomes since))))
       (snapshot! [_ ticket _index path] (write-snapshot! node ticket path))
       (install! [_ ticket index path] (install-snapshot! node ticket index path))
       (digest! [_ index] (on-digest index)))))
