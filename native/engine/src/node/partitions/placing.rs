@@ -32,7 +32,7 @@ pub async fn run(core: &Arc<Core>, links: &Links) {
             None => found(core, &servers).await,
         };
         if let Err(failure) = done {
-            tracing::debug!("The map of partitions stays as it is for now: {failure}");
+            tracing::debug!("The map of partitions could not be updated: {failure}");
         }
     }
 }
