@@ -101,7 +101,7 @@
   (let [config (if (= :kv (:machine checked)) checked (channels/with-channels checked))
         rt     (opening/start config)]
     (channels/start! (:name rt) config (fn [event] (rpc/event! rt event)))
-    (let [node (into (assoc (map->Node {}) ::runtime rt) (node/raft-state rt))]
+    (let [node (with-meta (into (map->Node {::runtime rt}) (node/raft-state rt)) {::runtime rt})]
       (Running/add (:closing rt) node)
       node)))
 

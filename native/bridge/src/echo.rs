@@ -85,7 +85,7 @@ impl Session for Echo {
         polled
     }
 
-    fn control(&self, op: Op, _body: Bytes) -> Result<Vec<u8>, Failure> {
+    fn control(&self, op: Op, body: Bytes) -> Result<Vec<u8>, Failure> {
         let in_flight = self.shared.in_flight();
         match op {
             Op::Status => Ok(format!("{{:engine :echo, :in-flight {in_flight}}}").into_bytes()),
@@ -99,6 +99,8 @@ impl Session for Echo {
             }
             // Each submission is answered by itself.
             Op::Gather => Ok(Vec::new()),
+            // No ticket, and never room for a bundle.
+            Op::SubmitAll if body[..] == [0; 4] => Ok(vec![0; 8 + 1]),
             other => Err(Failure::invalid(format!("The echo does not answer {other:?}."))),
         }
     }

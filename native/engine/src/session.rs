@@ -142,6 +142,10 @@ pub enum Op {
     SnapshotPath = 16,
     /// The last events of this node: an EDN vector of maps with `:time-ms :term :event :text`, oldest first. Empty body.
     Explain = 21,
+    /// For a machine in the host: submits all commands of a [`crate::base::bundle`] or none, each as [`Kind::Command`] →
+    /// `ticket u64 · room u8`. The tickets count up from that one. With `room` 1, half of every limit is free: the next bundle will be
+    /// accepted unless the node closes or others submit that much. An empty bundle only asks for that.
+    SubmitAll = 22,
     /// Only for a stopped node's data directory, as all below; see [`crate::stopped::archive`]. Checks all files, or a backup: the path of an empty directory
     /// for copies → `parts u32`, for each `sound u8 · name text · what was found text`.
     Verify = 17,
@@ -225,6 +229,7 @@ from_u8!(
     StateBefore,
     SnapshotPath,
     Explain,
+    SubmitAll,
     Verify,
     Describe,
     Recover,

@@ -65,10 +65,15 @@ impl Life {
     /// Submits a command to the node, or to a group beside it. It or its host process reports the outcome. Returns the sequence
     /// number. Fails as [`Node::submit`].
     pub fn submit(&self, group: Option<usize>, body: Bytes, patience: Duration) -> Result<u64, Failure> {
-        let sequence = self.member(group).0.submit(body, patience, Reply::Observer)?;
-        if let Some(process) = self.process.as_ref().filter(|_| group.is_none()) {
-            process.waiters().lock().expect(sequence);
-        }
+        let Some(process) = self.process.as_ref().filter(|_| group.is_none()) else {
+            return self.member(group).0.submit(body, patience, Reply::Observer);
+        };
+        // A host has two ways, and takes each in every other life.
+        let sequence = match self.number % 2 {
+            0 => self.node.submit(body, patience, Reply::Observer)?,
+            _ => self.node.submit_all(vec![(body, patience)])?,
+        };
+        process.waiters().lock().expect(sequence);
         Ok(sequence)
     }
 

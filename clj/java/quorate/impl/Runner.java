@@ -26,6 +26,7 @@ public final class Runner {
 
     private final String name;
     private final LinkedBlockingQueue<Items> tasks;
+    private final Runnable meanwhile;
     private final IFn failed;
     private final IFn full;
     private final AtomicBoolean stopping = new AtomicBoolean();
@@ -41,22 +42,24 @@ public final class Runner {
     private boolean saidFull;
 
     /** See {@link #start}. */
-    private Runner(String name, int capacity, boolean relays, IFn failed, IFn full) {
+    private Runner(String name, int capacity, Runnable meanwhile, IFn failed, IFn full) {
         this.name = name;
         this.tasks = new LinkedBlockingQueue<>(capacity);
+        this.meanwhile = meanwhile;
         this.failed = failed;
         this.full = full;
-        this.lookout = relays ? daemon(name + "-lookout", this::look) : null;
+        this.lookout = meanwhile != null ? daemon(name + "-lookout", this::look) : null;
     }
 
     /**
      * Starts a thread {@code name} with a queue for {@code capacity} tasks. {@code failed} is called with exceptions of tasks;
-     * {@code full}, without arguments, when {@link #HELD_UP_MAX} is reached.
+     * {@code full}, without arguments, when {@link #HELD_UP_MAX} is reached. The runner relays unless {@code meanwhile} is null, which runs
+     * at each poll and in {@link #aboutToWait}.
      */
-    public static Runner start(String name, int capacity, boolean relays, IFn failed, IFn full) {
-        Runner runner = new Runner(name, capacity, relays, failed, full);
+    public static Runner start(String name, int capacity, Runnable meanwhile, IFn failed, IFn full) {
+        Runner runner = new Runner(name, capacity, meanwhile, failed, full);
         runner.goOnWith(null);
-        if (relays) {
+        if (meanwhile != null) {
             runner.lookout.start();
         }
         return runner;
@@ -176,15 +179,15 @@ public final class Runner {
         try {
             task.run();
         } catch (Throwable t) {
-            say(() -> failed.invoke(t));
+            guarded(() -> failed.invoke(t));
         }
         return task.finish();
     }
 
-    /** Calls one of the logging functions given to {@link #start}; their exceptions must not end the thread. */
-    private static void say(Runnable words) {
+    /** Calls one of the functions given to {@link #start}; their exceptions must not end the thread. */
+    private static void guarded(Runnable function) {
         try {
-            words.run();
+            function.run();
         } catch (Throwable t) {
             Thread me = Thread.currentThread();
             me.getUncaughtExceptionHandler().uncaughtException(me, t);
@@ -204,6 +207,7 @@ public final class Runner {
      */
     public static void aboutToWait() {
         if (Thread.currentThread() instanceof Worker me && me.runner().lookout != null) {
+            guarded(me.runner().meanwhile);
             me.runner().relayFrom(me);
         }
     }
@@ -219,7 +223,7 @@ public final class Runner {
         if (workers > HELD_UP_MAX) {
             if (!saidFull) {
                 saidFull = true;
-                say(full::invoke);
+                guarded(full::invoke);
             }
             return;
         }
@@ -276,6 +280,7 @@ public final class Runner {
                 relay(task, place);
             }
             LockSupport.parkNanos(this, LOOK_NS);
+            guarded(meanwhile);
         }
     }
 

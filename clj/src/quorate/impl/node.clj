@@ -32,8 +32,8 @@
             [quorate.impl.codec.wire :as wire])
   (:import (java.nio.charset StandardCharsets)
            (java.util.concurrent.atomic AtomicBoolean AtomicLong)
-           (quorate.impl Answer)
-           (quorate.impl.threads.pending Immediate)))
+           (quorate.impl Answer Outbox)
+           (quorate.impl.threads.pending Immediate Pending)))
 
 (set! *warn-on-reflection* true)
 
@@ -235,13 +235,18 @@
   ([rt ^bytes body callback persist id timeout-ms]
    (register! rt wire/command body timeout-ms (EntryWaiter. rt callback persist id))))
 
-(defn submit-bytes!
-  "Like [[submit-entry!]], for a command that is a byte array, checked by [[codec/check-bytes]], without an id."
-  [^Inside rt ^bytes entry callback persist timeout-ms]
+(defn send-entry!
+  "Like [[submit-entry!]], for a caller that needs no ticket, so that the entry may wait in the Outbox; but not without a `callback`, which
+  would hear of a bundle's failure. With `raw?`, `body` is the user's byte array, checked by [[codec/check-bytes]]."
+  [^Inside rt raw? ^bytes body callback persist id timeout-ms]
   (check-open rt)
-  (pending/registering (.-pending rt)
-                       (session/submit-bytes! (.-handle rt) entry timeout-ms)
-                       (EntryWaiter. rt callback persist nil)))
+  (let [^Pending p (.-pending rt)
+        waiter     (EntryWaiter. rt callback persist id)
+        first-byte (if raw? (int codec/format-bytes) Outbox/NO_FIRST)]
+    (when-not (and callback (.hold ^Outbox (.-outbox p) first-byte body (long timeout-ms) waiter))
+      (if raw?
+        (pending/registering p (session/submit-bytes! (.-handle rt) body timeout-ms) waiter)
+        (register! rt wire/command body timeout-ms waiter)))))
 
 (deftype RequestWaiter [rt kind operation ^Answer answer decode]
   pending/Waiter

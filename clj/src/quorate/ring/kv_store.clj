@@ -6,7 +6,7 @@
             [quorate.impl.node.kv-changes :as changes]
             [quorate.impl.node.kv-watches :as kv-watches]
             [quorate.impl.node.partitions :as partitions]
-            [quorate.impl.node.polling :as polling]
+            [quorate.impl.node.answers :as answers]
             [quorate.impl.threads.runner :as runner]
             [quorate.impl.threads.task-queues :as task-queues]
             [quorate.kv :as kv]
@@ -155,7 +155,7 @@
         known  (CompletableFuture.)]
     (follow-tokens! kv tokens known (access/administrator admin-token))
     (->KvStore kv command-timeout-ms tokens known
-               (Gathering. (reify Consumer (accept [_ writes] (polling/together! (:quorate.raft/runtime kv) writes)))))))
+               (Gathering. (reify Consumer (accept [_ writes] (answers/together! (:quorate.raft/runtime kv) writes)))))))
 
 (defn tokens
   "The tokens for clients, see `quorate.ring.access/grants`; `:unknown` at first."

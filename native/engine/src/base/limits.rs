@@ -8,6 +8,10 @@ pub const FRAME_BYTES_MAX: usize = 64 << 20;
 pub const IN_FLIGHT_MAX: usize = 65_536;
 /// The same in bytes.
 pub const IN_FLIGHT_BYTES_MAX: usize = 256 << 20;
+/// Bytes of the commands that a host submits in one call. They stay in memory until the last one has its outcome.
+pub const BUNDLE_BYTES_MAX: usize = 16 << 10;
+/// Longest timeout that a host's submission may have.
+pub const TIMEOUT_MAX: std::time::Duration = std::time::Duration::from_secs(24 * 3600);
 /// Maximum number of commands in one Raft entry.
 pub const BATCH_COMMANDS_MAX: usize = 4_096;
 /// Lists with room for up to so many commands or keys are kept from one batch to the next. glibc sorts each freed block of a kilobyte

@@ -1,5 +1,6 @@
 //! The terms that all other modules share: commands, state machines, errors, limits.
 
+pub mod bundle;
 pub mod codec;
 pub mod command;
 pub mod dedup;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes};
 use parking_lot::Mutex;
 
+use crate::base::bundle;
 use crate::base::codec::Reader;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{
@@ -29,9 +30,6 @@ use crate::node::state::pending::{Fate, Reply};
 use crate::node::state::requests::Effect;
 use crate::records::{self, RecordQueue};
 use crate::session::{Consistency, Kind, Op, Polled, Queue, Session};
-
-/// Longest timeout that a submission may have.
-const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// Flags of a watch, see [`Op::Watch`].
 const WATCH_EXACT: u8 = 1;
@@ -171,10 +169,7 @@ fn open(
 
 impl Session for NodeSession {
     fn submit(&self, kind: Kind, body: Bytes, timeout: Duration) -> Result<u64, Failure> {
-        if timeout.is_zero() || timeout > TIMEOUT_MAX {
-            let most = TIMEOUT_MAX.as_millis();
-            return Err(Failure::invalid(format!("The timeout must be 1 to {most} ms, not {}.", timeout.as_millis())));
-        }
+        bundle::check_timeout(timeout)?;
         self.events.check_room()?;
         match kind {
             Kind::Command => self.node.submit(body, timeout, Reply::Observer),
@@ -223,6 +218,7 @@ impl Session for NodeSession {
             Op::Answered => self.answered(body),
             Op::Deliver => self.node.deliver(body).map(|()| Vec::new()),
             Op::Gather => self.gather(body),
+            Op::SubmitAll => self.submit_all(body),
             Op::Digested => self.digested(body),
             Op::SessionLeft => Ok(self.session_left()),
             Op::History | Op::StateBefore | Op::SnapshotPath if self.node.core().links.is_some() => {
@@ -332,6 +328,17 @@ impl NodeSession {
         let outcome = if ok { Ok(payload) } else { Err(host_failure(&String::from_utf8_lossy(&payload))) };
         self.node.answer(ticket, outcome)?;
         Ok(Vec::new())
+    }
+
+    fn submit_all(&self, bundle: Bytes) -> Result<Vec<u8>, Failure> {
+        self.events.check_room()?;
+        let first = self.node.submit_all(bundle::decode(bundle)?)?;
+        let (records, bytes) = self.events.queue.size();
+        let room = records < EVENTS_MAX / 2 && bytes < EVENTS_BYTES_MAX / 2 && self.node.core().pending.is_half_free();
+        let mut out = Vec::new();
+        out.put_u64_le(first);
+        out.put_u8(room.into());
+        Ok(out)
     }
 
     fn gather(&self, body: Bytes) -> Result<Vec<u8>, Failure> {

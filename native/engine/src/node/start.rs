@@ -127,6 +127,16 @@ impl Node {
         self.core.pending.submit(body, level, timeout, reply)
     }
 
+    /// As [`Node::submit`] with [`Reply::Observer`], for all of `commands` or none; returns the sequence number of the first. Fails with
+    /// `Invalid` unless the machine is in the host: the store's commands are checked and routed one by one.
+    pub fn submit_all(&self, commands: Vec<(Bytes, Duration)>) -> Result<u64, Failure> {
+        if self.core.host.is_none() {
+            return Err(Failure::invalid("Only a machine in the host takes bundles: submit the commands one by one."));
+        }
+        let _clock = self.clock();
+        self.core.pending.submit_all(commands)
+    }
+
     /// Deadlines of an inline node use the clock of its runtime, on whatever thread it is called.
     fn clock(&self) -> Option<EnterGuard<'_>> {
         self.core.surroundings.is_some().then(|| self.handle.enter())

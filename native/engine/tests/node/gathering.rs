@@ -46,5 +46,7 @@ fn what_a_callback_submits_is_answered_before_the_last_callback_has_returned() {
     session.control(Op::Gather, Bytes::from_static(&[0])).unwrap();
     put(session.as_ref());
     assert_eq!(session.control(Op::Gather, Bytes::new()).unwrap_err().code, Code::Corrupt);
+    let bundle = session.control(Op::SubmitAll, Bytes::from_static(&[0; 4]));
+    assert_eq!(bundle.unwrap_err().code, Code::Invalid, "the store checks each command");
     session.close();
 }

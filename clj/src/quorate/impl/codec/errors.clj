@@ -30,6 +30,11 @@
    17 :data/no-number
    18 :raft/cross-partition})
 
+(defn code
+  "The engine's code of one of these keywords."
+  [error]
+  (some (fn [[code keyword]] (when (= error keyword) code)) keywords))
+
 (def ^:private sentences
   "fluree/raft's messages for errors that it has, too; its users may compare them."
   {:raft/command-timeout "Command timed out."

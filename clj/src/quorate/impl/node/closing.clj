@@ -147,6 +147,7 @@
   ([{:keys [ended] :as rt} abruptly?]
    (if (.compareAndSet ^AtomicBoolean (:closing rt) false true)
      (do
+       (.end (pending/outbox (:pending rt)))
        (close-groups! rt abruptly?)
        (channels/close! (:config rt))
        (remember-last! rt)

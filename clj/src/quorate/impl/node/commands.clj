@@ -19,8 +19,9 @@
 (defn runtime
   "The runtime of `node`: a node, something that holds one, or its raft state; nil for anything else."
   [node]
-  (or (:quorate.raft/runtime node)
-      (:quorate.raft/runtime (meta node))
+  ;; A node has it in both places. Its metadata have no other key, so they are searched faster.
+  (or (:quorate.raft/runtime (meta node))
+      (:quorate.raft/runtime node)
       (:quorate.raft/runtime (meta (:config node)))))
 
 (defn default-timeout
@@ -48,19 +49,22 @@
   (when (nil? (.-machine rt))
     (throw (errors/error :raft/invalid "This node runs the key-value store: use quorate.kv."))))
 
+(defn- encoded [^Inside rt entry id]
+  (if (nil? id)
+    (codec/encode (.-types rt) entry)
+    (codec/encode-command (.-types rt) id entry)))
+
 (defn- pass-on!
-  "Submits `entry`; returns its ticket."
-  [^Inside rt entry id callback persist timeout-ms]
-  (cond
-    (some? id)     (node/submit-entry! rt (codec/encode-command (.-types rt) id entry) callback persist id timeout-ms)
-    (bytes? entry) (node/submit-bytes! rt (codec/check-bytes entry) callback persist timeout-ms)
-    :else          (node/submit-entry! rt (codec/encode (.-types rt) entry) callback persist nil timeout-ms)))
+  "Submits `entry`."
+  [rt entry id callback persist timeout-ms]
+  (let [raw? (and (nil? id) (bytes? entry))]
+    (node/send-entry! rt raw? (if raw? (codec/check-bytes entry) (encoded rt entry id)) callback persist id timeout-ms)))
 
 (defn- monitored!
   "Like [[pass-on!]], and reports to the monitor. Without a user's id this costs another call of the engine."
   [rt entry id callback persist timeout-ms command-of]
   (let [started (System/nanoTime)
-        ticket  (pass-on! rt entry id callback persist timeout-ms)]
+        ticket  (node/submit-entry! rt (encoded rt entry id) callback persist id timeout-ms)]
     (node/monitored! rt :new-command
                      (command-of entry (if (nil? id) (node/entry-id rt ticket) id) timeout-ms callback)
                      started)))

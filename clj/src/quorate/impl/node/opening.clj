@@ -121,7 +121,9 @@
         others     (vec (remove #{this} (config/names config)))
         leadership (atom {:status :follower, :leader nil, :term 0})
         base       {:config config, :this-server this, :other-servers others}
-        callbacks  (runner/relay (str "quorate-callbacks-" text) Integer/MAX_VALUE)
+        waiters    (pending/pending)
+        ;; A callback may wait for an entry that is still in the outbox.
+        callbacks  (runner/relay (str "quorate-callbacks-" text) Integer/MAX_VALUE #(.flush (pending/outbox waiters)))
         pool       (task-queues/pool (str "quorate-lane-" text))
         reports    {:config config, :last-error (atom nil), :error-lane (task-queues/lane pool)}]
     (node/runtime
@@ -133,7 +135,7 @@
              :servers         (into {} (map (juxt config/server-text identity)) (config/names config))
              :identity        (atom nil)
              :machine         (machine-for config base leadership (report/often reports))
-             :pending         (pending/pending)
+             :pending         waiters
              :applied         (AtomicLong.)
              :snapshots-begun (AtomicLong.)
              :problem         (atom nil)

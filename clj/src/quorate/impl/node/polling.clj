@@ -3,22 +3,21 @@
   on them is the state machine, on the apply thread.
 
   What runs for each entry calls methods, not the functions of protocols: the JIT compiles every function on the way with all that it calls."
-  (:refer-clojure :exclude [deftype])
   (:require [quorate.impl.log :as log]
+            [quorate.impl.node.answers :as answers]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.machine :as machine]
             [quorate.impl.threads.pending :as pending]
             [quorate.impl.codec.records :as records]
             [quorate.impl.threads.runner :as runner]
             [quorate.impl.machine.session :as session]
-            [quorate.impl.codec.types :refer [deftype]]
             [quorate.impl.codec.wire :as wire])
   (:import (java.nio ByteBuffer)
            (java.util ArrayList)
            (java.util.concurrent.atomic AtomicLong)
            (quorate.impl Records)
            (quorate.impl.machine Machine)
-           (quorate.impl.threads.pending Immediate Waiter)
+           (quorate.impl.threads.pending Immediate)
            (quorate.impl.codec.records Entry)))
 
 (set! *warn-on-reflection* true)
@@ -61,60 +60,10 @@
         (log/error t "The" what "thread of" name "failed."))
       false)))
 
-;; ---------------------------------------------------------------------------------------------------- outcomes
-
-;; The outcome of a failed submission.
-(deftype ^:private Failed [ticket code message])
-
-(defn- answer! [^Waiter waiter outcome]
-  (runner/guarded "A callback threw."
-    (if (instance? Failed outcome)
-      (.failed! waiter (.-ticket ^Failed outcome) (.-code ^Failed outcome) (.-message ^Failed outcome))
-      (.done! waiter outcome))))
-
-(defn- gather!
-  "Starts to collect the submissions of this thread if `body` is [[wire/gather-begins]]; sends them together if it is
-  [[wire/gather-ends]]."
-  [{:keys [handle]} body]
-  (try
-    (session/control handle wire/op-gather body)
-    (catch clojure.lang.ExceptionInfo e
-      ;; This is only an optimisation, and fails when the node is closed.
-      (log/debug e "Submissions are sent one by one."))))
-
-(defn together!
-  "Runs `submissions`, and sends what they submit to `node` in one batch."
-  [node ^Runnable submissions]
-  (gather! node wire/gather-begins)
-  (try
-    (.run submissions)
-    (finally
-      (gather! node wire/gather-ends))))
-
-(defn- answer-all!
-  "Answers the waiters in `batch`, alternating waiters and outcomes, whose `items` this thread can claim."
-  [{:keys [pending] :as node} ^objects batch items]
-  (let [all! (fn []
-               (runner/each-item [i items]
-                 (let [at (* 2 i)]
-                   (answer! (aget batch at) (aget batch (inc at)))
-                   (pending/settled! pending 1))))]
-    (if (> (alength batch) 2)
-      (together! node all!)
-      (all!))))
-
-(defn- settle!
-  "Answers `outcomes`, alternating waiters and outcomes, in order, on the callbacks thread; on this thread if that has ended."
-  [{:keys [callbacks] :as node} ^ArrayList outcomes]
-  (when-not (.isEmpty outcomes)
-    (let [batch (.toArray outcomes)]
-      (.clear outcomes)
-      (runner/offer-items! callbacks (quot (alength batch) 2) (fn [items] (answer-all! node batch items))))))
-
 (defn- outcome! [pending ^ArrayList outcomes ^long ticket outcome]
   (when-let [waiter (pending/take! pending ticket)]
     (if (instance? Immediate waiter)
-      (do (answer! waiter outcome)
+      (do (answers/answer! waiter outcome)
           (pending/settled! pending 1))
       (doto outcomes (.add waiter) (.add outcome)))))
 
@@ -124,7 +73,7 @@
   (outcome! pending outcomes ticket
             (if (zero? (long status))
               payload
-              (Failed. ticket status (String. payload java.nio.charset.StandardCharsets/UTF_8)))))
+              (answers/->Failed ticket status (String. payload java.nio.charset.StandardCharsets/UTF_8)))))
 
 (defn- engine-log! [level ^String target message]
   (log/write! (str "quorate.engine." (.replace target "::" "."))
@@ -152,7 +101,7 @@
   (poll-loop handle wire/events-queue (constantly 0)
              (fn [buffer n]
                (try (records/dispatch-events! buffer n sink)
-                    (finally (settle! node outcomes))))))
+                    (finally (answers/settle! node outcomes))))))
 
 (defn start-events!
   "Starts the thread that takes completions, leader events, watch events and log lines of `node`: a map with `:handle :name
@@ -216,14 +165,14 @@
       (aset since 0 now))
     (when (or (>= (.size outcomes) gathered-max)
               (> (- now (aget since 0)) outcomes-wait-ns))
-      (settle! node outcomes))))
+      (answers/settle! node outcomes))))
 
 (def ^:private within-a-snapshot
   "The entry took effect, but its result is unknown, because this node caught up from a snapshot.")
 
 (defn- outcome-of [^Entry entry result]
   (if (identical? machine/result-unknown result)
-    (Failed. (.-sequence entry) errors/timeout-code within-a-snapshot)
+    (answers/->Failed (.-sequence entry) errors/timeout-code within-a-snapshot)
     result))
 
 (defn- apply-sink [{:keys [^Machine machine ^AtomicLong applied on-applied on-digest pending] :as node} ^ArrayList outcomes]
@@ -256,7 +205,7 @@
     (poll-loop handle wire/apply-queue (fn [] (.get applied))
                (fn [buffer n]
                  (try (records/dispatch-applies! in buffer n sink)
-                      (finally (settle! node outcomes)
+                      (finally (answers/settle! node outcomes)
                                (on-progress)))))))
 
 (defn start-applies!

@@ -12,7 +12,8 @@
             [quorate.impl.codec.types :refer [definterface defprotocol deftype]])
   (:import (java.util.concurrent ConcurrentHashMap)
            (java.util.concurrent.atomic AtomicLong AtomicLongArray AtomicReferenceArray)
-           (java.util.concurrent.locks StampedLock)))
+           (java.util.concurrent.locks StampedLock)
+           (quorate.impl Outbox)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -36,13 +37,18 @@
 (def ^:private claimed ::claimed)
 
 (deftype Pending [^AtomicReferenceArray ring ^AtomicLongArray tickets ^ConcurrentHashMap others ^StampedLock lock
-                  ^AtomicLong waiting])
+                  ^AtomicLong waiting ^Outbox outbox])
 
 (defn pending
   "An empty set of waiters."
   []
   (Pending. (AtomicReferenceArray. (int ring-places)) (AtomicLongArray. (int ring-places)) (ConcurrentHashMap.) (StampedLock.)
-            (AtomicLong.)))
+            (AtomicLong.) (Outbox.)))
+
+(defn outbox
+  "The entries that have no ticket yet."
+  ^Outbox [^Pending p]
+  (.-outbox p))
 
 (defn waiting
   "The number of accepted submissions whose callback has not run."
@@ -103,6 +109,7 @@
   are too many waiters (ex-info `:raft/overloaded`), nothing is registered. A macro for speed, because it runs for each entry."
   [p submit waiter]
   `(let [^Pending p# ~p]
+     (.end ^Outbox (.-outbox p#))
      (enter! p#)
      (try
        (sharing p#
@@ -117,6 +124,16 @@
   "[[registering]] with `submit` as a function."
   [p submit waiter]
   (registering p (submit) waiter))
+
+(defn register-all!
+  "Calls `submit`, which returns the first of consecutive tickets, and adds `waiters` for their answers. They count as waiting even if it
+  throws, and even beyond the limit: their entries were accepted before."
+  [^Pending p submit ^objects waiters]
+  (.addAndGet ^AtomicLong (.-waiting p) (alength waiters))
+  (sharing p
+    (let [ticket (long (submit))]
+      (dotimes [i (alength waiters)]
+        (put! p (+ ticket i) (aget waiters i))))))
 
 (defn quiesce!
   "Waits until all registrations in progress have ended."

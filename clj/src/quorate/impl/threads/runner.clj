@@ -49,8 +49,8 @@
     (.thenRunAsync due ^Runnable (fn [] (run-due! f)) ^ForkJoinPool @timers)
     (.completeOnTimeout due nil ms TimeUnit/MILLISECONDS)))
 
-(defn- started [thread-name capacity relays?]
-  (Runner/start thread-name (int capacity) relays?
+(defn- started [thread-name capacity meanwhile]
+  (Runner/start thread-name (int capacity) meanwhile
                 (fn [t] (log/error t "A callback threw."))
                 (fn [] (log/warn (str Runner/HELD_UP_MAX " functions on " thread-name
                                       " are blocked; further ones wait until one of them returns.")))))
@@ -58,13 +58,13 @@
 (defn runner
   "A running thread named `thread-name` whose queue holds at most `capacity` tasks."
   [thread-name capacity]
-  (started thread-name capacity false))
+  (started thread-name capacity nil))
 
 (defn relay
   "A [[runner]] whose tasks may wait for each other: if a task blocks for more than a moment, another thread continues with the next ones, in
-  order."
-  [thread-name capacity]
-  (started thread-name capacity true))
+  order. `(meanwhile)`, which must not block, is called every 25 ms while there is work, and when a task says that it will wait."
+  ([thread-name capacity] (relay thread-name capacity (fn [])))
+  ([thread-name capacity meanwhile] (started thread-name capacity meanwhile)))
 
 (defn offer!
   "Queues `task`, a function without arguments. Returns false if the queue is full or the runner is stopping; never blocks."

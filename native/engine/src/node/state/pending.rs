@@ -9,7 +9,7 @@ use std::cell::Cell;
 use std::collections::VecDeque;
 use std::sync::OnceLock;
 use std::time::Duration;
-use std::{mem, ptr};
+use std::{iter, mem, ptr};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -141,25 +141,44 @@ impl Pending {
     /// Accepts a command or refuses it (`TooLarge`, `Overloaded`, `Closed`), at once. It is sent when the cluster has `level`.
     /// Returns its sequence number.
     pub fn submit(&self, body: Bytes, level: u16, timeout: Duration, reply: Reply) -> Result<u64, Failure> {
-        if body.len() > ENTRY_BYTES_MAX {
-            let message = format!("The entry has {} bytes; the limit is {ENTRY_BYTES_MAX}.", body.len());
-            return Err(Failure::new(Code::TooLarge, message));
-        }
+        check_size(&body)?;
         let deadline = coarse::deadline(timeout);
+        self.accept(body.len(), iter::once(Slot { body, level, deadline, reply, sent_at: None }))
+    }
+
+    /// As [`Pending::submit`] for all of `commands` or none. They need no level, and the observer gets their outcomes. Returns the
+    /// sequence number of the first.
+    pub fn submit_all(&self, commands: Vec<(Bytes, Duration)>) -> Result<u64, Failure> {
+        commands.iter().try_for_each(|(body, _)| check_size(body))?;
+        let now = coarse::deadline(Duration::ZERO);
+        let slot =
+            |(body, timeout)| Slot { body, level: 0, deadline: now + timeout, reply: Reply::Observer, sent_at: None };
+        self.accept(commands.iter().map(|(body, _)| body.len()).sum(), commands.into_iter().map(slot))
+    }
+
+    /// Adds `slots`, whose bodies have `bytes` together.
+    fn accept(&self, bytes: usize, slots: impl ExactSizeIterator<Item = Slot>) -> Result<u64, Failure> {
         let mut window = self.window.lock();
-        window.check_room(body.len())?;
-        window.earliest = Some(window.earliest.map_or(deadline, |earliest| earliest.min(deadline)));
-        window.count += 1;
-        window.bytes += body.len();
-        let sequence = window.base + window.slots.len() as u64;
-        window.slots.push_back(Some(Slot { body, level, deadline, reply, sent_at: None }));
-        window.untold |= window.next_send == sequence;
+        window.check_room(slots.len(), bytes)?;
+        window.count += slots.len();
+        window.bytes += bytes;
+        let first = window.base + window.slots.len() as u64;
+        window.untold |= window.next_send == first && slots.len() > 0;
+        for slot in slots {
+            window.earliest = Some(window.earliest.map_or(slot.deadline, |earliest| earliest.min(slot.deadline)));
+            window.slots.push_back(Some(slot));
+        }
         let wake = !ptr::eq(GATHERING.get(), self) && mem::take(&mut window.untold);
         drop(window);
         if wake {
             self.wake.notify_one();
         }
-        Ok(sequence)
+        Ok(first)
+    }
+
+    /// Whether there is room for half as many commands and bytes as an empty window takes.
+    pub fn is_half_free(&self) -> bool {
+        self.window.lock().has_room(IN_FLIGHT_MAX / 2, IN_FLIGHT_BYTES_MAX / 2)
     }
 
     /// The cluster has `level`: sends the commands that waited for it.
@@ -414,6 +433,13 @@ impl Pending {
     }
 }
 
+fn check_size(body: &[u8]) -> Result<(), Failure> {
+    if body.len() <= ENTRY_BYTES_MAX {
+        return Ok(());
+    }
+    Err(Failure::new(Code::TooLarge, format!("The entry has {} bytes; the limit is {ENTRY_BYTES_MAX}.", body.len())))
+}
+
 fn overdue(sent: bool) -> Failure {
     if sent {
         return Failure::new(Code::Timeout, "Command timed out.");
@@ -422,11 +448,17 @@ fn overdue(sent: bool) -> Failure {
 }
 
 impl Window {
-    fn check_room(&self, bytes: usize) -> Result<(), Failure> {
+    fn has_room(&self, count: usize, bytes: usize) -> bool {
+        self.count + count <= IN_FLIGHT_MAX
+            && self.bytes + bytes <= IN_FLIGHT_BYTES_MAX
+            && self.slots.len() + count <= SPAN_MAX
+    }
+
+    fn check_room(&self, count: usize, bytes: usize) -> Result<(), Failure> {
         if self.closed {
             return Err(Failure::closed());
         }
-        if self.count >= IN_FLIGHT_MAX || self.bytes + bytes > IN_FLIGHT_BYTES_MAX || self.slots.len() >= SPAN_MAX {
+        if !self.has_room(count, bytes) {
             let message = format!(
                 "Too many requests in flight ({}, {} bytes). Wait for some to finish, then retry.",
                 self.count, self.bytes
