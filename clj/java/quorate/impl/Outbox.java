@@ -6,7 +6,8 @@ import java.util.Arrays;
 
 /**
  * Holds the small entries that one thread submits during a series of callbacks, and passes them to the engine in bundles (bundle.rs). One by
- * one, each costs a native call, an allocation and three locks.
+ * one, each costs a native call, an allocation and three locks, and a cluster takes 0.91 and 0.89 times the entries with 256 and 1,024 in
+ * flight (two clusters of {@code bench.node} in turns).
  *
  * <p>Submitters must not notice. So entries are held only while the engine has ample room, since a full one refuses by an exception. And every
  * other submission calls {@link #end} first, so that it neither overtakes them nor uses up that room.
