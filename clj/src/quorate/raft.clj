@@ -206,7 +206,8 @@
      (commands/put! node command persist-callback))))
 
 (defn new-entry
-  "Sends `entry`, any EDN value or a byte array, to the log. Returns true at once.
+  "Sends `entry`, any EDN value or a byte array, to the log. Returns true at once. What callbacks send goes together, so a slow
+  callback can delay it, and the start of its timeout, by about 25 ms.
 
   `callback` (may be nil) is called once, with one argument: the result of this node's state machine for the entry, which may
   be nil or false; if a `:state-machine` threw, `{:error \"State machine error: <message>\"}`; otherwise an ex-info:

@@ -20,7 +20,7 @@ public final class Outbox {
     private static final int BUNDLE_BYTES_MAX = 16 << 10;
     private static final long TIMEOUT_MAX_MS = 24 * 3600 * 1000;
     private static final int ENTRIES_MAX = 256;
-    /** For larger entries, one more copy costs what the bundle saves. */
+    /** Larger entries go alone: few would fit into a bundle, which copies them once more. */
     private static final int ENTRY_BYTES_MAX = 1024;
     private static final int COUNT_BYTES = 4;
     private static final int ENTRY_HEADER_BYTES = 4 + 4;

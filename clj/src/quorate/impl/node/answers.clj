@@ -15,7 +15,7 @@
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-(def ^:private ^:const bundled-min "With fewer callbacks in a series, a bundle costs more calls than it saves." 32)
+(def ^:private ^:const bundled-min "The shortest series of callbacks that uses bundles, which take two calls of the engine at least." 32)
 (def ^:private ^:const no-ticket "Tickets begin at 1." 0)
 
 ;; The outcome of a failed submission.
