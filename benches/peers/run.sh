@@ -32,13 +32,13 @@ if [ -n "$PEERS_ENGINE" ] && [ ! -x "$PEERS_ENGINE" ]; then
     fi
 fi
 
-# Quorate through Clojure: runs bench.clojure, which must support --out.
-export PEERS_CLOJURE=
+# Quorate through Clojure, from compiled classes.
+export PEERS_CLOJURE='' PEERS_LIBRARY=${QUORATE_LIBRARY:-$PWD/target/release/libquorate.so}
 if [ -n "$PEERS_ENGINE" ]; then
-    if ! command -v lein >/dev/null || ! grep -q -e --out benches/clojure/bench/clojure.clj 2>/dev/null; then
-        lacks "lein or bench.clojure (with --out) is missing, so quorate's Clojure rows are left out."
+    if command -v lein >/dev/null && classes=$(lein "do" native-library, server-classes | tail -n 1); then
+        PEERS_CLOJURE=$classes:benches/clojure
     else
-        PEERS_CLOJURE=lein
+        lacks "lein is missing or its build failed, so quorate's Clojure rows are left out."
     fi
 fi
 

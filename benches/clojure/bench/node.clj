@@ -131,7 +131,9 @@
     {:max-ms (* 1000.0 (parse-double (second (re-find #"(?m)^quorate_append_gap_max_seconds (\S+)" text))))
      :counts (mapv (fn [[_ le n]] [(when-not (str/starts-with? le "+") (* 1000.0 (parse-double le))) (parse-long n)]) found)}))
 
-(defn- answer [{:keys [op] :as question}]
+(defn answer
+  "The answer to a question, see above."
+  [{:keys [op] :as question}]
   (case op
     :start (start! question)
     :lead  (lead!)
@@ -144,10 +146,15 @@
     :write (write! question)
     :gaps  (gaps)))
 
+(defn exit!
+  "Closes the node and ends the process."
+  []
+  (some-> @running :node raft/close)
+  (shutdown-agents)
+  (System/exit 0))
+
 (defn -main
   "Serves until stdin ends."
   []
   (harness/answering! answer)
-  (some-> @running :node raft/close)
-  (shutdown-agents)
-  (System/exit 0))
+  (exit!))

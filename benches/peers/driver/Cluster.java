@@ -31,9 +31,9 @@ final class Cluster implements AutoCloseable {
         try {
             final String ports = ports();
             for (int node = 0; node < system.processes(); node++) {
-                final String own = "node-" + node;
+                final String own = system.dialect().name(node);
                 final List<String> command = system.command(node, ports, dir.resolve(own), fast.resolve(own));
-                nodes.add(new Node(command, system.settings(), dir, own, traced));
+                nodes.add(new Node(command, system, dir, own, traced));
             }
             for (final Node node : nodes) {
                 node.answer(PATIENCE_S);
@@ -51,7 +51,7 @@ final class Cluster implements AutoCloseable {
         while (System.nanoTime() < limit) {
             final List<Node> leaders = new ArrayList<>();
             for (final Node node : nodes) {
-                if (node.ask("facts", PATIENCE_S).get("leads").equals("true")) {
+                if (node.facts().get("leads").equals("true")) {
                     leaders.add(node);
                 }
             }
@@ -65,16 +65,16 @@ final class Cluster implements AutoCloseable {
 
     /** Waits until every node has applied as many commands as {@code leader}, and returns their number. */
     long settle(final Node leader) throws IOException, InterruptedException {
-        final String applied = leader.ask("facts", PATIENCE_S).get("applied");
+        final String applied = leader.facts().get("applied");
         final long limit = System.nanoTime() + (long) (PATIENCE_S * 1e9);
         for (final Node node : nodes) {
-            String own = node.ask("facts", PATIENCE_S).get("applied");
+            String own = node.facts().get("applied");
             while (!own.equals(applied)) {
                 if (System.nanoTime() > limit) {
                     throw new IOException("A node applied " + own + " commands, the leader " + applied + ".");
                 }
                 Thread.sleep(20);
-                own = node.ask("facts", PATIENCE_S).get("applied");
+                own = node.facts().get("applied");
             }
         }
         return Long.parseLong(applied);

@@ -1,13 +1,10 @@
 import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;
-import java.util.Locale;
-import java.util.Map;
+import java.util.stream.Collectors;
 
 /** Compares the systems: each round measures every system on a new cluster, with one line of figures for each run. */
 public final class Drive {
-    /** How much longer than planned a load may take, in seconds: for connecting, and for the last commands. */
-    private static final double SLACK_S = 60;
     /** How many of three nodes must sync a command before it is acknowledged. */
     private static final int MAJORITY = 2;
 
@@ -39,26 +36,15 @@ public final class Drive {
     private void run() throws InterruptedException {
         for (int i = 0; i < settings.rounds(); i++) {
             final int round = settings.firstRound() + i;
-            for (final PeerSystem system : settings.systems()) {
-                attempt(system, "round " + round, () -> {
-                    switch (system.key()) {
-                        case "quorate" -> new Engine(settings, rows).measure(round);
-                        case "clojure" -> new Lein(settings, rows).measure(round);
-                        default -> measure(system, round);
-                    }
-                });
+            for (final List<PeerSystem> together : settings.groups()) {
+                final String names = together.stream().map(PeerSystem::name).collect(Collectors.joining(", "));
+                attempt(names + ", round " + round, () -> measure(together, round));
             }
         }
         if (settings.syncs()) {
-            for (final PeerSystem system : settings.systems()) {
+            for (final PeerSystem system : settings.systems().stream().filter(system -> !system.throughClojure()).toList()) {
                 for (final int inFlight : settings.countInFlight()) {
-                    attempt(system, "counting syncs", () -> {
-                        switch (system.key()) {
-                            case "quorate" -> new Engine(settings, rows).count(inFlight);
-                            case "clojure" -> { } // It has the same log as the engine, which is counted.
-                            default -> count(system, inFlight);
-                        }
-                    });
+                    attempt(system.name() + ", counting syncs", () -> count(system, inFlight));
                 }
             }
         }
@@ -68,7 +54,7 @@ public final class Drive {
         void run() throws IOException, InterruptedException;
     }
 
-    private void attempt(final PeerSystem system, final String what, final Part part) throws InterruptedException {
+    private void attempt(final String what, final Part part) throws InterruptedException {
         try {
             final StolenTime stolen = new StolenTime();
             try {
@@ -77,39 +63,17 @@ public final class Drive {
                 rows.keep(stolen.share());
             }
         } catch (final IOException | RuntimeException failure) {
-            System.err.println(system.name() + ", " + what + ": " + failure);
-            failures.add(system.name() + ", " + what);
+            System.err.println(what + ": " + failure);
+            failures.add(what);
         }
     }
 
-    private void measure(final PeerSystem system, final int round) throws IOException, InterruptedException {
-        try (Cluster cluster = new Cluster(system, settings.dir(), false)) {
-            load(cluster.leader(), system.warmInFlight(), 0, settings.warmFirst());
-            for (final int inFlight : settings.inFlight()) {
-                final Node leader = cluster.leader();
-                final String term = leader.ask("facts", SLACK_S).get("term");
-                final Map<String, String> figures = load(leader, inFlight, settings.warm(), settings.seconds());
-                unmoved(leader, term, inFlight);
-                cluster.settle(leader);
-                rows.run(system.name(), system.variant(), inFlight, settings.bytes(), round, figures,
-                    "\"fsync\":" + Rows.text(system.fsync()));
+    private void measure(final List<PeerSystem> together, final int round) throws IOException, InterruptedException {
+        try (Turns turns = new Turns(settings)) {
+            for (final PeerSystem system : together) {
+                turns.add(system);
             }
-            cluster.end(false);
-        }
-    }
-
-    private Map<String, String> load(final Node leader, final int inFlight, final double warm, final double seconds)
-        throws IOException, InterruptedException {
-        final String question =
-            String.format(Locale.ROOT, "load %d %d %.3f %.3f", inFlight, settings.bytes(), warm, seconds);
-        return leader.ask(question, warm + seconds + SLACK_S);
-    }
-
-    private static void unmoved(final Node leader, final String term, final int inFlight)
-        throws IOException, InterruptedException {
-        final Map<String, String> facts = leader.ask("facts", SLACK_S);
-        if (!facts.get("leads").equals("true") || !facts.get("term").equals(term)) {
-            throw new IOException("The leader changed with " + inFlight + " in flight, so the figures are invalid.");
+            turns.measure(rows, round);
         }
     }
 
@@ -117,7 +81,7 @@ public final class Drive {
     private void count(final PeerSystem system, final int inFlight) throws IOException, InterruptedException {
         try (Cluster cluster = new Cluster(system, settings.dir(), true)) {
             final Node leader = cluster.leader();
-            load(leader, inFlight, 0, settings.countSeconds());
+            leader.load(inFlight, settings.bytes(), 0, settings.countSeconds());
             final long commands = cluster.settle(leader);
             final double each =
                 rows.syncs(system.name(), inFlight, settings.bytes(), commands, cluster.end(true), system.fsync());

@@ -19,7 +19,11 @@ final class Node implements AutoCloseable {
     private static final String ENDED = "! The process ended.";
     /** How long a process may take to end before it is killed; longer than its own time limit. */
     private static final int END_PATIENCE_S = 20;
+    /** How much longer than planned an answer may take, in seconds: for connecting, and for the last commands. */
+    private static final double SLACK_S = 60;
 
+    private final Dialect dialect;
+    private final String name;
     private final Process process;
     private final Writer input;
     private final Path log;
@@ -29,11 +33,13 @@ final class Node implements AutoCloseable {
     /**
      * Starts {@code command}; under strace when {@code traced}, which counts the calls that make data durable.
      *
-     * @param environment added to this process's own
+     * @param system its settings are added to the environment
      * @param name of its files in {@code dir}
      */
-    Node(final List<String> command, final Map<String, String> environment, final Path dir, final String name,
+    Node(final List<String> command, final PeerSystem system, final Path dir, final String name,
         final boolean traced) throws IOException {
+        this.name = name;
+        dialect = system.dialect();
         log = dir.resolve(name + ".log");
         table = dir.resolve(name + ".strace");
         final List<String> words = new ArrayList<>();
@@ -43,7 +49,7 @@ final class Node implements AutoCloseable {
         }
         words.addAll(command);
         final ProcessBuilder builder = new ProcessBuilder(words).redirectError(log.toFile());
-        builder.environment().putAll(environment);
+        builder.environment().putAll(system.settings());
         process = builder.start();
         input = process.outputWriter(StandardCharsets.UTF_8);
         final Thread thread = new Thread(this::read, "answers-" + name);
@@ -53,7 +59,8 @@ final class Node implements AutoCloseable {
 
     private void read() {
         try (BufferedReader lines = new BufferedReader(new InputStreamReader(process.getInputStream(), StandardCharsets.UTF_8))) {
-            for (String line = lines.readLine(); line != null; line = lines.readLine()) {
+            for (String said = lines.readLine(); said != null; said = lines.readLine()) {
+                final String line = dialect.line(said);
                 if (line.startsWith("= ") || line.startsWith("! ")) {
                     answers.add(line);
                 }
@@ -79,10 +86,21 @@ final class Node implements AutoCloseable {
             final int at = fact.indexOf('=');
             facts.put(fact.substring(0, at), fact.substring(at + 1));
         }
-        return facts;
+        return dialect.answer(name, facts);
     }
 
-    Map<String, String> ask(final String question, final double patience) throws IOException, InterruptedException {
+    /** Asks for {@code leads term applied}. */
+    Map<String, String> facts() throws IOException, InterruptedException {
+        return ask("facts", SLACK_S);
+    }
+
+    /** Runs a closed loop, and returns {@code ops seconds p50_us ...} of the {@code seconds} after the first {@code warm} ones. */
+    Map<String, String> load(final int inFlight, final int bytes, final double warm, final double seconds)
+        throws IOException, InterruptedException {
+        return ask(dialect.load(inFlight, bytes, warm, seconds), warm + seconds + SLACK_S);
+    }
+
+    private Map<String, String> ask(final String question, final double patience) throws IOException, InterruptedException {
         input.write(question + "\n");
         input.flush();
         return answer(patience);

@@ -5,17 +5,26 @@ import java.util.Map;
 import java.util.TreeMap;
 
 /**
- * A system whose nodes speak the driver's protocol.
+ * A system that is measured.
  *
  * @param key as {@code --only} names it
  * @param name as the tables name it
  * @param fsync a description of its syncs, according to its settings; the counts are measured
- * @param program the command that starts a node; SYSTEM INDEX PORTS DIR FAST are appended
+ * @param program the command that starts a node; the arguments of its dialect are appended
  * @param settings changed settings, passed as environment variables PEERS_NAME
  */
 record PeerSystem(String key, String name, String fsync, List<String> program, Map<String, String> settings) {
     PeerSystem(final String key, final String name, final String fsync, final List<String> program) {
         this(key, name, fsync, program, Map.of());
+    }
+
+    Dialect dialect() {
+        return key.equals("quorate") ? new EngineDialect() : Dialect.COMMON;
+    }
+
+    /** Whether it is Quorate in JVMs, which has the engine's log and syncs. */
+    boolean throughClojure() {
+        return key.equals("clojure") || key.equals("edn");
     }
 
     /** How many processes it has: fluree/raft, without a transport, has its three nodes in one. */
@@ -38,7 +47,7 @@ record PeerSystem(String key, String name, String fsync, List<String> program, M
 
     /** The kind of its entries. */
     String variant() {
-        return key.equals("fluree") ? "edn" : "bytes";
+        return key.equals("fluree") || key.equals("edn") ? "edn" : "bytes";
     }
 
     /** This system with other settings, each NAME=VALUE, which become part of its name. */
@@ -58,7 +67,7 @@ record PeerSystem(String key, String name, String fsync, List<String> program, M
     /** The command line of one node. */
     List<String> command(final int index, final String ports, final Path dir, final Path fast) {
         final List<String> words = new ArrayList<>(program);
-        words.addAll(List.of(key, String.valueOf(index), ports, dir.toString(), fast.toString()));
+        words.addAll(dialect().arguments(key, index, ports, dir, fast));
         return words;
     }
 }

@@ -27,10 +27,9 @@ final class Rows {
     }
 
     /** One measured run, with the figures {@code ops seconds p50_us ...}. */
-    void run(final String system, final String variant, final int inFlight, final int bytes, final int round,
-        final Map<String, String> figures, final String more) throws IOException {
-        final double rate = Double.parseDouble(figures.get("ops")) / Double.parseDouble(figures.get("seconds"));
-        final StringJoiner line = head(system, variant, inFlight, bytes, round)
+    void run(final PeerSystem system, final int inFlight, final int bytes, final int round, final Map<String, String> figures) {
+        final double rate = rate(figures);
+        final StringJoiner line = head(system.name(), system.variant(), inFlight, bytes, round)
             .add("\"seconds\":" + figures.get("seconds"))
             .add(String.format(Locale.ROOT, "\"ops_per_s\":%.1f", rate));
         for (final String latency : LATENCIES) {
@@ -38,17 +37,14 @@ final class Rows {
                 line.add("\"" + latency + "\":" + figures.get(latency));
             }
         }
-        held.add(line.add("\"more\":{" + more + "}").toString());
-        System.out.printf(Locale.ROOT, "%-16s %-5s round %d  n %5d  %9.0f ops/s  p50 %s us  p99 %s us%n", system, variant, round,
-            inFlight, rate, figures.get("p50_us"), figures.get("p99_us"));
+        held.add(line.add("\"more\":{\"fsync\":" + text(system.fsync()) + "}").toString());
+        System.out.printf(Locale.ROOT, "%-16s %-5s round %d  n %5d  %9.0f ops/s  p50 %s us  p99 %s us%n", system.name(), system.variant(),
+            round, inFlight, rate, figures.get("p50_us"), figures.get("p99_us"));
     }
 
-    /** Adds a row of another benchmark to this round. */
-    void take(final String line, final int round) throws IOException {
-        final String own = line.replaceFirst("\"part\"\\s*:\\s*\"[a-z]+\"", "\"part\":\"peers\"")
-            .replaceFirst("\"round\"\\s*:\\s*\\d+", "\"round\":" + round);
-        held.add(own);
-        System.out.println(own);
+    /** Commands a second. */
+    static double rate(final Map<String, String> figures) {
+        return Double.parseDouble(figures.get("ops")) / Double.parseDouble(figures.get("seconds"));
     }
 
     /** Adds the sync calls of each process for {@code commands} commands. Returns the total calls per command. */

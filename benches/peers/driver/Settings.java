@@ -6,8 +6,8 @@ import java.util.stream.Collectors;
 
 /**
  * The settings of a run. run.sh sets the programs in the environment: PEERS_JAVA (class path of the peers on the JVM), PEERS_GO (the Go
- * program), PEERS_ENGINE (quorate-bench), PEERS_CLOJURE (lein), PEERS_FLUREE (class path with fluree/raft). Systems without a program are
- * left out.
+ * program), PEERS_ENGINE (quorate-bench), PEERS_CLOJURE and PEERS_LIBRARY (class path and native library of Quorate), PEERS_FLUREE (class
+ * path with fluree/raft). Systems without a program are left out.
  *
  * @param systems the systems to measure, in order
  * @param inFlight commands in flight, one run each
@@ -23,15 +23,15 @@ import java.util.stream.Collectors;
  * @param dir where the data goes
  * @param out file of the figures
  * @param append whether old rows are kept
- * @param engine quorate-bench
+ * @param turns runs for each row; with more than one, the clusters of all systems exist at the same time
  */
 record Settings(List<PeerSystem> systems, List<Integer> inFlight, int bytes, int rounds, int firstRound, double seconds,
     double warm, double warmFirst, boolean syncs, List<Integer> countInFlight, double countSeconds, Path dir, Path out, boolean append,
-    List<String> engine) {
+    int turns) {
 
     private static final String USAGE = """
         run.sh [--quick] [--only a,b] [--rounds R] [--round FIRST] [--seconds S] [--n N,N] [--warm-first S] [--dir DIR]
-               [--out FILE] [--append] [--no-syncs | --only-syncs]
+               [--turns T] [--out FILE] [--append] [--no-syncs | --only-syncs]
         Settings of a system follow its name: aeron+AERON_DRIVER=dedicated+AERON_TERM=16777216 (write ; for , in a value).""";
     private static final List<String> JVM = List.of("--add-opens", "java.base/jdk.internal.misc=ALL-UNNAMED",
         "--add-opens", "java.base/java.util.zip=ALL-UNNAMED", "--add-opens", "java.base/sun.nio.ch=ALL-UNNAMED",
@@ -51,16 +51,31 @@ record Settings(List<PeerSystem> systems, List<Integer> inFlight, int bytes, int
             only ? 0 : arguments.number("--rounds", quick ? 1 : 2), arguments.number("--round", 1),
             arguments.number("--seconds", quick ? 1 : 3), 1, arguments.number("--warm-first", quick ? 1 : 8), !none,
             quick ? List.of(1) : List.of(1, 64), quick ? 1 : 3, Path.of(arguments.value("--dir", System.getProperty("java.io.tmpdir"))),
-            Path.of(arguments.value("--out", "target/bench/peers.jsonl")), append, words("PEERS_ENGINE"));
+            Path.of(arguments.value("--out", "target/bench/peers.jsonl")), append, arguments.number("--turns", 1));
         arguments.end();
+        settings.checkTurns();
         return settings;
+    }
+
+    private void checkTurns() {
+        if (turns % 2 == 0) {
+            throw new IllegalArgumentException("--turns must be odd, so that one turn is the median.");
+        }
+        if (turns > 1 && systems.size() > 1 && systems.stream().anyMatch(system -> system.key().equals("aeron"))) {
+            throw new IllegalArgumentException("Aeron polls while it is idle and would slow the others in their turns: leave it out with --only.");
+        }
+    }
+
+    /** The systems whose clusters exist at the same time. */
+    List<List<PeerSystem>> groups() {
+        return turns > 1 ? List.of(systems) : systems.stream().map(List::of).toList();
     }
 
     /** The named systems, or all that were built. A quick run leaves out Clojure, which is slowest to start. */
     private static List<PeerSystem> chosen(final String only, final boolean quick) {
         final List<PeerSystem> all = all();
         if (only.isEmpty()) {
-            return all.stream().filter(system -> !system.program().isEmpty() && !(quick && system.key().equals("clojure")))
+            return all.stream().filter(system -> !system.program().isEmpty() && !(quick && system.throughClojure()))
                 .collect(Collectors.toList());
         }
         final List<PeerSystem> chosen = new ArrayList<>();
@@ -79,9 +94,15 @@ record Settings(List<PeerSystem> systems, List<Integer> inFlight, int bytes, int
     }
 
     private static List<PeerSystem> all() {
+        final String ours = "fdatasync of the log before an append counts, on every node";
+        final List<String> clojure = new ArrayList<>(java("PEERS_CLOJURE", "-Xms512m -Xmx1g -XX:+AlwaysPreTouch", "clojure.main -m bench.peer"));
+        if (!clojure.isEmpty()) {
+            clojure.add(1, "-Dquorate.library=" + System.getenv("PEERS_LIBRARY"));
+        }
         return List.of(
-            new PeerSystem("quorate", Engine.NAME, Engine.FSYNC, words("PEERS_ENGINE")),
-            new PeerSystem("clojure", Lein.NAME, Engine.FSYNC, words("PEERS_CLOJURE")),
+            new PeerSystem("quorate", "quorate engine", ours, words("PEERS_ENGINE")),
+            new PeerSystem("clojure", "quorate clojure", ours, clojure),
+            new PeerSystem("edn", "quorate clojure", ours, clojure),
             new PeerSystem("aeron", "Aeron Cluster", "archive forces before it reports a position (file sync level 2)",
                 java("PEERS_JAVA", "-Xms512m -Xmx512m -XX:+AlwaysPreTouch", "peers.Main")),
             new PeerSystem("jraft", "SOFAJRaft", "RocksDB's log is written with sync on every node (sync, syncMeta)",
