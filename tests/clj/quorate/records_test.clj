@@ -74,3 +74,13 @@
     (is (= [[1 2 3 -4 true 5 6 7 [42]] [2 2 3 4 false 5 6 8 []] [:snapshot 9 2 "/tmp/é"] [:install 10 1 "in"] [:digest 11]] @seen))
     (let [[buf n] (direct (record 4))]
       (is (true? (records/dispatch-applies! (Records.) buf n sink))))))
+
+(deftest records-of-any-size-come-whole-wherever-a-piece-ends
+  (let [random (java.util.Random. 1)
+        in     (Records.)]
+    (doseq [[n largest] [[0 1] [20000 3] [300 200] [30 9000] [3 70000] [1 1]]
+            :let [texts      (vec (for [i (range n)] (.repeat (str (char (+ 97 (rem i 26)))) (.nextInt random (int largest)))))
+                  [buf size] (apply direct (map #(record 1 (text %)) texts))]]
+      (.take in buf size)
+      (is (true? (= texts (into [] (take-while some?) (repeatedly #(when (.next in) (.text in 0))))))
+          (str n " records of less than " largest " bytes")))))
