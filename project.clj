@@ -80,7 +80,7 @@
              :repl {:source-paths ["clj/dev"]}
              :test {:jvm-opts ["-Xcheck:jni"
                                ;; Half of the processor time: most of the code runs only a few times.
-                               "-XX:TieredStopAtLevel=1" "-XX:+UseSerialGC"
+                               "-XX:TieredStopAtLevel=1" "-XX:+UseSerialGC" "-XX:MetaspaceSize=256m"
                                ;; As on most machines. With less, CompletableFuture starts a thread for each task instead.
                                "-Djava.util.concurrent.ForkJoinPool.common.parallelism=2"]
                     :dependencies [[org.junit.jupiter/junit-jupiter-engine "5.11.4"]

@@ -9,6 +9,9 @@ cd "$(dirname "$0")/.." || exit
 export QUORATE_PROFILE=${QUORATE_PROFILE:-checks}
 [ "$QUORATE_PROFILE" != checks ] || export RUSTC_WRAPPER=${RUSTC_WRAPPER:-$PWD/dev/rustc-for-tests.sh}
 
+# shellcheck source=dev/short-jvms.sh
+. dev/short-jvms.sh
+
 # What hangs is ended and counts as a failure. Both limits are several times what a slow machine needs.
 rust_binary_limit=10m
 runner_limit=50m
@@ -58,7 +61,14 @@ jars() {
 meanwhile() {
     # What fails here fails again, and is shown, when the tests are run.
     beside compiling nice -n 19 "${rust_tests[@]}" --no-run
-    [ -z "${VERIFY:-}" ] || beside verify nice -n 19 dev/verify.sh
+    [ -z "${VERIFY:-}" ] || beside verify-rust nice -n 19 dev/verify.sh rust
+}
+
+# While the library is built: for a minute of that, the compiler uses one processor only.
+without_rust() {
+    # What fails here fails again, and is shown, when the tests are run.
+    beside classes nice -n 5 lein server-classes
+    [ -z "${VERIFY:-}" ] || beside verify-others nice -n 19 dev/verify.sh others
 }
 
 # lane FUNCTION: runs it in the background, in a process group of its own, which this script can kill.
@@ -97,8 +107,8 @@ cargo_sum() {
 
 rust() {
     # More than there are processors: most tests wait for elections, timeouts or the disk.
-    # With huge pages from malloc, the simulation takes a tenth less.
-    GLIBC_TUNABLES=glibc.malloc.hugetlb=1 RUST_TEST_THREADS=4 run "Rust" "${rust_tests[@]}" \
+    # With huge pages and longer caches in malloc, the simulation takes a tenth less.
+    GLIBC_TUNABLES=glibc.malloc.hugetlb=1:glibc.malloc.tcache_count=1000 RUST_TEST_THREADS=4 run "Rust" "${rust_tests[@]}" \
         --config "target.'cfg(all())'.runner='${within[*]} $rust_binary_limit'"
     count "$(cargo_sum passed)" "$(cargo_sum failed)"
     keep '/^error/ || /^test .* FAILED$/ || /^test .* has been running for over/; /^---- .* stdout ----$/ { show = 40 } /^failures:$/ { show = 0 } show-- > 0'
@@ -113,9 +123,9 @@ count_last_line() {
     keep '/^(FAIL|ERROR in)/ { show = 30 } /^(PASS |$)/ { show = 0 } show-- > 0'
 }
 
-# Counts each check of `make verify` as a test.
+# verified PART: counts each check of `make verify` as a test.
 verified() {
-    show verify
+    show "verify-$1"
     count "$(grep -c '^ok ' "$log")" "$(grep -c '^FAILED ' "$log")"
     keep '/^FAILED / { show = 40 } /^(ok|skipped) / { show = 0 } show-- > 0'
 }
@@ -138,9 +148,7 @@ clojure() {
     keep '/in native method|^WARNING: JNI|^Syntax error/; /^(FAIL|ERROR) in/ { show = 30 } /^$/ { show = 0 } show-- > 0'
 }
 
-# What is left of the processors goes to the Clojure sources.
-nice lein server-classes >"$work/classes" 2>&1 </dev/null &
-compiled_classes=$!
+lane without_rust
 # First what the JVM needs: the library. The small test makes Cargo use the features that tests need; without it, the engine would be
 # compiled twice.
 run "Library" cargo build --locked --profile "$QUORATE_PROFILE" --workspace --lib --test dependencies
@@ -148,7 +156,6 @@ if [ "$status" -ne 0 ]; then
     printf '\nThe build failed, so no test ran.\n0 passed, 1 failed\n'
     exit 1
 fi
-wait "$compiled_classes" || cat "$work/classes"
 QUORATE_LIBRARY=$(realpath -- "${CARGO_TARGET_DIR:-target}/$QUORATE_PROFILE/libquorate.so")
 export QUORATE_LIBRARY
 
@@ -165,7 +172,7 @@ for runner in compiled bridge; do
     show $runner
     count_last_line
 done
-[ -z "${VERIFY:-}" ] || verified
+[ -z "${VERIFY:-}" ] || { verified rust; verified others; }
 
 if [ "$failed" -ne 0 ]; then
     printf '\n=== Failures\n'

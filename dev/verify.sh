@@ -1,12 +1,16 @@
 #!/usr/bin/env bash
 # Runs all checks that are not tests, then names those that failed. Changes no source file.
+# Usage: dev/verify.sh [rust|others]. The others need nothing that Cargo builds.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
 
 export QUORATE_PROFILE=${QUORATE_PROFILE:-checks}
-# Half of the processor time for programs that run for some seconds.
-export JAVA_TOOL_OPTIONS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
+# shellcheck source=dev/short-jvms.sh
+. dev/short-jvms.sh
+export JAVA_TOOL_OPTIONS=$short_jvm
 failed=()
+classes=$(mktemp -d)
+trap 'rm -rf "$classes"' EXIT
 
 # check NAME COMMAND...: shows the command's output only if it fails.
 check() {
@@ -35,18 +39,15 @@ engine_without_jni() {
 
 clojure_warnings() {
     # A quarter faster without clojure.spec, which checks the sources when they are compiled for the tests.
-    java -Dclojure.spec.skip-macros=true -cp "$classpath:tests/cluster" clojure.main dev/warnings.clj clj/src clj/dev dev/deps tests
+    java -Dclojure.spec.skip-macros=true -cp "$classes:$classpath:tests/cluster" clojure.main dev/warnings.clj clj/src clj/dev dev/deps tests
 }
 
+# Leaves the classes that clojure_warnings needs.
 java_warnings() {
-    local classes sources status
-    classes=$(mktemp -d)
-    sources=$(find clj/java clj/junit tests -name '*.java')
+    local sources
+    sources=$(find clj/java clj/junit tests benches/peers/driver -name '*.java')
     # shellcheck disable=SC2086  # a list of files
-    [ -z "$sources" ] || javac --release 17 -Xlint:all,-path -Werror -cp "$classpath" -d "$classes" $sources
-    status=$?
-    rm -rf "$classes"
-    return $status
+    javac --release 17 -Xlint:all,-path -Werror -cp "$classpath" -d "$classes" $sources
 }
 
 # Of what programs in Java use.
@@ -76,46 +77,37 @@ go_format() {
     [ -z "$differences" ]
 }
 
-classpath=$(lein "do" native-library, javac, with-profile +dev,+test classpath | tail -n 1) || exit 1
+# check_with PROGRAM COMMAND...: a check named after a program, which may be missing.
+check_with() {
+    if command -v "$1" >/dev/null; then check "$@"; else printf 'skipped %s (not installed)\n' "$1"; fi
+}
 
-if cargo fmt --version >/dev/null 2>&1; then
-    check "cargo fmt"                  cargo fmt --all --check
-else
-    printf 'skipped cargo fmt (not installed)\n'
-fi
-if cargo clippy --version >/dev/null 2>&1; then
-    check "clippy and rustdoc"         rust_lints
-else
-    printf 'skipped clippy and rustdoc (clippy is not installed)\n'
-fi
-check "the engine does not use jni"    engine_without_jni
-check "javac -Xlint:all"               java_warnings
-check "javadoc"                        javadoc_warnings
-check "reflection and boxed math"      clojure_warnings
-if command -v clj-kondo >/dev/null; then
-    check "clj-kondo"                  clj-kondo --lint clj tests
-else
-    printf 'skipped clj-kondo (not installed)\n'
-fi
-if command -v shellcheck >/dev/null; then
-    check "shellcheck"                 shellcheck -x .ci/run bin/* dev/*.sh dev/platforms/*.sh tests/*.sh tests/*/*.sh
-else
-    printf 'skipped shellcheck (not installed)\n'
-fi
-if command -v biome >/dev/null; then
-    check "biome"                      page_lints
-else
-    printf 'skipped biome (not installed)\n'
-fi
-if command -v gofmt >/dev/null; then
-    check "gofmt"                      go_format
-else
-    printf 'skipped gofmt (not installed)\n'
-fi
-if command -v mypy >/dev/null; then
-    check "mypy"                       mypy --strict --cache-dir /dev/null benches/*.py tests/*/*.py
-else
-    printf 'skipped mypy (not installed)\n'
-fi
+rust() {
+    if cargo fmt --version >/dev/null 2>&1; then
+        check "cargo fmt" cargo fmt --all --check
+    else
+        printf 'skipped cargo fmt (not installed)\n'
+    fi
+    if cargo clippy --version >/dev/null 2>&1; then
+        check "clippy and rustdoc" rust_lints
+    else
+        printf 'skipped clippy and rustdoc (clippy is not installed)\n'
+    fi
+    check "the engine does not use jni" engine_without_jni
+}
 
+others() {
+    classpath=$(lein with-profile +dev,+test classpath | tail -n 1) || exit 1
+    check "javac -Xlint:all" java_warnings
+    check "javadoc" javadoc_warnings
+    check "reflection and boxed math" clojure_warnings
+    check_with clj-kondo clj-kondo --lint clj tests
+    check_with shellcheck shellcheck -x .ci/run bin/* dev/*.sh dev/platforms/*.sh tests/*.sh tests/*/*.sh benches/peers/*.sh
+    check_with biome page_lints
+    check_with gofmt go_format
+    check_with mypy mypy --strict --cache-dir /dev/null benches/*.py tests/*/*.py
+}
+
+[ "${1:-}" = others ] || rust
+[ "${1:-}" = rust ] || others
 [ ${#failed[@]} -eq 0 ] || { printf 'Failed: %s\n' "$(IFS=,; echo "${failed[*]}")"; exit 1; }

@@ -43,7 +43,7 @@
   [project]
   (-> (dissoc project :prep-tasks)
       (update :injections concat [plain-calls refer-in-clojure-only])
-      (update :jvm-opts concat ["-XX:TieredStopAtLevel=1"])))
+      (update :jvm-opts concat ["-XX:TieredStopAtLevel=1" "-XX:MetaspaceSize=256m"])))
 
 (def ^:private unused-ms "A folder stays so long after it was last asked for: scripts use a class path after Leiningen has ended." 3600000)
 

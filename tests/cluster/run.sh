@@ -11,7 +11,7 @@ built=$(lein "do" native-library, server-classes, with-profile -dev,+compiled cl
 { read -r archive; read -r servers; read -r classpath; } < <(tail -n 3 <<<"$built")
 library=$(realpath -- "${QUORATE_LIBRARY:-${CARGO_TARGET_DIR:-target}/${QUORATE_PROFILE:-checks}/libquorate.so}")
 
-java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Dclojure.spec.skip-macros=true \
+java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:MetaspaceSize=256m -Dclojure.spec.skip-macros=true \
      "-Dquorate.library=$library" \
      "-Dquorate.server.classpath=$servers" \
      "-Dquorate.server.archive=$archive" \

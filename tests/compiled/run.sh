@@ -7,8 +7,9 @@ cd "$(dirname "$0")/../.."
 # shellcheck source=tests/check.sh
 . tests/check.sh
 
-# Half of the processor time for programs that run for some seconds.
-export JAVA_TOOL_OPTIONS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
+# shellcheck source=dev/short-jvms.sh
+. dev/short-jvms.sh
+export JAVA_TOOL_OPTIONS=$short_jvm
 QUORATE_LIBRARY=$(realpath -- "${QUORATE_LIBRARY:-${CARGO_TARGET_DIR:-target}/${QUORATE_PROFILE:-checks}/libquorate.so}")
 export QUORATE_LIBRARY
 # Not in target/lein, which has the jars of `make jar` and the classes of tests that run meanwhile.

@@ -62,6 +62,8 @@
                    (every? :voter members))))
           nodes))
 
+(def log-bytes "With the default, each node begins by writing 48 MiB of zeros." (* 8 1024 1024))
+
 (defn with-nodes
   "Starts a node for each of `names` with `(start config)`, waits until they form a cluster, and calls `(f nodes)` with a map by name.
   Calls `close` on every node at the end, even if it is closed already."
@@ -73,7 +75,8 @@
        (try
          (doseq [server names]
            (swap! nodes assoc server
-                  (start {:this-server server, :servers servers, :log-directory (io/file directory server), :log-level :error})))
+                  (start {:this-server server, :servers servers, :log-directory (io/file directory server), :log-level :error
+                          :log-bytes log-bytes})))
          (is (eventually 30 #(formed? (vals @nodes))) (pr-str (map raft/status (vals @nodes))))
          (f @nodes)
          (finally

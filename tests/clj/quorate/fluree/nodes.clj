@@ -22,7 +22,8 @@
 (defn config
   "A single server \"s\" whose data is in `directory`."
   [directory more]
-  (merge {:this-server "s", :servers ["s"], :log-directory directory, :log-level :error, :state-machine (kv-machine (atom {}))}
+  (merge {:this-server "s", :servers ["s"], :log-directory directory, :log-level :error, :log-bytes clusters/log-bytes
+          :state-machine (kv-machine (atom {}))}
          more))
 
 (defn told

@@ -52,7 +52,7 @@
 
 (def java
   "The command for a JVM that starts quickly, if its class path begins with [[classpath]]."
-  (cond-> [(str (System/getProperty "java.home") "/bin/java") "-Xmx512m" "-XX:+UseSerialGC" "-XX:TieredStopAtLevel=1"]
+  (cond-> [(str (System/getProperty "java.home") "/bin/java") "-Xmx512m" "-XX:+UseSerialGC" "-XX:TieredStopAtLevel=1" "-XX:MetaspaceSize=256m"]
     archive (conj (str "-XX:SharedArchiveFile=" archive))))
 
 (defn- java-with-library []

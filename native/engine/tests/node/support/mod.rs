@@ -133,6 +133,8 @@ impl Cluster {
         let mut config = NodeConfig::new(name, self.servers.clone(), self.data_dir(name));
         config.heartbeat_ms = 50;
         config.election_timeout_ms = 300;
+        // With the default, each node begins by writing 48 MiB of zeros.
+        config.log_bytes = 8 << 20;
         (self.tune)(&mut config);
         config
     }
