@@ -6,6 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
 use openraft::storage::{RaftLogReader, RaftLogStorage};
@@ -160,22 +163,32 @@ async fn serve(core: &Arc<Core>, parts: &Parts) -> Result<(), Failure> {
     let raft = start_raft(core, parts).await?;
     let (name, id) = (core.config.name.clone(), core.identity.read().node);
     tracing::info!("{}{name} ({id:x}) is running.", core.config.of_group());
+    let mut duties = duties(core, &raft);
     tokio::select! {
         biased;
         failure = fatal(raft.clone()) => Err(failure),
-        () = elections::run(core.clone(), raft.clone()) => Err(Failure::internal("Elections ended.")),
-        () = elections::watch_round_trips(core, raft.clone()) => Err(Failure::internal("The watch over round trips ended.")),
-        () = leadership::run(core.clone(), raft.clone()) => Err(Failure::internal("The consensus core went away.")),
-        () = telling::run(core.clone(), raft.clone()) => Err(Failure::internal("Comparing states ended.")),
+        Some(failure) = duties.next() => Err(failure),
         () = proposer::run(core.clone(), raft.clone()) => Err(Failure::internal("The proposer ended.")),
-        () = core.snapshots.run(raft.clone(), &core.config) => Err(Failure::internal("Snapshots ended.")),
-        failure = settle_in(core, raft.clone()) => Err(failure),
-        () = membership::finish_changes(core.clone(), raft.clone()) => Err(Failure::internal("Membership work ended.")),
-        () = level::run(core, raft.clone()) => Err(Failure::internal("The watch over levels ended.")),
-        () = witness::run(core, &raft) => Err(Failure::internal("The journal ended.")),
-        () = upkeep::run(core) => Err(Failure::internal("Time and sessions ended.")),
-        () = hand_over_when_stuck(core, raft.clone()) => Err(Failure::internal("The watch over the host ended.")),
     }
+}
+
+/// The loops that seldom have work; each ends with the reason for a restart. The set polls only those that were woken, whereas
+/// `select!` would poll them all for each batch and each check of deadlines.
+fn duties<'a>(core: &'a Arc<Core>, raft: &'a RaftNode) -> FuturesUnordered<BoxFuture<'a, Failure>> {
+    let ends = |duty: BoxFuture<'a, ()>, message: &'static str| duty.map(move |()| Failure::internal(message)).boxed();
+    FuturesUnordered::from_iter([
+        ends(elections::run(core.clone(), raft.clone()).boxed(), "Elections ended."),
+        ends(elections::watch_round_trips(core, raft.clone()).boxed(), "The watch over round trips ended."),
+        ends(leadership::run(core.clone(), raft.clone()).boxed(), "The consensus core went away."),
+        ends(telling::run(core.clone(), raft.clone()).boxed(), "Comparing states ended."),
+        ends(core.snapshots.run(raft.clone(), &core.config).boxed(), "Snapshots ended."),
+        settle_in(core, raft.clone()).boxed(),
+        ends(membership::finish_changes(core.clone(), raft.clone()).boxed(), "Membership work ended."),
+        ends(level::run(core, raft.clone()).boxed(), "The watch over levels ended."),
+        ends(witness::run(core, raft).boxed(), "The journal ended."),
+        ends(upkeep::run(core).boxed(), "Time and sessions ended."),
+        ends(hand_over_when_stuck(core, raft.clone()).boxed(), "The watch over the host ended."),
+    ])
 }
 
 async fn start_raft(core: &Arc<Core>, parts: &Parts) -> Result<RaftNode, Failure> {
