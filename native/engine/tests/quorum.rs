@@ -298,3 +298,20 @@ fn without_a_majority_no_member_is_taken_out_or_let_in_and_the_refusal_says_what
     cluster.put(&gone, "k", "v").unwrap();
     block_on(cluster.node(&leader).remove_member(&gone, LONG)).unwrap();
 }
+
+#[test]
+fn the_log_says_once_why_a_running_server_is_missing_for_a_majority() {
+    keep_log();
+    let mut cluster = Cluster::start_all(&["own-a", "own-b"]);
+    cluster.stop("own-a");
+    cluster.stop("own-b");
+    let mut other = Cluster::new(&["own-b"]);
+    other.servers.insert("own-b".into(), cluster.servers["own-b"].clone());
+    other.start("own-b");
+    other.put("own-b", "k", "v").unwrap();
+    cluster.start("own-a");
+    eventually("the reason", || !lines("refuses own-a").is_empty());
+    std::thread::sleep(Duration::from_millis(3 * cluster.config("own-a").election_timeout_ms));
+    let said = lines("refuses own-a");
+    assert!(said.len() == 1 && said[0].contains("belongs to another cluster"), "{said:?}");
+}

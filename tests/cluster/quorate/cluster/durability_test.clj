@@ -32,7 +32,9 @@
         (doseq [n (range 20)]
           (is (= 201 (:status (http/put single (str "/early/" n) (str n))))))
         (is (process/terminate single))
-        (let [servers (apply nodes/start (map #(nodes/variables folder ports %) ports))]
+        ;; It starts first: two empty servers that hear nothing from it would found a cluster of their own.
+        (let [[old & empty] (map #(nodes/variables folder ports %) ports)
+              servers       (into (nodes/start old) (apply nodes/start empty))]
           (is (every? #(nodes/everywhere? servers (str "/early/" %) (str %)) (range 20)))
           (is (= 201 (:status (http/put (last servers) "/late" "v"))))
           (is (every? #(= "v" (:text (http/fetch % "/late"))) servers)))))))

@@ -12,6 +12,7 @@ use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
+use crate::base::error::Code;
 use crate::node::apply::adapter::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::journal::Kind;
@@ -103,7 +104,15 @@ impl Drop for Reported<'_> {
 pub async fn watch(core: &Core, raft: &RaftNode) {
     let timeout = Duration::from_millis(core.config.election_timeout_ms);
     let mut leadership = core.leadership.subscribe();
-    let mut watch = Watch { core, timeout, roll: Roll::default(), called: None, leaderless: None, led: false };
+    let mut watch = Watch {
+        core,
+        timeout,
+        roll: Roll::default(),
+        called: None,
+        leaderless: None,
+        led: false,
+        refusing: BTreeSet::new(),
+    };
     let _reported = Reported(core);
     loop {
         let leader = leadership.borrow_and_update().leader.clone();
@@ -131,6 +140,8 @@ struct Watch<'a> {
     leaderless: Option<Instant>,
     /// Whether there was one since this node was started.
     led: bool,
+    /// The voters whose refusal was logged since there was a leader.
+    refusing: BTreeSet<u64>,
 }
 
 impl Watch<'_> {
@@ -165,7 +176,26 @@ impl Watch<'_> {
                 // While a leader still counts as one, the answers are needed by the time that this ends.
                 let rest = heard.filter(|_| leader.is_some()).map(|heard| (heard + self.timeout).duration_since(now));
                 let within = rest.unwrap_or(self.timeout / 2).max(self.timeout / LOOKS);
-                call(self.core, voters, &mut self.roll, within).await;
+                self.call(voters, within).await;
+            }
+        }
+    }
+
+    /// Calls every other voter to see whether it answers. One that refuses counts as silent, but waiting may not help, so the log
+    /// gets its reason.
+    async fn call(&mut self, voters: &Voters, within: Duration) {
+        let (core, asked) = (self.core, Instant::now());
+        let calls = voters.others.iter().map(|(id, (who, address))| async move {
+            (*id, who, core.peers.call(address, Some(*id), ABOUT, Bytes::new(), within).await)
+        });
+        for (id, who, answer) in join_all(calls).await {
+            let Err(failure) = answer else {
+                self.roll.answered(id, Instant::now());
+                continue;
+            };
+            self.roll.silent(id, asked);
+            if failure.code == Code::Refused && core.problems.loss().is_some() && self.refusing.insert(id) {
+                tracing::warn!("{who} is running, but refuses {}. {}", core.config.name, failure.message);
             }
         }
     }
@@ -176,6 +206,9 @@ impl Watch<'_> {
         let led = self.core.leadership.borrow().leader.is_some()
             || voters.others.is_empty()
             || self.core.problems.has(Problem::TakenOut);
+        if led {
+            self.refusing.clear();
+        }
         self.leaderless = if led { None } else { self.leaderless.or(Some(Instant::now())) };
         let loss = self.roll.loss(voters, self.leaderless?);
         let late = loss.since.elapsed() > self.timeout * ELECTIONS_EXPECTED;
@@ -197,20 +230,6 @@ fn acknowledged(raft: &RaftNode) -> Option<BTreeMap<u64, Option<Instant>>> {
 /// The time `elapsed` ago, to translate times of openraft's clock.
 pub fn ago(elapsed: Duration) -> Option<Instant> {
     Instant::now().checked_sub(elapsed)
-}
-
-/// Calls every other voter to see whether it answers.
-async fn call(core: &Core, voters: &Voters, roll: &mut Roll, within: Duration) {
-    let asked = Instant::now();
-    let calls = voters.others.iter().map(|(id, (_, address))| async move {
-        (*id, core.peers.call(address, Some(*id), ABOUT, Bytes::new(), within).await.is_ok())
-    });
-    for (id, answered) in join_all(calls).await {
-        match answered {
-            true => roll.answered(id, Instant::now()),
-            false => roll.silent(id, asked),
-        }
-    }
 }
 
 /// Updates the status, and logs the beginning and the end of a loss.
