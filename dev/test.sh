@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs all tests, and with VERIFY=1 the checks of `make verify`. The last line is "N passed, N failed"; a runner that dies counts as a failure.
 # Two lanes of about the same length run side by side. They begin with the tests that wait much, and end with the simulation, which never does. Compiling
-# Rust's tests, the checks of `make verify` and the tests of the jars take what is left of the processors.
+# Rust's tests, the checks of `make verify`, the simulation's plans and the tests of the jars take what is left of the processors.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
 
@@ -47,6 +47,10 @@ beside() {
 }
 
 rust_tests=(cargo test --locked --profile "$QUORATE_PROFILE" --workspace --no-fail-fast)
+# The simulation's fixed plans. Its time is simulated, so they can wait for a processor.
+plans=(determinism:: regressions::)
+# With huge pages and longer caches in malloc, the simulation takes a tenth less.
+malloc=glibc.malloc.hugetlb=1:glibc.malloc.tcache_count=1000
 
 one_jvm() {
     # Several tests start JVMs of their own, which would each compile the sources.
@@ -62,6 +66,7 @@ meanwhile() {
     # What fails here fails again, and is shown, when the tests are run.
     beside compiling nice -n 19 "${rust_tests[@]}" --no-run
     [ -z "${VERIFY:-}" ] || beside verify-rust nice -n 19 dev/verify.sh rust
+    GLIBC_TUNABLES=$malloc beside plans nice -n 19 "${rust_tests[@]}" --tests -- "${plans[@]}"
 }
 
 # While the library is built: for a minute of that, the compiler uses one processor only.
@@ -107,9 +112,12 @@ cargo_sum() {
 
 rust() {
     # More than there are processors: most tests wait for elections, timeouts or the disk.
-    # With huge pages and longer caches in malloc, the simulation takes a tenth less.
-    GLIBC_TUNABLES=glibc.malloc.hugetlb=1:glibc.malloc.tcache_count=1000 RUST_TEST_THREADS=4 run "Rust" "${rust_tests[@]}" \
-        --config "target.'cfg(all())'.runner='${within[*]} $rust_binary_limit'"
+    GLIBC_TUNABLES=$malloc RUST_TEST_THREADS=4 run "Rust" "${rust_tests[@]}" \
+        --config "target.'cfg(all())'.runner='${within[*]} $rust_binary_limit'" -- "${plans[@]/#/--skip=}"
+    count_rust
+}
+
+count_rust() {
     count "$(cargo_sum passed)" "$(cargo_sum failed)"
     keep '/^error/ || /^test .* FAILED$/ || /^test .* has been running for over/; /^---- .* stdout ----$/ { show = 40 } /^failures:$/ { show = 0 } show-- > 0'
 }
@@ -167,6 +175,8 @@ lane jars
 rust
 wait "${lanes[@]}"
 lanes=()
+show plans
+count_rust
 clojure
 for runner in compiled bridge; do
     show $runner
