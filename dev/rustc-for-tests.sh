@@ -2,9 +2,7 @@
 # Cargo's RUSTC_WRAPPER in `make test`, for what a profile cannot say. Not sh: dash drops variables such as CARGO_BIN_EXE_crash-node.
 case " $* " in
     # Test programs compile without optimisation in well under half of the time. The libraries that they link stay as they are.
-    # Level 0 turns on debug assertions, which stay, and checks of unsafe code, which only the bridge has.
-    *" native/bridge/"*" --test "*) exec "$@" -C opt-level=0 ;;
-    *" --test "*) RUSTC_BOOTSTRAP=1 exec "$@" -C opt-level=0 -Z ub-checks=no ;;
+    *" --test "*) exec "$@" -C opt-level=0 ;;
     *" opt-level="*) exec "$@" ;;
     # Below level 2, a crate calls the copy of a generic function that one of its dependencies has, even an unoptimised `atomic_load`
     # (rustc's `Instance::upstream_monomorphization`). So unoptimised libraries keep theirs to themselves: the simulation runs
