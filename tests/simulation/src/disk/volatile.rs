@@ -2,9 +2,9 @@
 //! lengths since then.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
 use quorate_linear::rng::Rng;
@@ -56,13 +56,7 @@ impl Volatile {
             return Ok(());
         }
         let sectors = offset / SECTOR..(offset + bytes.len() as u64).div_ceil(SECTOR);
-        for sector in sectors.clone() {
-            self.keep(file, sector)?;
-        }
-        file.write_all_at(bytes, offset)?;
-        for sector in sectors {
-            self.add_version(file, sector)?;
-        }
+        self.change(file, sectors, || file.write_all_at(bytes, offset))?;
         let end = offset + bytes.len() as u64;
         if end > self.len() {
             self.lengths.push(end);
@@ -73,13 +67,7 @@ impl Volatile {
     /// Truncates or extends `file`. Fails as the file does.
     pub fn set_len(&mut self, file: &File, len: u64) -> io::Result<()> {
         let present = self.len();
-        for sector in len / SECTOR..present.div_ceil(SECTOR) {
-            self.keep(file, sector)?;
-        }
-        file.set_len(len)?;
-        for sector in len / SECTOR..present.div_ceil(SECTOR) {
-            self.add_version(file, sector)?;
-        }
+        self.change(file, len / SECTOR..present.div_ceil(SECTOR), || file.set_len(len))?;
         if len != present {
             self.lengths.push(len);
         }
@@ -123,33 +111,31 @@ impl Volatile {
         Ok(Lost { sectors: reverted, torn: u64::from(reverted > 0 && kept > 0) })
     }
 
-    /// Records the durable version of `sector`, unless there is one already.
-    fn keep(&mut self, file: &File, sector: u64) -> io::Result<()> {
-        if let Entry::Vacant(vacant) = self.sectors.entry(sector) {
-            vacant.insert(Versions { all: vec![read_sector(file, sector)?], forgotten: false });
-        }
-        Ok(())
-    }
-
-    fn add_version(&mut self, file: &File, sector: u64) -> io::Result<()> {
-        let present = read_sector(file, sector)?;
-        if let Some(versions) = self.sectors.get_mut(&sector) {
-            versions.all.push(present);
+    /// Records the version of `sectors` that `change` makes, and the one before it where that is the durable one.
+    fn change(&mut self, file: &File, sectors: Range<u64>, change: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        let before = read_sectors(file, &sectors)?;
+        change()?;
+        let after = read_sectors(file, &sectors)?;
+        for (sector, (before, after)) in sectors.zip(before.iter().zip(after)) {
+            let versions =
+                self.sectors.entry(sector).or_insert_with(|| Versions { all: vec![*before], forgotten: false });
+            versions.all.push(after);
             versions.forgotten = false;
         }
         Ok(())
     }
 }
 
-/// A sector of `file`, with zeroes beyond its end.
-fn read_sector(file: &File, sector: u64) -> io::Result<Sector> {
-    let mut bytes: Sector = [0; SECTOR as usize];
+/// Sectors of `file`, with zeroes beyond its end.
+fn read_sectors(file: &File, sectors: &Range<u64>) -> io::Result<Vec<Sector>> {
+    let mut read = vec![[0; SECTOR as usize]; sectors.end.saturating_sub(sectors.start) as usize];
+    let bytes = read.as_flattened_mut();
     let mut filled = 0;
     while filled < bytes.len() {
-        match file.read_at(&mut bytes[filled..], sector * SECTOR + filled as u64)? {
+        match file.read_at(&mut bytes[filled..], sectors.start * SECTOR + filled as u64)? {
             0 => break,
             more => filled += more,
         }
     }
-    Ok(bytes)
+    Ok(read)
 }
