@@ -11,7 +11,6 @@ build: deps    ## build the native library and the Java classes
 servers:    ## build everything that `lein ring server` needs
 	@dev/build-servers.sh
 test:    ## run all tests; the last line counts passed and failed ones
-	@dev/deps.sh tests
 	@dev/test.sh
 test-packages:    ## get Quorate in each way there is, from empty folders: deps.edn, Leiningen, Maven, Gradle (3 minutes after `make jar`)
 	@dev/deps.sh packages

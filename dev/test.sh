@@ -52,6 +52,12 @@ plans=(determinism:: regressions::)
 # With huge pages and longer caches in malloc, the simulation takes a tenth less.
 malloc=glibc.malloc.hugetlb=1:glibc.malloc.tcache_count=1000
 
+# What the JVM needs. The small test makes Cargo use the features that tests need; without it, the engine would be compiled twice.
+library() {
+    run "Library" cargo build --locked --profile "$QUORATE_PROFILE" --workspace --lib --test dependencies
+    return "$status"
+}
+
 one_jvm() {
     # Several tests start JVMs of their own, which would each compile the sources.
     beside clojure lein with-profile +compiled test
@@ -156,14 +162,16 @@ clojure() {
     keep '/in native method|^WARNING: JNI|^Syntax error/; /^(FAIL|ERROR) in/ { show = 30 } /^$/ { show = 0 } show-- > 0'
 }
 
+# The library needs only the compilers, so it is built while other packages are installed.
+{ command -v cargo && command -v cc; } >/dev/null || dev/deps.sh || exit
+lane library
+dev/deps.sh tests || exit
 lane without_rust
-# First what the JVM needs: the library. The small test makes Cargo use the features that tests need; without it, the engine would be
-# compiled twice.
-run "Library" cargo build --locked --profile "$QUORATE_PROFILE" --workspace --lib --test dependencies
-if [ "$status" -ne 0 ]; then
+if ! wait "${lanes[0]}"; then
     printf '\nThe build failed, so no test ran.\n0 passed, 1 failed\n'
     exit 1
 fi
+unset 'lanes[0]'
 QUORATE_LIBRARY=$(realpath -- "${CARGO_TARGET_DIR:-target}/$QUORATE_PROFILE/libquorate.so")
 export QUORATE_LIBRARY
 
