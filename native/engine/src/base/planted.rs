@@ -81,6 +81,8 @@ pub enum Defect {
     LocalReadGoesBack = 37,
     /// A watch of a partition skips a revision.
     WatchAfarSkips = 38,
+    /// After a sync, a follower also answers for entries that arrived during it.
+    AnsweredTooEarly = 39,
 }
 
 #[cfg(feature = "planted")]

@@ -7,6 +7,7 @@
 //! and snapshots have separate connections, so that neither waits for the other.
 
 mod acquaintance;
+mod answers;
 mod append;
 mod backoff;
 pub mod carried;
@@ -30,6 +31,7 @@ pub mod wire;
 
 pub use crate::base::level::LEVEL;
 pub use acquaintance::{Acquaintance, Anybody};
+pub use answers::Shortcut;
 pub use append::{AppendReceiver, AppendSender};
 pub use handshake::{Identity, Life, PROTOCOL_MAX, PROTOCOL_MIN, Peer, Purpose};
 pub use peers::Peers;

@@ -72,7 +72,14 @@ impl Focus {
         plan.think_ms = *rng.pick(&[0, 5, 20]).unwrap_or(&0);
         plan.clients = rng.range(4, 12) as usize;
         match self {
-            Focus::PowerCuts | Focus::Damage => plan.survive = 0,
+            Focus::PowerCuts => {
+                plan.survive = 0;
+                // A server that is slower than the majority always has entries that it has not synced yet.
+                if rng.chance(50) {
+                    plan.hosts[plan.founders - 1].slow.log_ms = rng.range(20, 60);
+                }
+            }
+            Focus::Damage => plan.survive = 0,
             Focus::Elections => plan.weather.jitter_ms = rng.below(40),
             Focus::Snapshots | Focus::Members | Focus::Wipes => {
                 plan.snapshot_commands = rng.range(5, 25);

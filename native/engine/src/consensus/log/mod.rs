@@ -11,7 +11,7 @@
 //! up their entries.
 //!
 //! ```text
-//! append ─► cache + queue ─► writer thread ─► raft-engine ─► fdatasync ─► callbacks
+//! append ─► cache + queue ─► writer thread ─► raft-engine ─► fdatasync ─► reports
 //! read   ─► cache, or ─► reader thread ─► raft-engine
 //! ```
 //!
@@ -26,6 +26,7 @@ mod options;
 mod plants;
 mod reader;
 mod record;
+mod reports;
 mod scan;
 mod seen;
 mod state;
@@ -39,4 +40,5 @@ mod writer;
 
 pub use offline::OfflineLog;
 pub use options::{LogOptions, LogStats};
+pub use reports::{Answerer, Reports};
 pub use store::{Extent, LogStore};

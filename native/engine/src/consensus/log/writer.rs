@@ -21,7 +21,7 @@ use crate::runtime::chance::is_inline;
 use crate::runtime::delays::{Pace, Stage};
 use crate::runtime::worker::apart;
 
-/// How long the writer waits for an operation before it writes the committed position alone.
+/// How long the writer waits for an operation before it writes the committed position alone, and makes postponed reports.
 const LINGER: Duration = Duration::from_millis(20);
 
 /// See the module.
@@ -91,8 +91,7 @@ impl Writer {
             };
             let outcome = self.turn(&operations);
             pace.pass(Stage::LogSynced).await;
-            self.shared.state.lock().finished(operations.len() as u64);
-            operations.into_iter().for_each(|operation| operation.complete(&outcome));
+            self.shared.complete(operations, &outcome);
             if closing {
                 return;
             }

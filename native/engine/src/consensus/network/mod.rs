@@ -10,6 +10,7 @@ mod appends;
 mod client;
 mod codec;
 mod confirm;
+mod early;
 mod errors;
 mod hold;
 mod inbound;

@@ -6,6 +6,7 @@ mod damage;
 mod direct;
 mod faults;
 mod fuzz;
+mod reports;
 mod restart;
 
 use std::path::Path;
