@@ -30,9 +30,9 @@ fn main() -> ExitCode {
     }
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let outcome = match arguments.first().map(String::as_str) {
-        Some("run") => run(&arguments),
-        Some("seed") => seed(&arguments),
-        Some("mutants") => hunt(&arguments),
+        Some("run") if known(&arguments) => run(&arguments),
+        Some("seed") if known(&arguments) => seed(&arguments),
+        Some("mutants") if known(&arguments) => hunt(&arguments),
         _ => Err(io::Error::other(USAGE)),
     };
     match outcome {
@@ -43,6 +43,13 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// Whether [`USAGE`] has all options among `arguments` for the command, which is the first of them.
+fn known(arguments: &[String]) -> bool {
+    let usage = USAGE.lines().find(|line| line.starts_with(&format!("simulation {} ", arguments[0]))).unwrap_or("");
+    let mut options = arguments.iter().filter(|argument| argument.starts_with('-'));
+    options.all(|option| usage.split([' ', '[', ']']).any(|word| word == option))
 }
 
 /// The number after `name`.

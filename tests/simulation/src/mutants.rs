@@ -83,8 +83,8 @@ pub fn plan(mutant: &Mutant, seed: u64) -> Plan {
     if seed.is_multiple_of(2) { Plan::new(seed) } else { Plan::focused(seed, mutant.focus) }
 }
 
-/// Runs at most `budget` seeds with `mutant` planted, for at most `limit`. Fails as the file system does, and without the
-/// feature.
+/// Runs at most `budget` seeds with `mutant` planted, for at most `limit`. Fails as the file system does, without the
+/// feature, and when the seed that caught the defect also fails without it.
 #[cfg(feature = "planted")]
 pub fn hunt(mutant: &Mutant, budget: u64, threads: usize, limit: Duration) -> std::io::Result<Option<Caught>> {
     use std::sync::atomic::{AtomicU64, Ordering};
@@ -116,11 +116,21 @@ pub fn hunt(mutant: &Mutant, budget: u64, threads: usize, limit: Duration) -> st
         threads.into_iter().map(|thread| thread.join().unwrap_or_else(lost)).collect()
     });
     quorate_engine::planted::plant(0);
+    let caught = caught.into_inner();
+    if let Some(Caught { seed, .. }) = caught
+        && mutant.number != 0
+        && let Some(violation) = runner::run_one(&plan(mutant, seed), &base, "control")?.violation
+    {
+        let number = mutant.number;
+        return Err(std::io::Error::other(format!(
+            "Seed {seed} of defect {number} also fails without it: {violation}"
+        )));
+    }
     if base.exists() {
         std::fs::remove_dir_all(&base)?;
     }
     outcomes.into_iter().collect::<std::io::Result<Vec<()>>>()?;
-    Ok(caught.into_inner())
+    Ok(caught)
 }
 
 /// Without the feature no defects can be planted.
