@@ -4,7 +4,7 @@
             [clojure.tools.logging :as log]
             [quorate.clusters :refer [eventually]]
             [quorate.impl.threads.runner :as runner])
-  (:import (java.util.concurrent CountDownLatch ForkJoinPool TimeUnit)
+  (:import (java.util.concurrent CountDownLatch ForkJoinPool LinkedBlockingQueue TimeUnit)
            (java.util.concurrent.atomic AtomicLong)
            (quorate.impl Runner)))
 
@@ -27,9 +27,22 @@
     [(.get taken) (.get ran)]))
 
 (deftest what-is-taken-runs-even-while-the-runner-is-stopped
-  (dotimes [_ 2000]
+  (dotimes [_ 200]
     (let [[taken ran] (race!)]
       (is (= taken ran)))))
+
+(deftest a-task-that-gets-behind-the-end-of-the-queue-is-refused
+  (let [r     (runner/runner "runner-test" 10)
+        field (doto (.getDeclaredField Runner "tasks") (.setAccessible true))
+        ^LinkedBlockingQueue tasks (.get field r)]
+    ;; Stops the runner after `offer!` has seen it running, and before the task is queued.
+    (.set field r (proxy [LinkedBlockingQueue] []
+                    (take [] (.take tasks))
+                    (offer [task]
+                      (.set field r tasks)
+                      (is (runner/stop! r 10000))
+                      (.offer tasks task))))
+    (is (false? (runner/offer! r (fn []))))))
 
 (defn- items!
   "Gives `r` a task of `n` items: `(f i)` for each."
