@@ -65,7 +65,15 @@ install() {
     rm -f "$log"
 }
 
+# The linter of the page, which Debian lacks. Without it, its check says that it was skipped.
+install_biome() {
+    if ! PATH=$PATH:target/biome/bin command -v biome >/dev/null && command -v micromamba >/dev/null; then
+        timeout 120 micromamba create --quiet --yes --prefix "$PWD/target/biome" --channel conda-forge biome=2.4.10 || echo "biome could not be installed."
+    fi
+}
+
 check_toolchains
+[ -z "${VERIFY:-}" ] || install_biome
 missing=$(missing_packages)
 if [ -n "$missing" ]; then
     # shellcheck disable=SC2086  # a list of package names

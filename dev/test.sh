@@ -60,7 +60,7 @@ library() {
 
 one_jvm() {
     # Several tests start JVMs of their own, which would each compile the sources.
-    beside clojure lein with-profile +compiled test
+    JVM_OPTS="$short_jvm ${JVM_OPTS:-}" beside clojure lein with-profile +compiled test
 }
 
 jars() {
@@ -78,7 +78,7 @@ meanwhile() {
 # While the library is built: for a minute of that, the compiler uses one processor only.
 without_rust() {
     # What fails here fails again, and is shown, when the tests are run.
-    beside classes nice -n 5 lein server-classes
+    JVM_OPTS="$short_jvm ${JVM_OPTS:-}" beside classes nice -n 5 lein server-classes
     [ -z "${VERIFY:-}" ] || beside verify-others nice -n 19 dev/verify.sh others
 }
 

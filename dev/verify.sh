@@ -8,6 +8,7 @@ export QUORATE_PROFILE=${QUORATE_PROFILE:-checks}
 # shellcheck source=dev/short-jvms.sh
 . dev/short-jvms.sh
 export JAVA_TOOL_OPTIONS=$short_jvm
+PATH=$PATH:$PWD/target/biome/bin # see dev/deps.sh
 failed=()
 classes=$(mktemp -d)
 trap 'rm -rf "$classes"' EXIT

@@ -5,13 +5,16 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 # Some tests use file names with non-ASCII characters.
 export LC_ALL=C.UTF-8
+# shellcheck source=dev/short-jvms.sh
+. dev/short-jvms.sh
 
 # From an archive of their classes, each of the many servers starts within a second.
 built=$(lein "do" native-library, server-classes, with-profile -dev,+compiled classpath)
 { read -r archive; read -r servers; read -r classpath; } < <(tail -n 3 <<<"$built")
 library=$(realpath -- "${QUORATE_LIBRARY:-${CARGO_TARGET_DIR:-target}/${QUORATE_PROFILE:-checks}/libquorate.so}")
 
-java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:MetaspaceSize=256m -Dclojure.spec.skip-macros=true \
+# shellcheck disable=SC2086  # a list of options
+java $short_jvm "-Dquorate.server.options=$short_jvm" -Dclojure.spec.skip-macros=true \
      "-Dquorate.library=$library" \
      "-Dquorate.server.classpath=$servers" \
      "-Dquorate.server.archive=$archive" \

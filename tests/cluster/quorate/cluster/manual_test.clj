@@ -40,7 +40,7 @@ expect() { # expected command...
 (defn- unpack! [folder]
   (let [{:keys [exit out err]} (shell/sh "dev/dist.sh" :env (assoc (into {} (System/getenv))
                                                                    "QUORATE_LIBRARY" (System/getProperty "quorate.library")
-                                                                   "JAVA_TOOL_OPTIONS" "-XX:TieredStopAtLevel=1"))
+                                                                   "JAVA_TOOL_OPTIONS" process/options))
         archive (last (str/split-lines out))]
     (is (= 0 exit) err)
     (is (= 0 (:exit (shell/sh "tar" "xzf" (.getAbsolutePath (io/file archive)) "--strip-components=1" :dir folder))))))
@@ -58,7 +58,7 @@ expect() { # expected command...
                       :env (assoc (into {} (System/getenv))
                                   "PATH" (str folder "/bin:" (System/getenv "PATH"))
                                   "QUORATE_SERVER" (str "localhost:" (first ports))
-                                  "JAVA_OPTS" "-Xmx512m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:MetaspaceSize=256m"))]
+                                  "JAVA_OPTS" (str "-Xmx512m " process/options)))]
         (is (= 0 exit) (str out "\n" (str/join "\n" (take-last 30 (str/split-lines err)))
                             (str/join (for [log ["a.log" "b.log" "c.log" "d.log"] :let [log (io/file work log)] :when (.exists log)]
                                         (str "\n--- " log "\n" (str/join "\n" (take-last 12 (str/split-lines (slurp log)))))))))))))

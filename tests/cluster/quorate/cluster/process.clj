@@ -50,9 +50,13 @@
   []
   (System/getProperty "quorate.server.classpath"))
 
+(def options
+  "Those of dev/short-jvms.sh, separated by spaces."
+  (System/getProperty "quorate.server.options" "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"))
+
 (def java
   "The command for a JVM that starts quickly, if its class path begins with [[classpath]]."
-  (cond-> [(str (System/getProperty "java.home") "/bin/java") "-Xmx512m" "-XX:+UseSerialGC" "-XX:TieredStopAtLevel=1" "-XX:MetaspaceSize=256m"]
+  (cond-> (into [(str (System/getProperty "java.home") "/bin/java") "-Xmx512m"] (re-seq #"\S+" options))
     archive (conj (str "-XX:SharedArchiveFile=" archive))))
 
 (defn- java-with-library []
