@@ -13,7 +13,7 @@
     [org.clojure/tools.cli "1.1.230"]
     [org.apache.commons/commons-rng-sampling "1.6"]])
 
-(defproject quorate "0.2.0"
+(defproject quorate "0.4.0"
   :description "Replicated, durable state inside a JVM: Raft in Rust, driven from Clojure."
   :license {:name "Eclipse Public License 2.0" :url "https://www.eclipse.org/legal/epl-2.0/"}
 

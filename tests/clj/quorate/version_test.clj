@@ -1,0 +1,15 @@
+(ns quorate.version-test
+  "Every place that states the version states the same one."
+  (:require [clojure.test :refer [are deftest]]
+            [quorate.impl.version :as version]))
+
+(set! *warn-on-reflection* true)
+
+(deftest builds-and-manual-agree-on-the-version
+  (are [file pattern] (= #{version/current} (set (map second (re-seq pattern (slurp file)))))
+    "Cargo.toml"              #"(?m)^version = \"(.+)\""
+    "project.clj"             #"\(defproject quorate \"(.+)\""
+    "examples/bank/pom.xml"   #"<artifactId>quorate</artifactId>\s*<version>(.+)</version>"
+    "README.md"               #"quorate-(\d+\.\d+\.\d+)"
+    "docs/operations.md"      #"quorate-(\d+\.\d+\.\d+)"
+    "docs/getting-started.md" #"(?:quorate[-a-z :{/\"]*|<version>)(\d+\.\d+\.\d+)"))
