@@ -22,6 +22,13 @@ groups:
       - alert: QuorateDiverged
         expr: quorate_diverged > 0
         annotations: {summary: "The state of a member differs from the majority's"}
+      - alert: QuorateForeignPeers
+        expr: quorate_foreign_peers > 0
+        annotations: {summary: "{{ $labels.instance }} lists servers that belong to another cluster; see quorate status"}
+      - alert: QuorateSingleVoter
+        expr: quorate_voters{group!~"partition-.*"} == 1 and quorate_members > 1
+        for: 5m
+        annotations: {summary: "Only one member of the cluster of {{ $labels.instance }} votes; see quorate status"}
       - alert: QuorateMemberDown
         expr: quorate_peer_connected{group!~"partition-.*"} == 0
         for: 1m

@@ -16,6 +16,7 @@
 //!
 //! These files are replaced atomically: written to a temporary file, fsynced, renamed, the directory fsynced.
 
+mod confirm;
 mod lives;
 mod noted;
 mod order;
@@ -39,6 +40,7 @@ use crate::base::planted::{self, Defect};
 use crate::runtime::disk::{Disk, Open, OsDisk, write_all_at};
 use crate::runtime::durable::{make_dir, wait_at_most};
 
+pub use confirm::confirm_copy;
 pub use lives::{Life, Lives, Meeting};
 pub use noted::{Noted, Place};
 pub use order::{order_recovery, ordered_in};
@@ -154,6 +156,16 @@ impl DataDir {
         self.noted.closed
     }
 
+    /// Whether the operator has confirmed this copy, see [`confirm_copy`].
+    pub fn is_confirmed(&self) -> bool {
+        self.noted.confirmed.is_some_and(|confirmed| confirmed.is(self.place))
+    }
+
+    /// Whether the directory was a copy that could not be proved up to date, so that its node took a new id.
+    pub fn has_rejoined(&self) -> bool {
+        self.noted.rejoined
+    }
+
     /// The lives of others that [`save_lives`] stored; none, with a warning in the log, when they cannot be read.
     pub fn lives(&self) -> Lives {
         lives_in(&self.path).unwrap_or_else(|failure| {
@@ -211,7 +223,13 @@ impl DataDir {
     }
 
     fn store(&mut self, identity: &NodeIdentity, format: u32) -> Result<(), Failure> {
-        let noted = Noted { format, machine: self.machine.clone(), place: Some(self.place), closed: false };
+        let rejoined = match &self.identity {
+            Some(former) if former.cluster != identity.cluster => false,
+            Some(former) if self.is_copy() => former.node != identity.node,
+            _ => self.noted.rejoined,
+        };
+        let (machine, place) = (self.machine.clone(), Some(self.place));
+        let noted = Noted { format, machine, place, closed: false, confirmed: None, rejoined };
         self.replace(NODE, print(identity, &noted).as_bytes())?;
         self.identity = Some(identity.clone());
         self.noted = noted;

@@ -83,6 +83,8 @@ pub enum Defect {
     WatchAfarSkips = 38,
     /// After a sync, a follower also answers for entries that arrived during it.
     AnsweredTooEarly = 39,
+    /// When all members start on copies, one makes itself the only voter while the others resume.
+    CopyContinuesAlone = 40,
 }
 
 #[cfg(feature = "planted")]

@@ -17,6 +17,10 @@ pub struct Noted {
     pub place: Option<Place>,
     /// Whether the node was shut down cleanly since.
     pub closed: bool,
+    /// The copy that the operator has confirmed to be up to date.
+    pub confirmed: Option<Place>,
+    /// Whether the node had to take a new id when it was first started in this place.
+    pub rejoined: bool,
 }
 
 /// Distinguishes a directory from its copies: the file LOCK is never replaced, and a copy of it is another file.
@@ -51,6 +55,12 @@ impl Noted {
         if let Some(Place { inode, born }) = self.place {
             let _ = writeln!(out, "place {inode} {born}");
         }
+        if let Some(Place { inode, born }) = self.confirmed {
+            let _ = writeln!(out, "confirmed {inode} {born}");
+        }
+        if self.rejoined {
+            out.push_str("rejoined\n");
+        }
         if self.closed {
             out.push_str("closed\n");
         }
@@ -63,6 +73,8 @@ impl Noted {
             match line.split_once(' ').unwrap_or((line, "")) {
                 ("machine", machine) => noted.machine = Some(machine.to_owned()),
                 ("place", place) => noted.place = read_place(place),
+                ("confirmed", place) => noted.confirmed = read_place(place),
+                ("rejoined", "") => noted.rejoined = true,
                 ("closed", "") => noted.closed = true,
                 _ => {}
             }

@@ -1,7 +1,7 @@
 //! What the parts of a running node share.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
@@ -26,6 +26,7 @@ use crate::node::apply::shared::Shared;
 use crate::node::apply::snapshots::Snapshots;
 use crate::node::state::arrivals::Arrivals;
 use crate::node::state::asks::Asks;
+use crate::node::state::foreign::ForeignPeers;
 use crate::node::state::forwarded::ForwardQueue;
 use crate::node::state::groups::Groups;
 use crate::node::state::journal::Journal;
@@ -85,6 +86,8 @@ pub struct Core {
     pub config: NodeConfig,
     /// In simulations, replaces the operating system's threads, network and disk.
     pub surroundings: Option<Surroundings>,
+    /// The node whose group this is, if it is one.
+    pub parent: Weak<Core>,
     /// The named groups that run beside this node, or of which this is one.
     pub groups: Arc<Groups<Core>>,
     /// Syncs the logs of those groups.
@@ -125,6 +128,10 @@ pub struct Core {
     pub peers: Peers,
     /// Connections for questions between hosts and for the data of partitions, so that a large answer does not delay a vote.
     pub askers: Peers,
+    /// Connections on which this node names no cluster, so that servers of any cluster say who they are.
+    pub probes: Peers,
+    /// The configured servers that belong to other clusters.
+    pub foreign: ForeignPeers,
     /// Questions between hosts.
     pub asks: Asks,
     /// The host's transport, if it carries the messages between nodes.
@@ -169,6 +176,18 @@ impl Core {
             Some(running) => Ok(running.raft.clone()),
             None => Err(self.not_ready()),
         }
+    }
+
+    /// The cluster that this node's data belongs to, even before the node may act as its member.
+    pub fn cluster(&self) -> Option<ClusterId> {
+        let identity = self.identity.read();
+        identity.cluster.or_else(|| self.memory.cluster())
+    }
+
+    /// Whether this node's directory is an original, or a copy that was found to be up to date.
+    pub fn kept_its_identity(&self) -> bool {
+        let data = self.data.lock();
+        !data.is_copy() && !data.has_rejoined()
     }
 
     /// The error for requests that come before the node is ready.

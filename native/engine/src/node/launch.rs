@@ -28,6 +28,7 @@ use crate::node::run::{self, Parts};
 use crate::node::state::arrivals::Arrivals;
 use crate::node::state::asks::Asks;
 use crate::node::state::divergence::Divergence;
+use crate::node::state::foreign::ForeignPeers;
 use crate::node::state::forwarded::ForwardQueue;
 use crate::node::state::journal::Journal;
 use crate::node::state::kept::Kept;
@@ -89,6 +90,13 @@ impl Within {
         Arc::new(Together::new(disk, &config.data_dir, config.log_bytes))
     }
 
+    fn parent(&self) -> Weak<Core> {
+        match self {
+            Within::Node(node) => Arc::downgrade(node),
+            Within::Process | Within::Runtime(_) => Weak::new(),
+        }
+    }
+
     fn surroundings(&self) -> Option<Surroundings> {
         match self {
             Within::Process => None,
@@ -132,7 +140,7 @@ pub fn open(
     }
     let mut data = DataDir::open_on(disk.clone(), &config.data_dir, &config.name)?;
     kind::check(&mut data, &machine, &config)?;
-    let identity = identify(&mut data, &config)?;
+    let identity = identify(&mut data, &config, &within)?;
     let snapshots = SnapshotDir::open_on(disk, &data.snapshots_dir(0))?.keeping(config.keep_history);
     let bounds = surroundings.as_ref().map(|around| around.host_bounds).unwrap_or_default();
     let (machine, sides) = open_machine(machine, &data, &config, bounds, within.shares(&config))?;
@@ -152,9 +160,11 @@ pub fn open(
 
 /// The node's identity from its disk, or a new one. A node on a copy of a member's directory must first find out whether it may
 /// keep the old identity, see [`crate::node::tasks::returning`].
-fn identify(data: &mut DataDir, config: &NodeConfig) -> Result<Known, Failure> {
+fn identify(data: &mut DataDir, config: &NodeConfig, within: &Within) -> Result<Known, Failure> {
     let run = random_u64()?.max(1);
-    let alone = config.servers.len() == 1 && data.lives().iter().next().is_none();
+    let alone = config.servers.len() == 1
+        && data.lives().iter().next().is_none()
+        && within.parent().upgrade().is_none_or(|server| server.kept_its_identity());
     if data.is_copy() && alone {
         tracing::info!("The data directory {} was moved or copied.", data.path().display());
     }
@@ -248,6 +258,9 @@ fn assemble(
         peers: peers(&wire, weak),
         arrivals: Arrivals::default(),
         askers: peers(&wire, weak),
+        probes: probes(&wire, weak),
+        foreign: ForeignPeers::default(),
+        parent: within.parent(),
         wire,
         carried,
         surroundings: within.surroundings(),
@@ -330,6 +343,14 @@ fn peers(wire: &Arc<dyn Wire>, core: &Weak<Core>) -> Peers {
     // How the node introduces itself to those it connects to.
     let identity = move || -> Identity { core.upgrade().map_or_else(service::nobody, |core| service::identity(&core)) };
     Peers::among(wire.clone(), identity, judge)
+}
+
+fn probes(wire: &Arc<dyn Wire>, core: &Weak<Core>) -> Peers {
+    let core = core.clone();
+    Peers::over(wire.clone(), move || {
+        let known = core.upgrade().map_or_else(service::nobody, |core| service::identity(&core));
+        Identity { cluster: None, least: 0, ..known }
+    })
 }
 
 /// Binds the node's address and starts its threads. Fails with `AddressInUse`, `Io`.

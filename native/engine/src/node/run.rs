@@ -12,13 +12,14 @@ use futures_util::{FutureExt, StreamExt};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
 use openraft::storage::{RaftLogReader, RaftLogStorage};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::base::error::{Code, Failure};
 use crate::base::planted::{self, Defect};
 use crate::config::{NodeConfig, TransportKind};
 use crate::consensus::log::LogStore;
 use crate::consensus::network::{Network, RaftInbound};
+use crate::datadir::WAY_OUT;
 use crate::node::apply::adapter::MachineAdapter;
 use crate::node::apply::adapter::RaftNode;
 use crate::node::apply::applier;
@@ -28,14 +29,17 @@ use crate::node::state::messages::{Change, JOIN, encode};
 use crate::node::state::observer::Role;
 use crate::node::state::problems::Problem;
 use crate::node::state::view::View;
+use crate::node::tasks::addresses;
 use crate::node::tasks::bootstrap;
 use crate::node::tasks::elections;
+use crate::node::tasks::foreign;
 use crate::node::tasks::forming;
 use crate::node::tasks::leadership;
 use crate::node::tasks::level;
 use crate::node::tasks::membership;
 use crate::node::tasks::proposer;
 use crate::node::tasks::reads;
+use crate::node::tasks::single_voter;
 use crate::node::tasks::standing;
 use crate::node::tasks::telling;
 use crate::node::tasks::upkeep;
@@ -56,8 +60,6 @@ const RESTART_LONGEST: Duration = Duration::from_secs(8);
 const LASTED: Duration = Duration::from_secs(30);
 /// How long a node waits for the answer when it asks to join.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long a node that has a new address looks for a leader by itself before it asks others.
-const READDRESS_PATIENCE: Duration = Duration::from_secs(2);
 /// How long the consensus core and the log are each given to end.
 const STOP_PATIENCE: Duration = Duration::from_millis(1_500);
 /// How long sending a snapshot may take.
@@ -82,6 +84,8 @@ pub async fn run(core: Arc<Core>, parts: Parts) {
     let life = live(core.clone(), &parts);
     let deadlines = watch_deadlines(core.clone());
     let reads = reads::run(core.clone());
+    // In a set, so that it is polled only when woken.
+    let mut probes = FuturesUnordered::from_iter([foreign::watch(&core)]);
     let wake_bell = core.close_bell.notified();
     tokio::pin!(wake_bell);
     if !core.is_closing() {
@@ -90,6 +94,7 @@ pub async fn run(core: Arc<Core>, parts: Parts) {
             biased;
             _ = &mut wake_bell => {}
             () = life => {}
+            _ = probes.next() => {}
             () = deadlines => {}
             () = reads => {}
             () = carry(&core) => {}
@@ -104,6 +109,7 @@ pub async fn run(core: Arc<Core>, parts: Parts) {
     }
     core.peers.close();
     core.askers.close();
+    core.probes.close();
 }
 
 /// Keeps the connections over the host's transport alive, if there are any.
@@ -116,10 +122,12 @@ async fn carry(core: &Core) {
 
 /// Finds a cluster and serves it; a consensus core that stops by itself is started again.
 async fn live(core: Arc<Core>, parts: &Parts) {
-    if let Err(failure) = bootstrap::run(&core).await {
-        tracing::error!("The node cannot start: {failure}");
+    while let Err(failure) = bootstrap::run(&core).await {
+        if let Some(line) = core.problems.said.line("start", format!("The node cannot start: {failure}")) {
+            tracing::error!("{}{line}", core.config.of_group());
+        }
         core.problems.set(Problem::Bootstrap, failure);
-        return std::future::pending().await;
+        tokio::time::sleep(RESTART).await;
     }
     let mut wait = RESTART;
     loop {
@@ -185,6 +193,8 @@ fn duties<'a>(core: &'a Arc<Core>, raft: &'a RaftNode) -> FuturesUnordered<BoxFu
         settle_in(core, raft.clone()).boxed(),
         ends(membership::finish_changes(core.clone(), raft.clone()).boxed(), "Membership work ended."),
         ends(level::run(core, raft.clone()).boxed(), "The watch over levels ended."),
+        ends(addresses::route(core, raft).boxed(), "Locating the members ended."),
+        ends(single_voter::watch(core, raft).boxed(), "The check of the voters ended."),
         ends(witness::run(core, raft).boxed(), "The journal ended."),
         ends(upkeep::run(core).boxed(), "Time and sessions ended."),
         ends(hand_over_when_stuck(core, raft.clone()).boxed(), "The watch over the host ended."),
@@ -247,9 +257,7 @@ async fn open_log(core: &Arc<Core>) -> Result<LogStore, Failure> {
 /// With an empty log under its old raft id a node could vote twice in a term, or elect a leader without entries that it
 /// once acknowledged.
 fn lost_log() -> Failure {
-    let message = "The log of this node is gone. Empty the whole data directory and restart the node; it then \
-                   joins its cluster again under a new id and gets its data from there.";
-    Failure::new(Code::Corrupt, message)
+    Failure::new(Code::Corrupt, format!("The log of this node is gone. {WAY_OUT}"))
 }
 
 /// State and snapshots must reach to where the log begins.
@@ -257,9 +265,8 @@ fn check_gap(purged: Option<&LogId>, applied: Option<&LogId>) -> Result<(), Fail
     if purged <= applied {
         return Ok(());
     }
-    let message = "Entries are missing between the newest snapshot and the log, so the state cannot be rebuilt. Empty the data \
-                   directory and restart the node; it then joins its cluster again and gets the state from there.";
-    Err(Failure::new(Code::Corrupt, message))
+    let cause = "Entries are missing between the newest snapshot and the log, so the state cannot be rebuilt.";
+    Err(Failure::new(Code::Corrupt, format!("{cause} {WAY_OUT}")))
 }
 
 fn raft_config(config: &NodeConfig) -> Result<openraft::Config, Failure> {
@@ -321,12 +328,15 @@ async fn settle_in(core: &Arc<Core>, raft: RaftNode) -> Failure {
             }
         }
         *core.waiting_for.lock() = None;
-        tokio::join!(keep_address(core, &raft, known), standing::watch(core, &raft));
+        tokio::join!(addresses::announce(core, &raft), standing::watch(core, &raft));
         std::future::pending().await
     };
     let forgotten = async {
         if newcomer {
             agreed(&raft, |members| members.get_node(&known).is_some()).await;
+            // A newcomer that is restarted before it has its vote must ask for it again.
+            let voter = || agreed(&raft, |members| members.voter_ids().any(|id| id == known));
+            while !core.added_as_learner.load(Ordering::Acquire) && timeout(core.look(), voter()).await.is_err() {}
         }
         match forget_forming(core).await {
             Ok(()) => std::future::pending().await,
@@ -398,44 +408,21 @@ async fn agreed(raft: &RaftNode, holds: impl Fn(&Membership) -> bool) {
 /// Asks the configured servers in turn until one has added this node; without any, waits for an invitation.
 async fn ask_to_join(core: &Arc<Core>, raft: &RaftNode, id: u64) {
     let let_in = agreed(raft, |members| members.get_node(&id).is_some());
-    if core.config.peers().next().is_none() {
+    let mut servers: Vec<_> = core.config.peers().map(|(name, address)| (name.clone(), address.clone())).collect();
+    if !core.config.is_partition() && core.data.lock().has_rejoined() {
+        // Nobody invites a former member, and its configuration need not list the others.
+        servers.extend(core.memory.met());
+    }
+    if servers.is_empty() {
         return let_in.await;
     }
     let member = Member { name: core.config.name.clone(), address: core.config.address().to_string() };
     let Ok(body) = encode(&Change::Join { id, member }) else { return };
     loop {
-        for (name, address) in core.config.peers() {
+        for (name, address) in &servers {
             match core.peers.call(address, None, JOIN, body.clone(), JOIN_TIMEOUT).await {
                 Ok(_) => return let_in.await,
                 Err(failure) => core.wait_for(format!("Waiting for {name} to add this node to the cluster: {failure}")),
-            }
-        }
-        tokio::time::sleep(Duration::from_millis(core.config.retry_ms)).await;
-    }
-}
-
-/// Tells the cluster when this node's address is not the one that the members know. Asks the configured servers: the
-/// leader does not reach this node, which may therefore know of none.
-async fn keep_address(core: &Arc<Core>, raft: &RaftNode, id: u64) {
-    let address = core.config.address().to_string();
-    let member = Member { name: core.config.name.clone(), address: address.clone() };
-    let Ok(body) = encode(&Change::Readdress { id, member: member.clone() }) else { return };
-    loop {
-        let known = raft.server_metrics().borrow_watched().membership_config.get_node(&id).cloned();
-        if address.is_empty() || known.is_none_or(|known| known.address == address) {
-            return;
-        }
-        let own = Change::Readdress { id, member: member.clone() };
-        let mut outcome = membership::change(core, own, Instant::now() + READDRESS_PATIENCE).await;
-        for (_, peer) in core.config.peers() {
-            if outcome.is_err() {
-                outcome = core.peers.call(peer, None, JOIN, body.clone(), JOIN_TIMEOUT).await.map(drop);
-            }
-        }
-        if let Err(failure) = outcome {
-            let line = format!("The cluster does not know this node's new address {address} yet: {failure}");
-            if let Some(line) = core.problems.said.line("address", line) {
-                tracing::warn!("{line}");
             }
         }
         tokio::time::sleep(Duration::from_millis(core.config.retry_ms)).await;

@@ -30,6 +30,8 @@ impl Peers {
         to: u64,
         within: Duration,
     ) -> Result<(AppendSender, AppendReceiver), Failure> {
+        let routed = self.route(to);
+        let address = routed.as_deref().unwrap_or(address);
         let slot = self.slot(address)?;
         let me = self.identity();
         match self.dialer().connect(address, &me, Some(to), Purpose::Append, within).await {

@@ -12,7 +12,7 @@ use crate::base::limits::PEERS_MAX;
 
 use super::acquaintance::{Acquaintance, Anybody};
 use super::dialer::{Dialer, no_answer};
-use super::handshake::{Identity, wrong_node};
+use super::handshake::{Identity, strangers, wrong_node};
 use super::slot::{PeerStats, Slot};
 use super::wire::{Tcp, Wire};
 
@@ -24,6 +24,8 @@ pub struct Peers {
 
 struct SharedPeers {
     dialer: Arc<Dialer>,
+    /// See [`Peers::set_routes`].
+    routes: Mutex<BTreeMap<u64, String>>,
     /// `None` once closed.
     slots: Mutex<Option<BTreeMap<String, Arc<Slot>>>>,
 }
@@ -46,7 +48,13 @@ impl Peers {
         acquaintance: Arc<dyn Acquaintance>,
     ) -> Peers {
         let dialer = Arc::new(Dialer::new(wire, Box::new(identity), acquaintance));
-        Peers { shared: Arc::new(SharedPeers { dialer, slots: Mutex::new(Some(BTreeMap::new())) }) }
+        Peers {
+            shared: Arc::new(SharedPeers {
+                dialer,
+                routes: Mutex::default(),
+                slots: Mutex::new(Some(BTreeMap::new())),
+            }),
+        }
     }
 
     /// This node's current identity.
@@ -71,6 +79,8 @@ impl Peers {
         body: Bytes,
         within: Duration,
     ) -> Result<Bytes, Failure> {
+        let routed = to.and_then(|to| self.route(to));
+        let address = routed.as_deref().unwrap_or(address);
         let slot = self.slot(address)?;
         let call = async {
             let link = slot.link(self.dialer(), to, kind).await?;
@@ -81,6 +91,22 @@ impl Peers {
             }
         };
         timeout(within, call).await.unwrap_or_else(|_| Err(no_answer(address, within)))
+    }
+
+    /// Sets the current addresses of nodes, by Raft id. They replace the address that a caller gives together with an id:
+    /// openraft keeps using the one that it started replication with.
+    pub fn set_routes(&self, routes: BTreeMap<u64, String>) {
+        *self.shared.routes.lock() = routes;
+    }
+
+    pub(super) fn route(&self, to: u64) -> Option<String> {
+        self.shared.routes.lock().get(&to).cloned()
+    }
+
+    /// Whether there is an open connection to a node of this node's cluster at `address`.
+    pub fn reaches_member(&self, address: &str) -> bool {
+        let slot = self.shared.slots.lock().as_ref().and_then(|slots| slots.get(address).cloned());
+        slot.is_some_and(|slot| slot.stats().connected && !strangers(self.identity().cluster, slot.cluster()))
     }
 
     /// Statistics of every address that was ever called, ordered by address.

@@ -184,6 +184,11 @@ impl Slot {
         self.state.lock().host = Some(host.clone());
     }
 
+    /// The cluster of the last node that answered at this address.
+    pub(super) fn cluster(&self) -> Option<[u8; 16]> {
+        self.state.lock().host.as_ref()?.cluster
+    }
+
     /// Records an error of this address.
     pub(super) fn failed(&self, message: &str) {
         self.state.lock().last_error = Some(message.to_owned());

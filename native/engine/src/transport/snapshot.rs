@@ -31,6 +31,8 @@ impl Peers {
         file: SnapshotFile,
         stall: Duration,
     ) -> Result<Bytes, Failure> {
+        let routed = self.route(to);
+        let address = routed.as_deref().unwrap_or(address);
         let slot = self.slot(address)?;
         let progress = Progress { slot: &slot, sent: 0, len: file.len };
         let sending = async {

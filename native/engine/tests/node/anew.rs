@@ -12,7 +12,7 @@ fn control(session: &dyn Session, op: Op, body: &[u8]) -> Result<Vec<u8>, Failur
     session.control(op, body.to_vec().into())
 }
 
-fn recover(cluster: &Cluster, name: &str) {
+pub fn recover(cluster: &Cluster, name: &str) {
     let session = archive::open(&cluster.data_dir(name));
     let seen = control(&*session, Op::Recover, &[0]).unwrap();
     assert_eq!(control(&*session, Op::Recover, &[1]).unwrap(), seen);
@@ -41,14 +41,14 @@ fn one_survivor_founds_a_new_cluster_which_the_others_join_empty() {
     recover(&cluster, "b");
     cluster.start("b");
     cluster.put("b", "alone", "v").unwrap();
-    // One comes back with its old data: it is told that it belongs to another cluster, and changes nothing.
+    // One comes back with its old data: both report that they belong to different clusters.
     cluster.start("c");
-    cluster.put("b", "still alone", "v").unwrap();
+    ["b", "c"].iter().for_each(|name| crate::support::says(cluster.node(name), ":foreign-peers [{"));
     cluster.stop("c");
     for name in ["a", "c"] {
         cluster.wipe(name);
         cluster.start(name);
-        cluster.sees(name, "still alone", "v");
+        cluster.sees(name, "alone", "v");
     }
     cluster.settle();
     cluster.stop("b");

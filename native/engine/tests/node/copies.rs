@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::{Cluster, Events, LONG, block_on, copy, eventually, free_address, id};
+use crate::support::{Cluster, Events, LONG, block_on, copy, eventually, free_address, id, says};
 use quorate_engine::error::Code;
 use quorate_engine::node::Node;
 use quorate_engine::session::Consistency;
@@ -18,10 +18,6 @@ const SHORT: Duration = Duration::from_secs(2);
 fn put_back(cluster: &Cluster, name: &str, from: &Path) {
     cluster.wipe(name);
     copy(from, &cluster.data_dir(name));
-}
-
-fn says(node: &Node, what: &str) {
-    eventually(what, || node.status().contains(what));
 }
 
 fn stop_all(cluster: &mut Cluster) {
@@ -84,7 +80,7 @@ fn an_old_copy_that_was_put_back_never_votes_away_what_its_server_acknowledged()
 }
 
 #[test]
-fn when_all_members_are_copies_of_running_ones_they_go_on_and_say_what_may_be_missing() {
+fn when_all_members_are_copies_of_running_ones_they_wait_until_one_is_recovered() {
     let mut cluster = Cluster::start_all(&NAMES);
     let images = tempfile::tempdir().unwrap();
     for (number, name) in NAMES.iter().enumerate() {
@@ -95,20 +91,23 @@ fn when_all_members_are_copies_of_running_ones_they_go_on_and_say_what_may_be_mi
     cluster.put("a", "lost", "v").unwrap();
     stop_all(&mut cluster);
     NAMES.iter().for_each(|name| put_back(&cluster, name, &images.path().join(name)));
-    cluster.start("a");
-    cluster.start("b");
-    says(cluster.node("a"), "Waiting for c to answer");
+    NAMES.iter().for_each(|name| cluster.start(name));
+    for name in NAMES {
+        says(cluster.node(name), &format!("quorate recover {} --force", cluster.data_dir(name).display()));
+    }
+    assert!(cluster.put_within("c", "later", "x", SHORT).is_err());
+    stop_all(&mut cluster);
+    crate::anew::recover(&cluster, "c");
     cluster.start("c");
+    for name in ["a", "b"] {
+        cluster.wipe(name);
+        cluster.start(name);
+    }
     for name in NAMES {
         for key in ["k0", "k1", "k2"] {
             assert_eq!(cluster.get(name, key).unwrap().as_deref(), Some("v"), "{key} on {name}");
         }
     }
-    assert!(
-        NAMES
-            .iter()
-            .any(|name| cluster.node(name).status().contains("what was written after the copies were made is missing"))
-    );
     cluster.settle();
     let one = cluster.follower();
     cluster.stop(&one);

@@ -58,3 +58,23 @@ tests:
       - eval_time: 10m
         alertname: QuoratePartitionWithoutLeader
         exp_alerts: [{exp_labels: {instance: a}, exp_annotations: {summary: "a knows no leader for 2 of the partitions; see quorate status"}}]
+  - name: a has a foreign peer and one voter of three, b runs alone
+    interval: 10s
+    input_series:
+      - {series: 'quorate_foreign_peers{instance="a"}', values: '1x60'}
+      - {series: 'quorate_voters{instance="a"}', values: '1x60'}
+      - {series: 'quorate_members{instance="a"}', values: '3x60'}
+      - {series: 'quorate_foreign_peers{instance="b"}', values: '0x60'}
+      - {series: 'quorate_voters{instance="b"}', values: '1x60'}
+      - {series: 'quorate_members{instance="b"}', values: '1x60'}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: QuorateForeignPeers
+        exp_alerts:
+          - exp_labels: {instance: a}
+            exp_annotations: {summary: "a lists servers that belong to another cluster; see quorate status"}
+      - eval_time: 10m
+        alertname: QuorateSingleVoter
+        exp_alerts:
+          - exp_labels: {instance: a}
+            exp_annotations: {summary: "Only one member of the cluster of a votes; see quorate status"}

@@ -82,7 +82,7 @@ impl Keeper<'_> {
         let running = match core.groups.get(&self.name) {
             Some(replica) if is_rival(&replica, partition) => return self.delete().await,
             Some(replica) if is_late(&replica, partition) => return self.close().await,
-            Some(replica) => self.check(&replica).await,
+            Some(replica) => damage(&replica).map_or(Ok(()), Err),
             None => self.start(partition).await,
         };
         match running {
@@ -91,14 +91,6 @@ impl Keeper<'_> {
                 self.delete().await
             }
             other => other,
-        }
-    }
-
-    /// Fails if `replica` is damaged, or has given up founding because its disk failed; then it is closed, to be started again.
-    async fn check(&self, replica: &Core) -> Result<(), Failure> {
-        match replica.problems.of(Problem::Bootstrap).filter(|failure| failure.code == Code::Io) {
-            Some(failure) => self.close().await.and(Err(failure)),
-            None => damage(replica).map_or(Ok(()), Err),
         }
     }
 

@@ -22,7 +22,7 @@ use crate::node::state::messages::decode;
 use crate::node::state::pending::Reply;
 use crate::node::state::problems::Problem;
 use crate::node::tasks::serving::{Executed, Request};
-use crate::node::tasks::upkeep;
+use crate::node::tasks::{foreign, upkeep};
 use crate::partitions::map::user;
 
 /// Accepts a command for the partition of its keys, and returns its ticket. Fails as [`crate::node::Node::submit`].
@@ -52,10 +52,13 @@ pub async fn run(core: &Arc<Core>, link: &Link) {
             None => sleep(core.look()).await,
         }
     }
+    foreign::first_probes(core).await;
     loop {
         // Commands that found no leader were never sent, and their callers learn that.
         let leader = calls::leader(link).await;
-
+        if let Some(failure) = foreign::refusal(core) {
+            applier::deliver(link.ticketed(link.pending.refuse_unsent(&failure)), core.observer.as_ref());
+        }
         let mut batch = BatchBuilder::default();
         if link.pending.take(BATCH_COMMANDS_MAX, BATCH_BYTES_MAX, Instant::now(), &mut batch).is_none() {
             link.pending.wake.notified().await;

@@ -45,6 +45,8 @@ fn own(core: &Core) -> String {
         "Members whose state differs from the majority's; see :diverged in the node's status.",
         core.applier.divergence.diverged().len() as f64,
     );
+    let foreign = core.foreign.peers.lock().len() as f64;
+    gauge(&mut out, "quorate_foreign_peers", "Configured servers that belong to another cluster.", foreign);
     let agreed = core.applier.divergence.agreed(core.identity.read().node);
     gauge(
         &mut out,
@@ -73,6 +75,10 @@ fn own(core: &Core) -> String {
 
 /// What a node has for all its groups.
 fn shared(core: &Core, out: &mut String) {
+    if core.config.group.is_none() {
+        out.push_str("# HELP quorate_build_info The release that this node runs.\n# TYPE quorate_build_info gauge\n");
+        out.push_str(concat!("quorate_build_info{version=\"", env!("CARGO_PKG_VERSION"), "\"} 1\n"));
+    }
     if core.config.group.is_none() && core.together.syncs() > 0 {
         counter(
             out,

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use crate::node::core::Core;
-use crate::node::state::links::{Heard, Links, Report};
-use crate::partitions::PartitionStatus;
+use crate::node::state::links::{Heard, Link, Links, Report};
+use crate::node::state::problems::Problem;
+use crate::partitions::{PartitionStatus, group_name};
 
 /// Whether a server has answered lately.
 pub fn is_fresh(core: &Core, heard: &Heard) -> bool {
@@ -58,6 +59,15 @@ pub fn problem(core: &Core) -> Option<String> {
     let links = core.links.as_ref()?;
     let unled = links.all.iter().filter(|link| leader(core, links, link.number).is_none());
     let unled = unled.map(|link| link.number.to_string()).collect::<Vec<_>>().join(", ");
-    (!unled.is_empty())
-        .then(|| format!("These partitions have no leader until a majority of their servers runs: {unled}."))
+    if unled.is_empty() {
+        return None;
+    }
+    let mut problem = format!("These partitions have no leader until a majority of their servers runs: {unled}.");
+    // The way out is the same for all of this server's replicas, so one of them is enough.
+    let waiting =
+        |link: &Link| Some((link.number, core.groups.get(&group_name(link.number))?.problems.of(Problem::Copied)?));
+    if let Some((number, failure)) = links.all.iter().find_map(waiting) {
+        problem += &format!(" Partition {number}: {failure}");
+    }
+    Some(problem)
 }

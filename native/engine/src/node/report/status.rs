@@ -10,6 +10,7 @@ use crate::node::report::partitions;
 use crate::node::state::observer::LeaderEvent;
 use crate::node::state::view::Leader;
 use crate::node::tasks::bootstrap::short;
+use crate::node::tasks::foreign;
 use crate::partitions::{GROUP_PREFIX, hex};
 
 /// Writes EDN maps with keyword keys.
@@ -93,6 +94,7 @@ pub fn status(core: &Core) -> String {
     let edn = Edn::map().text("name", &core.config.name);
     let edn = groups(core, edn)
         .raw("id", quote(&format!("{:x}", identity.node)))
+        .text("version", env!("CARGO_PKG_VERSION"))
         .raw("incarnation", identity.incarnation)
         .text_or_nil("cluster-id", identity.cluster.as_ref().map(short).as_deref())
         .raw("role", format_args!(":{}", if core.is_closing() { "closed" } else { view.role.name() }))
@@ -252,6 +254,14 @@ fn problems(core: &Core, edn: Edn) -> Edn {
     edn.text_or_nil("problem", problem.as_deref())
         .raw("last-problems", format_args!("[{}]", past.collect::<Vec<_>>().join(" ")))
         .text_or_nil("waiting-for", waiting.as_deref())
+        .raw("foreign-peers", foreign_peers(core))
+        .text_or_nil("writes-refused", foreign::refusal(core).map(|failure| failure.message).as_deref())
+}
+
+fn foreign_peers(core: &Core) -> String {
+    vector(core.foreign.peers.lock().iter().map(|(name, peer)| {
+        Edn::map().text("name", name).text("address", &peer.address).text("cluster-id", &short(&peer.cluster)).end()
+    }))
 }
 
 /// The members whose state differs from the majority's, each with the last index at which it matched and the first at which it

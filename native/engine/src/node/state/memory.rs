@@ -1,15 +1,17 @@
 //! What a node remembers about other members, and about its former self while it runs on a copied directory.
 
+use std::collections::BTreeMap;
+
 use parking_lot::Mutex;
 
 use crate::datadir::Lives;
-use crate::node::state::messages::{Claim, ClusterId};
+use crate::node::state::messages::{ClusterId, Facts};
 
 /// What a node remembers about other members, and about its former self while it runs on a copied directory.
 #[derive(Default)]
 pub struct Memory {
     /// What it tells others about its former self.
-    pub claim: Mutex<Option<Claim>>,
+    pub of_copy: Mutex<Option<Facts>>,
     /// The cluster that the copy belongs to.
     former: Mutex<Option<ClusterId>>,
     /// The newest known start of each other member.
@@ -32,12 +34,17 @@ impl Memory {
     /// This node has an identity again.
     pub fn decided(&self) {
         *self.former.lock() = None;
-        *self.claim.lock() = None;
+        *self.of_copy.lock() = None;
     }
 
     /// The newest known start of `node`; 0 for none.
     pub fn newest(&self, node: u64) -> u64 {
         self.lives.lock().of(node).map_or(0, |life| life.incarnation)
+    }
+
+    /// The newest known start of each member.
+    pub fn seen(&self) -> BTreeMap<u64, u64> {
+        self.lives.lock().iter().map(|(node, life)| (*node, life.incarnation)).collect()
     }
 
     /// Name and address of every member met so far.

@@ -1,11 +1,13 @@
 //! The messages that nodes exchange besides Raft's own: the kinds of calls, and their bodies, encoded with postcard.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::base::error::{Code, Failure};
-use crate::raft_types::Member;
+use crate::raft_types::{Member, StoredMembership};
 
 /// Identifies a cluster; chosen at random when the cluster is founded.
 pub type ClusterId = [u8; 16];
@@ -20,8 +22,8 @@ pub const ACCEPT: u8 = 3;
 pub const JOIN: u8 = 4;
 /// A leader invites an empty node: [`Invite`] → its raft id, a `u64`.
 pub const INVITE: u8 = 5;
-/// "What do you know of the node with this raft id, a `u64`?" → [`Remembered`]. Needs level 1. An introduction, because nodes
-/// on a copied directory send it.
+/// "What do you know of the node with this raft id, a `u64`?" → [`Remembered`], followed since 0.4.0 by an `Option` of
+/// [`Facts`]. Needs level 1. An introduction, because nodes on a copied directory send it.
 pub const REMEMBERED: u8 = 6;
 /// A leader says `true` to a server that it added without a vote, or asks whether one did: a `bool` → a `bool`. 31e8860 does not
 /// know this call.
@@ -79,7 +81,8 @@ pub struct Remembered {
     pub incarnation: u64,
     /// The voters, while this node runs as a member.
     pub voters: Vec<u64>,
-    /// Set while it has yet to decide what to do with its own directory, which is a copy.
+    /// Sent by 0.3.0 while it is undecided about its own copy. Later releases never send it, since 0.3.0 makes itself
+    /// the only voter once it has one from everybody.
     pub claim: Option<Claim>,
 }
 
@@ -92,6 +95,28 @@ pub struct Claim {
     pub reach: (u64, u64),
     /// Whether the copy is complete, as far as the node knows.
     pub whole: bool,
+}
+
+/// What a node knows that bears on whether copied data directories are up to date.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Facts {
+    /// Its raft id; the former one while it is undecided about its own copy.
+    pub node: u64,
+    /// Set while it is undecided.
+    pub copy: Option<CopyState>,
+    /// The newest start that it has seen of each other member.
+    pub seen: BTreeMap<u64, u64>,
+    /// Its last membership, committed or not.
+    pub membership: StoredMembership,
+}
+
+/// When a data directory was copied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopyState {
+    /// The last start that the copy has.
+    pub incarnation: u64,
+    /// It has everything up to the end of that run.
+    pub clean: bool,
 }
 
 /// A ballot: round, then proposer, so that no two proposers share one.

@@ -3,6 +3,7 @@
 pub mod arrivals;
 pub mod asks;
 pub mod divergence;
+pub mod foreign;
 pub mod forwarded;
 pub mod groups;
 pub mod journal;

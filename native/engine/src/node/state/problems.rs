@@ -20,8 +20,12 @@ pub enum Problem {
     TakenOut,
     /// Two servers run under one identity.
     Twice,
-    /// The cluster continues from copied directories and may lack entries.
+    /// The data directory is a copy that is not known to be up to date.
     Copied,
+    /// Configured servers belong to another cluster.
+    ForeignPeers,
+    /// Only one of several members votes.
+    SingleVoter,
     /// The state machine: nothing is applied while it lasts.
     Machine,
     /// Taking snapshots.

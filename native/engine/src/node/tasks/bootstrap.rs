@@ -44,11 +44,10 @@ pub async fn run(core: &Arc<Core>) -> Result<(), Failure> {
             *core.waiting_for.lock() = None;
             return Ok(());
         }
-        if let Err(failure) = attempt(core, grace).await {
-            match failure.code {
-                Code::Io | Code::Corrupt => return Err(failure),
-                _ => core.problems.set(Problem::Bootstrap, failure),
-            }
+        match attempt(core, grace).await {
+            Ok(()) => core.problems.clear(Problem::Bootstrap),
+            Err(failure) if matches!(failure.code, Code::Io | Code::Corrupt) => return Err(failure),
+            Err(failure) => core.problems.set(Problem::Bootstrap, failure),
         }
         if core.identity.read().cluster.is_none() {
             tokio::time::sleep(pause(core)).await;

@@ -97,7 +97,7 @@ fn twice(known: Option<&Life>, other: &Life) -> Failure {
     let message = format!(
         "The server {:?} appears twice: as start {start} of its data directory at {address}, and as start {} at {}, which is \
          rejected. The directory was copied, or restored from an old copy. Stop the server that should not run; if there is \
-         only one, empty its data directory and restart it to join again.",
+         only one, move its data directory aside and restart it to join again.",
         other.name, other.incarnation, other.address
     );
     Failure::new(Code::Locked, message)

@@ -200,7 +200,7 @@ async fn identify(core: &Arc<Core>, member: &Member) -> Result<u64, Failure> {
         _ if present.cluster == Some(cluster) => Ok(present.node),
         _ => {
             let message = format!(
-                "The server {:?} belongs to another cluster. To add it here, empty its data directory first.",
+                "The server {:?} belongs to another cluster. To add it here, move its data directory aside first.",
                 member.name
             );
             Err(Failure::new(Code::Refused, message))
@@ -210,17 +210,16 @@ async fn identify(core: &Arc<Core>, member: &Member) -> Result<u64, Failure> {
 
 async fn join(core: &Arc<Core>, raft: &RaftNode, id: u64, member: Member, voter: bool) -> Result<(), Failure> {
     let present = membership(raft);
-    let former = present.nodes().find(|(other, known)| **other != id && known.name == member.name);
-    let former = former.map(|(former, known)| (*former, known.clone()));
-    if let Some((former, known)) = &former
-        && let Ok(alive) = about(core, core.config.reach(&known.name, &known.address)).await
-        && alive.node == *former
-    {
-        let message = format!(
-            "The name {:?} belongs to a running server at {}; choose another name.",
-            member.name, known.address
-        );
-        return Err(Failure::new(Code::Membership, message));
+    // There are several if a server lost its disk again while it was catching up.
+    let namesakes = || present.nodes().filter(|(other, known)| **other != id && known.name == member.name);
+    for (former, known) in namesakes() {
+        if answers_as(core, known).await == Some(*former) {
+            let message = format!(
+                "The name {:?} belongs to a running server at {}; choose another name.",
+                member.name, known.address
+            );
+            return Err(Failure::new(Code::Membership, message));
+        }
     }
     if let Some((_, other)) =
         present.nodes().find(|(_, other)| other.address == member.address && other.name != member.name)
@@ -234,14 +233,35 @@ async fn join(core: &Arc<Core>, raft: &RaftNode, id: u64, member: Member, voter:
         }
         serving::check_newcomer(core, &member.name, core.config.reach(&member.name, &member.address)).await?;
         let who = format!("{} ({id:x}) at {}", member.name, member.address);
-        raft.add_learner(id, member, false).await.map_err(refused)?;
+        raft.add_learner(id, member.clone(), false).await.map_err(refused)?;
         tracing::info!("Adding {who} to the cluster.");
     }
     if present.voter_ids().any(|present| present == id) {
         return if voter { Ok(()) } else { take_vote(raft, id).await };
     }
-    catch_up(raft, id).await?;
-    promote(raft, id, voter, former.map(|(former, _)| former)).await
+    tokio::select! {
+        biased;
+        caught_up = catch_up(raft, id) => caught_up?,
+        failure = superseded(core, id, &member) => return Err(failure),
+    }
+    promote(raft, id, voter, namesakes().map(|(former, _)| *former).collect()).await
+}
+
+/// The raft id of the server at the address of `member`, if one answers.
+async fn answers_as(core: &Core, member: &Member) -> Option<u64> {
+    about(core, core.config.reach(&member.name, &member.address)).await.ok().map(|about| about.node)
+}
+
+/// Waits until another id answers in the place of the learner `id`, which will then never catch up.
+async fn superseded(core: &Core, id: u64, member: &Member) -> Failure {
+    loop {
+        tokio::time::sleep(ABOUT_TIMEOUT).await;
+        if answers_as(core, member).await.is_some_and(|other| other != id) {
+            let message =
+                format!("{:?} came back with other data while it was catching up; add it again.", member.name);
+            return Failure::new(Code::Membership, message);
+        }
+    }
 }
 
 /// Makes a voter a learner.
@@ -258,19 +278,16 @@ async fn take_vote(raft: &RaftNode, id: u64) -> Result<(), Failure> {
 }
 
 /// Gives the learner `id` its vote (or leaves it one) and takes `former` out, in one change.
-async fn promote(raft: &RaftNode, id: u64, voter: bool, former: Option<u64>) -> Result<(), Failure> {
+async fn promote(raft: &RaftNode, id: u64, voter: bool, former: Vec<u64>) -> Result<(), Failure> {
     let present = membership(raft);
     let mut changes = Vec::new();
     if voter {
         changes.push(ChangeMembers::AddVoterIds([id].into()));
     }
-    match former {
-        Some(former) if present.voter_ids().any(|voter| voter == former) => {
-            changes.push(ChangeMembers::RemoveVoters([former].into()));
-        }
-        Some(former) => changes.push(ChangeMembers::RemoveNodes([former].into())),
-        None => {}
-    }
+    changes.extend(former.into_iter().map(|former| match present.voter_ids().any(|voter| voter == former) {
+        true => ChangeMembers::RemoveVoters([former].into()),
+        false => ChangeMembers::RemoveNodes([former].into()),
+    }));
     if changes.is_empty() {
         return Ok(());
     }
@@ -312,12 +329,7 @@ async fn readdress(raft: &RaftNode, id: u64, member: Member) -> Result<(), Failu
         Some(known) if *known == member => Ok(()),
         Some(known) if known.name == member.name => {
             let change = ChangeMembers::SetNodes([(id, member)].into());
-            raft.change_membership(change, true).await.map(drop).map_err(refused)?;
-            // openraft keeps using the former address while this node leads, so another one has to lead.
-            match most_caught_up(raft, id) {
-                Some(heir) if id != *raft.node_id() => raft.trigger().transfer_leader(heir).await.map_err(stopped),
-                _ => Ok(()),
-            }
+            raft.change_membership(change, true).await.map(drop).map_err(refused)
         }
         _ => Err(Failure::new(Code::Membership, format!("There is no member {:?} with the id {id:x}.", member.name))),
     }

@@ -1,9 +1,11 @@
 //! What the core thread does: proposing, reads, elections, membership, founding and joining clusters.
 
+pub mod addresses;
 pub mod asking;
 pub mod bootstrap;
 pub mod change_requests;
 pub mod elections;
+pub mod foreign;
 pub mod forming;
 pub mod judge;
 pub mod leadership;
@@ -20,6 +22,7 @@ pub mod recovery;
 pub mod returning;
 pub mod service;
 pub mod serving;
+pub mod single_voter;
 pub mod standing;
 pub mod survivor;
 pub mod telling;

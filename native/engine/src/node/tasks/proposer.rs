@@ -20,6 +20,7 @@ use crate::node::core::Core;
 use crate::node::state::messages::FORWARD;
 use crate::node::state::problems::Problem;
 use crate::node::state::view::{Leader, View};
+use crate::node::tasks::foreign;
 use crate::node::tasks::pace::Pace;
 use crate::runtime::chance::{random_u64, wall_ms};
 
@@ -41,6 +42,7 @@ struct Proposer {
 
 /// Runs until the node closes; `raft` is the consensus core that is proposed to.
 pub async fn run(core: Arc<Core>, raft: RaftNode) {
+    foreign::first_probes(&core).await;
     // Without random numbers, the time will do.
     let seed = random_u64().unwrap_or_else(|_| wall_ms()) | 1;
     let mut proposer = Proposer { core, raft, flights: FuturesUnordered::new(), pace: Pace::new(), seed };
@@ -81,6 +83,10 @@ pub async fn run(core: Arc<Core>, raft: RaftNode) {
 
 impl Proposer {
     async fn send(&mut self, view: &View) {
+        if let Some(failure) = foreign::refusal(&self.core) {
+            self.core.forwarded.refuse_all(&failure);
+            return self.core.refuse_unsent(&failure);
+        }
         match &view.leader {
             Some(Leader::Me) => self.propose().await,
             Some(Leader::Other { id, address, .. }) => {

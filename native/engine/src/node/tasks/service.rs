@@ -18,8 +18,8 @@ use crate::base::limits::BATCH_COMMANDS_MAX;
 use crate::consensus::network::is_consensus_call;
 use crate::node::core::{Core, Running};
 use crate::node::state::messages::{
-    ABOUT, ACCEPT, AS_LEARNER, ASK, About, CHANGE, Change, DIGESTS, FORWARD, GIVE_STATE, INVITE, Invite, JOIN, LEAVE,
-    PARTITIONS, PREPARE, READ_INDEX, REMEMBERED, Remembered, Stage, decode, encode,
+    ABOUT, ACCEPT, AS_LEARNER, ASK, About, CHANGE, Change, DIGESTS, FORWARD, Facts, GIVE_STATE, INVITE, Invite, JOIN,
+    LEAVE, PARTITIONS, PREPARE, READ_INDEX, REMEMBERED, Remembered, Stage, decode, encode,
 };
 use crate::node::tasks::serving;
 use crate::partitions::map::CONTROL_NODE;
@@ -204,13 +204,15 @@ async fn answer(core: Arc<Core>, from: &Peer, kind: u8, body: Bytes) -> Result<B
     }
 }
 
-fn remembered(core: &Core, node: u64) -> Remembered {
-    let voters = core.running.read().as_ref().map(|running| running.raft.voter_ids().collect());
-    Remembered {
-        incarnation: core.memory.newest(node),
-        voters: voters.unwrap_or_default(),
-        claim: core.memory.claim.lock().clone(),
-    }
+/// There are no facts until this node has read its log.
+fn remembered(core: &Core, node: u64) -> (Remembered, Option<Facts>) {
+    let running = core.raft().ok().map(|raft| {
+        let membership = raft.server_metrics().borrow_watched().membership_config.as_ref().clone();
+        Facts { node: *raft.node_id(), copy: None, seen: core.memory.seen(), membership }
+    });
+    let voters = running.iter().flat_map(|facts| facts.membership.voter_ids()).collect();
+    let remembered = Remembered { incarnation: core.memory.newest(node), voters, claim: None };
+    (remembered, running.or_else(|| core.memory.of_copy.lock().clone()))
 }
 
 async fn on_disk(work: impl FnOnce() -> Result<Bytes, Failure> + Send + 'static) -> Result<Bytes, Failure> {
@@ -250,7 +252,7 @@ pub fn about(core: &Core) -> About {
         None => Vec::new(),
     };
     // A node on a copied directory reports its former cluster, so that empty nodes do not found another.
-    let cluster = known.cluster.or_else(|| core.memory.cluster());
+    let cluster = known.cluster.or_else(|| core.cluster());
     let stage = match (cluster, members.is_empty()) {
         (None, _) => Stage::Empty,
         (Some(_), true) => Stage::Joining,

@@ -53,8 +53,8 @@ pub async fn watch(core: &Arc<Core>, raft: &RaftNode) {
 /// The error of a server that was removed, with the way out. `members` are the names of those that are.
 pub fn taken_out(core: &Core, members: &str) -> Failure {
     let message = format!(
-        "This server was removed from the cluster, whose members are {members}. Stop it, or empty its data directory {} \
-         and restart it to join again.",
+        "This server was removed from the cluster, whose members are {members}. Stop it, or move its data directory {} \
+         aside and restart it to join again.",
         core.config.data_dir.display()
     );
     Failure::new(Code::Unavailable, message)

@@ -65,6 +65,15 @@ pub fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     }
 }
 
+/// Waits until the status of `node` contains `what`.
+pub fn says(node: &Node, what: &str) {
+    let started = Instant::now();
+    while !node.status().contains(what) {
+        assert!(started.elapsed() < LONG, "{what:?} is not in {}", node.status());
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
 /// Copies a directory.
 pub fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();

@@ -1,0 +1,31 @@
+//! Records the operator's statement that a copied data directory is up to date.
+
+use std::path::Path;
+
+use super::{NODE, Noted, Place, group_dir, groups_in, lock, print, replace, stored_in};
+use crate::base::error::Failure;
+use crate::runtime::disk::OsDisk;
+
+/// States that `dir`, with its groups, was copied while its server was stopped, and that the original has not been
+/// started since. Copies of `dir` do not inherit this. False if nothing in it is a copy. Fails with `Invalid` when it
+/// is not a member's data directory, `Locked` while a server uses it, `Corrupt` and `Io`.
+pub fn confirm_copy(dir: &Path) -> Result<bool, Failure> {
+    if stored_in(dir)?.is_none() {
+        let message = format!("{} has no data of a cluster. Name the data directory of a server.", dir.display());
+        return Err(Failure::invalid(message));
+    }
+    let mut confirmed = false;
+    let groups = groups_in(dir)?.into_iter().map(|group| group_dir(dir, &group));
+    let all = [dir.to_path_buf()].into_iter().chain(groups).map(|dir| Ok((lock(&dir)?, dir)));
+    for (lock, dir) in &all.collect::<Result<Vec<_>, Failure>>()? {
+        let failed = |error| Failure::io(format!("Confirming {}", dir.display()), &error);
+        let place = Place::of(lock).map_err(failed)?;
+        let Some((identity, noted)) = stored_in(dir)? else { continue };
+        if noted.place.is_some_and(|noted| !noted.is(place)) {
+            let content = print(&identity, &Noted { confirmed: Some(place), ..noted });
+            replace(&OsDisk, &dir.join(NODE), content.as_bytes()).map_err(failed)?;
+            confirmed = true;
+        }
+    }
+    Ok(confirmed)
+}

@@ -1,0 +1,114 @@
+//! Keeps members reachable when their addresses change.
+//!
+//! Addresses are part of the membership, and changing that takes a quorum. When a majority moves at once, the members
+//! must therefore find each other first, at the addresses in their configuration.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use openraft::async_runtime::WatchReceiver;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::node::apply::adapter::RaftNode;
+use crate::node::core::Core;
+use crate::node::state::messages::{ABOUT, About, Change, JOIN, decode, encode};
+use crate::node::tasks::membership;
+use crate::raft_types::Member;
+
+/// How long a server has to answer a probe.
+pub const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How often the routes are checked.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// How long a node with a new address waits for each server that it tells.
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Who answers at `address`, whichever cluster it belongs to.
+pub async fn probe(core: &Core, address: &str) -> Option<About> {
+    decode(&core.probes.call(address, None, ABOUT, Bytes::new(), PROBE_TIMEOUT).await.ok()?).ok()
+}
+
+/// The addresses at which the member `id` may be, starting with the one in the membership.
+pub fn candidates(core: &Core, id: u64, member: &Member) -> Vec<String> {
+    let mut known = vec![member.address.clone()];
+    known.extend(core.config.servers.get(&member.name).cloned());
+    if let Some(server) = core.parent.upgrade() {
+        known.extend(server.config.servers.get(&member.name).cloned());
+        let handed = server.applier.handed.lock();
+        known.extend(handed.1.nodes().filter(|(_, one)| one.name == member.name).map(|(_, one)| one.address.clone()));
+    }
+    known.extend(core.memory.lives.lock().of(id).map(|life| life.address.clone()));
+    let mut distinct = Vec::new();
+    for address in known.iter().map(|address| core.config.reach(&member.name, address).to_owned()) {
+        if !address.is_empty() && !distinct.contains(&address) {
+            distinct.push(address);
+        }
+    }
+    distinct
+}
+
+/// Tells the transport where each member is, until dropped.
+pub async fn route(core: &Core, raft: &RaftNode) {
+    let (mut metrics, mut routes) = (raft.server_metrics(), BTreeMap::new());
+    loop {
+        let membership = metrics.borrow_watched().membership_config.clone();
+        let others = membership.nodes().filter(|(id, _)| *id != raft.node_id());
+        let located = join_all(others.map(|(id, member)| locate(core, *id, member, routes.remove(id)))).await;
+        routes = located.into_iter().flatten().collect();
+        core.peers.set_routes(routes.clone());
+        core.askers.set_routes(routes.clone());
+        if let Ok(Err(_)) = timeout(INTERVAL, metrics.changed()).await {
+            // A core that stopped is reported by its own watch.
+            return std::future::pending().await;
+        }
+    }
+}
+
+/// The first candidate at which the member answers; `last` is where it was.
+async fn locate(core: &Core, id: u64, member: &Member, last: Option<String>) -> Option<(u64, String)> {
+    let candidates = candidates(core, id, member);
+    let stored = candidates.first()?;
+    let connected = || core.peers.stats().iter().any(|at| at.connected && at.node == Some(id) && at.address == *stored);
+    if candidates.len() == 1 || connected() {
+        return Some((id, stored.clone()));
+    }
+    let answers = join_all(candidates.iter().map(|address| probe(core, address))).await;
+    let cluster = core.identity.read().cluster;
+    let is_member = |about: &Option<About>| about.as_ref().is_some_and(|one| one.node == id && one.cluster == cluster);
+    let found = answers.iter().position(is_member).map(|at| candidates[at].clone());
+    Some((id, found.or(last.filter(|last| candidates.contains(last))).unwrap_or_else(|| stored.clone())))
+}
+
+/// Updates this node's address in the membership whenever it differs, until dropped. It also asks the configured
+/// servers: the leader may not reach this node, which then knows of none.
+pub async fn announce(core: &Arc<Core>, raft: &RaftNode) {
+    let (id, address) = (*raft.node_id(), core.config.address());
+    let change = Change::Readdress { id, member: Member { name: core.config.name.clone(), address: address.into() } };
+    let Ok(body) = encode(&change) else { return };
+    let mut metrics = raft.server_metrics();
+    loop {
+        let known = metrics.borrow_watched().membership_config.get_node(&id).cloned();
+        if address.is_empty() || known.is_none_or(|known| known.address == address) {
+            // The change may yet be lost with its leader.
+            match metrics.changed().await {
+                Ok(()) => continue,
+                Err(_) => return,
+            }
+        }
+        let mut outcome = membership::change(core, change.clone(), Instant::now() + ANNOUNCE_TIMEOUT).await;
+        for (_, peer) in core.config.peers() {
+            if outcome.is_err() {
+                outcome = core.peers.call(peer, None, JOIN, body.clone(), ANNOUNCE_TIMEOUT).await.map(drop);
+            }
+        }
+        if let Err(failure) = outcome {
+            let line = format!("The cluster does not know this node's new address {address} yet: {failure}");
+            if let Some(line) = core.problems.said.line("address", line) {
+                tracing::warn!("{line}");
+            }
+        }
+        sleep(Duration::from_millis(core.config.retry_ms)).await;
+    }
+}

@@ -1,0 +1,79 @@
+//! Servers that list each other but belong to different clusters.
+
+use std::sync::Arc;
+
+use quorate_engine::node::Node;
+use quorate_engine::partitions::Layout;
+use quorate_engine::{Code, NodeConfig};
+
+use crate::support::{Cluster, Events, says};
+
+/// Leaves `name` with the data of a cluster of its own.
+fn run_alone(cluster: &mut Cluster, name: &str) {
+    let mut config = cluster.config(name);
+    config.servers.retain(|server, _| server == name);
+    cluster.nodes.insert(name.into(), Node::start(config, Arc::new(Events::default())).unwrap());
+    cluster.put(name, "k", name).unwrap();
+    cluster.stop(name);
+}
+
+fn refuses_writes(cluster: &Cluster, name: &str) {
+    let refused = cluster.put(name, "k", "split").unwrap_err();
+    assert!(refused.code == Code::Unavailable && refused.message.contains("belongs to another cluster"), "{refused}");
+    assert_eq!(cluster.get(name, "k").unwrap().as_deref(), Some(name));
+}
+
+fn lone_servers_refuse_writes_until_one_cluster_is_left(tune: fn(&mut NodeConfig)) {
+    let mut cluster = Cluster::new(&["a", "b", "c"]);
+    cluster.tune = tune;
+    ["a", "b", "c"].iter().for_each(|name| run_alone(&mut cluster, name));
+    cluster.start("a");
+    for name in ["b", "c"] {
+        cluster.start(name);
+        // From its very first write on.
+        refuses_writes(&cluster, name);
+    }
+    says(cluster.node("a"), &format!("and c at {} belongs to another cluster", cluster.servers["c"]));
+    says(cluster.node("a"), ":writes-refused \"This server belongs");
+    assert!(cluster.node("a").metrics().contains("\nquorate_foreign_peers 2\n"));
+    ["b", "c"].iter().for_each(|name| cluster.stop(name));
+    refuses_writes(&cluster, "a");
+    for name in ["b", "c"] {
+        cluster.wipe(name);
+        cluster.start(name);
+    }
+    says(cluster.node("a"), ":foreign-peers [] :writes-refused nil");
+    cluster.settle();
+    cluster.put("b", "after", "v").unwrap();
+    assert_eq!(cluster.get("c", "k").unwrap().as_deref(), Some("a"));
+}
+
+#[test]
+fn lone_servers_refuse_writes() {
+    lone_servers_refuse_writes_until_one_cluster_is_left(|_| {});
+}
+
+#[test]
+fn lone_servers_refuse_writes_to_partitions() {
+    lone_servers_refuse_writes_until_one_cluster_is_left(|config| {
+        config.partitions = Some(Layout { replicas: 1, borders: Vec::new(), everywhere: Vec::new() });
+    });
+}
+
+#[test]
+fn a_majority_reports_a_stray_server_and_keeps_writing() {
+    let mut cluster = Cluster::start_all(&["a", "b", "c"]);
+    cluster.stop("c");
+    cluster.wipe("c");
+    // At another address, so that the others do not reach it while it is empty.
+    let address = cluster.servers.insert("c".into(), crate::support::free_address()).unwrap();
+    run_alone(&mut cluster, "c");
+    cluster.servers.insert("c".into(), address);
+    cluster.start("c");
+    refuses_writes(&cluster, "c");
+    for name in ["a", "b"] {
+        says(cluster.node(name), ":foreign-peers [{:name \"c\"");
+        says(cluster.node(name), ":problem \"This server belongs to cluster");
+        cluster.put(name, "k", "v").unwrap();
+    }
+}

@@ -1,0 +1,162 @@
+//! Whole clusters that move to copies of their data directories, or to other addresses.
+
+use std::fs;
+use std::time::Duration;
+
+use quorate_engine::datadir::confirm_copy;
+use quorate_engine::partitions::Layout;
+use quorate_engine::{Code, NodeConfig};
+
+use crate::support::{Cluster, LONG, block_on, code, copy, eventually, free_address, id, says};
+
+const NAMES: [&str; 3] = ["a", "b", "c"];
+
+fn replace_with_copy(cluster: &Cluster, name: &str) {
+    let (directory, new) = (cluster.data_dir(name), cluster.data_dir("new"));
+    copy(&directory, &new);
+    cluster.wipe(name);
+    fs::rename(new, directory).unwrap();
+}
+
+/// Stops and copies all three. Returns their raft ids.
+fn stop_and_copy(cluster: &mut Cluster) -> [String; 3] {
+    let ids = NAMES.map(|name| id(cluster.node(name)));
+    for name in NAMES {
+        cluster.get(name, "k").unwrap();
+    }
+    NAMES.iter().for_each(|name| cluster.stop(name));
+    NAMES.iter().for_each(|name| replace_with_copy(cluster, name));
+    ids
+}
+
+fn resumes(cluster: &Cluster, ids: &[String; 3]) {
+    for (name, former) in NAMES.iter().zip(ids) {
+        assert_eq!(cluster.get(name, "k").unwrap().as_deref(), Some("v"), "{name}");
+        cluster.put(name, "after", name).unwrap();
+        assert_eq!(&id(cluster.node(name)), former);
+        assert!(cluster.node(name).metrics().contains("\nquorate_voters 3\n"), "{}", cluster.node(name).status());
+        says(cluster.node(name), ":problem nil");
+    }
+}
+
+fn with_a_key(names: &[&str], tune: fn(&mut NodeConfig)) -> Cluster {
+    let mut cluster = Cluster::new(names);
+    cluster.tune = tune;
+    names.iter().for_each(|name| cluster.start(name));
+    cluster.settle();
+    cluster.put("a", "k", "v").unwrap();
+    cluster
+}
+
+fn partitioned<const REPLICAS: usize>(config: &mut NodeConfig) {
+    config.partitions = Some(Layout { replicas: REPLICAS, borders: Vec::new(), everywhere: Vec::new() });
+}
+
+fn move_partition(cluster: &Cluster, to: &str) {
+    block_on(cluster.node("a").move_partition(1, vec![to.into()], LONG)).unwrap();
+}
+
+/// In 0.3.0 the last server to start could make itself the only voter while the other two resumed as a majority.
+#[test]
+fn clean_copies_resume_with_all_voters_whichever_starts_last() {
+    let mut cluster = with_a_key(&NAMES, |_| {});
+    for last in NAMES {
+        let ids = stop_and_copy(&mut cluster);
+        let first = || NAMES.into_iter().filter(|name| *name != last);
+        first().for_each(|name| cluster.start(name));
+        first().for_each(|name| says(cluster.node(name), &format!("Waiting for {last} to answer")));
+        cluster.start(last);
+        resumes(&cluster, &ids);
+    }
+}
+
+#[test]
+fn copies_do_not_wait_for_a_removed_server_that_is_still_configured() {
+    let mut cluster = with_a_key(&["a", "b", "c", "d"], |_| {});
+    block_on(cluster.node("a").remove_member("d", LONG)).unwrap();
+    cluster.stop("d");
+    let ids = stop_and_copy(&mut cluster);
+    NAMES.iter().for_each(|name| cluster.start(name));
+    resumes(&cluster, &ids);
+}
+
+#[test]
+fn all_servers_move_to_new_addresses_or_to_each_others() {
+    let mut cluster = with_a_key(&NAMES, partitioned::<3>);
+    let new = NAMES.map(|_| free_address());
+    for shift in [0, 1] {
+        let ids = stop_and_copy(&mut cluster);
+        cluster.servers = NAMES.map(String::from).into_iter().zip(new.iter().cycle().skip(shift).cloned()).collect();
+        NAMES.iter().for_each(|name| cluster.start(name));
+        resumes(&cluster, &ids);
+        for (name, id) in NAMES.iter().zip(&ids) {
+            says(cluster.node("a"), &format!(":id {id:?} :address {:?}", cluster.servers[*name]));
+        }
+    }
+}
+
+#[test]
+fn the_only_replica_of_a_partition_resumes_after_a_move_but_not_from_an_old_copy() {
+    let mut cluster = with_a_key(&NAMES, partitioned::<1>);
+    move_partition(&cluster, "a");
+    move_partition(&cluster, "b");
+    cluster.stop("b");
+    copy(&cluster.data_dir("b"), &cluster.data_dir("old"));
+    replace_with_copy(&cluster, "b");
+    cluster.start("b");
+    assert_eq!(cluster.get("a", "k").unwrap().as_deref(), Some("v"));
+
+    cluster.put("a", "k", "newer").unwrap();
+    cluster.stop("b");
+    cluster.wipe("b");
+    copy(&cluster.data_dir("old"), &cluster.data_dir("b"));
+    // Also after a restart, when the server's own directory no longer counts as a copy.
+    for _ in 0..2 {
+        cluster.start("b");
+        says(cluster.node("b"), ":role :follower");
+        says(cluster.node("b"), "There is no other replica to compare it with");
+        assert!(cluster.put_within("a", "k", "lost", Duration::from_secs(1)).is_err());
+        cluster.stop("b");
+    }
+}
+
+#[test]
+fn copies_that_lack_a_voter_name_the_command_with_which_they_resume() {
+    let mut cluster = with_a_key(&NAMES, partitioned::<3>);
+    stop_and_copy(&mut cluster);
+    assert!(confirm_copy(&cluster.data_dir("a")).unwrap());
+    // The confirmation is not copied along.
+    replace_with_copy(&cluster, "a");
+    assert!(!quorate_engine::datadir::DataDir::open(&cluster.data_dir("a"), "a").unwrap().is_confirmed());
+    for name in ["a", "b"] {
+        cluster.start(name);
+        says(cluster.node(name), &format!("quorate confirm-copy {} --force", cluster.data_dir(name).display()));
+        assert_eq!(code(confirm_copy(&cluster.data_dir(name))), Code::Locked);
+        cluster.stop(name);
+        assert!(confirm_copy(&cluster.data_dir(name)).unwrap());
+        cluster.start(name);
+    }
+    assert_eq!(cluster.get("b", "k").unwrap().as_deref(), Some("v"));
+    assert!(cluster.node("a").metrics().contains("\nquorate_voters 3\n"));
+    cluster.stop("a");
+    assert!(!confirm_copy(&cluster.data_dir("a")).unwrap());
+    assert_eq!(code(confirm_copy(&cluster.data_dir("nobody"))), Code::Invalid);
+}
+
+#[test]
+fn a_cluster_with_one_voter_is_reported_and_the_advice_restores_the_votes() {
+    let mut cluster = with_a_key(&NAMES, |_| {});
+    block_on(cluster.node("a").transfer_leader("a", LONG)).unwrap();
+    for name in ["b", "c"] {
+        block_on(cluster.node("a").add_member(name, &cluster.servers[name], false, LONG)).unwrap();
+    }
+    says(cluster.node("a"), ":problem \"a is the only voter");
+    for name in ["b", "c"] {
+        cluster.stop(name);
+        cluster.wipe(name);
+        cluster.start(name);
+        cluster.sees(name, "k", "v");
+    }
+    eventually("three voters", || cluster.node("a").metrics().contains("\nquorate_voters 3\n"));
+    says(cluster.node("a"), ":problem nil");
+}
