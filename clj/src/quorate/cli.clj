@@ -5,6 +5,7 @@
             [quorate.cli.answers :as answers :refer [stop]]
             [quorate.cli.arguments :as arguments]
             [quorate.cli.servers :as servers]
+            [quorate.impl.version :as version]
             [quorate.ring.text :as text])
   (:import (java.io IOException)
            (quorate.impl Preloader)))
@@ -46,7 +47,7 @@
    "unpin"   ["PARTITION" "let the cluster place a partition again" [1 1] servers/unpin]
    "tokens"  ["" "list the tokens of clients" [0 0] servers/tokens]
    "token"   ["NAME [--admin] [--read PREFIX] [--write PREFIX]" "make a token; --read and --write may be repeated" [1 1] servers/make-token]
-   "revoke"  ["NAME" "remove a token" [1 1] servers/revoke-token]
+   "revoke"  ["NAME [--force]" "remove a token; --force even the last one, which opens the cluster" [1 1] servers/revoke-token]
    "backup"  ["FILE" "save the state of the cluster" [1 1] (late 'quorate.cli.directories/backup)]
    "restore" ["FILE DIR" "prepare an empty directory to found a new cluster from a backup" [2 2] (late 'quorate.cli.directories/restore)]
    "recover" ["DIR [--force]" "found a new cluster from a survivor; without --force only say what is missing" [1 1] (late 'quorate.cli.directories/recover)]
@@ -54,6 +55,8 @@
    "log"     ["DIR [--from N] [--to N]" "print its log entries" [1 1] (late 'quorate.cli.directories/log)]
    "replay"  ["FILE|DIR REDUCER [--to N] [--initial-state EDN]" "run a recording, or the log, through a reducer in CLASSPATH" [2 2] (late 'quorate.cli.directories/replay)]
    "load"    ["..." "write data or generate load, see quorate load --help" nil (fn [_ arguments] (apply (late 'quorate.load/-main) arguments))]
+   "version" ["" "the version of this program; status has those of the servers" [0 0]
+              (fn [context _] (answers/say context {:version version/current} (str "quorate " version/current)))]
    "help"    ["[COMMAND]" "this, or all options of a command" [0 1] (fn [_ [command]] (println (if command (help-of command) (help))))]))
 
 (defn help
@@ -101,7 +104,7 @@
   "Carries out a command line. Returns the exit status; prints sentences of refusal to the standard error."
   [[command & words]]
   (try
-    (carry-out (if (contains? #{nil "-h" "--help"} command) "help" command) words)
+    (carry-out (case command (nil "-h" "--help") "help", "--version" "version", command) words)
     (answers/flush!)
     0
     (catch IOException e

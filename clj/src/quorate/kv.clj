@@ -36,6 +36,7 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.node.kv-entries :as kv-entries]
+            [quorate.impl.node.kv-probes :as kv-probes]
             [quorate.impl.node.kv-watches :as kv-watches]
             [quorate.impl.node.members :as members]
             [quorate.impl.node.partitions :as partitions]
@@ -501,17 +502,23 @@
   default: from now on). Exceptions of `f` go to the log and to `:error-fn`. Throws ex-info `:raft/invalid`, `:raft/overloaded` (too many watches),
   `:raft/shutdown`.
 
+  If this server is cut off or removed, the log and `:error-fn` get one report per outage, with `:where :watch`, the
+  numbers of the `:watches`, and an `:error` of `:raft/unavailable`. The watch stays, and resumes where it stopped.
+
   The changes of a prefix over several partitions are in order within each. Then `:oldest` is 0, and `:from-revision` throws `:raft/cross-partition`."
   [store key opts f]
   (let [{:keys [prefix? from-revision] :or {from-revision 0}} (options/check! `watch! watch-options opts)]
     (when-not (ifn? f)
       (throw (errors/error :raft/invalid (str "A watch must be a function, not " (pr-str f) "."))))
-    (kv-watches/watch! (runtime store) (typed store) key prefix? from-revision f)))
+    (let [watch (kv-watches/watch! (runtime store) (typed store) key prefix? from-revision f)]
+      (kv-probes/add! (runtime store) watch (typed store) key prefix?)
+      watch)))
 
 (defn unwatch!
   "Ends the watch with the number returned by [[watch!]]. Returns true, or false if there is none. A running call of its function
   is not interrupted; changes that wait for it are dropped."
   [store watch]
+  (kv-probes/remove! (runtime store) watch)
   (kv-watches/unwatch! (runtime store) watch))
 
 ;; -------------------------------------------------------------------------------------------------- partitions

@@ -126,7 +126,8 @@ public abstract class ServerOptions<N, B extends ServerOptions<N, B>> {
     }
 
     /**
-     * Gets what this program's own functions throw where nobody waits for them: listeners, workers.
+     * Gets what this program's own functions throw where nobody waits for them: listeners, workers. Also gets a
+     * {@link QuorateException} with the reason {@code UNAVAILABLE} when watches of keys are cut off from the cluster.
      *
      * @param listener gets the exception; without one they only go to the log
      * @return this

@@ -223,7 +223,7 @@ let heard;
 
 async function showCluster() {
   const current = turn('cluster');
-  const { name, leader, members: servers, error, ...rest } = await news('/_cluster').catch(error => ({ error }));
+  const { name, leader, members: servers, foreign = [], error, ...rest } = await news('/_cluster').catch(error => ({ error }));
   if (!current()) return;
   document.body.classList.toggle('stale', !!error);
   if (error) return summarize(error.message + (heard ? ` What you see is from ${time(heard.at)}.` : ''), false);
@@ -234,9 +234,12 @@ async function showCluster() {
   for (const server of servers) server.outside = listed.length > 0 && !listed.some(member => member.name === server.name);
   members = servers.filter(server => !server.outside);
   const answering = members.filter(member => member.reachable).length;
-  const problems = [...new Set(servers.flatMap(problemsOf)), ...partitionProblems()];
+  const strays = foreign.map(({ name, url, cluster_id }) =>
+    `The server ${name}${url ? ` at ${url}` : ''} belongs to another cluster, ${cluster_id}.`);
+  const problems = [...strays, ...new Set(servers.flatMap(problemsOf)), ...partitionProblems()];
   const unled = `none leads, so ${placement.partitions ? 'members, tokens and queues cannot change' : 'nothing can be written here'}`;
   summarize(`${name}: ${answering} of ${members.length} servers answer, ${leader ? `${leader} leads` : unled}.`
+    + (statusOf(name)?.writes_refused ? ' This server refuses writes.' : '')
     + (problems.length ? ` Problems: ${problems.length}.` : ''), leader && answering === members.length && !problems.length);
   fill(at('members'), servers.map(server => row(server, leader, statusOf(leader)?.last_log_index)));
   fill(at('problems'), problems.map(problem => make('li', {}, problem)));

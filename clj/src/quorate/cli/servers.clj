@@ -51,7 +51,8 @@
   (say context {:deleted k}))
 
 (defn watch
-  "Prints changes, one in each line, until it is interrupted or nobody reads them."
+  "Prints changes, one in each line, until it is interrupted or nobody reads them. Ends with status 3 if the
+  server is cut off."
   [context [prefix]]
   (let [path (str "/_changes?prefix=" (http/escaped (or prefix "")))]
     (loop [after (:next (data context path))]
@@ -68,15 +69,18 @@
 (def ^:private look-ms "The pause between two questions while a command waits." 200)
 
 (defn health
-  "Prints ok, after up to `--wait` seconds; otherwise ends with the reason."
+  "Prints ok and any warnings, after up to `--wait` seconds; otherwise ends with the reason."
   [{:keys [options] :as context} []]
   (let [seconds  (if-let [wait (options "--wait")]
                    (or (some-> (re-matches #"[0-9]{1,9}" wait) parse-long) (stop 2 "--wait must be a number of seconds, not " wait "."))
                    0)
         deadline (+ (System/nanoTime) (* 1000000000 (long seconds)))]
     (loop []
-      (let [failed (try (ask context "GET" "/_health") nil (catch clojure.lang.ExceptionInfo e e))]
-        (cond (nil? failed)                      (say context {:healthy true} "ok")
+      (let [[lines failed] (try [(str/split-lines (http/text (ask context "GET" "/_health")))]
+                                (catch clojure.lang.ExceptionInfo e [nil e]))
+            warnings       (seq (filter #(str/starts-with? % "warning: ") lines))
+            result         (cond-> {:healthy true} warnings (assoc :warnings warnings))]
+        (cond (nil? failed)                      (apply say context result "ok" warnings)
               (< deadline (System/nanoTime))     (throw failed)
               :else                              (do (Thread/sleep (long look-ms))
                                                      (recur)))))))
@@ -156,6 +160,6 @@
         made    (edn/read-string (http/text answer))]
     (say context made (:token made))))
 
-(defn revoke-token [context [token-name]]
-  (ask context "DELETE" (str "/_tokens/" (http/escaped token-name)))
+(defn revoke-token [{:keys [force?] :as context} [token-name]]
+  (ask context "DELETE" (str "/_tokens/" (http/escaped token-name) (when force? "?force=true")))
   (say context {:revoked token-name}))

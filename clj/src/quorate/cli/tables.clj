@@ -27,7 +27,7 @@
 
 (defn- row
   "`last-entry` is that of the leader's log, or nil; `known` are the members as the server that was asked has them."
-  [leader last-entry known {:keys [name url reachable status]}]
+  [leader last-entry known {:keys [name url reachable version status]}]
   (let [{:keys [role term index peers disk fsync applied-log-index]} status
         voter? (:voter (first (filter #(= name (:name %)) known)))
         trips  (keep :round-trip-us peers)]
@@ -36,15 +36,17 @@
      (case voter? true "yes", false "no", "-") (str (or term "-")) (str (or index "-"))
      (if (and last-entry applied-log-index) (str (max 0 (- (long last-entry) (long applied-log-index)))) "-")
      (if disk (text/fmt "%.1f GiB" (/ (double (:free-bytes disk)) (* 1024.0 1024 1024))) "-")
-     (ms (:mean-us fsync)) (ms (when (seq trips) (reduce max trips)))]))
+     (ms (:mean-us fsync)) (ms (when (seq trips) (reduce max trips))) (or version "-")]))
 
 (defn members
   "The content of `/_cluster` as a table, and the problems below it."
-  [{:keys [leader members]}]
-  (concat (table (into [["SERVER" "URL" "ROLE" "VOTES" "TERM" "INDEX" "BEHIND" "DISK FREE" "LOG SYNC" "ROUND TRIP"]]
+  [{:keys [leader members foreign]}]
+  (concat (table (into [["SERVER" "URL" "ROLE" "VOTES" "TERM" "INDEX" "BEHIND" "DISK FREE" "LOG SYNC" "ROUND TRIP" "VERSION"]]
                        (let [last-entry (some #(when (= leader (:name %)) (:last-log-index (:status %))) members)]
                          (map #(row leader last-entry (:members (:status (first members))) %)))
                        members))
+          (for [{:keys [name url cluster-id]} foreign]
+            (str "\nThe server " name (some->> url (str " at ")) " belongs to another cluster, " cluster-id "."))
           (for [{:keys [name status]} members
                 problem (remove str/blank? [(:problem status) (:waiting-for status)])]
             (str "\n" name ": " problem))))

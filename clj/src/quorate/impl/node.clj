@@ -98,8 +98,8 @@
 
 (def ^:private places
   "The position of each key in a status."
-  (zipmap [:name :group :groups :id :incarnation :cluster-id
-           :role :waiting-for :problem
+  (zipmap [:name :version :group :groups :id :incarnation :cluster-id
+           :role :waiting-for :problem :writes-refused :foreign-peers
            :term :leader :leader-address :voted-for :members :peers :level :level-behind :partitions :draining
            :index :snapshot-index :snapshot-term
            :last-log-index :committed-index :applied-log-index :purged-log-index :log-first-index
@@ -133,6 +133,7 @@
                     :leader  (server rt (:leader raw))
                     :voted-for (server rt (:voted-for raw))
                     :members (mapv #(update % :name (partial server rt)) (:members raw))
+                    :foreign-peers (mapv #(update % :name (partial server rt)) (:foreign-peers raw))
                     :diverged (mapv #(update % :server (partial server rt)) (:diverged raw))
                     :callbacks-waiting (pending/waiting (:pending rt)))
        (:partitions raw) (partitions/readable (partial server rt))

@@ -1,8 +1,9 @@
 (ns quorate.ring.cluster
   "Queries the other servers over HTTP: their raft ports, whether there is one to join, and their status.
 
-  Each server reports on itself at `/_node`, in EDN: `{:name :url :raft-port :process :status}`, and `:layout` if it has partitions."
+  Each server reports on itself at `/_node`, in EDN: `{:name :url :raft-port :process :version :status}`, and `:layout` if it has partitions."
   (:require [clojure.edn :as edn]
+            [quorate.impl.version :as version]
             [quorate.ring.address :as address]
             [quorate.ring.borders :as borders]
             [quorate.ring.certificates :as certificates])
@@ -115,7 +116,8 @@
 (defn own-report
   "This server's report for the others. `status` is nil while it starts. It needs no token, so it lacks the partitions, whose borders are keys."
   [{:keys [name url raft-port layout] :as config} status]
-  (cond-> {:name (:name status name), :url url, :raft-port raft-port, :process this-process, :status (dissoc status :partitions :draining)}
+  (cond-> {:name (:name status name), :url url, :raft-port raft-port, :process this-process
+           :version version/current, :status (dissoc status :partitions :draining)}
     layout (assoc :layout (layout-hash config))))
 
 (defn- places
@@ -128,8 +130,8 @@
 (defn- entry
   "A server's entry in `/_cluster`: the report from the first of `urls` that answers with its name."
   [reports server urls]
-  (if-let [{:keys [url raft-port status]} (first (filter #(= server (:name %)) (map reports urls)))]
-    {:name server, :url url, :raft-port raft-port, :reachable true, :status status}
+  (if-let [{:keys [url raft-port version status]} (first (filter #(= server (:name %)) (map reports urls)))]
+    {:name server, :url url, :raft-port raft-port, :reachable true, :version version, :status status}
     {:name server, :url (first urls), :reachable false}))
 
 (defn- strangers
@@ -140,6 +142,18 @@
         :let  [server (:name (reports url) name)]
         :when (and (not (contains? known server)) (or (reports url) (not joined?)))]
     [server [url]]))
+
+(defn- foreign
+  "The servers of other clusters, `{:name :url :cluster-id}` each, by their `reports` and by this node's status."
+  [config {:keys [cluster-id foreign-peers]} reports]
+  (->> (concat (for [peer foreign-peers]
+                 {:name (:name peer), :url (first (places config peer)), :cluster-id (:cluster-id peer)})
+               (for [[url {:keys [name status]}] reports
+                     :when (and cluster-id (:cluster-id status) (not= cluster-id (:cluster-id status)))]
+                 {:name name, :url url, :cluster-id (:cluster-id status)}))
+       (into (sorted-map) (map (juxt #(or (:url %) (:name %)) identity)))
+       vals
+       vec))
 
 (defn- placement
   "What `/_cluster` says about partitions, if there are any."
@@ -158,9 +172,13 @@
          (reify Function
            (apply [_ _]
              (let [reports (update-vals asked #(.join ^CompletableFuture %))
+                   strays  (foreign config status reports)
+                   reports (apply dissoc reports (map :url strays))
                    all     (into others (strangers config reports (conj (set (keys others)) own) (seq (:members status))))]
                (merge {:name    own
                        :leader  (:leader status)
+                       :version version/current
+                       :foreign strays
                        :members (into [(entry {(:url config) (own-report config status)} own [(:url config)])]
                                       (map (fn [[server urls]] (entry reports server urls)))
                                       all)}

@@ -5,7 +5,7 @@
     LISTEN                  address to listen on, if that is another one, such as 0.0.0.0 (HOST)
     NAME                    the server's name (host:port). Its data belongs to the name, so a named server can change its address
     CLUSTER                 URLs of the other servers, separated by commas; NAME=URL for servers with a NAME
-    JOIN                    true: only join an existing cluster, never create one (false)
+    JOIN                    true: only join an existing cluster, never create one; no effect once there is data (false)
     DATA_DIR                data directory (data/PORT)
     REPLICAS SPLIT_AT       either divides a new store into partitions: servers for each (3); keys at which one begins, between commas
     REPLACE_AFTER_MS        how long a server may be silent before others get its partitions (1800000)
@@ -15,6 +15,7 @@
     HTTPS                   true: HTTPS instead of HTTP, with the same files (false). Then other machines are served, too, if they
                             have a token
     ADMIN_TOKEN             one more token for administration, on this server
+    ALLOWED_HOSTS           more names of this server, such as its proxy's: host or host:port, separated by commas
     INSECURE                true allows addresses other than localhost without HTTPS, and requests without a token from there (false)
     HTTP_CONNECTIONS (1024) HTTP_HEADER_BYTES (16384) HTTP_BODY_BYTES (8388608) HTTP_IDLE_MS (30000) HTTP_HEADER_MS (10000)
     HTTP_BODY_MS (30000) HTTP_SEND_MS (60000)
@@ -27,6 +28,7 @@
             [quorate.ring.borders :as borders]
             [quorate.ring.files :as files]
             [quorate.ring.server :as server]
+            [quorate.ring.sites :as sites]
             [quorate.ring.text :refer [lower]])
   (:import (java.net URI URISyntaxException)))
 
@@ -39,7 +41,8 @@
 (def variables
   "All variables."
   #{"PORT" "HOST" "LISTEN" "RAFT_PORT" "NAME" "CLUSTER" "JOIN" "DATA_DIR" "COMMAND_TIMEOUT_MS" "TLS_CERT" "TLS_KEY" "TLS_CA" "HTTPS" "ADMIN_TOKEN" "INSECURE" "HTTP_CONNECTIONS"
-    "HTTP_HEADER_BYTES" "HTTP_BODY_BYTES" "HTTP_IDLE_MS" "HTTP_HEADER_MS" "HTTP_BODY_MS" "HTTP_SEND_MS" "REPLICAS" "SPLIT_AT" "REPLACE_AFTER_MS"})
+    "HTTP_HEADER_BYTES" "HTTP_BODY_BYTES" "HTTP_IDLE_MS" "HTTP_HEADER_MS" "HTTP_BODY_MS" "HTTP_SEND_MS" "REPLICAS" "SPLIT_AT" "REPLACE_AFTER_MS"
+    "ALLOWED_HOSTS"})
 
 (defn- refuse [& sentence]
   (throw (ex-info (apply str sentence) {:error :ring/config})))
@@ -178,6 +181,12 @@
       (refuse "ADMIN_TOKEN must have at least 16 characters, and no space."))
     token))
 
+(defn- allowed-hosts [env]
+  (let [entries (vec (re-seq #"[^,\s]+" (or (setting env "ALLOWED_HOSTS") "")))]
+    (when-let [bad (first (remove #(or (= "*" %) (sites/host-name %)) entries))]
+      (refuse "ALLOWED_HOSTS has the entry \"" bad "\"; write it like kv.example or kv.example:8443."))
+    entries))
+
 (def ^:private http-limits
   "Limits for clients: limit, variable, smallest and largest value."
   [[:connections-max  "HTTP_CONNECTIONS"  8    100000]
@@ -215,6 +224,7 @@
     :name :former-name :url :scheme :host :listen :port :raft-port :data-dir :join? :insecure? :command-timeout-ms
     :tls    {:cert :key :ca}, files, or nil
     :admin-token  a text, or nil
+    :allowed-hosts  the entries of ALLOWED_HOSTS
     :layout {:replicas :raw-split-at :replace-after-ms}, or nil without partitions
     :http   limits for clients, see `quorate.ring.server/defaults`
     :peers  [{:name :url :host :raft-port} ...], in the order of CLUSTER
@@ -254,6 +264,7 @@
      :insecure?          insecure?
      :tls                tls
      :admin-token        (admin-token env)
+     :allowed-hosts      (allowed-hosts env)
      :layout             (layout env)
      :http               (limits env)
      :command-timeout-ms (whole-number env "COMMAND_TIMEOUT_MS" default-command-timeout-ms 50 600000)

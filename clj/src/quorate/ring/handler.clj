@@ -7,7 +7,7 @@
             [quorate.impl.log :as log]
             [quorate.ring.access :as access]
             [quorate.ring.conditions :as conditions]
-            [quorate.ring.futures :refer [done then then-compose]]
+            [quorate.ring.futures :refer [done otherwise then then-compose]]
             [quorate.ring.keys :as keys]
             [quorate.ring.members :as members]
             [quorate.ring.metrics :as metrics]
@@ -16,11 +16,14 @@
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
             [quorate.ring.store :as store]
+            [quorate.ring.tokens :as tokens]
             [quorate.ring.transactions :as transactions]
+            [quorate.ring.values :as values]
             [quorate.ring.writes :as writes])
-  (:import (java.util.concurrent CompletableFuture Executor Semaphore TimeUnit)
+  (:import (java.io Closeable)
+           (java.util.concurrent CompletableFuture Executor Semaphore TimeUnit)
            (java.util.concurrent.atomic AtomicBoolean AtomicInteger)
-           (java.util.function BiConsumer)
+           (java.util.function BiConsumer Function)
            (quorate.ring.store Plain)))
 
 (set! *warn-on-reflection* true)
@@ -42,6 +45,58 @@
   (if (instance? CompletableFuture answer)
     (.orTimeout (.copy ^CompletableFuture answer) (+ (long command-timeout-ms) (long grace-ms)) TimeUnit/MILLISECONDS)
     (done answer)))
+
+;; --- access
+
+(defn- as-future ^CompletableFuture [answer]
+  (if (instance? CompletableFuture answer) answer (done answer)))
+
+(defn- starting [{:keys [waiting-for]}]
+  (response/unavailable (str "This server is starting." (some->> (when waiting-for (waiting-for)) (str " ")))))
+
+(defn- tokens-now [{:keys [store tokens-fn]}]
+  (when tokens-fn
+    (if store (tokens-fn) :unknown)))
+
+(defn- tokens-later ^CompletableFuture [{:keys [tokens-known tokens-offline] :as context} k request]
+  (if-let [purpose (when tokens-offline (access/offline-purpose k request))]
+    (tokens-offline purpose)
+    (within context (tokens-known))))
+
+(defn- admit
+  "`(proceed context k request)` with the client's grant in the context, or a refusal; perhaps as a future."
+  [{:keys [store tokens executor] :as context} k request proceed]
+  (let [{:keys [grant refusal wait?]} (access/entered context k request)]
+    (cond refusal      refusal
+          (not wait?)  (proceed (cond-> context
+                                  grant               (assoc :grant grant)
+                                  (= :unknown tokens) (assoc :tokens (:own-tokens context)))
+                                k request)
+          (nil? store) (starting context)
+          :else        (.thenComposeAsync (tokens-later context k request)
+                                          (reify Function
+                                            (apply [_ tokens]
+                                              (as-future (admit (assoc context :tokens tokens) k request proceed))))
+                                          ^Executor executor))))
+
+(defn- readmit
+  "A future of `(proceed)`, or of a refusal if the client lost its access while the request waited."
+  [context {:keys [uri] :as request} proceed]
+  (let [tokens (tokens-now context)]
+    (as-future (if (identical? tokens (:tokens context))
+                 (proceed)
+                 (admit (assoc context :tokens tokens) (request/path-key uri) request (fn [_ _ _] (proceed)))))))
+
+(defn- release
+  "A future of `answer` if the client may still see it."
+  [context request {:keys [body] :as answer}]
+  (if (instance? Closeable body)
+    (then (otherwise (readmit context request (constantly answer)) response/failure)
+          (fn [sent]
+            (when-not (identical? answer sent)
+              (.close ^Closeable body))
+            sent))
+    (readmit context request (constantly answer))))
 
 ;; --- keys
 
@@ -94,12 +149,12 @@
 
 (defn- with-read-body
   "Reads the body and gives it to `use`, which returns a future of an answer. Its bytes count against the budget until the request is done."
-  [{:keys [body-budget body-bytes-max body-ms]} request use]
+  [{:keys [body-budget body-bytes-max body-ms] :as context} request use]
   (let [{:keys [taken? refused? give-back]} (room body-budget)
         answer (fn [octets]
                  (if (refused?)
                    (done (response/unavailable "This server is receiving too many large values at once; try again."))
-                   (use octets)))]
+                   (readmit context request #(use octets))))]
     (-> (try (request/body request body-bytes-max body-ms taken?)
              (catch Throwable thrown (CompletableFuture/failedFuture thrown)))
         (then-compose answer)
@@ -141,11 +196,9 @@
   [context answer]
   (if (instance? CompletableFuture answer) (within context answer) answer))
 
-(def ^:private starting "This server is starting.")
-
 (defn- serve-page [context {:keys [page store? slow?]} {:keys [request-method] :as request}]
   (cond (not (contains? #{:get :head} request-method)) (response/not-allowed ["GET" "HEAD"])
-        (and store? (nil? (:store context)))           (response/unavailable starting)
+        (and store? (nil? (:store context)))           (starting context)
         slow?                                          (page context request)
         :else                                          (in-time context (page context request))))
 
@@ -153,7 +206,7 @@
   "A request of queues, logs, members, partitions or transactions. Those may wait, so the time limit for the store does not apply."
   [service {:keys [store body-bytes-max] :as context} {:keys [headers] :as request}]
   (let [{:keys [answer body] :as found} (when store (service context request))]
-    (cond (nil? store)    (response/unavailable starting)
+    (cond (nil? store)    (starting context)
           (nil? found)    (response/sentence 404 "There is no such path.")
           (vector? found) (response/not-allowed found)
           answer          (answer)
@@ -174,9 +227,9 @@
 
 (defn- serve-list
   "Keys or their changes; the latter may be waited for. `others` are the methods of that path besides."
-  [{:keys [store]} listing others {:keys [request-method] :as request}]
+  [{:keys [store] :as context} listing others {:keys [request-method] :as request}]
   (cond (not (contains? #{:get :head} request-method)) (response/not-allowed (into ["GET" "HEAD"] others))
-        (nil? store)                                   (response/unavailable starting)
+        (nil? store)                                   (starting context)
         :else                                          (listing store request)))
 
 (defn- serve-key [context k {:keys [request-method] :as request}]
@@ -188,7 +241,7 @@
     (cond (nil? verb)             (response/not-allowed ["GET" "HEAD" "PUT" "DELETE"])
           (str/starts-with? k "_") (response/sentence 400 "Keys that start with _ are reserved.")
           (= "" k)                (response/sentence 400 "The path has no key; write it like /mykey.")
-          (nil? (:store context)) (response/unavailable starting)
+          (nil? (:store context)) (starting context)
           ;; A PUT first waits for the client, which has its own time limits.
           (= put-key verb)        (put-key context k request)
           :else                   (in-time context (verb context k request)))))
@@ -206,23 +259,30 @@
         (members/mine? k)               (serve-service members/route context request)
         (partitions/mine? k)            (serve-service partitions/route context request)
         (queue-or-log? k)               (serve-service @queues context request)
-        (access/mine? k)                (serve-service access/route context request)
+        (tokens/mine? k)                (serve-service tokens/route context request)
         (transactions/mine? k request)  (serve-service transactions/route context request)
         (= "_keys" k)                   (serve-list context keys/listing ["POST"] request)
         (= "_changes" k)                (serve-list context keys/changes [] request)
         :else                           (serve-key context k request)))
 
+(defn- serve-admitted [context k request]
+  (let [answer (serve context k request)]
+    (if (and (instance? CompletableFuture answer) (access/reveals-data? k request))
+      (then-compose answer #(release context request %))
+      answer)))
+
 (defn- route
   "A response, or a future of one, unless the client may not do that."
   [context {:keys [uri] :as request}]
-  (let [k (request/path-key uri)
-        {:keys [grant refusal wait?]} (access/entered context k request)]
-    (cond refusal refusal
-          wait?   (then-compose (within context ((:tokens-known context)))
-                                (fn [tokens]
-                                  (let [answer (route (assoc context :tokens tokens) request)]
-                                    (if (instance? CompletableFuture answer) answer (done answer)))))
-          :else   (serve (cond-> context grant (assoc :grant grant)) k request))))
+  (admit (assoc context :tokens (tokens-now context)) (request/path-key uri) request serve-admitted))
+
+(defn- keep-streaming
+  "An EventSource never reconnects after a 503, so it gets the reason as an event."
+  [{:keys [status sentence] :as answer} {:keys [request-method uri headers]}]
+  (if (and (= 503 status) (= :get request-method) (values/event-stream? headers)
+           (or (= "/_changes" uri) (str/starts-with? uri "/_logs/")))
+    (values/events [{:event "unavailable", :data sentence}] (* 1000 (long response/retry-after-seconds)))
+    answer))
 
 (defn- quick?
   "Whether a request is for a key, so that it may be handled on a thread that must not block."
@@ -254,13 +314,12 @@
 
 (defn- handle
   "Answers one request."
-  [{:keys [store-now registry executor tokens] :as options} {:keys [request-method uri headers read-body] :as request} respond raise]
+  [{:keys [store-now registry executor] :as options} {:keys [request-method uri headers read-body] :as request} respond raise]
   (let [began   (metrics/began! registry)
-        store   (store-now)
-        context (-> options (assoc :store store) (assoc :tokens (when tokens (if store (tokens) {}))))
+        context (assoc options :store (store-now))
         finish  (fn [answer]
                   (metrics/ended! registry request-method (:status answer) began (data? uri))
-                  (send-answer (response/as-asked answer headers) respond raise))
+                  (send-answer (response/as-asked (keep-streaming answer request) headers) respond raise))
         answer  (try (route context request)
                      (catch Throwable thrown (response/failure thrown)))]
     (if (instance? CompletableFuture answer)
@@ -273,6 +332,10 @@
     :store-now           a function without arguments: the store, or nil while it is not open yet
     :tokens              a function: the tokens of clients, `quorate.ring.access/grants`, or `:unknown`. Without it, nobody needs one
     :tokens-known        a function: a CompletableFuture of them
+    :tokens-offline      optional: the same for an argument from `quorate.ring.access/offline-purpose`
+    :own-tokens          optional: grants that are valid on this server whatever the cluster's tokens are
+    :sites               optional: `quorate.ring.sites/allowed`. Without it, any `Host` is served
+    :waiting-for         optional, a function: why the store is not open yet, or nil
     :anybody?            whether clients on other machines need no token while there are none
     :members             a function: a CompletableFuture of the content of `/_cluster`
     :report              a function: the content of `/_node` for other servers, EDN
@@ -284,7 +347,9 @@
     :executor            with `quorate.ring.server`, whose threads must not block, it handles all requests but those for a key; with other
                          adapters, it writes the responses to requests that waited"
   [{:keys [^Executor executor] :as options}]
-  (let [options (map->Context (assoc options :body-budget (Semaphore. (int body-budget-bytes))))]
+  (let [options (map->Context (assoc options
+                                     :body-budget (Semaphore. (int body-budget-bytes))
+                                     :tokens-fn   (:tokens options)))]
     (fn [{:keys [uri read-body] :as request} respond raise]
       (if (or (nil? read-body) (quick? uri))
         (handle options request respond raise)

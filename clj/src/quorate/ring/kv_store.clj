@@ -4,20 +4,19 @@
             [quorate.impl.node :as runtime]
             [quorate.impl.node.backups :as backups]
             [quorate.impl.node.kv-changes :as changes]
-            [quorate.impl.node.kv-watches :as kv-watches]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.node.answers :as answers]
-            [quorate.impl.threads.runner :as runner]
             [quorate.impl.threads.task-queues :as task-queues]
             [quorate.kv :as kv]
             [quorate.raft :as raft]
             [quorate.ring.access :as access]
             [quorate.ring.address :as address]
-            [quorate.ring.futures :refer [done then then-compose]]
-            [quorate.ring.store :as store])
+            [quorate.ring.futures :refer [then]]
+            [quorate.ring.store :as store]
+            [quorate.ring.token-cache :as token-cache])
   (:import (java.nio.charset StandardCharsets)
            (java.util.concurrent CompletableFuture)
-           (java.util.function BiConsumer Consumer Supplier)
+           (java.util.function Consumer Supplier)
            (quorate.http Gathering)))
 
 (set! *warn-on-reflection* true)
@@ -52,45 +51,7 @@
 
 (def ^:private backup-ms "How long the snapshot of a backup may take." 600000)
 
-(def ^:private retry-ms "The pause before the tokens are read again after a failure." 20)
-
-(defn- newest!
-  "Puts `grants` into `tokens`, unless what is there was read at a later revision; returns what is there."
-  [tokens revision grants]
-  (swap! tokens (fn [known]
-                  (if (< (long revision) (long (::revision (meta known) 0)))
-                    known
-                    (with-meta grants {::revision revision})))))
-
-(defn- scan-all
-  "A future of all `:entries` with `prefix` that this server has, and the `:revision` of the first ones. One scan ends after 1 MiB."
-  [kv prefix opts]
-  (then-compose (kv/raw-scan kv prefix opts)
-                (fn [{:keys [next] :as found}]
-                  (if next
-                    (then (scan-all kv prefix (assoc opts :after next)) #(update found :entries into (:entries %)))
-                    (done found)))))
-
-(defn- follow-tokens!
-  "Keeps the tokens of the cluster in `tokens` as this server knows them, and `more`; `:unknown` at first; then `known` completes."
-  [kv tokens known more]
-  (let [prefix (.getBytes ^String access/prefix StandardCharsets/UTF_8)
-        look   (fn look []
-                 (.whenComplete ^CompletableFuture (scan-all kv prefix {:consistency :local})
-                                (reify BiConsumer
-                                  (accept [_ {:keys [entries revision]} thrown]
-                                    (cond (nil? thrown) (.complete ^CompletableFuture known (newest! tokens revision (merge (access/grants entries) more)))
-                                          ;; The cluster has other partitions than this server was told.
-                                          (= :raft/invalid (:error (ex-data (ex-cause thrown))))
-                                          (.completeExceptionally ^CompletableFuture known (ex-info (ex-message (ex-cause thrown)) {:error :raft/unavailable}))
-                                          ;; It cannot be read while a snapshot is being installed.
-                                          (not (runtime/closed? (:quorate.raft/runtime kv)))
-                                          (runner/later! retry-ms look))))))]
-    ;; First the watch, so that no change is missed. After a snapshot was installed it tells that changes are lost.
-    (kv-watches/watch! (:quorate.raft/runtime kv) kv-op/raw prefix true 0 (fn [_] (look)))
-    (look)))
-
-(defrecord KvStore [kv timeout-ms tokens known ^Gathering gathering]
+(defrecord KvStore [kv timeout-ms token-cache ^Gathering gathering]
   store/Store
   (fetch [_ k consistency]
     (then (kv/raw-get kv k {:consistency consistency, :timeout-ms timeout-ms}) found))
@@ -139,33 +100,43 @@
   (move [_ number servers]
     (kv/move! kv number servers {:timeout-ms timeout-ms})))
 
+(defn attach
+  "The store on `kv`, an open store of `quorate.kv`."
+  [kv {:keys [command-timeout-ms] :as config}]
+  (->KvStore kv command-timeout-ms (token-cache/open kv config)
+             (Gathering. (reify Consumer (accept [_ writes] (answers/together! (:quorate.raft/runtime kv) writes))))))
+
 (defn open
   "Opens the node of the configuration; `:servers` maps names to raft addresses. Throws an ex-info with `:error` and a message of
   one sentence if the directory is locked, the raft port is in use, or the configuration is wrong."
-  [{:keys [name servers data-dir join? insecure? tls command-timeout-ms host listen raft-port admin-token layout]}]
-  (let [kv     (kv/open (cond-> {:this-server   name
-                                   :servers       servers
-                                   :log-directory data-dir
-                                   :join?         join?
-                                   :tls           tls
-                                   :insecure      insecure?}
-                            layout                          (merge layout)
-                            (and listen (not= host listen)) (assoc :listen (address/host-port listen raft-port))))
-        tokens (atom :unknown)
-        known  (CompletableFuture.)]
-    (follow-tokens! kv tokens known (access/administrator admin-token))
-    (->KvStore kv command-timeout-ms tokens known
-               (Gathering. (reify Consumer (accept [_ writes] (answers/together! (:quorate.raft/runtime kv) writes)))))))
+  [{:keys [name servers data-dir join? insecure? tls host listen raft-port layout] :as config}]
+  (attach (kv/open (cond-> {:this-server   name
+                            :servers       servers
+                            :log-directory data-dir
+                            :join?         join?
+                            :tls           tls
+                            :insecure      insecure?}
+                     layout                          (merge layout)
+                     (and listen (not= host listen)) (assoc :listen (address/host-port listen raft-port))))
+          config))
 
 (defn tokens
-  "The tokens for clients, see `quorate.ring.access/grants`; `:unknown` at first."
+  "The tokens for clients, see `quorate.ring.access/grants`; `:unknown` unless a quorum has just confirmed them."
   [store]
-  @(:tokens store))
+  (token-cache/current (:token-cache store)))
 
 (defn tokens-known
-  "A CompletableFuture of the tokens, as soon as they are known."
+  "A CompletableFuture of the tokens, once a quorum has confirmed them."
   ^CompletableFuture [store]
-  (:known store))
+  (token-cache/confirmed (:token-cache store)))
+
+(defn access-options
+  "The options of `quorate.ring.handler/handler` that concern tokens, for the store that `(store-now)` returns."
+  [store-now {:keys [admin-token]}]
+  {:tokens         #(tokens (store-now))
+   :tokens-known   #(tokens-known (store-now))
+   :tokens-offline #(token-cache/best-effort (:token-cache (store-now)) %)
+   :own-tokens     (access/administrator admin-token)})
 
 (defn close
   "Closes the node. Does nothing if `store` is nil."

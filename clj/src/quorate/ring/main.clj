@@ -2,6 +2,7 @@
   "The ring server: `lein ring server`. Its configuration is in the environment, see `quorate.ring.config`."
   (:require [quorate.ring.logging] ; first: it decides where the log goes
             [clojure.string :as str]
+            [quorate.impl.version :as version]
             [quorate.ring.address :as address]
             [quorate.ring.cluster :as cluster]
             [quorate.ring.config :as config]
@@ -10,6 +11,7 @@
             [quorate.ring.kv-store :as kv-store]
             [quorate.ring.metrics :as metrics]
             [quorate.ring.server :as server]
+            [quorate.ring.sites :as sites]
             [quorate.ring.store :as store]
             [quorate.ring.text :as text]
             [quorate.ring.trends :as trends])
@@ -22,7 +24,6 @@
 
 (def ^:private answer-threads "Threads for requests that may take a while, such as lists and pages." 16)
 
-(def ^:private join-ms "How long a server that joins waits until one of the others answers, in milliseconds." 10000)
 (def ^:private join-pause-ms 200)
 
 (def ^:private stop-ms
@@ -45,18 +46,22 @@
                                (ArrayBlockingQueue. (* 2 (int connections-max))) ^ThreadFactory factory)
       (.allowCoreThreadTimeOut true))))
 
-(defn- ask-to-join
-  "With JOIN, one of the listed servers must answer soon: it may have been started only now. Reports the first that does."
-  [client {:keys [join? peers]}]
-  (when join?
-    (let [deadline (+ (System/nanoTime) (* 1000000 (long join-ms)))]
-      (loop []
-        (if-let [peer (cluster/reachable client peers)]
-          (println (str "Joining the cluster of " (:url peer) "."))
-          (if (< (System/nanoTime) deadline)
-            (do (Thread/sleep (long join-pause-ms))
-                (recur))
-            (refuse :ring/nobody-to-join "JOIN is true, but none of " (str/join ", " (map :url peers)) " answered.")))))))
+(defn- has-data?
+  "Whether the data directory has a member's identity or a pending restore, see the engine's `datadir.rs`."
+  [{:keys [^String data-dir]}]
+  (boolean (some #(.exists (File. data-dir ^String %)) ["node" "recovery"])))
+
+(defn- await-peer
+  "Waits until a listed server answers: an empty server needs its name and raft port. Keeps the reason in `waiting`."
+  [client {:keys [peers]} waiting]
+  (if-let [peer (cluster/reachable client peers)]
+    (do (reset! waiting nil)
+        (println (str "Joining the cluster of " (:url peer) ".")))
+    (do (when-not @waiting
+          (println (reset! waiting (str "JOIN is true, but none of " (str/join ", " (map :url peers)) " answered; "
+                                        "still trying. Start one of them, or check CLUSTER and the certificates."))))
+        (Thread/sleep (long join-pause-ms))
+        (recur client {:peers peers} waiting))))
 
 (defn- disk
   "The space on the disk of the data directory; nil if the system does not tell it."
@@ -66,20 +71,22 @@
     (when (pos? total)
       {:free-bytes (.getUsableSpace directory), :total-bytes total})))
 
-(defn- ring-handler [config client opened registry trends]
+(defn- ring-handler [config client opened waiting registry trends]
   (let [status #(some-> @opened store/status (assoc :disk (disk config)))]
-    (handler/handler {:store-now          #(deref opened)
-                      :members            #(cluster/members client config (status))
-                      :report             #(cluster/own-report config (status))
-                      :registry           registry
-                      :trends             trends
-                      :tokens             #(kv-store/tokens @opened)
-                      :tokens-known       #(kv-store/tokens-known @opened)
-                      :anybody?           (or (:insecure? config) (address/loopback? (:listen config)))
-                      :command-timeout-ms (:command-timeout-ms config)
-                      :body-bytes-max     (:body-bytes-max (:http config))
-                      :body-ms            (:body-ms (:http config))
-                      :executor           (answer-executor (:connections-max (:http config)))})))
+    (handler/handler
+     (merge (kv-store/access-options #(deref opened) config)
+            {:store-now          #(deref opened)
+             :members            #(cluster/members client config (status))
+             :report             #(cluster/own-report config (status))
+             :registry           registry
+             :trends             trends
+             :sites              (sites/allowed config)
+             :waiting-for        #(deref waiting)
+             :anybody?           (or (:insecure? config) (address/loopback? (:listen config)))
+             :command-timeout-ms (:command-timeout-ms config)
+             :body-bytes-max     (:body-bytes-max (:http config))
+             :body-ms            (:body-ms (:http config))
+             :executor           (answer-executor (:connections-max (:http config)))}))))
 
 (defn- open-named [config server]
   (let [config (assoc config :name server)]
@@ -90,9 +97,10 @@
   [message]
   (second (re-find #"belongs to the node \"(.+?)\", not to" (str message))))
 
-(defn- open-store [client config]
-  (ask-to-join client config)
-  (let [config (cluster/learn client config)]
+(defn- open-store [client config waiting]
+  (when (and (:join? config) (not (has-data? config)))
+    (await-peer client config waiting))
+  (let [config (assoc (cluster/learn client config) :had-data? (has-data? config))]
     (try
       (open-named config (:name config))
       (catch ExceptionInfo thrown
@@ -105,16 +113,17 @@
 (defn start
   "Starts a server with the configuration of `quorate.ring.config/from-env`: first HTTP, so that a port in use is detected
   before any data is touched, then the node. Returns `{:http :store}` for `stop`. On failure it stops everything and throws an
-  ex-info with a message of one sentence."
+  ex-info with a message of one sentence. With JOIN and an empty directory, it blocks until a listed server answers."
   [config]
   (let [client   (cluster/client config)
         opened   (atom nil)
+        waiting  (atom nil)
         registry (metrics/registry)
         samples  (trends/start registry #(deref opened))]
     (try
-      (let [http (server/start (ring-handler config client opened registry (:trends samples)) config)]
+      (let [http (server/start (ring-handler config client opened waiting registry (:trends samples)) config)]
         (try
-          (reset! opened (open-store client config))
+          (reset! opened (open-store client config waiting))
           {:http http, :store opened, :stop-trends (:stop samples)}
           (catch Throwable thrown
             (server/stop http)
@@ -154,6 +163,7 @@
   "Starts the server that the variables in `env` describe, and stops it when the process ends."
   [env]
   (let [config  (config/from-env env)
+        _       (println (str "Quorate " version/current " is starting."))
         running (start config)]
     (.addShutdownHook (Runtime/getRuntime) (Thread. ^Runnable #(stop-in-time running) "quorate-shutdown"))
     (doto (Thread. ^Runnable handler/load-late "quorate-loading")

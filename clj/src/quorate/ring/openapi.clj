@@ -1,6 +1,7 @@
 (ns quorate.ring.openapi
   "All requests of the server as an OpenAPI 3.1 description, `/_openapi.json`. A test holds it against the server."
   (:require [clojure.string :as str]
+            [quorate.impl.version :as version]
             [quorate.ring.json :as json])
   (:import (java.nio.charset StandardCharsets)))
 
@@ -14,7 +15,7 @@
    "cursor"      ["string" "The next of the last answer"]
    "delay"       ["integer" "Seconds before anybody gets the job"]
    "for"         ["integer" "Seconds for which the client has the job"]
-   "force"       ["boolean" "Also when no majority is left"]
+   "force"       ["boolean" "Also when no majority, or no token, is left"]
    "id"          ["string" "Nothing is put while a job with this id is there"]
    "limit"       ["integer" "At most so many"]
    "prefix"      ["string" "Only keys that begin with this"]
@@ -35,15 +36,15 @@
    ["/{key}" :delete "Delete a key" [] nil {204 nil, 404 text, 412 text}]
    ["/_keys" :get "List keys" ["prefix" "cursor" "limit" "values" "consistency"] nil {200 json}]
    ["/_keys" :post "Write many keys, one JSON object a line: key, value or base64, ttl" [] "application/x-ndjson" {200 json, 400 text}]
-   ["/_changes" :get "Changes of keys since a revision" ["prefix" "after" "wait"] nil {200 json, 400 text}]
+   ["/_changes" :get "Changes of keys since a revision" ["prefix" "after" "wait"] nil {200 json, 400 text, 503 text}]
    ["/_txn" :post "Write several keys, or none of them" [] json {200 json, 400 text}]
    ["/_queues/{name}" :get "How many jobs there are" [] nil {200 json}]
    ["/_queues/{name}" :post "Put a job" ["delay" "id"] octets {201 text, 503 text}]
-   ["/_queues/{name}/take" :post "Take a job" ["wait" "for"] nil {200 octets, 204 nil}]
+   ["/_queues/{name}/take" :post "Take a job" ["wait" "for"] nil {200 octets, 204 nil, 503 text}]
    ["/_queues/{name}/jobs/{job}" :delete "The job is done" [] nil {204 nil, 410 text}]
    ["/_queues/{name}/jobs/{job}/retry" :post "Give the job back" ["delay"] nil {204 nil, 410 text}]
    ["/_queues/{name}/jobs/{job}/dead" :post "Give the job up, for this reason" [] text {204 nil, 410 text}]
-   ["/_logs/{name}" :get "Read a log" ["after" "limit" "wait"] nil {200 json}]
+   ["/_logs/{name}" :get "Read a log" ["after" "limit" "wait"] nil {200 json, 503 text}]
    ["/_logs/{name}" :post "Append an entry" [] octets {201 text}]
    ["/_logs/{name}" :delete "Remove old entries" ["upto"] nil {204 nil}]
    ["/_members/{server}" :delete "Take a server out of the cluster" ["force"] nil {202 text, 204 nil, 404 text, 409 text}]
@@ -53,7 +54,7 @@
    ["/_partitions/{number}/unpin" :post "Let the cluster place a partition again" [] nil {204 nil, 404 text}]
    ["/_tokens" :get "The tokens of clients" [] nil {200 json}]
    ["/_tokens" :post "Make a token: name, read and write (arrays of prefixes), admin" [] json {201 json, 409 text}]
-   ["/_tokens/{name}" :delete "Remove a token" [] nil {204 nil, 404 text, 409 text}]
+   ["/_tokens/{name}" :delete "Remove a token" ["force"] nil {204 nil, 404 text, 409 text}]
    ["/_backup" :get "The state of the cluster as a file" [] nil {200 octets}]
    ["/_cluster" :get "All servers with their status, and the partitions" [] nil {200 json}]
    ["/_explain" :get "What happened on this server lately, in words" [] nil {200 json}]
@@ -85,7 +86,7 @@
 (def description
   "The description as data."
   {:openapi    "3.1.0"
-   :info       {:title "Quorate", :version "1", :description "See docs/http-api.md."}
+   :info       {:title "Quorate", :version version/current, :description "See docs/http-api.md."}
    :security   [{} {:token []}]
    :components {:securitySchemes {:token {:type "http", :scheme "bearer"}}}
    :paths      (reduce (fn [paths [path method :as one]] (assoc-in paths [path (name method)] (operation one)))

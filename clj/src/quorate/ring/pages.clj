@@ -25,6 +25,16 @@
     (response/unavailable (str/join " " (remove str/blank? [(str "This server could not confirm a leader within " ms " ms.")
                                                             problem waiting-for])))))
 
+(defn- with-quorum
+  "The health of a server that has a quorum. That may be a quorum of one, in the wrong cluster."
+  [store]
+  (let [{:keys [writes-refused foreign-peers]} (store/status store)]
+    (if writes-refused
+      (response/unavailable writes-refused)
+      (response/text 200 (apply str "ok\n" (for [{:keys [name]} foreign-peers]
+                                             (str "warning: " (pr-str name) " is listed in CLUSTER but belongs to "
+                                                  "another cluster; see quorate status.\n")))))))
+
 (defn- confirm
   "As `store/confirm`; a store of somebody else's may lack that, then a linearizable read shows the same."
   ^CompletableFuture [store ms]
@@ -39,7 +49,7 @@
         (.orTimeout (+ ms 100) TimeUnit/MILLISECONDS)
         (.handle (reify BiFunction
                    (apply [_ _ thrown]
-                     (if thrown (unhealthy store ms) (response/text 200 "ok\n"))))))))
+                     (if thrown (unhealthy store ms) (with-quorum store))))))))
 
 (defn- alive
   "200 if this process responds, whatever the state of the cluster. For supervisors that restart dead processes."

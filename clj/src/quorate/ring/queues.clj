@@ -24,6 +24,15 @@
 
 (def ^:private done (response/empty-body 204))
 
+(defn- unless-cut-off
+  "`result`, a future. If it is `nothing?`, it fails without a quorum: a server that is cut off hears of nothing."
+  [store nothing? result]
+  (then-compose result
+                #(if (nothing? %)
+                   ;; Unlike `store/confirm`, this does not depend on the partitions, which hold no queues or logs.
+                   (then (store/fetch store (request/key-bytes "_health") :linearizable) (constantly %))
+                   (CompletableFuture/completedFuture %))))
+
 ;; --- queues
 
 (defn- put! [queue {:keys [query-string] :as request} octets]
@@ -45,7 +54,7 @@
                 (response/header "Attempt" (:attempt job)))))
     (CompletableFuture/completedFuture done)))
 
-(defn- take! [queue queue-path {:keys [query-string when-gone]}]
+(defn- take! [store queue queue-path {:keys [query-string when-gone]}]
   (let [{:strs [wait for]} (request/parameters query-string ["wait" "for"])
         wait    (request/whole "wait" wait 0 values/wait-seconds-max 0)
         seconds (request/whole "for" for 1 lease-seconds-max lease-seconds)
@@ -53,7 +62,7 @@
     ;; A job that went to a worker that has ended would lie idle for its whole time, and lose an attempt.
     (when (and when-gone (pos? (long wait)))
       (when-gone #(.complete taking ::gone)))
-    (then-compose taking
+    (then-compose (unless-cut-off store nil? taking)
                   #(if (= ::gone %)
                      (request/refuse 400 "No job was taken, since the client closed its side of the connection; keep it open while you wait.")
                      (handed-over queue-path seconds %)))))
@@ -89,20 +98,21 @@
 
 (defn- events
   "The page as server-sent events."
-  [{:keys [entries missed next]}]
+  [{:keys [entries missed next restored?]}]
   (values/events (concat (when (empty? entries) [{:id (place-text next)}])
+                         (when restored? [{:event "restored", :data "true"}])
                          (when (pos? (long missed)) [{:event "missed", :data (str missed)}])
                          (for [{:keys [place value]} entries
                                :let [[[kind text]] (seq (values/as-json value))]]
                            (cond-> {:id (place-text place), :data text}
                              (not= :value kind) (assoc :event (name kind)))))))
 
-(defn- listing [{:keys [entries missed next]}]
-  (response/json 200 {:entries (mapv (fn [{:keys [place value]}] (assoc (values/as-json value) :id (place-text place))) entries)
-                      :missed  missed
-                      :next    (place-text next)}))
+(defn- listing [{:keys [entries missed next restored?]}]
+  (let [shown (fn [{:keys [place value]}] (assoc (values/as-json value) :id (place-text place)))]
+    (response/json 200 (cond-> {:entries (mapv shown entries), :missed missed, :next (place-text next)}
+                         restored? (assoc :restored true)))))
 
-(defn- read-log [log {:keys [query-string headers]}]
+(defn- read-log [store log {:keys [query-string headers]}]
   (let [{:strs [after limit wait]} (request/parameters query-string ["after" "limit" "wait"])
         sse?  (values/event-stream? headers)
         limit (request/whole "limit" limit 1 limit-max limit-default)
@@ -111,10 +121,11 @@
         place (if (= "last" after)
                 (pages/newest! log)
                 (CompletableFuture/completedFuture (if (str/blank? after) pages/start (place-of after))))]
-    (then (then-compose place (fn [place]
-                                (if (zero? (long wait))
-                                  (pages/page! log place limit)
-                                  (pages/await-page! log place limit (* 1000 (long wait))))))
+    (then (->> (then-compose place (fn [place]
+                                     (if (zero? (long wait))
+                                       (pages/page! log place limit)
+                                       (pages/await-page! log place limit (* 1000 (long wait))))))
+               (unless-cut-off store (comp empty? :entries)))
           (if sse? events listing))))
 
 (defn- trim! [log {:keys [query-string]}]
@@ -135,7 +146,7 @@
     (some-> (condp = [(count segments) what]
               [1 nil]    {:get  {:answer #(then (store/queue store queue-name) state)}
                           :post {:body #(queue! (fn [queue] (put! queue request %)))}}
-              [2 "take"] {:post {:answer #(queue! (fn [queue] (take! queue path request)))}}
+              [2 "take"] {:post {:answer #(queue! (fn [queue] (take! store queue path request)))}}
               [3 "jobs"] {:delete {:answer #(queue! (fn [queue] (end! queue ticket nil request nil)))}}
               [4 "jobs"] (when (contains? #{"retry" "dead"} how)
                            {:post {:body #(queue! (fn [queue] (end! queue ticket how request %)))}})
@@ -145,7 +156,7 @@
 (defn- log-route [store [log-name & more] method request]
   (let [log! (fn [f] (then-compose (store/log store log-name) f))]
     (when-not more
-      (routes/by-method {:get    {:answer #(log! (fn [log] (read-log log request)))}
+      (routes/by-method {:get    {:answer #(log! (fn [log] (read-log store log request)))}
                   :post   {:body #(log! (fn [log] (append! log request %)))}
                   :delete {:answer #(log! (fn [log] (trim! log request)))}}
                  method))))

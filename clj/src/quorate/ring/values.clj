@@ -81,11 +81,11 @@
 (defn events
   "An answer with server-sent events, `{:id :event :data}`. It ends with them, and an EventSource asks again, with `Last-Event-ID`. One without `:data` only
   tells it that id: so it misses nothing before its first event."
-  [all]
+  [all & [retry-ms]]
   (let [event (fn [{:keys [id event data]}]
                 (str (when id (str "id: " id "\n"))
                      (when event (str "event: " event "\n"))
                      (when data (str/join (map #(str "data: " % "\n") (str/split data #"\r\n|\r|\n" -1))))
                      "\n"))]
-    (-> (response/answer 200 "text/event-stream" (.getBytes (str "retry: " reconnect-ms "\n\n" (str/join (map event all))) StandardCharsets/UTF_8))
+    (-> (response/answer 200 "text/event-stream" (.getBytes (str "retry: " (or retry-ms reconnect-ms) "\n\n" (str/join (map event all))) StandardCharsets/UTF_8))
         (response/header "Cache-Control" "no-store"))))

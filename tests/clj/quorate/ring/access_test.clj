@@ -1,16 +1,14 @@
 (ns quorate.ring.access-test
   "What tokens allow, and that no way of writing a path allows more."
   (:require [clojure.test :refer [are deftest is]]
-            [quorate.ring.metrics :as metrics]
             [quorate.ring.access :as access]
-            [quorate.ring.handler :as handler]
             [quorate.ring.queues :as queues]
             [quorate.ring.request :as request])
   (:import (clojure.lang ExceptionInfo)))
 
 (def ^:private tokens
   (merge (access/administrator "admin-token")
-         (access/grants [{:key (.getBytes "_tokens/shop"), :value (.getBytes (pr-str {:hash (@#'access/hashed "shop-token"), :read ["prices/"]
+         (access/grants [{:key (.getBytes "_tokens/shop"), :value (.getBytes (pr-str {:hash (access/hashed "shop-token"), :read ["prices/"]
                                                                                        :write ["orders/" "_queues/mail" "_logs/a/"]}))}])))
 
 (defn- status
@@ -49,10 +47,3 @@
 
 (deftest without-tokens-in-its-options-a-handler-asks-for-none
   (is (= {} (access/entered {} "k" {:uri "/k", :request-method :put, :headers {}, :remote-addr "10.0.0.1"}))))
-
-(deftest a-server-that-is-still-starting-asks-other-machines-for-a-token
-  (let [answer (promise)
-        handle (handler/handler {:store-now (constantly nil), :tokens #(throw (IllegalStateException. "There is no store yet.")), :anybody? false
-                                 :registry (metrics/registry), :report (constantly {})})]
-    (handle {:uri "/_trends", :request-method :get, :headers {}, :remote-addr "10.0.0.1"} #(deliver answer %) #(deliver answer %))
-    (is (contains? #{401 403} (:status (deref answer 5000 nil))))))

@@ -247,7 +247,7 @@
 (deftest tokens-are-known-however-large-those-before-them-are
   (let [token (fn [n] [:put (.getBytes (str "_tokens/" n)) (.getBytes (pr-str {:hash n, :read [(.repeat "x" 600000)]}))])]
     @(kv/raw-txn! (:kv *store*) {:then (map token (range 3))})
-    (is (true? (clusters/eventually #(= 3 (count (kv-store/tokens *store*))))))))
+    (is (true? (clusters/eventually #(= 3 (count @(kv-store/tokens-known *store*))))))))
 
 (deftest a-client-that-goes-while-it-waits-gets-no-job
   (let [port     (parse-long (last (str/split (first (clusters/free-addresses 1)) #":")))

@@ -43,7 +43,7 @@
             env    (fn [server port other]
                      {"PORT" port, "CLUSTER" (str "https://localhost:" other), "DATA_DIR" (str folder "/" port), "HTTPS" "true"
                       "TLS_CERT" (str folder "/" server ".pem"), "TLS_KEY" (str folder "/" server ".key"), "TLS_CA" (str folder "/ca.pem")})
-            _      [(process/launch (env "a" a b)) (process/launch (env "b" b a))]
+            [one]  [(process/launch (env "a" a b)) (process/launch (env "b" b a))]
             url    (str "https://localhost:" a)
             ca     {"QUORATE_CA" (str folder "/ca.pem"), "QUORATE_SERVER" url}
             run    (fn [token & arguments] (apply quorate (cond-> ca token (assoc "QUORATE_TOKEN" token)) arguments))
@@ -70,9 +70,14 @@
             (is (= [0 "app/k\n" ""] (run admin "keys")) "tokens are no keys")
             (is (process/eventually 10 #(= [0 "w" ""] (quorate (assoc other "QUORATE_TOKEN" reader) "get" "app/k"))) "on every server")
             (is (= 0 (first (run admin "revoke" "reader"))))
-            (is (process/eventually 10 #(= 1 (first (run reader "get" "app/k")))))
+            (is (= 1 (first (run reader "get" "app/k"))))
             (is (= [1 "" "This is the last token for administration; make another one first.\n"] (run admin "revoke" "boss")))
-            (is (str/includes? (second (run admin "status")) " leader "))))
+            (is (str/includes? (second (run admin "status")) " leader "))
+            (is (= 0 (first (run admin "revoke" "writer"))))
+            (is (re-find #"last token.* --force" (last (run admin "revoke" "boss"))))
+            (is (= 0 (first (run admin "revoke" "boss" "--force"))))
+            (is (str/includes? (process/err-text one) "The last token, boss, was revoked by force"))
+            (is (= [0 "w" ""] (run nil "get" "app/k")))))
         (testing "a new certificate is used without a restart"
           (let [before (serial a)]
             (certificate! folder "a")
@@ -93,8 +98,13 @@
   (nodes/with-folder
     (fn [folder]
       (let [[port] (process/free-ports 1)
-            server (first (nodes/start (nodes/variables folder [port] port)))
+            server (first (nodes/start (assoc (nodes/variables folder [port] port) "ALLOWED_HOSTS" "proxy.example")))
+            put    #(http/raw server (.getBytes (str "PUT /k HTTP/1.1\r\n" % "\r\nConnection: close\r\n"
+                                                     "Content-Length: 1\r\n\r\nv")))
             post   (fn [site] (:status (http/ask server "POST" "/_txn" :body "{\"then\":[{\"put\":\"k\",\"value\":\"v\"}]}" :headers {"Sec-Fetch-Site" site})))]
         (is (= 403 (post "cross-site")))
+        (doseq [headers ["Host: other.example" "Host: localhost\r\nOrigin: http://other.example"]]
+          (is (re-find #"(?s)^HTTP/1.1 403 .*ALLOWED_HOSTS" (put headers))))
         (is (= 404 (:status (http/fetch server "/k"))))
+        (is (str/starts-with? (put "Host: proxy.example\r\nOrigin: https://proxy.example") "HTTP/1.1 201 "))
         (is (= 200 (post "same-origin")))))))

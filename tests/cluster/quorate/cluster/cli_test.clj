@@ -11,6 +11,7 @@
             [quorate.cluster.process :as process]
             [quorate.cluster.program :refer [quorate]]
             [quorate.impl.machine.backup-files :as backup-files]
+            [quorate.impl.version :as version]
             [quorate.raft :as raft]
             [quorate.ring.json :as json])
   (:import (java.io ByteArrayInputStream ByteArrayOutputStream PrintStream StringWriter)
@@ -104,6 +105,13 @@
         (for-scripts server run)
         (is (= 1 (status-without-a-reader port "get" "many/1")))
         (backups folder run)
+        (testing "the version"
+          (is (= [0 (str "quorate " version/current "\n") ""] (run "version") (run "--version")))
+          (is (= {"version" version/current} (json/read (second (run "version" "--json")))))
+          (is (str/starts-with? (process/out-text server) (str "Quorate " version/current " ")))
+          (is (every? #(str/ends-with? % version/current) (rest (str/split-lines (second (run "status"))))))
+          (doseq [path ["/_node" "/_cluster" "/_openapi.json"]]
+            (is (str/includes? (:text (http/fetch server path)) (pr-str version/current)) path)))
         (testing "members"
           (let [[status table] (run "status")]
             (is (= 0 status))

@@ -125,10 +125,12 @@
                    const cluster = await (await real(path, options)).json();
                    Object.assign(cluster.members[0].status, {diverged: [{server: 'c'}], disk: {free_bytes: 1, total_bytes: 100}});
                    cluster.members.splice(1, 0, {name: 'former', reachable: true, status: {role: 'learner'}});
+                   cluster.foreign = [{name: 'stray', url: null, cluster_id: '0a'}];
                    return Response.json(cluster);
                  }")
   (is (shows? b "members" "no member"))
   (is (shows? b "problems" "c: Its state differs"))
+  (is (shows? b "problems" "stray belongs to another cluster"))
   (is (shows? b "problems" "99 % full"))
   (is (browser/js b "window.fetch = real; return focused === document.activeElement"))
   (is (holds? b "!at('members').textContent.includes('former')")))

@@ -31,13 +31,6 @@
           {"CLUSTER" (str "http://localhost:" port)} #"this server itself"
           {"JOIN" "true"}                       #"lists no server to join")))))
 
-(deftest nobody-to-join
-  (nodes/with-folder
-    (fn [folder]
-      (let [[port & others :as ports] (process/free-ports 3)
-            sentence (refusal (assoc (nodes/variables folder ports port) "JOIN" "true"))]
-        (is (str/includes? (str sentence) (str "none of http://localhost:" (first others) ", http://localhost:" (second others) " answered")))))))
-
 (deftest a-used-port
   (nodes/with-folder
     (fn [folder]

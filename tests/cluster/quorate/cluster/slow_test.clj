@@ -90,27 +90,27 @@
             @drip))))))
 
 (deftest headers-that-drip
-  (is (= #{""} (set (with-drips "GET /k HTTP/1.1\r\nHost: x\r\nX-Slow: ")))))
+  (is (= #{""} (set (with-drips "GET /k HTTP/1.1\r\nHost: localhost\r\nX-Slow: ")))))
 
 (deftest a-request-line-that-drips
   (is (= #{""} (set (with-drips "GET /")))))
 
 (deftest bodies-that-drip
-  (let [answers (with-drips "PUT /dripped HTTP/1.1\r\nHost: x\r\nContent-Length: 3000000\r\n\r\n")]
+  (let [answers (with-drips "PUT /dripped HTTP/1.1\r\nHost: localhost\r\nContent-Length: 3000000\r\n\r\n")]
     (is (every? #(or (= "" %) (str/starts-with? % "HTTP/1.1 408")) answers) (pr-str (frequencies answers)))
     (is (some #(str/includes? % "The body took longer than 1.5 seconds.") answers)))
-  (let [answers (with-drips "PUT /dripped HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\nfffff\r\n")]
+  (let [answers (with-drips "PUT /dripped HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\nfffff\r\n")]
     (is (every? #(or (= "" %) (str/starts-with? % "HTTP/1.1 408")) answers) (pr-str (frequencies answers))))
   (is (= 404 (:status (http/fetch *server* "/dripped"))) "nothing of it was written"))
 
 (deftest a-body-where-none-is-wanted
-  (let [answers (with-drips "GET /absent HTTP/1.1\r\nHost: x\r\nContent-Length: 3000000\r\n\r\n")]
+  (let [answers (with-drips "GET /absent HTTP/1.1\r\nHost: localhost\r\nContent-Length: 3000000\r\n\r\n")]
     (is (every? #(or (= "" %) (str/starts-with? % "HTTP/1.1 404")) answers))))
 
 (deftest answers-that-nobody-reads
   (is (= 201 (:status (http/put *server* "/large" (byte-array 4000000)))))
   ;; Several requests on each connection, since the sockets' buffers could hold one response.
-  (with-sockets 40 (str/join (repeat 8 "GET /large HTTP/1.1\r\nHost: x\r\n\r\n"))
+  (with-sockets 40 (str/join (repeat 8 "GET /large HTTP/1.1\r\nHost: localhost\r\n\r\n"))
     (fn [sockets]
       ;; If a thread waited for each slow client, these requests would be served only after the first are cut off: too late for a client.
       (others-are-served)
@@ -133,7 +133,7 @@
                (finally (deliver stop :stop) @drip)))))))
 
 (deftest more-than-fits
-  (is (re-find #"^HTTP/1.1 431" (http/raw *server* (.getBytes (str "GET /k HTTP/1.1\r\nHost: x\r\nX-Large: " (str/join (repeat 20000 "x")) "\r\n\r\n")))))
-  (is (re-find #"^HTTP/1.1 413" (http/raw *server* (.getBytes "PUT /k HTTP/1.1\r\nHost: x\r\nContent-Length: 4000001\r\n\r\n"))))
+  (is (re-find #"^HTTP/1.1 431" (http/raw *server* (.getBytes (str "GET /k HTTP/1.1\r\nHost: localhost\r\nX-Large: " (str/join (repeat 20000 "x")) "\r\n\r\n")))))
+  (is (re-find #"^HTTP/1.1 413" (http/raw *server* (.getBytes "PUT /k HTTP/1.1\r\nHost: localhost\r\nContent-Length: 4000001\r\n\r\n"))))
   (is (= 201 (:status (http/put *server* "/k" (byte-array 4000000)))))
   (is (contains? #{413 nil} (:status (http/put *server* "/k" (byte-array 4000001) :chunked? true)))))

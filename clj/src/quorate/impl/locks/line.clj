@@ -10,6 +10,7 @@
   (:refer-clojure :exclude [deftype])
   (:require [quorate.impl.log :as log]
             [quorate.impl.codec.types :refer [deftype]]
+            [quorate.impl.node.kv-watches :as kv-watches]
             [quorate.impl.threads.runner :as runner]
             [quorate.kv :as kv])
   (:import (java.util.function BiConsumer)
@@ -159,7 +160,8 @@
 
 (defn- open-line [store lock-name]
   (let [line (Line. store lock-name (atom empty-line) (atom nil))]
-    (reset! (.-watch line) (kv/watch! store (prefix lock-name) {:prefix? true} (fn [event] (event! line event))))
+    (reset! (.-watch line) (kv-watches/watch! (:quorate.raft/runtime store) (::kv/coder store) (prefix lock-name) true 0
+                                              (fn [event] (event! line event))))
     (load! line)
     line))
 

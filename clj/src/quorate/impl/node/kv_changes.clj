@@ -66,20 +66,32 @@
                            (kv-watches/unwatch! rt watch))))
     out))
 
+(defn- unless-cut-off
+  "`answer`, a future. Without changes it needs a quorum for the key `stored`: a node that is cut off hears of none."
+  ^CompletableFuture [^CompletableFuture answer rt stored timeout-ms]
+  (.thenCompose answer
+                (reify Function
+                  (apply [_ {:keys [changes compacted?] :as found}]
+                    (if (or compacted? (seq changes))
+                      (CompletableFuture/completedFuture found)
+                      (.thenApply (node/barrier! rt {:timeout-ms timeout-ms} stored)
+                                  (reify Function (apply [_ _] found))))))))
+
 (defn since!
   "A CompletableFuture of the changes of keys that begin with the byte array `prefix` after the revision `after`, as [[kv-op/event]] has them, and the revision for
   the next call: `{:changes [..] :next n}`. Transactions are whole. Waits up to `wait-ms` for the first change. `:compacted? true` says that the store no longer
   knows all changes after `after`; it does from `:next` on. So it does if the cluster, asked within `timeout-ms`, has not reached `after`: it was
-  restored from a backup, or is another one."
+  restored from a backup, or is another one. Fails instead of reporting no changes if this node has no quorum."
   ^CompletableFuture [rt prefix after wait-ms timeout-ms]
   (let [stored (when (partitions/divided? rt) (kv-op/prefix-bytes kv-op/raw prefix))
         ;; The index in the status is not that of a partition.
-        index  (when-not stored (:index (node/live-status rt)))]
+        index  (when-not stored (:index (node/live-status rt)))
+        watch! #(unless-cut-off (watched! rt prefix after wait-ms %) rt stored timeout-ms)]
     (if (and index (<= (long after) (long index)))
-      (watched! rt prefix after wait-ms index)
+      (watch! index)
       (.thenCompose (node/barrier! rt {:timeout-ms timeout-ms} stored)
                     (reify Function
                       (apply [_ index]
                         (if (<= (long after) (long index))
-                          (watched! rt prefix after wait-ms index)
+                          (watch! index)
                           (CompletableFuture/completedFuture {:changes [], :compacted? true, :next index}))))))))

@@ -146,6 +146,7 @@
              :leader-watches  (atom {})
              :last-raft-state (atom nil)
              :kv-watches      (atom {})
+             :kv-probes       (atom {})
              :picture         (atom nil)   ; of quorate.impl.data.picture
              :lines           (atom {})
              :queues          (atom {})

@@ -1,0 +1,63 @@
+(ns quorate.impl.node.kv-probes
+  "Tells a program when its watches are cut off, which would otherwise look as if nothing changed.
+
+  Each partition with watches has one probe, a periodic read barrier. `:kv-probes` of the runtime maps the partition to
+  its watches, and each of those to whether the current outage has been reported for it."
+  (:require [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.node :as node]
+            [quorate.impl.node.partitions :as partitions]
+            [quorate.impl.threads.report :as report]
+            [quorate.impl.threads.runner :as runner])
+  (:import (java.util.function BiConsumer)))
+
+(set! *warn-on-reflection* true)
+
+(def ^:private probe-ms 1000)
+
+(defn- cut-off [number failure]
+  (errors/error :raft/unavailable
+                (str "This server cannot reach a majority" (when (pos? (long number)) (str " of partition " number))
+                     ", so its watches get no changes; they resume when it can, or watch on another server. "
+                     (:reason (ex-data failure) (ex-message failure)))
+                nil failure))
+
+(defn- record!
+  "Records the result of a probe; reports a `failure` once per watch and outage."
+  [{:keys [kv-probes] :as rt} number failure]
+  ;; These two say nothing about the cluster.
+  (when-not (contains? #{:raft/overloaded :raft/shutdown} (:error (ex-data failure)))
+    (let [[before] (swap-vals! kv-probes update number update-vals (constantly (some? failure)))]
+      (when-let [watches (and failure (keys (remove val (before number))))]
+        (report/report! rt :watch (cut-off number failure) {:watches (set watches)})))))
+
+(defn- probe!
+  "Probes the partition `number`, which has `stored-key`, until it has no watches."
+  [{:keys [kv-probes] :as rt} number stored-key]
+  (let [probes (swap! kv-probes #(cond-> % (empty? (% number)) (dissoc number)))
+        finish (fn [failure]
+                 (record! rt number failure)
+                 (runner/later! probe-ms #(probe! rt number stored-key)))]
+    (when (and (contains? probes number) (not (node/closed? rt)))
+      (try
+        (.whenComplete (node/barrier! rt {} (when (partitions/divided? rt) stored-key))
+                       (reify BiConsumer (accept [_ _ failure] (finish failure))))
+        (catch clojure.lang.ExceptionInfo refusal
+          (finish refusal))))))
+
+(defn add!
+  "Reports outages of `watch`, which follows the key or prefix `k`."
+  [{:keys [kv-probes] :as rt} watch coder k prefix?]
+  (doseq [stored-key (if prefix?
+                       (let [prefix (kv-op/prefix-bytes coder k)]
+                         (map first (partitions/pieces rt [prefix (kv-op/after-prefix prefix)])))
+                       [(kv-op/key-bytes coder k)])
+          :let [number   (partitions/owner rt stored-key)
+                [before] (swap-vals! kv-probes assoc-in [number watch] false)]
+          :when (not (contains? before number))]
+    (runner/later! probe-ms #(probe! rt number stored-key))))
+
+(defn remove!
+  "Stops reporting outages of `watch`."
+  [{:keys [kv-probes]} watch]
+  (swap! kv-probes update-vals #(dissoc % watch)))

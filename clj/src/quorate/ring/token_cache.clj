@@ -1,0 +1,135 @@
+(ns quorate.ring.token-cache
+  "A server's copy of the cluster's tokens, valid under a lease.
+
+  The local state may be empty or stale, so only a linearizable read confirms the copy, for `tokens/lease-ms` from the
+  read's start. A change that takes access away waits that long before it is acknowledged. No request that begins
+  afterwards is admitted by an older copy, yet a busy server pays for only two reads per lease."
+  (:require [clojure.string :as str]
+            [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.node :as node]
+            [quorate.impl.node.kv-watches :as kv-watches]
+            [quorate.kv :as kv]
+            [quorate.ring.access :as access]
+            [quorate.ring.futures :refer [done otherwise then then-compose]]
+            [quorate.ring.request :as request]
+            [quorate.ring.tokens :as tokens])
+  (:import (java.util.concurrent CompletableFuture TimeUnit)))
+
+(set! *warn-on-reflection* true)
+
+(def ^:private patience-ms "How long a request that can do without a quorum waits for one." 700)
+
+(defn- now []
+  {:nanos (System/nanoTime), :wall-ms (System/currentTimeMillis)})
+
+(defn- younger?
+  "Checks both clocks: the monotonic one stops while the machine is suspended, and the wall clock can be set back."
+  [{:keys [nanos wall-ms]} ms]
+  (and nanos
+       (< (- (System/nanoTime) (long nanos)) (* 1000000 (long ms)))
+       (< (- (System/currentTimeMillis) (long wall-ms)) (long ms))))
+
+(defn- status [{:keys [store]}]
+  (node/status (:quorate.raft/runtime store)))
+
+(defn- read!
+  "A future of the grants after a read with `opts`. A read that finishes late never replaces a newer one."
+  ^CompletableFuture [{:keys [store own state]} opts]
+  (then (tokens/stored #(kv/raw-scan store %1 (merge opts %2)))
+        (fn [{:keys [revision grants]}]
+          (:grants (swap! state #(cond-> %
+                                   (<= (long (:revision % 0)) (long revision))
+                                   (assoc :revision revision, :grants (merge grants own))))))))
+
+(defn- read-locally!
+  "A future of the grants in the local state. While that is unreadable, of `fallback`."
+  [cache fallback]
+  (otherwise (read! cache {:consistency :local, :timeout-ms patience-ms}) (constantly fallback)))
+
+(defn- unconfirmed [cache reason]
+  (let [{:keys [problem waiting-for]} (status cache)]
+    (ex-info (->> ["This server cannot check access without a majority of its cluster, so the request has no effect;"
+                   "try again, or ask another server." (or problem reason) waiting-for]
+                  (remove str/blank?)
+                  distinct
+                  (str/join " "))
+             {:error :raft/unavailable})))
+
+(defn- confirm! [{:keys [state timeout-ms] :as cache}]
+  (let [began (now)]
+    (assoc began :grants
+           (-> (read! cache {:timeout-ms timeout-ms})
+               (then (fn [_] (:grants (swap! state assoc :confirmed began, :tried? true))))
+               (otherwise (fn [thrown]
+                            (swap! state assoc :tried? true)
+                            (let [cause (or (ex-cause thrown) thrown)]
+                              (throw (unconfirmed cache (:reason (ex-data cause) (ex-message cause)))))))))))
+
+(def ^:private renew-ms (quot (long tokens/lease-ms) 2))
+
+(defn confirmed
+  "A future of grants that are valid for a request that began before this call. Concurrent callers share one read."
+  ^CompletableFuture [{:keys [attempt] :as cache}]
+  (locking attempt
+    (when (or (not (younger? @attempt renew-ms))
+              (.isCompletedExceptionally ^CompletableFuture (:grants @attempt)))
+      (reset! attempt (confirm! cache)))
+    (:grants @attempt)))
+
+(defn current
+  "The grants while the lease lasts, otherwise `:unknown`. Renews a lease that is half over."
+  [{:keys [state] :as cache}]
+  (let [{:keys [grants] since :confirmed} @state]
+    (cond (younger? since renew-ms)        grants
+          (younger? since tokens/lease-ms) (do (confirmed cache) grants)
+          :else                            :unknown)))
+
+;; --- without a quorum
+
+(defn- voter? [{:keys [role]}]
+  (contains? #{:leader :follower :candidate} role))
+
+(defn- joining?
+  "Whether the local state may be only the beginning of a cluster's history."
+  [{:keys [state join? had-data?]} {:keys [role cluster-id] :as status}]
+  (and (not (:confirmed @state))
+       (not (voter? status))
+       (or (= :learner role)
+           (and (not had-data?) (or join? cluster-id)))))
+
+(defn- local-grants
+  "A future of the local state's grants if they may decide on a request for `purpose`, otherwise of nil."
+  [{:keys [state] :as cache} purpose]
+  (let [{:keys [apply-lag partitions] :as status} (status cache)]
+    (case purpose
+      :diagnosis  (then (read-locally! cache (:grants @state))
+                        #(when (or (seq %) (not (joining? cache status))) %))
+      ;; The data must be no newer than the tokens, but a partition with a leader moves on by itself.
+      :local-read (if (and (voter? status) (zero? (long (or apply-lag 0))) (not-any? :leader partitions))
+                    (read-locally! cache nil)
+                    (done nil)))))
+
+(defn best-effort
+  "Like [[confirmed]], but falls back on the local state for `purpose`, see `quorate.ring.access/offline-purpose`."
+  ^CompletableFuture [{:keys [state timeout-ms] :as cache} purpose]
+  (let [asked   (confirmed cache)
+        {:keys [leader cluster-id]} (status cache)
+        ;; A member that has just started first gets the chance to hear what it missed.
+        wait-ms (cond (and cluster-id (not (:tried? @state))) timeout-ms
+                      leader                                  patience-ms
+                      :else                                   0)]
+    (-> (otherwise asked (constantly nil))
+        (.completeOnTimeout nil (long wait-ms) TimeUnit/MILLISECONDS)
+        (then-compose #(if % (done %) (local-grants cache purpose)))
+        (then-compose #(if % (done %) asked)))))
+
+(defn open
+  "The cache for `store`, of `quorate.kv`. `:had-data?` says whether the server started on an existing directory."
+  [store {:keys [admin-token command-timeout-ms join? had-data?]}]
+  (let [cache {:store store, :own (access/administrator admin-token), :timeout-ms command-timeout-ms
+               :join? join?, :had-data? had-data?, :state (atom {}), :attempt (atom nil)}]
+    ;; Makes a new token usable before the lease is renewed. Safety does not depend on it.
+    (kv-watches/watch! (:quorate.raft/runtime store) kv-op/raw (request/key-bytes access/prefix) true 0
+                       (fn [_] (read-locally! cache nil)))
+    (confirmed cache)
+    cache))

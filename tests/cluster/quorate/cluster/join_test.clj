@@ -1,0 +1,33 @@
+(ns quorate.cluster.join-test
+  "JOIN=true concerns only an empty directory, and there it keeps trying."
+  (:require [clojure.string :as str]
+            [clojure.test :refer [deftest is testing]]
+            [quorate.cluster.http :as http]
+            [quorate.cluster.nodes :as nodes]
+            [quorate.cluster.process :as process]
+            [quorate.cluster.program :refer [quorate]]))
+
+(set! *warn-on-reflection* true)
+
+(deftest a-server-does-not-depend-on-the-one-it-joined-through
+  (nodes/with-folder
+    (fn [folder]
+      (let [ports  (zipmap ["a" "b" "c"] (process/free-ports 3))
+            joiner #(process/launch (nodes/named folder (select-keys ports ["a" %]) % "JOIN" "true"))
+            [b c]  (mapv joiner ["b" "c"])]
+        (is (process/eventually nodes/ready-seconds
+                                #(str/includes? (str (:text (http/fetch b "/_health"))) "still trying")))
+        (is (not (str/includes? (process/out-text b) "Joining")))
+        (let [[a] (nodes/start (nodes/named folder (select-keys ports ["a"]) "a"))]
+          (doseq [server (nodes/wait-ready [b c])]
+            (is (process/eventually 60 #(re-find #"quorate_voters 3" (:text (http/fetch server "/metrics"))))))
+          (is (= 201 (:status (http/put b "/k" "v"))))
+          (process/kill-9 a))
+        (is (process/eventually 60 #(= 201 (:status (http/put c "/k" "w")))))
+        (process/kill-9 b)
+        (testing "without a majority, a watch ends and the status still works"
+          (is (= 3 (first (quorate (ports "c") "watch"))))
+          (is (str/includes? (second (quorate (ports "c") "status")) "no answer")))
+        (let [b (nodes/restart b)]
+          (is (not (str/includes? (process/out-text b) "Joining")))
+          (is (= "w" (:text (http/fetch b "/k")))))))))
