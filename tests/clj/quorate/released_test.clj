@@ -6,27 +6,10 @@
             [quorate.backup :as backup]
             [quorate.clusters :as clusters]
             [quorate.kv :as kv]
-            [quorate.raft :as raft])
-  (:import (java.io File)
-           (java.util.zip ZipEntry ZipFile)))
+            [quorate.raft :as raft]
+            [quorate.released.fixtures :refer [releases unpack]]))
 
 (set! *warn-on-reflection* true)
-
-(defn- releases
-  "The folders of the releases."
-  []
-  (filter #(.isDirectory ^File %) (.listFiles (io/file "tests/released"))))
-
-(defn- unpack
-  "Writes the data directories of `release` to `directory`."
-  [release directory]
-  (with-open [archive (ZipFile. (io/file release "data.zip"))]
-    (doseq [^ZipEntry entry (enumeration-seq (.entries archive))
-            :when (not (.isDirectory entry))
-            :let  [file (io/file directory (.getName entry))]]
-      (io/make-parents file)
-      (with-open [in (.getInputStream archive entry)]
-        (io/copy in file)))))
 
 (defn- config [directory more]
   (merge {:this-server "a", :servers ["a"], :log-directory directory, :log-level :error, :default-command-timeout 30000} more))

@@ -1,9 +1,16 @@
 (ns quorate.released.store
   "Writes data directories with this version, for the tests of later ones: `lein run -m quorate.released.store DIR`.
-  `quorate.released-test` checks their contents."
+  `quorate.released-test` and `quorate.released.structures-test` check their contents."
   (:require [clojure.java.io :as io]
+            [quorate.backup :as backup]
+            [quorate.data :as data]
             [quorate.kv :as kv]
-            [quorate.raft :as raft]))
+            [quorate.locks :as locks]
+            [quorate.queues :as queues]
+            [quorate.raft :as raft]
+            [quorate.released.fixtures :as fixtures]
+            [quorate.replay :as replay])
+  (:import (java.lang AutoCloseable)))
 
 (set! *warn-on-reflection* true)
 
@@ -62,6 +69,41 @@
     (dotimes [i 350] (entry! node [(keyword (str "k" (mod i 50))) i]))
     (raft/close node)))
 
+(defn- fill! [store]
+  (reset! (data/atom store :config {}) {:workers 5})
+  (swap! (data/map store :users) into (for [i (range 300)] [i {:name (str "user " i)}]))
+  (swap! (data/set store :online) conj "ada" "bob")
+  (kv/add!! store :visits 7)
+  (kv/put!! store "same" "typed")
+  @(kv/raw-put! store (.getBytes "same") (.getBytes "raw"))
+  (kv/put!! store [:session 1] "x" {:ttl-ms 86400000})
+  (let [mail (queues/queue store :mail)]
+    (dotimes [i 5] (queues/put!! mail i))
+    (queues/dead!! (queues/take!! mail) "no address")
+    (queues/put!! mail :late {:delay-ms 86400000}))
+  (let [events (queues/log store :events)]
+    (dotimes [i 10] (queues/append!! events i))
+    (with-open [^AutoCloseable reader (queues/reader events :billing)]
+      (into [] (take 4) reader)
+      @(queues/seen! reader)))
+  (with-open [^AutoCloseable grant (locks/acquire!! store :nightly)]
+    (kv/put!! store :last-token (:token grant))))
+
+(defn- structures [root directory file more]
+  (with-open [^AutoCloseable store (kv/open (config root directory more))]
+    (fill! store)
+    (backup/save! store (str root "/" file))))
+
+(defn- groups [root]
+  (let [machine {:initial-state 0, :reducer fixtures/sum, :log-bytes 1048576}
+        node    (raft/start (config root "groups" machine))
+        group   (raft/start-group node "orders" machine)]
+    (dotimes [i 10]
+      (raft/submit!! node i)
+      (raft/submit!! group 1))
+    (replay/record! node (str root "/sum.rec"))
+    (raft/close node)))
+
 (defn- killed-store
   "Does not return."
   [root]
@@ -71,9 +113,13 @@
 
 (defn -main
   "Writes to the folder `root`: a key-value store that was closed in good order, a reducer, a state machine with snapshots of
-  its own, and a store whose process was killed, this one."
+  its own, structures with their backups, groups, and two stores whose process was killed, this one."
   [root]
   (closed-store root)
   (reducer root)
   (state-machine root)
+  (structures root "data-closed" "data.backup" {})
+  (structures root "partitions" "partitions.backup" {:replicas 1, :split-at [[:orders] [:users]]})
+  (groups root)
+  (fill! (kv/open (config root "data-killed" {})))
   (killed-store root))

@@ -1,0 +1,140 @@
+(ns quorate.released.server-test
+  "The HTTP requests, command lines and metrics of each release still work, on real servers."
+  (:require [clojure.string :as str]
+            [clojure.test :refer [deftest is]]
+            [quorate.cli :as cli]
+            [quorate.clusters :as clusters]
+            [quorate.kv :as kv]
+            [quorate.queues :as queues]
+            [quorate.raft :as raft]
+            [quorate.released.fixtures :as fixtures :refer [for-each-release with-server]]
+            [quorate.ring.flags :as flags]
+            [quorate.ring.json :as json])
+  (:import (java.io StringWriter)
+           (java.lang AutoCloseable)
+           (java.net URI)
+           (java.net.http HttpClient HttpRequest HttpRequest$BodyPublishers HttpResponse HttpResponse$BodyHandlers)
+           (java.time Duration)))
+
+(set! *warn-on-reflection* true)
+
+(def ^:private one-partition {"REPLICAS" "1"})
+
+(defn- expand
+  "Replaces each `{name}` in `text` with its entry in `values`."
+  [values text]
+  (str/replace text #"\{([a-z]+)\}" (fn [[whole k]] (str (values k whole)))))
+
+;; --- HTTP
+
+(defn- send! ^HttpResponse [^HttpClient client method url headers body]
+  (let [request (-> (HttpRequest/newBuilder (URI/create url))
+                    (.timeout (Duration/ofSeconds 60))
+                    (.method method (if body
+                                      (HttpRequest$BodyPublishers/ofString body)
+                                      (HttpRequest$BodyPublishers/noBody))))]
+    (doseq [[k v] headers]
+      (.header request k v))
+    (.send client (.build request) (HttpResponse$BodyHandlers/ofString))))
+
+(defn- exchange!
+  "Checks one response. Returns `values` with its Location and its JSON fields, for the requests that follow."
+  [client url values [method path headers status wanted body :as exchange]]
+  (let [response (send! client method (str url (expand values path)) (update-vals headers #(expand values %))
+                        (or body (when (= "PUT" method) "value")))
+        header   #(.orElse (.firstValue (.headers response) %) nil)
+        fields   (when (str/starts-with? (str (header "Content-Type")) "application/json")
+                   (json/read (.body response)))]
+    (is (= [status []] [(.statusCode response) (remove header wanted)]) (str exchange " " (.body response)))
+    (cond-> values
+      (map? fields)       (merge fields)
+      (header "Location") (assoc "location" (header "Location")))))
+
+(deftest requests-get-the-released-responses
+  (doseq [[k variables] {:http nil, :http-with-partitions one-partition}]
+    (for-each-release
+     k
+     (fn [exchanges]
+       (with-server variables #(reduce (partial exchange! (HttpClient/newHttpClient) %) {} exchanges))))))
+
+(deftest openapi-lists-the-released-routes
+  (let [paths (with-server nil #(get (json/read (slurp (str % "/_openapi.json"))) "paths"))]
+    (for-each-release
+     :routes
+     (fn [routes]
+       (doseq [[method path parameters] routes
+               :let [operation (get-in paths [path (str/lower-case method)])
+                     listed    (set (map #(get % "name") (get operation "parameters")))]]
+         (is (and operation (every? listed parameters)) (str method " " path " " parameters)))))))
+
+;; --- the command line
+
+(defn- run-cli
+  "The exit status and the output of a command line."
+  [words]
+  (let [out (StringWriter.)]
+    (binding [*out* out, *err* out]
+      [(deref (future (cli/run words)) 60000 :timeout) (str out)])))
+
+(deftest command-lines-exit-as-released
+  (for-each-release
+   :commands
+   (fn [commands]
+     (clusters/with-directory
+      (fn [directory]
+        (fixtures/unpack "tests/released/117fcc5" directory)
+        (with-server one-partition
+          (fn [url]
+            (doseq [[line expected] commands
+                    :let [words           (map #(expand {"dir" directory} %) (str/split line #" "))
+                          [status output] (run-cli (concat words ["--server" url]))]]
+              (is (= expected status) (str line ": " output))))))))))
+
+(deftest serve-takes-variables-as-flags-and-from-a-file
+  (doseq [command ["serve" "load"]]
+    (is (= 0 (first (run-cli ["help" command]))) command))
+  (clusters/with-directory
+   (fn [directory]
+     (for-each-release
+      :variables
+      (fn [variables]
+        (doseq [variable variables
+                :let [option (str/replace (str/lower-case variable) "_" "-")
+                      file   (doto (str directory "/config.edn") (spit {(keyword option) 1}))]]
+          (is (= {variable "1"} (flags/variables [(str "--" option) "1"]) (flags/variables ["--config" file])))))))))
+
+;; --- metrics
+
+(defn- cluster-metrics
+  "Some metrics need peers, partitions or a log with a limit."
+  []
+  (clusters/with-nodes ["a" "b"] #(kv/open (assoc % :replicas 2, :default-command-timeout 30000)) kv/close
+    (fn [stores]
+      (queues/append!! (queues/log (stores "a") :events {:limit {:count 10}}) 1)
+      (str/join (map raft/metrics (vals stores))))))
+
+(defn- shared-sync-metrics
+  "One metric appears only after several partitions have written at the same moment."
+  []
+  (clusters/with-directory
+   (fn [directory]
+     (with-open [^AutoCloseable store (kv/open (fixtures/config directory "a" {:replicas 1, :split-at (range 1 8)}))]
+       (clusters/eventually (fn []
+                              (run! deref (mapv #(kv/put! store % 1) (take 64 (cycle (range 8)))))
+                              (str/includes? (raft/metrics store) "quorate_groups_syncs_total")))
+       (raft/metrics store)))))
+
+(defn- user-transport-metrics []
+  (clusters/with-directory
+   (fn [directory]
+     (let [config (fixtures/config directory "a" {:reducer   fixtures/sum, :initial-state 0
+                                                  :transport :user, :send-rpc-fn (constantly nil)})]
+       (with-open [^AutoCloseable node (raft/start config)]
+         (raft/submit!! node 1)
+         (raft/metrics node))))))
+
+(deftest metrics-keep-their-names-and-types
+  (let [text  (str (with-server nil #(slurp (str % "/metrics")))
+                   (cluster-metrics) (shared-sync-metrics) (user-transport-metrics))
+        types (set (map rest (re-seq #"(?m)^# TYPE (\S+) (\S+)$" text)))]
+    (for-each-release :metrics #(is (= [] (remove types %))))))
