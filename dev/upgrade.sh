@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Upgrades three servers of an earlier release to the present sources, one by one, under load: dev/upgrade.sh COMMIT.
+# Upgrades three servers of an earlier release to the present sources, one by one, under load: dev/upgrade.sh RELEASE.
+# RELEASE is a number from tests/released/README.md, or a commit.
 # Builds the earlier release once, below target/upgrade. Exits with 0 if no write was lost or doubled and each server's upgrade caused
 # at most one election.
 set -euo pipefail
@@ -7,8 +8,13 @@ shopt -s inherit_errexit
 cd "$(dirname "$0")/.."
 
 upgrade_seconds=1200    # a generous time limit
-from=${1:?Name the release to upgrade from: make upgrade FROM=31e8860}
-commit=$(git rev-parse --verify --quiet "$from^{commit}") || { echo "This repository has no commit $from. Set FROM to a commit or tag of an earlier release." >&2; exit 2; }
+from=${1:?Name the release to upgrade from: make upgrade FROM=0.3.0}
+numbered=$(awk -v release="$from" '$1 == "|" && $2 == release { print $4 }' tests/released/README.md)
+from=${numbered:-$from}
+commit=$(git rev-parse --verify --quiet "$from^{commit}") || {
+    echo "This repository has no release or commit $from. Set FROM to one listed in tests/released/README.md." >&2
+    exit 2
+}
 new=$PWD
 old=$new/target/upgrade/${commit:0:7}
 compiled=$(mktemp -d)
@@ -36,13 +42,19 @@ classpath() {
     printf '%s\n' "$compiled/$3:$path"
 }
 
+# level FOLDER: prints the cluster level of the sources in FOLDER. Release 0.2.0 predates levels.
+level() {
+    local file=$1/native/engine/src/base/level.rs
+    if [ -f "$file" ]; then sed -n 's/^pub const LEVEL: u16 = \([0-9]*\);$/\1/p' "$file"; else echo 0; fi
+}
+
 old_target=$old/target
 new_target=$(realpath -m -- "${CARGO_TARGET_DIR:-target}")
 build "$old" "$old_target"
 build "$new" "$new_target"
 old_classpath=$(classpath "$old" "$old_target" old)
 new_classpath=$(classpath "$new" "$new_target" new)
-level=$(sed -n 's/^pub const LEVEL: u16 = \([0-9]*\);$/\1/p' native/engine/src/base/level.rs)
 
 timeout --foreground "$upgrade_seconds" java -cp "$new_classpath:$new/tests/cluster" clojure.main -m quorate.cluster.upgrade \
-    "$old_target/checks/libquorate.so" "$old_classpath" "$new_target/checks/libquorate.so" "$new_classpath" "$level" </dev/null
+    "$old_target/checks/libquorate.so" "$old_classpath" "$(level "$old")" \
+    "$new_target/checks/libquorate.so" "$new_classpath" "$(level "$new")" </dev/null

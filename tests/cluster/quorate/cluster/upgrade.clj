@@ -3,7 +3,8 @@
 
   Every write has its own key and is sent once. An acknowledged write is lost if its key is missing. A write is doubled if its key has
   another revision than the acknowledgement, or if the store's revision grew by more than the number of keys."
-  (:require [clojure.java.io :as io]
+  (:require [clojure.edn :as edn]
+            [clojure.java.io :as io]
             [clojure.string :as str]
             [quorate.cluster.http :as http]
             [quorate.cluster.nodes :as nodes]
@@ -104,14 +105,15 @@
                (str "doubled writes, on port " (:port server))
                (str (max (count doubled) (- (long grown) (count there))) " (" (count there) " keys, " grown " revisions)"))))))
 
-(defn- check-old-refuses
-  "If the cluster has a new format, the earlier release must refuse its directories."
-  [old server before]
-  (let [now (format-line server)]
-    (when (not= before now)
-      (process/terminate server)
-      (let [again    (launch old (:variables server))
-            status   (process/wait-exit again ready-seconds)
+(defn- check-downgrade
+  "The earlier release must refuse the directory if the level has risen, and otherwise serve from it."
+  [old new server]
+  (process/terminate server)
+  (let [now   (format-line server)
+        again (launch old (:variables server))]
+    (if (= (:level old) (:level new))
+      (check (= "mark" (:text (http/fetch (wait-ready again) "/last"))) "the earlier release can rejoin" now)
+      (let [status   (process/wait-exit again ready-seconds)
             sentence (last (remove str/blank? (str/split-lines (process/err-text again))))]
         (check (and (some? status) (not= 0 status) (str/includes? (str sentence) "use a newer one"))
                "the earlier release refuses the directory" sentence)))))
@@ -128,33 +130,48 @@
       (let [elections (- (long (term @servers)) (long before))]
         (check (and took (<= elections 1)) (str "elections while the server on port " (:port server) " was replaced") elections)))))
 
-(defn- upgrade [old new level folder pool]
+(defn- check-voters [servers stage]
+  ;; Release 0.2.0 has no metric for this.
+  (let [members #(-> (http/fetch % "/_node") :text edn/read-string :status :members)
+        voters  (fn [] (mapv #(count (filter :voter (members %))) servers))]
+    (check (process/eventually settle-seconds #(= [3 3 3] (voters))) (str "voters " stage) (voters))))
+
+(defn- check-level
+  "Waits until the cluster has the level of `release`. Release 0.2.0 has level 0 and does not report it."
+  [servers release]
+  (let [levels (fn [] (mapv #(or (figure % "quorate_level") 0) servers))]
+    (check (process/eventually settle-seconds #(every? #{(:level release)} (levels)))
+           "the cluster's level, on each server" (levels))))
+
+(defn- upgrade [old new folder pool]
   (let [ports   (process/free-ports 3)
         servers (atom (mapv wait-ready (mapv #(launch old (nodes/variables folder ports %)) ports)))
-        before  (format-line (first @servers))
+        _       (check-voters @servers "before the upgrade")
+        _       (check-level @servers old)
         began   (mark! (first @servers) "/first")
         stop?   (atom false)
         load    (mapv #(future (write-until servers stop? %)) (range writers))]
     (try
       (replace-all new servers)
-      (check (process/eventually settle-seconds (fn [] (every? #(= level (figure % "quorate_level")) @servers)))
-             "the cluster's level, on each server" (mapv #(figure % "quorate_level") @servers))
+      (check-voters @servers "after the upgrade")
+      (check-level @servers new)
       (Thread/sleep (long calm-ms))
       (finally (reset! stop? true)))
     (let [written (into {} (map deref) load)
           grown   (- (long (mark! (first @servers) "/last")) (long began) 1)]
       (check-writes pool @servers written grown))
-    (check-old-refuses old (first @servers) before)))
+    (check-downgrade old new (first @servers))))
 
 (defn -main
-  "Takes the libraries and class paths of both releases, and the level of the newer one. Exits with 0 if all checks succeeded."
-  [old-library old-classpath new-library new-classpath level]
+  "Takes the library, class path and level of each release. Exits with 0 if all checks succeeded."
+  [old-library old-classpath old-level new-library new-classpath new-level]
   (.addShutdownHook (Runtime/getRuntime) (Thread. ^Runnable process/kill-all))
   (let [folder (process/temporary-folder)
         pool   (Executors/newFixedThreadPool writers)]
     (try
-      (upgrade {:library old-library, :classpath old-classpath} {:library new-library, :classpath new-classpath}
-               (parse-long level) folder pool)
+      (upgrade {:library old-library, :classpath old-classpath, :level (parse-long old-level)}
+               {:library new-library, :classpath new-classpath, :level (parse-long new-level)}
+               folder pool)
       (catch Exception e
         (check false "the upgrade" (ex-message e)))
       (finally
