@@ -38,6 +38,9 @@ missing_packages() {
     command -v openssl >/dev/null || echo openssl
     command -v shellcheck >/dev/null || echo shellcheck
     command -v mypy >/dev/null || echo mypy
+    # For I/O errors and clock jumps in the crash tests.
+    command -v strace >/dev/null || echo strace
+    command -v faketime >/dev/null || echo faketime
     # For examples/bank.
     command -v mvn >/dev/null || echo maven
     # For the page of the HTTP server.
@@ -72,6 +75,23 @@ install_biome() {
     fi
 }
 
+# Tests the alert rules. It is extracted, because installing Debian 12's package would start a Prometheus server.
+install_promtool() {
+    if PATH=$PATH:target/promtool command -v promtool >/dev/null; then return; fi
+    local download package=prometheus
+    download=$(mktemp -d)
+    # Later versions of Debian package it separately.
+    if apt-cache show promtool 2>/dev/null | grep '^Filename:' >/dev/null; then package=promtool; fi
+    if (cd "$download" && timeout 120 apt-get download $package && dpkg-deb -x ./*.deb .) >"$download/log" 2>&1; then
+        mkdir -p target/promtool
+        mv "$download/usr/bin/promtool" target/promtool/
+    else
+        cat "$download/log" >&2
+        echo "Could not download promtool, so its test will be skipped. Run apt-get update, or put it on the PATH." >&2
+    fi
+    rm -rf "$download"
+}
+
 check_toolchains
 [ -z "${VERIFY:-}" ] || install_biome
 missing=$(missing_packages)
@@ -81,3 +101,4 @@ if [ -n "$missing" ]; then
     still=$(missing_packages)
     [ -z "$still" ] || fail "Still missing after the installation: ${still//$'\n'/ }"
 fi
+[ "$purpose" != tests ] || install_promtool

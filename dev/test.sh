@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Runs all tests, and with VERIFY=1 the checks of `make verify`. The last line is "N passed, N failed"; a runner that dies counts as a failure.
+# Runs all tests, and with VERIFY=1 the checks of `make verify`.
+# The last line is "N passed, N failed, N skipped"; a runner that dies counts as a failure.
 # Two lanes of about the same length run side by side. They begin with the tests that wait much, and end with the simulation, which never does. Compiling
 # Rust's tests, the checks of `make verify`, the simulation's plans and the tests of the jars take what is left of the processors.
 set -uo pipefail
@@ -19,10 +20,12 @@ within=(timeout --foreground --verbose --kill-after 30)
 
 passed=0
 failed=0
+skipped=0
 lanes=() # process groups in the background
 work=$(mktemp -d)
 log=$work/log
 failures=$work/failures
+skips=$work/skips
 trap 'kill -- "${lanes[@]/#/-}" 2>/dev/null; rm -rf "$work"' EXIT
 trap 'exit 130' INT
 trap 'exit 143' TERM HUP
@@ -97,21 +100,28 @@ show() {
     status=$(cat "$work/$1.status")
 }
 
-# count PASSED FAILED: adds to the totals. A runner that counted no test, or failed without a failed test, counts as a failure.
+# count PASSED FAILED SKIPPED: adds to the totals.
+# A runner that counted no test, or failed without a failed test, counts as a failure.
 count() {
-    local p=${1:-0} f=${2:-0}
-    if [ $((p + f)) -eq 0 ] || { [ "$status" -ne 0 ] && [ "$f" -eq 0 ]; }; then
+    local p=${1:-0} f=${2:-0} s=${3:-0}
+    if [ $((p + f + s)) -eq 0 ] || { [ "$status" -ne 0 ] && [ "$f" -eq 0 ]; }; then
         f=$((f + 1))
         tail -n 20 "$log" >>"$failures"
     fi
     passed=$((passed + p))
     failed=$((failed + f))
+    skipped=$((skipped + s))
+    grep -E 'skipped: |^skipped |^test .* \.\.\. ignored' "$log" >>"$skips"
 }
+
+# Cargo and clojure.test cannot skip a running test: it prints "skipped: REASON" once, and they count it as passed.
+# "; skipped: " is part of the report of a crash test that failed.
+announced_skips() { sed 's/; skipped: //g' "$log" | grep -o 'skipped: ' | wc -l; }
 
 # keep AWK-PROGRAM: selects lines of the log that are repeated at the end of the run.
 keep() { awk "$1" "$log" | cut -c1-400 | head -n 200 >>"$failures"; }
 
-# cargo_sum passed|failed: the total over all test binaries.
+# cargo_sum passed|failed|ignored: the total over all test binaries.
 cargo_sum() {
     sed -n "s/^test result:.* \([0-9]*\) $1;.*/\1/p" "$log" | awk '{ sum += $1 } END { print sum + 0 }'
 }
@@ -124,15 +134,18 @@ rust() {
 }
 
 count_rust() {
-    count "$(cargo_sum passed)" "$(cargo_sum failed)"
+    local ran announced
+    ran=$(cargo_sum passed)
+    announced=$(announced_skips)
+    count $((ran > announced ? ran - announced : 0)) "$(cargo_sum failed)" $((announced + $(cargo_sum ignored)))
     keep '/^error/ || /^test .* FAILED$/ || /^test .* has been running for over/; /^---- .* stdout ----$/ { show = 40 } /^failures:$/ { show = 0 } show-- > 0'
 }
 
-# For runners that end with "N passed, N failed".
+# For runners that end with "N passed, N failed", followed by ", N skipped" if they can skip.
 count_last_line() {
     local line
-    line=$(sed -n 's/^\([0-9][0-9]*\) passed, \([0-9][0-9]*\) failed$/\1 \2/p' "$log" | tail -n 1)
-    # shellcheck disable=SC2086  # two numbers, or nothing
+    line=$(sed -En 's/^([0-9]+) passed, ([0-9]+) failed(, ([0-9]+) skipped)?$/\1 \2 \4/p' "$log" | tail -n 1)
+    # shellcheck disable=SC2086  # up to three numbers
     count $line
     keep '/^(FAIL|ERROR in)/ { show = 30 } /^(PASS |$)/ { show = 0 } show-- > 0'
 }
@@ -140,12 +153,12 @@ count_last_line() {
 # verified PART: counts each check of `make verify` as a test.
 verified() {
     show "verify-$1"
-    count "$(grep -c '^ok ' "$log")" "$(grep -c '^FAILED ' "$log")"
+    count "$(grep -c '^ok ' "$log")" "$(grep -c '^FAILED ' "$log")" "$(grep -c '^skipped ' "$log")"
     keep '/^FAILED / { show = 40 } /^(ok|skipped) / { show = 0 } show-- > 0'
 }
 
 clojure() {
-    local ran bad
+    local ran bad announced
     show clojure
     ran=$(sed -n 's/^Ran \([0-9]*\) tests.*/\1/p' "$log" | tail -n 1)
     # Leiningen names a test once for each failed assertion. Failures while loading, or in a fixture, have no name.
@@ -158,7 +171,8 @@ clojure() {
         bad=$((bad + 1))
     fi
     ran=${ran:-0}
-    count $((ran > bad ? ran - bad : 0)) "$bad"
+    announced=$(announced_skips)
+    count $((ran > bad + announced ? ran - bad - announced : 0)) "$bad" "$announced"
     keep '/in native method|^WARNING: JNI|^Syntax error/; /^(FAIL|ERROR) in/ { show = 30 } /^$/ { show = 0 } show-- > 0'
 }
 
@@ -168,7 +182,7 @@ lane library
 dev/deps.sh tests || exit
 lane without_rust
 if ! wait "${lanes[0]}"; then
-    printf '\nThe build failed, so no test ran.\n0 passed, 1 failed\n'
+    printf '\nThe build failed, so no test ran.\n0 passed, 1 failed, 0 skipped\n'
     exit 1
 fi
 unset 'lanes[0]'
@@ -192,9 +206,13 @@ for runner in compiled bridge; do
 done
 [ -z "${VERIFY:-}" ] || { verified rust; verified others; }
 
+if [ "$skipped" -ne 0 ]; then
+    printf '\n=== Skipped\n'
+    cat "$skips"
+fi
 if [ "$failed" -ne 0 ]; then
     printf '\n=== Failures\n'
     cat "$failures"
 fi
-printf '\n%d passed, %d failed\n' "$passed" "$failed"
+printf '\n%d passed, %d failed, %d skipped\n' "$passed" "$failed" "$skipped"
 [ "$failed" -eq 0 ]

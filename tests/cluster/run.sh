@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
 # Tests ring servers as processes: HTTP requests, refusals at the start, durability, three nodes, the loader.
-# Usage: tests/cluster/run.sh [namespace...]. The last line is "N passed, N failed".
+# Usage: tests/cluster/run.sh [namespace...]. The last line is "N passed, N failed, N skipped".
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 # Some tests use file names with non-ASCII characters.
 export LC_ALL=C.UTF-8
+PATH=$PATH:$PWD/target/promtool # see dev/deps.sh
 # shellcheck source=dev/short-jvms.sh
 . dev/short-jvms.sh
 

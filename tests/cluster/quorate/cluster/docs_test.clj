@@ -6,7 +6,8 @@
             [clojure.string :as str]
             [clojure.test :refer [deftest is]]
             [quorate.cluster.nodes :as nodes]
-            [quorate.cluster.process :as process])
+            [quorate.cluster.process :as process]
+            [quorate.cluster.skips :as skips])
   (:import (java.io IOException)))
 
 (set! *warn-on-reflection* true)
@@ -57,4 +58,4 @@
               (if comment
                 (is (= comment (as-far-as comment came)) command)
                 (is (zero? exit) (str command "\n" came))))))))
-    (println "skipped: curl is not installed")))
+    (skips/skip! "curl is not installed")))

@@ -4,7 +4,8 @@
             [clojure.test :refer [deftest is testing]]
             [quorate.cluster.http :as http]
             [quorate.cluster.nodes :as nodes]
-            [quorate.cluster.process :as process])
+            [quorate.cluster.process :as process]
+            [quorate.cluster.skips :as skips])
   (:import (java.io File)
            (java.nio.file Files Path StandardCopyOption)
            (java.util List Map)))
@@ -57,7 +58,7 @@
                                       ["size=64k" #"No space left on device.*-Djava\.io\.tmpdir=PATH"]
                                       ["ro" #"Read-only file system.*-Djava\.io\.tmpdir=PATH"]]]
             (is (re-find sentence (load-from-jar folder work (mount options))) options))
-          (println "    skipped: noexec, full and read-only directories (mounting needs root)"))))))
+          (skips/skip! "noexec, full and read-only directories (mounting needs root)"))))))
 
 (deftest each-address-of-loopback-is-itself
   (nodes/with-folder

@@ -1,5 +1,5 @@
 (ns quorate.cluster.runner
-  "Runs the tests with real processes. The last line is `N passed, N failed`, the numbers of tests."
+  "Runs the tests with real processes. The last line is `N passed, N failed, N skipped`, the numbers of tests."
   (:require [clojure.test :as test]
             [quorate.cluster.access-test]
             [quorate.cluster.cli-test]
@@ -21,6 +21,7 @@
             [quorate.cluster.process :as process]
             [quorate.cluster.refusal-test]
             [quorate.cluster.shipped-test]
+            [quorate.cluster.skips :as skips]
             [quorate.cluster.slow-test]
             [quorate.cluster.table-test]
             [quorate.cluster.three-test]))
@@ -58,7 +59,8 @@
   (with-redefs [test/report (observed test/report)]
     (apply test/run-tests (or (seq (map symbol names)) suites)))
   (let [{:keys [ran failed]} @totals
-        failures (count failed)]
-    (println (str (max 0 (- (long ran) failures)) " passed, " failures " failed"))
+        failures (count failed)
+        skipped  (count (remove failed @skips/skipped))]
+    (println (str (max 0 (- (long ran) failures skipped)) " passed, " failures " failed, " skipped " skipped"))
     (shutdown-agents)
     (System/exit (if (and (pos? (long ran)) (zero? failures)) 0 1))))

@@ -7,6 +7,7 @@
             [quorate.cluster.http :as http]
             [quorate.cluster.nodes :as nodes]
             [quorate.cluster.process :as process]
+            [quorate.cluster.skips :as skips]
             [quorate.kv :as kv]
             [quorate.queues :as queues]
             [quorate.raft :as raft]
@@ -26,7 +27,7 @@
   (if (zero? (long (:exit (shell/sh "sh" "-c" (str "command -v " tool)))))
     (let [{:keys [exit out err]} (apply shell/sh tool (concat arguments [:dir folder]))]
       (is (= 0 exit) (str out err)))
-    (println (str "    skipped: " tool " is not installed (Debian: " package ")"))))
+    (skips/skip! (str tool " is not installed (Debian: " package ")"))))
 
 (defn- entries-of
   "The names and contents of the files in the jar at `path`."
