@@ -16,7 +16,7 @@
 //!
 //! These files are replaced atomically: written to a temporary file, fsynced, renamed, the directory fsynced.
 
-mod confirm;
+mod copies;
 mod lives;
 mod noted;
 mod order;
@@ -40,7 +40,7 @@ use crate::base::planted::{self, Defect};
 use crate::runtime::disk::{Disk, Open, OsDisk, write_all_at};
 use crate::runtime::durable::{make_dir, wait_at_most};
 
-pub use confirm::confirm_copy;
+pub use copies::confirm_copy;
 pub use lives::{Life, Lives, Meeting};
 pub use noted::{Noted, Place};
 pub use order::{order_recovery, ordered_in};
@@ -225,7 +225,7 @@ impl DataDir {
     fn store(&mut self, identity: &NodeIdentity, format: u32) -> Result<(), Failure> {
         let rejoined = match &self.identity {
             Some(former) if former.cluster != identity.cluster => false,
-            Some(former) if self.is_copy() => former.node != identity.node,
+            Some(former) if self.is_copy() && former.node != identity.node => true,
             _ => self.noted.rejoined,
         };
         let (machine, place) = (self.machine.clone(), Some(self.place));
@@ -281,6 +281,8 @@ impl DataDir {
         // A directory that this node never made its own stays unchanged.
         let Some(identity) = self.identity.clone().filter(|_| self.noted.place == Some(self.place)) else { return };
         self.noted.closed = true;
+        self.noted.rejoined =
+            self.noted.rejoined && (self.path.join(FORMING).exists() || copies::has_copied_group(&self.path));
         let (disk, path, content) = (self.disk.clone(), self.path.join(NODE), print(&identity, &self.noted));
         // The lock is released after the write, so that nobody else opens the directory meanwhile.
         let noted = wait_at_most(CLOSE_PATIENCE, move || {

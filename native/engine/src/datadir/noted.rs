@@ -19,7 +19,7 @@ pub struct Noted {
     pub closed: bool,
     /// The copy that the operator has confirmed to be up to date.
     pub confirmed: Option<Place>,
-    /// Whether the node had to take a new id when it was first started in this place.
+    /// The node had to take a new id on a copy. Kept until it has joined and all its groups have run since.
     pub rejoined: bool,
 }
 

@@ -110,8 +110,11 @@ fn the_only_replica_of_a_partition_resumes_after_a_move_but_not_from_an_old_copy
     cluster.stop("b");
     cluster.wipe("b");
     copy(&cluster.data_dir("old"), &cluster.data_dir("b"));
-    // Also after a restart, when the server's own directory no longer counts as a copy.
-    for _ in 0..2 {
+    // Also after a restart and after another copy, when the rest of the directory is up to date again.
+    for round in 0..3 {
+        if round == 2 {
+            replace_with_copy(&cluster, "b");
+        }
         cluster.start("b");
         says(cluster.node("b"), ":role :follower");
         says(cluster.node("b"), "There is no other replica to compare it with");
@@ -159,4 +162,23 @@ fn a_cluster_with_one_voter_is_reported_and_the_advice_restores_the_votes() {
     }
     eventually("three voters", || cluster.node("a").metrics().contains("\nquorate_voters 3\n"));
     says(cluster.node("a"), ":problem nil");
+}
+
+#[test]
+fn a_copy_from_before_the_cluster_grew_does_not_resume_alone() {
+    let mut cluster = with_a_key(&["a"], |_| {});
+    cluster.stop("a");
+    copy(&cluster.data_dir("a"), &cluster.data_dir("old"));
+    cluster.servers.extend(["b", "c"].map(|name| (name.into(), free_address())));
+    NAMES.iter().for_each(|name| cluster.start(name));
+    cluster.settle();
+    cluster.put("b", "k", "newer").unwrap();
+    NAMES.iter().for_each(|name| cluster.sees(name, "k", "newer"));
+    NAMES.iter().for_each(|name| cluster.stop(name));
+    cluster.wipe("a");
+    copy(&cluster.data_dir("old"), &cluster.data_dir("a"));
+    cluster.start("a");
+    says(cluster.node("a"), "Waiting for b, c to answer");
+    ["b", "c"].iter().for_each(|name| cluster.start(name));
+    assert_eq!(cluster.get("a", "k").unwrap().as_deref(), Some("newer"));
 }

@@ -1,11 +1,13 @@
 //! Finds configured servers that belong to another cluster, as when each ran alone once or was restored separately.
 //!
 //! Clients take such servers for one cluster. So a server reports them, and refuses writes unless its own cluster has
-//! more voters than there are foreign servers: of several clusters that list each other, at most one takes writes.
+//! more voters than there are foreign servers: of clusters that list all of each other's servers, at most one
+//! takes writes.
 
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, sleep};
 
 use crate::base::error::{Code, Failure};
@@ -94,8 +96,15 @@ fn voters(core: &Core) -> usize {
 }
 
 fn is_outnumbered(core: &Core) -> bool {
-    let foreign = core.foreign.peers.lock().len();
-    foreign > 0 && (1..=foreign).contains(&voters(core))
+    let foreign: Vec<String> = core.foreign.peers.lock().keys().cloned().collect();
+    if foreign.is_empty() {
+        return false;
+    }
+    let Ok(raft) = core.raft() else { return false };
+    let membership = raft.server_metrics().borrow_watched().membership_config.clone();
+    let voters = membership.voter_ids().filter_map(|id| membership.get_node(&id));
+    // A node that has yet to join knows no voters.
+    (1..=foreign.len()).contains(&voters.filter(|voter| !foreign.contains(&voter.name)).count())
 }
 
 /// Why writes are refused, if they are. Groups and partitions refuse them together with their server.

@@ -25,7 +25,7 @@ use crate::node::state::problems::Problem;
 use crate::node::tasks::standing::taken_out;
 use crate::node::tasks::{bootstrap, survivor};
 
-/// How long silent voters are waited for when there is a way to continue without them. Longer than the backoff of a
+/// How long a missing proof is waited for when there is a way to continue without it. Longer than the backoff of a
 /// connection, so that one failed attempt does not cost a server its id.
 const GRACE: Duration = Duration::from_secs(3);
 
@@ -39,14 +39,15 @@ pub async fn run(core: &Arc<Core>) -> Result<(), Failure> {
         core.config.data_dir.display(),
         former.identity.name
     );
-    let mut possible_since = None;
+    let mut possible_since: Option<Instant> = None;
     loop {
-        let answers = evidence::collect(core, &former).await;
-        former.server_resumed = core.parent.upgrade().is_none_or(|server| server.kept_its_identity());
+        let answers = evidence::collect(core, &mut former).await;
         let verdict = verdict::decide(&former, &answers);
-        let premature = !matches!(verdict, Verdict::Wait(_))
-            && matches!(verdict::doubt(&former, &answers), Some(Doubt::Silent(_)))
-            && possible_since.get_or_insert_with(Instant::now).elapsed() < GRACE;
+        // Answers are given at different moments, so a member that resumes in between looks outdated for one round.
+        let may_pass = matches!(verdict::doubt(&former, &answers), Some(Doubt::Silent(_) | Doubt::Unreliable(_)));
+        let possible = may_pass && !matches!(verdict, Verdict::Wait(_));
+        possible_since = possible.then(|| possible_since.unwrap_or_else(Instant::now));
+        let premature = possible_since.is_some_and(|since| since.elapsed() < GRACE);
         match verdict {
             _ if premature => {}
             Verdict::Resume => break resume(core, &former, &answers).await?,
@@ -80,7 +81,7 @@ fn explain(core: &Arc<Core>, doubt: &Doubt) -> String {
     let directory = server.config.data_dir.display();
     let confirm = format!(
         "If it was copied while its server was stopped, and the original has not been started since, stop this server, \
-         run `quorate confirm-copy {directory} --force` and start it again. Otherwise start"
+         run `quorate confirm-copy {directory} --force` and start it again. Otherwise restart"
     );
     let (reason, first) = match doubt {
         Doubt::Twin(address) => {
@@ -89,7 +90,7 @@ fn explain(core: &Arc<Core>, doubt: &Doubt) -> String {
                 core.config.name
             );
         }
-        Doubt::Outdated => ("It is out of date or incomplete, so it needs a majority of the others.".into(), "Start"),
+        Doubt::Outdated => ("It is out of date or incomplete, so it needs a majority of the others.".into(), "Restart"),
         Doubt::Unclean => ("It was not made after a clean shutdown.".into(), &*confirm),
         Doubt::Silent(names) => (format!("Waiting for {names} to answer, with the data they had."), &*confirm),
         Doubt::Unreliable(names) => (format!("{names} cannot tell: their copies may be out of date."), &*confirm),
@@ -99,9 +100,14 @@ fn explain(core: &Arc<Core>, doubt: &Doubt) -> String {
         Some(_) => "`quorate restore BACKUP NEW-DIRECTORY`".to_owned(),
         None => format!("`quorate recover {directory} --force`, on the one server that has the newest log"),
     };
+    // Whatever has resumed is newer than its original, so the advice covers only what still waits.
+    let newest = match core.config.group {
+        Some(_) => format!("with an up-to-date copy of {}, and confirm that", core.config.data_dir.display()),
+        None => "on the directory that it last ran on".into(),
+    };
     format!(
-        "This data directory is a copy that may lack entries this server acknowledged. {reason} {first} the servers on \
-         their original directories. If those are lost, stop all servers and create a new cluster with {last_resort}."
+        "This data directory is a copy that may lack entries this server acknowledged. {reason} {first} this server \
+         {newest}. If there is none, stop all servers and create a new cluster with {last_resort}."
     )
 }
 

@@ -54,11 +54,17 @@ async fn check(core: &Core, raft: &RaftNode) -> Option<Failure> {
     }
     learners.sort_unstable();
     let (voter, learners) = (&membership.get_node(&voter)?.name, learners.join(", "));
+    let way_out = if core.config.partitions.is_some() || !core.groups.all().is_empty() {
+        // Their directories may hold the only replicas of other groups.
+        "call raft/add-server! for each of them, or create a new cluster with `quorate backup` and `quorate restore`"
+    } else {
+        "take each of them in turn: stop it, move its data directory aside, and start it with JOIN=true (:join? true)"
+    };
     let message = format!(
         "{voter} is the only voter, so writes depend on one disk and the cluster stops with that server. Members \
          without a vote: {learners}. Release 0.3.0 could cause this when all servers started on copied directories. \
-         To restore the votes, take each of them in turn: stop it, move its data directory aside, and start it with \
-         JOIN=true (:join? true). If they are meant to be learners, leave them out of CLUSTER (:servers) on {voter}."
+         To restore the votes, {way_out}. If they are meant to be learners, leave them out of CLUSTER (:servers) on \
+         {voter}."
     );
     Some(Failure::new(Code::Unavailable, message))
 }

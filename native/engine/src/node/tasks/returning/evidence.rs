@@ -33,6 +33,8 @@ pub struct Former {
     pub confirmed: bool,
     /// False for a group whose server has not proved its own directory to be up to date.
     pub server_resumed: bool,
+    /// The configured servers that may belong to the cluster and have not said what they know.
+    pub silent_peers: Vec<String>,
 }
 
 /// What another server of the same cluster says.
@@ -70,7 +72,16 @@ impl Former {
         let copy = CopyState { incarnation: identity.incarnation, clean: intact && (closed || confirmed) };
         *core.memory.of_copy.lock() =
             Some(Facts { node: identity.node, copy: Some(copy), seen: seen.clone(), membership: membership.clone() });
-        Ok(Some(Former { identity, membership, seen, intact, closed, confirmed, server_resumed: false }))
+        Ok(Some(Former {
+            identity,
+            membership,
+            seen,
+            intact,
+            closed,
+            confirmed,
+            server_resumed: false,
+            silent_peers: Vec::new(),
+        }))
     }
 }
 
@@ -103,8 +114,8 @@ async fn last_membership(log: &mut LogStore, applied: Option<LogId>) -> Result<O
     Ok(None)
 }
 
-/// Asks every server that may be a member now, including those that only the answers reveal.
-pub async fn collect(core: &Core, former: &Former) -> Vec<Answer> {
+/// Asks every server that may be a member now, including those that only the answers reveal, and updates `former`.
+pub async fn collect(core: &Core, former: &mut Former) -> Vec<Answer> {
     let addresses_in = |membership: &StoredMembership| -> Vec<String> {
         membership.nodes().flat_map(|(id, member)| addresses::candidates(core, *id, member)).collect()
     };
@@ -116,20 +127,36 @@ pub async fn collect(core: &Core, former: &Former) -> Vec<Answer> {
         next.extend(addresses_in(&servers));
     }
     let (mut asked, mut answers) = (BTreeSet::from([core.config.address().to_owned()]), Vec::new());
+    let mut heard = BTreeSet::new();
     while !next.is_empty() {
         next.retain(|address| asked.insert(address.clone()));
         let round = join_all(next.iter().map(|address| ask(core, former, address))).await;
-        next = round.iter().flatten().flat_map(|answer| addresses_in(&answer.membership)).collect();
-        answers.extend(round.into_iter().flatten());
+        for (address, reply) in std::mem::take(&mut next).into_iter().zip(round) {
+            let Some(reply) = reply else { continue };
+            heard.insert(address);
+            if let Reply::Member(answer) = reply {
+                next.extend(addresses_in(&answer.membership));
+                answers.push(*answer);
+            }
+        }
     }
+    let silent = core.config.peers().filter(|(_, address)| !heard.contains(*address));
+    former.silent_peers = silent.map(|(name, _)| name.clone()).collect();
+    former.server_resumed = core.parent.upgrade().is_none_or(|server| server.kept_its_identity());
     answers
 }
 
-/// `None` if the server is silent, is still starting, belongs to another cluster, or is this very node.
-async fn ask(core: &Core, former: &Former, address: &str) -> Option<Answer> {
+enum Reply {
+    Member(Box<Answer>),
+    /// The server is empty, belongs to another cluster, or is this very node.
+    Unrelated,
+}
+
+/// `None` if the server is silent or still starting.
+async fn ask(core: &Core, former: &Former, address: &str) -> Option<Reply> {
     let (me, about) = (former.identity.node, addresses::probe(core, address).await?);
     if about.cluster != Some(former.identity.cluster) || about.node == core.identity.read().node {
-        return None;
+        return Some(Reply::Unrelated);
     }
     let facts = match core.probes.call(address, None, REMEMBERED, encode(&me).ok()?, PROBE_TIMEOUT).await {
         Ok(body) => match decode::<(Remembered, Option<Facts>)>(&body) {
@@ -147,7 +174,7 @@ async fn ask(core: &Core, former: &Former, address: &str) -> Option<Answer> {
         Err(_) => return None,
     };
     let Facts { node, copy, seen, membership } = facts;
-    Some(Answer { address: address.to_owned(), node, copy, seen, membership })
+    Some(Reply::Member(Box::new(Answer { address: address.to_owned(), node, copy, seen, membership })))
 }
 
 /// Releases before 0.4.0 do not say how recent their membership is, so it counts as being as recent as the copy's.

@@ -21,7 +21,16 @@ fn members(index: u64, voters: &[&[u64]], learners: &[u64]) -> StoredMembership 
 fn among(voters: &[u64], learners: &[u64]) -> Former {
     let identity = NodeIdentity { cluster: [1; 16], node: 1, name: "s1".into(), incarnation: 5 };
     let (membership, seen) = (members(10, &[voters], learners), BTreeMap::new());
-    Former { identity, membership, seen, intact: true, closed: true, confirmed: false, server_resumed: true }
+    Former {
+        identity,
+        membership,
+        seen,
+        intact: true,
+        closed: true,
+        confirmed: false,
+        server_resumed: true,
+        silent_peers: Vec::new(),
+    }
 }
 
 fn clean() -> Former {
@@ -41,10 +50,10 @@ fn saw_later(answer: Answer, of: u64) -> Answer {
 }
 
 #[test]
-fn a_clean_copy_resumes_when_all_voters_answer_whether_they_have_resumed_or_not() {
+fn a_clean_copy_resumes_when_all_members_answer_whether_they_have_resumed_or_not() {
     for answers in [[running(2), running(3)], [running(2), copied(3, true)], [copied(2, true), copied(3, true)]] {
         assert_eq!(decide(&clean(), &answers), Resume);
-        assert_eq!(decide(&among(&[1, 2, 3], &[4]), &answers), Resume, "a silent learner is not waited for");
+        assert_ne!(decide(&among(&[1, 2, 3], &[4]), &answers), Resume, "a learner may know of a later start");
         assert_eq!(decide(&clean(), &answers[..1]), Wait(Silent("s3".into())));
     }
 }
@@ -88,9 +97,12 @@ fn a_confirmation_replaces_missing_evidence_but_overrules_none() {
 }
 
 #[test]
-fn an_only_voter_depends_on_its_learners_or_its_server() {
+fn an_only_voter_depends_on_its_learners_its_peers_and_its_server() {
     assert_eq!(decide(&Former { closed: false, ..among(&[1], &[]) }, &[]), Resume);
     assert_eq!(decide(&among(&[1], &[2]), &[]), Wait(Silent("s2".into())));
+    let grown = Former { silent_peers: vec!["s2".into()], ..among(&[1], &[]) };
+    assert_eq!(decide(&grown, &[]), Wait(Silent("s2".into())));
+    assert_eq!(decide(&Former { confirmed: true, ..grown }, &[]), Resume);
     let replica = Former { server_resumed: false, ..among(&[1], &[]) };
     assert_eq!(decide(&replica, &[]), Wait(OnlyReplica));
     assert_eq!(decide(&Former { confirmed: true, ..replica }, &[]), Resume);

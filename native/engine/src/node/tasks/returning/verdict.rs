@@ -1,7 +1,7 @@
 //! Decides what a member does with a copied data directory.
 //!
 //! A member records each start of another before they exchange anything. So a copy made after a clean shutdown lacks
-//! nothing if no voter has seen a later start, provided that the voters' own records are up to date. Servers exchange
+//! nothing if no member has seen a later start, provided that their own records are up to date. Servers exchange
 //! these facts and no conclusions, so the order in which they start makes no difference.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -71,8 +71,12 @@ pub fn doubt(former: &Former, answers: &[Answer]) -> Option<Doubt> {
     if !former.intact || ran_after(me, former.identity.incarnation) || newest.get_node(&me).is_none() {
         return Some(Doubt::Outdated);
     }
-    let mut needed = must_answer(&former.membership, me);
-    needed.extend(must_answer(newest, me));
+    let members = former.membership.nodes().chain(newest.nodes()).filter(|(id, _)| **id != me);
+    let needed: BTreeMap<u64, &str> = members.map(|(id, member)| (*id, member.name.as_str())).collect();
+    if needed.is_empty() && !former.silent_peers.is_empty() {
+        // They may have joined since the copy was made.
+        return Some(Doubt::Silent(former.silent_peers.join(", ")));
+    }
     if needed.is_empty() {
         return (!former.server_resumed && !former.confirmed).then_some(Doubt::OnlyReplica);
     }
@@ -85,13 +89,6 @@ pub fn doubt(former: &Former, answers: &[Answer]) -> Option<Doubt> {
     };
     let reliable = |one: &Answer| one.copy.is_none_or(|copy| copy.clean && !ran_after(one.node, copy.incarnation));
     lacking(&|_| true).map(Doubt::Silent).or_else(|| lacking(&reliable).map(Doubt::Unreliable))
-}
-
-/// The other voters. An only voter commits without anybody, so then its learners are the ones who can know more.
-fn must_answer(membership: &StoredMembership, me: u64) -> BTreeMap<u64, &str> {
-    let voters: BTreeSet<u64> = membership.voter_ids().filter(|id| *id != me).collect();
-    let needed = membership.nodes().filter(|(id, _)| **id != me && (voters.is_empty() || voters.contains(id)));
-    needed.map(|(id, member)| (*id, member.name.as_str())).collect()
 }
 
 /// The most recent membership that anybody has; of equally recent ones, another server's.

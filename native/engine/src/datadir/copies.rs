@@ -1,8 +1,8 @@
-//! Records the operator's statement that a copied data directory is up to date.
+//! Finds the copied parts of a data directory, and records the operator's statement that they are up to date.
 
 use std::path::Path;
 
-use super::{NODE, Noted, Place, group_dir, groups_in, lock, print, replace, stored_in};
+use super::{LOCK, NODE, Noted, Place, group_dir, groups_in, lock, print, replace, stored_in};
 use crate::base::error::Failure;
 use crate::runtime::disk::OsDisk;
 
@@ -28,4 +28,13 @@ pub fn confirm_copy(dir: &Path) -> Result<bool, Failure> {
         }
     }
     Ok(confirmed)
+}
+
+/// Whether a group in `dir` has not run since it was copied. One that cannot be read counts as such.
+pub(super) fn has_copied_group(dir: &Path) -> bool {
+    let is_copy = |group: &Path| {
+        let Some(noted) = stored_in(group).ok()?.and_then(|(_, noted)| noted.place) else { return Some(false) };
+        Some(!noted.is(Place::of(&std::fs::File::open(group.join(LOCK)).ok()?).ok()?))
+    };
+    !groups_in(dir).is_ok_and(|groups| groups.iter().all(|group| is_copy(&group_dir(dir, group)) == Some(false)))
 }
