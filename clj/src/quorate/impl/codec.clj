@@ -216,7 +216,7 @@
            (let [buffered (BufferedOutputStream. out 65536)
                  doubtful (write-value! types value buffered)]
              (.flush buffered)
-             (.sync (.getFD out))
+             (.force (.getChannel out) true)
              doubtful))]
      (when doubtful?
        (reader/check-readable #(read-file types file)))

@@ -1,6 +1,7 @@
 //! Helpers for durable files: durable directory names, and threads that may block on the disk.
 
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::mpsc;
@@ -17,8 +18,13 @@ use crate::runtime::disk::Disk;
 /// existed: a log is lost if its directory is gone after a power cut. Fails with the operating system's error.
 pub fn make_dir(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     disk.create_dir(dir)?;
+    let device = dir.metadata()?.dev();
     for above in dir.ancestors().skip(1).take(3) {
         let above = if above.as_os_str().is_empty() { Path::new(".") } else { above };
+        // Beyond the mount point nothing was created, and the file system may not support fsync.
+        if above.metadata().is_ok_and(|above| above.dev() != device) {
+            break;
+        }
         match disk.sync_dir(above) {
             // This node did not create a directory that it cannot even read.
             Err(error) if error.kind() != io::ErrorKind::PermissionDenied => return Err(error),
@@ -58,4 +64,35 @@ pub fn blocking<T: Send + 'static>(
         result.try_recv().map_err(|_| Failure::internal("A disk operation ended without a result."))?
     }
     .boxed()
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use std::fs::{self, Permissions};
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+    use crate::runtime::disk::OsDisk;
+
+    #[test]
+    fn new_directories_are_private_and_existing_ones_keep_their_mode() {
+        let root = tempfile::tempdir().unwrap();
+        fs::set_permissions(root.path(), Permissions::from_mode(0o755)).unwrap();
+        make_dir(&OsDisk, root.path()).unwrap();
+        make_dir(&OsDisk, &root.path().join("data/group")).unwrap();
+        let modes = ["", "data", "data/group"].map(|dir| root.path().join(dir).metadata().unwrap().mode() & 0o777);
+        assert_eq!(modes, [0o755, 0o700, 0o700]);
+    }
+
+    /// procfs has no fsync, like squashfs and autofs.
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn directories_on_other_file_systems_are_not_synced() {
+        let root = tempfile::tempdir().unwrap();
+        let open = fs::File::open(root.path()).unwrap();
+        let below_procfs = format!("/proc/self/fd/{}/data", std::os::fd::AsRawFd::as_raw_fd(&open));
+        make_dir(&OsDisk, Path::new(&below_procfs)).unwrap();
+        assert!(root.path().join("data").is_dir());
+    }
 }

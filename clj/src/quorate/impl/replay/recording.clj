@@ -103,7 +103,7 @@
                           found  (write-all! out from rules m entries)]
                       (.flush out)
                       (.finish zipped)
-                      (.sync (.getFD raw))
+                      (.force (.getChannel raw) true)
                       found))]
         (Files/move (.toPath partial) target (into-array CopyOption [StandardCopyOption/REPLACE_EXISTING StandardCopyOption/ATOMIC_MOVE]))
         found)
