@@ -9,6 +9,8 @@ use bytes::Bytes;
 use quorate_engine::error::Failure;
 use quorate_engine::machine::{Applied, Committed, Digested, Frozen, Note, Notes, StateMachine};
 use quorate_engine::node::{Machine, Node};
+use quorate_engine::raft_types::LogId;
+use quorate_engine::snapshot::{SnapshotDir, open_whole};
 
 /// Sums up the lengths of commands. A wrong one counts one more at `wrong_at`.
 #[derive(Clone, Default)]
@@ -158,4 +160,34 @@ fn key_value_stores_agree_after_each_burst_of_writes() {
         all_agree(&cluster, 20 * round);
     }
     assert!(cluster.nodes.values().all(|node| diverged(node).is_empty()));
+}
+
+/// After a split brain one replica had applied fewer commands than the others. Their digests were never of the same
+/// index, so none were compared.
+#[test]
+fn an_idle_member_with_another_index_at_the_same_log_entry_is_named_until_it_is_rebuilt() {
+    let mut cluster = Cluster::new(&["a", "b", "c"]);
+    ["a", "b", "c"].iter().for_each(|name| start(&mut cluster, name, None));
+    cluster.settle();
+    write(&cluster, 5);
+    all_agree(&cluster, 5);
+    block_on(cluster.node("c").snapshot(LONG)).unwrap();
+    cluster.stop("c");
+
+    let path = crate::anew::backup_of(&cluster, "c");
+    let mut snapshot = open_whole(&path).unwrap();
+    std::fs::remove_file(&path).unwrap();
+    let applied: (Option<LogId>, u64) = (snapshot.meta.last_log_id, 4);
+    snapshot.notes.iter_mut().find(|(key, _)| key == b"applied").unwrap().1 = postcard::to_stdvec(&applied).unwrap();
+    let directory = SnapshotDir::open(path.parent().unwrap()).unwrap();
+    let mut writer = directory.create(&snapshot.meta, 4, &snapshot.notes).unwrap();
+    writer.write_all(&8_u64.to_le_bytes()).unwrap();
+    writer.finish().unwrap();
+
+    start(&mut cluster, "c", None);
+    let named = |node| range(node, "c").is_some_and(|(_, to)| to == 4);
+    eventually("c being named", || cluster.nodes.values().all(named));
+    assert!(cluster.nodes.values().all(|node| node.metrics().contains("\nquorate_diverged 1")));
+    block_on(cluster.node("c").rebuild(LONG)).unwrap();
+    eventually("nobody being named", || cluster.nodes.values().all(|node| diverged(node).is_empty()));
 }

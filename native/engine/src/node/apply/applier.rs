@@ -222,6 +222,7 @@ impl Applier {
                 if !self.finish(std::mem::take(&mut round)).await {
                     return false;
                 }
+                self.shared.divergence.own.reached(self.next_log_index(), self.books.applied.index);
                 self.take_digest(true);
             }
         }

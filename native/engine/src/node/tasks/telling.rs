@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use crate::base::error::{Code, Failure};
 use crate::node::apply::adapter::RaftNode;
 use crate::node::apply::apply_queue::Work;
+use crate::node::apply::shared::Progress;
 use crate::node::core::Core;
 use crate::node::state::divergence::{Digest, Diverged, Range};
 use crate::node::state::messages::{ABOUT, DIGESTS, decode, encode};
@@ -25,16 +26,33 @@ const PATIENCE: Duration = Duration::from_secs(1);
 /// Releases of a lower level know nothing of digests.
 const LEVEL_OF_DIGESTS: u16 = 1;
 
+/// The body of [`DIGESTS`] and of its answer: digests, then positions. Release 0.3.0 ignores the latter and sends none.
+type Report = (Vec<Digest>, Vec<Digest>);
+
+fn decode_report(body: &[u8]) -> Result<Report, Failure> {
+    let (digests, positions): Report = match postcard::take_from_bytes(body) {
+        Ok((digests, [])) => (digests, Vec::new()),
+        _ => decode(body)?,
+    };
+    if ![&digests, &positions].iter().all(|list| list.is_sorted_by(|one, next| one.index < next.index)) {
+        return Err(Failure::new(Code::Corrupt, "The digests are not in ascending order."));
+    }
+    Ok((digests, positions))
+}
+
 /// Takes digests when writing stops, sends all digests to the others, and reports who differs. Runs until dropped.
 pub async fn run(core: Arc<Core>, raft: RaftNode) {
     let own = core.applier.divergence.own.clone();
     // For each member the version of this node's digests that it has.
     let mut told: BTreeMap<u64, u64> = BTreeMap::new();
-    let (mut index, mut since) = (0, Instant::now());
+    let (mut index, mut position, mut since) = (0, 0, Instant::now());
     loop {
         // Either is a reason to look.
         let _look_or_news = tokio::time::timeout(LOOK, own.news.notified()).await;
-        let applied = core.applier.progress.borrow().index;
+        let Progress { index: applied, next_log_index, .. } = *core.applier.progress.borrow();
+        if std::mem::replace(&mut position, next_log_index) == next_log_index {
+            own.reached(next_log_index, applied);
+        }
         if applied != index {
             (index, since) = (applied, Instant::now());
         } else if own.is_due_in_quiet(index, since.elapsed()) {
@@ -52,10 +70,12 @@ async fn tell(core: &Arc<Core>, membership: &StoredMembership, told: &mut BTreeM
     let me = core.identity.read().node;
     let (digests, version) = core.applier.divergence.own.taken();
     core.applier.divergence.table.lock().tell(me, &digests, Instant::now());
+    let positions = core.applier.divergence.own.positions();
+    core.applier.divergence.positions.lock().tell(me, &positions, Instant::now());
     if version == 0 {
         return;
     }
-    let Ok(body) = encode(&digests) else { return };
+    let Ok(body) = encode(&(digests, positions)) else { return };
     let behind = membership.nodes().filter(|(id, _)| **id != me && told.get(id) != Some(&version));
     let calls = behind.map(|(id, member)| {
         let (address, body) = (core.config.reach(&member.name, &member.address).to_string(), body.clone());
@@ -64,9 +84,10 @@ async fn tell(core: &Arc<Core>, membership: &StoredMembership, told: &mut BTreeM
     });
     for (id, before, heard) in join_all(calls).await {
         match heard {
-            Ok(digests) => {
+            Ok((digests, positions)) => {
                 told.insert(id, version);
                 core.applier.divergence.table.lock().answer(id, before, &digests, Instant::now());
+                core.applier.divergence.positions.lock().answer(id, before, &positions, Instant::now());
             }
             // The next check sends them again.
             Err(failure) => tracing::debug!("Cannot send digests to {id:x}: {failure}"),
@@ -75,11 +96,11 @@ async fn tell(core: &Arc<Core>, membership: &StoredMembership, told: &mut BTreeM
 }
 
 /// Sends this node's digests to one member and returns that member's.
-async fn exchange(core: &Core, id: u64, address: &str, body: Bytes) -> Result<Vec<Digest>, Failure> {
+async fn exchange(core: &Core, id: u64, address: &str, body: Bytes) -> Result<Report, Failure> {
     if level(core, id, address).await? < LEVEL_OF_DIGESTS {
         return Err(Failure::new(Code::Unavailable, "Its release does not compare states."));
     }
-    decode(&core.peers.call(address, Some(id), DIGESTS, body, PATIENCE).await?)
+    decode_report(&core.peers.call(address, Some(id), DIGESTS, body, PATIENCE).await?)
 }
 
 /// The level of the release of a member, which is called if its level is unknown.
@@ -97,22 +118,22 @@ pub async fn level(core: &Core, id: u64, address: &str) -> Result<u16, Failure> 
 /// Accepts the digests of another member and returns this node's. Fails with `Unavailable` if this node does not know it as a
 /// member yet; the other one then sends them again.
 pub fn hear(core: &Core, from: u64, body: &[u8]) -> Result<Bytes, Failure> {
-    let digests: Vec<Digest> = decode(body)?;
-    if !digests.is_sorted_by(|one, next| one.index < next.index) {
-        return Err(Failure::new(Code::Corrupt, "The digests are not in ascending order."));
-    }
+    let (digests, positions) = decode_report(body)?;
     if core.raft()?.server_metrics().borrow_watched().membership_config.get_node(&from).is_none() {
         return Err(Failure::new(Code::Unavailable, format!("This node does not know {from:x} as a member.")));
     }
     core.applier.divergence.table.lock().tell(from, &digests, Instant::now());
-    encode(&core.applier.divergence.own.taken().0)
+    core.applier.divergence.positions.lock().tell(from, &positions, Instant::now());
+    let own = &core.applier.divergence.own;
+    encode(&(own.taken().0, own.positions()))
 }
 
 fn judge(core: &Core, membership: &StoredMembership) {
     let voters: BTreeSet<u64> = membership.voter_ids().collect();
     let names: BTreeMap<u64, &str> = membership.nodes().map(|(id, member)| (*id, member.name.as_str())).collect();
     let members: BTreeSet<u64> = names.keys().copied().collect();
-    let judged = core.applier.divergence.table.lock().judge(&voters, &members, Instant::now());
+    let mut judged = core.applier.divergence.table.lock().judge(&voters, &members, Instant::now());
+    judged.extend(misnumbered(core, &voters, &members));
     let name = |(node, Range { from, to, certain }): (u64, Range)| {
         let server = names.get(&node).copied().unwrap_or_default().to_string();
         Diverged { node, server, from, to, certain }
@@ -122,6 +143,21 @@ fn judge(core: &Core, membership: &StoredMembership) {
     if former != diverged {
         report(core, &former, &diverged);
     }
+}
+
+/// The members that reached another index than the others at the same log entry, each with a range of its own indexes.
+fn misnumbered(core: &Core, voters: &BTreeSet<u64>, members: &BTreeSet<u64>) -> Vec<(u64, Range)> {
+    let known = core.applier.divergence.diverged();
+    let mut positions = core.applier.divergence.positions.lock();
+    let judged = positions.judge(voters, members, Instant::now());
+    let in_indexes = |(node, entries): (u64, Range)| {
+        let index = |entry| positions.hash(node, entry).unwrap_or(0);
+        // Old positions are dropped, so a range stays as it was first reported.
+        let known = known.iter().find(|one| one.node == node).map(|one| (one.from, one.to));
+        let (from, to) = known.unwrap_or_else(|| (index(entries.from), index(entries.to)));
+        (node, Range { from, to, ..entries })
+    };
+    judged.into_iter().map(in_indexes).collect()
 }
 
 fn report(core: &Core, former: &[Diverged], diverged: &[Diverged]) {
@@ -157,6 +193,18 @@ fn sentence(one: &Diverged) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn reports_are_compatible_with_release_0_3_0_in_both_directions() {
+        let digests = vec![Digest { index: 3, hash: 9 }];
+        let report = (digests.clone(), vec![Digest { index: 5, hash: 3 }]);
+        let (old, new) = (encode(&digests).unwrap(), encode(&report).unwrap());
+        assert_eq!(decode(&new), Ok(digests.clone()));
+        assert_eq!(decode_report(&old), Ok((digests, Vec::new())));
+        assert_eq!(decode_report(&new), Ok(report));
+        let allowance = quorate_fuzz::Allowance { fixed: 4 << 20, per_byte: 64 };
+        quorate_fuzz::fuzz("digests", &[old.to_vec(), new.to_vec()], &[], allowance, |body| drop(decode_report(body)));
+    }
 
     #[test]
     fn the_sentence_says_who_since_when_and_what_to_do() {

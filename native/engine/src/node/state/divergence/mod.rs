@@ -3,6 +3,10 @@
 //!
 //! Digests are comparable if they are of the same index, whatever triggered them. So nodes that take digests at different
 //! moments compare less often, but never wrongly.
+//!
+//! Replicas that applied different numbers of commands may never take a digest at the same index. So nodes also compare
+//! *positions*: which index they had reached at a log entry. A position is a [`Digest`] whose `index` counts log
+//! entries and whose `hash` is the user-visible index.
 
 mod own;
 mod table;
@@ -62,6 +66,8 @@ pub struct Divergence {
     pub own: Arc<Own>,
     /// All members' digests.
     pub table: Mutex<Table>,
+    /// All members' positions.
+    pub positions: Mutex<Table>,
     /// The members that differ.
     pub diverged: Mutex<Vec<Diverged>>,
     /// Held while this node's state is being replaced.

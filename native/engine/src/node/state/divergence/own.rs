@@ -43,7 +43,9 @@ impl BatchClock {
 struct State {
     /// By index, ascending.
     taken: Vec<Digest>,
-    /// Counts the changes of `taken`.
+    /// By log index, ascending.
+    positions: Vec<Digest>,
+    /// Counts the changes of `taken` and `positions`.
     version: u64,
     /// Counts how often the state was replaced, so that late digests of a former state are ignored.
     life: u64,
@@ -69,7 +71,17 @@ pub struct Own {
 impl Default for Own {
     fn default() -> Own {
         let (cost, spent) = (Duration::ZERO, Duration::ZERO);
-        let state = State { taken: Vec::new(), version: 0, life: 0, asked: None, begun: None, met: None, cost, spent };
+        let state = State {
+            taken: Vec::new(),
+            positions: Vec::new(),
+            version: 0,
+            life: 0,
+            asked: None,
+            begun: None,
+            met: None,
+            cost,
+            spent,
+        };
         Own { state: Mutex::new(state), period_ms: AtomicU64::new(PERIOD_MS), news: Notify::new() }
     }
 }
@@ -121,20 +133,31 @@ impl Own {
         }
         state.cost = took;
         self.period_ms.store(period_ms(took), Ordering::Relaxed);
-        // A reopened machine may be behind for a while.
-        state.taken.retain(|taken| taken.index < digest.index);
-        let surplus = (state.taken.len() + 1).saturating_sub(DIGESTS_KEPT);
-        state.taken.drain(..surplus);
-        state.taken.push(digest);
+        push(&mut state.taken, digest);
         state.version += 1;
         drop(state);
         self.news.notify_one();
+    }
+
+    /// Records that the log entries before `next_log_index` led to `index`.
+    pub fn reached(&self, next_log_index: u64, index: u64) {
+        let (mut state, position) = (self.state.lock(), Digest { index: next_log_index, hash: index });
+        if state.positions.last() != Some(&position) {
+            push(&mut state.positions, position);
+            state.version += 1;
+        }
+    }
+
+    /// The newest positions, ascending. The version of [`Own::taken`] covers them, too.
+    pub fn positions(&self) -> Vec<Digest> {
+        self.state.lock().positions.clone()
     }
 
     /// Drops all digests, since the state was replaced.
     pub fn forget(&self) {
         let mut state = self.state.lock();
         state.taken.clear();
+        state.positions.clear();
         state.version += 1;
         state.life += 1;
         state.asked = None;
@@ -145,6 +168,13 @@ impl Own {
         let state = self.state.lock();
         (state.taken.clone(), state.version)
     }
+}
+
+fn push(newest: &mut Vec<Digest>, digest: Digest) {
+    // A reopened machine may be behind for a while.
+    newest.retain(|older| older.index < digest.index);
+    newest.drain(..(newest.len() + 1).saturating_sub(DIGESTS_KEPT));
+    newest.push(digest);
 }
 
 /// The period for digests that take `cost`.

@@ -91,6 +91,11 @@ impl Table {
         self.agreed.get(&node).copied().unwrap_or(0)
     }
 
+    /// The hash that `node` reported for `index`, if it is still kept.
+    pub fn hash(&self, node: u64, index: u64) -> Option<u64> {
+        at(self.rows.get(&node)?, index).map(|seen| seen.digest.hash)
+    }
+
     fn verdict(&self, index: u64, voters: &BTreeSet<u64>, now: Instant) -> Verdict {
         let told: BTreeMap<u64, &Seen> =
             self.rows.iter().filter_map(|(node, row)| Some((*node, at(row, index)?))).collect();
