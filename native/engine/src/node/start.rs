@@ -285,6 +285,13 @@ impl Node {
     pub(crate) fn begin_snapshot(&self, core: &Arc<Core>, ticket: u64) {
         let core = core.clone();
         self.spawn(async move {
+            // A node that is still starting, after a restore for example, is waited for.
+            let has_time = || {
+                core.requests.deadline(ticket).is_some_and(|end| tokio::time::Instant::now() + core.look() * 2 < end)
+            };
+            while core.raft().is_err() && has_time() {
+                tokio::time::sleep(core.look()).await;
+            }
             let outcome = match core.raft() {
                 Ok(raft) => core.snapshots.take(&raft).await,
                 Err(failure) => Err(failure),

@@ -14,16 +14,17 @@ use tokio::time::Instant;
 use crate::base::error::{Code, Failure};
 use crate::base::planted::{self, Defect};
 use crate::kv::KvReader;
+use crate::kv::op::Read;
 use crate::node::core::Core;
 use crate::node::state::messages::READ_INDEX;
 use crate::node::state::problems::Problem;
 use crate::node::state::read_queue::{Then, Waiting};
 use crate::node::state::view::Leader;
 use crate::runtime::delays::Stage;
-use crate::runtime::worker::Worker;
+use crate::runtime::worker::{Worker, pause};
 use crate::session::Consistency;
 
-/// The wait before a failed barrier is tried again.
+/// The wait before a failed barrier or read is tried again.
 const RETRY: Duration = Duration::from_millis(20);
 
 /// Queues an open request; a local read is served at once.
@@ -40,15 +41,43 @@ pub fn spawn_reader(core: &Arc<Core>, reader: KvReader) -> Result<Worker, Failur
     let mut receiver = core.reads.begin_reading();
     let (owner, pace) = (core.clone(), core.applier.pace.clone());
     Worker::start(&format!("quorate-read-{}", core.config.name), async move {
+        let mut started = false;
         while let Some((ticket, operation)) = receiver.recv().await {
             // Requests that were answered meanwhile (timed out, closed) need no disk access.
             if owner.requests.deadline(ticket).is_none() {
                 continue;
             }
             pace.pass(Stage::Read).await;
-            owner.answer(ticket, reader.read(&operation).map(Bytes::from));
+            // The reads in line behind this one need the same store, so they may as well wait there.
+            let outcome = loop {
+                started = started || has_started(&owner);
+                let outcome = if started { reader.read(&operation) } else { Err(still_loading()) };
+                let has_time = || owner.requests.deadline(ticket).is_some_and(|end| Instant::now() + RETRY * 2 < end);
+                match outcome {
+                    Err(failure) if is_transient(&failure, &operation) && has_time() => pause(RETRY).await,
+                    outcome => break outcome,
+                }
+            };
+            owner.answer(ticket, outcome.map(Bytes::from));
         }
     })
+}
+
+/// Whether the store has caught up with the snapshot on disk, and any restore or recovery is complete. Until then it
+/// may look empty, or show revisions of the former cluster.
+fn has_started(core: &Core) -> bool {
+    let progress = *core.applier.progress.borrow();
+    progress.snapshot_log_id.is_none_or(|snapshot| snapshot.index < progress.next_log_index)
+        && core.data.lock().recovery().is_none()
+}
+
+fn still_loading() -> Failure {
+    Failure::new(Code::Unavailable, "The store is still being loaded; try again, or see the node's status.")
+}
+
+/// A walk cannot resume once a snapshot has replaced the state that it shows.
+fn is_transient(failure: &Failure, operation: &[u8]) -> bool {
+    failure.code == Code::Unavailable && !matches!(Read::decode(operation), Ok(Read::Next { .. }))
 }
 
 /// Serves the queue until the node closes.
