@@ -43,7 +43,7 @@ use crate::runtime::durable::{make_dir, wait_at_most};
 pub use copies::confirm_copy;
 pub use lives::{Life, Lives, Meeting};
 pub use noted::{Noted, Place};
-pub use order::{order_recovery, ordered_in};
+pub use order::{order_recovery, ordered_in, ordered_revision};
 
 /// Format of the first release. Once its cluster has a level, a directory has a format higher by that level
 /// ([`crate::node::tasks::level`]), so that releases that do not know the level refuse to open it.

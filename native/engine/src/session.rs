@@ -152,9 +152,10 @@ pub enum Op {
     /// A page of log entries as text: `from u64 · to u64` → `next u64 · text`; `next` is 0 at the end.
     Describe = 18,
     /// What founding a new cluster from the directory would keep, and with `1 u8` also the order to do it at the node's next start:
-    /// `really u8` → see [`crate::stopped::recovery::Prospect`].
+    /// `really u8 · optional revision u64` → see [`crate::stopped::recovery::Prospect`].
     Recover = 19,
-    /// Makes the directory, which must be empty, one from which a new cluster is founded: the path of a backup → `index u64`.
+    /// Makes the directory, which must be empty, one from which a new cluster is founded: the path of a backup,
+    /// optionally `0 u8 · revision u64` → `index u64`.
     Restore = 20,
 }
 

@@ -9,3 +9,4 @@ pub mod level;
 pub mod limits;
 pub mod machine;
 pub mod planted;
+pub mod revision;

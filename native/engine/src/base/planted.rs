@@ -85,6 +85,8 @@ pub enum Defect {
     AnsweredTooEarly = 39,
     /// When all members start on copies, one makes itself the only voter while the others resume.
     CopyContinuesAlone = 40,
+    /// A restored or recovered cluster continues at the revision of its data.
+    RestoreReusesRevisions = 41,
 }
 
 #[cfg(feature = "planted")]

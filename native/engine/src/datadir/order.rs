@@ -11,13 +11,14 @@ use crate::runtime::disk::OsDisk;
 pub const FILE: &str = "recovery";
 const HEAD: &str = "quorate-recovery 1\ncluster ";
 
-/// Orders the node of the data directory at `dir`, which must not run, to found `cluster`. Durable on return. Fails with `Io`.
-pub fn order_recovery(dir: &Path, cluster: [u8; 16]) -> Result<(), Failure> {
+/// Orders the node of the data directory at `dir`, which must not run, to found `cluster`, at `revision` if the
+/// operator chose one. Durable on return. Fails with `Io`.
+pub fn order_recovery(dir: &Path, cluster: [u8; 16], revision: Option<u64>) -> Result<(), Failure> {
     // The new cluster has nothing to do with those whom the node met, or was founding a cluster with.
     for former in [LIVES, FORMING].map(|name| dir.join(name)).iter().filter(|path| path.exists()) {
         std::fs::remove_file(former).map_err(|error| Failure::io(format!("Removing {}", former.display()), &error))?;
     }
-    let content = text::seal(&format!("{HEAD}{:032x}\n", u128::from_be_bytes(cluster)));
+    let content = Order { cluster, revision }.print();
     let path = dir.join(FILE);
     replace(&OsDisk, &path, content.as_bytes())
         .map_err(|error| Failure::io(format!("Writing {}", path.display()), &error))
@@ -25,12 +26,65 @@ pub fn order_recovery(dir: &Path, cluster: [u8; 16]) -> Result<(), Failure> {
 
 /// The cluster that the node of the directory at `dir` is to found, if any. Fails with `Corrupt` and with `Io`.
 pub fn ordered_in(dir: &Path) -> Result<Option<[u8; 16]>, Failure> {
+    Ok(order_in(dir)?.map(|order| order.cluster))
+}
+
+/// The revision that the operator chose for that cluster, if any. Fails with `Corrupt` and with `Io`.
+pub fn ordered_revision(dir: &Path) -> Result<Option<u64>, Failure> {
+    Ok(order_in(dir)?.and_then(|order| order.revision))
+}
+
+fn order_in(dir: &Path) -> Result<Option<Order>, Failure> {
     let path = dir.join(FILE);
     let Some(data) = read(&path)? else { return Ok(None) };
-    let cluster = || {
-        let hex = text::unseal(std::str::from_utf8(&data).ok()?)?.strip_prefix(HEAD)?.trim_end();
-        u128::from_str_radix(hex, 16).ok().map(u128::to_be_bytes)
-    };
     let damaged = || Failure::new(Code::Corrupt, format!("{} is damaged. {WAY_OUT}", path.display()));
-    cluster().map(Some).ok_or_else(damaged)
+    Order::parse(&data).map(Some).ok_or_else(damaged)
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct Order {
+    cluster: [u8; 16],
+    revision: Option<u64>,
+}
+
+impl Order {
+    fn print(&self) -> String {
+        let revision = self.revision.map(|revision| format!("revision {revision}\n")).unwrap_or_default();
+        text::seal(&format!("{HEAD}{:032x}\n{revision}", u128::from_be_bytes(self.cluster)))
+    }
+
+    fn parse(data: &[u8]) -> Option<Order> {
+        let mut lines = text::unseal(std::str::from_utf8(data).ok()?)?.strip_prefix(HEAD)?.lines();
+        let cluster = u128::from_str_radix(lines.next()?, 16).ok()?.to_be_bytes();
+        let revision = match lines.next() {
+            Some(line) => Some(line.strip_prefix("revision ")?.parse().ok()?),
+            None => None,
+        };
+        lines.next().is_none().then_some(Order { cluster, revision })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_fuzz::{Allowance, fuzz};
+
+    use super::*;
+
+    #[test]
+    fn an_order_without_a_revision_has_the_format_of_release_0_3_0() {
+        let released = text::seal(&format!("quorate-recovery 1\ncluster {}\n", "ab".repeat(16)));
+        let order = Order { cluster: [0xab; 16], revision: None };
+        assert_eq!(order.print(), released);
+        assert_eq!(Order::parse(released.as_bytes()), Some(order));
+    }
+
+    #[test]
+    fn fuzz_the_recovery_order() {
+        let sample = format!("{HEAD}{}\nrevision 12345\n", "ab".repeat(16)).into_bytes();
+        fuzz("recovery order", &[sample], &[], Allowance { fixed: 4 << 10, per_byte: 64 }, |input| {
+            if let Some(order) = Order::parse(text::seal(&String::from_utf8_lossy(input)).as_bytes()) {
+                assert_eq!(Order::parse(order.print().as_bytes()), Some(order));
+            }
+        });
+    }
 }

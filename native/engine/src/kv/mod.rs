@@ -48,3 +48,4 @@ pub use hub::WatchSink;
 pub use lives::{Lives, SessionId};
 pub use machine::KvMachine;
 pub use reader::KvReader;
+pub(crate) use snapshot::renumber_snapshot;

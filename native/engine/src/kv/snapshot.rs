@@ -15,7 +15,7 @@ use bytes::BufMut;
 
 use super::lives::MARK_BYTES;
 use super::merged::{Order, Stored};
-use super::record::{DATA, Digest, HEADER_BYTES, LIFE, Meta, Record, STATE_END};
+use super::record::{DATA, Digest, HEADER_BYTES, LIFE, Meta, Record, STATE_END, TOTAL, key_in};
 use super::shared::Shared;
 use super::walk::Walk;
 use crate::base::codec::put_bytes;
@@ -52,11 +52,37 @@ impl Frozen for KvFrozen {
         if digest != self.meta.entries {
             return Err(mismatch("The store does not match its digest", digest, self.meta.entries));
         }
-        buffer.put_u8(0);
-        buffer.put_u64_le(digest.count);
-        buffer.put_u64_le(digest.sum);
+        put_end(&mut buffer, digest);
         out.write_all(&buffer).map_err(|error| Failure::io("Writing a snapshot", &error))
     }
+}
+
+/// Copies the payload `input` for a cluster that is restored at `revision`. Every prefix counts as declared anew then:
+/// lost writes may have changed it, so no guard with an older revision may hold. Fails with `Corrupt`, `Io`.
+pub fn renumber_snapshot(input: &mut dyn io::Read, revision: u64, out: &mut dyn io::Write) -> Result<(), Failure> {
+    let writing = |error| Failure::io("Writing a snapshot", &error);
+    let mut payload = PayloadReader::begin(input)?;
+    let (mut read, mut written) = (Digest::default(), Digest::default());
+    let mut buffer = [&MAGIC[..], &revision.to_le_bytes()].concat();
+    while let Some(Loaded { space, key, stored }) = payload.next(read)? {
+        let key = key_in(space, &key);
+        read.enter(&key, &stored);
+        let stored = match space {
+            TOTAL => Record { create: revision, modified: revision, ..Record::parse(&stored)? }.store(&mut Vec::new()),
+            _ => stored.into(),
+        };
+        put_chunk(&mut buffer, &[(key.into(), stored)], &mut written)?;
+        out.write_all(&buffer).map_err(writing)?;
+        buffer.clear();
+    }
+    put_end(&mut buffer, written);
+    out.write_all(&buffer).map_err(writing)
+}
+
+fn put_end(buffer: &mut Vec<u8>, digest: Digest) {
+    buffer.put_u8(0);
+    buffer.put_u64_le(digest.count);
+    buffer.put_u64_le(digest.sum);
 }
 
 fn put_chunk(buffer: &mut Vec<u8>, chunk: &[Stored], digest: &mut Digest) -> Result<(), Failure> {

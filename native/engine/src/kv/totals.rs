@@ -1,7 +1,7 @@
 //! What the machine keeps about declared prefixes: how many keys there are, how large they are, and when they changed last.
 //!
 //! ```text
-//! 'e' prefix := create u64 (revision of the declaration) · mod u64 (of the last change) · count u64 · bytes u64 ·
+//! 'e' prefix := create u64 (revision of the declaration, or restore) · mod u64 (of the last change) · count u64 · bytes u64 ·
 //!               appended (count u64 · bytes u64 · weight u64)
 //! ```
 //!

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! The file's own header has nothing but the layout, as a note. Its checksums cover everything, so it is checked like any snapshot.
-//! The *index* of such a backup is the sum of those of its parts: the number of all writes.
+//! The *index* of such a backup is the sum of those of its parts: the number of all writes. But see [`add_index`].
 
 use std::io::{self, Read, Write};
 use std::path::PathBuf;
@@ -86,16 +86,23 @@ pub fn index(backup: &OpenSnapshot, layout: &Layout) -> Result<u64, Failure> {
     let mut payload = backup.payload()?;
     (0..=layout.partitions()).try_fold(0_u64, |sum, _| {
         let head = read_head(&mut payload)?;
-        copy_state(&mut payload, &mut io::sink()).map(|()| sum.saturating_add(head.index))
+        copy_state(&mut payload, &mut io::sink()).map(|()| add_index(sum, head.index))
     })
 }
 
-/// Makes the next part of `payload` the snapshot of `dir`, durably, and returns its index. Fails with `Corrupt`, `Io`.
-pub fn unpack_part(payload: &mut impl Read, dir: &SnapshotDir) -> Result<u64, Failure> {
+/// The index of a backup with one more `part`. After a restore, indexes no longer count writes and their sum could
+/// exceed 2^53, so the highest one stands for all.
+pub fn add_index(index: u64, part: u64) -> u64 {
+    const WRITES_MAX: u64 = 1 << 46;
+    if index.max(part) < WRITES_MAX { index + part } else { index.max(part) }
+}
+
+/// Makes the next part of `payload` the snapshot of `dir`, durably. Fails with `Corrupt`, `Io`.
+pub fn unpack_part(payload: &mut impl Read, dir: &SnapshotDir) -> Result<(), Failure> {
     let head = read_head(payload)?;
     let mut snapshot = dir.create(&head.meta, head.index, &head.notes)?;
     copy_state(payload, &mut snapshot)?;
-    snapshot.finish().map(|snapshot| snapshot.index)
+    snapshot.finish().map(drop)
 }
 
 fn read_head(payload: &mut impl Read) -> Result<Head, Failure> {
@@ -178,6 +185,12 @@ mod tests {
             assert!(found == state && layout(&snapshot).unwrap().is_none());
             assert_eq!((snapshot.index, snapshot.notes), (7, vec![(vec![1], vec![2])]));
         }
+    }
+
+    #[test]
+    fn the_index_of_restored_partitions_stays_exact_in_javascript() {
+        assert_eq!([3, 4, 5].into_iter().fold(0, add_index), 12);
+        assert_eq!((0..=64).map(|writes| (1 << 50) + writes).fold(0, add_index), (1 << 50) + 64);
     }
 
     #[test]

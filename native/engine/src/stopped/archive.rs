@@ -113,7 +113,15 @@ fn encode(parts: &[Part]) -> Vec<u8> {
     out
 }
 
-fn path(body: &Bytes) -> Result<&Path, Failure> {
+fn revision(field: &[u8]) -> Result<Option<u64>, Failure> {
+    if field.is_empty() {
+        return Ok(None);
+    }
+    let bytes = field.try_into().map_err(|_| Failure::invalid("A revision must have eight bytes."))?;
+    Ok(Some(u64::from_le_bytes(bytes)))
+}
+
+fn path(body: &[u8]) -> Result<&Path, Failure> {
     std::str::from_utf8(body).map(Path::new).map_err(|_| Failure::invalid("The path is not UTF-8."))
 }
 
@@ -136,9 +144,15 @@ impl Session for Archive {
             Op::Describe => self.opened()?.describe(body),
             Op::Recover => {
                 let opened = self.opened()?;
-                recovery::recover(&self.dir, &opened.offline, &opened.log, body.first() == Some(&1))
+                let revision = revision(body.get(1..).unwrap_or_default())?;
+                recovery::recover(&self.dir, &opened.offline, &opened.log, body.first() == Some(&1), revision)
             }
-            Op::Restore => Ok(recovery::restore(path(&body)?, &self.dir)?.to_le_bytes().to_vec()),
+            Op::Restore => {
+                let mut fields = body.splitn(2, |byte| *byte == 0);
+                let backup = path(fields.next().unwrap_or_default())?;
+                let revision = revision(fields.next().unwrap_or_default())?;
+                Ok(recovery::restore(backup, &self.dir, revision)?.to_le_bytes().to_vec())
+            }
             _ => Err(Failure::invalid(
                 "This is the data directory of a stopped node; it can only be read, checked and recovered.",
             )),

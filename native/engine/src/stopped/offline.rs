@@ -244,7 +244,7 @@ fn with_way_out(failure: Failure, path: &Path, way_out: &str) -> Failure {
 fn lost_log(dir: &Path) -> Failure {
     let log = dir.join(GROUP).join("log");
     let what = format!(
-        "{} is empty, but the node had a log. Empty the whole data directory; the node then rejoins its cluster under a new \
+        "{} is empty, but the node had a log. Move the data directory aside; the node then rejoins its cluster under a new \
          id and copies everything from the others.",
         log.display()
     );
@@ -278,7 +278,7 @@ fn check_together(log: &OfflineLog, seen: &Seen) -> Result<String, Failure> {
     }
     let what = format!(
         "The log begins after {}, but the newest intact snapshot ends with {} and the state with {}: the entries between are \
-         missing. Empty the data directory; the node then rejoins its cluster and copies everything from the others.",
+         missing. Move the data directory aside; the node then rejoins its cluster and copies everything from the others.",
         index(purged),
         index(seen.snapshot),
         index(seen.applied)

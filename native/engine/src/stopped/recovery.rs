@@ -1,7 +1,7 @@
 //! Founding a cluster anew: from one surviving data directory when the majority of the others is gone for good, or from a backup.
 //!
 //! Both leave an order in the directory. The node that is started there next carries it out (`node::tasks::recovery`), so this works
-//! for any kind of state machine.
+//! for any kind of state machine. Their `revision` replaces the one that the node would derive from its clock.
 
 use std::fs::File;
 use std::io::Read;
@@ -12,11 +12,12 @@ use bytes::BufMut;
 use crate::base::codec::put_bytes;
 use crate::base::error::Failure;
 use crate::base::limits::PARTITIONS_MAX;
+use crate::base::revision;
 use crate::consensus::log::OfflineLog;
 use crate::datadir::{DataDir, group_dir, groups_in, order_recovery, stored_in};
 use crate::partitions::{backup, group_name};
 use crate::raft_types::Payload;
-use crate::runtime::chance::fill_random;
+use crate::runtime::chance::{fill_random, wall_ms};
 use crate::snapshot::{OpenSnapshot, SnapshotDir, open_whole};
 use crate::stopped::offline::Offline;
 
@@ -85,7 +86,13 @@ fn founded_groups(dir: &Path) -> Result<Vec<String>, Failure> {
 
 /// What a new cluster would begin with that is founded from `dir`, encoded; with `really`, the node that is started there next
 /// founds it. Fails with `Invalid`, `Corrupt`, `Io`.
-pub fn recover(dir: &Path, offline: &Offline, log: &OfflineLog, really: bool) -> Result<Vec<u8>, Failure> {
+pub fn recover(
+    dir: &Path,
+    offline: &Offline,
+    log: &OfflineLog,
+    really: bool,
+    revision: Option<u64>,
+) -> Result<Vec<u8>, Failure> {
     if offline.is_partitioned()? {
         return Err(Failure::invalid(
             "One server has only some of a store's partitions, so no cluster can be founded from it: bring a majority of the servers back, or restore a backup.",
@@ -93,10 +100,13 @@ pub fn recover(dir: &Path, offline: &Offline, log: &OfflineLog, really: bool) ->
     }
     let prospect = Prospect::of(dir, offline, log)?;
     if really {
+        // The exact index is known only once the log is applied; the node checks again then.
+        let known = offline.snapshots()?.last().map_or(0, |newest| newest.head.index);
+        revision::after_recovery(known, wall_ms(), revision)?;
         for group in &prospect.groups {
-            order_recovery(&group_dir(dir, group), fresh_cluster()?)?;
+            order_recovery(&group_dir(dir, group), fresh_cluster()?, revision)?;
         }
-        order_recovery(dir, fresh_cluster()?)?;
+        order_recovery(dir, fresh_cluster()?, revision)?;
     }
     Ok(prospect.encode())
 }
@@ -104,7 +114,7 @@ pub fn recover(dir: &Path, offline: &Offline, log: &OfflineLog, really: bool) ->
 /// Prepares the directory `dir`, which may exist but not have data, for a node that founds a new cluster from the snapshot file
 /// `backup`. Returns the index of its state. Fails with `Invalid`, `Corrupt`, `Refused` (the backup has a newer format), `Io`; then
 /// there is no data in `dir`.
-pub fn restore(backup: &Path, dir: &Path) -> Result<u64, Failure> {
+pub fn restore(backup: &Path, dir: &Path, revision: Option<u64>) -> Result<u64, Failure> {
     let partitions = (1..=PARTITIONS_MAX as u16).map(|number| group_dir(dir, &group_name(number)));
     let made: Vec<PathBuf> = partitions.chain([dir.join("group-0")]).collect();
     if ["node", "forming"].iter().any(|name| dir.join(name).exists()) || made.iter().any(|path| path.exists()) {
@@ -112,17 +122,19 @@ pub fn restore(backup: &Path, dir: &Path) -> Result<u64, Failure> {
     }
     let open = open_whole(backup)?;
     let layout = backup::layout(&open)?;
+    let index = layout.as_ref().map_or(Ok(open.index), |layout| backup::index(&open, layout))?;
+    revision::after_recovery(index, wall_ms(), revision)?;
     let mut data = DataDir::open(dir, NOBODY)?;
     let restored = match layout {
-        Some(layout) => unpack(&open, layout.partitions(), &data),
-        None => copy(backup, dir, &data).map(|()| open.index),
+        Some(layout) => unpack(&open, layout.partitions(), &data, revision),
+        None => copy(backup, dir, &data, revision),
     };
     if restored.is_err()
         && let Err(failure) = clear(&made, &mut data)
     {
         tracing::warn!("Cannot remove the unfinished copy in {}: {failure}", dir.display());
     }
-    restored
+    restored.map(|()| index)
 }
 
 /// Removes the directories `made`, and then the order in `data`.
@@ -133,22 +145,20 @@ fn clear(made: &[PathBuf], data: &mut DataDir) -> Result<(), Failure> {
     data.recovered()
 }
 
-/// Gives the node of `data` all `partitions` of `backup`, and returns its index.
-fn unpack(backup: &OpenSnapshot, partitions: u16, data: &DataDir) -> Result<u64, Failure> {
+/// Gives the node of `data` all `partitions` of `backup`.
+fn unpack(backup: &OpenSnapshot, partitions: u16, data: &DataDir, revision: Option<u64>) -> Result<(), Failure> {
     let (mut payload, own) = (backup.payload()?, SnapshotDir::open(&data.snapshots_dir(0))?);
     // First the order, last the state: after a crash in between, the node does not start with only some of the partitions.
-    order_recovery(data.path(), fresh_cluster()?)?;
-    let mut index = 0_u64;
+    order_recovery(data.path(), fresh_cluster()?, revision)?;
     for number in 1..=partitions {
         let replica = DataDir::open(&group_dir(data.path(), &group_name(number)), NOBODY)?;
-        index =
-            index.saturating_add(backup::unpack_part(&mut payload, &SnapshotDir::open(&replica.snapshots_dir(0))?)?);
-        order_recovery(replica.path(), fresh_cluster()?)?;
+        backup::unpack_part(&mut payload, &SnapshotDir::open(&replica.snapshots_dir(0))?)?;
+        order_recovery(replica.path(), fresh_cluster()?, revision)?;
     }
-    Ok(index.saturating_add(backup::unpack_part(&mut payload, &own)?))
+    backup::unpack_part(&mut payload, &own)
 }
 
-fn copy(backup: &Path, dir: &Path, data: &DataDir) -> Result<(), Failure> {
+fn copy(backup: &Path, dir: &Path, data: &DataDir, revision: Option<u64>) -> Result<(), Failure> {
     let failed = |error| Failure::io(format!("Reading {}", backup.display()), &error);
     let snapshots = SnapshotDir::open(&data.snapshots_dir(0))?;
     let mut incoming = snapshots.receive()?;
@@ -161,7 +171,7 @@ fn copy(backup: &Path, dir: &Path, data: &DataDir) -> Result<(), Failure> {
     }
     let complete = incoming.finish()?;
     // First the order: without it, a node would take the state into whatever cluster it joins.
-    order_recovery(dir, fresh_cluster()?)?;
+    order_recovery(dir, fresh_cluster()?, revision)?;
     snapshots.adopt(complete).map(drop)
 }
 

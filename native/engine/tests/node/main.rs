@@ -24,5 +24,6 @@ mod migration;
 mod partitions;
 mod public;
 mod recovery;
+mod revisions;
 mod revival;
 mod tls;

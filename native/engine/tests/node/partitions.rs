@@ -259,10 +259,11 @@ fn a_backup_has_all_partitions_and_founds_a_cluster_that_spreads_them_again() {
     let large = "x".repeat(700_000);
     let entries = [("a", large.as_str()), ("b", &large), ("g", "2"), ("i/k", "everywhere"), ("z", "3")];
     backup(cluster.node("d"));
-    let revisions = entries.map(|(key, value)| cluster.put("a", key, value).unwrap().revision);
+    entries.iter().for_each(|(key, value)| drop(cluster.put("a", key, value).unwrap()));
     write(cluster.node("a"), Txn::put_for("alive", "yes", Life::Session)).unwrap();
     let file = backup(cluster.node("d"));
-    cluster.put("a", "g", "later").unwrap();
+    let lost = |key| (0..30).map(|_| cluster.put("a", key, "later").unwrap().revision).max().unwrap();
+    let revisions = entries.map(|(key, _)| lost(key));
     ["a", "b", "c", "d"].iter().for_each(|name| cluster.stop(name));
 
     let mut other = Cluster::new(&["w", "x", "y", "z"]);

@@ -9,6 +9,7 @@ use openraft::storage::{RaftLogReader, RaftLogStorage};
 
 use crate::base::error::{Code, Failure};
 use crate::consensus::log::LogStore;
+use crate::datadir::WAY_OUT;
 use crate::raft_types::LogId;
 
 /// Returns `applied`, the last entry of the state, if it is missing in the log although it was not purged. Fails with `Corrupt`
@@ -51,8 +52,8 @@ pub async fn drop_entries(log: &mut LogStore, applied: LogId) -> Result<(), Fail
 
 fn contradiction(held: LogId, applied: LogId) -> Failure {
     let message = format!(
-        "The committed entry {} has term {} in the log and term {} in the state: they come from different nodes. Empty the \
-         data directory and restart the node; it then joins its cluster again and gets its data from there.",
+        "The committed entry {} has term {} in the log and term {} in the state: they come from different nodes. \
+         {WAY_OUT}",
         held.index, held.leader_id.term, applied.leader_id.term
     );
     Failure::new(Code::Corrupt, message)

@@ -7,6 +7,7 @@ pub mod bookkeeping;
 pub mod conflict;
 pub mod freezing;
 pub mod history;
+pub mod jump;
 pub mod placed;
 pub mod shared;
 pub mod snapshots;

@@ -39,7 +39,7 @@ async fn save(core: &Arc<Core>, deadline: Instant) -> Outcome {
     // The own group comes last: a partition takes new users only from a membership that is newer than the one it knows (`Users`).
     for number in links.all.iter().map(|link| link.number).chain([EVERYWHERE]) {
         let loan = Loan::of(core, number, deadline).await.map_err(|failure| without(number, &failure))?;
-        index += loan.head.index;
+        index = backup::add_index(index, loan.head.index);
         writer = loan.copy(core, writer).await.map_err(|failure| without(number, &failure))?;
     }
     let path = blocking(move || writer.finish()).await?;

@@ -1,10 +1,6 @@
-//! How one member continues alone: when all members of the cluster run on copied directories, or when it founds a new cluster
-//! ([`crate::node::tasks::recovery`]).
+//! Makes this node the only voter in its log, for a restore or a recovery ([`crate::node::tasks::recovery`]).
 //!
-//! Of copies it is the one with the newest log, by term and index, as in an election. That log has everything that was committed in any
-//! of the copies: a leader of a later term had it, and a node with an entry of that leader has all entries before it. The
-//! others never act under their former ids again, so their votes are not needed: the log gets a membership with this node as
-//! the only voter.
+//! This bypasses consensus. It is safe only because the new cluster has a new id, so no former member can take part.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -55,7 +51,8 @@ async fn write(core: &Arc<Core>, log: &mut LogStore, me: u64, others: BTreeMap<u
     }
     let extent = log.extent();
     let nothing = || {
-        Failure::new(Code::Corrupt, "There are no log entries and no snapshot to go on from: empty the data directory.")
+        let message = "There are no log entries and no snapshot to go on from: restore a backup into a new directory.";
+        Failure::new(Code::Corrupt, message)
     };
     let last = extent.last.max(extent.purged).ok_or_else(nothing)?;
     let vote = log.read_vote().await.map_err(writing)?;

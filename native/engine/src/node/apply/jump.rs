@@ -1,0 +1,101 @@
+//! Moves the user-visible index ahead when a cluster is restored or recovered, before consensus starts.
+//!
+//! The jump is an ordinary snapshot with a higher index, at the first log entry of the new cluster. The log is purged
+//! up to there, so every replica, of any release, installs the snapshot and never numbers the old entries itself.
+//! Installing also tells watches that they are compacted. After a crash or a failure all steps can be repeated.
+
+use std::io;
+
+use openraft::storage::{RaftLogReader, RaftLogStorage};
+
+use crate::base::error::{Code, Failure};
+use crate::base::revision;
+use crate::consensus::log::LogStore;
+use crate::kv;
+use crate::node::apply::apply_queue::Work;
+use crate::node::apply::bookkeeping::Books;
+use crate::node::apply::freezing;
+use crate::node::apply::shared::Shared;
+use crate::node::apply::until_closed::UntilClosed;
+use crate::raft_types::{Entry, LogId, Payload, SnapshotMeta};
+use crate::runtime::chance::wall_ms;
+use crate::runtime::durable::blocking;
+use crate::snapshot::{OpenSnapshot, SnapshotDir};
+
+/// Returns the new index once the machine has it. `last` is the former cluster's last entry in `log`; the new
+/// membership follows it. Fails as [`revision::after_recovery`], and with `Io`, `Corrupt`, `StateMachine`, `Closed`.
+pub async fn run(
+    shared: &Shared,
+    directory: SnapshotDir,
+    log: &mut LogStore,
+    last: LogId,
+    chosen: Option<u64>,
+    is_store: bool,
+) -> Result<u64, Failure> {
+    let read = log.try_get_log_entries(last.index + 1..=last.index + 1).await;
+    let founding = read.map_err(|error| Failure::io("Reading the log", &error))?.pop();
+    let Some(Entry { log_id, payload: Payload::Membership(membership) }) = founding else {
+        return Err(Failure::internal("The log lacks the membership of the new cluster."));
+    };
+    let former = state_at(shared, directory.clone(), log, last).await?;
+    let index = revision::after_recovery(former.index, wall_ms(), chosen)?;
+    let mut books = Books::from_notes(&former.notes)?;
+    (books.applied.log_id, books.applied.index) = (Some(log_id), index);
+    books.enter_membership(log_id, membership);
+    let meta = SnapshotMeta { last_log_id: Some(log_id), last_membership: books.membership.clone() };
+    let (notes, queue) = (books.to_notes()?, shared.queue.clone());
+    let write = move || {
+        let mut writer = UntilClosed { stream: directory.create(&meta, index, &notes)?, queue };
+        if is_store {
+            kv::renumber_snapshot(&mut former.payload()?, index, &mut writer)?;
+        } else {
+            io::copy(&mut former.payload()?, &mut writer).map_err(|error| Failure::io("Copying a snapshot", &error))?;
+        }
+        writer.stream.finish()
+    };
+    let snapshot = blocking(write).await?;
+
+    *shared.handed.lock() = (Some(log_id), books.membership);
+    shared.queue.push(Work::Install(snapshot));
+    applied(shared, log_id).await?;
+    purge_durably(log, log_id).await.map_err(|error| Failure::io("Writing the log", &error))?;
+    Ok(index)
+}
+
+/// A snapshot of the state after the entry `last`.
+async fn state_at(
+    shared: &Shared,
+    directory: SnapshotDir,
+    log: &LogStore,
+    last: LogId,
+) -> Result<OpenSnapshot, Failure> {
+    let snapshots = directory.clone();
+    let newest = blocking(move || snapshots.latest()).await?;
+    if let Some(snapshot) = newest.filter(|snapshot| snapshot.meta.last_log_id == Some(last)) {
+        return Ok(snapshot);
+    }
+    let handed = shared.handed.lock().0;
+    if log.extent().purged > handed {
+        let message = "Entries are missing between the newest snapshot and the log, so the state cannot be rebuilt. \
+                       Recover from another server, or restore a backup.";
+        return Err(Failure::new(Code::Corrupt, message));
+    }
+    shared.queue.push(Work::Range(handed.map_or(0, |handed| handed.index + 1), last.index));
+    let state = freezing::finish(&mut freezing::begin(shared), directory).await?;
+    if state.meta.last_log_id != Some(last) {
+        return Err(Failure::new(Code::StateMachine, "The state machine has not applied the whole log."));
+    }
+    Ok(state)
+}
+
+async fn applied(shared: &Shared, log_id: LogId) -> Result<(), Failure> {
+    let mut progress = shared.progress.subscribe();
+    progress.wait_for(|progress| progress.next_log_index > log_id.index).await.map(drop).map_err(|_| Failure::closed())
+}
+
+async fn purge_durably(log: &mut LogStore, upto: LogId) -> io::Result<()> {
+    log.purge(upto).await?;
+    // A purge is only queued. Saving the vote waits for everything before it.
+    let vote = log.read_vote().await?.ok_or_else(|| io::Error::other("the log has no vote"))?;
+    log.save_vote(&vote).await
+}
