@@ -114,7 +114,7 @@
       (str/join (map raft/metrics (vals stores))))))
 
 (defn- shared-sync-metrics
-  "One metric appears only after several partitions have written at the same moment."
+  "One metric appears only once several partitions share the journal of their node."
   []
   (clusters/with-directory
    (fn [directory]
