@@ -9,6 +9,8 @@
   The node that is started next in such a directory founds a new cluster, alone, under whatever name and address it is given. The others join it with empty
   directories and `:join? true`; a store with partitions needs its former `:replicas` and `:split-at`. Later releases read the backups of earlier ones.
 
+  The new cluster's revisions skip ahead, to a number derived from that node's clock, so that none is used twice.
+
   The groups of `quorate.raft/start-group` are not in their node's backup: save each by itself, and restore it into `group-NAME` in the node's directory."
   (:require [clojure.java.io :as io]
             [quorate.impl.codec.borders :as borders]
@@ -51,9 +53,13 @@
 
 (defn restore!
   "Puts the state in the file `backup` into the directory `dir`, which may exist but not have data. Returns `{:index n}`. Throws ex-info `:raft/corrupt` if the
-  backup is damaged, `:raft/invalid` if there is data in `dir`; then nothing changed."
-  [backup dir]
-  {:index (archive/restore! backup dir)})
+  backup is damaged, `:raft/invalid` if there is data in `dir`; then nothing changed.
+
+  `opts`: `:revision`, after which the new cluster continues, for a machine whose clock is wrong. It must be above every
+  revision that was ever used. Throws `:raft/invalid` if it, or the clock, is behind the backup or too close to 2^53."
+  ([backup dir] (restore! backup dir nil))
+  ([backup dir opts]
+   {:index (archive/restore! backup dir (:revision (options/check! `restore! #{:revision} opts)))}))
 
 (defn survey
   "What a new cluster would begin with that is founded from the data directory `dir` of a stopped server:
@@ -64,13 +70,26 @@
       :committed-entry  up to where it knows that the majority had the entries. The rest stays, too; some of it may not have been acknowledged
       :groups           the names of the groups in it; each goes on with what this server has of it"
   [dir]
-  (archive/recover! dir false))
+  (archive/recover! dir false nil))
 
 (defn recover!
   "Has the node that is started next in the data directory `dir` found a new cluster, because the majority of its former one is gone for good. Returns what
-  [[survey]] returns. Take the server with the highest `:last-entry`. The former cluster must not come back: its servers refuse the new one's."
+  [[survey]] returns. Take the server with the highest `:last-entry`. The former cluster must not come back: its servers refuse the new one's.
+
+  That node replaces its log by a snapshot. `opts`: `:revision`, as for [[restore!]]."
+  ([dir] (recover! dir nil))
+  ([dir opts]
+   (archive/recover! dir true (:revision (options/check! `recover! #{:revision} opts)))))
+
+(defn confirm-copy!
+  "States that the data directory `dir` was copied while its server was stopped, and that the original has not been
+  started since. A server that could not prove this by itself then resumes as the same member, with its groups and
+  partitions. If the statement is false, acknowledged writes can be lost.
+
+  Returns true, or false if `dir` is not a copy. Throws ex-info `:raft/locked` while a server uses `dir`,
+  `:raft/invalid` if it is not a data directory."
   [dir]
-  (archive/recover! dir true))
+  (archive/confirm-copy! dir))
 
 (defn verify
   "Checks all files in the data directory `dir` of a stopped server, or a backup, and changes nothing. Returns `[{:part :ok? :found} ..]`, with a sentence in `:found`."

@@ -157,6 +157,8 @@ pub enum Op {
     /// Makes the directory, which must be empty, one from which a new cluster is founded: the path of a backup,
     /// optionally `0 u8 · revision u64` → `index u64`.
     Restore = 20,
+    /// Confirms that the directory is an up-to-date copy, see [`crate::datadir::confirm_copy`]. Empty body → `copy u8`.
+    ConfirmCopy = 23,
 }
 
 /// The result of a poll.
@@ -234,5 +236,6 @@ from_u8!(
     Verify,
     Describe,
     Recover,
-    Restore
+    Restore,
+    ConfirmCopy
 );

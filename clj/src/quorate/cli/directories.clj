@@ -52,8 +52,12 @@
 
 (def ^:private founding "Start a server there: it founds a new cluster, alone. Then start the others with empty directories and JOIN=true.")
 
+(defn- chosen-revision [{:keys [options]}]
+  (when-let [revision (index "--revision" (get options "--revision") nil)]
+    {:revision revision}))
+
 (defn restore [context [file directory]]
-  (let [restored (refusing (backup/restore! file directory))]
+  (let [restored (refusing (backup/restore! file directory (chosen-revision context)))]
     (say context restored (str directory " has the state of the backup, index " (:index restored) ".") founding)))
 
 (defn- findings [directory {:keys [server last-entry committed-entry time-ms groups]}]
@@ -66,10 +70,26 @@
     (conj (str "So it is with its groups, which are founded anew, too: " (str/join ", " groups) "."))))
 
 (defn recover [{:keys [force?] :as context} [directory]]
-  (let [found (refusing (if force? (backup/recover! directory) (backup/survey directory)))]
+  (let [opts  (chosen-revision context)
+        found (refusing (if force? (backup/recover! directory opts) (backup/survey directory)))]
     (apply say context (assoc found :recovered (boolean force?))
            (conj (findings directory found)
                  (if force? founding "If the majority is gone for good, and no other survivor has a later entry, repeat this with --force.")))))
+
+(defn confirm-copy [{:keys [force?] :as context} [directory]]
+  (cond
+    (not force?)
+    (say context {:confirmed false}
+         (str "Confirming states that " directory " was copied while its server was stopped,")
+         "and that the original has not been started since. Otherwise acknowledged writes can be lost."
+         "Nothing was changed. If both are true, stop the server and repeat this with --force.")
+
+    (refusing (backup/confirm-copy! directory))
+    (say context {:confirmed true}
+         (str directory " is confirmed. Start its server there, and never start the original again."))
+
+    :else
+    (say context {:confirmed false} (str directory " is not a copy, so it needs no confirmation."))))
 
 (defn- initial-state [options]
   (try (edn/read-string (get options "--initial-state" "{}"))

@@ -233,7 +233,7 @@ impl Session for NodeSession {
                 Ok(newest.map(|open| open.file.path.to_string_lossy().into_owned().into_bytes()).unwrap_or_default())
             }
             Op::Explain => Ok(status::events(self.node.core()).into_bytes()),
-            Op::Verify | Op::Describe | Op::Recover | Op::Restore => {
+            Op::Verify | Op::Describe | Op::Recover | Op::Restore | Op::ConfirmCopy => {
                 Err(Failure::invalid("This is only possible for the data directory of a stopped node."))
             }
         }

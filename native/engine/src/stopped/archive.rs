@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use crate::base::codec::{Reader, put_bytes};
 use crate::base::error::Failure;
 use crate::consensus::log::OfflineLog;
+use crate::datadir::confirm_copy;
 use crate::node::apply::history::{self, Source};
 use crate::partitions::backup;
 use crate::raft_types::Entry;
@@ -153,6 +154,7 @@ impl Session for Archive {
                 let revision = revision(fields.next().unwrap_or_default())?;
                 Ok(recovery::restore(backup, &self.dir, revision)?.to_le_bytes().to_vec())
             }
+            Op::ConfirmCopy => Ok(vec![confirm_copy(&self.dir)?.into()]),
             _ => Err(Failure::invalid(
                 "This is the data directory of a stopped node; it can only be read, checked and recovered.",
             )),

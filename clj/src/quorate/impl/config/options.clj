@@ -38,6 +38,7 @@
    :prefix?       flag
    :reverse?      flag
    :from-revision revision
+   :revision      revision
    :seeds         ["a positive whole number" pos-int?]
    :seed          ["a whole number" int?]})
 

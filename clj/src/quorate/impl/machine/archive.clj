@@ -50,13 +50,20 @@
 
 (defn recover!
   "What a cluster that is founded from `dir` begins with: `{:server :last-entry :committed-entry :time-ms :groups}`. With `really?`, the node that is started there
-  next founds it."
-  [dir really?]
-  (let [in (wire/buffer (using dir #(session/control % wire/op-recover (byte-array [(if really? 1 0)]))))]
+  next founds it, at `revision` unless that is nil."
+  [dir really? revision]
+  (let [body (cond-> (wire/u8! (wire/sink) (if really? 1 0)) revision (wire/u64! revision))
+        in   (wire/buffer (using dir #(session/control % wire/op-recover (wire/built body))))]
     {:server (wire/take-string in), :last-entry (.getLong in), :committed-entry (.getLong in), :time-ms (.getLong in)
      :groups (vec (repeatedly (.getInt in) #(wire/take-string in)))}))
 
 (defn restore!
   "Makes the directory `dir` one from which a new cluster is founded, with the state in the file `backup`. Returns its index."
-  [backup dir]
-  (.getLong (wire/buffer (using dir #(session/control % wire/op-restore (path-bytes backup))))))
+  [backup dir revision]
+  (let [body (cond-> (wire/raw! (wire/sink) (path-bytes backup)) revision (-> (wire/u8! 0) (wire/u64! revision)))]
+    (.getLong (wire/buffer (using dir #(session/control % wire/op-restore (wire/built body)))))))
+
+(defn confirm-copy!
+  "Marks `dir` as an up-to-date copy. Returns false if it is not a copy."
+  [dir]
+  (= 1 (.get (wire/buffer (using dir #(session/control % wire/op-confirm-copy (byte-array 0)))))))

@@ -73,8 +73,8 @@
   ^java.util.concurrent.CompletableFuture [{:keys [config] :as rt} timeout-ms]
   (when (:state-machine config)
     (throw (errors/error :raft/invalid
-                         (str "The state of a :state-machine cannot be replaced while the node runs. Close the node, delete its "
-                              "directory and its state, then start it: it rejoins and gets the state from the other servers."))))
+                         (str "The state of a :state-machine cannot be replaced while the node runs. Close the node, move its "
+                              "directory and its state aside, then start it: it rejoins and gets the state from the other servers."))))
   (node/request! rt wire/rebuild :rebuild (byte-array 0) timeout-ms
                  (fn [payload] (.getLong (wire/buffer payload)))))
 

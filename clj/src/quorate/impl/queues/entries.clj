@@ -73,14 +73,14 @@
 
 (defn total!
   "A CompletableFuture of what the store counts below the declared `prefix`: `{:revision :count :bytes :appended {:count :bytes :weight}}`, where
-  `:revision` is that of the store."
+  `:revision` is that of the store, and `:declared`, the revision of the declaration or of the last restore."
   ^Answer [rt consistency prefix timeout-ms]
   (ask! rt (kv-op/total-request encoded/coder (get wire/consistencies consistency) prefix) timeout-ms
         (fn [payload]
-          (let [{:keys [revision value]} (kv-op/get-answer encoded/coder payload)]
+          (let [{:keys [revision create-revision value]} (kv-op/get-answer encoded/coder payload)]
             (when-not value
               (throw (errors/error :raft/internal "The store does not count the entries of this queue or log.")))
-            (assoc (codec/decode value) :revision revision)))))
+            (assoc (codec/decode value) :revision revision :declared create-revision)))))
 
 (defn scan!
   "A CompletableFuture of the first entries below `prefix`, after the key `after` unless that is nil, as this process has them: see

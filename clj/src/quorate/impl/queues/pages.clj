@@ -39,9 +39,7 @@
     {:place [(codec/number value) revision position]
      :value (codec/decode types value)}))
 
-(defn page!
-  "A CompletableFuture of the next entries after `place` as this process has them: `{:entries [{:place p :value x} ..] :missed n :next p}`. `:missed` is how many
-  entries before them were removed, and `:next` the place after them."
+(defn- scan!
   ^CompletableFuture [{{:keys [rt prefix] :as log} :inside} [number :as place] limit]
   (.thenApply ^Answer (entries/scan! rt prefix (when (not= start place) (key-after log place)) limit false the-log/look-ms)
               (reify Function
@@ -52,6 +50,41 @@
                                 (max 0 (- (long found-number) (long number) 1))
                                 0)
                      :next    (:place (peek found) place)})))))
+
+(defn- compose ^CompletableFuture [^CompletableFuture future f]
+  (.thenCompose future (reify Function (apply [_ x] (f x)))))
+
+(defn- may-be-lost?
+  "Whether `place` is older than the last restore, and no restored entry in `page` continues it."
+  [[number revision :as place] {:keys [declared]} page]
+  (let [[next-number next-revision] (:place (first (:entries page)))]
+    (and (not= start place)
+         (< (long revision) (long declared))
+         (not (and next-number (< (long next-revision) (long declared)) (< (long number) (long next-number)))))))
+
+(defn- check-place!
+  "A CompletableFuture of `page`, marked as `:restored?` unless the entry at `place` exists."
+  [{{:keys [rt] :as log} :inside} place {:keys [revision appended]} page]
+  (entries/ask! rt (kv-op/get-request encoded/coder (:local wire/consistencies) (key-after log place)) the-log/look-ms
+                (fn [payload]
+                  (cond (kv-op/get-answer encoded/coder payload) page
+                        (seq (:entries page))                    (assoc page :restored? true)
+                        :else (assoc page :restored? true :next [(:count appended) revision 65535])))))
+
+(defn page!
+  "A CompletableFuture of the next entries after `place` as this process has them:
+  `{:entries [{:place p :value x} ..] :missed n :next p}`. `:missed` is how many entries before them were removed, and
+  `:next` the place after them. `:restored? true` says that a restore or recovery may have rolled the log back to before
+  `place`; `:missed` may then be too low."
+  ^CompletableFuture [{{:keys [rt prefix]} :inside :as log} place limit]
+  ;; The total first, so that a place made from it skips no entry.
+  (compose (entries/total! rt :local prefix the-log/look-ms)
+           (fn [total]
+             (compose (scan! log place limit)
+                      (fn [page]
+                        (if (may-be-lost? place total page)
+                          (check-place! log place total page)
+                          (CompletableFuture/completedFuture page)))))))
 
 (defn await-page!
   "[[page!]], but waits up to `wait-ms` for the first entry."
@@ -70,6 +103,7 @@
                                        (cond
                                          failure              (.completeExceptionally out failure)
                                          (seq (:entries page)) (.complete out page)
+                                         (:restored? page)     (.complete out page)
                                          ;; Something may have come meanwhile.
                                          :else                (look!)))))))
         ;; The events thread must not wait.

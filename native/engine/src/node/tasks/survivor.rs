@@ -14,25 +14,6 @@ use crate::node::apply::conflict;
 use crate::node::core::Core;
 use crate::raft_types::{Candidate, Entry, LeaderId, LogId, Member, Membership, Payload, TypeConfig, Vote};
 
-/// How far log and state of this node reach: term and log index. A log that cannot be read counts as empty; the error is
-/// reported when the log is used.
-pub async fn reach(core: &Arc<Core>) -> (u64, u64) {
-    let place = |log_id: LogId| (log_id.leader_id.term, log_id.index);
-    let applied = core.applier.handed.lock().0.map(place);
-    let logged = match core.open_log().await {
-        Ok(log) => {
-            let extent = log.extent();
-            log.closed().await;
-            extent.last.max(extent.purged).map(place)
-        }
-        Err(failure) => {
-            tracing::warn!("Cannot open the copied log: {failure}");
-            None
-        }
-    };
-    applied.max(logged).unwrap_or_default()
-}
-
 /// Makes `me` the only voter; `others`, by their former ids, stay members until they join again. Returns the last entry that the log
 /// had. Fails with `Corrupt`, `Io`.
 pub async fn go_on_alone(core: &Arc<Core>, me: u64, others: BTreeMap<u64, Member>) -> Result<LogId, Failure> {
