@@ -10,7 +10,7 @@ build: deps    ## build the native library and the Java classes
 	@lein do native-library, javac
 servers:    ## build everything that `lein ring server` needs
 	@dev/build-servers.sh
-test:    ## run all tests; the last line counts passed and failed ones
+test:    ## run all tests; the last line counts passed, failed and skipped ones
 	@dev/test.sh
 test-packages:    ## get Quorate in each way there is, from empty folders: deps.edn, Leiningen, Maven, Gradle (3 minutes after `make jar`)
 	@dev/deps.sh packages
@@ -33,7 +33,7 @@ dist: deps    ## build the jar and the archive for Linux and macOS on x86-64 and
 	@PLATFORMS="$(PLATFORMS)" dev/release.sh
 clean: deps    ## delete all build output
 	@lein clean && cargo clean
-upgrade: deps    ## upgrade three servers of an earlier release one by one, under load: FROM=31e8860
+upgrade: deps    ## upgrade three servers of an earlier release one by one, under load: FROM=0.3.0
 	@dev/upgrade.sh "$(FROM)"
 bench:    ## run the benchmarks and write target/bench/report.md: PARTS="floor engine ..." QUICK=1 LONG=1
 	@PARTS="$(PARTS)" QUICK="$(QUICK)" LONG="$(LONG)" dev/bench.sh
@@ -65,8 +65,8 @@ damage:    ## damage files of stopped nodes and restart them: ALONE=200 THREE=50
 	@$(CRASH) damage --alone $(or $(ALONE),200) --among-three $(or $(THREE),50) $(if $(SEED),--seed $(SEED))
 
 SIM = cargo run --locked --profile $(or $(PROFILE),checks) -p quorate-simulation
-sim:    ## run simulated clusters, one for each seed, on two threads: SEEDS=1000 FROM=1 PARTITIONS=1 PROFILE=release
-	@$(SIM) -- run --seeds $(or $(SEEDS),1000) --from $(or $(FROM),1) $(if $(PARTITIONS),--partitions)
+sim:    ## run simulated clusters, one for each seed, on two threads: SEEDS=1000 FROM=1 PARTITIONS=1 OPERATOR=1 PROFILE=release
+	@$(SIM) -- run --seeds $(or $(SEEDS),1000) --from $(or $(FROM),1) $(if $(PARTITIONS),--partitions) $(if $(OPERATOR),--operator)
 mutants:    ## plant known defects and see how soon the simulation finds each: ONLY=number FROM=number SEEDS=2000
 	@$(SIM) --features planted -- mutants --seeds $(or $(SEEDS),2000) $(if $(ONLY),--only $(ONLY)) $(if $(FROM),--from $(FROM))
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use quorate_engine::node::Role;
 
-use crate::plan::{Fault, Plan};
+use crate::plan::{Fault, Kind, Plan, Procedure};
 
 /// An event that is due later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +33,10 @@ pub struct Agenda {
     pub(crate) faults: VecDeque<Fault>,
     pub(crate) acts: BTreeMap<(u64, u64), Act>,
     pub(crate) next: u64,
+    /// How far the plan's clock is behind, because it has waited for the operator, in ms.
+    pub(crate) delay: u64,
+    /// Whether the plan's clock is stopped.
+    pub(crate) frozen: bool,
     pub(crate) parts: BTreeMap<u64, Vec<(usize, usize)>>,
     /// The latest role of each host, with its term, since its last start.
     pub(crate) roles: BTreeMap<usize, (Role, u64)>,
@@ -61,6 +65,8 @@ impl Agenda {
             faults: plan.faults.iter().copied().collect(),
             acts: BTreeMap::new(),
             next: 0,
+            delay: 0,
+            frozen: false,
             parts: BTreeMap::new(),
             roles: BTreeMap::new(),
             wipes: BTreeMap::new(),
@@ -74,6 +80,27 @@ impl Agenda {
         };
         (0..plan.founders).for_each(|host| agenda.later(plan.hosts[host].start_ms, Act::Start(host)));
         agenda
+    }
+
+    /// Takes the next fault if it is due. Faults do not overtake a procedure.
+    pub(crate) fn due_fault(&mut self, now: u64) -> Option<Kind> {
+        let Fault { at, kind } = *self.faults.front()?;
+        if self.frozen || at + self.delay > now || matches!(kind, Kind::Operate(_)) {
+            return None;
+        }
+        self.faults.pop_front().map(|_| kind)
+    }
+
+    /// Takes the next procedure if it is due, and sets the plan's clock back to its time.
+    pub(crate) fn due_procedure(&mut self, now: u64) -> Option<Procedure> {
+        let Fault { at, kind: Kind::Operate(procedure) } = *self.faults.front()? else { return None };
+        self.delay = now.checked_sub(at).filter(|delay| *delay >= self.delay)?;
+        self.faults.pop_front().map(|_| procedure)
+    }
+
+    /// Whether a procedure is still to come.
+    pub(crate) fn has_procedures(&self) -> bool {
+        self.faults.iter().any(|fault| matches!(fault.kind, Kind::Operate(_)))
     }
 
     pub(crate) fn later(&mut self, at: u64, act: Act) {

@@ -87,11 +87,6 @@ impl Beside {
         self.progress.expect(hosts.iter().copied(), until);
     }
 
-    /// Whether `host` has acknowledged nothing since then.
-    pub fn waits_for(&self, host: usize) -> bool {
-        self.progress.waits_for(host)
-    }
-
     /// Has the hosts that have acknowledged nothing yet write something, and checks their time.
     pub fn probe(&mut self, now: u64, hosts: &[Host]) {
         for host in hosts.iter().filter(|host| self.progress.waits_for(host.index)) {

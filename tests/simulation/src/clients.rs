@@ -75,12 +75,25 @@ pub struct Counts {
     pub reads: u64,
 }
 
+impl Counts {
+    /// Adds `other`.
+    pub fn add(&mut self, other: Counts) {
+        self.writes += other.writes;
+        self.acknowledged += other.acknowledged;
+        self.unknown += other.unknown;
+        self.failed += other.failed;
+        self.reads += other.reads;
+    }
+}
+
 /// See the module.
 pub struct Clients {
     all: Vec<Client>,
     /// None begins an operation before this time.
     resting_until: u64,
     next: u64,
+    /// Added to every key, so that each era has its own.
+    shift: u32,
     writes: BTreeMap<Ticket, Write>,
     reads: BTreeMap<u64, Reading>,
     histories: Histories,
@@ -125,6 +138,7 @@ impl Clients {
             all: (0..clients).map(client).collect(),
             resting_until: 0,
             next: 1,
+            shift: 0,
             writes: BTreeMap::new(),
             reads: BTreeMap::new(),
             histories: Histories::default(),
@@ -140,6 +154,11 @@ impl Clients {
             rng: rng.split(1_000),
             counts: Counts::default(),
         }
+    }
+
+    /// Moves on to unused keys, after a restore or a recovery.
+    pub fn next_era(&mut self) {
+        self.shift += self.registers.max(LISTS) as u32;
     }
 
     /// No client begins an operation before `time`.
@@ -192,7 +211,7 @@ impl Clients {
     }
 
     fn write(&mut self, client: Option<usize>, key: u32, compare: bool, now: u64, host: &Host, shared: &Shared) {
-        let (id, value) = (self.next, self.next as u32);
+        let (id, value, key) = (self.next, self.next as u32, key + self.shift);
         self.next += 1;
         let expected = client.and_then(|number| self.all[number].seen.get(&key).copied()).unwrap_or(0);
         let deed = match (key >= LISTS_FROM, compare) {
@@ -213,7 +232,7 @@ impl Clients {
     }
 
     fn read(&mut self, client: Option<usize>, key: u32, how: Consistency, host: &Host, shared: &Shared) {
-        let number = self.next;
+        let (number, key) = (self.next, key + self.shift);
         self.next += 1;
         let call = shared.lock().stamp();
         let (patience, group) = (self.patience, self.group);

@@ -14,12 +14,12 @@ use crate::disk::Harm;
 use crate::divided::Replicas;
 use crate::divided::users::Users;
 use crate::host::Host;
-use crate::invariants::Violation;
 use crate::invariants::answered_once::Ticket;
-use crate::invariants::lives::Lives;
 use crate::invariants::progress::Progress;
+use crate::invariants::{Judge, Violation};
 use crate::looking::Looked;
 use crate::network::{Network, Traffic};
+use crate::operator::Operator;
 use crate::panics;
 use crate::plan::Plan;
 use crate::store::owners::Owners;
@@ -53,8 +53,6 @@ pub struct Report {
     pub ended: u64,
     /// Panics, all of them caught.
     pub panics: u64,
-    /// Nodes that had to be restarted after the faults, because they did not recover by themselves.
-    pub helped: u64,
     /// Histories that were too hard to decide.
     pub too_hard: u64,
     /// Simulated time in ms.
@@ -76,6 +74,7 @@ pub struct Run<'a> {
     pub(crate) users: Users<'a>,
     pub(crate) replicas: Replicas,
     pub(crate) agenda: Agenda,
+    pub(crate) operator: Operator,
     pub(crate) progress: Progress,
     pub(crate) rng: Rng,
     pub(crate) report: Report,
@@ -102,8 +101,7 @@ impl<'a> Run<'a> {
         network.set_weather(plan.weather);
         let hosts = indexes.map(|index| Host::new(plan, index, root)).collect::<Result<_, _>>()?;
         let shared = Shared::default();
-        let fastest = plan.hosts.iter().map(|host| host.drift).max().unwrap_or(1_000);
-        shared.lock().judge.lives = Lives::new(fastest, plan.tick_ms);
+        shared.lock().judge = Judge::new(plan);
         Ok(Run {
             plan,
             now: 0,
@@ -116,6 +114,7 @@ impl<'a> Run<'a> {
             owners: Owners::new(plan),
             besides: Beside::all(plan),
             agenda: Agenda::new(plan),
+            operator: Operator::new(plan, root),
             progress: Progress::default(),
             rng: rng.split(2),
             report: Report::default(),
@@ -126,8 +125,9 @@ impl<'a> Run<'a> {
     }
 
     fn go(mut self) -> std::io::Result<Report> {
-        while self.now < self.plan.duration_ms && self.holds() {
+        while (self.now < self.plan.duration_ms + self.agenda.delay || self.agenda.has_procedures()) && self.holds() {
             self.tick(true)?;
+            self.operate()?;
         }
         if self.holds() {
             self.recover()?;
@@ -145,6 +145,9 @@ impl<'a> Run<'a> {
     pub(crate) fn tick(&mut self, busy: bool) -> std::io::Result<()> {
         let ms = 1 + self.rng.below(self.plan.tick_ms);
         self.now += ms;
+        if self.agenda.frozen {
+            self.agenda.delay += ms;
+        }
         self.shared.lock().now = self.now;
         self.besides.iter().for_each(|group| group.at(self.now));
         self.network.deliver(self.now);
@@ -163,6 +166,10 @@ impl<'a> Run<'a> {
             if !self.hosts[index].power.is_on() {
                 self.power_went(index)?;
             }
+        }
+        self.operator.strays.iter_mut().for_each(|stray| stray.step(self.now, ms));
+        if busy {
+            self.witness();
         }
         self.listen();
         if let Some(host) = self.won.take() {
@@ -189,7 +196,8 @@ impl<'a> Run<'a> {
     fn datagrams(&mut self) {
         for datagram in self.network.arrivals() {
             // Datagrams for a node that is down are lost.
-            let host = &self.hosts[datagram.to];
+            let stray = self.operator.strays.iter().find(|stray| stray.index == datagram.to);
+            let host = stray.unwrap_or(&self.hosts[datagram.to]);
             host.with(|life| life.node.deliver(datagram.bytes).is_ok());
         }
     }
@@ -279,15 +287,21 @@ impl<'a> Run<'a> {
     fn finish(mut self) -> std::io::Result<Report> {
         if self.holds() {
             self.close_all();
+        } else {
+            for host in &self.hosts {
+                if let Some(problem) = host.reported("problem") {
+                    self.shared.lock().note(format_args!("n{}", host.index), format_args!("reports: {problem}"));
+                }
+            }
         }
         let mut report = std::mem::take(&mut self.report);
-        report.too_hard = self.clients.judge(&mut self.shared.lock());
-        report.counts = self.clients.counts;
+        report.too_hard += self.clients.judge(&mut self.shared.lock());
+        report.counts.add(self.clients.counts);
         self.users.finish(&mut report);
         {
             let mut world = self.shared.lock();
             report.violation = world.judge.verdict().cloned();
-            report.elections = world.judge.leaders.count();
+            report.elections += world.judge.leaders.count();
             report.installed = world.installed;
             report.applied = world.applied;
             (report.turns, report.ended) = (self.owners.turns, world.judge.lives.ended);
@@ -306,7 +320,7 @@ impl<'a> Run<'a> {
         report.traffic = self.network.traffic();
         report.virtual_ms = self.now;
         report.harm = self.hosts.iter().fold(Harm::default(), |sum, host| sum.plus(&host.disk.harm()));
-        for host in &mut self.hosts {
+        for host in self.hosts.iter_mut().chain(&mut self.operator.strays) {
             host.kill(&self.network, false);
         }
         Ok(report)

@@ -34,11 +34,9 @@ impl Run<'_> {
             let act = first.remove();
             self.act(act)?;
         }
-        while self.agenda.faults.front().is_some_and(|fault| fault.at <= self.now) {
-            if let Some(fault) = self.agenda.faults.pop_front()
-                && self.inflict(fault.kind)?
-            {
-                *self.report.faults.entry(fault.kind.name()).or_default() += 1;
+        while let Some(kind) = self.agenda.due_fault(self.now) {
+            if self.inflict(kind)? {
+                *self.report.faults.entry(kind.name()).or_default() += 1;
             }
         }
         Ok(())
@@ -74,9 +72,9 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Starts the node of `host` if it is down.
+    /// Starts the node of `host` if it is down, unless the operator keeps it so.
     pub(crate) fn start(&mut self, host: usize) -> std::io::Result<()> {
-        if self.hosts[host].is_up() {
+        if self.hosts[host].is_up() || self.operator.held.contains(&host) {
             return Ok(());
         }
         self.agenda.present.insert(host);
@@ -110,7 +108,7 @@ impl Run<'_> {
     }
 
     /// Kills the process of `host`. With `power`, everything unsynced is lost, too.
-    fn crash(&mut self, host: usize, power: bool, down_ms: u64) -> std::io::Result<()> {
+    pub(crate) fn crash(&mut self, host: usize, power: bool, down_ms: u64) -> std::io::Result<()> {
         let Some(life) = self.hosts[host].kill(&self.network, power) else { return Ok(()) };
         self.ended(host, life, true);
         files::unseal(self.hosts[host].data_dir())?;
@@ -180,6 +178,7 @@ impl Run<'_> {
     /// may still take effect, and the rest would be no majority.
     fn may_lose(&self, host: usize) -> bool {
         self.agenda.wiped.is_none()
+            && !self.operator.busy
             && self.agenda.taken_out.is_empty()
             && self.agenda.present.contains(&host)
             && self.partitions_are_whole()
@@ -428,6 +427,7 @@ impl Run<'_> {
                 }
                 self.agenda.removed = Some(host);
                 self.agenda.taken_out.insert(host);
+                self.shared.lock().judge.voters.dismiss(&self.hosts[host].name);
                 self.agenda.later(self.now + ms, Act::Readmit(host));
                 let (name, via) = (self.hosts[host].name.clone(), self.who(Who::Any(self.now)));
                 self.ask(via, "removed", |life| life.node.remove_member(&name, limit))

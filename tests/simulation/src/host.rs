@@ -115,7 +115,8 @@ pub struct Host {
     pub refused: Option<Failure>,
     directory: PathBuf,
     graves: PathBuf,
-    config: NodeConfig,
+    /// The configuration of its next start.
+    pub(crate) config: NodeConfig,
     hosting: Option<Hosting>,
     /// Whether it has the key-value store.
     store: bool,
@@ -370,6 +371,18 @@ impl Host {
         fs::remove_dir_all(&self.directory)?;
         fs::create_dir_all(&self.directory)?;
         self.disk.forget()
+    }
+
+    /// Runs a command on the directory of a node that is down, with this host's clock, after a `sync`. Fails as it does.
+    pub fn offline<T>(&mut self, now: u64, command: impl FnOnce(&Path) -> Result<T, Failure>) -> Result<T, Failure> {
+        self.disk.forget().map_err(|error| Failure::io("Syncing the disk", &error))?;
+        let _entered = enter(NodeChance::new(Rng::new(self.rng.next_u64()), self.wall_ms(now)));
+        command(&self.directory)
+    }
+
+    /// The text under `key` in the node's status, with its escapes. Nested maps do not count.
+    pub fn reported(&self, key: &str) -> Option<String> {
+        crate::status::text(&self.with(|life| life.node.status())?, key).map(str::to_owned)
     }
 
     /// Its data directory.

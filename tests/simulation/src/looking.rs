@@ -1,11 +1,13 @@
 //! Compares the nodes' logs at intervals, and a new leader's log with the committed entries.
 
+use std::collections::BTreeSet;
+
 use quorate_engine::node::{EntryKind, Inspection, LogEntry, Role};
 
 use crate::command::hash;
 use crate::driver::Run;
-use crate::invariants::Violation;
 use crate::invariants::log_matching::Entry;
+use crate::invariants::{Violation, voters};
 
 /// The result of the last look at a node's log.
 #[derive(Clone, Copy, Debug, Default)]
@@ -76,6 +78,10 @@ impl Run<'_> {
                 let holds = judge.members.committed(index, hash);
                 judge.note(holds);
             }
+            if let Some(membership) = voters::applied(&seen) {
+                let holds = judge.voters.saw(0, None, membership);
+                judge.note(holds);
+            }
             // Both are unknown while the consensus core starts.
             if seen.role != Role::Waiting && seen.committed.is_some() {
                 let upto = seen.next_log_index.saturating_sub(1);
@@ -121,6 +127,24 @@ impl Run<'_> {
                 self.shared.lock().judge.note(Err(Violation::new("acknowledged", what)));
             }
         }
+    }
+
+    /// Whether every server has applied a membership whose voters are the running servers, at their present addresses.
+    pub(crate) fn all_vote(&self) -> Result<(), String> {
+        let mut all = Vec::new();
+        for host in self.agenda.present.iter().map(|host| &self.hosts[*host]) {
+            let seen = host.with(|life| life.node.inspect()).filter(|seen| voters::applied(seen).is_some());
+            all.push((host, seen.ok_or_else(|| format!("node {} has no applied membership", host.index))?));
+        }
+        let running: BTreeSet<_> = all.iter().map(|(host, seen)| (&host.address, seen.node)).collect();
+        all.iter().try_for_each(|(host, seen)| {
+            let voters = seen.members.iter().filter(|(_, _, votes)| *votes);
+            let voters: BTreeSet<_> = voters.map(|(id, member, _)| (&member.address, *id)).collect();
+            match voters == running {
+                true => Ok(()),
+                false => Err(format!("node {} has the voters {voters:x?}, not {running:x?}", host.index)),
+            }
+        })
     }
 
     fn note_state(&self) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use quorate_simulation::mutants::Mutant;
-use quorate_simulation::plan::{DIVIDED, Focus, Plan};
+use quorate_simulation::plan::{DIVIDED, Focus, OPERATED, Plan};
 use quorate_simulation::runner::{self, Order};
 use quorate_simulation::{mutants, shrink, tally};
 
@@ -17,8 +17,9 @@ const CONTROL: u64 = 20;
 const TAIL: usize = 60;
 
 const USAGE: &str = "\
-simulation run [--seeds N] [--from S] [--threads T] [--seconds LIMIT] [--go-on] [--partitions]
-    runs N seeds from S on and stops at the first failure, or continues with --go-on; --partitions counts among the seeds that have them
+simulation run [--seeds N] [--from S] [--threads T] [--seconds LIMIT] [--go-on] [--partitions | --operator | --no-operator]
+    runs N seeds from S on and stops at the first failure, or continues with --go-on; every fourth has an operator,
+    unless --no-operator; --partitions and --operator count among the seeds that have them
 simulation seed N [--log] [--shrink]
     runs one seed; --log shows its events, --shrink looks for the shortest plan that still fails
 simulation mutants [--only N] [--from N] [--seeds MAX] [--threads T] [--seconds LIMIT]
@@ -64,7 +65,13 @@ fn flag(arguments: &[String], name: &str) -> bool {
 }
 
 fn run(arguments: &[String]) -> io::Result<bool> {
-    let before = if flag(arguments, "--partitions") { DIVIDED.start - 1 } else { 0 };
+    let before = if flag(arguments, "--partitions") {
+        DIVIDED.start - 1
+    } else if flag(arguments, "--operator") {
+        OPERATED.start - 1
+    } else {
+        0
+    };
     let order = Order {
         from: before + number(arguments, "--from")?.unwrap_or(1),
         seeds: number(arguments, "--seeds")?.unwrap_or(1_000),
@@ -72,6 +79,7 @@ fn run(arguments: &[String]) -> io::Result<bool> {
         limit: number(arguments, "--seconds")?.map(Duration::from_secs),
         go_on: flag(arguments, "--go-on"),
         print: true,
+        mixed: !flag(arguments, "--no-operator"),
     };
     let sum = runner::run(order)?;
     sum.print(sum.took);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::plan::{DIVIDED, Focus, Plan};
+use crate::plan::{DIVIDED, Focus, OPERATED, Plan};
 #[cfg(feature = "planted")]
 use crate::runner;
 
@@ -18,7 +18,7 @@ pub struct Mutant {
 }
 
 /// All defects. Two in five ordinary seeds have a focus, too, so they would find the same defects.
-pub const ALL: [Mutant; 39] = [
+pub const ALL: [Mutant; 41] = [
     Mutant { number: 1, name: "write acknowledged before it is synced", focus: Focus::PowerCuts },
     Mutant { number: 2, name: "vote not durable", focus: Focus::Elections },
     Mutant { number: 3, name: "vote and append are reordered", focus: Focus::Elections },
@@ -62,6 +62,8 @@ pub const ALL: [Mutant; 39] = [
     Mutant { number: 37, name: "a local read goes back behind what its node has shown", focus: Focus::Partitions },
     Mutant { number: 38, name: "a watch of a partition skips a revision", focus: Focus::Partitions },
     Mutant { number: 39, name: "an early answer before the sync", focus: Focus::PowerCuts },
+    Mutant { number: 40, name: "a copy continues alone", focus: Focus::Operator },
+    Mutant { number: 41, name: "a restore reuses revisions", focus: Focus::Operator },
 ];
 
 /// How a defect was found.
@@ -75,10 +77,13 @@ pub struct Caught {
     pub violation: String,
 }
 
-/// The plan of `seed` for finding `mutant`. Every second one is an ordinary plan; with partitions, all are.
+/// The plan of `seed` for finding `mutant`. Every second one is an ordinary plan; with partitions or an operator, all are.
 pub fn plan(mutant: &Mutant, seed: u64) -> Plan {
     if mutant.focus == Focus::Partitions {
         return Plan::new(DIVIDED.start - 1 + seed);
+    }
+    if mutant.focus == Focus::Operator {
+        return Plan::new(OPERATED.start - 1 + seed);
     }
     if seed.is_multiple_of(2) { Plan::new(seed) } else { Plan::focused(seed, mutant.focus) }
 }
@@ -147,7 +152,7 @@ mod tests {
 
     #[test]
     fn every_number_is_there_once() {
-        assert!(ALL.iter().map(|mutant| mutant.number).eq(1..=39));
+        assert!(ALL.iter().map(|mutant| mutant.number).eq(1..=41));
         assert_eq!(plan(&ALL[0], 2), Plan::new(2));
         assert_ne!(plan(&ALL[0], 3), Plan::new(3));
     }

@@ -1,4 +1,4 @@
-//! The phase after the faults: every node must recover and acknowledge a write within a time limit.
+//! The phase after the faults: every node must recover and acknowledge a write within a time limit, without a restart.
 
 use std::collections::BTreeSet;
 
@@ -14,8 +14,6 @@ use crate::state::State;
 /// The time limit: a number of ms, plus a number of election timeouts.
 const BOUND_MS: u64 = 30_000;
 const BOUND_ELECTIONS: u64 = 20;
-/// A node that acknowledges nothing for so long is restarted, in ms. After a failed sync a node does not trust its disk again.
-const HELP_MS: u64 = 8_000;
 /// Interval between attempts to add a removed host again, in ms.
 const READMIT_MS: u64 = 2_000;
 
@@ -33,15 +31,11 @@ impl Run<'_> {
         let hosts: Vec<usize> = self.agenda.present.iter().copied().collect();
         self.progress.expect(hosts.iter().copied(), until);
         self.besides.iter_mut().for_each(|group| group.expect(&hosts, until));
-        let (mut help_at, mut readmit_at) = (begun + HELP_MS, begun);
+        let mut readmit_at = begun;
         while self.holds() && !self.has_recovered(&hosts) {
             self.tick(false)?;
             self.probe(&hosts);
             self.besides.iter_mut().for_each(|group| group.probe(self.now, &self.hosts));
-            if self.now >= help_at {
-                help_at = self.now + HELP_MS;
-                self.help(&hosts)?;
-            }
             if self.now >= readmit_at {
                 readmit_at = self.now + READMIT_MS;
                 self.readmit_missing();
@@ -50,6 +44,7 @@ impl Run<'_> {
             self.shared.lock().judge.note(holds);
         }
         self.settle_partitions()?;
+        self.await_voters()?;
         self.read_everything(&hosts)?;
         self.judge_end(&hosts);
         Ok(())
@@ -85,7 +80,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn probe(&mut self, hosts: &[usize]) {
+    pub(crate) fn probe(&mut self, hosts: &[usize]) {
         for host in hosts {
             if self.progress.waits_for(*host) && !self.clients.is_probing(*host) {
                 self.clients.probe(self.now, &self.hosts[*host], &self.shared);
@@ -113,32 +108,29 @@ impl Run<'_> {
         }
     }
 
-    fn help(&mut self, hosts: &[usize]) -> std::io::Result<()> {
-        let waits =
-            |host: &usize| self.progress.waits_for(*host) || self.besides.iter().any(|group| group.waits_for(*host));
-        for host in hosts.iter().copied().filter(waits).collect::<Vec<_>>() {
-            if self.begin_anew(host)? {
-                continue;
+    /// Waits until all voters are back. Only servers whose removal was requested are added by hand.
+    fn await_voters(&mut self) -> std::io::Result<()> {
+        let (until, mut readmit_at) = (self.now + BOUND_MS, self.now + READMIT_MS);
+        while self.holds()
+            && let Err(missing) = self.all_vote()
+        {
+            self.tick(false)?;
+            if self.now >= readmit_at {
+                readmit_at = self.now + READMIT_MS;
+                self.agenda.taken_out.clone().into_iter().for_each(|host| self.readmit(host));
             }
-            self.report.helped += 1;
-            let problem = self.problem(host).unwrap_or_default();
-            self.shared.lock().note(format_args!("n{host}"), format_args!("is started again: {problem}"));
-            self.close(host);
-            self.start(host)?;
+            if self.now > until {
+                self.shared.lock().judge.note(Err(Violation::new("voters", format!("after the faults, {missing}"))));
+            }
         }
         Ok(())
     }
 
-    /// The problem that `host` reports.
-    fn problem(&self, host: usize) -> Option<String> {
-        let status = self.hosts[host].with(|life| life.node.status())?;
-        let problem = status.split(":problem ").nth(1)?.split(" :last-problems").next()?;
-        Some(problem.to_string())
-    }
-
     /// Wipes a running node that refuses its log, and returns whether it did. Its data must have been damaged.
     pub(crate) fn begin_anew(&mut self, host: usize) -> std::io::Result<bool> {
-        let Some(problem) = self.problem(host).filter(|problem| is_refusal(problem)) else { return Ok(false) };
+        let Some(problem) = self.hosts[host].reported("problem").filter(|problem| is_refusal(problem)) else {
+            return Ok(false);
+        };
         self.shared.lock().note(format_args!("n{host}"), format_args!("refuses: {problem}"));
         self.close(host);
         self.refused(host, &Failure::new(Code::Corrupt, problem))?;

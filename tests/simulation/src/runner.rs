@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use crate::clients::Counts;
 use crate::disk::Harm;
 use crate::driver::{self, Report};
-use crate::plan::Plan;
+use crate::plan::{OPERATED, Plan};
 
 /// Interval between two progress reports.
 const PRINT: Duration = Duration::from_secs(10);
@@ -33,6 +33,8 @@ pub struct Order {
     pub go_on: bool,
     /// Whether to print progress.
     pub print: bool,
+    /// Whether a seed with an operator takes the place of every fourth ordinary one.
+    pub mixed: bool,
 }
 
 /// The results of many runs.
@@ -60,8 +62,6 @@ pub struct Sum {
     pub ended: u64,
     /// Panics that were caught.
     pub panics: u64,
-    /// Nodes that had to be restarted after the faults.
-    pub helped: u64,
     /// Histories that were too hard to decide.
     pub too_hard: u64,
     /// Simulated time in ms.
@@ -77,11 +77,7 @@ impl Sum {
         if let Some(violation) = &report.violation {
             self.failed.push((seed, violation.to_string()));
         }
-        self.counts.writes += report.counts.writes;
-        self.counts.acknowledged += report.counts.acknowledged;
-        self.counts.unknown += report.counts.unknown;
-        self.counts.failed += report.counts.failed;
-        self.counts.reads += report.counts.reads;
+        self.counts.add(report.counts);
         report.faults.iter().for_each(|(name, count)| *self.faults.entry(name).or_default() += count);
         self.harm = self.harm.plus(&report.harm);
         self.messages += report.traffic.messages;
@@ -90,7 +86,6 @@ impl Sum {
         self.turns += report.turns;
         self.ended += report.ended;
         self.panics += report.panics;
-        self.helped += report.helped;
         self.too_hard += report.too_hard;
         self.virtual_ms += report.virtual_ms;
     }
@@ -113,8 +108,8 @@ impl Sum {
         );
         println!(
             "{acknowledged} writes acknowledged, {unknown} unknown, {reads} reads; {} elections, {} snapshots installed, {} messages, \
-             {} histories undecided, {} panics caught, {} nodes restarted at the end",
-            self.elections, self.installed, self.messages, self.too_hard, self.panics, self.helped
+             {} histories undecided, {} panics caught",
+            self.elections, self.installed, self.messages, self.too_hard, self.panics
         );
         println!("{} locks taken, {} entries ended by themselves", self.turns, self.ended);
         let Harm { sectors_lost, torn, names_lost, cuts, no_space, write_errors, sync_errors, short_writes } =
@@ -166,6 +161,8 @@ pub fn run(order: Order) -> io::Result<Sum> {
             if late || stop.load(Ordering::Relaxed) || seed >= order.from + order.seeds {
                 return;
             }
+            let operated = order.mixed && seed.is_multiple_of(4) && seed < OPERATED.end - OPERATED.start;
+            let seed = if operated { OPERATED.start - 1 + seed / 4 } else { seed };
             match run_one(&Plan::new(seed), &base, &format!("{thread}-seed-{seed}")) {
                 Ok(report) => {
                     sum.lock().add(seed, &report);

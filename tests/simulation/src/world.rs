@@ -11,6 +11,7 @@ use quorate_engine::machine::Outcome;
 use quorate_engine::node::{LeaderEvent, Observer};
 
 use crate::disk::Power;
+use crate::invariants::revisions::Revisions;
 use crate::invariants::same_everywhere::{SameEverywhere, Step};
 use crate::invariants::{Holds, Judge, Violation};
 use crate::network::Network;
@@ -50,6 +51,8 @@ pub struct World {
     pub now: u64,
     /// The invariants.
     pub judge: Judge,
+    /// The one invariant that outlasts a restore or a recovery.
+    pub revisions: Revisions,
     /// New events for the driver.
     pub happened: Vec<Happening>,
     /// Snapshots that were installed.
@@ -98,7 +101,7 @@ impl Shared {
 
     /// Checks that `node`, which has applied `before`, gets the next index.
     pub fn order(&self, node: usize, before: u64, index: u64) {
-        if index != before + 1 {
+        if index != before + 1 && !self.lock().revisions.is_jump(before, index) {
             let what = format!("node {node} got index {index} after {before}");
             self.lock().judge.note(Err(Violation::new("same_everywhere", what)));
         }

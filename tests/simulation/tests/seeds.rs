@@ -17,7 +17,7 @@ const FEW: u64 = 20;
 fn seeds_hold() {
     let seconds = std::env::var("QUORATE_SIMULATION_SECONDS").ok().and_then(|seconds| seconds.parse().ok());
     let limit = Duration::from_secs(seconds.unwrap_or(SECONDS));
-    let order = Order { from: 1, seeds: LAST, threads: 2, limit: Some(limit), go_on: false, print: false };
+    let order = Order { from: 1, seeds: LAST, threads: 2, limit: Some(limit), go_on: false, print: false, mixed: true };
     let sum = runner::run(order).unwrap();
     sum.print(sum.took);
     sum.print_faults();

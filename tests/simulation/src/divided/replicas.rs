@@ -8,8 +8,8 @@ use quorate_linear::rng::Rng;
 
 use super::directory;
 use crate::driver::Run;
-use crate::invariants::Violation;
 use crate::invariants::one_leader::OneLeader;
+use crate::invariants::{Violation, voters};
 
 /// How long a caller waits for a move.
 const MOVE: Duration = Duration::from_secs(5);
@@ -79,6 +79,13 @@ impl Run<'_> {
                     world.note(format_args!("n{host}"), what);
                 }
                 if seen.index > 0 {
+                    world.revisions.reached(partition, seen.index);
+                    if let Some(membership) = voters::applied(&seen) {
+                        let replicas = self.plan.division.map(|division| division.replicas);
+                        let holds = world.judge.voters.saw(partition, replicas, membership);
+                        world.judge.note(holds);
+                    }
+
                     self.replicas.remember(partition, (host, self.agenda.identity(host)), seen);
                 }
             }
@@ -105,15 +112,23 @@ impl Run<'_> {
 
     /// Whether every partition survives the loss of a disk: it has three voters or more, who all run and agree that they are.
     pub(crate) fn partitions_are_whole(&self) -> bool {
-        self.plan.partitions().all(|partition| {
-            let all = self.replicas_of(partition);
-            let Some(newest) = all.values().max_by_key(|seen| seen.membership) else { return false };
-            let agrees = |id: u64| all.values().any(|seen| seen.node == id && seen.committed >= newest.membership);
-            let mut voters = newest.members.iter().filter(|(_, _, votes)| *votes);
-            self.plan.division.is_some_and(|division| division.replicas >= 3)
-                && voters.clone().count() >= 3
-                && voters.all(|(id, _, _)| agrees(*id))
-        })
+        self.plan.division.is_none_or(|division| division.replicas >= 3)
+            && self.plan.partitions().all(|partition| self.running_voters(partition) >= Some(3))
+    }
+
+    /// Whether all voters of every partition run.
+    pub(crate) fn all_replicas_vote(&self) -> Result<(), String> {
+        let lacking = self.plan.partitions().find(|partition| self.running_voters(*partition) < Some(1));
+        lacking.map_or(Ok(()), |partition| Err(format!("partition {partition} lacks a voter")))
+    }
+
+    /// How many voters `partition` has, if they all run and agree that they are.
+    fn running_voters(&self, partition: u16) -> Option<usize> {
+        let all = self.replicas_of(partition);
+        let newest = all.values().max_by_key(|seen| seen.membership)?;
+        let agrees = |id: u64| all.values().any(|seen| seen.node == id && seen.committed >= newest.membership);
+        let voters = newest.members.iter().filter(|(_, _, votes)| *votes);
+        voters.clone().all(|(id, _, _)| agrees(*id)).then(|| voters.count())
     }
 
     /// Asks `via` for the move that `choice` stands for. False if it is down.

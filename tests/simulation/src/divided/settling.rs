@@ -9,6 +9,7 @@ use super::users::start_of;
 use super::words::{self, Deed};
 use crate::driver::Run;
 use crate::invariants::Violation;
+use crate::plan::Who;
 
 /// The time limit of each step, in ms.
 const BOUND_MS: u64 = 60_000;
@@ -74,10 +75,10 @@ impl Run<'_> {
 
     fn only_the_running_live(&self) -> Reached {
         self.users.ledgers.iter().try_for_each(|(partition, ledger)| {
-            let running = self.hosts.iter().filter_map(start_of).map(|on| words::alive(*partition, on));
+            let running = self.hosts.iter().filter_map(start_of).map(|on| words::alive(*partition, self.users.era, on));
             let (running, living): (BTreeSet<_>, _) = (running.collect(), ledger.lock().living.clone());
             require(living == running, || format!("the keys of sessions are {living:?}, not {running:?}"))
-                .inspect_err(|_| self.users.call(&self.hosts[0], *partition, Deed::Living))
+                .inspect_err(|_| self.users.call(&self.hosts[self.who(Who::Any(0))], *partition, Deed::Living))
         })
     }
 

@@ -29,6 +29,7 @@ pub struct Users<'a> {
     rng: Rng,
     /// The starts of nodes that have had users.
     met: BTreeSet<Start>,
+    pub(super) era: usize,
     pub(super) ledgers: BTreeMap<u16, Arc<Mutex<Ledger>>>,
 }
 
@@ -36,7 +37,7 @@ impl<'a> Users<'a> {
     /// The users of `plan`.
     pub fn new(plan: &'a Plan, shared: Shared) -> Users<'a> {
         let ledgers = plan.partitions().map(|number| (number, Arc::default())).collect();
-        Users { plan, shared, rng: Rng::new(plan.seed).split(16), met: BTreeSet::new(), ledgers }
+        Users { plan, shared, rng: Rng::new(plan.seed).split(16), met: BTreeSet::new(), era: 0, ledgers }
     }
 
     /// May begin an operation on `host`, in a step of `ms` that ends at `now`.
@@ -70,7 +71,7 @@ impl<'a> Users<'a> {
             ledger.lock().watches.entry(on).or_default();
             let sink = Arc::new(Sink { on, ledger: ledger.clone(), shared: self.shared.clone() });
             if let Some(Err(failure)) =
-                host.with(|life| life.node.watch(1, true, &words::key(*partition, "count"), sink))
+                host.with(|life| life.node.watch(1, true, &words::key(*partition, self.era, "count"), sink))
             {
                 self.shared.lock().judge.note(Err(Violation::new("unbroken", failure.message)));
             }
@@ -83,7 +84,7 @@ impl<'a> Users<'a> {
 
     pub(super) fn call(&self, host: &Host, partition: u16, deed: Deed) {
         let Some(on) = start_of(host) else { return };
-        let call = Call { id: self.shared.lock().stamp(), on, partition, deed };
+        let call = Call { id: self.shared.lock().stamp(), on, partition, era: self.era, deed };
         let patience = Duration::from_millis(self.plan.patience_ms);
         let Some(answer) = host.with(|life| call.begin(&life.node, patience)) else { return };
         let (ledger, shared, power) = (self.ledgers[&partition].clone(), self.shared.clone(), host.power.clone());
@@ -98,6 +99,13 @@ impl<'a> Users<'a> {
                 world.judge.note(holds);
             }
         });
+    }
+
+    /// Judges what they have seen and moves on to unused keys, after a restore or a recovery.
+    pub fn next_era(&mut self, report: &mut Report) {
+        self.finish(report);
+        self.ledgers.values_mut().for_each(|ledger| *ledger = Arc::default());
+        self.era += 1;
     }
 
     /// Judges their histories, and adds their numbers to `report`.

@@ -49,15 +49,17 @@ pub struct Call {
     pub id: u64,
     pub on: Start,
     pub partition: u16,
+    pub era: usize,
     pub deed: Deed,
 }
 
-pub fn key(partition: u16, name: impl Display) -> Bytes {
-    text(format_args!("{partition}/{name}"))
+/// Each era has its own keys.
+pub fn key(partition: u16, era: usize, name: impl Display) -> Bytes {
+    text(format_args!("{partition}/{}{name}", "+".repeat(era)))
 }
 
-pub fn alive(partition: u16, (node, life): Start) -> Bytes {
-    key(partition, format_args!("alive/{node}-{life}"))
+pub fn alive(partition: u16, era: usize, (node, life): Start) -> Bytes {
+    key(partition, era, format_args!("alive/{node}-{life}"))
 }
 
 /// The number with which a key or a value ends.
@@ -69,7 +71,7 @@ pub fn number(bytes: &[u8]) -> u64 {
 impl Call {
     /// Hands it to `node`. Fails with `Invalid`.
     pub fn begin(&self, node: &Node, patience: Duration) -> Result<BoxFuture<'static, Outcome>, Failure> {
-        let at = |name: &str| key(self.partition, name);
+        let at = |name: &str| key(self.partition, self.era, name);
         let write = |txn: Txn| Ok(node.write(txn.encode()?.into(), patience));
         let read = |how, read: Read| Ok(node.read(how, read.encode().into(), patience));
         let scan = |prefix| Read::Scan { prefix: at(prefix), after: None, limit: 0, keys_only: false };
@@ -85,7 +87,7 @@ impl Call {
                 write(txn)
             }
             Deed::Count(how) => read(how, Read::Get { key: at("count") }),
-            Deed::Live => write(Txn::put_for(alive(self.partition, self.on), "", Life::Session)),
+            Deed::Live => write(Txn::put_for(alive(self.partition, self.era, self.on), "", Life::Session)),
             Deed::Living => read(Consistency::Linearizable, scan("alive/")),
             Deed::Audit => read(Consistency::Linearizable, scan("add/")),
         }

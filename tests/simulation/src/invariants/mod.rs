@@ -14,10 +14,12 @@ pub mod one_holder;
 pub mod one_leader;
 pub mod progress;
 pub mod readers;
+pub mod revisions;
 pub mod same_everywhere;
 pub mod seen_together;
 pub mod takes_effect_once;
 pub mod unbroken;
+pub mod voters;
 
 use std::fmt;
 
@@ -36,11 +38,14 @@ use readers::Readers;
 use same_everywhere::{SameEverywhere, Step};
 use seen_together::SeenTogether;
 use takes_effect_once::TakesEffectOnce;
+use voters::Voters;
+
+use crate::plan::Plan;
 
 /// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// The invariant's name, which is also the name of its file.
+    /// The invariant's name.
     pub invariant: &'static str,
     /// A description of what happened.
     pub what: String,
@@ -112,6 +117,8 @@ pub struct Judge {
     pub complete: Completeness,
     /// Every node uses the newest membership that it knows.
     pub members: Members,
+    /// No server loses its vote unasked.
+    pub voters: Voters,
     /// Nothing in the key-value store ends early, and everything in the end.
     pub lives: Lives,
     /// A lock has one holder at a time.
@@ -128,6 +135,12 @@ pub struct Judge {
 }
 
 impl Judge {
+    /// The judge of a cluster of `plan`.
+    pub fn new(plan: &Plan) -> Judge {
+        let fastest = plan.hosts.iter().map(|host| host.drift).max().unwrap_or(1_000);
+        Judge { lives: Lives::new(fastest, plan.tick_ms), ..Judge::default() }
+    }
+
     /// Records a violation, if it is the first.
     pub fn note(&mut self, holds: Holds) {
         if let Err(violation) = holds {

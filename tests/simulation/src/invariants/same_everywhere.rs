@@ -24,7 +24,7 @@ pub struct Step {
 /// The first command that any node applied at each index.
 #[derive(Debug, Default)]
 pub struct SameEverywhere {
-    steps: Vec<Option<(Step, usize)>>,
+    steps: BTreeMap<u64, (Step, usize)>,
     /// Digests of states that have one after some commands only.
     states: BTreeMap<u64, (u64, usize)>,
 }
@@ -32,12 +32,8 @@ pub struct SameEverywhere {
 impl SameEverywhere {
     /// Checks that `node` may apply `step` at `index`.
     pub fn applied(&mut self, node: usize, index: u64, step: Step) -> Holds {
-        let at = index as usize;
-        if self.steps.len() <= at {
-            self.steps.resize(at + 1, None);
-        }
-        match self.steps[at] {
-            None => self.steps[at] = Some((step, node)),
+        match self.steps.get(&index).copied() {
+            None => drop(self.steps.insert(index, (step, node))),
             Some((first, other)) if first != step => {
                 return Err(Violation::new(
                     NAME,
@@ -62,7 +58,7 @@ impl SameEverywhere {
 
     /// Checks the state of `index` that `node` has installed from a snapshot.
     pub fn installed(&mut self, node: usize, index: u64, state: u64) -> Holds {
-        match self.steps.get(index as usize).copied().flatten() {
+        match self.steps.get(&index).copied() {
             Some((first, other)) if first.state != state => Err(Violation::new(
                 NAME,
                 format!(
@@ -76,7 +72,7 @@ impl SameEverywhere {
 
     /// Checks that the command with this `body` was acknowledged with the right `index`.
     pub fn acknowledged(&self, index: u64, body: u64) -> Holds {
-        match self.steps.get(index as usize).copied().flatten() {
+        match self.steps.get(&index).copied() {
             Some((first, _)) if first.body == body => Ok(()),
             other => Err(Violation::new(
                 NAME,
@@ -87,7 +83,7 @@ impl SameEverywhere {
 
     /// The highest index that any node has applied.
     pub fn last(&self) -> u64 {
-        self.steps.len().saturating_sub(1) as u64
+        self.steps.keys().next_back().copied().unwrap_or(0)
     }
 }
 

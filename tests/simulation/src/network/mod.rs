@@ -53,6 +53,14 @@ impl Network {
         self.lock().send_datagram(from, to, Bytes::copy_from_slice(bytes))
     }
 
+    /// Moves the node at `old` to `new`. Nothing answers at `old` any more.
+    pub fn readdress(&self, old: &str, new: &str) {
+        let names = &mut self.lock().names;
+        if let Some(node) = names.remove(old) {
+            names.insert(new.to_owned(), node);
+        }
+    }
+
     /// Sets delays and losses.
     pub fn set_weather(&self, weather: Weather) {
         self.lock().weather = weather;

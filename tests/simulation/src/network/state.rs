@@ -74,7 +74,7 @@ pub struct State {
     pub weather: Weather,
     pub blocked: Blocked,
     pub belated: Option<Belated>,
-    names: BTreeMap<String, usize>,
+    pub names: BTreeMap<String, usize>,
     pub listening: BTreeMap<usize, Backlog>,
     pub pipes: BTreeMap<PipeId, Pipe>,
     busy: BTreeSet<PipeId>,

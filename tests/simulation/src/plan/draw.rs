@@ -71,7 +71,7 @@ fn storm(rng: &mut Rng) -> Weather {
     Weather { delay_ms: rng.below(20), jitter_ms: rng.range(10, 200), lost: rng.below(30), doubled: rng.below(30) }
 }
 
-fn who(rng: &mut Rng) -> Who {
+pub(super) fn who(rng: &mut Rng) -> Who {
     match rng.below(5) {
         0 | 1 => Who::Leader,
         2 => Who::Follower(rng.below(100)),
@@ -116,7 +116,7 @@ pub(super) fn faults(plan: &Plan, mix: &[u64], rng: &mut Rng) -> Vec<Fault> {
     faults
 }
 
-fn kind(plan: &Plan, number: u64, rng: &mut Rng) -> Kind {
+pub(super) fn kind(plan: &Plan, number: u64, rng: &mut Rng) -> Kind {
     let ms = *rng.pick(&[200, 500, 1_000, 2_000]).unwrap_or(&500) + rng.below(200);
     let longest = *rng.pick(&[50, 500, 2_000]).unwrap_or(&500);
     let down_ms = rng.range(1, longest);

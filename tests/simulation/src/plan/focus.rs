@@ -29,6 +29,8 @@ pub enum Focus {
     Lives,
     /// A store in partitions that move, under the faults of any other focus.
     Partitions,
+    /// The procedures of an operator, under any faults.
+    Operator,
 }
 
 impl Focus {
@@ -47,7 +49,7 @@ impl Focus {
 
     /// All of them.
     pub fn all() -> impl Iterator<Item = Focus> {
-        Focus::FAULTS.into_iter().chain([Focus::Lives, Focus::Partitions])
+        Focus::FAULTS.into_iter().chain([Focus::Lives, Focus::Partitions, Focus::Operator])
     }
 
     /// The numbers of its faults in `kind`.
@@ -64,6 +66,7 @@ impl Focus {
             Focus::Damage => &[1, 2, 24, 24, 23],
             Focus::Lives => &[0, 5, 6, 18, 18, 19, 23, 30, 30, 30, 30],
             Focus::Partitions => &[2, 21],
+            Focus::Operator => &[],
         }
     }
 
@@ -94,7 +97,7 @@ impl Focus {
                 plan.weather.jitter_ms = rng.below(4);
                 plan.leased = *rng.pick(&[0, 10, 30]).unwrap_or(&10);
             }
-            Focus::Partitions => {}
+            Focus::Partitions | Focus::Operator => {}
             Focus::Disks => plan.padding = 2_000,
             Focus::Lives => {
                 plan.duration_ms += 4_000;

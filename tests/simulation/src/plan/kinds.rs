@@ -1,5 +1,6 @@
 //! The kinds of faults and administrative requests in a plan.
 
+use super::Procedure;
 use crate::chance::Slow;
 use crate::network::Weather;
 
@@ -96,6 +97,8 @@ pub enum Kind {
     Ambush { ms: u64 },
     /// The durable part of a closed node's log is damaged.
     Damage { who: Who, down_ms: u64, place: u64 },
+    /// The operator acts. Later faults are postponed by the time that it takes to prepare.
+    Operate(Procedure),
 }
 
 impl Kind {
@@ -150,6 +153,7 @@ impl Kind {
             Kind::Move { .. } => "move requested",
             Kind::Ambush { .. } => "power cut of all voters",
             Kind::Damage { .. } => "log damaged",
+            Kind::Operate(procedure) => procedure.name(),
         }
     }
 }

@@ -5,6 +5,8 @@ mod divided;
 mod draw;
 mod focus;
 mod kinds;
+mod operated;
+mod procedures;
 mod stale;
 
 use std::fmt;
@@ -20,6 +22,8 @@ use crate::store;
 pub use divided::DIVIDED;
 pub use focus::Focus;
 pub use kinds::{Fault, Kind, Shape, Who};
+pub use operated::OPERATED;
+pub use procedures::{Data, Procedure, Servers, Starts};
 
 /// One machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,6 +110,9 @@ impl Plan {
 
     /// The plan of a seed.
     pub fn new(seed: u64) -> Plan {
+        if OPERATED.contains(&seed) {
+            return operated::plan(seed);
+        }
         if DIVIDED.contains(&seed) {
             return divided::plan(seed);
         }
@@ -118,6 +125,9 @@ impl Plan {
 
     /// The plan of a seed with a focus.
     pub fn focused(seed: u64, focus: Focus) -> Plan {
+        if focus == Focus::Operator {
+            return operated::plan(seed);
+        }
         if focus == Focus::Partitions {
             return divided::plan(seed);
         }

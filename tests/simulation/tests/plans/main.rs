@@ -4,5 +4,6 @@
 #![allow(clippy::unwrap_used)]
 
 mod determinism;
+mod operator_regressions;
 mod partitions;
 mod regressions;
