@@ -19,7 +19,7 @@ const READMIT_MS: u64 = 2_000;
 
 /// Whether `problem` is that of a node that does not trust its files.
 pub(crate) fn is_refusal(problem: &str) -> bool {
-    ["is damaged", "start the node empty", "Empty the"].iter().any(|said| problem.contains(said))
+    ["is damaged", "start the node empty", "Move the data directory"].iter().any(|said| problem.contains(said))
 }
 
 impl Run<'_> {

@@ -109,9 +109,11 @@ impl Run<'_> {
         require(still && leader.is_some() && leader.as_ref() == servers.first(), || format!("{partition:?} stays so"))?;
         let mut replicas = self.replicas_of(partition.number);
         replicas.retain(|host, _| servers.contains(&self.hosts[*host].name));
-        let voters: BTreeSet<_> = replicas.values().map(|seen| (seen.node, true)).collect();
+        let voters: BTreeSet<_> =
+            replicas.iter().map(|(host, seen)| (seen.node, &self.hosts[*host].address, true)).collect();
         replicas.values().try_for_each(|seen| {
-            let members: BTreeSet<_> = seen.members.iter().map(|(id, _, votes)| (*id, *votes)).collect();
+            let members: BTreeSet<_> =
+                seen.members.iter().map(|(id, one, votes)| (*id, &one.address, *votes)).collect();
             require(members == voters, || format!("{partition:?} has the members {:?}", seen.members))
         })
     }

@@ -68,7 +68,7 @@ impl Run<'_> {
         let (first, servers) = (self.any_server(), self.servers());
         servers.iter().try_for_each(|host| self.destroy(*host))?;
         self.next_era(first, backup.marks);
-        self.hosts[first].offline(self.now, |dir| recovery::restore(&backup.file, dir))?;
+        self.hosts[first].offline(self.now, |dir| recovery::restore(&backup.file, dir, None))?;
         if extra > 0 {
             let others: Vec<usize> = servers.iter().copied().filter(|host| *host != first).take(extra).collect();
             self.restore_beside(first, &others)?;
@@ -93,7 +93,7 @@ impl Run<'_> {
         self.next_era(survivor, marks);
         self.hosts[survivor].offline(self.now, |dir| {
             let offline = Offline::open(dir)?;
-            recovery::recover(dir, &offline, &offline.log()?, true)
+            recovery::recover(dir, &offline, &offline.log()?, true, None)
         })?;
         self.rebuild_cluster(starts)
     }

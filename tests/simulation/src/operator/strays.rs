@@ -49,7 +49,7 @@ impl Run<'_> {
         let mut stray = Host::new(&plan, host, &self.operator.fresh_path("stray"))?;
         stray.config.join_only = false;
         if let Some(backup) = &self.operator.backup {
-            stray.offline(self.now, |dir| recovery::restore(&backup.file, dir))?;
+            stray.offline(self.now, |dir| recovery::restore(&backup.file, dir, None))?;
         } else {
             stray.config.servers = [(stray.name.clone(), self.hosts[host].address.clone())].into();
             let offline = crate::network::Network::new(self.rng.split(0), Default::default());
