@@ -82,6 +82,7 @@ impl Keeper<'_> {
         let running = match core.groups.get(&self.name) {
             Some(replica) if is_rival(&replica, partition) => return self.delete().await,
             Some(replica) if is_late(&replica, partition) => return self.close().await,
+            Some(replica) if self.has_old_addresses(&replica, partition) => return self.close().await,
             Some(replica) => damage(&replica).map_or(Ok(()), Err),
             None => self.start(partition).await,
         };
@@ -92,6 +93,11 @@ impl Keeper<'_> {
             }
             other => other,
         }
+    }
+
+    /// Whether `replica` is still bootstrapping, with servers that have moved since it was started.
+    fn has_old_addresses(&self, replica: &Core, partition: &Partition) -> bool {
+        replica.cluster().is_none() && self.config(partition).is_ok_and(|now| now.servers != replica.config.servers)
     }
 
     /// In a cluster that was founded from a backup: tells the map if the partition was restored here.
@@ -140,7 +146,7 @@ impl Keeper<'_> {
     fn config(&self, partition: &Partition) -> Result<NodeConfig, Failure> {
         let (node, join_only) = (&self.core.config, partition.cluster.is_some());
         let mut servers = BTreeMap::from([(node.name.clone(), node.address().to_owned())]);
-        for founder in partition.servers.iter().filter(|_| !join_only) {
+        for founder in partition.servers.iter().filter(|founder| !join_only && **founder != node.name) {
             servers.insert(founder.clone(), calls::address(self.core, founder)?);
         }
         Ok(NodeConfig { servers, join_only, ..node.of_partition(self.number) })

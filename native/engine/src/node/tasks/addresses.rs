@@ -84,6 +84,10 @@ async fn locate(core: &Core, id: u64, member: &Member, last: Option<String>) -> 
 /// Updates this node's address in the membership whenever it differs, until dropped. It also asks the configured
 /// servers: the leader may not reach this node, which then knows of none.
 pub async fn announce(core: &Arc<Core>, raft: &RaftNode) {
+    // The leader of a partition takes the addresses from the servers' own membership.
+    if core.config.is_partition() {
+        return;
+    }
     let (id, address) = (*raft.node_id(), core.config.address());
     let change = Change::Readdress { id, member: Member { name: core.config.name.clone(), address: address.into() } };
     let Ok(body) = encode(&change) else { return };
