@@ -142,3 +142,22 @@ fn local_reads_wait_while_a_running_member_installs_a_snapshot() {
         }
     });
 }
+
+#[test]
+fn a_restore_that_is_interrupted_after_its_jump_is_completed_by_the_next_start() {
+    let original = Cluster::start_all(&["a"]);
+    original.put("a", "kept", "v").unwrap();
+    let mut cluster = Cluster::new(&["a"]);
+    restore(&backup(&original), &cluster.data_dir("a"), Some(500)).unwrap();
+    // The identity, which is saved last, cannot be written.
+    let obstacle = cluster.data_dir("a").join("node.tmp");
+    fs::create_dir(&obstacle).unwrap();
+    cluster.start("a");
+    eventually("the failure", || cluster.node("a").status().contains("Is a directory"));
+    assert_eq!(cluster.node("a").index(), 500);
+    cluster.stop("a");
+    fs::remove_dir(obstacle).unwrap();
+    cluster.start("a");
+    assert_eq!(write(&cluster, "a"), 501);
+    cluster.sees("a", "kept", "v");
+}
