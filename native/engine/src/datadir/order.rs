@@ -82,7 +82,7 @@ mod tests {
     fn fuzz_the_recovery_order() {
         let sample = format!("{HEAD}{}\nrevision 12345\n", "ab".repeat(16)).into_bytes();
         fuzz("recovery order", &[sample], &[], Allowance { fixed: 4 << 10, per_byte: 64 }, |input| {
-            if let Some(order) = Order::parse(text::seal(&String::from_utf8_lossy(input)).as_bytes()) {
+            if let Some(order) = Order::parse(text::seal(&String::from_utf8_lossy(&input)).as_bytes()) {
                 assert_eq!(Order::parse(order.print().as_bytes()), Some(order));
             }
         });

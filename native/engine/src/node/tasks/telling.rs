@@ -203,7 +203,7 @@ mod tests {
         assert_eq!(decode_report(&old), Ok((digests, Vec::new())));
         assert_eq!(decode_report(&new), Ok(report));
         let allowance = quorate_fuzz::Allowance { fixed: 4 << 20, per_byte: 64 };
-        quorate_fuzz::fuzz("digests", &[old.to_vec(), new.to_vec()], &[], allowance, |body| drop(decode_report(body)));
+        quorate_fuzz::fuzz("digests", &[old.to_vec(), new.to_vec()], &[], allowance, |body| drop(decode_report(&body)));
     }
 
     #[test]
