@@ -89,13 +89,13 @@
 
 (defn- across-recovery
   "The results of one entry each: before a recovery, after it, and after a restart. `(machine)` gives the options."
-  [machine]
+  [machine & {:keys [revision] :or {revision 5000000000}}]
   (clusters/with-directory
     (fn [dir]
       (let [run    #(let [node (raft/start (merge (config (str dir)) (machine)))]
                       (try (submit node :inc) (finally (raft/close node))))
             before (run)]
-        (backup/recover! dir {:revision 5000000000})
+        (backup/recover! dir {:revision revision})
         [before (run) (run)]))))
 
 (deftest state-machines-keep-their-state-and-skip-ahead
@@ -115,7 +115,16 @@
                                                               (throw (ex-info "Not now." {})))
                                                             (swap! saved assoc index @state)
                                                             (done)))))))))
-    (testing "one without snapshots is recovered, but cannot skip"
+    (testing "a :state-machine skips only on request, since its snapshots are named by index"
+      (is (= [[1 1] [2 2] [3 3]]
+             (across-recovery #(let [state (atom 0)]
+                                 (assoc (counting state)
+                                        :snapshot-reify (partial reset! state)
+                                        :snapshot-write (fn [_ done] (done))))
+                              :revision nil))))
+    (testing "a reducer whose state cannot be written is recovered from its log"
+      (is (= [1 2 3] (across-recovery (fn [] {:reducer (fn [_ _ ctx] [(Object.) (:index ctx)])}) :revision nil))))
+    (testing "a :state-machine without snapshots is recovered, but cannot skip"
       (is (= [[1 1] [2 2] [3 3]] (across-recovery #(counting (atom 0))))))))
 
 (defn- quorate [& words]

@@ -13,8 +13,17 @@ const PER_MS: u64 = 4_000;
 /// Leaves room for 2^48 writes below 2^53, up to which JavaScript's integers are exact.
 const START_MAX: u64 = (1 << 53) - (1 << 48);
 
-const WAY_OUT: &str = "Correct the clock and try again, or repeat restore or recover with --revision (:revision in \
-                       Clojure) set above every revision that was ever used.";
+const WAY_OUT: &str = "Correct the clock, then repeat the command or restart the server. Or repeat recover, or restore \
+                       into a new directory, with --revision (:revision in Clojure) above every revision ever used.";
+
+/// Checks a new order as [`after_recovery`] will, and that a `chosen` revision skips ahead at all.
+pub fn check_order(old: u64, wall_ms: u64, chosen: Option<u64>) -> Result<(), Failure> {
+    if chosen == Some(old) {
+        let message = format!("The data is already at revision {old}: choose one above those of the lost writes.");
+        return Err(Failure::invalid(message));
+    }
+    after_recovery(old, wall_ms, chosen).map(drop)
+}
 
 /// The revision of a cluster founded at `wall_ms` from data at revision `old`; `chosen` by the operator overrides the
 /// clock. Fails with `Invalid` if it would be below `old` or too close to 2^53.

@@ -57,7 +57,7 @@ pub trait Disk: Send + Sync + 'static {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes the file at `path`. Durable after [`Disk::sync_dir`].
     fn remove(&self, path: &Path) -> io::Result<()>;
-    /// Creates `dir` and its missing parents, accessible only to their owner. Existing directories keep their mode.
+    /// Creates `dir`, accessible only to its owner, and its missing parents. Existing directories keep their mode.
     /// Durable after [`Disk::sync_dir`] of the parent directory.
     fn create_dir(&self, dir: &Path) -> io::Result<()>;
     /// Makes the names in `dir` durable.
@@ -134,6 +134,8 @@ impl Disk for OsDisk {
     }
 
     fn create_dir(&self, dir: &Path) -> io::Result<()> {
+        // Private parents would lock out a user who is later given `dir`.
+        dir.parent().map_or(Ok(()), fs::create_dir_all)?;
         fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)
     }
 

@@ -80,9 +80,11 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         fs::set_permissions(root.path(), Permissions::from_mode(0o755)).unwrap();
         make_dir(&OsDisk, root.path()).unwrap();
-        make_dir(&OsDisk, &root.path().join("data/group")).unwrap();
-        let modes = ["", "data", "data/group"].map(|dir| root.path().join(dir).metadata().unwrap().mode() & 0o777);
-        assert_eq!(modes, [0o755, 0o700, 0o700]);
+        make_dir(&OsDisk, &root.path().join("parent/data")).unwrap();
+        fs::create_dir(root.path().join("usual")).unwrap();
+        let [usual, modes @ ..] =
+            ["usual", "", "parent", "parent/data"].map(|dir| root.path().join(dir).metadata().unwrap().mode() & 0o777);
+        assert_eq!(modes, [0o755, usual, 0o700]);
     }
 
     /// procfs has no fsync, like squashfs and autofs.

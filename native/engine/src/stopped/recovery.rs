@@ -18,6 +18,7 @@ use crate::datadir::{DataDir, group_dir, groups_in, order_recovery, stored_in};
 use crate::partitions::{backup, group_name};
 use crate::raft_types::Payload;
 use crate::runtime::chance::{fill_random, wall_ms};
+use crate::runtime::disk::{Disk, OsDisk};
 use crate::snapshot::{OpenSnapshot, SnapshotDir, open_whole};
 use crate::stopped::offline::Offline;
 
@@ -102,7 +103,7 @@ pub fn recover(
     if really {
         // The exact index is known only once the log is applied; the node checks again then.
         let known = offline.snapshots()?.last().map_or(0, |newest| newest.head.index);
-        revision::after_recovery(known, wall_ms(), revision)?;
+        revision::check_order(known, wall_ms(), revision)?;
         for group in &prospect.groups {
             order_recovery(&group_dir(dir, group), fresh_cluster()?, revision)?;
         }
@@ -123,7 +124,12 @@ pub fn restore(backup: &Path, dir: &Path, revision: Option<u64>) -> Result<u64, 
     let open = open_whole(backup)?;
     let layout = backup::layout(&open)?;
     let index = layout.as_ref().map_or(Ok(open.index), |layout| backup::index(&open, layout))?;
-    revision::after_recovery(index, wall_ms(), revision)?;
+    revision::check_order(index, wall_ms(), revision)?;
+    // A group may be restored before its node, whose directory must be private too.
+    let is_group = dir.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"group-"));
+    if let Some(node) = dir.parent().filter(|_| is_group) {
+        OsDisk.create_dir(node).map_err(|error| Failure::io(format!("Making {}", node.display()), &error))?;
+    }
     let mut data = DataDir::open(dir, NOBODY)?;
     let restored = match layout {
         Some(layout) => unpack(&open, layout.partitions(), &data, revision),

@@ -92,7 +92,7 @@ fn a_clock_behind_the_data_is_refused_until_the_operator_chooses_a_revision() {
     let mut cluster = restored(&backup(&original), Some(AHEAD));
     assert_eq!(write(&cluster, "a"), AHEAD + 1);
     let (file, dir) = (backup(&cluster), cluster.data_dir("a"));
-    for revision in [None, Some(AHEAD), Some(1 << 53)] {
+    for revision in [None, Some(AHEAD), Some(AHEAD + 1), Some(1 << 53)] {
         assert_eq!(code(restore(&file, &cluster.data_dir("refused"), revision)), Code::Invalid);
         assert!(!cluster.data_dir("refused").exists());
     }
@@ -160,4 +160,18 @@ fn a_restore_that_is_interrupted_after_its_jump_is_completed_by_the_next_start()
     cluster.start("a");
     assert_eq!(write(&cluster, "a"), 501);
     cluster.sees("a", "kept", "v");
+}
+
+#[test]
+fn a_disk_error_during_the_jump_is_retried_without_further_snapshots() {
+    let original = Cluster::start_all(&["a"]);
+    write(&original, "a");
+    let (mut cluster, file) = (Cluster::new(&["a"]), backup(&original));
+    restore(&file, &cluster.data_dir("a"), Some(500)).unwrap();
+    // In the way of the first temporary file.
+    fs::create_dir(cluster.data_dir("a").join("group-0/snapshots/taken-1.tmp")).unwrap();
+    cluster.start("a");
+    assert_eq!(write(&cluster, "a"), 501);
+    let end = |file: &Path| quorate_engine::snapshot::open_whole(file).unwrap().next_log_index();
+    assert_eq!(end(&backup_of(&cluster, "a")), end(&file) + 1);
 }

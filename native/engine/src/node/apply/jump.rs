@@ -32,6 +32,12 @@ pub async fn run(
     chosen: Option<u64>,
     is_store: bool,
 ) -> Result<u64, Failure> {
+    let handed = shared.handed.lock().0;
+    if let Some(installed) = handed.filter(|handed| *handed > last) {
+        // Only the purge of an earlier attempt failed.
+        purge_durably(log, installed).await.map_err(|error| Failure::io("Writing the log", &error))?;
+        return Ok(shared.progress.borrow().index);
+    }
     let read = log.try_get_log_entries(last.index + 1..=last.index + 1).await;
     let founding = read.map_err(|error| Failure::io("Reading the log", &error))?.pop();
     let Some(Entry { log_id, payload: Payload::Membership(membership) }) = founding else {

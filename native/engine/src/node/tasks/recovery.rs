@@ -14,8 +14,12 @@ use crate::node::state::problems::Problem;
 use crate::node::tasks::{bootstrap, survivor};
 use crate::raft_types::LogId;
 
-/// The wait before a state machine that failed to write its snapshot is asked again.
-const RETRY: Duration = Duration::from_secs(2);
+/// The wait after a failed jump; grows with each attempt, up to [`ATTEMPTS`] times this.
+const RETRY: Duration = Duration::from_secs(1);
+/// How often a user's state machine may fail to write its snapshot before it is recovered without a jump.
+const ATTEMPTS: u32 = 3;
+/// The name of fluree's kind of machine. Its programs name their snapshot files by index, so it jumps only on request.
+const OWN_SNAPSHOTS: &str = "state machine";
 
 /// Carries out the order in the data directory, if there is one. Fails with `Corrupt`, `Io`.
 pub async fn run(core: &Arc<Core>) -> Result<(), Failure> {
@@ -50,36 +54,55 @@ async fn bump_revision(core: &Arc<Core>, last: LogId) -> Result<(), Failure> {
         return Ok(());
     }
     let group = core.config.of_group();
-    if !core.config.snapshots {
-        tracing::warn!("{group}This state machine has no snapshots, so the indexes of lost entries will be reused.");
+    let chosen = ordered_revision(&core.config.data_dir)?;
+    if !core.config.snapshots || chosen.is_none() && core.config.machine_name.as_deref() == Some(OWN_SNAPSHOTS) {
+        tracing::warn!("{group}This state machine continues at its last index, so those of lost entries are reused.");
         return Ok(());
     }
-    let chosen = ordered_revision(&core.config.data_dir)?;
+    let (mut refusals, mut wait) = (0, RETRY);
+    // Retried here, with the same `last`: starting over would take one more snapshot, perhaps on a full disk.
+    loop {
+        let failure = match try_jump(core, last, chosen).await {
+            Ok(index) => {
+                tracing::info!("{group}Revisions continue after {index}.");
+                return Ok(());
+            }
+            Err(failure) => failure,
+        };
+        let advice = match failure.code {
+            // Never retried: damage stays, and a slow clock would be accepted just as it reaches the lost revisions.
+            Code::Invalid | Code::Corrupt => {
+                tracing::error!("{group}The node cannot start: {failure}");
+                *core.waiting_for.lock() = Some(failure.message.clone());
+                core.problems.set(Problem::Bootstrap, failure);
+                return std::future::pending().await;
+            }
+            Code::StateMachine if core.host.is_some() => {
+                refusals += 1;
+                // Such a machine has been running on its log alone, and this may be its last copy.
+                if refusals >= ATTEMPTS && chosen.is_none() {
+                    tracing::error!("{group}Without a snapshot, the indexes of lost entries are reused: {failure}");
+                    return Ok(());
+                }
+                "unless --revision was given, it soon continues without one"
+            }
+            _ => "it needs disk space for two",
+        };
+        let message = format!("Recovery cannot write a snapshot ({advice}): {failure}");
+        core.wait_for(message.clone());
+        core.problems.set(Problem::Bootstrap, Failure::new(failure.code, message));
+        tokio::time::sleep(wait).await;
+        wait = (wait + RETRY).min(RETRY * ATTEMPTS);
+    }
+}
+
+async fn try_jump(core: &Core, last: LogId, chosen: Option<u64>) -> Result<u64, Failure> {
     let mut log = core.open_log().await?;
     // The applying thread reads it there, and a node that is closed meanwhile closes it.
     *core.applier.log.lock() = Some(log.clone());
-    let jumped = loop {
-        match jump::run(&core.applier, core.snapshots.directory(), &mut log, last, chosen, core.reader.is_some()).await
-        {
-            Err(failure) if failure.code == Code::StateMachine => {
-                let message = format!("Recovery waits for a snapshot of the state machine, which failed: {failure}");
-                core.wait_for(message.clone());
-                core.problems.set(Problem::Bootstrap, Failure::new(failure.code, message));
-                tokio::time::sleep(RETRY).await;
-            }
-            jumped => break jumped,
-        }
-    };
+    let is_store = core.reader.is_some();
+    let jumped = jump::run(&core.applier, core.snapshots.directory(), &mut log, last, chosen, is_store).await;
     core.applier.log.lock().take();
     log.closed().await;
-    match jumped {
-        // Never retried: damage stays, and a slow clock would be accepted just as it reaches the lost revisions.
-        Err(failure) if matches!(failure.code, Code::Invalid | Code::Corrupt) => {
-            tracing::error!("{group}The node cannot start: {failure}");
-            *core.waiting_for.lock() = Some(failure.message.clone());
-            core.problems.set(Problem::Bootstrap, failure);
-            std::future::pending().await
-        }
-        jumped => jumped.map(|index| tracing::info!("{group}Revisions continue after {index}.")),
-    }
+    jumped
 }
