@@ -42,6 +42,8 @@ pub struct Life {
     pub delays: Arc<NodeDelays>,
     /// The state of its machine.
     pub state: State,
+    /// The names and addresses that it was started with.
+    pub servers: BTreeMap<String, String>,
     /// The groups beside the node, each with its state.
     groups: Vec<(Node, State)>,
     /// The host process with the state machine, if there is one.
@@ -204,6 +206,7 @@ impl Host {
         self.suspended_until = 0;
         self.life = Some(Life {
             number: self.lives,
+            servers: self.config.servers.clone(),
             node,
             groups,
             delays,

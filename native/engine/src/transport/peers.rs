@@ -115,6 +115,13 @@ impl Peers {
         slots.iter().flat_map(BTreeMap::values).map(|slot| slot.stats()).collect()
     }
 
+    /// Statistics of node `to`, wherever a call to it at `address` is routed.
+    pub fn stats_of(&self, address: &str, to: u64) -> Option<PeerStats> {
+        let routed = self.route(to);
+        let slot = self.shared.slots.lock().as_ref()?.get(routed.as_deref().unwrap_or(address))?.clone();
+        Some(slot.stats()).filter(|stats| stats.node == Some(to))
+    }
+
     /// Ends the connection for calls to `address` and deletes its statistics; for a removed member.
     pub fn forget(&self, address: &str) {
         let slot = self.shared.slots.lock().as_mut().and_then(|slots| slots.remove(address));

@@ -25,7 +25,13 @@ impl Run<'_> {
         self.stop(host, false)?;
         self.start_stray(host)?;
         let others: Vec<usize> = self.servers().into_iter().filter(|other| *other != host).collect();
-        self.await_reports(&others)?;
+        self.expect_no_first_write(|run| &run.operator.strays[0])?;
+        // A server that was started before the stray joined or moved does not list it.
+        let Host { name, address, .. } = &self.hosts[host];
+        let lists =
+            |other: &usize| self.hosts[*other].with(|life| life.servers.get(name) == Some(address)) == Some(true);
+        let listing: Vec<usize> = others.iter().copied().filter(lists).collect();
+        self.await_reports(&listing)?;
         self.agenda.frozen = false;
         self.await_writes(&others)?;
         self.dismiss_strays()?;
@@ -36,7 +42,9 @@ impl Run<'_> {
     /// Starts `first` on its restored directory, and `others` on the same backup, until the mistake is noticed.
     pub(super) fn restore_beside(&mut self, first: usize, others: &[usize]) -> Step {
         others.iter().try_for_each(|host| self.start_stray(*host))?;
+        self.pass(ALONE_MS)?;
         self.release(first)?;
+        self.expect_no_first_write(|run| &run.hosts[first])?;
         self.await_reports(&[first])?;
         self.expect_refusals(|run| &run.hosts[first])?;
         self.dismiss_strays()
@@ -70,6 +78,16 @@ impl Run<'_> {
             let unaware = all.find(|host| !reports_foreign_peers(host));
             Ok(unaware.map_or(Ok(()), |host| Err(format!("node {} reports no foreign peer", host.index))))
         })
+    }
+
+    /// A lone server that has just started must look at its peers before it writes, if the network loses nothing.
+    fn expect_no_first_write(&mut self, lone: impl for<'a> Fn(&'a Self) -> &'a Host) -> Step {
+        let lossy = self.plan.datagrams && self.plan.weather.lost > 0;
+        if !lossy && self.answer(mark(lone(self), 0, "first"))?.is_ok() {
+            let what = format!("node {} acknowledged a write before it noticed its foreign peers", lone(self).index);
+            return Err(violated(NAME, what));
+        }
+        Ok(())
     }
 
     fn expect_refusals(&mut self, lone: impl for<'a> Fn(&'a Self) -> &'a Host) -> Step {

@@ -62,19 +62,28 @@ fn copies_do_not_wait_for_a_former_member() {
 #[test]
 fn copies_do_not_wait_for_a_former_replica() {
     for replicas in [1, 3] {
-        let replace = Kind::Operate(Procedure::Replace { who: Who::Exactly(0), dead: false });
-        let plan = plan(1, 3, &[replace, relocate_all(Data::Clean, false, STARTS)]);
-        hold("former-replica", &stored(plan, Some(replicas)));
+        let moves = (1..=4).map(|choice| Kind::Move { via: Who::Exactly(0), choice });
+        let copies = [Servers::One(Who::Leader), Servers::All].map(|servers| {
+            Kind::Operate(Procedure::Relocate { servers, data: Data::Clean, readdress: false, starts: STARTS })
+        });
+        let kinds: Vec<Kind> = moves.chain(copies).collect();
+        let report = hold("former-replica", &stored(plan(1, 4, &kinds), Some(replicas)));
+        assert!(report.log.contains("moved: done"));
     }
 }
 
-/// The servers kept calling the stored addresses, which only a quorum can change.
+/// The servers kept calling the stored addresses, which only a quorum can change. Partitions that had only just
+/// started looked up their members' levels under those addresses, and so never took a write.
 #[test]
 fn a_whole_cluster_moves_to_new_addresses() {
     for data in [Data::Original, Data::Clean] {
         let plan = plan(1, 3, &[relocate_all(data, true, STARTS)]);
         hold("addresses", &plan);
-        hold("addresses", &stored(plan, Some(3)));
+        let mut plan = stored(plan, Some(3));
+        for at in [1_000, 3_000] {
+            plan.faults[0].at = at;
+            hold("addresses", &plan);
+        }
     }
 }
 

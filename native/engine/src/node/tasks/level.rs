@@ -140,7 +140,7 @@ async fn level_of(core: &Core, id: u64, member: &Member) -> (String, Option<u16>
     }
     let address = core.config.reach(&member.name, &member.address);
     let answers = core.peers.call(address, Some(id), ABOUT, Bytes::new(), ANSWER).await.is_ok();
-    let known = core.peers.stats().into_iter().find(|peer| answers && peer.node == Some(id) && peer.address == address);
+    let known = core.peers.stats_of(address, id).filter(|_| answers);
     (member.name.clone(), known.and_then(|peer| peer.life).map(|life| life.level))
 }
 

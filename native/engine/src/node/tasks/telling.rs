@@ -105,10 +105,7 @@ async fn exchange(core: &Core, id: u64, address: &str, body: Bytes) -> Result<Re
 
 /// The level of the release of a member, which is called if its level is unknown.
 pub async fn level(core: &Core, id: u64, address: &str) -> Result<u16, Failure> {
-    let known = || {
-        let peers = core.peers.stats();
-        peers.into_iter().find(|peer| peer.address == address && peer.node == Some(id)).and_then(|peer| peer.life)
-    };
+    let known = || core.peers.stats_of(address, id)?.life;
     if known().is_none() {
         core.peers.call(address, Some(id), ABOUT, Bytes::new(), PATIENCE).await?;
     }
