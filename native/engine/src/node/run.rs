@@ -336,7 +336,11 @@ async fn settle_in(core: &Arc<Core>, raft: RaftNode) -> Failure {
             agreed(&raft, |members| members.get_node(&known).is_some()).await;
             // A newcomer that is restarted before it has its vote must ask for it again.
             let voter = || agreed(&raft, |members| members.voter_ids().any(|id| id == known));
-            while !core.added_as_learner.load(Ordering::Acquire) && timeout(core.look(), voter()).await.is_err() {}
+            while !core.added_as_learner.load(Ordering::Acquire) {
+                if timeout(core.look(), voter()).await.is_ok() {
+                    break;
+                }
+            }
         }
         match forget_forming(core).await {
             Ok(()) => std::future::pending().await,
