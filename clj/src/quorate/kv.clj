@@ -502,8 +502,8 @@
   default: from now on). Exceptions of `f` go to the log and to `:error-fn`. Throws ex-info `:raft/invalid`, `:raft/overloaded` (too many watches),
   `:raft/shutdown`.
 
-  If this server is cut off or removed, the log and `:error-fn` get one report per outage, with `:where :watch`, the
-  numbers of the `:watches`, and an `:error` of `:raft/unavailable`. The watch stays, and resumes where it stopped.
+  If this server is cut off or removed, the log and `:error-fn` get one report per outage, with `:where :watch-outage`,
+  the numbers of the `:watches`, and an `:error` of `:raft/unavailable`. The watch stays, and resumes where it stopped.
 
   The changes of a prefix over several partitions are in order within each. Then `:oldest` is 0, and `:from-revision` throws `:raft/cross-partition`."
   [store key opts f]

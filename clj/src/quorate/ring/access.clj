@@ -75,10 +75,8 @@
 
 (defn reveals-data?
   "Whether the answer may hold data written while the request waited, and can be withheld without hiding a write."
-  [k {:keys [request-method uri]}]
-  (if (reads? request-method)
-    (not (or (open-to-all k) (diagnostics k)))
-    (and (str/starts-with? k "_queues/") (= ["take"] (drop 2 (request/segments uri))))))
+  [k {:keys [request-method]}]
+  (and (reads? request-method) (not (or (open-to-all k) (diagnostics k)))))
 
 (defn- need
   "What the request for the decoded path `k` needs: nil, `:any`, `:admin`, `:later` if that is in its body, or `[right prefix]`."
@@ -126,7 +124,9 @@
   known [[grants]]; while they are `:unknown`, only `own-tokens` admit, and others get `{:wait? true}`. Without any
   notion of tokens, nil, everything may go on."
   [{:keys [tokens own-tokens sites] :as context} k {:keys [headers] :as request}]
-  (let [elsewhere (when tokens (sites/origin-refusal sites request))
+  ;; Another site cannot attach a token, so Origin matters only where none is needed.
+  (let [elsewhere (when tokens
+                    (sites/origin-refusal sites (cond-> request (not= {} tokens) (update :headers dissoc "origin"))))
         unknown?  (= :unknown tokens)]
     (cond elsewhere                           {:refusal elsewhere}
           (or (nil? tokens) (open-to-all k))  {}

@@ -16,6 +16,7 @@
                             have a token
     ADMIN_TOKEN             one more token for administration, on this server
     ALLOWED_HOSTS           more names of this server, such as its proxy's: host or host:port, separated by commas
+    ASSUME_NO_TOKENS        true: a member that knows of no tokens needs no majority to confirm that (false)
     INSECURE                true allows addresses other than localhost without HTTPS, and requests without a token from there (false)
     HTTP_CONNECTIONS (1024) HTTP_HEADER_BYTES (16384) HTTP_BODY_BYTES (8388608) HTTP_IDLE_MS (30000) HTTP_HEADER_MS (10000)
     HTTP_BODY_MS (30000) HTTP_SEND_MS (60000)
@@ -42,7 +43,7 @@
   "All variables."
   #{"PORT" "HOST" "LISTEN" "RAFT_PORT" "NAME" "CLUSTER" "JOIN" "DATA_DIR" "COMMAND_TIMEOUT_MS" "TLS_CERT" "TLS_KEY" "TLS_CA" "HTTPS" "ADMIN_TOKEN" "INSECURE" "HTTP_CONNECTIONS"
     "HTTP_HEADER_BYTES" "HTTP_BODY_BYTES" "HTTP_IDLE_MS" "HTTP_HEADER_MS" "HTTP_BODY_MS" "HTTP_SEND_MS" "REPLICAS" "SPLIT_AT" "REPLACE_AFTER_MS"
-    "ALLOWED_HOSTS"})
+    "ALLOWED_HOSTS" "ASSUME_NO_TOKENS"})
 
 (defn- refuse [& sentence]
   (throw (ex-info (apply str sentence) {:error :ring/config})))
@@ -264,6 +265,7 @@
      :insecure?          insecure?
      :tls                tls
      :admin-token        (admin-token env)
+     :assume-no-tokens?  (truth env "ASSUME_NO_TOKENS")
      :allowed-hosts      (allowed-hosts env)
      :layout             (layout env)
      :http               (limits env)

@@ -132,9 +132,11 @@
 
 (defn access-options
   "The options of `quorate.ring.handler/handler` that concern tokens, for the store that `(store-now)` returns."
-  [store-now {:keys [admin-token]}]
+  [store-now {:keys [admin-token assume-no-tokens?]}]
   {:tokens         #(tokens (store-now))
-   :tokens-known   #(tokens-known (store-now))
+   :tokens-known   (if assume-no-tokens?
+                     #(token-cache/best-effort (:token-cache (store-now)) nil)
+                     #(tokens-known (store-now)))
    :tokens-offline #(token-cache/best-effort (:token-cache (store-now)) %)
    :own-tokens     (access/administrator admin-token)})
 

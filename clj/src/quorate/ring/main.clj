@@ -24,6 +24,7 @@
 
 (def ^:private answer-threads "Threads for requests that may take a while, such as lists and pages." 16)
 
+(def ^:private join-ms "How long [[start]] waits for a server to join, in milliseconds." 10000)
 (def ^:private join-pause-ms 200)
 
 (def ^:private stop-ms
@@ -53,15 +54,20 @@
 
 (defn- await-peer
   "Waits until a listed server answers: an empty server needs its name and raft port. Keeps the reason in `waiting`."
-  [client {:keys [peers]} waiting]
-  (if-let [peer (cluster/reachable client peers)]
-    (do (reset! waiting nil)
-        (println (str "Joining the cluster of " (:url peer) ".")))
-    (do (when-not @waiting
-          (println (reset! waiting (str "JOIN is true, but none of " (str/join ", " (map :url peers)) " answered; "
-                                        "still trying. Start one of them, or check CLUSTER and the certificates."))))
-        (Thread/sleep (long join-pause-ms))
-        (recur client {:peers peers} waiting))))
+  [client {:keys [peers keep-trying?]} waiting]
+  (let [deadline (+ (System/nanoTime) (* 1000000 (long join-ms)))
+        silence  (str "JOIN is true, but none of " (str/join ", " (map :url peers)) " answered")]
+    (loop []
+      (if-let [peer (cluster/reachable client peers)]
+        (do (reset! waiting nil)
+            (println (str "Joining the cluster of " (:url peer) ".")))
+        (do (when (and (not keep-trying?) (< deadline (System/nanoTime)))
+              (refuse :ring/nobody-to-join silence "."))
+            (when-not @waiting
+              (reset! waiting (str silence "; still trying. Start one of them, or check CLUSTER and the certificates."))
+              (println @waiting))
+            (Thread/sleep (long join-pause-ms))
+            (recur))))))
 
 (defn- disk
   "The space on the disk of the data directory; nil if the system does not tell it."
@@ -113,7 +119,8 @@
 (defn start
   "Starts a server with the configuration of `quorate.ring.config/from-env`: first HTTP, so that a port in use is detected
   before any data is touched, then the node. Returns `{:http :store}` for `stop`. On failure it stops everything and throws an
-  ex-info with a message of one sentence. With JOIN and an empty directory, it blocks until a listed server answers."
+  ex-info with a message of one sentence. With JOIN and an empty directory, a listed server must answer within ten
+  seconds, unless `:keep-trying?` is set."
   [config]
   (let [client   (cluster/client config)
         opened   (atom nil)
@@ -164,7 +171,7 @@
   [env]
   (let [config  (config/from-env env)
         _       (println (str "Quorate " version/current " is starting."))
-        running (start config)]
+        running (start (assoc config :keep-trying? true))]
     (.addShutdownHook (Runtime/getRuntime) (Thread. ^Runnable #(stop-in-time running) "quorate-shutdown"))
     (doto (Thread. ^Runnable handler/load-late "quorate-loading")
       (.setDaemon true)

@@ -3,10 +3,11 @@
 
   A client of HTTP is no process of the cluster: it has a job for a time, and keeps its own place in a log."
   (:require [clojure.string :as str]
+            [quorate.impl.queues.job :as job]
             [quorate.impl.queues.leases :as leases]
             [quorate.impl.queues.pages :as pages]
             [quorate.queues :as queues]
-            [quorate.ring.futures :refer [then then-compose]]
+            [quorate.ring.futures :refer [otherwise then then-compose]]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
             [quorate.ring.routes :as routes]
@@ -54,7 +55,17 @@
                 (response/header "Attempt" (:attempt job)))))
     (CompletableFuture/completedFuture done)))
 
-(defn- take! [store queue queue-path {:keys [query-string when-gone]}]
+(defn- if-still-admitted
+  "`(hand-over)`, unless the client lost its access while it waited: then `taken` goes back without losing an attempt."
+  [readmit taken hand-over]
+  (then-compose (otherwise (readmit (constantly nil)) response/failure)
+                (fn [refusal]
+                  (if refusal
+                    (do (some-> taken job/give-back-unseen!)
+                        (CompletableFuture/completedFuture refusal))
+                    (hand-over)))))
+
+(defn- take! [{:keys [store readmit]} queue queue-path {:keys [query-string when-gone]}]
   (let [{:strs [wait for]} (request/parameters query-string ["wait" "for"])
         wait    (request/whole "wait" wait 0 values/wait-seconds-max 0)
         seconds (request/whole "for" for 1 lease-seconds-max lease-seconds)
@@ -65,7 +76,7 @@
     (then-compose (unless-cut-off store nil? taking)
                   #(if (= ::gone %)
                      (request/refuse 400 "No job was taken, since the client closed its side of the connection; keep it open while you wait.")
-                     (handed-over queue-path seconds %)))))
+                     (if-still-admitted readmit % (partial handed-over queue-path seconds %))))))
 
 (defn- end!
   "Ends a job by its ticket: `how` is nil, \"retry\" or \"dead\"."
@@ -139,21 +150,22 @@
 (defn- state [what]
   (response/json 200 @what))
 
-(defn- queue-route [store [queue-name what ticket how :as segments] method {:keys [uri] :as request}]
+(defn- queue-route [{:keys [store] :as context}
+                    [queue-name what ticket how :as segments] method {:keys [uri] :as request}]
   (let [queue! (fn [f] (then-compose (store/queue store queue-name) f))
         ;; As the client wrote it.
         path   (str/join "/" (take 3 (str/split uri #"/" -1)))]
     (some-> (condp = [(count segments) what]
               [1 nil]    {:get  {:answer #(then (store/queue store queue-name) state)}
                           :post {:body #(queue! (fn [queue] (put! queue request %)))}}
-              [2 "take"] {:post {:answer #(queue! (fn [queue] (take! store queue path request)))}}
+              [2 "take"] {:post {:answer #(queue! (fn [queue] (take! context queue path request)))}}
               [3 "jobs"] {:delete {:answer #(queue! (fn [queue] (end! queue ticket nil request nil)))}}
               [4 "jobs"] (when (contains? #{"retry" "dead"} how)
                            {:post {:body #(queue! (fn [queue] (end! queue ticket how request %)))}})
               nil)
             (routes/by-method method))))
 
-(defn- log-route [store [log-name & more] method request]
+(defn- log-route [{:keys [store]} [log-name & more] method request]
   (let [log! (fn [f] (then-compose (store/log store log-name) f))]
     (when-not more
       (routes/by-method {:get    {:answer #(log! (fn [log] (read-log store log request)))}
@@ -164,8 +176,8 @@
 (defn route
   "What to do with a request: `{:answer f}`, where `(f)` returns a future of the response; `{:body f}`, where f gets the body; a vector of the allowed methods; or nil
   if there is no such path."
-  [{:keys [store]} {:keys [uri request-method] :as request}]
+  [context {:keys [uri request-method] :as request}]
   (let [[kind & segments] (request/segments uri)]
     ;; An escaped slash is a part of a name, so the kind may be none of these.
     (when-let [route (and (not (str/blank? (first segments))) ({"_queues" queue-route, "_logs" log-route} kind))]
-      (route store segments request-method request))))
+      (route context segments request-method request))))

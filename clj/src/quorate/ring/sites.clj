@@ -16,9 +16,9 @@
 
 (defn allowed
   "The sites of the server with this configuration, for [[host-refusal]] and [[origin-refusal]]."
-  [{:keys [host listen port allowed-hosts]}]
+  [{:keys [name host listen port allowed-hosts]}]
   {:usual     (into #{} (map #(str % ":" port)) ["localhost" "127.0.0.1" host]) ; spares most requests the parsing
-   :names     (into #{} (keep #(some-> % host-name)) (list* host listen allowed-hosts))
+   :names     (into #{} (keep #(some-> % host-name)) (list* name host listen allowed-hosts))
    :any-host? (boolean (some #{"*"} allowed-hosts))
    :origins   (into #{} (map without-default-port) allowed-hosts)})
 

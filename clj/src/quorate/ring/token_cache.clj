@@ -8,6 +8,7 @@
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.node :as node]
             [quorate.impl.node.kv-watches :as kv-watches]
+            [quorate.impl.node.partitions :as partitions]
             [quorate.kv :as kv]
             [quorate.ring.access :as access]
             [quorate.ring.futures :refer [done otherwise then then-compose]]
@@ -49,7 +50,9 @@
 (defn- unconfirmed [cache reason]
   (let [{:keys [problem waiting-for]} (status cache)]
     (ex-info (->> ["This server cannot check access without a majority of its cluster, so the request has no effect;"
-                   "try again, or ask another server." (or problem reason) waiting-for]
+                   "try again, or ask another server." (or problem reason) waiting-for
+                   (when (and (empty? (:grants @(:state cache))) (not (:assume-no-tokens? cache)))
+                     "A cluster that never uses tokens can skip this check with ASSUME_NO_TOKENS=true.")]
                   (remove str/blank?)
                   distinct
                   (str/join " "))
@@ -99,18 +102,21 @@
 
 (defn- local-grants
   "A future of the local state's grants if they may decide on a request for `purpose`, otherwise of nil."
-  [{:keys [state] :as cache} purpose]
-  (let [{:keys [apply-lag partitions] :as status} (status cache)]
-    (case purpose
-      :diagnosis  (then (read-locally! cache (:grants @state))
-                        #(when (or (seq %) (not (joining? cache status))) %))
-      ;; The data must be no newer than the tokens, but a partition with a leader moves on by itself.
-      :local-read (if (and (voter? status) (zero? (long (or apply-lag 0))) (not-any? :leader partitions))
-                    (read-locally! cache nil)
-                    (done nil)))))
+  [{:keys [state store assume-no-tokens?] :as cache} purpose]
+  (let [{:keys [apply-lag] :as status} (status cache)
+        diagnosis? (= :diagnosis purpose)]
+    (then (read-locally! cache (when diagnosis? (:grants @state)))
+          (fn [grants]
+            (when (or (and diagnosis? (seq grants))
+                      (and (or diagnosis? assume-no-tokens?) (empty? grants) (not (joining? cache status)))
+                      ;; The data must be no newer than the tokens, but partitions have logs of their own.
+                      (and (= :local-read purpose) (voter? status) (zero? (long (or apply-lag 0)))
+                           (not (partitions/divided? (:quorate.raft/runtime store)))))
+              grants)))))
 
 (defn best-effort
-  "Like [[confirmed]], but falls back on the local state for `purpose`, see `quorate.ring.access/offline-purpose`."
+  "Like [[confirmed]], but falls back on the local state for `purpose`, see `quorate.ring.access/offline-purpose`.
+  For nil, it does so only with `:assume-no-tokens?`."
   ^CompletableFuture [{:keys [state timeout-ms] :as cache} purpose]
   (let [asked   (confirmed cache)
         {:keys [leader cluster-id]} (status cache)
@@ -125,9 +131,10 @@
 
 (defn open
   "The cache for `store`, of `quorate.kv`. `:had-data?` says whether the server started on an existing directory."
-  [store {:keys [admin-token command-timeout-ms join? had-data?]}]
+  [store {:keys [admin-token command-timeout-ms join? had-data? assume-no-tokens?]}]
   (let [cache {:store store, :own (access/administrator admin-token), :timeout-ms command-timeout-ms
-               :join? join?, :had-data? had-data?, :state (atom {}), :attempt (atom nil)}]
+               :join? join?, :had-data? had-data?, :assume-no-tokens? assume-no-tokens?
+               :state (atom {}), :attempt (atom nil)}]
     ;; Makes a new token usable before the lease is renewed. Safety does not depend on it.
     (kv-watches/watch! (:quorate.raft/runtime store) kv-op/raw (request/key-bytes access/prefix) true 0
                        (fn [_] (read-locally! cache nil)))

@@ -127,6 +127,8 @@
   (let [target (or (named grants token-name) (request/refuse 404 "There is no token " token-name "."))
         others (remove #{target} (vals grants))
         admin  (first (filter :admin? (concat others (remove access/revision (vals tokens)))))
+        ;; Guarded too, because servers of 0.3.0 do not write the version key.
+        heir   (if (access/revision admin) admin (first others))
         ;; The caller's own token is guarded, so an admin remains whatever else changes.
         safe?  (and (access/revision caller) (not= token-name (:name caller)))]
     (cond (and (empty? others) (not force?))
@@ -135,7 +137,9 @@
 
           (and (seq others) (:admin? target) (nil? admin))
           (request/refuse 409 "This is the last token for administration; make another one first."))
-    {:guards (cond-> [(still-there target)] (not safe?) (conj unchanged))
+    {:guards (cond-> [(still-there target)]
+               (not safe?)            (conj unchanged)
+               (and heir (not safe?)) (conj (still-there heir)))
      :write  [:delete (token-key token-name)]
      :finish (fn []
                (if (empty? others)

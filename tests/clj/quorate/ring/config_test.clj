@@ -16,7 +16,8 @@
 
 (deftest the-defaults-are-a-single-node-on-loopback
   (is (= {:name "localhost:3000" :former-name nil :url "http://localhost:3000" :scheme "http" :host "127.0.0.1" :listen "127.0.0.1" :port 3000 :raft-port 13000 :data-dir "data/3000"
-          :join? false :insecure? false :admin-token nil :allowed-hosts [] :layout nil :tls nil :http server/defaults :command-timeout-ms 4000 :peers []}
+          :join? false :insecure? false :admin-token nil :allowed-hosts []
+          :assume-no-tokens? false :layout nil :tls nil :http server/defaults :command-timeout-ms 4000 :peers []}
          (config/from-env {}))))
 
 (deftest three-terminals-agree-on-names-and-addresses

@@ -49,7 +49,7 @@
             watch  (kv/watch! c "k" {:prefix? true} #(swap! seen conj %))
             _      (kv/unwatch! c (kv/watch! c "z" nil identity))
             told   #(map (juxt :where :watches (comp :error ex-data :error)) @reports)
-            report [:watch #{watch} :raft/unavailable]]
+            report [:watch-outage #{watch} :raft/unavailable]]
         (qt/partition! cluster "c")
         (is (eventually 60 #(seq (told))))
         (kv/put!! a "k" 1 {:timeout-ms 30000})

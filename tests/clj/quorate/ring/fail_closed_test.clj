@@ -146,8 +146,21 @@
         (is (eventually #(= 201 (status c :put "/key" :body "public"))))
         (qt/partition! cluster other)
         (admin! a nil "ops")
-        (is (every? (into diagnostics local-reads) (open-routes c nil)))
-        (is (eventually #(= "public" (:text (ask c :get "/key?consistency=local")))))))))
+        (is (= (cond-> diagnostics (empty? layout) (into local-reads)) (open-routes c nil)))))))
+
+(deftest assuming-no-tokens-keeps-partitions-available-without-a-majority
+  (with-open [cluster (qt/cluster 3 {:replicas 1})]
+    (raft/sync (qt/node cluster "a") {:timeout-ms 30000})
+    (let [holder  (eventually #(:leader (first (kv/partitions (qt/node cluster "a")))))
+          lenient (server (qt/node cluster holder) :assume-no-tokens? true)]
+      (is (= 201 (status lenient :put "/key" :body "v")))
+      (qt/partition! cluster holder)
+      (is (re-find #"ASSUME_NO_TOKENS" (:text (ask (server (qt/node cluster holder)) :get "/key"))))
+      (is (= [201 200] [(status lenient :put "/key" :body "w") (status lenient :get "/key?consistency=local")]))
+      (qt/heal! cluster)
+      (is (eventually #(= 200 (status lenient :get "/_health"))))
+      (admin! lenient nil "ops")
+      (is (= #{} (open-routes lenient nil))))))
 
 (deftest requests-that-wait-are-checked-again
   (with-open [cluster (qt/cluster 1)]
@@ -161,7 +174,8 @@
       (doseq [[method target] [[:put "/key"] [:post "/_logs/l"] [:post "/_queues/q"]]]
         (is (= 201 (status a method target :body "secret", :token token))))
       (.complete body (byte-array 1))
-      (is (= [401 401 401 401] (map (comp :status answer) (conj polls upload)))))))
+      (is (= [401 401 401 401] (map (comp :status answer) (conj polls upload))))
+      (is (= "secret" (:text (ask a :post "/_queues/q/take?wait=20" :token token))) "the job went back"))))
 
 (deftest concurrent-changes-of-tokens-leave-one-admin
   (with-open [cluster (qt/cluster 3)]

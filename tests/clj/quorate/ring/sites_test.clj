@@ -10,7 +10,7 @@
             [quorate.ring.sites :as sites]))
 
 (defn- allowed [hosts]
-  (sites/allowed (config/from-env {"HOST" "a.example", "INSECURE" "true", "ALLOWED_HOSTS" hosts})))
+  (sites/allowed (config/from-env {"NAME" "kv1", "HOST" "a.example", "INSECURE" "true", "ALLOWED_HOSTS" hosts})))
 
 (defn- refusal [headers & {:as context}]
   (-> (merge {:tokens {}, :anybody? true, :sites (allowed "Proxy.example, ui.example:8443")} context)
@@ -24,6 +24,8 @@
     (is (= 403 (refusal {"host" host})) host))
   (is (nil? (refusal {"host" "other.example"} :sites (allowed "*"))))
   (is (nil? (refusal {"host" "other.example", "authorization" "Bearer t"} :tokens (access/administrator "t"))))
+  (is (nil? (refusal {"host" "kv1:3000"})))
+  (is (nil? (refusal {"origin" "http://ui.test", "authorization" "Bearer t"} :tokens (access/administrator "t"))))
   (is (thrown-with-msg? Exception #"ALLOWED_HOSTS has the entry" (allowed "https://proxy.example"))))
 
 (deftest changes-must-come-from-this-site

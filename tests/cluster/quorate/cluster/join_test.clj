@@ -5,9 +5,18 @@
             [quorate.cluster.http :as http]
             [quorate.cluster.nodes :as nodes]
             [quorate.cluster.process :as process]
-            [quorate.cluster.program :refer [quorate]]))
+            [quorate.cluster.program :refer [quorate]]
+            [quorate.ring.config :as config]
+            [quorate.ring.main :as main]))
 
 (set! *warn-on-reflection* true)
+
+(deftest the-function-start-gives-up
+  (nodes/with-folder
+    (fn [folder]
+      (let [ports (process/free-ports 2)
+            env   (update-vals (assoc (nodes/variables folder ports (first ports)) "JOIN" true) str)]
+        (is (thrown-with-msg? clojure.lang.ExceptionInfo #"none of .* answered" (main/start (config/from-env env))))))))
 
 (deftest a-server-does-not-depend-on-the-one-it-joined-through
   (nodes/with-folder

@@ -17,8 +17,9 @@
 
 (defn- cut-off [number failure]
   (errors/error :raft/unavailable
-                (str "This server cannot reach a majority" (when (pos? (long number)) (str " of partition " number))
-                     ", so its watches get no changes; they resume when it can, or watch on another server. "
+                (str "This server cannot reach, or lags behind, a majority"
+                     (when (pos? (long number)) (str " of partition " number))
+                     ", so its watches get no changes; they resume by themselves, or watch on another server. "
                      (:reason (ex-data failure) (ex-message failure)))
                 nil failure))
 
@@ -29,7 +30,7 @@
   (when-not (contains? #{:raft/overloaded :raft/shutdown} (:error (ex-data failure)))
     (let [[before] (swap-vals! kv-probes update number update-vals (constantly (some? failure)))]
       (when-let [watches (and failure (keys (remove val (before number))))]
-        (report/report! rt :watch (cut-off number failure) {:watches (set watches)})))))
+        (report/report! rt :watch-outage (cut-off number failure) {:watches (set watches)})))))
 
 (defn- probe!
   "Probes the partition `number`, which has `stored-key`, until it has no watches."
