@@ -132,3 +132,25 @@ fn a_wiped_learner_does_not_block_its_successor() {
     let report = hold("learner", &plan);
     assert!(report.virtual_ms < 10_000, "it joined after {} simulated ms", report.virtual_ms);
 }
+
+/// A server was lost just after a partition's first election. The partition waited forever to learn that server's
+/// level, so it took no write and could not replace it.
+#[test]
+fn a_new_partition_outlives_one_of_its_first_servers() {
+    for seed in 1..=4 {
+        let replace = Kind::Operate(Procedure::Replace { who: Who::Any(seed), dead: true });
+        hold("first-servers", &stored(plan(seed, 3, &[replace]), Some(3)));
+    }
+}
+
+/// The cluster was stopped when a partition had just got a learner. Its log was still empty, which counted as an
+/// unclean copy, so all replicas waited for a confirmation.
+#[test]
+fn clean_copies_resume_in_the_middle_of_a_move() {
+    for step in 0..6 {
+        let kinds = [Kind::Grow { host: 3 }, relocate_all(Data::Clean, false, STARTS)];
+        let mut plan = stored(plan(step, 3, &kinds), Some(3));
+        (plan.faults[0].at, plan.faults[1].at) = (2_500, 2_900 + 120 * step);
+        hold("moving", &plan);
+    }
+}

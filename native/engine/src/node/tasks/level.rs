@@ -124,8 +124,10 @@ async fn common(core: &Core, raft: &RaftNode) -> u16 {
     let mut behind: Vec<String> = behind.map(|(name, _)| name.clone()).collect();
     behind.sort();
     *core.behind.lock() = behind;
-    // A member that does not answer may support none.
-    levels.iter().map(|(_, level)| level.unwrap_or(0)).min().unwrap_or(0).min(mine)
+    // A member that does not answer may support none, unless it is a partition's: then it has the level of the cluster.
+    let server = core.parent.upgrade().filter(|_| core.config.is_partition());
+    let least = server.map_or(0, |server| server.applier.progress.borrow().level);
+    levels.iter().map(|(_, level)| level.unwrap_or(least)).min().unwrap_or(0).min(mine)
 }
 
 /// Each member's name and the level of its release; `None` if it does not answer.

@@ -69,7 +69,9 @@ impl Former {
             read => read?,
         };
         let (membership, seen) = (of_log.unwrap_or(of_state), core.memory.seen());
-        let copy = CopyState { incarnation: identity.incarnation, clean: intact && (closed || confirmed) };
+        // A node that has only begun to join has no log yet, but its record of the others' starts is complete.
+        let complete = intact || core.data.lock().load_forming()?.is_some();
+        let copy = CopyState { incarnation: identity.incarnation, clean: complete && (closed || confirmed) };
         *core.memory.of_copy.lock() =
             Some(Facts { node: identity.node, copy: Some(copy), seen: seen.clone(), membership: membership.clone() });
         Ok(Some(Former {
