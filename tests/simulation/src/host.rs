@@ -376,7 +376,7 @@ impl Host {
         self.disk.forget()
     }
 
-    /// Runs a command on the directory of a node that is down, with this host's clock, after a `sync`. Fails as it does.
+    /// Runs a command on the directory of a stopped node, with this host's clock, after a `sync`. Fails as it does.
     pub fn offline<T>(&mut self, now: u64, command: impl FnOnce(&Path) -> Result<T, Failure>) -> Result<T, Failure> {
         self.disk.forget().map_err(|error| Failure::io("Syncing the disk", &error))?;
         let _entered = enter(NodeChance::new(Rng::new(self.rng.next_u64()), self.wall_ms(now)));

@@ -17,7 +17,7 @@ const CONTROL: u64 = 20;
 const TAIL: usize = 60;
 
 const USAGE: &str = "\
-simulation run [--seeds N] [--from S] [--threads T] [--seconds LIMIT] [--go-on] [--partitions | --operator | --no-operator]
+simulation run [--seeds N] [--from S] [--threads T] [--seconds LIMIT] [--go-on] [--partitions|--operator|--no-operator]
     runs N seeds from S on and stops at the first failure, or continues with --go-on; every fourth has an operator,
     unless --no-operator; --partitions and --operator count among the seeds that have them
 simulation seed N [--log] [--shrink]
@@ -50,7 +50,7 @@ fn main() -> ExitCode {
 fn known(arguments: &[String]) -> bool {
     let usage = USAGE.lines().find(|line| line.starts_with(&format!("simulation {} ", arguments[0]))).unwrap_or("");
     let mut options = arguments.iter().filter(|argument| argument.starts_with('-'));
-    options.all(|option| usage.split([' ', '[', ']']).any(|word| word == option))
+    options.all(|option| usage.split([' ', '[', '|', ']']).any(|word| word == option))
 }
 
 /// The number after `name`.

@@ -77,7 +77,7 @@ pub struct Caught {
     pub violation: String,
 }
 
-/// The plan of `seed` for finding `mutant`. Every second one is an ordinary plan; with partitions or an operator, all are.
+/// The plan of `seed` for finding `mutant`. Every second one is ordinary; with partitions or an operator, all are.
 pub fn plan(mutant: &Mutant, seed: u64) -> Plan {
     if mutant.focus == Focus::Partitions {
         return Plan::new(DIVIDED.start - 1 + seed);

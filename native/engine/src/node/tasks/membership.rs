@@ -36,6 +36,8 @@ const CATCH_UP_PATIENCE: Duration = Duration::from_secs(20);
 const CATCH_UP_LOOK: Duration = Duration::from_millis(20);
 /// How often a leader looks for a change that was left half-way.
 const HALF_WAY_LOOK: Duration = Duration::from_secs(1);
+/// How soon it tries again if it had no lease.
+const LEASE_RETRY: Duration = Duration::from_millis(50);
 
 /// Carries out `change` on the leader. Fails with `NotLeader` and as [`change`]. A change that was begun is
 /// finished even when the caller stops waiting: half-way, the cluster needs two majorities.
@@ -85,9 +87,10 @@ async fn carry_out(core: &Arc<Core>, raft: &RaftNode, change: Change) -> Result<
 
 /// Completes changes that a former leader left half-way, whenever this node leads. Runs until dropped.
 pub async fn finish_changes(core: Arc<Core>, raft: RaftNode) {
-    let mut told = false;
+    let (mut told, mut lapsed) = (false, false);
     loop {
-        tokio::time::sleep(HALF_WAY_LOOK).await;
+        // openraft refuses a change while the leader's lease has lapsed, which on a slow network is most of the time.
+        tokio::time::sleep(if std::mem::take(&mut lapsed) { LEASE_RETRY } else { HALF_WAY_LOOK }).await;
         if core.leadership.borrow().leader != Some(Leader::Me) {
             told = false;
             continue;
@@ -105,10 +108,12 @@ pub async fn finish_changes(core: Arc<Core>, raft: RaftNode) {
             tracing::warn!("A former leader left a membership change unfinished; completing it.");
         }
         let nothing_new = ChangeMembers::AddVoterIds(BTreeSet::new());
-        if let Err(error) = raft.change_membership(nothing_new, false).await
+        let outcome = raft.change_membership(nothing_new, false).await.map_err(refused);
+        lapsed = outcome.as_ref().is_err_and(|failure| failure.code == Code::NotLeader);
+        if let Err(failure) = outcome
             && !told
         {
-            tracing::warn!("Cannot complete the membership change yet: {}", refused(error));
+            tracing::warn!("Cannot complete the membership change yet: {failure}");
         }
         told = true;
     }
