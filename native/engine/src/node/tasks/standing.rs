@@ -52,9 +52,13 @@ pub async fn watch(core: &Arc<Core>, raft: &RaftNode) {
 
 /// The error of a server that was removed, with the way out. `members` are the names of those that are.
 pub fn taken_out(core: &Core, members: &str) -> Failure {
+    let caution = match core.config.partitions {
+        Some(_) => " Do not delete the directory: it may hold the only up-to-date replica of a partition.",
+        None => "",
+    };
     let message = format!(
         "This server was removed from the cluster, whose members are {members}. Stop it, or move its data directory {} \
-         aside and restart it to join again.",
+         aside and restart it to join again.{caution}",
         core.config.data_dir.display()
     );
     Failure::new(Code::Unavailable, message)
