@@ -98,12 +98,12 @@
 
 (def ^:private places
   "The position of each key in a status."
-  (zipmap [:name :version :group :groups :id :incarnation :cluster-id
-           :role :waiting-for :problem :writes-refused :foreign-peers
+  (zipmap [:name :group :groups :id :incarnation :cluster-id
+           :role :waiting-for :problem
            :term :leader :leader-address :voted-for :members :peers :level :level-behind :partitions :draining
            :index :snapshot-index :snapshot-term
            :last-log-index :committed-index :applied-log-index :purged-log-index :log-first-index
-           :diverged :agreed-index
+           :diverged :agreed-index :foreign-peers :writes-refused :version
            :quorum-ack-ms :apply-lag :in-flight :in-flight-bytes :requests :callbacks-waiting
            :election :fsync :last-problems :last-error :messages-dropped :monitor-dropped]
           (range)))
