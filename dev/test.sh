@@ -8,7 +8,6 @@ cd "$(dirname "$0")/.." || exit
 
 # QUORATE_PROFILE=release make test tests the build that users run.
 export QUORATE_PROFILE=${QUORATE_PROFILE:-checks}
-[ "$QUORATE_PROFILE" != checks ] || export RUSTC_WRAPPER=${RUSTC_WRAPPER:-$PWD/dev/rustc-for-tests.sh}
 
 # shellcheck source=dev/short-jvms.sh
 . dev/short-jvms.sh
@@ -52,8 +51,6 @@ beside() {
 rust_tests=(cargo test --locked --profile "$QUORATE_PROFILE" --workspace --no-fail-fast)
 # The simulation's fixed plans. Its time is simulated, so they can wait for a processor.
 plans=(determinism:: regressions::)
-# With huge pages and longer caches in malloc, the simulation takes a tenth less.
-malloc=glibc.malloc.hugetlb=1:glibc.malloc.tcache_count=1000
 
 # What the JVM needs. The small test makes Cargo use the features that tests need; without it, the engine would be compiled twice.
 library() {
@@ -75,7 +72,7 @@ meanwhile() {
     # What fails here fails again, and is shown, when the tests are run.
     beside compiling nice -n 19 "${rust_tests[@]}" --no-run
     [ -z "${VERIFY:-}" ] || beside verify-rust nice -n 19 dev/verify.sh rust
-    GLIBC_TUNABLES=$malloc beside plans nice -n 19 "${rust_tests[@]}" --tests -- "${plans[@]}"
+    beside plans nice -n 19 "${rust_tests[@]}" --tests -- "${plans[@]}"
 }
 
 # While the library is built: for a minute of that, the compiler uses one processor only.
@@ -128,7 +125,7 @@ cargo_sum() {
 
 rust() {
     # More than there are processors: most tests wait for elections, timeouts or the disk.
-    GLIBC_TUNABLES=$malloc RUST_TEST_THREADS=4 run "Rust" "${rust_tests[@]}" \
+    RUST_TEST_THREADS=4 run "Rust" "${rust_tests[@]}" \
         --config "target.'cfg(all())'.runner='${within[*]} $rust_binary_limit'" -- "${plans[@]/#/--skip=}"
     count_rust
 }

@@ -25,8 +25,9 @@ check() {
     fi
 }
 
-rust_lints() {
-    RUSTC_WORKSPACE_WRAPPER=$PWD/dev/rustc-for-lints.sh cargo build --locked --profile checks --workspace --all-targets --keep-going
+rustdoc_warnings() {
+    RUSTDOCFLAGS="-D warnings -A rustdoc::private-intra-doc-links" \
+        cargo doc --locked --profile checks --workspace --all-features --no-deps --document-private-items
 }
 
 engine_without_jni() {
@@ -90,10 +91,11 @@ rust() {
         printf 'skipped cargo fmt (not installed)\n'
     fi
     if cargo clippy --version >/dev/null 2>&1; then
-        check "clippy and rustdoc" rust_lints
+        check clippy cargo clippy --locked --profile checks --workspace --all-targets --all-features -- -D warnings
     else
-        printf 'skipped clippy and rustdoc (clippy is not installed)\n'
+        printf 'skipped clippy (not installed)\n'
     fi
+    check rustdoc rustdoc_warnings
     check "the engine does not use jni" engine_without_jni
 }
 
