@@ -18,7 +18,7 @@ pub struct Mutant {
 }
 
 /// All defects. Two in five ordinary seeds have a focus, too, so they would find the same defects.
-pub const ALL: [Mutant; 41] = [
+pub const ALL: [Mutant; 40] = [
     Mutant { number: 1, name: "write acknowledged before it is synced", focus: Focus::PowerCuts },
     Mutant { number: 2, name: "vote not durable", focus: Focus::Elections },
     Mutant { number: 3, name: "vote and append are reordered", focus: Focus::Elections },
@@ -61,9 +61,8 @@ pub const ALL: [Mutant; 41] = [
     Mutant { number: 36, name: "a partition's leader reads without a barrier", focus: Focus::Partitions },
     Mutant { number: 37, name: "a local read goes back behind what its node has shown", focus: Focus::Partitions },
     Mutant { number: 38, name: "a watch of a partition skips a revision", focus: Focus::Partitions },
-    Mutant { number: 39, name: "an early answer before the sync", focus: Focus::PowerCuts },
-    Mutant { number: 40, name: "a copy continues alone", focus: Focus::Operator },
-    Mutant { number: 41, name: "a restore reuses revisions", focus: Focus::Operator },
+    Mutant { number: 39, name: "a copy continues alone", focus: Focus::Operator },
+    Mutant { number: 40, name: "a restore reuses revisions", focus: Focus::Operator },
 ];
 
 /// How a defect was found.
@@ -152,7 +151,7 @@ mod tests {
 
     #[test]
     fn every_number_is_there_once() {
-        assert!(ALL.iter().map(|mutant| mutant.number).eq(1..=41));
+        assert!(ALL.iter().map(|mutant| mutant.number).eq(1..=40));
         assert_eq!(plan(&ALL[0], 2), Plan::new(2));
         assert_ne!(plan(&ALL[0], 3), Plan::new(3));
     }

@@ -81,12 +81,10 @@ pub enum Defect {
     LocalReadGoesBack = 37,
     /// A watch of a partition skips a revision.
     WatchAfarSkips = 38,
-    /// After a sync, a follower also answers for entries that arrived during it.
-    AnsweredTooEarly = 39,
     /// When all members start on copies, one makes itself the only voter while the others resume.
-    CopyContinuesAlone = 40,
+    CopyContinuesAlone = 39,
     /// A restored or recovered cluster continues at the revision of its data.
-    RestoreReusesRevisions = 41,
+    RestoreReusesRevisions = 40,
 }
 
 #[cfg(feature = "planted")]

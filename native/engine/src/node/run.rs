@@ -219,7 +219,7 @@ async fn start_raft(core: &Arc<Core>, parts: &Parts) -> Result<RaftNode, Failure
     // Until the core has answered once, its metrics show an empty log (`RaftCore::do_main`), and so would the node's status.
     // A core that stopped is reported by its own watch.
     raft.with_raft_state(|_| ()).await.ok();
-    let inbound = Arc::new(RaftInbound::new(raft.clone(), &log, Arc::new(parts.snapshots.clone())));
+    let inbound = Arc::new(RaftInbound::new(raft.clone(), Arc::new(parts.snapshots.clone())));
     *core.running.write() = Some(Running { raft: raft.clone(), inbound });
     core.problems.clear(Problem::Consensus);
     Ok(raft)

@@ -7,7 +7,6 @@
 //! and snapshots have separate connections, so that neither waits for the other.
 
 mod acquaintance;
-mod answers;
 mod append;
 mod backoff;
 pub mod carried;
@@ -31,7 +30,6 @@ pub mod wire;
 
 pub use crate::base::level::LEVEL;
 pub use acquaintance::{Acquaintance, Anybody};
-pub use answers::Shortcut;
 pub use append::{AppendReceiver, AppendSender};
 pub use handshake::{Identity, Life, PROTOCOL_MAX, PROTOCOL_MIN, Peer, Purpose};
 pub use peers::Peers;

@@ -14,7 +14,6 @@ use crate::base::error::{Code, Failure};
 use crate::base::limits::{CALLS_SERVED_MAX, SEND_QUEUE_BYTES};
 
 use super::MEMBER_CALLS_FROM;
-use super::answers::Answers;
 use super::frame::{Frame, FrameReader, FrameSink, encode_outcome, kind};
 use super::handshake::{Identity, Peer};
 use super::service::Service;
@@ -117,20 +116,19 @@ pub(super) async fn serve_append(
     context: &Arc<Context>,
     peer: Peer,
     reader: FrameReader,
-    sink: FrameSink,
+    mut sink: FrameSink,
 ) -> Result<(), Failure> {
     let (input, stop) = stream::abortable(append_frames(context.clone(), reader));
     let _stop = StopOnDrop(stop);
-    let (answers, shortcut) = Answers::new(sink);
-    let mut output = context.service.append_stream(peer, input.boxed(), shortcut).enumerate();
+    let mut output = context.service.append_stream(peer, input.boxed());
     loop {
         tokio::select! {
             biased;
-            answer = output.next(), if answers.queued() < SEND_QUEUE_BYTES => match answer {
-                Some((number, answer)) => answers.push(number as u64, answer)?,
-                None => return answers.flush().await,
+            answer = output.next(), if sink.queued() < SEND_QUEUE_BYTES => match answer {
+                Some(answer) => sink.push(kind::APPEND, &[answer])?,
+                None => return sink.flush().await,
             },
-            written = answers.write() => written?,
+            flushed = sink.flush(), if sink.unflushed() => flushed?,
         }
     }
 }

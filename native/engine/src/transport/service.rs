@@ -9,7 +9,6 @@ use futures_util::stream::BoxStream;
 use crate::base::error::Failure;
 
 use super::acquaintance::{Acquaintance, Anybody};
-use super::answers::Shortcut;
 use super::handshake::{Identity, Peer};
 
 /// Serves the peers that connect to a node. Futures and streams are dropped when their connection ends or the
@@ -39,13 +38,8 @@ pub trait Service: Send + Sync + 'static {
     fn call(&self, from: Peer, kind: u8, body: Bytes) -> BoxFuture<'static, Result<Bytes, Failure>>;
 
     /// Answers a stream of append requests, in order. `input` ends when the peer ends it or the connection breaks; the
-    /// connection ends when the returned stream does. That yields all answers, also those that have taken the `shortcut`.
-    fn append_stream(
-        &self,
-        from: Peer,
-        input: BoxStream<'static, Bytes>,
-        shortcut: Shortcut,
-    ) -> BoxStream<'static, Bytes>;
+    /// connection ends when the returned stream does.
+    fn append_stream(&self, from: Peer, input: BoxStream<'static, Bytes>) -> BoxStream<'static, Bytes>;
 
     /// Receives one snapshot: its metadata (`head`) and its file in chunks. `chunks` yields an error, and ends, when
     /// the connection breaks or the file is incomplete. The answer is sent back to the sender.

@@ -11,7 +11,7 @@
 //! up their entries.
 //!
 //! ```text
-//! append ─► cache + queue ─► writer thread ─► raft-engine ─► fdatasync ─► reports
+//! append ─► cache + queue ─► writer thread ─► raft-engine ─► fdatasync ─► callbacks
 //! read   ─► cache, or ─► reader thread ─► raft-engine
 //! ```
 //!
@@ -26,7 +26,6 @@ mod options;
 mod plants;
 mod reader;
 mod record;
-mod reports;
 mod scan;
 mod seen;
 mod state;
@@ -40,5 +39,4 @@ mod writer;
 
 pub use offline::OfflineLog;
 pub use options::{LogOptions, LogStats};
-pub use reports::{Answerer, Reports};
 pub use store::{Extent, LogStore};

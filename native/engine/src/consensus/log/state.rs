@@ -2,7 +2,6 @@
 //! queue.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::storage::IOFlushed;
@@ -12,12 +11,10 @@ use tokio::sync::{Notify, Semaphore, oneshot};
 
 use super::marks::Marks;
 use super::record;
-use super::reports::Reports;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::LOG_QUEUE_OPERATIONS;
-use crate::base::planted::{self, Defect};
 use crate::datadir::WAY_OUT;
-use crate::raft_types::{Entry, LogId, Payload, TypeConfig, Vote};
+use crate::raft_types::{Entry, LogId, TypeConfig, Vote};
 use crate::runtime::worker::within;
 
 /// One operation for the writer to make durable.
@@ -164,20 +161,6 @@ impl State {
         }
     }
 
-    /// Whether `entry` is a clone of one that was appended and has been synced. False when that is not known: for entries without a
-    /// body, and those that have left the cache. Two bodies that exist at the same time and address are the same.
-    fn is_durable(&self, entry: &Entry) -> bool {
-        let oldest = self.marks.range().1 - self.cache.len() as u64;
-        let cached = entry.log_id.index.checked_sub(oldest).and_then(|at| self.cache.get(at as usize));
-        let synced = cached.filter(|cached| cached.operation <= self.finished || planted::is(Defect::AnsweredTooEarly));
-        match (synced.map(|cached| &cached.entry.payload), &entry.payload) {
-            (Some(Payload::Normal(own)), Payload::Normal(body)) => {
-                !own.0.is_empty() && own.0.as_ptr() == body.0.as_ptr()
-            }
-            _ => false,
-        }
-    }
-
     /// The newest committed position, if the files hold exactly that entry once `operations` more are written and the
     /// log ends at `tail`. Otherwise another entry at the same index could count as committed after a power cut.
     pub fn committed_by(&self, operations: u64, tail: Option<LogId>) -> Option<Option<LogId>> {
@@ -232,7 +215,6 @@ pub(super) struct Shared {
     pub work: Notify,
     /// Free slots in the queue.
     pub room: Semaphore,
-    pub reports: Arc<Reports>,
 }
 
 impl Shared {
@@ -241,7 +223,6 @@ impl Shared {
             state: Mutex::new(State { marks, cache_bytes_max, ..State::default() }),
             work: Notify::new(),
             room: Semaphore::new(LOG_QUEUE_OPERATIONS),
-            reports: Arc::default(),
         }
     }
 
@@ -269,7 +250,6 @@ impl Shared {
             if within(linger, self.work.notified()).await.is_some() {
                 continue;
             }
-            self.reports.catch_up();
             {
                 let mut state = self.state.lock();
                 if !state.queue.is_empty() || state.closing {
@@ -301,20 +281,6 @@ impl Shared {
         drop(state);
         self.room.add_permits(operations.len());
         Some(operations)
-    }
-
-    /// Tells those who wait for `operations` the `outcome` of writing them.
-    pub fn complete(&self, operations: Vec<Operation>, outcome: &Result<(), Failure>) {
-        self.state.lock().finished(operations.len() as u64);
-        let mut appends = Vec::new();
-        for operation in operations {
-            match operation {
-                Operation::Append { done, .. } if outcome.is_ok() => appends.push(done),
-                other => other.complete(outcome),
-            }
-        }
-        // After a failure, every later outcome is one too.
-        self.reports.synced(appends, &|entry| outcome.is_ok() && self.state.lock().is_durable(entry));
     }
 
     /// Every later operation fails with `failure`, unless an earlier failure is set.

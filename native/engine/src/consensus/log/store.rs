@@ -15,7 +15,6 @@ use super::marks::{self, Marks};
 use super::on_disk::{OnDisk, system_error};
 use super::options::{LogOptions, LogStats};
 use super::reader::{self, Engine, Request};
-use super::reports::Reports;
 use super::seen::Seen;
 use super::state::{Shared, corrupt};
 use super::writer::Writer;
@@ -149,11 +148,6 @@ impl LogStore {
     /// on the consensus thread and must not block. Only the first listener is registered.
     pub fn on_committed(&self, listener: impl Fn(&LogStore, LogId) + Send + Sync + 'static) {
         self.inner.listener.get_or_init(|| Box::new(listener));
-    }
-
-    /// Who is told that entries are durable.
-    pub fn reports(&self) -> Arc<Reports> {
-        self.inner.shared.reports.clone()
     }
 
     /// The entries after index `after` (from the very first for `None`) to `last`, if all of them are in memory and

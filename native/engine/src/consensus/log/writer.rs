@@ -21,7 +21,7 @@ use crate::runtime::chance::is_inline;
 use crate::runtime::delays::{Pace, Stage};
 use crate::runtime::worker::apart;
 
-/// How long the writer waits for an operation before it writes the committed position alone, and makes postponed reports.
+/// How long the writer waits for an operation before it writes the committed position alone.
 const LINGER: Duration = Duration::from_millis(20);
 
 /// See the module.
@@ -91,7 +91,8 @@ impl Writer {
             };
             let outcome = self.turn(&operations);
             pace.pass(Stage::LogSynced).await;
-            self.shared.complete(operations, &outcome);
+            self.shared.state.lock().finished(operations.len() as u64);
+            operations.into_iter().for_each(|operation| operation.complete(&outcome));
             if closing {
                 return;
             }

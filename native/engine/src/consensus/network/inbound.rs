@@ -16,13 +16,11 @@ use tokio::time::Duration;
 
 use crate::base::error::{Code, Failure};
 use crate::consensus::Snapshot;
-use crate::consensus::log::LogStore;
 use crate::raft_types::{LogId, SnapshotMeta, TypeConfig, Vote};
 use crate::snapshot::SnapshotFile;
-use crate::transport::{Peer, Shortcut};
+use crate::transport::Peer;
 
 use super::codec::{Answer, Request, check_leadership, decode, decode_request, encode, encode_answer};
-use super::early::Early;
 use super::promise::{Promise, allows};
 use super::receive::{SnapshotSink, receive};
 use super::{APPEND, PRE_VOTE, TRANSFER, VOTE};
@@ -33,19 +31,17 @@ pub struct RaftInbound {
     sink: Arc<dyn SnapshotSink>,
     receiving: Mutex<Option<AbortHandle>>,
     promise: Arc<Promise>,
-    early: Arc<Early>,
 }
 
 impl RaftInbound {
-    /// Passes messages to `raft`, which writes to `log`; incoming snapshots are written to `sink`.
-    pub fn new<M>(raft: Raft<TypeConfig, M>, log: &LogStore, sink: Arc<dyn SnapshotSink>) -> RaftInbound
+    /// Passes messages to `raft`; incoming snapshots are written to `sink`.
+    pub fn new<M>(raft: Raft<TypeConfig, M>, sink: Arc<dyn SnapshotSink>) -> RaftInbound
     where
         M: RaftStateMachine<TypeConfig, SnapshotData = SnapshotFile>,
     {
         // openraft's lease has the same length.
         let promise = Arc::new(Promise::new(Duration::from_millis(raft.config().election_timeout_max)));
-        let early = Early::new(log.reports());
-        RaftInbound { core: Arc::new(raft), sink, receiving: Mutex::new(None), promise, early }
+        RaftInbound { core: Arc::new(raft), sink, receiving: Mutex::new(None), promise }
     }
 
     /// Whether this node may still owe its vote to the leader it had before its restart. Then it must not stand for
@@ -62,9 +58,8 @@ impl RaftInbound {
     /// Answers a call of a kind that [`super::is_consensus_call`] accepts. Fails with `Corrupt` on a malformed body, with
     /// `Invalid` on an unknown kind, with `Unavailable` when the core has stopped.
     pub fn call(&self, _from: Peer, kind: u8, body: Bytes) -> BoxFuture<'static, Result<Bytes, Failure>> {
-        let (core, promise, call) = (self.core.clone(), self.promise.clone(), self.early.call());
+        let (core, promise) = (self.core.clone(), self.promise.clone());
         Box::pin(async move {
-            let _call = call;
             match kind {
                 VOTE | PRE_VOTE => encode(&vote(&*core, &promise, decode(&body)?, kind == VOTE).await?),
                 TRANSFER => encode(&core.transfer_leader(decode(&body)?).await?),
@@ -76,18 +71,12 @@ impl RaftInbound {
 
     /// Answers a stream of append requests, in order. Ends after a malformed request, after any answer other than a
     /// match, and when the core stops.
-    pub fn append_stream(
-        &self,
-        from: Peer,
-        input: BoxStream<'static, Bytes>,
-        shortcut: Shortcut,
-    ) -> BoxStream<'static, Bytes> {
-        let received = self.early.stream(shortcut);
+    pub fn append_stream(&self, from: Peer, input: BoxStream<'static, Bytes>) -> BoxStream<'static, Bytes> {
         let requests = input.map(decode_request).scan((), move |(), request| {
             if let Err(failure) = &request {
                 tracing::warn!("Append stream of node \"{}\" closed. {failure}", from.name);
             }
-            ready(request.ok().inspect(&received))
+            ready(request.ok())
         });
         self.core.stream_append(requests.boxed()).map(|answer| encode_answer(&answer)).boxed()
     }

@@ -10,7 +10,6 @@ mod appends;
 mod client;
 mod codec;
 mod confirm;
-mod early;
 mod errors;
 mod hold;
 mod inbound;

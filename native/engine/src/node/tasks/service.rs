@@ -33,7 +33,7 @@ use crate::node::tasks::reads;
 use crate::node::tasks::rebuild;
 use crate::node::tasks::telling;
 use crate::node::tasks::upkeep;
-use crate::transport::{Acquaintance, Identity, Life, Peer, Service, Shortcut};
+use crate::transport::{Acquaintance, Identity, Life, Peer, Service};
 
 /// How long an append stream stays open while the consensus core does not run: the leader opens the next one as soon as it
 /// ends.
@@ -96,12 +96,7 @@ impl Service for NodeService {
         })
     }
 
-    fn append_stream(
-        &self,
-        from: Peer,
-        input: BoxStream<'static, Bytes>,
-        shortcut: Shortcut,
-    ) -> BoxStream<'static, Bytes> {
+    fn append_stream(&self, from: Peer, input: BoxStream<'static, Bytes>) -> BoxStream<'static, Bytes> {
         match self.running() {
             Ok(running) => {
                 let core = self.core.clone();
@@ -110,7 +105,7 @@ impl Service for NodeService {
                         core.arrivals.note();
                     }
                 });
-                running.inbound.append_stream(from, noted.boxed(), shortcut)
+                running.inbound.append_stream(from, noted.boxed())
             }
             Err(_) => Box::pin(stream::once(tokio::time::sleep(NOT_RUNNING_PAUSE)).filter_map(|()| async { None })),
         }

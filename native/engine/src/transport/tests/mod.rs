@@ -96,7 +96,7 @@ impl Service for EchoService {
         })
     }
 
-    fn append_stream(&self, _: Peer, input: BoxStream<'static, Bytes>, _: Shortcut) -> BoxStream<'static, Bytes> {
+    fn append_stream(&self, _: Peer, input: BoxStream<'static, Bytes>) -> BoxStream<'static, Bytes> {
         let answers = self.0.answers;
         input.filter(move |_| std::future::ready(answers)).boxed()
     }

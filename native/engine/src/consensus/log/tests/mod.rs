@@ -6,7 +6,6 @@ mod damage;
 mod direct;
 mod faults;
 mod fuzz;
-mod reports;
 mod restart;
 
 use std::path::Path;

@@ -102,7 +102,7 @@ async fn a_snapshot_that_no_leader_sends_is_refused_before_or_after_it_is_receiv
 async fn a_newer_snapshot_takes_the_place_of_one_that_is_stuck() {
     let node = alone().await;
     let directory = node.directory.clone();
-    let inbound = RaftInbound::new(node.raft.clone(), &node.log, Arc::new(directory.clone()));
+    let inbound = RaftInbound::new(node.raft.clone(), Arc::new(directory.clone()));
     let from = Peer {
         node: 2,
         name: "server2".into(),

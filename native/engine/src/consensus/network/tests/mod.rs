@@ -1,7 +1,6 @@
 //! The network under real openraft cores, and under a follower that does as it is told.
 
 mod cluster;
-mod early;
 mod fuzz;
 mod hostile;
 mod memory;

@@ -1,6 +1,6 @@
 //! A node: a real openraft core with this network, over loopback.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,7 +10,6 @@ use futures_util::stream::{self, BoxStream};
 use openraft::Raft;
 use openraft::storage::RaftLogStorage;
 use parking_lot::Mutex;
-use tokio::sync::mpsc::UnboundedSender;
 
 use super::memory::{Directory, MemoryMachine, State};
 use super::{SOON, identity};
@@ -19,14 +18,12 @@ use crate::base::error::Failure;
 use crate::consensus::log::{LogOptions, LogStore};
 use crate::consensus::network::{Network, RaftInbound, is_consensus_call};
 use crate::raft_types::{Member, TypeConfig, Vote};
-use crate::transport::{Identity, Peer, Peers, Service, Shortcut, Transport};
+use crate::transport::{Identity, Peer, Peers, Service, Transport};
 
 #[derive(Clone)]
 pub struct Inbound {
     id: u64,
     raft: Arc<Mutex<Option<Arc<RaftInbound>>>>,
-    /// Gets openraft's answers on append streams, instead of the leader.
-    pub diverted: Arc<OnceLock<UnboundedSender<Bytes>>>,
 }
 
 impl Inbound {
@@ -48,18 +45,8 @@ impl Service for Inbound {
         })
     }
 
-    fn append_stream(
-        &self,
-        from: Peer,
-        input: BoxStream<'static, Bytes>,
-        shortcut: Shortcut,
-    ) -> BoxStream<'static, Bytes> {
-        let Ok(inbound) = self.get() else { return stream::empty().boxed() };
-        let diverted = self.diverted.clone();
-        let goes_on = move |answer: &Bytes| {
-            std::future::ready(diverted.get().is_none_or(|test| test.send(answer.clone()).is_err()))
-        };
-        inbound.append_stream(from, input, shortcut).filter(goes_on).boxed()
+    fn append_stream(&self, from: Peer, input: BoxStream<'static, Bytes>) -> BoxStream<'static, Bytes> {
+        self.get().map_or_else(|_| stream::empty().boxed(), |inbound| inbound.append_stream(from, input))
     }
 
     fn snapshot(
@@ -76,8 +63,6 @@ impl Service for Inbound {
 pub struct Node {
     pub id: u64,
     pub raft: Raft<TypeConfig, MemoryMachine>,
-    pub inbound: Inbound,
-    pub log: LogStore,
     pub transport: Transport,
     pub peers: Peers,
     pub state: Arc<Mutex<State>>,
@@ -92,7 +77,7 @@ impl Node {
 
     /// Starts a node whose last vote was `vote`.
     pub async fn start_with(id: u64, vote: Option<Vote>) -> Node {
-        let inbound = Inbound { id, raft: Arc::default(), diverted: Arc::default() };
+        let inbound = Inbound { id, raft: Arc::default() };
         let transport = Transport::listen("127.0.0.1:0", Arc::new(inbound.clone())).await.unwrap();
         let peers = Peers::new(move || identity(id));
         let files = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
@@ -118,9 +103,9 @@ impl Node {
         let network = Network::new(peers.clone(), id);
         let machine = MemoryMachine { state: Arc::clone(&state), directory: directory.clone() };
         let raft = Raft::new(id, Arc::new(config), network, log.clone(), machine).await.unwrap();
-        let consensus = RaftInbound::new(raft.clone(), &log, Arc::new(directory.clone()));
+        let consensus = RaftInbound::new(raft.clone(), Arc::new(directory.clone()));
         *inbound.raft.lock() = Some(Arc::new(consensus));
-        Node { id, raft, inbound, log, transport, peers, state, directory, _files: files }
+        Node { id, raft, transport, peers, state, directory, _files: files }
     }
 
     pub fn member(&self) -> Member {

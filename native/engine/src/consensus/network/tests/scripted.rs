@@ -16,7 +16,7 @@ use crate::base::error::Failure;
 use crate::consensus::network::codec::{Answer, Request, decode_request, encode_answer};
 use crate::consensus::network::{Client, Network};
 use crate::raft_types::{Candidate, Entry, LeaderId, LogId, Member, Vote};
-use crate::transport::{Identity, Peer, Peers, Service, Shortcut, Transport};
+use crate::transport::{Identity, Peer, Peers, Service, Transport};
 
 type Script = dyn Fn(usize, BoxStream<'static, Request>) -> BoxStream<'static, Answer> + Send + Sync;
 
@@ -35,7 +35,7 @@ impl Service for Scripted {
         Box::pin(async { Err(Failure::closed()) })
     }
 
-    fn append_stream(&self, _: Peer, input: BoxStream<'static, Bytes>, _: Shortcut) -> BoxStream<'static, Bytes> {
+    fn append_stream(&self, _: Peer, input: BoxStream<'static, Bytes>) -> BoxStream<'static, Bytes> {
         let requests = input.map(|frame| decode_request(frame).unwrap()).boxed();
         let number = self.streams.fetch_add(1, Ordering::SeqCst);
         (self.script)(number, requests).map(|answer| encode_answer(&answer)).boxed()

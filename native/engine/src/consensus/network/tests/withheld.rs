@@ -23,7 +23,7 @@ use crate::base::error::Failure;
 use crate::consensus::network::codec::{Request, decode, decode_request, encode, encode_answer};
 use crate::consensus::network::{APPEND, Office, PRE_VOTE, VOTE, confirm, hands_over};
 use crate::raft_types::{Member, TypeConfig};
-use crate::transport::{Identity, Peer, Service, Shortcut, Transport};
+use crate::transport::{Identity, Peer, Service, Transport};
 
 /// What a [`Reserved`] follower answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,7 +77,7 @@ impl Service for Reservations {
         Box::pin(async move { encode(&VoteResponse::<TypeConfig>::new(request.vote, None, true)) })
     }
 
-    fn append_stream(&self, _: Peer, input: BoxStream<'static, Bytes>, _: Shortcut) -> BoxStream<'static, Bytes> {
+    fn append_stream(&self, _: Peer, input: BoxStream<'static, Bytes>) -> BoxStream<'static, Bytes> {
         let reserved = self.0.clone();
         let taken = input.then(move |frame| reserved.take(decode_request(frame).unwrap()));
         taken.map(|request| encode_answer(&matching(&request))).boxed()
