@@ -7,8 +7,7 @@
             [quorate.cli.servers :as servers]
             [quorate.impl.version :as version]
             [quorate.ring.text :as text])
-  (:import (java.io IOException)
-           (quorate.impl Preloader)))
+  (:import (java.io IOException)))
 
 (set! *warn-on-reflection* true)
 
@@ -18,9 +17,8 @@
   (fn [& arguments] (apply (requiring-resolve function) arguments)))
 
 (defn- serve
-  "Runs a server. The native library is loaded while the namespaces are, or the server would start later."
+  "Runs a server."
   [flags]
-  (Preloader/nativeLibrary)
   ((late 'quorate.ring.main/serve) flags))
 
 (declare help help-of)

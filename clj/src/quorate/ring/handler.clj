@@ -4,7 +4,7 @@
   It is asynchronous: a request that waits for the cluster uses no thread, so health and status still respond while a missing
   quorum makes all other requests wait for their timeout."
   (:require [clojure.string :as str]
-            [quorate.impl.log :as log]
+            [clojure.tools.logging :as log]
             [quorate.ring.access :as access]
             [quorate.ring.conditions :as conditions]
             [quorate.ring.futures :refer [done otherwise then then-compose]]

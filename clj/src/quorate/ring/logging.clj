@@ -3,7 +3,6 @@
   This namespace configures logging when it is loaded, so it must be the first one that the main namespace requires."
   (:require [clojure.java.io :as io]
             [clojure.string :as str]
-            [quorate.impl.log.plain :as plain]
             [quorate.ring.text :as text])
   (:import (java.io PrintWriter StringWriter)
            (java.time ZoneId ZonedDateTime)
@@ -45,9 +44,6 @@
 (defn configure
   "Sets all logging properties that are not set yet."
   []
-  ;; Unless the program has chosen a log for tools.logging, the server does without: loading it would take a tenth of the start.
-  (when-not (or (System/getProperty "clojure.tools.logging.factory") (find-ns 'clojure.tools.logging))
-    ((requiring-resolve 'quorate.impl.log/write-by!) plain/write!))
   (when-not (configured?)
     (with-open [settings (io/input-stream (io/resource "quorate/logging.properties"))]
       (.readConfiguration (LogManager/getLogManager) settings))

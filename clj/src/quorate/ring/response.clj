@@ -1,7 +1,7 @@
 (ns quorate.ring.response
   "Responses, and the mapping from failures to responses."
   (:require [clojure.string :as str]
-            [quorate.impl.log :as log]
+            [clojure.tools.logging :as log]
             [quorate.ring.futures :refer [otherwise then]]
             [quorate.ring.json :as json])
   (:import (java.nio.channels FileChannel)

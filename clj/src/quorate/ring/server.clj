@@ -1,7 +1,7 @@
 (ns quorate.ring.server
   "An HTTP/1.1 server with limits on connections, headers, bodies, and the time for each. No thread waits for a client: `quorate.http.Connection` has
   the protocol, and HttpCore's reactor the sockets and TLS."
-  (:require [quorate.impl.log :as log]
+  (:require [clojure.tools.logging :as log]
             [quorate.ring.certificates :as certificates]
             [quorate.ring.request :as request])
   (:import (java.io IOException)

@@ -2,7 +2,7 @@
   "Creates, lists and revokes tokens, below `/_tokens`. A change is decided on a linearizable read and written under
   guards that keep the decision true, so concurrent changes can neither open a cluster nor leave it without an admin."
   (:require [clojure.string :as str]
-            [quorate.impl.log :as log]
+            [clojure.tools.logging :as log]
             [quorate.ring.access :as access]
             [quorate.ring.futures :refer [done then then-compose]]
             [quorate.ring.json :as json]

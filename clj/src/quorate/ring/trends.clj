@@ -1,6 +1,6 @@
 (ns quorate.ring.trends
   "Rates and latencies of the last minutes, for the page."
-  (:require [quorate.impl.log :as log]
+  (:require [clojure.tools.logging :as log]
             [quorate.ring.metrics :as metrics]
             [quorate.ring.store :as store])
   (:import (java.util.concurrent Executors ScheduledExecutorService ThreadFactory TimeUnit)))
