@@ -13,21 +13,19 @@
     [org.clojure/tools.cli "1.1.230"]
     [org.apache.commons/commons-rng-sampling "1.6"]])
 
+(def jetty '[[org.eclipse.jetty/jetty-server "12.1.15"]])
+
+;; Only the standalone server chooses where Jetty logs. Applications bring their own SLF4J provider.
+(def standalone '[[org.slf4j/slf4j-jdk14 "2.0.17"]])
+
 (defproject quorate "0.4.0"
   :description "Replicated, durable state inside a JVM: Raft in Rust, driven from Clojure."
   :license {:name "Eclipse Public License 2.0" :url "https://www.eclipse.org/legal/epl-2.0/"}
 
-  ;; Debian's own jars, for machines that reach only Debian and Maven Central. Debian ships no checksum files.
-  :repositories [["debian" {:url "file:///usr/share/maven-repo" :checksum :ignore}]]
-  ;; Debian's poms call every version "debian"; these are the versions that are meant.
-  :managed-dependencies [[org.clojure/clojure "1.11.4"]
-                         [commons-fileupload "1.4"]
-                         [commons-io "2.11.0"]
-                         [crypto-random "1.2.1"]
-                         [crypto-equality "1.0.0"]
-                         [ring/ring-core "1.8.2"]
-                         [ring/ring-codec "1.2.0"]
-                         [ring/ring-servlet "1.8.2"]]
+  ;; nREPL and Ring from Debian, for machines that cannot reach Clojars. Debian ships no checksum files.
+  :repositories ~(if (.isDirectory (java.io.File. "/usr/share/maven-repo"))
+                   [["debian" {:url "file:///usr/share/maven-repo" :checksum :ignore}]]
+                   [])
   :dependencies [[org.clojure/clojure "1.11.4"]
                  [org.clojure/tools.logging "1.3.0"]]
 
@@ -55,14 +53,27 @@
             "uberjar"   ["do" ["native-resources"] ["with-profile" "+server" "uberjar"]]}
   :repl-options {:init-ns user}
 
-  :profiles {:default [:leiningen/default :programs]
-             :programs {:dependencies ~programs}
-             :dev {:source-paths ["examples/chat/src" "examples/orders/src" "examples/kv-fluree/src" "examples/kv-reducer/src"]
+  :profiles {:default [:leiningen/default :programs :standalone]
+             :programs {:dependencies ~(into programs jetty)}
+             :standalone {:dependencies ~standalone}
+             ;; Ring's own adapter, for the chat example and tests/ring. It runs on Jetty 9, so use this profile
+             ;; instead of the default ones: `lein with-profile stock-ring test`.
+             :stock-ring [:compiled
+                          {:source-paths ["examples/chat/src" "tests/clj"]
+                           :test-paths   ^:replace ["tests/ring"]
+                           :dependencies ~(into programs '[[ring/ring-core "1.8.2"] [ring/ring-jetty-adapter "1.8.2"]])
+                           ;; Debian's poms call every version "debian".
+                           :managed-dependencies [[org.clojure/clojure "1.11.4"]
+                                                  [commons-fileupload "1.4"]
+                                                  [commons-io "2.11.0"]
+                                                  [crypto-random "1.2.1"]
+                                                  [crypto-equality "1.0.0"]
+                                                  [ring/ring-core "1.8.2"]
+                                                  [ring/ring-codec "1.2.0"]
+                                                  [ring/ring-servlet "1.8.2"]]}]
+             :dev {:source-paths ["examples/orders/src" "examples/kv-fluree/src" "examples/kv-reducer/src"]
                    :dependencies [[org.clojure/test.check "1.1.1"]
-                                  [org.clojure/core.async "1.6.681"]
-                                  ;; Of the example chat.
-                                  [ring/ring-core "1.8.2"]
-                                  [ring/ring-jetty-adapter "1.8.2"]]}
+                                  [org.clojure/core.async "1.6.681"]]}
              ;; For the JUnit extension; programs that use the library do not get JUnit.
              :provided {:java-source-paths ["clj/junit"]
                         :dependencies [[org.junit.jupiter/junit-jupiter-api "5.11.4"]]}
@@ -90,7 +101,7 @@
                      :java-source-paths ["benches/clojure/java"]}
              ;; For `make dist`: one jar with everything, all of it compiled.
              ;; An uberjar leaves out what comes from the profile :default.
-             :server [:compiled {:dependencies   ~programs
+             :server [:compiled {:dependencies   ~(vec (concat programs jetty standalone))
                                  :resource-paths ["target/jar-resources"]
                                  :auto-clean     false
                                  :main           ^:skip-aot quorate.cli.JarMain

@@ -36,7 +36,7 @@
 (defn- build! [project folder]
   (let [all       (project/set-profiles project [:default :compiled])
         jar       (str folder "/server.jar")
-        libraries (filter #(str/ends-with? % ".jar") (classpath/get-classpath (project/set-profiles project [:programs])))]
+        libraries (filter #(str/ends-with? % ".jar") (classpath/get-classpath (project/set-profiles project [:programs :standalone])))]
     (compiled/compiled-classes all)
     (io/make-parents jar)
     (jar! jar [(:compile-path all) (io/file (:root project) "clj/resources")])

@@ -110,5 +110,5 @@
         (let [stop (start servers server (str "target/chat/" server))]
           (.addShutdownHook (Runtime/getRuntime) (Thread. ^Runnable stop))
           (println (str "Open http://127.0.0.1:" (:port (meta stop)) ". Ctrl-C stops this server."))))
-    (do (println "Which server? lein run -m examples.chat a, and the same with b and c in other terminals.")
+    (do (println "Which server? lein with-profile stock-ring run -m examples.chat a, and the same with b and c in other terminals.")
         (System/exit 2))))
