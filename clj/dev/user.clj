@@ -10,7 +10,7 @@
   (go :kv) starts key-value stores instead, for quorate.kv."
   (:require [clojure.java.io :as io]
             [clojure.string :as str]
-            [quorate.impl.codec.types :as types]
+            [quorate.impl.reloadable :as reloadable]
             [quorate.kv :as kv]
             [quorate.raft :as raft])
   (:import (clojure.lang RT)
@@ -132,7 +132,7 @@
   "Closes the nodes, reloads every namespace with its types, starts the nodes again."
   []
   (halt)
-  (binding [types/*anew* true]
+  (binding [reloadable/*redefine* true]
     (require 'user :reload-all))
   ((resolve 'user/go)))
 

@@ -13,10 +13,10 @@
 
   The groups of `quorate.raft/start-group` are not in their node's backup: save each by itself, and restore it into `group-NAME` in the node's directory."
   (:require [clojure.java.io :as io]
-            [quorate.impl.codec.borders :as borders]
+            [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.split-keys :as split-keys]
             [quorate.impl.config.options :as options]
-            [quorate.impl.log :as log]
             [quorate.impl.machine.archive :as archive]
             [quorate.impl.machine.backup-files :as backup-files]
             [quorate.impl.node.backups :as backups]
@@ -26,9 +26,13 @@
 
 (set! *warn-on-reflection* true)
 
+(def ^:private groups-warning
+  "Logged once per process."
+  (delay (log/warn "A node's backup does not include its groups; back up each of (quorate.raft/groups node) too.")))
+
 (defn- left-out [rt]
   (when-let [groups (keys @(:groups rt))]
-    (log/warn-once "The backup of a node does not have its groups; save each of (quorate.raft/groups node) by itself.")
+    @groups-warning
     {:groups-left-out (vec groups)}))
 
 (defn save!
@@ -44,7 +48,7 @@
   ([node target opts]
    (let [opts (options/check! `save! #{:timeout-ms} opts)
          rt   (or (:quorate.raft/runtime node) (throw (errors/error :raft/invalid "The backup is that of a running node.")))
-         {:keys [index ^FileChannel channel]} @(backups/open! rt (:timeout-ms opts (if (partitions/divided? rt) 600000 60000)))]
+         {:keys [index ^FileChannel channel]} @(backups/open! rt (:timeout-ms opts (if (partitions/partitioned? rt) 600000 60000)))]
      (with-open [channel channel]
        (if (instance? OutputStream target)
          (io/copy (Channels/newInputStream channel) target)
@@ -94,4 +98,4 @@
 (defn verify
   "Checks all files in the data directory `dir` of a stopped server, or a backup, and changes nothing. Returns `[{:part :ok? :found} ..]`, with a sentence in `:found`."
   [dir]
-  (mapv #(cond-> % (and (:ok? %) (= "backup" (:part %))) (update :found borders/in-words)) (archive/verify dir)))
+  (mapv #(cond-> % (and (:ok? %) (= "backup" (:part %))) (update :found split-keys/in-words)) (archive/verify dir)))

@@ -27,10 +27,10 @@
   (:refer-clojure :exclude [atom await dosync map send set])
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.config.options :as options]
+            [quorate.impl.data.cache :as cache]
             [quorate.impl.data.feed :as feed]
-            [quorate.impl.data.following :as following]
-            [quorate.impl.data.picture :as picture]
             [quorate.impl.data.ref :as ref]
+            [quorate.impl.data.subscription :as subscription]
             [quorate.impl.data.transaction :as transaction]
             [quorate.impl.node :as node]))
 
@@ -111,7 +111,7 @@
   (let [rt    (runtime store)
         ref   (map store :quorate/members {:while-alive? true})
         me    (:this-server rt)
-        entry {:note note, :since @(apply following/barrier! (ref/inside ref))}]
+        entry {:note note, :since @(apply subscription/barrier! (ref/inside ref))}]
     (swap! ref assoc me entry)
     ;; It also goes if it stands still for too long, and comes back.
     (add-watch ref ::stay (fn [_ _ _ present]
@@ -156,7 +156,7 @@
   (let [rt   (runtime store)
         opts (options/check! `dosync #{:timeout-ms :while} opts)]
     (io!
-      (transaction/transact! (picture/of rt) body false (:while opts) (node/timeout-of rt opts)))))
+      (transaction/transact! (cache/of rt) body false (:while opts) (node/timeout-of rt opts)))))
 
 (defmacro dosync
   "Evaluates `body` as a transaction: what it changes by `swap!`, `reset!` and so on takes effect together, or not at all. All that it reads of

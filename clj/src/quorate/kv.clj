@@ -29,24 +29,24 @@
 
   The `raw-` functions are for servers that store bytes for their clients: keys and values are plain byte arrays. Raw and typed
   keys never collide, because the first byte of each stored key says which kind it is."
-  (:refer-clojure :exclude [defrecord get])
-  (:require [quorate.impl.pretty :as pretty]
+  (:refer-clojure :exclude [get])
+  (:require [clojure.pprint :as pprint]
             [quorate.impl.codec :as codec]
-            [quorate.impl.config :as config]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.codec.wire :as wire]
+            [quorate.impl.config :as config]
+            [quorate.impl.config.from-java :as from-java]
+            [quorate.impl.config.options :as options]
+            [quorate.impl.locks.fence :as fence]
+            [quorate.impl.node :as node]
             [quorate.impl.node.kv-entries :as kv-entries]
             [quorate.impl.node.kv-probes :as kv-probes]
             [quorate.impl.node.kv-watches :as kv-watches]
             [quorate.impl.node.members :as members]
             [quorate.impl.node.partitions :as partitions]
-            [quorate.impl.node :as node]
-            [quorate.impl.config.from-java :as from-java]
-            [quorate.impl.config.options :as options]
-            [quorate.impl.locks.fence :as fence]
+            [quorate.impl.reloadable :refer [defrecord-once]]
             [quorate.impl.threads.in-transaction :as in-transaction]
-            [quorate.impl.codec.types :refer [defrecord]]
-            [quorate.impl.codec.wire :as wire]
             [quorate.raft :as raft])
   (:import (java.io Writer)
            (java.util List Map)
@@ -55,7 +55,7 @@
 
 (set! *warn-on-reflection* true)
 
-(defrecord Store [node own?]
+(defrecord-once Store [node own?]
   java.io.Closeable
   (close [_] (when own? (raft/close node))))
 
@@ -584,7 +584,7 @@
 (defmethod print-method Store [store ^Writer out]
   (.write out (str "#<quorate.kv/Store " (raft/summary store) ">")))
 
-(pretty/as-printed! Store)
+(defmethod pprint/simple-dispatch Store [x] (pr x))
 
 (comment
   (def store (open {:this-server "server1", :servers ["server1"], :log-directory "/tmp/quorate-kv"}))

@@ -15,9 +15,9 @@
   `store` is a store of `quorate.kv`, and the `name` of a lock is any key of it. Failures are ex-infos with `:error`, see `quorate.kv`."
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.config.options :as options]
+            [quorate.impl.locks.election :as election]
             [quorate.impl.locks.grant :as grant]
             [quorate.impl.locks.java-lock :as java-lock]
-            [quorate.impl.locks.leading :as leading]
             [quorate.impl.node :as node]))
 
 (set! *warn-on-reflection* true)
@@ -72,14 +72,14 @@
   (^java.io.Closeable [store name f] (lead! store name f nil))
   (^java.io.Closeable [store name f opts]
    (runtime store)
-   (leading/lead! store name f (options/check! `lead! #{:note} opts))))
+   (election/lead! store name f (options/check! `lead! #{:note} opts))))
 
 (defn leader
   "Who has the role or lock `name`, as far as this process knows: a ref, for `@` and `add-watch`, of `{:server \"b\" :token n :note x}`, or nil. `:server` is
   the name in its configuration. Close it when it is no longer needed."
   ^java.io.Closeable [store name]
   (runtime store)
-  (leading/leader store name))
+  (election/leader store name))
 
 (defn lock
   "The lock `name` as a java.util.concurrent.locks.Lock, for Java and `locking`-like code: it belongs to the thread that locked it, which may lock it again.

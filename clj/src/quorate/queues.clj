@@ -29,12 +29,12 @@
             [quorate.impl.data.transaction :as transaction]
             [quorate.impl.node :as node]
             [quorate.impl.queues.amounts :as amounts]
-            [quorate.impl.queues.desk :as desk]
+            [quorate.impl.queues.dispatcher :as dispatcher]
             [quorate.impl.queues.job :as job]
             [quorate.impl.queues.log :as log]
-            [quorate.impl.queues.opened :as opened]
             [quorate.impl.queues.queue :as queue]
             [quorate.impl.queues.reader :as reader]
+            [quorate.impl.queues.registry :as registry]
             [quorate.impl.queues.workers :as workers]))
 
 (set! *warn-on-reflection* true)
@@ -67,7 +67,7 @@
   ([store name opts]
    (let [rt   (runtime store)
          opts (amounts/check! `queue #{:attempts :retry-ms :dead :timeout-ms} {:limit #{:count :bytes}} opts)]
-     (opened/opened! rt [:queue name opts] #(queue/queue rt name (node/timeout-of rt opts) opts)))))
+     (registry/opened! rt [:queue name opts] #(queue/queue rt name (node/timeout-of rt opts) opts)))))
 
 (defn put!
   "Puts `x`, a value of `quorate.kv`, at the end of `queue`. Returns a CompletableFuture of the job's id: the revision of the store, or `:id`.
@@ -96,7 +96,7 @@
   ([queue] (take! queue nil))
   ([queue opts]
    (transaction/check-outside "q/take!")
-   (desk/take! (:desk (:inside queue)) (options/check! `take! #{:timeout-ms :within-ms} opts))))
+   (dispatcher/take! (:desk (:inside queue)) (options/check! `take! #{:timeout-ms :within-ms} opts))))
 
 (defn take!!
   "[[take!]], and waits: returns the job, or nil, or throws."
@@ -170,7 +170,7 @@
          opts (amounts/check! `log #{:heft :timeout-ms} {:keep #{:ms :count :bytes}, :limit #{:count :bytes :heft}} opts)]
      (when (and (:heft (:limit opts)) (not (:heft opts)))
        (throw (errors/error :raft/invalid "A log with a limit of :heft needs the function :heft, too." {:key :heft})))
-     (opened/opened-log! store name (node/timeout-of rt opts) opts))))
+     (registry/opened-log! store name (node/timeout-of rt opts) opts))))
 
 (defn append!
   "Appends `x`, a value of `quorate.kv`. Returns a CompletableFuture of its offset, a revision of the store: it grows, and has gaps. Entries of one transaction have

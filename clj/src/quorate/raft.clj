@@ -46,37 +46,37 @@
   A node keeps running when these namespaces are reloaded, as at a REPL; `(running)` finds it.
 
   All times are milliseconds."
-  (:refer-clojure :exclude [defrecord sync])
-  (:require [quorate.impl.pretty :as pretty]
-            [quorate.impl.fluree.channels :as channels]
-            [quorate.impl.node.closing :as closing]
-            [quorate.impl.node.commands :as commands]
-            [quorate.impl.config :as config]
-            [quorate.impl.config.conventions :as conventions]
+  (:refer-clojure :exclude [sync])
+  (:require [clojure.pprint :as pprint]
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
-            [quorate.impl.machine :as machine]
-            [quorate.impl.node.members :as members]
-            [quorate.impl.node :as node]
-            [quorate.impl.node.opening :as opening]
+            [quorate.impl.codec.wire :as wire]
+            [quorate.impl.config :as config]
+            [quorate.impl.config.conventions :as conventions]
             [quorate.impl.config.options :as options]
+            [quorate.impl.fluree.channels :as channels]
+            [quorate.impl.fluree.raft-state :as raft-state]
+            [quorate.impl.fluree.watches :as watches]
+            [quorate.impl.machine :as machine]
+            [quorate.impl.node :as node]
+            [quorate.impl.node.closing :as closing]
+            [quorate.impl.node.commands :as commands]
+            [quorate.impl.node.members :as members]
+            [quorate.impl.node.opening :as opening]
             [quorate.impl.node.outcomes :as outcomes]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.node.printing]
-            [quorate.impl.replay.history :as history]
-            [quorate.impl.fluree.raft-state :as raft-state]
             [quorate.impl.node.rpc :as rpc]
             [quorate.impl.node.submissions :as submissions]
-            [quorate.impl.codec.types :refer [defrecord]]
-            [quorate.impl.fluree.watches :as watches]
-            [quorate.impl.codec.wire :as wire])
+            [quorate.impl.reloadable :refer [defrecord-once]]
+            [quorate.impl.replay.history :as history])
   (:import (clojure.lang AFn IFn)
            (java.io Closeable Writer)
            (quorate.impl Running)))
 
 (set! *warn-on-reflection* true)
 
-(defrecord Node [id config this-server other-servers]
+(defrecord-once Node [id config this-server other-servers]
   Closeable
   (close [node] (closing/close! (::runtime node)))
   ;; fluree's node is a map, which can be called with a key; a record cannot by itself.
@@ -85,7 +85,7 @@
   (invoke [node k default] (get node k default))
   (applyTo [node args] (AFn/applyToHelper node args)))
 
-(defrecord RaftCommand [entry id timeout callback])
+(defrecord-once RaftCommand [entry id timeout callback])
 
 (defn- runtime
   "The runtime of `node`, which may also be something that holds a node, such as a key-value store, or a raft state."
@@ -538,7 +538,7 @@
   ([node server] (remove-server! node server nil))
   ([node server opts]
    (change-members! node :remove server ""
-                    (merge (when (partitions/divided? (runtime node)) {:timeout-ms members/moving-ms})
+                    (merge (when (partitions/partitioned? (runtime node)) {:timeout-ms members/moving-ms})
                            (options/check! `remove-server! #{:timeout-ms} opts)))))
 
 (defn transfer-leader!
@@ -555,7 +555,7 @@
   ([node] (snapshot! node nil))
   ([node opts]
    (let [rt (runtime node)]
-     (when (partitions/divided? rt)
+     (when (partitions/partitioned? rt)
        (throw (errors/error :raft/invalid "A store with partitions has no single snapshot; each partition takes its own, see :snapshot-threshold.")))
      (node/snapshot! rt (node/timeout-of rt (options/check! `snapshot! #{:timeout-ms} opts))))))
 
@@ -588,4 +588,4 @@
 (defmethod print-dup Node [node out]
   (print-method node out))
 
-(pretty/as-printed! Node)
+(defmethod pprint/simple-dispatch Node [x] (pr x))

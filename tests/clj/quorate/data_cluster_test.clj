@@ -5,8 +5,8 @@
             [quorate.clusters :as clusters :refer [eventually]]
             [quorate.data :as d]
             [quorate.fluree.bus :as bus]
-            [quorate.impl.data.following :as following]
             [quorate.impl.data.ref :as ref]
+            [quorate.impl.data.subscription :as subscription]
             [quorate.kv :as kv]
             [quorate.raft :as raft])
   (:import (clojure.lang ExceptionInfo)))
@@ -129,7 +129,7 @@
     ["a" "b" "c"] kv/open kv/close
     (fn [{:strs [a b c]}]
       (let [[p source] (ref/inside (d/map a :users))
-            catch-up!  #(future (following/catch-up! p source Long/MAX_VALUE) :free)]
+            catch-up!  #(future (subscription/catch-up! p source Long/MAX_VALUE) :free)]
         (run! kv/close [b c])
         (let [waiting (catch-up!)]
           (is (= :waits (deref waiting 300 :waits)) "without a majority")
@@ -144,6 +144,6 @@
       (let [users      (d/map a :users {:timeout-ms 3000})
             [p source] (ref/inside users)]
         (run! kv/close [b c])
-        (is (= :waits (deref (future (following/catch-up! p source Long/MAX_VALUE)) 300 :waits)))
+        (is (= :waits (deref (future (subscription/catch-up! p source Long/MAX_VALUE)) 300 :waits)))
         (is (contains? #{:raft/unavailable :raft/command-timeout}
                        (deref (future (try (swap! users assoc "ada" 1) (catch ExceptionInfo e (:error (ex-data e))))) 20000 :waits)))))))

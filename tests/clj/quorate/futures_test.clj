@@ -3,9 +3,9 @@
   (:require [clojure.test :refer [deftest is]]
             [quorate.clusters :as clusters :refer [eventually]]
             [quorate.data :as d]
-            [quorate.impl.data.following :as following]
-            [quorate.impl.data.picture :as picture]
+            [quorate.impl.data.cache :as cache]
             [quorate.impl.data.ref :as ref]
+            [quorate.impl.data.subscription :as subscription]
             [quorate.kv :as kv]
             [quorate.locks :as l]
             [quorate.queues :as q])
@@ -46,10 +46,10 @@
     (fn [store]
       (let [number     (d/atom store :number 0)
             [p source] (ref/inside number)
-            _          (locking p (picture/begin-loading! source))
+            _          (locking p (cache/begin-loading! source))
             added      [(d/add! number 1) (d/add! number 1)]]
         (is (eventually #(= 2 (:value (kv/get!! store :number)))))
-        (is (meet? added #(future (#'following/load! p source 10000))))))))
+        (is (meet? added #(future (#'subscription/load! p source 10000))))))))
 
 (deftest takers-whose-jobs-come-together-work-side-by-side
   (with-store

@@ -3,7 +3,7 @@
   (:require [clojure.test :refer [deftest is testing]]
             [quorate.clusters :as clusters :refer [eventually]]
             [quorate.impl.locks.grant :as grant]
-            [quorate.impl.locks.line :as line]
+            [quorate.impl.locks.wait-queue :as wait-queue]
             [quorate.impl.machine.session :as session]
             [quorate.kv :as kv]
             [quorate.locks :as l]
@@ -220,9 +220,9 @@
 (deftest a-process-whose-watches-are-late-does-not-take-a-lock-that-is-held
   (with-stores ["a" "b"]
     (fn [a b]
-      (let [event! (var-get #'line/event!)]
+      (let [event! (var-get #'wait-queue/event!)]
         (with-open [_ (closing (l/leader b :work))]
-          (with-redefs [line/event! (fn [line event]
+          (with-redefs [wait-queue/event! (fn [line event]
                                       (Thread/sleep 300)
                                       (event! line event))]
             (let [turn (l/acquire!! a :work)]

@@ -1,8 +1,8 @@
 (ns quorate.options-test
   (:require [clojure.test :refer [deftest is testing]]
             [clojure.tools.logging]
-            [quorate.impl.config.options :as options]
-            [quorate.impl.log :as log])
+            [clojure.tools.logging :as log]
+            [quorate.impl.config.options :as options])
   (:import (java.util HashMap Map)))
 
 (set! *warn-on-reflection* true)
@@ -40,8 +40,8 @@
 
 (deftest a-revision-that-is-nil-is-warned-of-once
   (let [lines (atom [])]
-    (with-redefs [log/warned                 (atom #{})
-                  clojure.tools.logging/log* (fn [_ level _ message] (swap! lines conj [level message]))]
+    (with-redefs [options/warned-of-nil-revision (atom false)
+                  log/log*                       (fn [_ level _ message] (swap! lines conj [level message]))]
       (run! check [{:if-revision 3} {:if-absent? nil}])
       (is (empty? (filter #(re-find #":if-revision" (second %)) @lines)))
       (run! check [{:if-revision nil} {:if-revision nil}])

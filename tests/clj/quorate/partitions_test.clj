@@ -4,8 +4,8 @@
             [quorate.backup :as backup]
             [quorate.clusters :refer [eventually]]
             [quorate.data :as d]
-            [quorate.impl.codec.borders :as borders]
-            [quorate.impl.data.picture :as picture]
+            [quorate.impl.codec.split-keys :as split-keys]
+            [quorate.impl.data.cache :as cache]
             [quorate.impl.data.ref :as ref]
             [quorate.impl.data.view :as view]
             [quorate.kv :as kv]
@@ -14,7 +14,7 @@
             [quorate.raft :as raft]
             [quorate.raft.configuration :as configuration]
             [quorate.test :as qt])
-  (:import (quorate.impl.data.picture Event)))
+  (:import (quorate.impl.data.cache Event)))
 
 (set! *warn-on-reflection* true)
 
@@ -53,8 +53,8 @@
 
 (deftest borders-are-read-as-they-were-written
   (doseq [k ["" "a\u0000" :k 0 256 1.5 false [] [:users] [["a"] 0]]]
-    (is (= k (borders/readable (borders/typed k)))))
-  (is (= [-1] (vec (borders/readable (borders/raw (byte-array [-1]))))))
+    (is (= k (split-keys/readable (split-keys/typed k)))))
+  (is (= [-1] (vec (split-keys/readable (split-keys/raw (byte-array [-1]))))))
   (is (= [[nil "key/m"] ["key/m" [:n]] [[:n] [:wide 50]] [[:wide 50] "k"] ["k" nil]] (map (juxt :from :to) (kv/partitions (on "d"))))))
 
 (deftest what-needs-one-log-is-refused
@@ -112,10 +112,10 @@
         [p of-left]   (ref/inside left)
         [_ of-right]  (ref/inside right)]
     (locking p
-      (picture/arrived! p (Event. of-left view/only nil Long/MAX_VALUE))
-      (picture/complete! p of-right)
+      (cache/arrived! p (Event. of-left view/only nil Long/MAX_VALUE))
+      (cache/complete! p of-right)
       (is (= 1 @left))
-      (picture/complete! p of-left)
+      (cache/complete! p of-left)
       (is (nil? @left)))))
 
 ;; A request for changes stays open for a heartbeat, and knows nothing of a watch that begins meanwhile.
@@ -129,7 +129,7 @@
             seen       (promise)
             [p source] (ref/inside one)]
         ;; Unlike a watch, this runs at the very moment of the change.
-        (picture/observe! p source (fn [_] (deliver seen (d/dosync store [@one @two]))))
+        (cache/observe! p source (fn [_] (deliver seen (d/dosync store [@one @two]))))
         (kv/txn!! store {:then [[:put [i 1] 1] [:put [i 2] 1]]})
         (is (= [1 1] (deref seen 20000 nil)))))))
 

@@ -3,14 +3,14 @@
   configuration."
   (:require [clojure.java.io :as io]
             [clojure.string :as str]
-            [quorate.impl.log :as log]
-            [quorate.impl.config.conventions :as conventions]
+            [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.reader :as reader]
+            [quorate.impl.codec.writer :as writer]
+            [quorate.impl.config.conventions :as conventions]
             [quorate.impl.config.from-java :as from-java]
             [quorate.impl.config.layout :as layout]
-            [quorate.impl.config.suggest :as suggest]
-            [quorate.impl.codec.writer :as writer])
+            [quorate.impl.config.suggest :as suggest])
   (:import (java.io File)
            (java.util List Map)))
 

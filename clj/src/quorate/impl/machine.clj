@@ -10,12 +10,11 @@
 
   The exception is an entry that fails on this node only, because the class of a record is missing. This node's state would then differ
   from the others', so it stops applying entries."
-  (:refer-clojure :exclude [defprotocol deftype])
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.records]
-            [quorate.impl.threads.runner :as runner]
-            [quorate.impl.codec.types :refer [defprotocol deftype]])
+            [quorate.impl.reloadable :refer [defprotocol-once deftype-once]]
+            [quorate.impl.threads.runner :as runner])
   (:import (clojure.lang IPersistentVector)
            (java.util.concurrent.atomic AtomicReference)
            (quorate.impl LazyMap UnknownRecord$ClassMissing)
@@ -24,7 +23,7 @@
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-(defprotocol Machine
+(defprotocol-once Machine
   "Called from the apply thread only, except [[current]] and [[pending-index]]."
   (step! [_ entry]
     "Applies `entry`; returns its result, or [[result-unknown]]. Only throws ex-info `:raft/class-missing`, if this node cannot apply the
@@ -133,7 +132,7 @@
   (try (f) nil
        (catch Throwable t t)))
 
-(deftype ReducerMachine [node-name types report! reducer ^AtomicReference state]
+(deftype-once ReducerMachine [node-name types report! reducer ^AtomicReference state]
   Machine
   (step! [_ entry]
     (let [^IPersistentVector pair (reduced-by types report! reducer (.get state) entry)]
@@ -163,7 +162,7 @@
   (errors/error :raft/no-snapshots
                 "This :state-machine has no snapshot functions, so this node cannot write or install its snapshots. Add them, or use a :reducer."))
 
-(deftype FunctionMachine [types report! f raft-state-at]
+(deftype-once FunctionMachine [types report! f raft-state-at]
   Machine
   (step! [_ entry]
     (try

@@ -15,21 +15,20 @@
 
   The runtime is an immutable map with atoms and counters for mutable state. It is a record, so that the fields needed by each
   submission and answer are fast; `opening` adds further keys."
-  (:refer-clojure :exclude [defrecord deftype])
   (:require [quorate.impl.codec :as codec]
-            [quorate.impl.config.layout :as layout]
-            [quorate.impl.fluree.user-transport :as user-transport]
             [quorate.impl.codec.errors :as errors]
-            [quorate.impl.machine :as machine]
+            [quorate.impl.codec.wire :as wire]
+            [quorate.impl.config.layout :as layout]
             [quorate.impl.fluree.monitor :as monitor]
-            [quorate.impl.node.partitions :as partitions]
-            [quorate.impl.threads.pending :as pending]
             [quorate.impl.fluree.raft-state :as raft-state]
-            [quorate.impl.threads.report :as report]
-            [quorate.impl.threads.runner :as runner]
+            [quorate.impl.fluree.user-transport :as user-transport]
+            [quorate.impl.machine :as machine]
             [quorate.impl.machine.session :as session]
-            [quorate.impl.codec.types :refer [defrecord deftype]]
-            [quorate.impl.codec.wire :as wire])
+            [quorate.impl.node.partitions :as partitions]
+            [quorate.impl.reloadable :refer [defrecord-once deftype-once]]
+            [quorate.impl.threads.pending :as pending]
+            [quorate.impl.threads.report :as report]
+            [quorate.impl.threads.runner :as runner])
   (:import (java.nio.charset StandardCharsets)
            (java.util.concurrent.atomic AtomicBoolean AtomicLong)
            (quorate.impl Answer Outbox)
@@ -41,7 +40,7 @@
 
 ;; ----------------------------------------------------------------------------------------------------- runtime
 
-(defrecord Inside [handle pending closing machine config monitor callbacks applied registered validate strict? types])
+(defrecord-once Inside [handle pending closing machine config monitor callbacks applied registered validate strict? types])
 
 (defn runtime
   "The map `m` as a runtime."
@@ -216,7 +215,7 @@
                  (cond-> {:operation :new-command}
                    (some? id) (assoc :id id, :entry-id (entry-id rt ticket)))))
 
-(deftype EntryWaiter [rt callback persist id]
+(deftype-once EntryWaiter [rt callback persist id]
   pending/Waiter
   (done! [_ result]
     (when persist (call! rt persist true))
@@ -249,7 +248,7 @@
         (pending/registering p (session/submit-bytes! (.-handle rt) body timeout-ms) waiter)
         (register! rt wire/command body timeout-ms waiter)))))
 
-(deftype RequestWaiter [rt kind operation ^Answer answer decode]
+(deftype-once RequestWaiter [rt kind operation ^Answer answer decode]
   pending/Waiter
   (done! [_ payload]
     (try
@@ -261,7 +260,7 @@
                                      (write-failure rt ticket code message {:operation operation})
                                      (errors/from-code code message {:operation operation})))))
 
-(deftype ImmediateWaiter [waiter]
+(deftype-once ImmediateWaiter [waiter]
   Immediate
   pending/Waiter
   (done! [_ payload] (pending/done! waiter payload))

@@ -1,12 +1,11 @@
 (ns quorate.impl.codec.kv-op
   "Encodes the key-value store's operations, and decodes its answers to maps; the layouts are those of
   `native/engine/src/kv/op.rs`. A *coder* converts keys and values to bytes: typed values, or plain byte arrays."
-  (:refer-clojure :exclude [defprotocol])
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.keys :as keys]
-            [quorate.impl.codec.types :refer [defprotocol]]
-            [quorate.impl.codec.wire :as wire])
+            [quorate.impl.codec.wire :as wire]
+            [quorate.impl.reloadable :refer [defprotocol-once]])
   (:import (java.nio ByteBuffer)
            (java.util Arrays List Map)))
 
@@ -18,7 +17,7 @@
 (def ^:const typed-space "First byte of every typed key." 1)
 (def ^:const raw-space "First byte of every raw key." 2)
 
-(defprotocol Coder
+(defprotocol-once Coder
   (key-bytes [_ k])
   (prefix-bytes [_ prefix])
   (value-bytes [_ v])

@@ -8,7 +8,7 @@
   `quorate.impl.EdnBytes`, which is faster, reads the common cases, `clojure.edn` all others; the values are the same."
   (:require [clojure.edn :as edn]
             [clojure.instant :as instant]
-            [quorate.impl.pretty :as pretty]
+            [clojure.pprint :as pprint]
             [clojure.string :as str]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.tokens :as tokens])
@@ -100,7 +100,7 @@
   (.write out (str "#" (.tag r)))
   (print-method (.fields r) out))
 
-(pretty/as-printed! UnknownRecord)
+(defmethod pprint/simple-dispatch UnknownRecord [x] (pr x))
 
 ;; -------------------------------------------------------------------------------------- records without a class
 

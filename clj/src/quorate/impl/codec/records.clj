@@ -1,15 +1,14 @@
 (ns quorate.impl.codec.records
   "Parses the records of a poll, each `length u32 · type u8 · fields`."
-  (:refer-clojure :exclude [defprotocol deftype])
-  (:require [quorate.impl.codec.types :refer [defprotocol deftype]]
-            [quorate.impl.codec.wire :as wire])
+  (:require [quorate.impl.codec.wire :as wire]
+            [quorate.impl.reloadable :refer [defprotocol-once deftype-once]])
   (:import (java.nio ByteBuffer ByteOrder)
            (quorate.impl Records Span)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-(defprotocol Events
+(defprotocol-once Events
   "The handler for records of the events queue."
   (completion! [_ ticket status payload] "The answer to `ticket`: `status` 0 and the result, or an error code and its message, as bytes.")
   (leader! [_ text] "Leadership changed; an EDN map as text.")
@@ -18,14 +17,14 @@
   (datagram! [_ server bytes] "Send `bytes` to the node named `server`; they may get lost.")
   (asked! [_ ticket from question] "The host of the node named `from` sent the request `question`, bytes."))
 
-(defprotocol Applies
+(defprotocol-once Applies
   "The handler for records of the apply queue."
   (entry! [_ entry] "Apply this [[Entry]]; its body is only valid until this returns.")
   (snapshot! [_ ticket index path] "Write the state as of `index` to `path`.")
   (install! [_ ticket index path] "Replace the state by the file `path`, the state as of `index`.")
   (digest! [_ index] "Compute a digest of the state, which is as of `index`."))
 
-(deftype Entry [^long index ^long term ^long time-ms ^long seed local? ^long node ^long incarnation ^long sequence ^Span body])
+(deftype-once Entry [^long index ^long term ^long time-ms ^long seed local? ^long node ^long incarnation ^long sequence ^Span body])
 
 (defn- rest-of ^long [^ByteBuffer in ^long end]
   (- end (.position in)))

@@ -4,7 +4,7 @@
   Most functions take a different number of arguments in each, so the arity usually decides. A function that fits both follows the other
   functions of the configuration; if those disagree, `:callbacks` decides."
   (:require [clojure.string :as str]
-            [quorate.impl.log :as log]
+            [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors])
   (:import (clojure.lang AFunction RestFn Var)
            (java.lang.reflect Method)))

@@ -1,8 +1,8 @@
 (ns quorate.impl.config.layout
   "The keys of a configuration that divide a key-value store into partitions."
   (:require [clojure.string :as str]
-            [quorate.impl.codec.borders :as borders]
-            [quorate.impl.codec.errors :as errors]))
+            [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.split-keys :as split-keys]))
 
 (set! *warn-on-reflection* true)
 
@@ -18,8 +18,8 @@
                (encode x)
                (catch clojure.lang.ExceptionInfo e
                  (refuse! k (str k " must have only keys. " (ex-message e)))))]
-    (when (borders/everywhere? text)
-      (refuse! k (str (pr-str (borders/readable text)) " in " k " is one of Quorate's own keys, which every server has; leave it out.")))
+    (when (split-keys/everywhere? text)
+      (refuse! k (str (pr-str (split-keys/readable text)) " in " k " is one of Quorate's own keys, which every server has; leave it out.")))
     text))
 
 (defn borders
@@ -27,8 +27,8 @@
   [{:keys [replicas split-at raw-split-at]}]
   (when (or replicas split-at raw-split-at)
     (-> (sorted-set)
-        (into (map #(border :split-at borders/typed %)) split-at)
-        (into (map #(border :raw-split-at borders/raw %)) raw-split-at)
+        (into (map #(border :split-at split-keys/typed %)) split-at)
+        (into (map #(border :raw-split-at split-keys/raw %)) raw-split-at)
         vec)))
 
 (defn check!
@@ -47,4 +47,4 @@
     (assoc (select-keys config [:replace-after-ms])
            :replicas   (:replicas config replicas-default)
            :split-at   (str/join " " all)
-           :everywhere (str/join " " borders/everywhere))))
+           :everywhere (str/join " " split-keys/everywhere))))

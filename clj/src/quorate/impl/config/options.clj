@@ -1,10 +1,10 @@
 (ns quorate.impl.config.options
   "Checks the option maps, the last argument of public functions: known keys and valid values."
   (:require [clojure.string :as str]
+            [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.config.from-java :as from-java]
-            [quorate.impl.config.suggest :as suggest]
-            [quorate.impl.log :as log])
+            [quorate.impl.config.suggest :as suggest])
   (:import (java.util Map)))
 
 (set! *warn-on-reflection* true)
@@ -57,6 +57,14 @@
                       (seq known) (str "; its options are " (str/join ", " (sort known))))
                     "."))))
 
+(def ^:private warned-of-nil-revision (atom false))
+
+(defn- warn-of-nil-revision!
+  "Warns once per process, since a program may pass nil deliberately and often."
+  []
+  (when (compare-and-set! warned-of-nil-revision false true)
+    (log/warn "A write with :if-revision nil is unconditional; to require a missing key, use :if-absent? true.")))
+
 (defn- checked
   "`opts`, without `k` if its value `v` is nil, which counts as absent. Throws if `k` or `v` is wrong."
   [function known opts k v]
@@ -67,7 +75,7 @@
     (refuse! k (str ":while must be a grant of quorate.locks, not " (shown v) "; leave it out to write without a lock.")))
   ;; Not refused: programs for release 31e8860 may pass nil on purpose.
   (when (and (= :if-revision k) (nil? v))
-    (log/warn-once "A write with :if-revision nil has no condition; for a key that did not exist, use :if-absent? true."))
+    (warn-of-nil-revision!))
   (if-let [[says ok?] (get meanings k)]
     (cond
       (nil? v) (dissoc opts k)

@@ -1,14 +1,13 @@
 (ns quorate.impl.data.change
   "A change of one structure by a function of the user: what it has read and what it writes, and the command that lets the writes take effect only
   if what was read is still so."
-  (:refer-clojure :exclude [deftype])
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
-            [quorate.impl.codec.types :refer [deftype]]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.data.encoded :as encoded]
             [quorate.impl.data.view :as view]
-            [quorate.impl.node :as node])
+            [quorate.impl.node :as node]
+            [quorate.impl.reloadable :refer [deftype-once]])
   (:import (quorate.impl Answer)
            (quorate.impl.data Cell NewCell Notes)))
 
@@ -17,7 +16,7 @@
 
 ;; `old` and `new` are values that may still note what is read of them; `old` is nil unless the function asked for it. `writes` are cells by entry,
 ;; nil for a removed entry.
-(deftype Change [old new writes ^Notes notes])
+(deftype-once Change [old new writes ^Notes notes])
 
 (def same "A function returns this to change nothing." ::same)
 

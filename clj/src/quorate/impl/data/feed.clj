@@ -1,18 +1,17 @@
 (ns quorate.impl.data.feed
   "The changes of a structure for a program that asks for them, one after the other, and waits in between."
-  (:refer-clojure :exclude [deftype])
   (:require [quorate.impl.codec.errors :as errors]
-            [quorate.impl.codec.types :refer [deftype]]
+            [quorate.impl.data.cache :as cache]
             [quorate.impl.data.observer :as observer]
-            [quorate.impl.data.picture :as picture]
             [quorate.impl.node :as node]
+            [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.runner :as runner])
   (:import (clojure.lang IReduceInit Seqable)
            (java.io Closeable)
            (java.util Iterator NoSuchElementException)
            (java.util.concurrent Semaphore TimeUnit)
            (java.util.concurrent.atomic AtomicBoolean)
-           (quorate.impl.data.picture Picture)))
+           (quorate.impl.data.cache Picture)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -25,7 +24,7 @@
   (loop []
     (when-not (or (.get closed) (node/closed? (.-rt p)))
       (if-let [[old new] (observer/take! o look-ms)]
-        [(picture/value old) (picture/value new)]
+        [(cache/value old) (cache/value new)]
         (recur)))))
 
 (defn- each-change [p o closed]
@@ -40,7 +39,7 @@
             change)
           (throw (NoSuchElementException.)))))))
 
-(deftype Feed [p source observer ^AtomicBoolean closed]
+(deftype-once Feed [p source observer ^AtomicBoolean closed]
   IReduceInit
   (reduce [_ f init]
     (loop [result init]
@@ -63,12 +62,12 @@
   Closeable
   (close [_]
     (.set closed true)
-    (picture/ignore! p source observer)))
+    (cache/ignore! p source observer)))
 
 (defn feed
   "The changes of `source` from now on. Only one thread at a time may use them."
   ^Feed [p source]
-  (Feed. p source (picture/observe! p source (fn [_])) (AtomicBoolean.)))
+  (Feed. p source (cache/observe! p source (fn [_])) (AtomicBoolean.)))
 
 (defn pour!
   "Puts each change on the core.async channel `ch`, when the one before has been taken. Closing the channel ends the feed, and the end of the
@@ -118,14 +117,14 @@
   `:raft/shutdown`."
   [p source pred timeout-ms default]
   (let [deadline-ns (+ (System/nanoTime) (* 1000000 (long timeout-ms)))
-        o           (picture/observe! p source (fn [_]))]
+        o           (cache/observe! p source (fn [_]))]
     (try
       (loop [state (observer/seen o)]
         (if state
-          (let [value (picture/value state)]
+          (let [value (cache/value state)]
             (if (pred value)
               value
               (recur (next-state! p o deadline-ns))))
           default))
       (finally
-        (picture/ignore! p source o)))))
+        (cache/ignore! p source o)))))

@@ -1,8 +1,7 @@
 (ns quorate.impl.data.observer
   "Whoever wants to see each change of a structure in order: a watch, a feed, someone who waits. The thread that publishes a change never
   waits for them: an observer that is far behind gets several changes as one, from the value that it saw last."
-  (:refer-clojure :exclude [deftype])
-  (:require [quorate.impl.codec.types :refer [deftype]])
+  (:require [quorate.impl.reloadable :refer [deftype-once]])
   (:import (java.util.concurrent LinkedBlockingDeque TimeUnit)
            (java.util.concurrent.atomic AtomicReference)))
 
@@ -11,7 +10,7 @@
 
 (def ^:const waiting-max "States that wait for one observer." 1024)
 
-(deftype Observer [^LinkedBlockingDeque states ^AtomicReference seen arrived])
+(deftype-once Observer [^LinkedBlockingDeque states ^AtomicReference seen arrived])
 
 (defn observer
   "An observer that has seen `state`. `(arrived observer)` is called after each new state, on the publishing thread; it must not block."

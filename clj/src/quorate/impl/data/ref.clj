@@ -1,22 +1,21 @@
 (ns quorate.impl.data.ref
   "The object that a program holds: it has the interfaces of Clojure's own atom, so that the functions of clojure.core work with it."
-  (:refer-clojure :exclude [defprotocol deftype])
   (:require [quorate.impl.codec.errors :as errors]
-            [quorate.impl.codec.types :refer [defprotocol deftype]]
+            [quorate.impl.data.cache :as cache]
             [quorate.impl.data.change :as change]
-            [quorate.impl.data.following :as following]
-            [quorate.impl.data.line :as line]
-            [quorate.impl.data.picture :as picture]
+            [quorate.impl.data.pipeline :as pipeline]
             [quorate.impl.data.sends :as sends]
+            [quorate.impl.data.subscription :as subscription]
             [quorate.impl.data.transaction :as transaction]
             [quorate.impl.data.view :as view]
-            [quorate.impl.data.watches :as watches])
+            [quorate.impl.data.watches :as watches]
+            [quorate.impl.reloadable :refer [defprotocol-once deftype-once]])
   (:import (clojure.lang IAtom2 IBlockingDeref IReference IRef)
            (java.io Closeable)
            (java.util.function BiFunction)
            (quorate.impl Answer)
            (quorate.impl.data NewCell)
-           (quorate.impl.data.picture Picture Source State)))
+           (quorate.impl.data.cache Picture Source State)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -37,8 +36,8 @@
   "The value of `source` that the cluster has now, or `default` if that is not known after `ms`."
   [^Picture p source ms default]
   (try
-    (deref (picture/then source (following/barrier! p source (max 1 (long ms)))
-                         (fn [_] (picture/value (picture/state source))))
+    (deref (cache/then source (subscription/barrier! p source (max 1 (long ms)))
+                         (fn [_] (cache/value (cache/state source))))
            ms default)
     (catch clojure.lang.ExceptionInfo e
       (if (contains? #{:raft/unavailable :raft/command-timeout} (:error (ex-data e)))
@@ -48,14 +47,14 @@
 (defn- changed
   "`[old new]` after the change by `f` and `check`, see `quorate.impl.data.change/change`."
   [p ^Source source f check timeout-ms]
-  (let [made (line/change! p source f check timeout-ms)]
+  (let [made (pipeline/change! p source f check timeout-ms)]
     (if (= :whole made)
       (mapv #(view/plain (.-view source) %)
             (transaction/transact! p #(transaction/change! (transaction/running-here) source f check) true nil timeout-ms))
       made)))
 
 (defn- added [^Picture p ^Source source n timeout-ms]
-  (picture/then source
+  (cache/then source
                 (change/send! (.-rt p) :add [] [(change/addition (.-view source) n)] timeout-ms)
                 (fn [outcome] (:value (first (:results outcome))))))
 
@@ -64,10 +63,10 @@
 (defn- deleted [^Picture p ^Source source timeout-ms]
   (let [view    (.-view source)
         delete! (fn [entries]
-                  (picture/then source
+                  (cache/then source
                                 (change/send! (.-rt p) :delete [] (change/writes view nil (zipmap entries (repeat nil))) timeout-ms)
                                 (constantly true)))
-        parts   (mapv delete! (partition-all deletes-max (keys (.-cells (picture/state source)))))]
+        parts   (mapv delete! (partition-all deletes-max (keys (.-cells (cache/state source)))))]
     (reduce (fn [^Answer all ^Answer part] (.thenCombine all part ^BiFunction (reify BiFunction (apply [_ _ _] true))))
             (doto (Answer.) (.complete true))
             parts)))
@@ -79,7 +78,7 @@
     (when-let [[_ w] (get before k)]
       (watches/stop! p source w))))
 
-(defprotocol Structure
+(defprotocol-once Structure
   "What the functions of quorate.data need of a reference."
   (change! [_ f] "`[old new]` after the change by `(f look)`, see `quorate.impl.data.change/change`.")
   (send! [_ f] "A CompletableFuture of the value after the change by `f`, a function of the value before it.")
@@ -89,7 +88,7 @@
   (delete! [_] "A CompletableFuture of true when the entries that this process knows are deleted."))
 
 ;; `validator`, `metadata` and `watched` are Clojure's atoms; `watched` maps keys to `[f watch]`.
-(deftype Ref [^Picture p ^Source source timeout-ms validator metadata watched sent]
+(deftype-once Ref [^Picture p ^Source source timeout-ms validator metadata watched sent]
   Structure
   (change! [_ f]
     (io!
@@ -124,8 +123,8 @@
   (inside [_] [p source timeout-ms])
   (await! [_]
     (transaction/check-outside "d/await")
-    @(following/barrier! p source timeout-ms)
-    (.join (picture/ready source))
+    @(subscription/barrier! p source timeout-ms)
+    (.join (cache/ready source))
     (doseq [[_ w] (vals @watched)]
       (watches/await! p w)))
   (delete! [_]
@@ -158,7 +157,7 @@
   (deref [_]
     (if-let [t (transaction/running-here)]
       (transaction/value t source)
-      (picture/value (picture/state source))))
+      (cache/value (cache/state source))))
   (setValidator [this f]
     (validate f @this)
     (reset! validator f)
@@ -197,8 +196,8 @@
   "Writes the first value of an atom, unless it has one."
   [^Picture p ^Source source init timeout-ms]
   (let [view (.-view source)]
-    (when (empty? (.-cells (picture/state source)))
-      @(picture/then source
+    (when (empty? (.-cells (cache/state source)))
+      @(cache/then source
                      (change/send! (.-rt p) :init
                                    (change/guards view {view/only nil})
                                    (change/writes view (.-encode p) {view/only (NewCell. init)})
@@ -208,8 +207,8 @@
 (defn ref-to
   "A reference to the structure `k` of the node `rt`, see `quorate.impl.data.view/view`. `opts` may have `:init`, the first value of an atom."
   ^Ref [rt kind k {:keys [sorted? life validator meta timeout-ms init] :as opts}]
-  (let [p      (picture/of rt)
-        source (following/open! p kind k {:sorted? (boolean sorted?), :life life} (line/line) timeout-ms)
+  (let [p      (cache/of rt)
+        source (subscription/open! p kind k {:sorted? (boolean sorted?), :life life} (pipeline/line) timeout-ms)
         r      (Ref. p source timeout-ms (atom nil) (atom meta) (atom {}) (sends/sends rt))]
     (when (contains? opts :init)
       (validate validator init)

@@ -1,9 +1,8 @@
 (ns quorate.impl.data.sends
   "Changes for which nobody waits. They happen in the order in which they were sent; all that are waiting become one change."
-  (:refer-clojure :exclude [deftype])
   (:require [quorate.impl.codec.errors :as errors]
-            [quorate.impl.codec.types :refer [deftype]]
             [quorate.impl.data.change :as change]
+            [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.runner :as runner]
             [quorate.impl.threads.task-queues :as task-queues])
   (:import (java.util ArrayList)
@@ -15,9 +14,9 @@
 
 (def ^:private ^:const waiting-max "Changes of one reference that wait." 65536)
 
-(deftype Sends [lane callbacks ^LinkedBlockingQueue waiting])
+(deftype-once Sends [lane callbacks ^LinkedBlockingQueue waiting])
 
-(deftype ^:private Sent [f ^Answer answer])
+(deftype-once ^:private Sent [f ^Answer answer])
 
 (defn sends
   "An empty queue, worked off on the pool of the node `rt`."

@@ -1,33 +1,32 @@
 (ns quorate.impl.data.transaction
   "Transactions over several structures of one store. The body runs in memory, on the picture as it is when it begins; what it has written then
   becomes one command, which depends on everything that it has read. If another change was faster, the body runs again."
-  (:refer-clojure :exclude [deftype])
   (:require [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.kv-op :as kv-op]
-            [quorate.impl.codec.types :refer [deftype]]
+            [quorate.impl.data.cache :as cache]
             [quorate.impl.data.change :as change]
-            [quorate.impl.data.following :as following]
-            [quorate.impl.data.line :as line]
-            [quorate.impl.data.picture :as picture]
+            [quorate.impl.data.pipeline :as pipeline]
+            [quorate.impl.data.subscription :as subscription]
             [quorate.impl.data.view :as view]
             [quorate.impl.locks.fence :as fence]
             [quorate.impl.node.partitions :as partitions]
+            [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.in-transaction :as in-transaction :refer [running]])
   (:import (java.util ArrayList HashMap)
            (quorate.impl.data Notes)
            (quorate.impl.data.change Change)
-           (quorate.impl.data.picture Picture Source State)))
+           (quorate.impl.data.cache Picture Source State)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
 ;; One run of a body. `states` is the picture at its beginning, `drafts` maps the structures that it has used to drafts. `others` are the parts that
 ;; others than structures have in it, see [[join!]].
-(deftype Transaction [picture states ^HashMap drafts ^ArrayList others])
+(deftype-once Transaction [picture states ^HashMap drafts ^ArrayList others])
 
 ;; A structure in a transaction: its cells now, what was written, all changes and looks so far, and the number that was only added to an atom,
 ;; or nil.
-(deftype Draft [cells writes made added])
+(deftype-once Draft [cells writes made added])
 
 (defn running-here
   "The transaction of this thread, or nil."
@@ -42,7 +41,7 @@
   "Refuses `source` if the transaction has used another partition, even only to read: two partitions have no common state."
   [^Transaction t ^Source source]
   (let [rt (.-rt ^Picture (.-picture t))]
-    (when-let [^Source other (and (partitions/divided? rt) (first (.keySet ^HashMap (.-drafts t))))]
+    (when-let [^Source other (and (partitions/partitioned? rt) (first (.keySet ^HashMap (.-drafts t))))]
       (when-not (= (.-owner source) (.-owner other))
         (throw (partitions/not-together rt (view/place (.-view source)) (view/place (.-view other))))))))
 
@@ -129,7 +128,7 @@
   "Makes sure that the guard that has failed can hold the next time. The store answers with nil for a prefix that is not declared."
   [p [source [kind]] current timeout-ms]
   (when (= :unchanged kind)
-    (following/catch-up! p source (or (:mod-revision current) (declared! p source timeout-ms)))))
+    (subscription/catch-up! p source (or (:mod-revision current) (declared! p source timeout-ms)))))
 
 (defn- under
   "`guards`, and that `grant` is held."
@@ -158,7 +157,7 @@
                    (into (mapcat (fn [part] (map #(vector part %) (:guards part)))) others))]
     (or (and (empty? writes) (or (not confirmed?) (empty? guards)))
         (let [{:keys [succeeded? failed-guard current]} (command! p grant (mapv second guards) writes timeout-ms)]
-          (run! #(.join (picture/ready (key %))) drafts)
+          (run! #(.join (cache/ready (key %))) drafts)
           (if succeeded?
             (run! (fn [{:keys [done]}] (when done (done))) others)
             (let [[whose _ :as failed] (nth guards failed-guard)]
@@ -170,19 +169,19 @@
 (defn- attempt!
   "Runs `body` once. Returns `[value]` if it took effect, else the structures that it has used."
   [p body confirmed? grant timeout-ms]
-  (let [t (Transaction. p (picture/states p) (HashMap.) (ArrayList.))]
+  (let [t (Transaction. p (cache/states p) (HashMap.) (ArrayList.))]
     (.set ^ThreadLocal running t)
     (let [value (try (body)
                      (finally (.remove ^ThreadLocal running)))]
       (if (commit! p t confirmed? grant timeout-ms)
         [[value] nil]
-        [nil (sort-by picture/number (.keySet ^HashMap (.-drafts t)))]))))
+        [nil (sort-by cache/number (.keySet ^HashMap (.-drafts t)))]))))
 
 (defn transact!
   "Runs `body`, a function, as a transaction of the picture `p`, again and again until no other change is faster; from the second time on, no
   other thread of this process changes what it used the first time. Returns its value, and throws what it throws; then nothing is written.
   Within a transaction of the same store `body` is a part of that. With `confirmed?`, what was read is still so at the end even if nothing is
-  written. With `grant`, see `quorate.locks`, nothing is written unless it is held. No attempt begins after `timeout-ms`, and each waits that long for its answer. Throws ex-info like `line/change!`."
+  written. With `grant`, see `quorate.locks`, nothing is written unless it is held. No attempt begins after `timeout-ms`, and each waits that long for its answer. Throws ex-info like `pipeline/change!`."
   [p body confirmed? grant timeout-ms]
   (if-let [outer (running-here)]
     (cond
@@ -194,10 +193,10 @@
 
       :else
       (body))
-    (let [deadline-ns (line/deadline-ns timeout-ms)]
+    (let [deadline-ns (pipeline/deadline-ns timeout-ms)]
       (loop [attempts 1, used nil]
-        (let [[done used] (line/in-turn used deadline-ns #(attempt! p body confirmed? grant timeout-ms))]
+        (let [[done used] (pipeline/in-turn used deadline-ns #(attempt! p body confirmed? grant timeout-ms))]
           (cond
             done                       (first done)
-            (line/past? deadline-ns) (throw (change/contended attempts))
+            (pipeline/past? deadline-ns) (throw (change/contended attempts))
             :else                      (recur (inc attempts) used)))))))

@@ -3,11 +3,10 @@
 
   *Cells* are the entries as this process knows them, a persistent map from the entry's name in the structure to a Cell. An atom has one
   entry, [[only]]."
-  (:refer-clojure :exclude [defprotocol deftype])
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.kv-op :as kv-op]
-            [quorate.impl.codec.types :refer [defprotocol deftype]])
+            [quorate.impl.reloadable :refer [defprotocol-once deftype-once]])
   (:import (clojure.lang IPersistentMap)
            (java.util Arrays Comparator)
            (quorate.impl.data Cell EntryMap EntrySet NewCell Notes)))
@@ -17,7 +16,7 @@
 
 (def only "The name of an atom's entry." :value)
 
-(defprotocol View
+(defprotocol-once View
   (place [_] "The encoded key in the store, or the prefix of all keys.")
   (prefix? [_] "True if [[place]] is a prefix.")
   (life [_] "When written entries end by themselves: `{:ttl-ms n}`, `{:while-alive? true}`, or nil.")
@@ -40,7 +39,7 @@
     (.value ^Cell x)
     x))
 
-(deftype AtomView [encoded life]
+(deftype-once AtomView [encoded life]
   View
   (place [_] encoded)
   (prefix? [_] false)
@@ -106,7 +105,7 @@
                        (str "The value of a " what " must be a " what ", not "
                             (binding [*print-length* 8, *print-level* 3] (pr-str value)) "."))))
 
-(deftype MapView [structure prefix sorted? life]
+(deftype-once MapView [structure prefix sorted? life]
   View
   (place [_] prefix)
   (prefix? [_] true)
@@ -126,7 +125,7 @@
       (.plain ^EntryMap value)
       value)))
 
-(deftype SetView [structure prefix sorted? life]
+(deftype-once SetView [structure prefix sorted? life]
   View
   (place [_] prefix)
   (prefix? [_] true)

@@ -1,25 +1,24 @@
 (ns quorate.impl.data.watches
   "Calls functions of the user with each change of a structure, in order. Each has a lane of its own, so that a slow one holds up only itself."
-  (:refer-clojure :exclude [deftype])
   (:require [quorate.impl.codec.errors :as errors]
-            [quorate.impl.codec.types :refer [deftype]]
+            [quorate.impl.data.cache :as cache]
             [quorate.impl.data.observer :as observer]
-            [quorate.impl.data.picture :as picture]
+            [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.report :as report]
             [quorate.impl.threads.task-queues :as task-queues])
-  (:import (quorate.impl.data.picture Picture)))
+  (:import (quorate.impl.data.cache Picture)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
 (def ^:private ^:const pause-ms "Between two looks whether a full lane has room." 5)
 
-(deftype Watch [observer lane])
+(deftype-once Watch [observer lane])
 
 (defn- call! [rt where k o f]
   (when-let [[old new] (observer/take! o 0)]
     (report/reported [rt where (when (some? k) {:key k})]
-      (f (picture/value old) (picture/value new)))))
+      (f (cache/value old) (cache/value new)))))
 
 (defn start!
   "Calls `(f old new)` for each change of `source` from now on. Exceptions go to the node's `:error-fn`, with `where` and the key `k`. Returns a
@@ -28,13 +27,13 @@
   (let [rt   (.-rt p)
         lane (task-queues/lane (:pool rt))]
     ;; A full lane has a task for each change that waits.
-    (Watch. (picture/observe! p source (fn [o] (task-queues/offer! lane (fn [] (call! rt where k o f)))))
+    (Watch. (cache/observe! p source (fn [o] (task-queues/offer! lane (fn [] (call! rt where k o f)))))
             lane)))
 
 (defn stop!
   "Ends the watch `w`; a call in progress is not interrupted."
   [p source ^Watch w]
-  (picture/ignore! p source (.-observer w)))
+  (cache/ignore! p source (.-observer w)))
 
 (defn await!
   "Waits until `w` has seen all changes that are in the picture now."

@@ -3,7 +3,7 @@
 
   core.async is optional: this namespace looks for it on the class path when a channel is first needed."
   (:require [clojure.java.io :as io]
-            [quorate.impl.log :as log]
+            [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.threads.runner :as runner])
   (:import (java.util Collections Map WeakHashMap)

@@ -3,11 +3,10 @@
 
   Events go to a bounded queue; its thread builds the states and calls the user's function. Without a monitor an event costs one
   volatile read."
-  (:refer-clojure :exclude [deftype])
-  (:require [quorate.impl.log :as log]
+  (:require [clojure.tools.logging :as log]
+            [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.report :as report]
-            [quorate.impl.threads.runner :as runner]
-            [quorate.impl.codec.types :refer [deftype]])
+            [quorate.impl.threads.runner :as runner])
   (:import (java.util.concurrent.atomic AtomicLong AtomicReference)))
 
 (set! *warn-on-reflection* true)
@@ -16,8 +15,8 @@
 (def ^:private ^:const events-max "Size of a monitor's queue; further events are dropped and counted." 4096)
 (def ^:private ^:const join-ms "How long [[stop!]] waits for the last events." 2000)
 
-(deftype Monitor [f runner last-state ^AtomicLong dropped])
-(deftype Slot [^AtomicReference monitor ^AtomicLong applied])
+(deftype-once Monitor [f runner last-state ^AtomicLong dropped])
+(deftype-once Slot [^AtomicReference monitor ^AtomicLong applied])
 
 (defn slot
   "An empty slot for the monitor of a node."

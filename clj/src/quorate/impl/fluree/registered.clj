@@ -2,10 +2,9 @@
   "Implements `register-callback`: callbacks that wait until this node applies the entry with a user's id, sent from any node.
 
   They are kept by id until the entry is applied, their timeout is over, or the node is closed. Each is called once."
-  (:refer-clojure :exclude [deftype])
   (:require [quorate.impl.codec.errors :as errors]
-            [quorate.impl.threads.runner :as runner]
-            [quorate.impl.codec.types :refer [deftype]])
+            [quorate.impl.reloadable :refer [deftype-once]]
+            [quorate.impl.threads.runner :as runner])
   (:import (clojure.lang Atom)
            (java.util.concurrent Future RejectedExecutionException ScheduledThreadPoolExecutor ThreadFactory TimeUnit)
            (java.util.concurrent.atomic AtomicBoolean)))
@@ -15,8 +14,8 @@
 (def ^:const waiting-max "Waiting callbacks of one node." 65536)
 (def ^:const default-ms "Default timeout (as in fluree)." 5000)
 
-(deftype Waiter [callback ^AtomicBoolean answered timer])
-(deftype Registered [waiting timers])
+(deftype-once Waiter [callback ^AtomicBoolean answered timer])
+(deftype-once Registered [waiting timers])
 
 (defn- timers
   "One daemon thread for all timeouts of a node."

@@ -4,17 +4,16 @@
   Each target server has its own thread, `quorate-send-NAME-SERVER`, and a bounded queue, so a blocking call only delays messages to that
   server. If the queue is full, messages are dropped and counted; the engine resends them. Answers to a message are ignored, so they may be
   nil, late, duplicate or missing."
-  (:refer-clojure :exclude [deftype])
-  (:require [quorate.impl.log :as log]
+  (:require [clojure.tools.logging :as log]
+            [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.wire :as wire]
             [quorate.impl.config :as config]
             [quorate.impl.config.conventions :as conventions]
-            [quorate.impl.codec.errors :as errors]
             [quorate.impl.machine :as machine]
-            [quorate.impl.threads.report :as report]
-            [quorate.impl.threads.runner :as runner]
             [quorate.impl.machine.session :as session]
-            [quorate.impl.codec.types :refer [deftype]]
-            [quorate.impl.codec.wire :as wire])
+            [quorate.impl.reloadable :refer [deftype-once]]
+            [quorate.impl.threads.report :as report]
+            [quorate.impl.threads.runner :as runner])
   (:import (java.nio ByteBuffer)
            (java.util.concurrent ConcurrentHashMap)
            (java.util.concurrent.atomic AtomicBoolean AtomicLong)
@@ -28,7 +27,7 @@
 (def ^:const bytes-max "Bytes of messages in all queues together." (* 64 1024 1024))
 (def ^:private ^:const report-every-ns "Minimum time between two reports of exceptions of `:send-rpc-fn`." 1000000000)
 
-(deftype Courier [send! state-of runtime ^ConcurrentHashMap lanes ^AtomicLong waiting ^AtomicLong dropped ^AtomicLong reported
+(deftype-once Courier [send! state-of runtime ^ConcurrentHashMap lanes ^AtomicLong waiting ^AtomicLong dropped ^AtomicLong reported
                   ^AtomicBoolean stopped])
 
 (defn- ignored

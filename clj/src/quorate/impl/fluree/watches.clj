@@ -2,10 +2,10 @@
   "Leader watches: functions that are called when the leader changes, with events in fluree's format.
 
   Each watch has its own lane, so a slow one only delays its own events."
-  (:require [quorate.impl.log :as log]
+  (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
-            [quorate.impl.threads.task-queues :as task-queues]
-            [quorate.impl.threads.report :as report]))
+            [quorate.impl.threads.report :as report]
+            [quorate.impl.threads.task-queues :as task-queues]))
 
 (set! *warn-on-reflection* true)
 

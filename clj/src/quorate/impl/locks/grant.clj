@@ -3,14 +3,13 @@
 
   The commands of a lock have a day to be answered, whatever the caller's timeout is: the engine sends them again until the cluster has
   decided, so nobody stays in line whose caller has given up."
-  (:refer-clojure :exclude [defrecord])
-  (:require [quorate.impl.log :as log]
+  (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
-            [quorate.impl.codec.types :refer [defrecord]]
             [quorate.impl.codec.wire :as wire]
-            [quorate.impl.locks.line :as line]
+            [quorate.impl.locks.wait-queue :as wait-queue]
             [quorate.impl.node :as node]
+            [quorate.impl.reloadable :refer [defrecord-once]]
             [quorate.impl.threads.report :as report]
             [quorate.impl.threads.runner :as runner]
             [quorate.kv :as kv])
@@ -92,8 +91,8 @@
   "Takes the grant out of the line's books, if its state was :held. Returns whether it was."
   [{:keys [entry inside]} state]
   (when (compare-and-set! (:state inside) :held state)
-    (line/forget! (:line inside) entry)
-    (line/leave! (:line inside))
+    (wait-queue/forget! (:line inside) entry)
+    (wait-queue/leave! (:line inside))
     true))
 
 (defn- lose!
@@ -120,7 +119,7 @@
     (doto (node/answer (runtime (:store inside)))
       (.complete false))))
 
-(defrecord Grant [name token entry inside]
+(defrecord-once Grant [name token entry inside]
   Closeable
   (close [this]
     (release! this)
@@ -160,7 +159,7 @@
     (cond
       (node/closed? (runtime store)) (.completeExceptionally turn (errors/error :raft/shutdown "The store was closed."))
       (certain? grant)               (grant! attempt grant)
-      :else                          (do (line/forget! line entry)
+      :else                          (do (wait-queue/forget! line entry)
                                          (remove! store entry token)
                                          (enter-again! attempt)))))
 
@@ -178,16 +177,16 @@
   [{:keys [store line permits now? ^CompletableFuture turn place granted] :as attempt} entry token since-ns]
   (reset! place [entry token])
   (when-not (.isDone turn)
-    (line/join! line entry token permits now? (fn [what] (told! attempt entry token since-ns what))))
+    (wait-queue/join! line entry token permits now? (fn [what] (told! attempt entry token since-ns what))))
   ;; If the time was up before its place was known, nobody else removes it.
   (when (and (.isDone turn) (nil? @granted))
-    (line/forget! line entry)
+    (wait-queue/forget! line entry)
     (remove! store entry token)))
 
 (defn- enter!
   "Writes an entry at the end of the line."
   [{:keys [store lock-name value ^CompletableFuture turn] :as attempt}]
-  (let [entry    (conj (line/prefix lock-name) (UUID/randomUUID))
+  (let [entry    (conj (wait-queue/prefix lock-name) (UUID/randomUUID))
         since-ns (System/nanoTime)]
     (when-complete! (kv/txn! store {:then [[:put entry value {:while-alive? true}]]} {:timeout-ms decided-ms})
                     (fn [{:keys [revision]} failure]
@@ -221,9 +220,9 @@
                         (fn [grant] (when-not (.complete out grant) (release! grant)))
                         [grant])
     (do (when-let [[entry token] @place]
-          (line/forget! line entry)
+          (wait-queue/forget! line entry)
           (remove! store entry token))
-        (line/leave! line)
+        (wait-queue/leave! line)
         (if failure
           (.completeExceptionally out (if (instance? TimeoutException failure) (too-late attempt wait-ms) failure))
           (.complete out nil)))))
@@ -234,13 +233,13 @@
   (let [rt      (runtime store)
         turn    (CompletableFuture.)
         out     (Answer/claim)
-        line    (line/use! store lock-name)
+        line    (wait-queue/use! store lock-name)
         attempt {:store store, :lock-name lock-name, :line line, :permits permits, :now? now?, :on-lost on-lost, :turn turn,
                  :value {:server (:this-server rt), :note note}, :place (atom nil), :granted (atom nil)}]
     (try
       (enter! attempt)
       (catch Throwable t
-        (line/leave! line)
+        (wait-queue/leave! line)
         (throw t)))
     (.orTimeout turn wait-ms TimeUnit/MILLISECONDS)
     (when-complete! out (fn [_ failure]

@@ -4,13 +4,13 @@
   A reducer's state is an immutable value: the apply thread takes it between two entries, and a low-priority thread hashes it. A
   `:state-machine` keeps its own state; the apply thread calls its `:state-hash`, a function without arguments, and the returned value, which
   must depend on the whole state, is hashed in the same way. Without that function the state is not compared."
-  (:require [quorate.impl.log :as log]
+  (:require [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
+            [quorate.impl.codec.wire :as wire]
             [quorate.impl.machine :as machine]
-            [quorate.impl.threads.report :as report]
-            [quorate.impl.threads.runner :as runner]
             [quorate.impl.machine.session :as session]
-            [quorate.impl.codec.wire :as wire])
+            [quorate.impl.threads.report :as report]
+            [quorate.impl.threads.runner :as runner])
   (:import (java.lang.management ManagementFactory)
            (java.util.concurrent.atomic AtomicBoolean)
            (quorate.impl Refusal StateHash)))

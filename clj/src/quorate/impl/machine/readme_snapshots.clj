@@ -4,7 +4,7 @@
 
   The engine's snapshot contains the value, so restarts and lagging nodes do not need the user's file. `:snapshot-xfer (state server)` is
   therefore only a notice that `server` has installed that state. The newest few files are kept for the user."
-  (:require [quorate.impl.log :as log]
+  (:require [clojure.tools.logging :as log]
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.snapshot-files :as files]
             [quorate.impl.machine.snapshot-tasks :as tasks]

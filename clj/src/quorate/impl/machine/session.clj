@@ -1,8 +1,8 @@
 (ns quorate.impl.machine.session
   "Calls the native methods and converts their exceptions to ex-infos. The only namespace that uses `quorate.jni`."
   (:require [quorate.impl.codec :as codec]
-            [quorate.impl.codec.borders :as borders]
             [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.split-keys :as split-keys]
             [quorate.impl.codec.wire :as wire])
   (:import (java.nio ByteBuffer)
            (quorate.jni Native NativeLibrary QuorateException)))
@@ -11,7 +11,7 @@
 
 (defn- refusal [code message]
   (if (= errors/cross-partition-code code)
-    (borders/crossing message)
+    (split-keys/crossing message)
     (errors/from-code code message)))
 
 (defmacro ^:private translated [& body]

@@ -7,7 +7,7 @@
   The *record*, a file `complete` in LOG-DIRECTORY/user-snapshots, lists the indexes of the snapshots that are complete on this disk, whether
   written or received. It is needed because `:snapshot-list-indexes` also finds the files of an interrupted transfer."
   (:require [clojure.java.io :as io]
-            [quorate.impl.log :as log]
+            [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors])
   (:import (java.io File)

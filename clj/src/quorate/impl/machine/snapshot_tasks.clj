@@ -6,7 +6,7 @@
   `:timeout-ms`, `:runtime` (an atom: a configuration, later the node's runtime), `:position` (a long array, written by the
   apply thread only: index and term of the last entry, index up to which entries are in the state already), `:pending` (an
   atom: the index that is being written), `:restored` (a promise), `:reported` (an atom)."
-  (:require [quorate.impl.log :as log]
+  (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.machine :as machine]
             [quorate.impl.threads.report :as report])

@@ -9,15 +9,14 @@
 
   The answer to `:part` is `kind u8 · parts u32 · index u64 · term u64 · instant u64 · data`. Kind 1 is EDN, 2 a byte array. 3 means that the
   node only has the newer snapshot of `index`, which can be requested instead."
-  (:refer-clojure :exclude [deftype])
-  (:require [quorate.impl.log :as log]
+  (:require [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
-            [quorate.impl.threads.pending :as pending]
-            [quorate.impl.threads.runner :as runner]
+            [quorate.impl.codec.wire :as wire]
             [quorate.impl.machine.session :as session]
-            [quorate.impl.codec.types :refer [deftype]]
-            [quorate.impl.codec.wire :as wire])
+            [quorate.impl.reloadable :refer [deftype-once]]
+            [quorate.impl.threads.pending :as pending]
+            [quorate.impl.threads.runner :as runner])
   (:import (java.nio ByteBuffer)
            (quorate.impl.threads.pending Immediate)))
 
@@ -39,7 +38,7 @@
 
 ;; --------------------------------------------------------------------------------------------------- requesting
 
-(deftype Asking [answer]
+(deftype-once Asking [answer]
   Immediate
   pending/Waiter
   (done! [_ payload]

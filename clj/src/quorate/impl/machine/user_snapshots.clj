@@ -6,19 +6,18 @@
 
   If a function throws, hangs or returns an invalid value, that is reported and the engine retries. The failure prevents a snapshot, or
   delays applying while there is no state yet, but never stops the node."
-  (:refer-clojure :exclude [deftype])
   (:require [clojure.string :as str]
-            [quorate.impl.log :as log]
+            [clojure.tools.logging :as log]
+            [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.records]
             [quorate.impl.config :as config]
             [quorate.impl.config.conventions :as conventions]
-            [quorate.impl.codec.errors :as errors]
             [quorate.impl.machine :as machine]
-            [quorate.impl.codec.records]
             [quorate.impl.machine.readme-snapshots :as readme]
             [quorate.impl.machine.snapshot-files :as files]
             [quorate.impl.machine.snapshot-tasks :as tasks]
             [quorate.impl.machine.source-snapshots :as source]
-            [quorate.impl.codec.types :refer [deftype]])
+            [quorate.impl.reloadable :refer [deftype-once]])
   (:import (java.util.concurrent.atomic AtomicBoolean)
            (quorate.impl.codec.records Entry)))
 
@@ -88,7 +87,7 @@
       :source (source/restore! context marker)
       :readme (readme/restore! context marker))))
 
-(deftype UserMachine [step kind context]
+(deftype-once UserMachine [step kind context]
   machine/Machine
   (step! [_ entry]
     (let [index (.-index ^Entry entry)]

@@ -1,13 +1,12 @@
 (ns quorate.impl.node.answers
   "Answers waiters on the callbacks thread, and sends what their callbacks submit together."
-  (:refer-clojure :exclude [deftype])
-  (:require [quorate.impl.log :as log]
+  (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
-            [quorate.impl.threads.pending :as pending]
-            [quorate.impl.threads.runner :as runner]
+            [quorate.impl.codec.wire :as wire]
             [quorate.impl.machine.session :as session]
-            [quorate.impl.codec.types :refer [deftype]]
-            [quorate.impl.codec.wire :as wire])
+            [quorate.impl.reloadable :refer [deftype-once]]
+            [quorate.impl.threads.pending :as pending]
+            [quorate.impl.threads.runner :as runner])
   (:import (java.util ArrayList)
            (quorate.impl Outbox$Engine)
            (quorate.impl.threads.pending Waiter)))
@@ -19,7 +18,7 @@
 (def ^:private ^:const no-ticket "Tickets begin at 1." 0)
 
 ;; The outcome of a failed submission.
-(deftype Failed [ticket code message])
+(deftype-once Failed [ticket code message])
 
 (defn answer!
   "Gives `waiter` its `outcome`, a result or a [[Failed]], on this thread. Logs what that throws."

@@ -46,7 +46,7 @@
   (when (get-in rt [:config :state-machine])
     (throw (errors/error :raft/no-snapshots "A :state-machine keeps its own snapshots: back up those.")))
   (check-agreed! rt)
-  (if (partitions/divided? rt)
+  (if (partitions/partitioned? rt)
     (node/request! rt wire/backup :backup (byte-array 0) (node/check-timeout timeout-ms) written)
     (-> ^CompletableFuture (node/barrier! rt {:timeout-ms timeout-ms})
         (.thenCompose (reify Function (apply [_ _] (node/snapshot! rt timeout-ms))))

@@ -1,28 +1,26 @@
 (ns quorate.impl.node.closing
   "Closes a node: its last snapshot, its engine, pending requests, and threads."
-  (:require [quorate.impl.log :as log]
-            [quorate.impl.fluree.channels :as channels]
+  (:require [clojure.tools.logging :as log]
             [quorate.impl.config :as config]
-            [quorate.impl.node.commands :as commands]
-            [quorate.impl.fluree.user-transport :as user-transport]
-            [quorate.impl.threads.task-queues :as task-queues]
-            [quorate.impl.machine :as machine]
+            [quorate.impl.fluree.channels :as channels]
             [quorate.impl.fluree.monitor :as monitor]
+            [quorate.impl.fluree.registered :as registered]
+            [quorate.impl.fluree.user-transport :as user-transport]
+            [quorate.impl.machine :as machine]
+            [quorate.impl.machine.session :as session]
             [quorate.impl.node :as node]
+            [quorate.impl.node.commands :as commands]
             [quorate.impl.threads.interrupts :as interrupts]
             [quorate.impl.threads.pending :as pending]
-            [quorate.impl.fluree.registered :as registered]
             [quorate.impl.threads.report :as report]
             [quorate.impl.threads.runner :as runner]
-            [quorate.impl.machine.session :as session])
+            [quorate.impl.threads.task-queues :as task-queues])
   (:import (java.util.concurrent.atomic AtomicBoolean AtomicLong)
            (quorate.impl Running)))
 
 (set! *warn-on-reflection* true)
 
 (def ^:private ^:const join-ms "How long close waits for each thread." 5000)
-(def ^:private ^:const log-loading-ms "How long it waits for log lines while the logging library loads." 60000)
-
 (defn- join-threads! [rt]
   (doseq [^Thread thread @(:threads rt)
           :when (not (identical? thread (Thread/currentThread)))]
@@ -115,18 +113,11 @@
   (when (realized? transfers)
     (runner/stop! @transfers join-ms)))
 
-(defn- stop-watches!
-  "Their thread also writes the engine's log lines. On a busy machine, the first one takes longer than close waits for a user's function."
-  [watches]
-  (when (or (log/loading?)
-            (and (not (runner/stop! watches join-ms)) (log/loading?)))
-    (runner/stop! watches log-loading-ms)))
-
 (defn- stop-runners!
   "Ends the threads that run the user's functions, after their queued tasks."
   [{:keys [callbacks watches pool]}]
   (runner/stop! callbacks join-ms)
-  (stop-watches! watches)
+  (runner/stop! watches join-ms)
   (task-queues/stop! pool join-ms))
 
 (defn- mine?
@@ -141,7 +132,7 @@
 
 (defn close!
   "Closes the groups of the node. Writes a reducer's state, closes the engine, fails pending requests, ends the threads, calls `:close-fn`. Returns the result of
-  `:close-fn`, or `:closed`; a second call returns the same. Takes seconds at most, plus the time for a snapshot and [[log-loading-ms]]; an interrupt does not end it.
+  `:close-fn`, or `:closed`; a second call returns the same. Takes seconds at most, plus the time for a snapshot; an interrupt does not end it.
   With `abruptly?`, for tests and after a failed start, it neither writes the state nor calls `:close-fn`, as when the process dies."
   ([rt] (close! rt false))
   ([{:keys [ended] :as rt} abruptly?]

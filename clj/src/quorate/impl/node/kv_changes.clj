@@ -1,8 +1,8 @@
 (ns quorate.impl.node.kv-changes
   "Changes of keys for clients that ask again and again, such as those of HTTP: nothing stays open between two calls."
-  (:require [quorate.impl.codec.borders :as borders]
-            [quorate.impl.codec.errors :as errors]
+  (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.codec.split-keys :as split-keys]
             [quorate.impl.node :as node]
             [quorate.impl.node.kv-watches :as kv-watches]
             [quorate.impl.node.partitions :as partitions]
@@ -24,7 +24,7 @@
     (throw (errors/error :raft/cross-partition
                          (str "Each partition has revisions of its own, "
                               (if (seq prefix)
-                                (str "and this prefix reaches over the border " (pr-str (borders/readable border)))
+                                (str "and this prefix reaches over the border " (pr-str (split-keys/readable border)))
                                 "so changes need a prefix")
                               ": give one whose keys are in one partition.")))))
 
@@ -58,7 +58,7 @@
                                           (let [{:keys [upto known?]} (swap! state assoc :late? true)]
                                             (when known?
                                               (answer! [] upto)))))]
-    (when (partitions/divided? rt)
+    (when (partitions/partitioned? rt)
       (.completeOnTimeout out {:changes [], :next after} (+ (long wait-ms) past-ms) TimeUnit/MILLISECONDS))
     (.whenComplete out (reify BiConsumer
                          (accept [_ _ _]
@@ -83,7 +83,7 @@
   knows all changes after `after`; it does from `:next` on. So it does if the cluster, asked within `timeout-ms`, has not reached `after`: it was
   restored from a backup, or is another one. Fails instead of reporting no changes if this node has no quorum."
   ^CompletableFuture [rt prefix after wait-ms timeout-ms]
-  (let [stored (when (partitions/divided? rt) (kv-op/prefix-bytes kv-op/raw prefix))
+  (let [stored (when (partitions/partitioned? rt) (kv-op/prefix-bytes kv-op/raw prefix))
         ;; The index in the status is not that of a partition.
         index  (when-not stored (:index (node/live-status rt)))
         watch! #(unless-cut-off (watched! rt prefix after wait-ms %) rt stored timeout-ms)]

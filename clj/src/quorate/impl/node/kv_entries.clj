@@ -1,15 +1,14 @@
 (ns quorate.impl.node.kv-entries
   "The entries of a range in one state, part by part. The engine keeps what changes meanwhile, until the last part was taken or the walk
   is ended."
-  (:refer-clojure :exclude [deftype])
-  (:require [quorate.impl.codec.types :refer [deftype]])
+  (:require [quorate.impl.reloadable :refer [deftype-once]])
   (:import (clojure.lang IReduceInit)
            (java.io Closeable)
            (java.util Iterator NoSuchElementException)))
 
 (set! *warn-on-reflection* true)
 
-(deftype Cursor [part! end! open ^:unsynchronized-mutable ^Iterator entries ^:unsynchronized-mutable walk]
+(deftype-once Cursor [part! end! open ^:unsynchronized-mutable ^Iterator entries ^:unsynchronized-mutable walk]
   Iterator
   (hasNext [_]
     (cond
@@ -37,7 +36,7 @@
       (swap! open disj walk)
       (end! walk))))
 
-(deftype Entries [part! end! open]
+(deftype-once Entries [part! end! open]
   IReduceInit
   (reduce [_ f init]
     (with-open [^Cursor cursor (Cursor. part! end! open nil nil)]

@@ -41,7 +41,7 @@
                  (runner/later! probe-ms #(probe! rt number stored-key)))]
     (when (and (contains? probes number) (not (node/closed? rt)))
       (try
-        (.whenComplete (node/barrier! rt {} (when (partitions/divided? rt) stored-key))
+        (.whenComplete (node/barrier! rt {} (when (partitions/partitioned? rt) stored-key))
                        (reify BiConsumer (accept [_ _ failure] (finish failure))))
         (catch clojure.lang.ExceptionInfo refusal
           (finish refusal))))))

@@ -4,15 +4,14 @@
   The engine limits the events that wait for a poll, but the polling thread never stops polling; so the limit for a watch with a slow
   function is here. When the queue is full, events are dropped and the watch gets `{:type :compacted :oldest n}`, the same event as for a
   start revision that is too old. After that it continues with the changes from `n`."
-  (:refer-clojure :exclude [defprotocol deftype])
   (:require [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.codec.wire :as wire]
             [quorate.impl.node :as node]
             [quorate.impl.node.partitions :as partitions]
+            [quorate.impl.reloadable :refer [defprotocol-once deftype-once]]
             [quorate.impl.threads.pending :as pending]
             [quorate.impl.threads.report :as report]
-            [quorate.impl.threads.runner :as runner]
-            [quorate.impl.codec.types :refer [defprotocol deftype]]
-            [quorate.impl.codec.wire :as wire])
+            [quorate.impl.threads.runner :as runner])
   (:import (java.util ArrayDeque)))
 
 (set! *warn-on-reflection* true)
@@ -21,11 +20,11 @@
 (def ^:const events-max "Events in the queue of one watch." 16384)
 (def ^:const event-bytes-max "Bytes of events in the queue of one watch." (* 64 1024 1024))
 
-(defprotocol Inbox
+(defprotocol-once Inbox
   (put! [_ event] "Queues `event`, or records its loss. Returns true if the caller must start emptying the queue.")
   (take! [_] "The next event, or a map for lost ones. nil if the queue is empty; then the caller must stop emptying it."))
 
-(deftype Queue [^ArrayDeque events
+(deftype-once Queue [^ArrayDeque events
                 ^:unsynchronized-mutable ^long size
                 ^:unsynchronized-mutable ^long lost-to
                 ^:unsynchronized-mutable busy]

@@ -52,7 +52,7 @@
 
 (defn- move-refusal [rt number servers]
   (cond
-    (not (partitions/divided? rt))
+    (not (partitions/partitioned? rt))
     "This store has no partitions to move: every server has all keys. A new store gets them by :replicas and :split-at."
 
     (not (and (pos-int? number) (<= (long number) (long (partitions/highest rt)))))
@@ -132,7 +132,7 @@
     (when-not (compare-and-set! (:pending-server rt) nil claim)
       (throw (refused (refusal-of op) (pending-sentence @(:pending-server rt)))))
     (try
-      (.handle (change! rt op server target (if (partitions/divided? rt) moving-ms operation-ms))
+      (.handle (change! rt op server target (if (partitions/partitioned? rt) moving-ms operation-ms))
                (reify BiFunction
                  (apply [_ _done failure] (over! rt op server failure))))
       (catch Throwable t

@@ -1,26 +1,26 @@
 (ns quorate.impl.node.opening
   "Starts a node: its engine, its threads, and their event handlers."
-  (:require [quorate.impl.log :as log]
+  (:require [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
+            [quorate.impl.codec.wire :as wire]
             [quorate.impl.config :as config]
-            [quorate.impl.fluree.user-transport :as user-transport]
-            [quorate.impl.machine.digests :as digests]
-            [quorate.impl.threads.task-queues :as task-queues]
-            [quorate.impl.node.polling :as polling]
-            [quorate.impl.machine :as machine]
             [quorate.impl.fluree.monitor :as monitor]
-            [quorate.impl.node :as node]
-            [quorate.impl.node.closing :as closing]
-            [quorate.impl.threads.pending :as pending]
             [quorate.impl.fluree.raft-state :as raft-state]
             [quorate.impl.fluree.registered :as registered]
-            [quorate.impl.threads.report :as report]
-            [quorate.impl.threads.runner :as runner]
+            [quorate.impl.fluree.user-transport :as user-transport]
+            [quorate.impl.fluree.watches :as watches]
+            [quorate.impl.machine :as machine]
+            [quorate.impl.machine.digests :as digests]
             [quorate.impl.machine.session :as session]
             [quorate.impl.machine.transfer :as transfer]
             [quorate.impl.machine.user-snapshots :as user-snapshots]
-            [quorate.impl.fluree.watches :as watches]
-            [quorate.impl.codec.wire :as wire])
+            [quorate.impl.node :as node]
+            [quorate.impl.node.closing :as closing]
+            [quorate.impl.node.polling :as polling]
+            [quorate.impl.threads.pending :as pending]
+            [quorate.impl.threads.report :as report]
+            [quorate.impl.threads.runner :as runner]
+            [quorate.impl.threads.task-queues :as task-queues])
   (:import (java.util.concurrent.atomic AtomicBoolean AtomicLong)
            (quorate.impl LazyMap Span)
            (quorate.impl.node Inside)
@@ -147,7 +147,7 @@
              :last-raft-state (atom nil)
              :kv-watches      (atom {})
              :kv-probes       (atom {})
-             :picture         (atom nil)   ; of quorate.impl.data.picture
+             :picture         (atom nil)   ; of quorate.impl.data.cache
              :lines           (atom {})
              :queues          (atom {})
              :gauges          (atom {})    ; from [metric help labels] to functions that return the value

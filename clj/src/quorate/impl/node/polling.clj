@@ -3,15 +3,15 @@
   on them is the state machine, on the apply thread.
 
   What runs for each entry calls methods, not the functions of protocols: the JIT compiles every function on the way with all that it calls."
-  (:require [quorate.impl.log :as log]
-            [quorate.impl.node.answers :as answers]
+  (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
-            [quorate.impl.machine :as machine]
-            [quorate.impl.threads.pending :as pending]
             [quorate.impl.codec.records :as records]
-            [quorate.impl.threads.runner :as runner]
+            [quorate.impl.codec.wire :as wire]
+            [quorate.impl.machine :as machine]
             [quorate.impl.machine.session :as session]
-            [quorate.impl.codec.wire :as wire])
+            [quorate.impl.node.answers :as answers]
+            [quorate.impl.threads.pending :as pending]
+            [quorate.impl.threads.runner :as runner])
   (:import (java.nio ByteBuffer)
            (java.util ArrayList)
            (java.util.concurrent.atomic AtomicLong)
@@ -76,9 +76,9 @@
               (answers/->Failed ticket status (String. payload java.nio.charset.StandardCharsets/UTF_8)))))
 
 (defn- engine-log! [level ^String target message]
-  (log/write! (str "quorate.engine." (.replace target "::" "."))
-              (case (long level) 1 :error, 2 :warn, 3 :info, 4 :debug, :trace)
-              nil message))
+  (log/log (str "quorate.engine." (.replace target "::" "."))
+           (case (long level) 1 :error, 2 :warn, 3 :info, 4 :debug, :trace)
+           nil message))
 
 (defn- event-sink [node outcomes]
   (let [{:keys [watches on-leader on-watch on-datagram on-ask]} node]

@@ -1,6 +1,6 @@
 (ns quorate.impl.node.printing
   "Short printed forms of futures and of a node's runtime."
-  (:require [quorate.impl.pretty :as pretty]
+  (:require [clojure.pprint :as pprint]
             [quorate.impl.node])
   (:import (java.io Writer)
            (quorate.impl Answer)
@@ -20,9 +20,9 @@
 (defmethod print-method Answer [answer ^Writer out]
   (.write out (str "#<quorate/Answer " (answer-summary answer) ">")))
 
-(pretty/as-printed! Answer)
+(defmethod pprint/simple-dispatch Answer [x] (pr x))
 
 (defmethod print-method Inside [rt ^Writer out]
   (.write out (str "#<quorate/Runtime " (:name rt) ">")))
 
-(pretty/as-printed! Inside)
+(defmethod pprint/simple-dispatch Inside [x] (pr x))

@@ -1,18 +1,18 @@
 (ns quorate.impl.node.rpc
   "Carries out fluree's events, `[operation data callback]`, from `invoke-rpc` or a channel."
-  (:require [quorate.impl.log :as log]
+  (:require [clojure.tools.logging :as log]
+            [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.wire :as wire]
             [quorate.impl.fluree.channels :as channels]
+            [quorate.impl.fluree.monitor :as monitor]
+            [quorate.impl.fluree.registered :as registered]
+            [quorate.impl.fluree.user-transport :as user-transport]
+            [quorate.impl.node :as node]
             [quorate.impl.node.closing :as closing]
             [quorate.impl.node.commands :as commands]
-            [quorate.impl.fluree.user-transport :as user-transport]
-            [quorate.impl.codec.errors :as errors]
             [quorate.impl.node.members :as members]
-            [quorate.impl.fluree.monitor :as monitor]
-            [quorate.impl.node :as node]
-            [quorate.impl.fluree.registered :as registered]
             [quorate.impl.threads.report :as report]
-            [quorate.impl.threads.runner :as runner]
-            [quorate.impl.codec.wire :as wire])
+            [quorate.impl.threads.runner :as runner])
   (:import (java.util.concurrent.atomic AtomicLong)
            (java.util.function BiConsumer)))
 

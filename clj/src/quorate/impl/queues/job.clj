@@ -2,14 +2,13 @@
   "A job that this process has: until it is done, dead, or given back, or the process ends.
 
   Each ending is one command that depends on the entry being as it was taken. So a job that went back meanwhile, and is another's, is left alone."
-  (:refer-clojure :exclude [defrecord])
-  (:require [quorate.impl.log :as log]
+  (:require [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
-            [quorate.impl.codec.types :refer [defrecord]]
             [quorate.impl.data.transaction :as transaction]
             [quorate.impl.node :as node]
             [quorate.impl.queues.entries :as entries]
+            [quorate.impl.reloadable :refer [defrecord-once]]
             [quorate.impl.threads.runner :as runner])
   (:import (clojure.lang IDeref)
            (java.io Closeable Writer)
@@ -154,7 +153,7 @@
   [job]
   (close! (update-in job [:inside :raw] codec/less-taken)))
 
-(defrecord Job [id attempt inside]
+(defrecord-once Job [id attempt inside]
   IDeref
   (deref [_] @(:value inside))
   Closeable

@@ -3,15 +3,14 @@
 
   The store numbers the entries of a log and sums up their bytes and weights. A reader's place has the sums of all that it has seen, so a subtraction
   tells how far it is behind, and an append can depend on that."
-  (:refer-clojure :exclude [defrecord])
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
-            [quorate.impl.codec.types :refer [defrecord]]
             [quorate.impl.data.ref :as ref]
             [quorate.impl.data.transaction :as transaction]
-            [quorate.impl.queues.adding :as adding]
+            [quorate.impl.queues.append :as append]
+            [quorate.impl.queues.backpressure :as backpressure]
             [quorate.impl.queues.entries :as entries]
-            [quorate.impl.queues.room :as room])
+            [quorate.impl.reloadable :refer [defrecord-once]])
   (:import (clojure.lang IDeref)
            (java.io Writer)
            (java.util.function Function)
@@ -79,7 +78,7 @@
              :readers (reader-states log total)}
       limit (assoc :limit limit))))
 
-(defrecord Log [name inside]
+(defrecord-once Log [name inside]
   IDeref
   (deref [_] (state inside)))
 
@@ -115,7 +114,7 @@
 
 (defn- why-full [{:keys [rt name prefix] :as log}]
   (let [[slowest behind] (first (unseen log @(entries/total! rt :local prefix look-ms)))]
-    (adding/full "log" name (cond-> {:limit (:limit log)} behind (assoc :slowest slowest, :behind behind)))))
+    (append/full "log" name (cond-> {:limit (:limit log)} behind (assoc :slowest slowest, :behind behind)))))
 
 ;; ------------------------------------------------------------------------------------------------- opening, adding
 
@@ -139,7 +138,7 @@
                  :readers    readers
                  :start      (atom nil)
                  :used       (atom 0.0)
-                 :room       (room/room rt (fn [ring]
+                 :room       (backpressure/room rt (fn [ring]
                                              (let [k (Object.)]
                                                (add-watch readers k (fn [_ _ _ _] (ring)))
                                                (fn [] (remove-watch readers k)))))}]
@@ -157,7 +156,7 @@
 (defn append!
   "See [[quorate.queues/append!]]."
   ^Answer [{{:keys [rt prefix types room] :as log} :inside} x timeout-ms]
-  (adding/add! rt room timeout-ms
+  (append/add! rt room timeout-ms
                {:writes   [[:append prefix (codec/encode types x) {:weight (weight-of log x)}]]
                 :limits   (fn [] (limits log))
                 :result   :revision

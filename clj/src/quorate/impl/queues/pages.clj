@@ -8,9 +8,9 @@
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.data.encoded :as encoded]
             [quorate.impl.node :as node]
-            [quorate.impl.queues.bell :as bell]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.log :as the-log]
+            [quorate.impl.queues.notifier :as notifier]
             [quorate.impl.threads.runner :as runner]
             [quorate.impl.threads.task-queues :as task-queues])
   (:import (java.util Arrays)
@@ -107,14 +107,14 @@
                                          ;; Something may have come meanwhile.
                                          :else                (look!)))))))
         ;; The events thread must not wait.
-        hung    (bell/hang! rt prefix false (fn []
+        hung    (notifier/hang! rt prefix false (fn []
                                               (.set rung true)
                                               (task-queues/offer! lane look!)))
         timer   (runner/later! wait-ms (fn [] (.complete out {:entries [], :missed 0, :next place})))]
     (.whenComplete out (reify BiConsumer
                          (accept [_ _ _]
                            (.cancel ^CompletableFuture timer false)
-                           (bell/remove! rt hung))))
+                           (notifier/remove! rt hung))))
     (look!)
     out))
 

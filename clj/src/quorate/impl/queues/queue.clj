@@ -1,17 +1,16 @@
 (ns quorate.impl.queues.queue
   "Queues: putting jobs in, and what there is."
-  (:refer-clojure :exclude [defrecord])
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.kv-op :as kv-op]
-            [quorate.impl.codec.types :refer [defrecord]]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.data.encoded :as encoded]
             [quorate.impl.data.transaction :as transaction]
-            [quorate.impl.queues.adding :as adding]
-            [quorate.impl.queues.bell :as bell]
-            [quorate.impl.queues.desk :as desk]
+            [quorate.impl.queues.append :as append]
+            [quorate.impl.queues.backpressure :as backpressure]
+            [quorate.impl.queues.dispatcher :as dispatcher]
             [quorate.impl.queues.entries :as entries]
-            [quorate.impl.queues.room :as room])
+            [quorate.impl.queues.notifier :as notifier]
+            [quorate.impl.reloadable :refer [defrecord-once]])
   (:import (clojure.lang IDeref)
            (java.io Writer)
            (quorate.impl Answer)))
@@ -41,7 +40,7 @@
     (cond-> {:count (:count total), :bytes (:bytes total), :oldest (oldest queue), :held @held, :dead @dead}
       limit (assoc :limit limit))))
 
-(defrecord Queue [name inside]
+(defrecord-once Queue [name inside]
   IDeref
   (deref [_] (state inside)))
 
@@ -73,12 +72,12 @@
                 :later      (part queue-name :later)
                 :dead-whole (whole dead)
                 :dead-ready (part dead :ready)
-                :room       (room/room rt (fn [ring]
-                                            (let [hung (bell/hang! rt held true ring)]
-                                              (fn [] (bell/remove! rt hung)))))}]
+                :room       (backpressure/room rt (fn [ring]
+                                            (let [hung (notifier/hang! rt held true ring)]
+                                              (fn [] (notifier/remove! rt hung)))))}]
     (transaction/check-outside "Opening a queue")
     (entries/declare!! rt (:whole inside) timeout-ms)
-    (->Queue queue-name (assoc inside :desk (desk/desk inside)))))
+    (->Queue queue-name (assoc inside :desk (dispatcher/desk inside)))))
 
 ;; ------------------------------------------------------------------------------------------------------ putting
 
@@ -101,10 +100,10 @@
                 (cond-> {}
                   id?      (assoc :end (entries/key-end [id]))
                   delay-ms (assoc :ttl-ms delay-ms, :aside later))]]
-    (adding/add! rt room timeout-ms
+    (append/add! rt room timeout-ms
                  {:writes   (if id? [append [:put id-key yes]] [append])
                   :limits   (fn [] (limits queue))
                   :check    (when id? [[:absent id-key] (constantly id)])
                   :there?   (fn [] (there? queue id-key))
                   :result   (if id? (constantly id) :revision)
-                  :why-full (fn [] (adding/full "queue" name {:limit (:limit queue)}))})))
+                  :why-full (fn [] (append/full "queue" name {:limit (:limit queue)}))})))

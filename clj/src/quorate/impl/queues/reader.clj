@@ -5,21 +5,20 @@
   while the reader has its lock, so only one process goes on at a time. The entries are numbered, so a missing one cannot be overlooked.
 
   Pages are read from this process's own data: entries get their keys in the order of revisions, so what comes later is always behind."
-  (:refer-clojure :exclude [deftype])
-  (:require [quorate.impl.log :as log]
+  (:require [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
-            [quorate.impl.codec.types :refer [deftype]]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.data.encoded :as encoded]
             [quorate.impl.data.transaction :as transaction]
             [quorate.impl.locks.grant :as grant]
             [quorate.impl.node :as node]
-            [quorate.impl.queues.bell :as bell]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.job :as job]
             [quorate.impl.queues.log :as the-log]
+            [quorate.impl.queues.notifier :as notifier]
+            [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.runner :as runner])
   (:import (clojure.lang IReduceInit Seqable)
            (java.io Closeable)
@@ -43,7 +42,7 @@
 ;;   grant    the turn of this process, or nil
 ;;   place    the place that was or is being written
 ;;   noted    the last place that was seen, perhaps not written yet
-(deftype Cursor [entry page ahead number grant place noted ^AtomicBoolean noting])
+(deftype-once Cursor [entry page ahead number grant place noted ^AtomicBoolean noting])
 
 ;; ------------------------------------------------------------------------------------------------------- places
 
@@ -242,7 +241,7 @@
   "Waits for new entries, or for a moment."
   [{:keys [rt prefix] :as log} ^Cursor cursor ^AtomicBoolean closed]
   (let [came (Semaphore. 0)
-        hung (bell/hang! rt prefix false (fn [] (.release came)))]
+        hung (notifier/hang! rt prefix false (fn [] (.release came)))]
     (try
       (loop []
         (when-not (or (turn-page! log cursor (last-key log cursor))
@@ -253,7 +252,7 @@
           (.drainPermits came)
           (recur)))
       (finally
-        (bell/remove! rt hung)))))
+        (notifier/remove! rt hung)))))
 
 (defn- trimmed
   "Entries between the last one and `entry` are missing. Notes that this was told, and returns the ex-info."
@@ -309,7 +308,7 @@
             value)
           (throw (NoSuchElementException.)))))))
 
-(deftype Reader [log reader k cursor ^AtomicBoolean closed]
+(deftype-once Reader [log reader k cursor ^AtomicBoolean closed]
   IReduceInit
   (reduce [_ f init]
     (loop [result init]

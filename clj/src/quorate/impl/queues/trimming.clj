@@ -5,15 +5,15 @@
   `:keep` by age needs no clock here: from time to time a mark with the present revision is written, which the store moves to
   `[:quorate.queues/old name]` when it is old enough."
   (:require [clojure.string :as str]
-            [quorate.impl.log :as log]
+            [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.data.encoded :as encoded]
             [quorate.impl.node :as node]
+            [quorate.impl.queues.backpressure :as backpressure]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.log :as the-log]
-            [quorate.impl.queues.room :as room]
             [quorate.impl.threads.runner :as runner]
             [quorate.impl.threads.task-queues :as task-queues])
   (:import (java.util Arrays UUID)))
@@ -120,7 +120,7 @@
       (when (some-> (the-log/oldest log) can-go?)
         (trim! log guards can-go?)))
     (when (and limit (the-log/refresh-start! log))
-      (room/ring! room))))
+      (backpressure/ring! room))))
 
 (defn- label
   "The log's name as the label of a metric."

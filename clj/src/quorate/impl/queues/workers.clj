@@ -1,9 +1,8 @@
 (ns quorate.impl.queues.workers
   "Threads that take jobs and call a function of the user with each."
-  (:refer-clojure :exclude [deftype])
-  (:require [quorate.impl.codec.types :refer [deftype]]
-            [quorate.impl.queues.desk :as desk]
+  (:require [quorate.impl.queues.dispatcher :as dispatcher]
             [quorate.impl.queues.job :as job]
+            [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.interrupts :as interrupts]
             [quorate.impl.threads.report :as report]
             [quorate.impl.threads.runner :as runner])
@@ -40,7 +39,7 @@
 (defn- next-job!
   "Waits for a job; nil when `closed`. `asking` holds what it waits for."
   [queue within-ms ^AtomicBoolean closed asking]
-  (let [taking (desk/take! (:desk queue) {:within-ms within-ms})]
+  (let [taking (dispatcher/take! (:desk queue) {:within-ms within-ms})]
     (reset! asking taking)
     (when (.get closed)
       (.complete taking nil))
@@ -66,7 +65,7 @@
       (recur queue f within-ms closed asking))))
 
 ;; `threads` are pairs of a thread and an atom with the Answer that it waits for.
-(deftype Workers [threads ^AtomicBoolean closed]
+(deftype-once Workers [threads ^AtomicBoolean closed]
   Closeable
   (close [_]
     (.set closed true)

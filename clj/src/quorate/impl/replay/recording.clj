@@ -8,7 +8,6 @@
              | 0 u8, the end
 
   Numbers are big-endian. The state is not hashed after each entry if that would take longer than applying them."
-  (:refer-clojure :exclude [deftype])
   (:require [clojure.java.io :as io]
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]

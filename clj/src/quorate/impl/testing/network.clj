@@ -5,7 +5,7 @@
   bytes wait, as in a network that loses packets for a while. The connections of a node that is down are closed.
 
   Each connection has two threads, which end with it."
-  (:require [quorate.impl.log :as log]
+  (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.threads.interrupts :as interrupts]
             [quorate.impl.threads.runner :as runner])

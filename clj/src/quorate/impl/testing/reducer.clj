@@ -1,6 +1,6 @@
 (ns quorate.impl.testing.reducer
   "Checks a reducer: runs replicas for each seed, and explains the first difference between them."
-  (:require [quorate.impl.log :as log]
+  (:require [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.digests :as digests]

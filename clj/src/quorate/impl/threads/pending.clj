@@ -7,9 +7,8 @@
 
   Tickets of entries are consecutive, so waiters are kept in a ring, at the place of their ticket. If that place is still taken by a very old
   waiter, the new one goes into a map."
-  (:refer-clojure :exclude [definterface defprotocol deftype])
   (:require [quorate.impl.codec.errors :as errors]
-            [quorate.impl.codec.types :refer [definterface defprotocol deftype]])
+            [quorate.impl.reloadable :refer [definterface-once defprotocol-once deftype-once]])
   (:import (java.util.concurrent ConcurrentHashMap)
            (java.util.concurrent.atomic AtomicLong AtomicLongArray AtomicReferenceArray)
            (java.util.concurrent.locks StampedLock)
@@ -23,20 +22,20 @@
   one until the end of the callback, so that a blocking callback cannot accumulate unlimited answers."
   65536)
 
-(defprotocol Waiter
+(defprotocol-once Waiter
   "Waits for one answer. Exactly one of these is called, once, on the callbacks thread."
   (done! [_ result] "The result.")
   (failed! [_ ticket code message] "An engine code and its message."))
 
 ;; Marks a waiter that is answered on the thread that polls events: it must neither block nor call the user's functions.
-(definterface Immediate)
+(definterface-once Immediate)
 
 (def ^:private ^:const ring-places "A power of two." 8192)
 
 ;; A place in the ring is null, `claimed` while its ticket is being written, or the waiter.
 (def ^:private claimed ::claimed)
 
-(deftype Pending [^AtomicReferenceArray ring ^AtomicLongArray tickets ^ConcurrentHashMap others ^StampedLock lock
+(deftype-once Pending [^AtomicReferenceArray ring ^AtomicLongArray tickets ^ConcurrentHashMap others ^StampedLock lock
                   ^AtomicLong waiting ^Outbox outbox])
 
 (defn pending

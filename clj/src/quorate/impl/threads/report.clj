@@ -1,6 +1,6 @@
 (ns quorate.impl.threads.report
   "Reports errors in users' functions: to the log, to the user's `:error-fn`, and in the status."
-  (:require [quorate.impl.log :as log]
+  (:require [clojure.tools.logging :as log]
             [quorate.impl.threads.task-queues :as task-queues])
   (:import (java.time Instant)))
 

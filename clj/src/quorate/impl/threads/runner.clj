@@ -2,7 +2,7 @@
   "Daemon threads that run tasks in order. User code runs here, not on the polling threads.
 
   Exceptions of a task are logged. The queue for callbacks is limited by `quorate.impl.threads.pending`, all others by their capacity."
-  (:require [quorate.impl.log :as log]
+  (:require [clojure.tools.logging :as log]
             [quorate.impl.threads.interrupts :as interrupts])
   (:import (java.util.concurrent CompletableFuture ForkJoinPool ForkJoinPool$ForkJoinWorkerThreadFactory TimeUnit)
            (quorate.impl Items Runner)))

@@ -1,11 +1,10 @@
 (ns quorate.impl.threads.task-queues
   "Lanes: bounded queues of tasks. The tasks of a lane run in order, different lanes in parallel. A slow task only delays its own lane, and an
   idle lane uses no thread."
-  (:refer-clojure :exclude [deftype])
-  (:require [quorate.impl.log :as log]
+  (:require [clojure.tools.logging :as log]
+            [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.interrupts :as interrupts]
-            [quorate.impl.threads.runner :as runner]
-            [quorate.impl.codec.types :refer [deftype]])
+            [quorate.impl.threads.runner :as runner])
   (:import (java.util.concurrent Executors ExecutorService LinkedBlockingQueue RejectedExecutionException ThreadFactory TimeUnit)
            (java.util.concurrent.atomic AtomicBoolean AtomicLong)))
 
@@ -13,7 +12,7 @@
 
 (def ^:const lane-max "Maximum number of tasks in a lane's queue." 1024)
 
-(deftype Pool [^ExecutorService executor ^ThreadLocal mine])
+(deftype-once Pool [^ExecutorService executor ^ThreadLocal mine])
 
 (defn pool
   "A pool of threads for lanes, named `thread-name` and a number."
@@ -41,7 +40,7 @@
     (when-not (mine? pool)
       (interrupts/uninterrupted (fn [] (.awaitTermination executor wait-ms TimeUnit/MILLISECONDS))))))
 
-(deftype Lane [^Pool pool ^LinkedBlockingQueue tasks ^AtomicBoolean running])
+(deftype-once Lane [^Pool pool ^LinkedBlockingQueue tasks ^AtomicBoolean running])
 
 (defn lane
   "An empty lane of `pool`."

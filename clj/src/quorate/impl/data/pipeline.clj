@@ -1,21 +1,20 @@
-(ns quorate.impl.data.line
+(ns quorate.impl.data.pipeline
   "The changes of one structure by this process, outside of transactions.
 
   One command of a structure is on its way at a time. What is changed meanwhile happens in memory, on the values that this command will leave,
   and goes out together when it is answered. So the threads of one process do not compete with each other, and many changes cost one write.
   When a command is refused, because another process changed what it depends on, everything that builds on it must happen again; each
   thread does that itself, with the new values."
-  (:refer-clojure :exclude [deftype])
-  (:require [quorate.impl.codec.types :refer [deftype]]
+  (:require [quorate.impl.data.cache :as cache]
             [quorate.impl.data.change :as change]
-            [quorate.impl.data.picture :as picture]
-            [quorate.impl.data.view :as view])
+            [quorate.impl.data.view :as view]
+            [quorate.impl.reloadable :refer [deftype-once]])
   (:import (java.util.concurrent.atomic AtomicReference)
            (java.util.function BiConsumer)
            (quorate.impl Answer)
            (quorate.impl.data NewCell Notes)
            (quorate.impl.data.change Change)
-           (quorate.impl.data.picture Picture Source State)))
+           (quorate.impl.data.cache Picture Source State)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -24,11 +23,11 @@
 
 ;; Changes that go out as one command: the answers that their threads wait for, what they read and wrote together, by entry, and the longest of
 ;; their timeouts. `landed` completes after the command was answered.
-(deftype Batch [answers reads writes ^long size ^long timeout-ms ^Answer landed])
+(deftype-once Batch [answers reads writes ^long size ^long timeout-ms ^Answer landed])
 
 ;; What a line is doing: `flying` is on its way, `waiting` comes next; nil if there is none. `cells` are those that both will leave if nobody
 ;; else changes `base`, the state in the picture. With `turn` nothing new may enter until that completes.
-(deftype Line [^Batch flying ^Batch waiting base cells ^Answer turn])
+(deftype-once Line [^Batch flying ^Batch waiting base cells ^Answer turn])
 
 (def ^:private idle (Line. nil nil nil nil nil))
 
@@ -117,7 +116,7 @@
                          ;; Without a majority, a structure that is being loaded never gets ready.
                          (if failure
                            (landed! p source batch nil failure)
-                           (picture/when-ready source (fn [] (landed! p source batch outcome nil)))))))
+                           (cache/when-ready source (fn [] (landed! p source batch outcome nil)))))))
       (catch Throwable t
         (landed! p source batch nil t)))))
 
@@ -185,7 +184,7 @@
     (if-let [turn (.-turn line)]
       (await! turn deadline-ns)
       (let [view         (.-view source)
-            base         (picture/state source)
+            base         (cache/state source)
             cells        (present line base)
             ^Batch next  (.-waiting line)
             made         (change/change view cells (writes-of next) f check)

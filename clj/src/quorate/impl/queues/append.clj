@@ -1,10 +1,10 @@
-(ns quorate.impl.queues.adding
+(ns quorate.impl.queues.append
   "Adding an entry to a queue or a log that may be full. Then the write waits for room, until its time is up."
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.data.transaction :as transaction]
             [quorate.impl.node :as node]
+            [quorate.impl.queues.backpressure :as backpressure]
             [quorate.impl.queues.entries :as entries]
-            [quorate.impl.queues.room :as room]
             [quorate.impl.threads.runner :as runner])
   (:import (java.util.concurrent CompletableFuture)
            (java.util.function BiConsumer)
@@ -27,10 +27,10 @@
 ;; the key is there, and `:there?`, a function that tells whether this process has it; `:result`, a function of the outcome; `:why-full`, one that returns the ex-info when the time is up.
 
 (defn- attempt!
-  "Submits the addition once. Completes `out`, or calls `(no-room seen)`, see [[room/seen]]."
+  "Submits the addition once. Completes `out`, or calls `(no-room seen)`, see [[backpressure/seen]]."
   [rt room timeout-ms {:keys [writes limits check result]} ^Answer out no-room]
   (try
-    (let [seen   (room/seen room)
+    (let [seen   (backpressure/seen room)
           guards (into (if check [(first check)] []) (limits))]
       (.whenComplete (entries/submit! rt :append guards writes timeout-ms)
                      (reify BiConsumer
@@ -57,8 +57,8 @@
                   (attempt! rt room timeout-ms addition out
                             (fn [seen]
                               (if (compare-and-set! phase :flying :waiting)
-                                (do (room/wait! room seen again)
-                                    (when (.isDone out) (room/leave! room again)))
+                                (do (backpressure/wait! room seen again)
+                                    (when (.isDone out) (backpressure/leave! room again)))
                                 ;; Not on this thread, which answers: `why-full` may wait for a read.
                                 (runner/later! 0 full!))))))]
     (again)
@@ -68,7 +68,7 @@
       (.whenComplete out (reify BiConsumer
                            (accept [_ _ _]
                              (.cancel ^CompletableFuture timer false)
-                             (room/leave! room again)))))
+                             (backpressure/leave! room again)))))
     out))
 
 (defn- plain!

@@ -1,18 +1,17 @@
-(ns quorate.impl.data.picture
+(ns quorate.impl.data.cache
   "What this process knows of its structures: one immutable map from each open structure to its present [[State]]. Reading it needs neither
   the cluster nor a lock.
 
   It changes when the engine says that a group of changes is complete: so structures that one transaction changed change together, and the
   writes of this process are in the picture before they are answered. That happens on the events thread, so nothing here decodes a value or
-  calls a function of the user. `quorate.impl.data.following` brings the changes.
+  calls a function of the user. `quorate.impl.data.subscription` brings the changes.
 
   Each partition has its own revisions and groups of changes, and the events of two partitions arrive mixed."
-  (:refer-clojure :exclude [deftype])
   (:require [quorate.impl.codec :as codec]
-            [quorate.impl.codec.types :refer [deftype]]
             [quorate.impl.data.observer :as observer]
             [quorate.impl.data.view :as view]
             [quorate.impl.node.partitions :as partitions]
+            [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.runner :as runner])
   (:import (clojure.lang Volatile)
            (java.util ArrayList)
@@ -26,19 +25,19 @@
 (set! *unchecked-math* :warn-on-boxed)
 
 ;; The entries of a structure, what its view shows of them, and the revision of their last known change: they have all changes up to it.
-(deftype State [cells value ^long changed])
+(deftype-once State [cells value ^long changed])
 
 ;; A structure that this process follows. `state` is the one in the picture, here for fast reading. `loading` is nil, or the last event of each
-;; entry since the beginning of a load. `ready` is a future that completes with the load. `line` belongs to quorate.impl.data.line. `number`
+;; entry since the beginning of a load. `ready` is a future that completes with the load. `line` belongs to quorate.impl.data.pipeline. `number`
 ;; orders the sources. `owner` is the number of its partition.
-(deftype Source [^long number ^long owner view line ^Volatile state ^Volatile observers ^Volatile loading ^AtomicReference ready])
+(deftype-once Source [^long number ^long owner view line ^Volatile state ^Volatile observers ^Volatile loading ^AtomicReference ready])
 
 ;; An event: the entry has `cell` since `revision`, or nil.
-(deftype Event [source entry cell ^long revision])
+(deftype-once Event [source entry cell ^long revision])
 
 ;; `states` maps sources to states, `sources` what was opened to sources. `arrived` has the events of each partition's incomplete group. Whoever
 ;; changes these holds the picture's lock. `numbers` counts the sources so far. `decode` and `encode` convert values.
-(deftype Picture [rt decode encode ^AtomicLong numbers ^Volatile states ^Volatile sources arrived])
+(deftype-once Picture [rt decode encode ^AtomicLong numbers ^Volatile states ^Volatile sources arrived])
 
 (defn- picture [rt]
   (let [types (codec/types (:config rt))]

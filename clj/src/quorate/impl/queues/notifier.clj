@@ -1,4 +1,4 @@
-(ns quorate.impl.queues.bell
+(ns quorate.impl.queues.notifier
   "Tells when something was written below a prefix. Nobody needs to know what, so the events are not read."
   (:require [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.wire :as wire]

@@ -1,4 +1,4 @@
-(ns quorate.impl.queues.opened
+(ns quorate.impl.queues.registry
   "The queues and logs that this process has opened, so that opening one again costs nothing."
   (:require [quorate.impl.queues.log :as log]
             [quorate.impl.queues.trimming :as trimming]))

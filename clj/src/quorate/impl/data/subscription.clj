@@ -1,15 +1,15 @@
-(ns quorate.impl.data.following
+(ns quorate.impl.data.subscription
   "Brings the data of the store into the picture, and keeps it up to date.
 
   To load a structure, its watch begins first; then its entries are read, on this node and page by page; then the node catches up with the
   cluster. The events that came meanwhile are newer than the pages, or as old. The same happens when the engine has dropped events of the
   watch; until then the structure keeps its former state."
-  (:require [quorate.impl.log :as log]
+  (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.data.cache :as cache]
             [quorate.impl.data.encoded :as encoded]
-            [quorate.impl.data.picture :as picture]
             [quorate.impl.data.view :as view]
             [quorate.impl.node :as node]
             [quorate.impl.node.kv-watches :as kv-watches]
@@ -23,7 +23,7 @@
            (java.util.function BiConsumer)
            (quorate.impl Answer)
            (quorate.impl.data Cell)
-           (quorate.impl.data.picture Event Picture Source State)))
+           (quorate.impl.data.cache Event Picture Source State)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -88,10 +88,10 @@
 (defn- load!
   "Reads `source` anew. Throws what the reads throw, such as ex-info `:raft/unavailable`."
   [^Picture p ^Source source timeout-ms]
-  (let [begun    (picture/ready source)
+  (let [begun    (cache/ready source)
         cells    (cells! p (.-view source) timeout-ms)
         revision @(barrier! p source timeout-ms)]
-    (if (picture/loaded! p source begun cells revision)
+    (if (cache/loaded! p source begun cells revision)
       (.complete begun true)
       ;; Events were lost meanwhile.
       (recur p source timeout-ms))))
@@ -121,18 +121,18 @@
 (defn- end-loading!
   "The node is closed, so no load of `source` will end: lets those go on who wait for one. Their next request fails."
   [source]
-  (.complete (picture/ready source) true))
+  (.complete (cache/ready source) true))
 
 (defn- lost!
   "The engine has dropped events of `source`: it must be loaded again."
   [^Picture p ^Source source]
   (locking p
     (let [loading? (some? (.deref ^Volatile (.-loading source)))
-          former   (picture/ready source)]
-      (picture/begin-loading! source)
+          former   (cache/ready source)]
+      (cache/begin-loading! source)
       (if loading?
         ;; The load in progress notices that it must begin anew.
-        (linked! former (picture/ready source))
+        (linked! former (cache/ready source))
         (task-queues/offer! (task-queues/lane (:pool (.-rt p))) (fn [] (load-again! p source))))))
   (when (node/closed? (.-rt p))
     (end-loading! source)))
@@ -140,9 +140,9 @@
 (defn catch-up!
   "Loads `source` again if it may lack changes up to `revision`, and waits for that."
   [^Picture p source revision]
-  (when (< (.-changed ^State (picture/state source)) (long revision))
+  (when (< (.-changed ^State (cache/state source)) (long revision))
     (lost! p source)
-    (.join (picture/ready source))))
+    (.join (cache/ready source))))
 
 ;; -------------------------------------------------------------------------------------------------------- events
 
@@ -152,7 +152,7 @@
       (let [cell (when put?
                    (.getLong in)
                    (Cell. (long revision) (wire/take-blob in) (.-decode p)))]
-        (picture/arrived! p (Event. source entry cell revision))))))
+        (cache/arrived! p (Event. source entry cell revision))))))
 
 (defn- event!
   "An event of the watch of `source`, on the events thread, which must not end here. The layout is that of [[kv-op/event]]."
@@ -165,7 +165,7 @@
         1 (arrived! p source in revision true)
         2 (arrived! p source in revision false)
         3 (lost! p source)
-        4 (picture/complete! p source)
+        4 (cache/complete! p source)
         nil))))
 
 (defn- watch!
@@ -206,20 +206,20 @@
 
 (defn open!
   "The source for the structure `[kind k form]`, see [[view/view]], with the state that the cluster had when this was called, or a newer one.
-  `line` is a new line, see quorate.impl.data.line. Throws ex-info `:raft/unavailable` without a quorum, `:raft/cross-partition`, and like [[view/view]]."
+  `line` is a new line, see quorate.impl.data.pipeline. Throws ex-info `:raft/unavailable` without a quorum, `:raft/cross-partition`, and like [[view/view]]."
   [^Picture p kind k form line timeout-ms]
   (let [view (view/view kind k form)
         _    (when (view/prefix? view) (partitions/check-whole (.-rt p) (view/place view)))
         what [kind (vec (view/place view)) form]
-        [source new?] (picture/source! p what view line)
-        ready (picture/ready source)]
+        [source new?] (cache/source! p what view line)
+        ready (cache/ready source)]
     (if new?
       (try
         (follow! p source timeout-ms)
         (catch Throwable t
-          (picture/forget! p what)
+          (cache/forget! p what)
           ;; Other threads may wait for the same source, and were not interrupted.
-          (.completeExceptionally (picture/ready source) (if (instance? InterruptedException t) (not-loaded) t))
+          (.completeExceptionally (cache/ready source) (if (instance? InterruptedException t) (not-loaded) t))
           (throw t)))
       (await! ready timeout-ms))
     source))

@@ -1,9 +1,8 @@
-(ns quorate.impl.locks.leading
+(ns quorate.impl.locks.election
   "Campaigns for a role, and who has it."
-  (:refer-clojure :exclude [deftype])
-  (:require [quorate.impl.codec.types :refer [deftype]]
-            [quorate.impl.locks.grant :as grant]
-            [quorate.impl.locks.line :as line]
+  (:require [quorate.impl.locks.grant :as grant]
+            [quorate.impl.locks.wait-queue :as wait-queue]
+            [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.interrupts :as interrupts]
             [quorate.impl.threads.report :as report]
             [quorate.impl.threads.runner :as runner]
@@ -20,7 +19,7 @@
 ;; ---------------------------------------------------------------------------------------------------- campaigns
 
 ;; `term`, an atom, is the grant for which `thread` runs the user's function, :over, or nil.
-(deftype Campaign [^Thread thread term]
+(deftype-once Campaign [^Thread thread term]
   Closeable
   (close [_]
     (locking term
@@ -93,7 +92,7 @@
 ;; ---------------------------------------------------------------------------------------------------- the leader
 
 ;; Three atoms: `known` has the line's `:version` and its `:leader`; `inner` the leader that the watches have heard of; `open` is true until it is closed.
-(deftype Leader [line known inner open]
+(deftype-once Leader [line known inner open]
   IDeref
   (deref [_] (:leader @known))
   IRef
@@ -110,8 +109,8 @@
   (close [this]
     ;; Leaving twice would take the line from others who use it.
     (when (compare-and-set! open true false)
-      (line/unwatch! line this)
-      (line/leave! line))))
+      (wait-queue/unwatch! line this)
+      (wait-queue/leave! line))))
 
 (defn- teller
   "A function that has the atom `inner` take each leader that it is given, in order. That calls the user's watches, which may wait, even for the lock; so it
@@ -134,12 +133,12 @@
 (defn leader
   "See [[quorate.locks/leader]]."
   ^Closeable [store lock-name]
-  (let [line  (line/use! store lock-name)
+  (let [line  (wait-queue/use! store lock-name)
         known (atom {:version -1})
         inner (atom nil)
         tell! (teller (:quorate.raft/runtime store) inner)
         ref   (Leader. line known inner (atom true))]
-    (line/watch! line ref (fn [version leader]
+    (wait-queue/watch! line ref (fn [version leader]
                             (locking known
                               (let [before @known]
                                 (when (> (long version) (long (:version before)))

@@ -1,18 +1,17 @@
-(ns quorate.impl.queues.desk
+(ns quorate.impl.queues.dispatcher
   "Hands the jobs of one queue to the threads of this process that wait for one. They share each take: it asks for as many jobs as there are threads for
   which no other take is on its way.
 
   If there are too few, a bell tells when to ask again. It is hung up before the last look, so nothing that comes in between is missed.
 
   A taker is told that there is no job only after a take that was sent after its call has found too few, however short its timeout."
-  (:refer-clojure :exclude [deftype])
-  (:require [quorate.impl.log :as log]
+  (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
-            [quorate.impl.codec.types :refer [deftype]]
             [quorate.impl.node :as node]
-            [quorate.impl.queues.bell :as bell]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.job :as job]
+            [quorate.impl.queues.notifier :as notifier]
+            [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.runner :as runner]
             [quorate.impl.threads.task-queues :as task-queues])
   (:import (java.util ArrayDeque)
@@ -29,11 +28,11 @@
 (def ^:private ^:const again-ms "The pause after a take has failed." 500)
 
 ;; `sent` takes were sent before its call. `looked` completes when a later one has found too few jobs.
-(deftype Taker [^Answer out within-ms ^long sent ^CompletableFuture looked])
+(deftype-once Taker [^Answer out within-ms ^long sent ^CompletableFuture looked])
 
 ;; `waiting` are takers. `state`, an atom, has `:flights`, how many takes are on their way; `:asked`, for how many jobs; `:sent`, how many takes so far;
 ;; `:rung?`, something came after the last take was sent; `:bell`, the number of the bell, or nil. Both are used under the monitor of the desk.
-(deftype Desk [queue ^ArrayDeque waiting state lane])
+(deftype-once Desk [queue ^ArrayDeque waiting state lane])
 
 (defn- runtime [^Desk desk]
   (:rt (.-queue desk)))
@@ -51,7 +50,7 @@
 (defn- remove-bell! [^Desk desk]
   (when-let [hung (:bell @(.-state desk))]
     (swap! (.-state desk) dissoc :bell)
-    (bell/remove! (runtime desk) hung)))
+    (notifier/remove! (runtime desk) hung)))
 
 (defn- gone [^Taker taker]
   (.isDone ^Answer (.-out taker)))
@@ -129,7 +128,7 @@
         (or rung? enough?) true
         bell               false
         :else              (do (swap! (.-state desk) assoc
-                                      :bell (bell/hang! (runtime desk) (:ready (.-queue desk)) false (fn [] (ring! desk)))
+                                      :bell (notifier/hang! (runtime desk) (:ready (.-queue desk)) false (fn [] (ring! desk)))
                                       ;; Another take must begin after this.
                                       :rung? true)
                                true)))))

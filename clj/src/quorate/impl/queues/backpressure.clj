@@ -1,9 +1,8 @@
-(ns quorate.impl.queues.room
+(ns quorate.impl.queues.backpressure
   "Writes that wait because a queue or log has reached its limit. When something has left, some of them are tried again; the cluster decides whether
   there is room, never this process."
-  (:refer-clojure :exclude [deftype])
   (:require [quorate.impl.codec.errors :as errors]
-            [quorate.impl.codec.types :refer [deftype]]
+            [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.task-queues :as task-queues])
   (:import (java.util LinkedHashSet)))
 
@@ -15,7 +14,7 @@
 
 ;; `waiting` are functions without arguments. `state`, an atom, has `:unhang!`, the result of `(hang! ring)`, after which `ring` is called whenever something
 ;; has left, until that is called, `:rings`, how often it was, and `:closed?`. Both are used under the monitor of the room.
-(deftype Room [^LinkedHashSet waiting state hang! lane])
+(deftype-once Room [^LinkedHashSet waiting state hang! lane])
 
 (defn- close!
   "The node is closed: all try again, and so learn that."

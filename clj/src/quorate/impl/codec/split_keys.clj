@@ -1,4 +1,4 @@
-(ns quorate.impl.codec.borders
+(ns quorate.impl.codec.split-keys
   "The borders between partitions as the engine has them, stored keys in hex, and as users write and read them."
   (:require [clojure.string :as str]
             [quorate.impl.codec.errors :as errors]

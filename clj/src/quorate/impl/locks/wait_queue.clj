@@ -1,4 +1,4 @@
-(ns quorate.impl.locks.line
+(ns quorate.impl.locks.wait-queue
   "The line for a lock, as this process sees it: one watch for each name, however many threads wait.
 
   The members of a line are keys `[:quorate.locks/line name id]`, which end with the process that wrote them. Their order is that of
@@ -7,10 +7,9 @@
 
   A command may be answered before the watch has told of earlier ones. So nothing is decided for a member until all is known that happened
   before it came."
-  (:refer-clojure :exclude [deftype])
-  (:require [quorate.impl.log :as log]
-            [quorate.impl.codec.types :refer [deftype]]
+  (:require [clojure.tools.logging :as log]
             [quorate.impl.node.kv-watches :as kv-watches]
+            [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.runner :as runner]
             [quorate.kv :as kv])
   (:import (java.util.function BiConsumer)
@@ -36,7 +35,7 @@
 ;;   :members  key -> {:revision n, :permits n, :now? bool, :tell f, :has-turn? bool}, those of this process
 ;;   :watchers functions of the line's first member, by key
 ;;   :users    how many need this line
-(deftype Line [store lock-name state watch])
+(deftype-once Line [store lock-name state watch])
 
 (def ^:private empty-line {:order (sorted-map), :places {}, :seen 0, :left #{}, :load 0, :members {}, :watchers {}, :users 0, :version 0})
 
