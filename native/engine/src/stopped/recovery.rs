@@ -96,7 +96,8 @@ pub fn recover(
 ) -> Result<Vec<u8>, Failure> {
     if offline.is_partitioned()? {
         return Err(Failure::invalid(
-            "One server has only some of a store's partitions, so no cluster can be founded from it: bring a majority of the servers back, or restore a backup.",
+            "A store with partitions cannot be recovered from a single server: \
+             bring a majority of the servers back, or restore a backup.",
         ));
     }
     let prospect = Prospect::of(dir, offline, log)?;

@@ -108,7 +108,7 @@ fn the_only_replica_of_a_partition_resumes_after_a_move_but_not_from_an_old_copy
 
     cluster.put("a", "k", "newer").unwrap();
     cluster.stop("b");
-    cluster.wipe("b");
+    fs::rename(cluster.data_dir("b"), cluster.data_dir("original")).unwrap();
     copy(&cluster.data_dir("old"), &cluster.data_dir("b"));
     // Also after a restart and after another copy, when the rest of the directory is up to date again.
     for round in 0..3 {
@@ -118,9 +118,39 @@ fn the_only_replica_of_a_partition_resumes_after_a_move_but_not_from_an_old_copy
         cluster.start("b");
         says(cluster.node("b"), ":role :follower");
         says(cluster.node("b"), "There is no other replica to compare it with");
-        assert!(cluster.put_within("a", "k", "lost", Duration::from_secs(1)).is_err());
+        assert!(cluster.put_within("a", "other", "refused", Duration::from_secs(1)).is_err());
         cluster.stop("b");
     }
+
+    // The old copy has taken the original's place, but the original has the newest data, and says how to use it.
+    cluster.wipe("b");
+    fs::rename(cluster.data_dir("original"), cluster.data_dir("b")).unwrap();
+    cluster.start("b");
+    says(cluster.node("b"), "quorate confirm-copy NEW --force");
+    cluster.stop("b");
+    replace_with_copy(&cluster, "b");
+    assert!(confirm_copy(&cluster.data_dir("b")).unwrap());
+    cluster.start("b");
+    assert_eq!(cluster.get("a", "k").unwrap().as_deref(), Some("newer"));
+}
+
+#[test]
+fn a_clone_configured_as_another_cluster_does_not_replace_its_stopped_original() {
+    let mut cluster = with_a_key(&NAMES, |_| {});
+    let original = id(cluster.node("c"));
+    cluster.stop("c");
+    let mut staging = Cluster::new(&NAMES);
+    copy(&cluster.data_dir("c"), &staging.data_dir("c"));
+    staging.start("c");
+    says(staging.node("c"), "configuration does not list");
+    cluster.start("c");
+    says(staging.node("c"), "Stop one of the two");
+    cluster.put("c", "k", "newer").unwrap();
+    cluster.stop("c");
+    says(staging.node("c"), "configuration does not list");
+    cluster.start("c");
+    assert_eq!(cluster.get("c", "k").unwrap().as_deref(), Some("newer"));
+    assert_eq!(id(cluster.node("c")), original);
 }
 
 #[test]

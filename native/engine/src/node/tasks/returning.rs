@@ -90,6 +90,14 @@ fn explain(core: &Arc<Core>, doubt: &Doubt) -> String {
                 core.config.name
             );
         }
+        Doubt::Unlisted(addresses) => {
+            return format!(
+                "This data directory was copied from a cluster that runs at {addresses}, which this server's \
+                 configuration does not list. To replace the member {:?} of that cluster, list those servers and \
+                 restart. To create a separate cluster, use `quorate backup` and `quorate restore`.",
+                core.config.name
+            );
+        }
         Doubt::Outdated => ("It is out of date or incomplete, so it needs a majority of the others.".into(), "Restart"),
         Doubt::Unclean => ("It was not made after a clean shutdown.".into(), &*confirm),
         Doubt::Silent(names) => (format!("Waiting for {names} to answer, with the data they had."), &*confirm),

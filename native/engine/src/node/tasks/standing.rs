@@ -52,15 +52,26 @@ pub async fn watch(core: &Arc<Core>, raft: &RaftNode) {
 
 /// The error of a server that was removed, with the way out. `members` are the names of those that are.
 pub fn taken_out(core: &Core, members: &str) -> Failure {
-    let caution = match core.config.partitions {
-        Some(_) => " Do not delete the directory: it may hold the only up-to-date replica of a partition.",
-        None => "",
+    let (name, directory) = (&core.config.name, core.config.data_dir.display());
+    let replaced = members.split(", ").any(|member| member == name);
+    let cause = match replaced {
+        true => format!("This server was removed from the cluster when another data directory joined as {name:?}."),
+        false => format!("This server was removed from the cluster, whose members are {members}."),
     };
-    let message = format!(
-        "This server was removed from the cluster, whose members are {members}. Stop it, or move its data directory {} \
-         aside and restart it to join again.{caution}",
-        core.config.data_dir.display()
-    );
+    let message = match (&core.config.partitions, replaced) {
+        (Some(_), true) => format!(
+            "{cause} Keep {directory}: it may hold the only up-to-date replica of a partition. If a partition has \
+             been unavailable ever since, stop both servers, run `cp -a {directory} NEW` and `quorate confirm-copy NEW \
+             --force`, and start this server on NEW. Otherwise stop this server."
+        ),
+        (Some(_), false) => format!(
+            "{cause} Stop it, or move its data directory {directory} aside and restart it to join again. Do not delete \
+             the directory: it may hold the only up-to-date replica of a partition."
+        ),
+        (None, _) => {
+            format!("{cause} Stop it, or move its data directory {directory} aside and restart it to join again.")
+        }
+    };
     Failure::new(Code::Unavailable, message)
 }
 

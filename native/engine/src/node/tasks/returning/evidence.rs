@@ -31,6 +31,8 @@ pub struct Former {
     pub closed: bool,
     /// The operator states that the copy is up to date.
     pub confirmed: bool,
+    /// Its configured address differs from the one in `membership`. Never set for a partition, whose server decides.
+    pub moved: bool,
     /// False for a group whose server has not proved its own directory to be up to date.
     pub server_resumed: bool,
     /// The configured servers that may belong to the cluster and have not said what they know.
@@ -41,6 +43,8 @@ pub struct Former {
 #[derive(Clone, Debug)]
 pub struct Answer {
     pub address: String,
+    /// Whether this node's configuration lists that address.
+    pub configured: bool,
     /// Its raft id; the former one while it is undecided about its own copy.
     pub node: u64,
     /// `None` if it runs as a member.
@@ -74,6 +78,8 @@ impl Former {
         let copy = CopyState { incarnation: identity.incarnation, clean: complete && (closed || confirmed) };
         *core.memory.of_copy.lock() =
             Some(Facts { node: identity.node, copy: Some(copy), seen: seen.clone(), membership: membership.clone() });
+        let moved = !core.config.is_partition()
+            && membership.get_node(&identity.node).is_some_and(|member| member.address != core.config.address());
         Ok(Some(Former {
             identity,
             membership,
@@ -81,6 +87,7 @@ impl Former {
             intact,
             closed,
             confirmed,
+            moved,
             server_resumed: false,
             silent_peers: Vec::new(),
         }))
@@ -176,7 +183,8 @@ async fn ask(core: &Core, former: &Former, address: &str) -> Option<Reply> {
         Err(_) => return None,
     };
     let Facts { node, copy, seen, membership } = facts;
-    Some(Reply::Member(Box::new(Answer { address: address.to_owned(), node, copy, seen, membership })))
+    let configured = core.config.peers().any(|(_, peer)| peer == address);
+    Some(Reply::Member(Box::new(Answer { address: address.to_owned(), configured, node, copy, seen, membership })))
 }
 
 /// Releases before 0.4.0 do not say how recent their membership is, so it counts as being as recent as the copy's.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::evidence::{Answer, Former};
-use super::verdict::Doubt::{OnlyReplica, Outdated, Silent, Twin, Unclean, Unreliable};
+use super::verdict::Doubt::{OnlyReplica, Outdated, Silent, Twin, Unclean, Unlisted, Unreliable};
 use super::verdict::Verdict::{Rejoin, Removed, Resume, Wait};
 use super::verdict::decide;
 use crate::datadir::NodeIdentity;
@@ -28,6 +28,7 @@ fn among(voters: &[u64], learners: &[u64]) -> Former {
         intact: true,
         closed: true,
         confirmed: false,
+        moved: false,
         server_resumed: true,
         silent_peers: Vec::new(),
     }
@@ -38,7 +39,14 @@ fn clean() -> Former {
 }
 
 fn running(node: u64) -> Answer {
-    Answer { address: format!("s{node}:1"), node, copy: None, seen: [(1, 5)].into(), membership: Default::default() }
+    Answer {
+        address: format!("s{node}:1"),
+        configured: true,
+        node,
+        copy: None,
+        seen: [(1, 5)].into(),
+        membership: Default::default(),
+    }
 }
 
 fn copied(node: u64, clean: bool) -> Answer {
@@ -67,6 +75,17 @@ fn a_doubtful_copy_rejoins_a_running_quorum_and_otherwise_waits() {
     ] {
         assert_eq!(decide(&former, &[second.clone(), running(3)]), Rejoin);
         assert_eq!(decide(&former, &[second, copied(3, true)]), Wait(doubt));
+    }
+}
+
+#[test]
+fn a_copy_at_a_new_address_enters_only_a_cluster_that_its_configuration_lists() {
+    let unlisted = |node| Answer { configured: false, ..running(node) };
+    for (closed, otherwise) in [(true, Resume), (false, Rejoin)] {
+        let moved = Former { moved: true, closed, ..clean() };
+        assert_eq!(decide(&moved, &[unlisted(2), unlisted(3), copied(2, true)]), Wait(Unlisted("s2:1, s3:1".into())));
+        assert_eq!(decide(&moved, &[running(2), unlisted(3)]), otherwise);
+        assert_eq!(decide(&Former { moved: false, ..moved }, &[unlisted(2), unlisted(3)]), otherwise);
     }
 }
 

@@ -25,6 +25,8 @@ pub enum Verdict {
 pub enum Doubt {
     /// The same member runs at this address.
     Twin(String),
+    /// This server has a new address, and its configuration lists none of the members that run at these addresses.
+    Unlisted(String),
     /// It is known not to be.
     Outdated,
     /// The server may have gone on running after the copy was made.
@@ -41,7 +43,7 @@ pub fn decide(former: &Former, answers: &[Answer]) -> Verdict {
     let Some(doubt) = doubt(former, answers) else { return Verdict::Resume };
     let (me, newest) = (former.identity.node, newest(former, answers));
     match doubt {
-        Doubt::Twin(_) => Verdict::Wait(doubt),
+        Doubt::Twin(_) | Doubt::Unlisted(_) => Verdict::Wait(doubt),
         Doubt::Silent(_) | Doubt::Unreliable(_)
             if former.confirmed && is_quorum(newest, |id| id == me || answers.iter().any(|one| one.node == id)) =>
         {
@@ -62,6 +64,11 @@ pub fn doubt(former: &Former, answers: &[Answer]) -> Option<Doubt> {
     let (me, newest) = (former.identity.node, newest(former, answers));
     if let Some(twin) = answers.iter().find(|one| one.node == me) {
         return Some(Doubt::Twin(twin.address.clone()));
+    }
+    // A clone that was meant for a second cluster finds the first one through the addresses in its log.
+    let running = || answers.iter().filter(|one| one.copy.is_none());
+    if former.moved && !former.confirmed && running().next().is_some() && !running().any(|one| one.configured) {
+        return Some(Doubt::Unlisted(names(running().map(|one| one.address.as_str()))));
     }
     let ran_after = |node: u64, incarnation: u64| {
         let mut records = answers.iter().map(|one| &one.seen).chain([&former.seen]);
