@@ -41,7 +41,7 @@ bench-report:    ## write the report again from the last measurements
 	@cargo run --quiet --locked --release -p quorate-bench -- report
 bench-drop-in: deps    ## benchmark a fluree/raft-style state machine on three nodes in one JVM, with both transports
 	@QUORATE_PROFILE=release lein with-profile +bench run -m drop-in
-profile: deps    ## before `make jar`: record a profile for the compiler to optimise by, as `make dist` does (20 minutes)
+profile: deps    ## optional, before `make jar` or `make dist`: record a profile for profile-guided optimization (20 minutes)
 	@dev/profile.sh
 verify-data:    ## check the data directory of a stopped node: DIR=
 	@cargo run --quiet --locked --release -p quorate-cli -- verify "$(DIR)"

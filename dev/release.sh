@@ -1,16 +1,11 @@
 #!/usr/bin/env bash
 # Builds what users get: target/quorate-VERSION.jar, the Maven repository target/lein/maven, and the archive with the program `quorate`. All have
 # native libraries for Linux and macOS on both processors, or for the PLATFORMS named.
+# For profile-guided optimization, run `make profile` first.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 export PLATFORMS=${PLATFORMS:-all}
-# A library for this machine's platform is optimised by a compiler profile, if the tool for that is there.
-here=$(uname -s | tr '[:upper:]' '[:lower:]' | sed 's/^darwin$/macos/')-$(uname -m | sed 's/^arm64$/aarch64/')
-if [ "${PROFILE:-release}" = release ] && [[ " ${PLATFORMS/#all/$here} " == *" $here "* ]]; then
-    dev/platforms/tools.sh
-    dev/profile.sh || [ $? -eq 2 ]
-fi
 dev/jar.sh
 cp target/lein/quorate-[0-9]*[0-9].jar target/
 # Names one that is there; dev/native-resources.sh takes all.

@@ -48,13 +48,14 @@ beside() {
     printf '%s took %d s.\n' "$name" $((SECONDS - began)) >>"$work/$name"
 }
 
-rust_tests=(cargo test --locked --profile "$QUORATE_PROFILE" --workspace --no-fail-fast)
+rust_tests=(cargo test --locked --profile "$QUORATE_PROFILE" --workspace --features quorate-bridge/echo --no-fail-fast)
 # The simulation's fixed plans. Its time is simulated, so they can wait for a processor.
 plans=(determinism:: regressions::)
 
 # What the JVM needs. The small test makes Cargo use the features that tests need; without it, the engine would be compiled twice.
 library() {
-    run "Library" cargo build --locked --profile "$QUORATE_PROFILE" --workspace --lib --test dependencies
+    run "Library" cargo build --locked --profile "$QUORATE_PROFILE" --workspace --features quorate-bridge/echo \
+        --lib --test dependencies
     return "$status"
 }
 

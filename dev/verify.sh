@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs all checks that are not tests, then names those that failed. Changes no source file.
-# Usage: dev/verify.sh [rust|others]. The others need nothing that Cargo builds.
+# Usage: dev/verify.sh [rust|others]. The others need nothing that Cargo builds. CLJ_KONDO=1 adds clj-kondo.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
 
@@ -71,6 +71,16 @@ page_lints() (
         biome lint --only=correctness --only=security --skip=correctness/useQwikValidLexicalScope --error-on-warnings .
 )
 
+# rustfmt leaves long comments and strings alone. Files from release 0.2.0 are exempt.
+line_lengths() {
+    local long
+    long=$(find benches clj dev examples native tests -name target -prune -o \
+        \( -name '*.rs' -o -name '*.clj' -o -name '*.java' \) -type f -print |
+        grep -vxFf dev/legacy-files.txt | LC_ALL=C.UTF-8 xargs grep -HnE '^.{121}' | cut -d: -f1,2)
+    echo "$long"
+    [ -z "$long" ]
+}
+
 # gofmt itself succeeds whatever it finds.
 go_format() {
     local differences
@@ -104,7 +114,9 @@ others() {
     check "javac -Xlint:all" java_warnings
     check "javadoc" javadoc_warnings
     check "reflection and boxed math" clojure_warnings
-    check_with clj-kondo clj-kondo --lint clj tests
+    check "lines of at most 120 columns" line_lengths
+    # Optional: neither Debian nor conda-forge packages it.
+    [ -z "${CLJ_KONDO:-}" ] || check clj-kondo clj-kondo --lint clj tests
     check_with shellcheck shellcheck -x .ci/run bin/* dev/*.sh dev/platforms/*.sh tests/*.sh tests/*/*.sh benches/peers/*.sh
     check_with biome page_lints
     check_with gofmt go_format
