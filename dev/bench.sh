@@ -96,10 +96,10 @@ case " ${PARTS:-$all} " in
         fi ;;
 esac
 case " ${PARTS:-$all} " in
-    # Compares polling with upcalls, which only a library with this feature has.
+    # A separate target directory keeps the echo engine out of the release library.
     *" bridge "*)
-        cargo build --locked --release -p quorate-bridge --features upcalls --target-dir target/upcalls ||
-            say "The library with upcalls could not be built; the part bridge measures polling only." ;;
+        cargo build --locked --release -p quorate-bridge --features echo --target-dir target/echo ||
+            bad+=("bridge: the library with the echo engine could not be built") ;;
 esac
 # A full run deletes all earlier results. With PARTS the other parts' rows stay, and the report marks them as older.
 [ -n "${PARTS:-}" ] || rm -f "$out"/*.jsonl "$out"/*.svg "$out"/*.log

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Tests the boundary between Java and the native library, with the echo engine and -Xcheck:jni, on every installed JDK from 17 on.
-# Usage: tests/bridge/run.sh [LIBRARY]. Without LIBRARY or QUORATE_LIBRARY, the script builds the library.
+# Usage: tests/bridge/run.sh [LIBRARY]. Without LIBRARY or QUORATE_LIBRARY, the script builds the library. It needs the feature `echo`.
 # Prints one line for each case, then "N passed, N failed". Exits with 1 if a case failed.
 set -euo pipefail
 
@@ -9,9 +9,9 @@ root=$(cd "$here/../.." && pwd)
 profile=${QUORATE_PROFILE:-checks}
 # `cargo test` does not build the shared library.
 there=${1:-${QUORATE_LIBRARY:-}}
-[ -n "$there" ] || cargo build --manifest-path "$root/Cargo.toml" --locked --profile "$profile" -p quorate-bridge
+[ -n "$there" ] || cargo build --manifest-path "$root/Cargo.toml" --locked --profile "$profile" -p quorate-bridge --features echo
 library=$(realpath -- "${there:-${CARGO_TARGET_DIR:-$root/target}/$profile/libquorate.so}")
-[ -f "$library" ] || { echo "There is no library $library. Build it: cargo build --release -p quorate-bridge" >&2; exit 2; }
+[ -f "$library" ] || { echo "There is no library $library. Build it: cargo build --release -p quorate-bridge --features echo" >&2; exit 2; }
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT

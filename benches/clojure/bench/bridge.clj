@@ -1,23 +1,18 @@
 (ns bench.bridge
   "Measures only the boundary between the JVM and the engine: an echo takes the engine's place behind the same submit and poll.
-  Compares it with the alternative design, one call from Rust into the JVM (an upcall) for each completion.
 
-      lein with-profile +bench run -m bench.bridge [--quick] [--rounds 3] [--upcalls LIBRARY]
+      lein with-profile +bench run -m bench.bridge [--quick] [--rounds 3] [--library FILE]
 
-  Upcalls need a library with a feature that normal builds lack. `make bench` builds it:
+  Needs a library with the echo engine. `make bench` builds it in the default location:
 
-      cargo build --release -p quorate-bridge --features upcalls --target-dir target/upcalls
-
-  Without this library only polling is measured."
+      cargo build --release -p quorate-bridge --features echo --target-dir target/echo"
   (:require [bench.harness :as harness]
             [clojure.java.io :as io])
-  (:import (java.io File)
-           (java.nio ByteBuffer ByteOrder)
+  (:import (java.nio ByteBuffer ByteOrder)
            (java.nio.charset StandardCharsets)
            (java.util.concurrent Semaphore)
            (java.util.concurrent.atomic AtomicBoolean AtomicInteger AtomicLongArray)
            (org.HdrHistogram Histogram)
-           (quorate.bench Upcalls Upcalls$Sink)
            (quorate.jni Native NativeLibrary)))
 
 (set! *warn-on-reflection* true)
@@ -77,12 +72,6 @@
                    "bench-poll")
       (.start))))
 
-(defn- upcalling! [handle m]
-  (doto (Thread. (fn [] (Upcalls/run handle (reify Upcalls$Sink
-                                              (completed [_ ticket status _payload] (completed! m ticket status)))))
-                 "bench-upcalls")
-    (.start)))
-
 (defn- submit-until!
   "Submits `body` from this thread whenever a permit is free, until `end`."
   [^long handle ^bytes body ^Meter m ^long end]
@@ -97,14 +86,11 @@
             (recur))
           (.release permits))))))
 
-(defn- run-one! [way bytes n seconds]
-  (let [upcalls? (= way "upcall")
-        handle   (if upcalls?
-                   (Upcalls/open)
-                   (Native/open (.getBytes "{:engine :echo :in-flight 65536}" StandardCharsets/UTF_8)))
+(defn- run-one! [bytes n seconds]
+  (let [handle   (Native/open (.getBytes "{:engine :echo :in-flight 65536}" StandardCharsets/UTF_8))
         ^Meter m (meter n)
         body     (byte-array bytes (byte 120))
-        thread   (if upcalls? (upcalling! handle m) (polling! handle m))
+        thread   (polling! handle m)
         second-ns 1000000000]
     (try
       (submit-until! handle body m (+ (System/nanoTime) second-ns))
@@ -119,39 +105,29 @@
           (throw (ex-info "Some calls failed." {})))
         (let [calls (.getTotalCount ^Histogram (.-h m))]
           (merge {:seconds (harness/rounded took), :ops_per_s (harness/rounded (/ calls took))
-                  :more (if upcalls? {} {:calls_per_poll (harness/rounded (/ calls (double (max 1 polls))))})}
+                  :more {:calls_per_poll (harness/rounded (/ calls (double (max 1 polls))))}}
                  (harness/latencies (.-h m)))))
       (finally
         (Native/close handle)
         (.join ^Thread thread 10000)))))
 
-(defn- ways [^String upcalls]
-  (if upcalls
-    (do (System/setProperty "quorate.library" upcalls)
-        ["poll" "upcall"])
-    (do (println "No library with upcalls (--upcalls LIBRARY, or target/upcalls), so only polling is measured.")
-        ["poll"])))
-
-(defn- default-upcalls []
-  (let [^File file (io/file "target" "upcalls" "release" (System/mapLibraryName "quorate"))]
-    (when (.exists file) (.getAbsolutePath file))))
-
 (defn -main
-  "Measures both ways in turn, with 100 bytes and 4 KiB and 1 to 1024 in flight. One thread submits."
+  "Measures calls with 100 bytes and 4 KiB and 1 to 1024 in flight. One thread submits."
   [& args]
-  (let [asked   (harness/options {"--quick" true, "--rounds" harness/number, "--upcalls" identity} args)
+  (let [asked   (harness/options {"--quick" true, "--rounds" harness/number, "--library" identity} args)
         quick?  (get asked "--quick")
         seconds (if quick? 1 2)
-        ways    (ways (or (get asked "--upcalls") (default-upcalls)))]
+        library (get asked "--library" (str "target/echo/release/" (System/mapLibraryName "quorate")))]
+    (System/setProperty "quorate.library" (.getAbsolutePath (io/file library)))
     (NativeLibrary/load)
     ;; Warms up the JIT compiler.
-    (doseq [way ways] (run-one! way 100 64 2))
+    (run-one! 100 64 2)
     (harness/begin! "bridge")
     (doseq [round (range 1 (inc (long (get asked "--rounds" (if quick? 1 3)))))
-            bytes [100 4096], n (if quick? [1 1024] [1 16 64 256 1024]), way ways]
-      (let [{:keys [ops_per_s p50_us p99_us more] :as row} (run-one! way bytes n seconds)]
-        (harness/row! "bridge" (assoc row :system "bridge", :variant way, :n n, :bytes bytes, :round round))
-        (println (format "%-8s %5d bytes  N %4d  round %d  %,11.0f calls/s  p50 %,8.1f us  p99 %,8.1f us  %s"
-                         way bytes n round (double ops_per_s) (double p50_us) (double p99_us) (or more "")))
+            bytes [100 4096], n (if quick? [1 1024] [1 16 64 256 1024])]
+      (let [{:keys [ops_per_s p50_us p99_us more] :as row} (run-one! bytes n seconds)]
+        (harness/row! "bridge" (assoc row :system "bridge", :variant "poll", :n n, :bytes bytes, :round round))
+        (println (format "%5d bytes  N %4d  round %d  %,11.0f calls/s  p50 %,8.1f us  p99 %,8.1f us  %s"
+                         bytes n round (double ops_per_s) (double p50_us) (double p99_us) more))
         (flush)))
     (shutdown-agents)))

@@ -23,7 +23,7 @@
 //!  ; :archive, a stopped node's directory
 //!  :data-dir "..."
 //!
-//!  ; :echo
+//!  ; :echo, only with the Cargo feature `echo`
 //!  :name "a"  :mirror false  :in-flight 65536}
 //! ```
 //! A key whose value is nil counts as absent. For an unknown key the error suggests the nearest known one; for a
@@ -34,11 +34,12 @@ use std::panic::catch_unwind;
 use std::path::PathBuf;
 
 use edn_rs::Edn;
+use quorate_engine::Failure;
 use quorate_engine::config::{MachineKind, NodeConfig, TlsFiles, TransportKind};
 use quorate_engine::partitions::Layout;
-use quorate_engine::{Failure, limits};
 use tracing::level_filters::LevelFilter;
 
+#[cfg(any(test, feature = "echo"))]
 use crate::echo::EchoConfig;
 use crate::edn_shape;
 
@@ -98,6 +99,7 @@ pub enum Engine {
     /// The history of a stopped node, in this data directory.
     Archive(PathBuf),
     /// The echo, see [`crate::echo`].
+    #[cfg(any(test, feature = "echo"))]
     Echo(EchoConfig),
 }
 
@@ -130,7 +132,15 @@ pub fn read(text: &[u8]) -> Result<Settings, Failure> {
             Engine::Group(node as i64, Box::new(read_group(&mut fields)?))
         }
         Kind::Archive => Engine::Archive(fields.data_dir()?.into()),
+        #[cfg(any(test, feature = "echo"))]
         Kind::Echo => Engine::Echo(read_echo(&mut fields)?),
+        #[cfg(not(any(test, feature = "echo")))]
+        Kind::Echo => {
+            return Err(Failure::invalid(
+                "This native library was built without the echo engine, which is only for testing Quorate itself. \
+                 Remove :engine :echo, or build with `cargo build -p quorate-bridge --features echo`.",
+            ));
+        }
     };
     Ok(Settings { log_level, engine })
 }
@@ -150,10 +160,13 @@ pub fn log_level(name: &str, what: &str) -> Result<LevelFilter, Failure> {
     }
 }
 
+#[cfg(any(test, feature = "echo"))]
 fn read_echo(fields: &mut Fields) -> Result<EchoConfig, Failure> {
-    let in_flight = fields.number("in-flight")?.unwrap_or(limits::IN_FLIGHT_MAX as u64);
-    if in_flight == 0 || in_flight > limits::IN_FLIGHT_MAX as u64 {
-        return Err(Failure::invalid(format!(":in-flight is {in_flight}; it must be 1 to {}.", limits::IN_FLIGHT_MAX)));
+    use quorate_engine::limits::IN_FLIGHT_MAX;
+
+    let in_flight = fields.number("in-flight")?.unwrap_or(IN_FLIGHT_MAX as u64);
+    if in_flight == 0 || in_flight > IN_FLIGHT_MAX as u64 {
+        return Err(Failure::invalid(format!(":in-flight is {in_flight}; it must be 1 to {IN_FLIGHT_MAX}.")));
     }
     Ok(EchoConfig {
         name: fields.string("name")?.unwrap_or_else(|| "echo".into()),

@@ -1,6 +1,6 @@
-//! What the standard library asks of glibc and musl lacks, so that one library loads with either. It needs both only
-//! after a failed look-up of a host name (`on_resolver_failure` in its sys/net), to work around a fault of glibc before
-//! 2.26. Where the linker leaves it the choice, glibc's own functions come first.
+//! Two glibc functions that the standard library imports and musl lacks, so that one binary loads with either libc.
+//! They are called only after a failed host name lookup (`on_resolver_failure` in std's sys/net), to work around a bug
+//! in glibc before 2.26. If the symbols are resolved dynamically, glibc's own definitions take precedence.
 
 // SAFETY: has the signature of glibc's function, which does the same.
 #[unsafe(no_mangle)]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use quorate_engine::Failure;
 use quorate_engine::session::Session;
 
+#[cfg(any(test, feature = "echo"))]
 use crate::echo::Echo;
 use crate::edn_config::{self, Engine};
 use crate::log_lines;
@@ -19,6 +20,7 @@ pub fn start(
     log_lines::install(settings.log_level)?;
     match settings.engine {
         Engine::Archive(dir) => Ok(quorate_engine::archive::open(&dir)),
+        #[cfg(any(test, feature = "echo"))]
         Engine::Echo(config) => Ok(Echo::start(config)?),
         Engine::Node(config) => quorate_engine::node::start(*config),
         Engine::Group(node, config) => running(node)?.start_group(*config),
