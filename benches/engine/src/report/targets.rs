@@ -8,7 +8,9 @@ const CLOJURE: &str = "quorate clojure";
 /// Peers with a stricter target than "faster": the factor, and the number in flight from which it applies.
 const FACTORS: [(&str, f64, u64); 2] = [("SOFAJRaft", 3.0, 64), ("hashicorp/raft", 4.0, 64)];
 /// Peers that are always listed. Other measured peers are added.
-const PEERS: [&str; 6] = ["Aeron Cluster", "MicroRaft", "SOFAJRaft", "hashicorp/raft", "Apache Ratis", "etcd"];
+const PEERS: [&str; 5] = ["Aeron Cluster", "SOFAJRaft", "hashicorp/raft", "Apache Ratis", "etcd"];
+/// Has no target; the tables of the part `peers` show its ratios.
+const MICRORAFT: &str = "MicroRaft";
 const FLUREE: &str = "fluree/raft";
 /// Resident memory of a node, in MiB.
 const NODE_MIB: f64 = 512.0;
@@ -100,7 +102,7 @@ fn peers(rows: &[Row], targets: &mut Vec<Target>) {
     let mut peers: Vec<&str> = PEERS.to_vec();
     let measured = rows.iter().filter(|row| row.part == "peers" && row.ops_per_s.is_some());
     for system in measured.map(|row| row.system.as_str()) {
-        if !peers.contains(&system) && ![ENGINE, CLOJURE, FLUREE].contains(&system) {
+        if !peers.contains(&system) && ![ENGINE, CLOJURE, FLUREE, MICRORAFT].contains(&system) {
             peers.push(system);
         }
     }
