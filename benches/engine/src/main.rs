@@ -28,20 +28,14 @@ mod writers;
 
 use std::process::ExitCode;
 
+use clap::Parser;
 use options::Task;
 
 fn main() -> ExitCode {
-    let task = match options::parse(std::env::args().skip(1)) {
-        Ok(task) => task,
-        Err(sentence) => {
-            eprintln!("{sentence}\n\n{}", options::USAGE);
-            return ExitCode::from(2);
-        }
-    };
-    let done = match task {
+    let done = match Task::parse() {
         Task::Part(part) => parts::run(&part),
-        Task::Facts(out, data) => facts::write(&out, &data),
-        Task::Report(directory, into) => report::run(&directory, into.as_ref()),
+        Task::Facts { out, dir } => facts::write(&out, &dir),
+        Task::Report { out, into } => report::run(&out, into.as_ref()),
         Task::Writers(options) => writers::run(&options),
         Task::Floor(options) => floor::run(&options),
         Task::Syncs(options) => floor::run_syncs(&options),

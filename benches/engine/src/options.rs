@@ -1,24 +1,15 @@
 //! The command line.
 
 use std::collections::BTreeMap;
+use std::env::temp_dir;
 use std::path::PathBuf;
 
+use clap::builder::RangedU64ValueParser;
+use clap::{Args, Parser, ValueEnum, value_parser};
 use quorate_engine::NodeConfig;
 use quorate_engine::limits::{IN_FLIGHT_MAX, PARTITIONS_MAX};
 
 use crate::partitions::{self, costs};
-
-/// Shown after every error in the command line.
-pub const USAGE: &str = "\
-quorate-bench part floor|engine|durability|reads|recovery|growth [--quick|--long] [--rounds N] [--only WORD] [--keep] [--dir DIR] [--out DIR]
-quorate-bench facts   [--dir DIR] [--out DIR]
-quorate-bench report  [--out DIR] [--into FILE]
-quorate-bench writers [--writers N,N,...] [--warm S] [--seconds S] [--bytes B] [--machine counter|kv] [--dir DIR] [--strace] [--threads]
-    and settings of the nodes: [--log-bytes B] [--log-keep-entries N] [--snapshot-commands N] [--no-snapshots]
-quorate-bench partitions      [--keys N] [--partitions N] [--seconds S] [--dir DIR]
-quorate-bench partition-costs [--only idle,puts,quiet,latency,failover] [--partitions N] [--rounds N] [--seconds S]
-                              [--bytes B] [--dir DIR]
-quorate-bench floor   [--seconds S] [--bytes B] [--dir DIR]";
 
 /// The parts.
 pub const PARTS: [&str; 6] = ["floor", "engine", "durability", "reads", "recovery", "growth"];
@@ -31,12 +22,12 @@ const ROUNDS_MAX: u64 = 100;
 /// Longest measurement, in seconds.
 const SECONDS_MAX: u64 = 3_600;
 /// Largest command body, in bytes.
-const BYTES_MAX: usize = 1 << 20;
+const BYTES_MAX: u64 = 1 << 20;
 /// Largest value in `partition-costs`, which prepares a put for each key.
 const PUT_BYTES_MAX: u64 = 64 << 10;
 
 /// Which state machine the nodes run.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum MachineName {
     /// Counts commands in memory, which measures the engine alone.
     #[default]
@@ -44,6 +35,7 @@ pub enum MachineName {
     /// The key-value store on sled; each command is a put.
     Kv,
     /// A state machine in a host that never acknowledges. Only for a node's process.
+    #[value(hide = true)]
     Stuck,
 }
 
@@ -58,66 +50,82 @@ impl MachineName {
     }
 }
 
-/// The task to run.
-#[derive(Debug, PartialEq, Eq)]
+/// Benchmarks the engine with real processes, TCP and fsync.
+#[derive(Debug, PartialEq, Eq, Parser)]
+#[command(name = "quorate-bench")]
 pub enum Task {
-    /// Measures a part of the benchmark and writes its file.
+    /// Run one part of the benchmark suite and save its results.
     Part(Part),
-    /// Describes this machine: the directory for the file, and a directory on the measured disk.
-    Facts(PathBuf, PathBuf),
-    /// Writes tables and plots of the rows in a directory, and a summary into a document, if one is given.
-    Report(PathBuf, Option<PathBuf>),
-    /// Syncs a file, as one of several processes. For internal use by the part `floor`.
+    /// Record a description of this machine.
+    Facts {
+        /// The results directory.
+        #[arg(long, default_value = OUT)]
+        out: PathBuf,
+        /// A directory on the disk under test.
+        #[arg(long, default_value_os_t = temp_dir())]
+        dir: PathBuf,
+    },
+    /// Generate tables and plots from saved results.
+    Report {
+        /// The results directory.
+        #[arg(long, default_value = OUT)]
+        out: PathBuf,
+        /// Also update the summary in this document.
+        #[arg(long, value_name = "FILE")]
+        into: Option<PathBuf>,
+    },
+    /// Sync a file, as a child process of the part `floor`.
+    #[command(hide = true)]
     Syncs(Floor),
-    /// A closed loop of commands against three processes.
+    /// Run a closed loop of writes against three nodes.
     Writers(Writers),
-    /// One disk sync, one round trip.
+    /// Measure the latency of a disk sync and of a loopback round trip.
     Floor(Floor),
-    /// A store in partitions, while nodes die, come and go.
+    /// Check a partitioned store while nodes are killed, added and drained.
     Partitions(TrialOptions),
-    /// What partitions cost.
+    /// Measure the overhead of partitioning.
     PartitionCosts(CostOptions),
-    /// Runs a node. For internal use by the other tasks.
+    /// Run a node, as a child process of a benchmark.
+    #[command(hide = true)]
     Node(NodeOptions),
 }
 
-/// The extent of a measurement.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Effort {
-    /// One short round, to see that it works.
-    Quick,
-    /// Several rounds, which show the spread.
-    Usual,
-    /// Several rounds, with sizes that take many minutes.
-    Long,
-}
-
 /// Options of `part`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct Part {
-    /// Its name.
+    /// The part to run.
+    #[arg(value_parser = PARTS)]
     pub name: String,
-    /// Its extent.
-    pub effort: Effort,
+    /// Run one short round, as a smoke test.
+    #[arg(long, conflicts_with = "long")]
+    pub quick: bool,
+    /// Use large sizes, which take many minutes.
+    #[arg(long)]
+    pub long: bool,
     /// The number of rounds, if it is not the default.
+    #[arg(long, value_parser = one_to::<usize>(ROUNDS_MAX))]
     pub rounds: Option<usize>,
-    /// Measures only rows with this word in their names.
+    /// Measure only the rows whose name contains this text.
+    #[arg(long)]
     pub only: Option<String>,
-    /// Keeps the existing rows.
+    /// Append to the existing results.
+    #[arg(long)]
     pub keep: bool,
-    /// Where the data goes: a temporary directory in it.
+    /// The parent directory for temporary data.
+    #[arg(long, default_value_os_t = temp_dir())]
     pub dir: PathBuf,
-    /// The directory for the rows.
+    /// The results directory.
+    #[arg(long, default_value = OUT)]
     pub out: PathBuf,
 }
 
 impl Part {
     /// Selects one of three values: for a quick, a usual or a long run.
     pub fn of<T>(&self, quick: T, usual: T, long: T) -> T {
-        match self.effort {
-            Effort::Quick => quick,
-            Effort::Usual => usual,
-            Effort::Long => long,
+        match (self.quick, self.long) {
+            (true, _) => quick,
+            (_, true) => long,
+            _ => usual,
         }
     }
 
@@ -133,17 +141,22 @@ impl Part {
 }
 
 /// Settings of a node that differ from the defaults.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Args)]
 pub struct Tuning {
-    /// Take no snapshots, and keep the log whole.
+    /// Disable snapshots and log compaction.
+    #[arg(long)]
     pub no_snapshots: bool,
     /// Commands between snapshots.
+    #[arg(long)]
     pub snapshot_commands: Option<u64>,
     /// Raft entries kept before a snapshot.
+    #[arg(long)]
     pub log_keep_entries: Option<u64>,
     /// Size of the log, in bytes.
+    #[arg(long)]
     pub log_bytes: Option<u64>,
     /// Partitions of the key-value store.
+    #[arg(long, hide = true, value_parser = one_to::<u64>(PARTITIONS_MAX as u64))]
     pub partitions: Option<u64>,
 }
 
@@ -184,250 +197,126 @@ impl Tuning {
 }
 
 /// Options of `writers`.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, Args)]
 pub struct Writers {
-    /// Commands in flight, one run each.
+    /// Commands in flight; a comma-separated list gives one run per number.
+    #[arg(long, value_delimiter = ',', default_value = "256", value_parser = one_to::<usize>(IN_FLIGHT_MAX as u64))]
     pub writers: Vec<usize>,
     /// How long the new cluster is warmed up, in seconds.
+    #[arg(long, default_value_t = 0, value_parser = value_parser!(u64).range(..=SECONDS_MAX))]
     pub warm: u64,
     /// How long each run is measured, in seconds.
+    #[arg(long, default_value_t = 10, value_parser = one_to::<u64>(SECONDS_MAX))]
     pub seconds: u64,
     /// Bytes of a command (of a value, for `kv`).
+    #[arg(long, default_value_t = 128, value_parser = one_to::<usize>(BYTES_MAX))]
     pub bytes: usize,
     /// The state machine.
+    #[arg(long, value_enum, default_value_t)]
     pub machine: MachineName,
     /// What differs from the defaults of a node.
+    #[command(flatten)]
     pub tuning: Tuning,
-    /// Where the data goes: a temporary directory in it.
+    /// The parent directory for temporary data.
+    #[arg(long, default_value_os_t = temp_dir())]
     pub dir: PathBuf,
     /// Count the syncs of each process with strace.
+    #[arg(long)]
     pub strace: bool,
-    /// Print the processor time of each thread per command.
+    /// Print the CPU time of each thread per command.
+    #[arg(long)]
     pub threads: bool,
 }
 
 /// Options of `floor`.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, Args)]
 pub struct Floor {
-    /// How long each of the two is measured, in seconds.
+    /// The duration of each measurement.
+    #[arg(long, default_value_t = 3, value_parser = one_to::<u64>(SECONDS_MAX))]
     pub seconds: u64,
     /// Size of each write and each message, in bytes.
+    #[arg(long, default_value_t = 128, value_parser = one_to::<usize>(BYTES_MAX))]
     pub bytes: usize,
-    /// Where the file goes: a temporary directory in it.
+    /// The parent directory for temporary data.
+    #[arg(long, default_value_os_t = temp_dir())]
     pub dir: PathBuf,
-    /// Whether the writes bypass the page cache.
+    /// Bypass the page cache.
+    #[arg(long)]
     pub direct: bool,
 }
 
 /// Options of `partitions`.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, Args)]
 pub struct TrialOptions {
     /// Keys to load; rounded up to the same number for each partition.
+    #[arg(long, default_value_t = 10_000_000, value_parser = one_to::<u64>(1_000_000_000))]
     pub keys: u64,
     /// Partitions of the store.
+    #[arg(long, default_value_t = 32, value_parser = one_to::<u16>(PARTITIONS_MAX as u64))]
     pub partitions: u16,
-    /// How long the load goes on between two events, in seconds.
+    /// The time under load between two events.
+    #[arg(long, default_value_t = 10, value_parser = value_parser!(u64).range(..=SECONDS_MAX))]
     pub seconds: u64,
-    /// Where the data goes: a temporary directory in it.
+    /// The parent directory for temporary data.
+    #[arg(long, default_value_os_t = temp_dir())]
     pub dir: PathBuf,
 }
 
 /// Options of `partition-costs`.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, Args)]
 pub struct CostOptions {
     /// The names of the measurements to take.
+    #[arg(long, value_delimiter = ',', default_values = measurements(), value_parser = measurements())]
     pub only: Vec<String>,
-    /// Most partitions of a store.
+    /// The maximum number of partitions.
+    #[arg(long, default_value_t = 64, value_parser = one_to::<u16>(PARTITIONS_MAX as u64))]
     pub partitions: u16,
-    /// How often each figure is measured.
+    /// The number of rounds.
+    #[arg(long, default_value_t = 3, value_parser = one_to::<usize>(ROUNDS_MAX))]
     pub rounds: usize,
-    /// For how long, in seconds.
+    /// The duration of each round.
+    #[arg(long, default_value_t = 2, value_parser = one_to::<u64>(SECONDS_MAX))]
     pub seconds: u64,
-    /// The size of a value that is put.
+    /// The value size.
+    #[arg(long, default_value_t = 128, value_parser = one_to::<usize>(PUT_BYTES_MAX))]
     pub bytes: usize,
-    /// Where the data goes: temporary directories in it.
+    /// The parent directory for temporary data.
+    #[arg(long, default_value_os_t = temp_dir())]
     pub dir: PathBuf,
 }
 
 /// Options of `node`.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq, Args)]
 pub struct NodeOptions {
     /// This node's name.
+    #[arg(long)]
     pub name: String,
     /// Addresses of all nodes by name.
+    #[arg(long, value_parser = servers)]
     pub servers: BTreeMap<String, String>,
     /// The node's own data directory.
+    #[arg(long)]
     pub dir: PathBuf,
     /// The state machine.
+    #[arg(long, value_enum, default_value_t)]
     pub machine: MachineName,
     /// What differs from the defaults.
+    #[command(flatten)]
     pub tuning: Tuning,
 }
 
-/// Reads the command line. Fails with a message for the user.
-pub fn parse(arguments: impl Iterator<Item = String>) -> Result<Task, String> {
-    let mut arguments = Arguments(arguments.collect());
-    if arguments.0.is_empty() {
-        return Err("Say what to measure: a part, writers or floor.".into());
-    }
-    let task = match arguments.0.remove(0).as_str() {
-        "part" => Task::Part(part(&mut arguments)?),
-        "facts" => Task::Facts(out(&mut arguments)?, dir(&mut arguments)?),
-        "report" => {
-            let into = arguments.value("--into")?.map(PathBuf::from);
-            Task::Report(out(&mut arguments)?, into)
-        }
-        "syncs" => Task::Syncs(floor(&mut arguments)?),
-        "writers" => Task::Writers(writers(&mut arguments)?),
-        "floor" => Task::Floor(floor(&mut arguments)?),
-        "partitions" => Task::Partitions(trial(&mut arguments)?),
-        "partition-costs" => Task::PartitionCosts(cost(&mut arguments)?),
-        "node" => Task::Node(node(&mut arguments)?),
-        other => return Err(format!("Unknown command {other:?}.")),
-    };
-    match arguments.0.first() {
-        Some(left) => Err(format!("{left:?} is not understood.")),
-        None => Ok(task),
-    }
+/// Accepts a number from 1 to `max`. `T` must be the field's type, which clap checks only at run time.
+fn one_to<T: TryFrom<u64>>(max: u64) -> RangedU64ValueParser<T> {
+    RangedU64ValueParser::new().range(1..=max)
 }
 
-fn dir(arguments: &mut Arguments) -> Result<PathBuf, String> {
-    Ok(arguments.value("--dir")?.map_or_else(std::env::temp_dir, PathBuf::from))
+fn measurements() -> [&'static str; costs::PARTS.len()] {
+    costs::PARTS.map(|(name, _)| name)
 }
 
-fn out(arguments: &mut Arguments) -> Result<PathBuf, String> {
-    Ok(arguments.value("--out")?.unwrap_or_else(|| OUT.into()).into())
-}
-
-fn part(arguments: &mut Arguments) -> Result<Part, String> {
-    let effort = match (arguments.flag("--quick"), arguments.flag("--long")) {
-        (true, true) => return Err("--quick and --long exclude each other.".into()),
-        (true, false) => Effort::Quick,
-        (false, true) => Effort::Long,
-        (false, false) => Effort::Usual,
-    };
-    let rounds = arguments.value("--rounds")?.map(|text| within("--rounds", &text, 1, ROUNDS_MAX)).transpose()?;
-    let (only, keep) = (arguments.value("--only")?, arguments.flag("--keep"));
-    let (dir, out) = (dir(arguments)?, out(arguments)?);
-    if arguments.0.is_empty() {
-        return Err("Say which part to measure.".into());
-    }
-    let name = arguments.0.remove(0);
-    if !PARTS.contains(&name.as_str()) {
-        return Err(format!("Unknown part {name:?}. Choose from: {}.", PARTS.join(", ")));
-    }
-    Ok(Part { name, effort, rounds: rounds.map(|rounds| rounds as usize), only, keep, dir, out })
-}
-
-fn tuning(arguments: &mut Arguments) -> Result<Tuning, String> {
-    let mut number = |flag| arguments.value(flag)?.map(|text| within(flag, &text, 0, u64::MAX)).transpose();
-    Ok(Tuning {
-        snapshot_commands: number("--snapshot-commands")?,
-        log_keep_entries: number("--log-keep-entries")?,
-        log_bytes: number("--log-bytes")?,
-        partitions: None,
-        no_snapshots: arguments.flag("--no-snapshots"),
-    })
-}
-
-fn writers(arguments: &mut Arguments) -> Result<Writers, String> {
-    let writers = arguments.value("--writers")?.unwrap_or_else(|| "256".into());
-    let writers = writers.split(',').map(|number| within("--writers", number, 1, IN_FLIGHT_MAX as u64));
-    Ok(Writers {
-        writers: writers.map(|number| number.map(|number| number as usize)).collect::<Result<_, _>>()?,
-        warm: arguments.number("--warm", 0, SECONDS_MAX)?,
-        seconds: arguments.number("--seconds", 10, SECONDS_MAX)?,
-        bytes: arguments.number("--bytes", 128, BYTES_MAX as u64)? as usize,
-        machine: machine(arguments)?,
-        tuning: tuning(arguments)?,
-        dir: dir(arguments)?,
-        strace: arguments.flag("--strace"),
-        threads: arguments.flag("--threads"),
-    })
-}
-
-fn floor(arguments: &mut Arguments) -> Result<Floor, String> {
-    Ok(Floor {
-        seconds: arguments.number("--seconds", 3, SECONDS_MAX)?,
-        bytes: arguments.number("--bytes", 128, BYTES_MAX as u64)? as usize,
-        dir: dir(arguments)?,
-        direct: arguments.flag("--direct"),
-    })
-}
-
-fn trial(arguments: &mut Arguments) -> Result<TrialOptions, String> {
-    Ok(TrialOptions {
-        keys: arguments.number("--keys", 10_000_000, 1_000_000_000)?,
-        partitions: arguments.number("--partitions", 32, PARTITIONS_MAX as u64)? as u16,
-        seconds: arguments.value("--seconds")?.map_or(Ok(10), |text| within("--seconds", &text, 0, SECONDS_MAX))?,
-        dir: dir(arguments)?,
-    })
-}
-
-fn cost(arguments: &mut Arguments) -> Result<CostOptions, String> {
-    let known = costs::PARTS.map(|(name, _)| name);
-    let only = arguments.value("--only")?.unwrap_or_else(|| known.join(","));
-    if let Some(name) = only.split(',').find(|name| !known.contains(name)) {
-        return Err(format!("Unknown measurement {name:?}. Choose from: {}.", known.join(", ")));
-    }
-    Ok(CostOptions {
-        only: only.split(',').map(String::from).collect(),
-        partitions: arguments.number("--partitions", 64, PARTITIONS_MAX as u64)? as u16,
-        rounds: arguments.number("--rounds", 3, ROUNDS_MAX)? as usize,
-        seconds: arguments.number("--seconds", 2, SECONDS_MAX)?,
-        bytes: arguments.number("--bytes", 128, PUT_BYTES_MAX)? as usize,
-        dir: dir(arguments)?,
-    })
-}
-
-fn node(arguments: &mut Arguments) -> Result<NodeOptions, String> {
-    let mut need = |flag| arguments.value(flag)?.ok_or(format!("{flag} is missing."));
-    let (name, servers, dir) = (need("--name")?, need("--servers")?, need("--dir")?);
-    let servers = servers.split(',').map(|one| {
-        let pair = one.split_once('=').ok_or(format!("{one:?} is not NAME=ADDRESS."))?;
-        Ok((pair.0.to_string(), pair.1.to_string()))
-    });
-    let servers = servers.collect::<Result<_, String>>()?;
-    let partitions =
-        arguments.value("--partitions")?.map(|text| within("--partitions", &text, 1, PARTITIONS_MAX as u64));
-    let tuning = Tuning { partitions: partitions.transpose()?, ..tuning(arguments)? };
-    Ok(NodeOptions { name, servers, dir: dir.into(), machine: machine(arguments)?, tuning })
-}
-
-fn machine(arguments: &mut Arguments) -> Result<MachineName, String> {
-    match arguments.value("--machine")?.as_deref() {
-        None | Some("counter") => Ok(MachineName::Counter),
-        Some("kv") => Ok(MachineName::Kv),
-        Some("stuck") => Ok(MachineName::Stuck),
-        Some(other) => Err(format!("Unknown state machine {other:?}. Choose counter or kv.")),
-    }
-}
-
-fn within(flag: &str, text: &str, least: u64, most: u64) -> Result<u64, String> {
-    let number = text.parse().ok().filter(|number| (least..=most).contains(number));
-    number.ok_or(format!("{flag} must be {least} to {most}, not {text:?}."))
-}
-
-struct Arguments(Vec<String>);
-
-impl Arguments {
-    fn flag(&mut self, flag: &str) -> bool {
-        let at = self.0.iter().position(|argument| argument == flag);
-        at.map(|at| self.0.remove(at)).is_some()
-    }
-
-    fn value(&mut self, flag: &str) -> Result<Option<String>, String> {
-        let Some(at) = self.0.iter().position(|argument| argument == flag) else { return Ok(None) };
-        self.0.remove(at);
-        if at == self.0.len() {
-            return Err(format!("{flag} needs a value."));
-        }
-        Ok(Some(self.0.remove(at)))
-    }
-
-    fn number(&mut self, flag: &str, default: u64, most: u64) -> Result<u64, String> {
-        self.value(flag)?.map_or(Ok(default), |text| within(flag, &text, 1, most))
-    }
+fn servers(list: &str) -> Result<BTreeMap<String, String>, &'static str> {
+    let pairs = list.split(',').map(|one| one.split_once('=').map(|(name, address)| (name.into(), address.into())));
+    pairs.collect::<Option<_>>().ok_or("expected NAME=ADDRESS,...")
 }
 
 #[cfg(test)]
@@ -435,7 +324,7 @@ mod tests {
     use super::*;
 
     fn read(line: &str) -> Result<Task, String> {
-        parse(line.split_whitespace().map(str::to_string))
+        Task::try_parse_from(format!("quorate-bench {line}").split_whitespace()).map_err(|error| error.to_string())
     }
 
     #[test]
@@ -461,20 +350,33 @@ mod tests {
     }
 
     #[test]
+    fn omitted_options_have_defaults() {
+        assert_eq!(read("facts"), Ok(Task::Facts { out: OUT.into(), dir: temp_dir() }));
+        assert_eq!(read("floor"), Ok(Task::Floor(Floor { seconds: 3, bytes: 128, dir: temp_dir(), direct: false })));
+        let trial = TrialOptions { keys: 10_000_000, partitions: 32, seconds: 10, dir: temp_dir() };
+        assert_eq!(read("partitions"), Ok(Task::Partitions(trial)));
+        let only = ["idle", "puts", "quiet", "latency", "failover"].map(String::from).to_vec();
+        let costs = CostOptions { only, partitions: 64, rounds: 3, seconds: 2, bytes: 128, dir: temp_dir() };
+        assert_eq!(read("partition-costs"), Ok(Task::PartitionCosts(costs)));
+        let explicit = read("writers --writers 256 --warm 0 --seconds 10 --bytes 128 --machine counter").unwrap();
+        assert_eq!(read("writers"), Ok(explicit));
+    }
+
+    #[test]
     fn nonsense_is_refused_by_name() {
-        assert!(read("").unwrap_err().contains("what to measure"));
+        assert!(read("").unwrap_err().contains("Usage:"));
         assert!(read("readers").unwrap_err().contains("readers"));
-        assert!(read("writers --writers 1,x").unwrap_err().contains("\"x\""));
-        assert!(read("writers --writers 0").unwrap_err().contains("1 to 65536"));
-        assert!(read("writers --writers").unwrap_err().contains("needs a value"));
-        assert!(read("writers --second 5").unwrap_err().contains("--second"));
+        assert!(read("writers --writers 1,x").unwrap_err().contains("'x'"));
+        assert!(read("writers --writers 0").unwrap_err().contains("1..=65536"));
+        assert!(read("writers --writers").unwrap_err().contains("a value is required"));
+        assert!(read("writers --second 5").unwrap_err().contains("'--second'"));
         assert!(read("writers --machine sql").unwrap_err().contains("sql"));
         assert!(read("floor --strace").unwrap_err().contains("--strace"));
         assert!(read("node --name a").unwrap_err().contains("--servers"));
-        assert!(read("part").unwrap_err().contains("which part"));
-        assert!(read("part peers").unwrap_err().contains("\"peers\""));
-        assert!(read("part floor --quick --long").unwrap_err().contains("exclude"));
-        assert!(read("part floor --rounds 0").unwrap_err().contains("1 to 100"));
+        assert!(read("part").unwrap_err().contains("<NAME>"));
+        assert!(read("part peers").unwrap_err().contains("'peers'"));
+        assert!(read("part floor --quick --long").unwrap_err().contains("cannot be used with"));
+        assert!(read("part floor --rounds 0").unwrap_err().contains("1..=100"));
     }
 
     #[test]
@@ -485,7 +387,7 @@ mod tests {
         assert_eq!((part.name.as_str(), part.keep, part.out.to_str()), ("recovery", true, Some("o")));
         assert_eq!((part.of(1, 2, 3), part.rounds(5)), (1, 1..=1));
         assert!(part.wants("the leader dies") && !part.wants("restart"));
-        let report = Task::Report(OUT.into(), Some("README.md".into()));
+        let report = Task::Report { out: OUT.into(), into: Some("README.md".into()) };
         assert_eq!(read("report --into README.md"), Ok(report));
         let Ok(Task::Part(part)) = read("part engine --long --rounds 7") else { panic!("it is right") };
         assert_eq!((part.of(1, 2, 3), part.rounds(5)), (3, 1..=7));

@@ -1,7 +1,7 @@
 //! Runs the program like a user: short runs give plausible figures and leave nothing behind.
 #![allow(clippy::unwrap_used)]
 
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -101,6 +101,8 @@ fn strace_counts_what_each_process_synced() {
     let (figures, said) = told("writers --machine kv --writers 4 --seconds 1 --strace", dir.path());
     if said.contains("strace is not installed") {
         assert_eq!(figures.lines().count(), 1);
+        // Not eprintln!, whose output Cargo hides when a test passes.
+        writeln!(std::io::stderr(), "skipped: strace is not installed").unwrap();
         return;
     }
     let run = figures.lines().next().unwrap();
@@ -246,7 +248,7 @@ fn a_part_that_is_missing_is_named_and_the_rest_goes_on() {
 fn what_is_not_understood_is_said_with_status_2() {
     let output = bench("writers --writer 5", Path::new("."));
     assert_eq!(output.status.code(), Some(2));
-    assert!(text(&output.stderr).contains("\"--writer\" is not understood"));
+    assert!(text(&output.stderr).contains("unexpected argument '--writer'"));
     let output = bench("floor", Path::new("no-such-directory"));
     assert_eq!(output.status.code(), Some(1));
 }

@@ -6,13 +6,11 @@ use std::io::{self, BufWriter, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use clap::Parser;
 use quorate_engine::offline::Offline;
 use quorate_engine::{Failure, describe};
 
-const USAGE: &str = "\
-quorate verify DIR                     check all files in a node's data directory
-quorate log DIR [--from N] [--to N]    print the log entries, from index N to index N inclusive
-
+const NOTES: &str = "\
 Stop the node first. DIR is not changed; `verify` copies the key-value store to a temporary directory (TMPDIR).
 Exit status: 0 no damage, 1 damage found, 2 not checked (directory in use or missing, unknown option).";
 
@@ -21,18 +19,37 @@ const SOUND: u8 = 0;
 const WRONG: u8 = 1;
 const UNKNOWN: u8 = 2;
 
+/// Inspects the data directory of a stopped node.
+#[derive(Parser)]
+#[command(name = "quorate", after_help = NOTES, args_override_self = true)]
 enum Task {
-    Help,
-    Verify(PathBuf),
-    Log(PathBuf, u64, u64),
+    /// Check all files in a node's data directory.
+    Verify {
+        /// The data directory.
+        dir: PathBuf,
+    },
+    /// Print the log entries.
+    Log {
+        /// The data directory.
+        dir: PathBuf,
+        /// The first index to print.
+        #[arg(long, value_name = "INDEX")]
+        from: Option<u64>,
+        /// The last index to print.
+        #[arg(long, value_name = "INDEX")]
+        to: Option<u64>,
+    },
 }
 
 fn main() -> ExitCode {
     // sled reports damage by panicking, which is caught and reported as damage.
     std::panic::set_hook(Box::new(|panic| eprintln!("While reading: {panic}")));
-    let words: Vec<String> = std::env::args().skip(1).collect();
+    let task = Task::parse();
     let mut out = BufWriter::new(io::stdout().lock());
-    let done = read(&words).and_then(|task| run(task, &mut out));
+    let done = match task {
+        Task::Verify { dir } => verify(&dir, &mut out),
+        Task::Log { dir, from, to } => log(&dir, from.unwrap_or(0), to.unwrap_or(u64::MAX), &mut out),
+    };
     let flushed = out.flush().map_err(|error| printing(&error));
     ExitCode::from(match done.and_then(|status| flushed.map(|()| status)) {
         Ok(status) => status,
@@ -63,45 +80,9 @@ fn printing(error: &io::Error) -> Trouble {
     }
 }
 
-fn read(words: &[String]) -> Result<Task, Trouble> {
-    let wrong = |what: String| Trouble::Failed(Failure::invalid(format!("{what}\n\n{USAGE}")));
-    let (mut dir, mut from, mut to) = (None, 0, u64::MAX);
-    let mut rest = words.iter();
-    let Some(task) = rest.next() else { return Err(wrong("No command given.".into())) };
-    if matches!(task.as_str(), "help" | "--help" | "-h") {
-        return Ok(Task::Help);
-    }
-    while let Some(word) = rest.next() {
-        match word.as_str() {
-            "--from" | "--to" if task == "log" => {
-                let number = rest.next().and_then(|number| number.parse().ok());
-                let number = number.ok_or_else(|| wrong(format!("{word} requires a log index.")))?;
-                *(if word == "--from" { &mut from } else { &mut to }) = number;
-            }
-            option if option.starts_with("--") => return Err(wrong(format!("Unknown option {option}."))),
-            path if dir.is_none() => dir = Some(PathBuf::from(path)),
-            other => return Err(wrong(format!("Unexpected argument {other:?}."))),
-        }
-    }
-    match (task.as_str(), dir) {
-        ("verify", Some(dir)) => Ok(Task::Verify(dir)),
-        ("log", Some(dir)) => Ok(Task::Log(dir, from, to)),
-        ("verify" | "log", None) => Err(wrong("No directory given.".into())),
-        (other, _) => Err(wrong(format!("Unknown command {other:?}."))),
-    }
-}
-
-fn run(task: Task, out: &mut impl Write) -> Result<u8, Trouble> {
-    match task {
-        Task::Help => writeln!(out, "{USAGE}").map(|()| SOUND).map_err(|error| printing(&error)),
-        Task::Verify(dir) => verify(&dir, out),
-        Task::Log(dir, from, to) => log(&dir, from, to, out),
-    }
-}
-
 fn verify(dir: &Path, out: &mut impl Write) -> Result<u8, Trouble> {
     let offline = Offline::open(dir)?;
-    let scratch = tempfile::tempdir().map_err(|error| Failure::io("Making a temporary directory", &error))?;
+    let scratch = tempfile::tempdir().map_err(|error| Failure::io("Creating a temporary directory", &error))?;
     let mut status = SOUND;
     for part in offline.verify(scratch.path()) {
         let line = match &part.found {

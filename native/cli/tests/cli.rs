@@ -139,9 +139,16 @@ fn a_directory_in_use_and_nonsense_are_refused() {
     let begun = Instant::now();
     while verify(&dir).0 == 2 && begun.elapsed() < PATIENCE {}
     assert_eq!(verify(&dir).0, 0);
-    for words in [&["verify"][..], &["check", "x"], &["log", "x", "--from"], &["verify", "x", "--from", "1"], &[]] {
+    assert_eq!(quorate(&["help"]).0, 0);
+    for (words, cause) in [
+        (&["verify"][..], "<DIR>"),
+        (&["check", "x"], "'check'"),
+        (&["log", "x", "--from"], "--from"),
+        (&["verify", "x", "--from", "1"], "'--from'"),
+        (&[], "Usage: quorate"),
+    ] {
         let (status, _, said) = quorate(words);
-        assert!(status == 2 && said.contains("quorate verify DIR"), "{words:?}: {said}");
+        assert!(status == 2 && said.contains(cause), "{words:?}: {said}");
     }
     let (status, _, said) = verify(&root.path().join("nothing"));
     assert!(status == 2 && said.contains("not the data directory"), "{said}");

@@ -163,19 +163,18 @@ impl Cluster {
         let servers: Vec<String> = self.members.iter().map(|one| format!("{}@{}", one.name, one.address)).collect();
         let Tuning { times_ms: (heartbeat, election), snapshot, keep, log_bytes, group, partitions } = &self.tuning;
         vec![
-            format!("name={}", member.name),
-            format!("servers={}", servers.join(",")),
-            format!("dir={}", member.dir.display()),
-            format!("listen={}", member.listen),
-            format!("heartbeat={heartbeat}"),
-            format!("election={election}"),
-            format!("snapshot={snapshot}"),
-            format!("keep={keep}"),
-            format!("log-bytes={log_bytes}"),
-            "join-only=false".into(),
-            format!("partitions={partitions}"),
-            format!("slow-us={}", member.slow_us),
-            format!("group={}", if *group { "orders" } else { "" }),
+            format!("--name={}", member.name),
+            format!("--servers={}", servers.join(",")),
+            format!("--dir={}", member.dir.display()),
+            format!("--listen={}", member.listen),
+            format!("--heartbeat={heartbeat}"),
+            format!("--election={election}"),
+            format!("--snapshot={snapshot}"),
+            format!("--keep={keep}"),
+            format!("--log-bytes={log_bytes}"),
+            format!("--partitions={partitions}"),
+            format!("--slow-us={}", member.slow_us),
+            format!("--group={}", if *group { "orders" } else { "" }),
         ]
     }
 }

@@ -21,7 +21,6 @@ pub mod full;
 pub mod ledger;
 pub mod load;
 pub mod node;
-pub mod options;
 pub mod powercut;
 pub mod process;
 pub mod soak;

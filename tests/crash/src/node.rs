@@ -18,12 +18,11 @@
 //! | `scan prefix after` (after `-`: from the start), linearizable; `peek prefix after`: this node's own state | `1` when there is more, else `0`; then `key=value` words |
 //! | `status`, `snapshot`, `transfer name`, `remove name` | the status map; nothing |
 //!
-//! With `slow-us=N` applying a command takes N microseconds longer, and reads are not possible. With `group=NAME` the requests go to this
-//! group beside the node. With `partitions=N` the store has so many, each but the last for two clients of the ledger.
+//! With `--slow-us=N` applying a command takes N microseconds longer, and reads are not possible. With `--group=NAME` the requests go to this
+//! group beside the node. With `--partitions=N` the store has so many, each but the last for two clients of the ledger.
 //!
 //! The process exits when stdin closes, and is killed when the thread that started it ends.
 
-use std::collections::BTreeMap;
 use std::io::{self, BufRead, Write};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -31,6 +30,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
 use bytes::Bytes;
+use clap::Parser;
 use quorate_engine::kv::KvMachine;
 use quorate_engine::kv::op::{Condition, GetAnswer, Guard, Life, Read, ScanAnswer, Txn, TxnOutcome};
 use quorate_engine::machine::{Applied, Committed, Frozen, Note, Notes, Outcome, StateMachine};
@@ -48,8 +48,39 @@ const ANSWERS_MAX: usize = 65_536;
 /// Most entries in the answer to a scan.
 const SCAN_ENTRIES: u32 = 500;
 
+/// A node for the crash tests, controlled through stdin.
+#[derive(Parser)]
+#[command(name = "crash-node")]
+struct Options {
+    #[arg(long, required = true, value_delimiter = ',', value_parser = server)]
+    servers: Vec<(String, String)>,
+    #[arg(long)]
+    name: String,
+    #[arg(long)]
+    dir: String,
+    #[arg(long)]
+    listen: String,
+    #[arg(long)]
+    group: String,
+    #[arg(long)]
+    heartbeat: u64,
+    #[arg(long)]
+    election: u64,
+    #[arg(long)]
+    snapshot: u64,
+    #[arg(long)]
+    keep: u64,
+    #[arg(long)]
+    log_bytes: u64,
+    #[arg(long)]
+    partitions: u64,
+    #[arg(long)]
+    slow_us: u64,
+}
+
 /// Runs the process until stdin ends.
-pub fn main(arguments: impl Iterator<Item = String>) -> ExitCode {
+pub fn main() -> ExitCode {
+    let (config, slow) = configure(Options::parse());
     // Otherwise a paused process would outlive its driver for ever.
     let kill = Some(rustix::process::Signal::KILL);
     if let Err(error) = rustix::process::set_parent_process_death_signal(kill) {
@@ -59,7 +90,7 @@ pub fn main(arguments: impl Iterator<Item = String>) -> ExitCode {
     tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(false).init();
     let (say, lines) = sync_channel(ANSWERS_MAX);
     let printer = std::thread::spawn(move || print(&lines));
-    let ended = match configure(arguments).and_then(|(config, slow)| serve(config, slow, &say)) {
+    let ended = match serve(config, slow, &say) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             tell(&say, format!("0 refused {:?} {}", failure.code, one_line(&failure.message)));
@@ -77,33 +108,25 @@ pub fn main(arguments: impl Iterator<Item = String>) -> ExitCode {
     ended
 }
 
-fn configure(arguments: impl Iterator<Item = String>) -> Result<(NodeConfig, Duration), Failure> {
-    let mut words: BTreeMap<String, String> = BTreeMap::new();
-    for argument in arguments {
-        let pair = argument.split_once('=').map(|(name, value)| (name.to_string(), value.to_string()));
-        words.extend(Some(pair.ok_or_else(|| Failure::invalid(format!("{argument:?} is not NAME=VALUE.")))?));
-    }
-    let mut text = |name: &str| words.remove(name).ok_or_else(|| Failure::invalid(format!("{name}= is missing.")));
-    let servers = text("servers")?;
-    let servers = servers.split(',').filter_map(|one| one.split_once('@'));
-    let servers = servers.map(|(name, address)| (name.to_string(), address.to_string())).collect();
-    let mut config = NodeConfig::new(text("name")?, servers, text("dir")?);
-    config.listen = Some(text("listen")?);
-    config.heartbeat_ms = number(&text("heartbeat")?)?;
-    config.election_timeout_ms = number(&text("election")?)?;
-    config.snapshot_commands = number(&text("snapshot")?)?;
-    config.log_keep_entries = number(&text("keep")?)?;
-    config.log_bytes = number(&text("log-bytes")?)?;
-    let partitions = number(&text("partitions")?)?;
+fn configure(options: Options) -> (NodeConfig, Duration) {
+    let servers = options.servers.into_iter().collect();
+    let mut config = NodeConfig::new(options.name, servers, options.dir);
+    config.listen = Some(options.listen);
+    config.heartbeat_ms = options.heartbeat;
+    config.election_timeout_ms = options.election;
+    config.snapshot_commands = options.snapshot;
+    config.log_keep_entries = options.keep;
+    config.log_bytes = options.log_bytes;
+    let partitions = options.partitions;
     let borders = (1..partitions).map(|at| format!("{}{:03}", crate::ledger::PREFIX, at * 2).into_bytes()).collect();
     config.partitions = (partitions > 0).then_some(Layout { replicas: 3, borders, everywhere: Vec::new() });
-    config.join_only = text("join-only")? == "true";
-    config.group = Some(text("group")?).filter(|group| !group.is_empty());
-    Ok((config, Duration::from_micros(number(&text("slow-us")?)?)))
+    config.group = Some(options.group).filter(|group| !group.is_empty());
+    (config, Duration::from_micros(options.slow_us))
 }
 
-fn number(text: &str) -> Result<u64, Failure> {
-    text.parse().map_err(|_| Failure::invalid(format!("{text:?} is not a number.")))
+fn server(text: &str) -> Result<(String, String), &'static str> {
+    let (name, address) = text.split_once('@').ok_or("expected NAME@ADDRESS")?;
+    Ok((name.into(), address.into()))
 }
 
 fn serve(config: NodeConfig, slow: Duration, say: &SyncSender<String>) -> Result<(), Failure> {

@@ -1,9 +1,10 @@
-//! The command line of the simulation: runs many seeds, a single seed, or the planted defects. See [`USAGE`].
+//! The command line of the simulation: runs many seeds, a single seed, or the planted defects.
 
 use std::process::ExitCode;
 use std::time::Duration;
 use std::{fs, io};
 
+use clap::{Args, Parser};
 use quorate_simulation::mutants::Mutant;
 use quorate_simulation::plan::{DIVIDED, Focus, OPERATED, Plan};
 use quorate_simulation::runner::{self, Order};
@@ -16,25 +17,87 @@ const CONTROL: u64 = 20;
 /// Lines shown from the end of the event log.
 const TAIL: usize = 60;
 
-const USAGE: &str = "\
-simulation run [--seeds N] [--from S] [--threads T] [--seconds LIMIT] [--go-on] [--partitions|--operator|--no-operator]
-    runs N seeds from S on and stops at the first failure, or continues with --go-on; every fourth has an operator,
-    unless --no-operator; --partitions and --operator count among the seeds that have them
-simulation seed N [--log] [--shrink]
-    runs one seed; --log shows its events, --shrink looks for the shortest plan that still fails
-simulation mutants [--only N] [--from N] [--seeds MAX] [--threads T] [--seconds LIMIT]
-    plants known defects, the first is --from, and runs up to MAX seeds for each until one fails; needs `--features planted`";
+/// Runs deterministic simulations of a cluster.
+#[derive(Parser)]
+#[command(name = "simulation")]
+enum Task {
+    /// Run a range of seeds.
+    Run(RunOptions),
+    /// Run one seed.
+    Seed(SeedOptions),
+    /// Inject known defects and run seeds until each is caught. Requires `--features planted`.
+    Mutants(MutantOptions),
+}
+
+#[derive(Args)]
+struct RunOptions {
+    /// The number of seeds.
+    #[arg(long, default_value_t = 1_000)]
+    seeds: u64,
+    /// The first seed.
+    #[arg(long, default_value_t = 1)]
+    from: u64,
+    /// Worker threads.
+    #[arg(long, default_value_t = 2)]
+    threads: usize,
+    /// The time limit.
+    #[arg(long)]
+    seconds: Option<u64>,
+    /// Continue after a failure.
+    #[arg(long)]
+    go_on: bool,
+    /// Use the range of seeds with a partitioned store.
+    #[arg(long)]
+    partitions: bool,
+    /// Use the range of seeds with operator actions.
+    #[arg(long)]
+    operator: bool,
+    /// Omit the operator actions that every fourth seed has by default.
+    #[arg(long)]
+    no_operator: bool,
+}
+
+#[derive(Args)]
+struct SeedOptions {
+    /// The seed.
+    seed: u64,
+    /// Print the event log.
+    #[arg(long)]
+    log: bool,
+    /// Search for the shortest plan that still fails.
+    #[arg(long)]
+    shrink: bool,
+}
+
+#[derive(Args)]
+struct MutantOptions {
+    /// Inject only the defect with this number.
+    #[arg(long)]
+    only: Option<u64>,
+    /// The number of the first defect.
+    #[arg(long, default_value_t = 1)]
+    from: u64,
+    /// The maximum number of seeds per defect.
+    #[arg(long, default_value_t = 2_000)]
+    seeds: u64,
+    /// Worker threads.
+    #[arg(long, default_value_t = 2)]
+    threads: usize,
+    /// The time limit per defect.
+    #[arg(long, default_value_t = 1_200)]
+    seconds: u64,
+}
 
 fn main() -> ExitCode {
     if let Some(level) = std::env::var("QUORATE_LOG").ok().and_then(|level| level.parse::<tracing::Level>().ok()) {
         tracing_subscriber::fmt().with_max_level(level).without_time().init();
     }
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let outcome = match arguments.first().map(String::as_str) {
-        Some("run") if known(&arguments) => run(&arguments),
-        Some("seed") if known(&arguments) => seed(&arguments),
-        Some("mutants") if known(&arguments) => hunt(&arguments),
-        _ => Err(io::Error::other(USAGE)),
+    let outcome = match Task::try_parse() {
+        Ok(Task::Run(options)) => run(options),
+        Ok(Task::Seed(options)) => seed(options),
+        Ok(Task::Mutants(options)) => hunt(options),
+        // A usage error exits with 1 like any other failure, not with clap's 2.
+        Err(usage) => usage.print().map(|()| !usage.use_stderr()),
     };
     match outcome {
         Ok(true) => ExitCode::SUCCESS,
@@ -46,40 +109,22 @@ fn main() -> ExitCode {
     }
 }
 
-/// Whether [`USAGE`] has all options among `arguments` for the command, which is the first of them.
-fn known(arguments: &[String]) -> bool {
-    let usage = USAGE.lines().find(|line| line.starts_with(&format!("simulation {} ", arguments[0]))).unwrap_or("");
-    let mut options = arguments.iter().filter(|argument| argument.starts_with('-'));
-    options.all(|option| usage.split([' ', '[', '|', ']']).any(|word| word == option))
-}
-
-/// The number after `name`.
-fn number(arguments: &[String], name: &str) -> io::Result<Option<u64>> {
-    let Some(at) = arguments.iter().position(|argument| argument == name) else { return Ok(None) };
-    let number = arguments.get(at + 1).and_then(|number| number.parse().ok());
-    number.map(Some).ok_or_else(|| io::Error::other(format!("{name} needs a number")))
-}
-
-fn flag(arguments: &[String], name: &str) -> bool {
-    arguments.iter().any(|argument| argument == name)
-}
-
-fn run(arguments: &[String]) -> io::Result<bool> {
-    let before = if flag(arguments, "--partitions") {
+fn run(options: RunOptions) -> io::Result<bool> {
+    let before = if options.partitions {
         DIVIDED.start - 1
-    } else if flag(arguments, "--operator") {
+    } else if options.operator {
         OPERATED.start - 1
     } else {
         0
     };
     let order = Order {
-        from: before + number(arguments, "--from")?.unwrap_or(1),
-        seeds: number(arguments, "--seeds")?.unwrap_or(1_000),
-        threads: number(arguments, "--threads")?.unwrap_or(2) as usize,
-        limit: number(arguments, "--seconds")?.map(Duration::from_secs),
-        go_on: flag(arguments, "--go-on"),
+        from: before + options.from,
+        seeds: options.seeds,
+        threads: options.threads,
+        limit: options.seconds.map(Duration::from_secs),
+        go_on: options.go_on,
         print: true,
-        mixed: !flag(arguments, "--no-operator"),
+        mixed: !options.no_operator,
     };
     let sum = runner::run(order)?;
     sum.print(sum.took);
@@ -114,18 +159,15 @@ fn print_tail(log: &str, lines: usize) {
     all[all.len().saturating_sub(lines)..].iter().for_each(|line| println!("{line}"));
 }
 
-fn seed(arguments: &[String]) -> io::Result<bool> {
-    let seed = arguments
-        .get(1)
-        .and_then(|seed| seed.parse().ok())
-        .ok_or_else(|| io::Error::other("Give the number of a seed: seed N"))?;
+fn seed(options: SeedOptions) -> io::Result<bool> {
+    let seed = options.seed;
     let (plan, base) = (Plan::new(seed), runner::base());
     print!("{plan}");
     let report = runner::run_one(&plan, &base, "seed")?;
-    if flag(arguments, "--log") {
+    if options.log {
         print!("{}", report.log);
     }
-    if flag(arguments, "--shrink") {
+    if options.shrink {
         explain(seed)?;
     }
     let mut sum = runner::Sum::default();
@@ -139,13 +181,11 @@ fn seed(arguments: &[String]) -> io::Result<bool> {
 }
 
 /// Runs the planted defects and prints a table. True if all were caught.
-fn hunt(arguments: &[String]) -> io::Result<bool> {
-    let (only, from) = (number(arguments, "--only")?, number(arguments, "--from")?.unwrap_or(1));
+fn hunt(options: MutantOptions) -> io::Result<bool> {
+    let MutantOptions { only, from, seeds: budget, threads, seconds } = options;
     let is_chosen = |number: u64| number >= from && only.is_none_or(|only| only == number);
     let chosen: Vec<&Mutant> = mutants::ALL.iter().filter(|mutant| is_chosen(mutant.number.into())).collect();
-    let budget = number(arguments, "--seeds")?.unwrap_or(2_000);
-    let limit = Duration::from_secs(number(arguments, "--seconds")?.unwrap_or(1_200));
-    let threads = number(arguments, "--threads")?.unwrap_or(2) as usize;
+    let limit = Duration::from_secs(seconds);
     let mut all = true;
     // First checks that nothing fails without a defect.
     for focus in Focus::all().filter(|focus| chosen.iter().any(|mutant| mutant.focus == *focus)) {

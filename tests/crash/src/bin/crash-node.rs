@@ -3,5 +3,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    quorate_crash::node::main(std::env::args().skip(1))
+    quorate_crash::node::main()
 }
