@@ -1,10 +1,10 @@
 (ns alarm
-  "Measures the cost of the digests by which members compare their states: three nodes in one JVM, a reducer with many keys, full load.
+  "Measures the cost of the state digests that detect divergence: three nodes in one JVM, many keys, full load.
 
       lein with-profile +bench run -m alarm            100,000 keys, 60 seconds
       lein with-profile +bench run -m alarm 1000000 300
 
-  Prints the share of processor time spent on digests, without the first digest of each node."
+  Prints the share of CPU time spent on digests, excluding each node's first digest."
   (:require [bench.harness :as harness]
             [clojure.string :as str]
             [quorate.raft :as raft])
@@ -20,7 +20,8 @@
 (def ^:private warm-up-seconds 25)
 
 (defn- start! [^File directory addresses server]
-  (raft/start {:this-server server, :servers addresses, :log-directory (File. directory ^String server), :log-level :error
+  (raft/start {:this-server server, :servers addresses, :log-directory (File. directory ^String server)
+               :log-level :error
                :reducer (fn [state [k v] _ctx] [(assoc state k v) true])}))
 
 (defn- load!
@@ -53,7 +54,7 @@
   (let [before  [(processor-seconds) (digest-seconds nodes)]
         entries (load! (leader nodes) keys seconds)
         [processor digests] (map - [(processor-seconds) (digest-seconds nodes)] before)]
-    (println (format "%,d keys, %,d entries: digests took %.2f of %.1f processor seconds, %.2f %%"
+    (println (format "%,d keys, %,d entries: digests took %.2f of %.1f CPU seconds, %.2f %%"
                      keys entries digests processor (* 100 (/ digests processor))))))
 
 (defn -main

@@ -1,6 +1,6 @@
 (ns bench.data
-  "Measures `quorate.data` against `quorate.kv` on one node with fsync, in one JVM. Both take turns, so that their ratio is right also on a busy
-  machine.
+  "Compares `quorate.data` with `quorate.kv` on one node with fsync, in one JVM. The runs are interleaved, so background
+  load affects both alike.
 
       lein with-profile +bench run -m bench.data [--seconds 2] [--rounds 4] [--threads 64] [--entries 1000000]
 
@@ -32,7 +32,7 @@
         (recur)))))
 
 (defn- nanoseconds
-  "The time of `@r`, when the code is compiled."
+  "The time that `@r` takes after JIT warm-up."
   [r]
   (let [once (fn []
                (let [started (System/nanoTime)]
@@ -54,7 +54,9 @@
                   (.release room)))]
     (doseq [part (partition-all 1000 (range n))]
       (.acquire room)
-      (.whenComplete ^CompletableFuture (kv/txn! store {:then (mapv (fn [i] [:put [:large i] i]) part)} {:timeout-ms 60000}) ended))
+      (.whenComplete ^CompletableFuture (kv/txn! store {:then (mapv (fn [i] [:put [:large i] i]) part)}
+                                                 {:timeout-ms 60000})
+                     ended))
     (.acquire room (int writes-in-flight))))
 
 (defn- run-all! [store {:strs [--threads --entries] :as options}]
@@ -76,7 +78,7 @@
 (defn -main
   "Runs all measurements on a new store."
   [& args]
-  (let [known   {"--seconds" harness/number, "--rounds" harness/number, "--threads" harness/number, "--entries" harness/number}
+  (let [known   (zipmap ["--seconds" "--rounds" "--threads" "--entries"] (repeat harness/number))
         options (merge {"--seconds" 2, "--rounds" 4, "--threads" 64, "--entries" 1000000} (harness/options known args))
         dir     (harness/temporary-directory)]
     (try

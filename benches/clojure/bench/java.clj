@@ -1,10 +1,12 @@
 (ns bench.java
-  "Compares the rates of `quorate.java` and of the Clojure functions behind it, for byte arrays on one server with fsync. Both take turns in one run, so
-  that their ratio is right also on a busy machine.
+  "Compares the throughput of `quorate.java` and the underlying Clojure API, for byte arrays on one server with fsync.
+  The runs are interleaved, so background load affects both alike.
 
-      QUORATE_PROFILE=release lein with-profile +bench run -m bench.java [--n 1,64,1024] [--seconds 2] [--rounds 5] [--bytes 128]
+      QUORATE_PROFILE=release lein with-profile +bench run -m bench.java
+          [--n 1,64,1024] [--seconds 2] [--rounds 5] [--bytes 128]
 
-  Rows: `kv` puts keys of one store; `state` submits commands to a state machine that counts them. A round lasts `--seconds` for each of the two."
+  Rows: `kv` puts keys into one store; `state` submits commands to a state machine that counts them. Each round runs
+  each API for `--seconds`."
   (:require [bench.harness :as harness]
             [quorate.kv :as kv]
             [quorate.raft :as raft])
@@ -20,7 +22,7 @@
 (def ^:private warm-up-rounds "Rounds that are not counted." 2)
 
 (defn- chain!
-  "Calls `(op i)`, which returns a future, again and again, each time when the one before is done, until `end-ns`."
+  "Calls `(op i)`, which returns a future, in a closed loop until `end-ns`."
   [op ^AtomicLong counted end-ns ^CountDownLatch ended]
   (let [next! (fn next! []
                 (if (neg? (- (long end-ns) (System/nanoTime)))
@@ -35,7 +37,7 @@
     (next!)))
 
 (defn- rate
-  "How often `(op i)` is done in a second, with `n` in flight for `seconds`."
+  "The throughput of `(op i)` per second, with `n` in flight for `seconds`."
   [n seconds op]
   (let [counted (AtomicLong.)
         ended   (CountDownLatch. n)
@@ -51,7 +53,7 @@
   [{:keys [ns seconds rounds]} row through-clojure through-java]
   (doseq [n ns]
     (let [found  (->> (range (+ (long rounds) (long warm-up-rounds)))
-                      ;; Who begins changes from round to round.
+                      ;; Alternate which API goes first.
                       (mapv (fn [i]
                               (if (even? i)
                                 (let [a (rate n seconds through-clojure)] [a (rate n seconds through-java)])
@@ -59,7 +61,8 @@
                       (drop warm-up-rounds))
           median (fn [xs] (nth (sort xs) (quot (count xs) 2)))]
       (println (format "%-6s N %4d   Clojure %,9.0f/s   Java %,9.0f/s   Java/Clojure %.2f"
-                       row n (median (map first found)) (median (map second found)) (median (map (fn [[a b]] (/ b a)) found))))
+                       row n (median (map first found)) (median (map second found))
+                       (median (map (fn [[a b]] (/ b a)) found))))
       (flush))))
 
 (defn- kv! [options value ^File dir]
@@ -75,7 +78,8 @@
   (with-open [node (raft/start {:this-server "a", :servers ["a"], :log-directory (File. dir "clojure")
                                 :reducer (fn [state _ _] [(inc (long state)) state]), :initial-state 0})
               ^ReplicatedState state (-> (Quorate/state "a" 0 (reify ReplicatedState$Apply
-                                                                (apply [_ state _] (ReplicatedState$Step. (inc (long state)) state))))
+                                                                (apply [_ state _]
+                                                                  (ReplicatedState$Step. (inc (long state)) state))))
                                          (.codecs (Codec/bytes) (Codec/number))
                                          (.directory (.toPath (File. dir "java")))
                                          (.open))]
@@ -88,7 +92,8 @@
   "Measures both rows."
   [& args]
   (let [asked   (harness/options known args)
-        options {:ns (get asked "--n" [1 64 1024]), :seconds (get asked "--seconds" 2), :rounds (get asked "--rounds" 5)}
+        options {:ns (get asked "--n" [1 64 1024]), :seconds (get asked "--seconds" 2)
+                 :rounds (get asked "--rounds" 5)}
         value   (byte-array (get asked "--bytes" 128))]
     (doseq [measure! [kv! state!]]
       (let [dir (harness/temporary-directory)]

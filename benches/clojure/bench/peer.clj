@@ -12,7 +12,7 @@
 
 (defn- facts [own]
   (let [{:keys [leader voters term index]} (node/answer {:op :facts})]
-    ;; A founder leads before the others vote, and would then wait for nobody's disk.
+    ;; The bootstrap node leads before the others become voters, and until then commits without replication.
     {:leads (and (= own leader) (= 3 voters)), :term term, :applied index}))
 
 (defn- load! [kind words]
@@ -22,7 +22,8 @@
 (defn -main
   "Serves until stdin ends. A failure ends the process."
   [system index ports dir _fast]
-  (let [servers (into {} (map-indexed (fn [i own] [(str i) (str "127.0.0.1:" (re-find #"\d+" own))])) (str/split ports #","))]
+  (let [servers (into {} (map-indexed (fn [i own] [(str i) (str "127.0.0.1:" (re-find #"\d+" own))]))
+                      (str/split ports #","))]
     (say! (node/answer {:op :start, :name index, :servers servers, :dir dir, :machine-kind (kinds system)}))
     (doseq [line (line-seq (java.io.BufferedReader. *in*))
             :let [[question & words] (str/split line #" ")]]

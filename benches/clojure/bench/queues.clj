@@ -1,6 +1,6 @@
 (ns bench.queues
-  "Measures `quorate.queues` against `quorate.kv` on one node with fsync, in one JVM. Both take turns, so that their ratio is right also on a busy
-  machine.
+  "Compares `quorate.queues` with `quorate.kv` on one node with fsync, in one JVM. The runs are interleaved, so
+  background load affects both alike.
 
       lein with-profile +bench run -m bench.queues [--seconds 2] [--rounds 4] [--threads 64] [--entries 1000000]
       lein with-profile +bench run -m bench.queues --log 10000000
@@ -8,9 +8,9 @@
   The first prints:
   - `q/put!!` and `q/append!!`, and `kv/put!!`
   - `q/take!!`, then `q/take!!` and `q/done!!`, and `kv/put!!`
-  - how many entries of a log a reader gets in a second
+  - the throughput of a log reader
 
-  The second writes a log of so many entries, and prints its size, the memory of this process, and the rates of readers at its start and its end."
+  The second appends that many entries to a log, then prints its size, the memory usage and the read throughput."
   (:require [bench.harness :as harness]
             [bench.rates :as rates]
             [quorate.kv :as kv]
@@ -24,7 +24,7 @@
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-(def ^:private ^:const in-flight "Writes that are on their way while the entries are written." 8192)
+(def ^:private ^:const in-flight "The maximum number of writes in flight while preloading." 8192)
 
 (defn- fill!
   "Calls `(write! i)`, which returns a future, for each i below `n`."
@@ -53,7 +53,8 @@
   []
   (System/gc)
   (let [runtime (Runtime/getRuntime)
-        all     (parse-long (second (re-find #"VmRSS:\s+(\d+) kB" (String. (Files/readAllBytes (Path/of "/proc/self/status" (into-array String [])))))))]
+        status  (String. (Files/readAllBytes (Path/of "/proc/self/status" (into-array String []))))
+        all     (parse-long (second (re-find #"VmRSS:\s+(\d+) kB" status)))]
     (format "%,d MiB of memory, of which %,d MiB are the live heap"
             (quot (long all) 1024) (quot (- (.totalMemory runtime) (.freeMemory runtime)) 1048576))))
 
@@ -66,7 +67,8 @@
   (let [log     (q/log store :large)
         started (System/nanoTime)]
     (fill! --log (fn [i] (q/append! log {:n i} {:timeout-ms 600000})))
-    (println (format "%,d entries were appended, %,.0f/s; %,d MiB on disk" --log (/ (long --log) (/ (- (System/nanoTime) started) 1e9)) (disk dir)))
+    (println (format "%,d entries were appended, %,.0f/s; %,d MiB on disk"
+                     --log (/ (long --log) (/ (- (System/nanoTime) started) 1e9)) (disk dir)))
     (println (memory))
     (with-open [end (q/reader log :end {:from :now})]
       (let [news (future (reduce (fn [^long n _] (if (= 10000 (inc n)) (reduced n) (inc n))) 0 end))]
@@ -85,18 +87,19 @@
     (rates/compare! options (str "q/put!!, " --threads " threads") (fn [_] (q/put!! queue {:n 1})) "kv/put!!" put)
     (rates/compare! options (str "q/append!!, " --threads " threads") (fn [_] (q/append!! log {:n 1})) "kv/put!!" put)
     (fill! --entries (fn [i] (q/put! work {:n i} {:timeout-ms 60000})))
-    (println (format "%,d jobs wait" (:count @work)))
+    (println (format "%,d jobs are queued" (:count @work)))
     (rates/compare! options (str "q/take!!, " --threads " workers") (fn [_] (q/take!! work)) "kv/put!!" put)
-    (rates/compare! options (str "take and done, " --threads " workers") (fn [_] (q/done!! (q/take!! work))) "kv/put!!" put)
+    (rates/compare! options (str "take and done, " --threads " workers") (fn [_] (q/done!! (q/take!! work)))
+                    "kv/put!!" put)
     (fill! --entries (fn [i] (q/append! many {:n i} {:timeout-ms 60000})))
-    ;; Registered first: what all readers have seen is removed.
+    ;; Register the second reader now, because entries that all readers have consumed are trimmed.
     (.close (q/reader many :second))
     (run! #(read-all! many % --entries) [:first :second])))
 
 (defn -main
   "Runs all measurements on a new store."
   [& args]
-  (let [known   {"--seconds" harness/number, "--rounds" harness/number, "--threads" harness/number, "--entries" harness/number, "--log" harness/number}
+  (let [known   (zipmap ["--seconds" "--rounds" "--threads" "--entries" "--log"] (repeat harness/number))
         options (merge {"--seconds" 2, "--rounds" 4, "--threads" 64, "--entries" 1000000} (harness/options known args))
         dir     (harness/temporary-directory)]
     (try

@@ -1,5 +1,5 @@
 (ns bench.rates
-  "Compares how often two functions finish in a second. They take turns, so that their ratio is right also on a busy machine."
+  "Compares the throughput of two functions. The runs are interleaved, so background load affects both alike."
   (:import (java.util.concurrent.atomic AtomicBoolean AtomicLong)))
 
 (set! *warn-on-reflection* true)
@@ -8,7 +8,7 @@
 (def ^:private ^:const warm-up-rounds "Rounds that are not counted." 2)
 
 (defn per-second
-  "How often `threads` threads finish `(f thread)` in a second."
+  "The calls of `(f thread)` that `threads` threads complete per second."
   [threads seconds f]
   (let [ended?  (AtomicBoolean.)
         counted (AtomicLong.)

@@ -10,13 +10,15 @@ final class EngineDialect implements Dialect {
         Map.of("index", "applied", "p50", "p50_us", "p99", "p99_us", "p999", "p999_us", "max", "max_us");
 
     @Override
-    public List<String> arguments(final String key, final int index, final String ports, final Path dir, final Path fast) {
+    public List<String> arguments(
+        final String key, final int index, final String ports, final Path dir, final Path fast) {
         final StringJoiner servers = new StringJoiner(",");
         final String[] nodes = ports.split(",");
         for (int node = 0; node < nodes.length; node++) {
             servers.add(name(node) + "=127.0.0.1:" + nodes[node].split("/")[0]);
         }
-        return List.of("node", "--name", name(index), "--servers", servers.toString(), "--machine", "counter", "--dir", dir.toString());
+        return List.of("node", "--name", name(index), "--servers", servers.toString(), "--machine", "counter",
+            "--dir", dir.toString());
     }
 
     /** It always warms up for a second. */
@@ -34,7 +36,7 @@ final class EngineDialect implements Dialect {
     public Map<String, String> answer(final String name, final Map<String, String> said) {
         final Map<String, String> answer = new HashMap<>();
         said.forEach((what, value) -> answer.put(NAMES.getOrDefault(what, what), value));
-        // A founder leads before the others vote, and would then wait for nobody's disk.
+        // The bootstrap node leads before the others become voters, and until then commits without replication.
         answer.put("leads", String.valueOf(name.equals(said.get("leader")) && "3".equals(said.get("voters"))));
         return answer;
     }

@@ -7,7 +7,7 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 
-/** New clusters of some systems, which are loaded in turns, so that all meet the same seconds of a machine whose speed varies. */
+/** Interleaves runs on fresh clusters of several systems, so that changes in machine speed affect them all alike. */
 final class Turns implements AutoCloseable {
     private final Settings settings;
     private final Map<Cluster, PeerSystem> clusters = new LinkedHashMap<>();
@@ -23,7 +23,7 @@ final class Turns implements AutoCloseable {
         cluster.leader().load(system.warmInFlight(), settings.bytes(), 0, settings.warmFirst());
     }
 
-    /** Adds a row for each system and number in flight: that of its turn with the median rate. Then shuts the clusters down. */
+    /** Records the median run for each system and concurrency level, then shuts the clusters down. */
     void measure(final Rows rows, final int round) throws IOException, InterruptedException {
         final List<Cluster> order = new ArrayList<>(clusters.keySet());
         for (final int inFlight : settings.inFlight()) {
@@ -34,17 +34,20 @@ final class Turns implements AutoCloseable {
                 }
                 Collections.reverse(order);
             }
-            clusters.forEach((cluster, system) -> rows.run(system, inFlight, settings.bytes(), round, median(turns.get(cluster))));
+            clusters.forEach((cluster, system) ->
+                rows.run(system, inFlight, settings.bytes(), round, median(turns.get(cluster))));
         }
         for (final Cluster cluster : order) {
             cluster.end(false);
         }
     }
 
-    private Map<String, String> turn(final Cluster cluster, final int inFlight) throws IOException, InterruptedException {
+    private Map<String, String> turn(final Cluster cluster, final int inFlight)
+        throws IOException, InterruptedException {
         final Node leader = cluster.leader();
         final String term = leader.facts().get("term");
-        final Map<String, String> figures = leader.load(inFlight, settings.bytes(), settings.warm(), settings.seconds());
+        final Map<String, String> figures =
+            leader.load(inFlight, settings.bytes(), settings.warm(), settings.seconds());
         final Map<String, String> facts = leader.facts();
         if (!facts.get("leads").equals("true") || !facts.get("term").equals(term)) {
             throw new IOException("The leader of " + clusters.get(cluster).name() + " changed with " + inFlight

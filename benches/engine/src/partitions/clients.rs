@@ -1,5 +1,5 @@
-//! The moderate load inside a node's process. At each tick of the machine's clock, a client reads, writes and reads a register, and puts a
-//! unique key. All nodes choose the same registers at a tick, so their operations overlap.
+//! Background load inside a node's process. On each clock tick, a client reads, writes and rereads a register, then
+//! puts a unique key. All nodes pick the same registers on a tick, so their operations overlap.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -27,7 +27,7 @@ use crate::node::runtime;
 /// Clients of a node; each has one register in each partition.
 const CLIENTS: u64 = 2;
 const TICK_NS: u64 = 100_000_000;
-/// Clients begin up to this long after a tick, so that some read just after another's write, when a stale answer is likeliest.
+/// Maximum jitter after a tick. It makes some reads closely follow a write, when a stale result is most likely.
 const JITTER_NS: u64 = 30_000_000;
 /// Timeout of a request.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -42,14 +42,14 @@ struct Shared {
     node: Arc<Node>,
     partitions: u64,
     file: Mutex<File>,
-    /// The next number that no client of any run has used.
+    /// The next id, unique across all clients and runs.
     unique: AtomicU32,
     served: Mutex<BTreeSet<u16>>,
     stopped: AtomicBool,
 }
 
 impl Clients {
-    /// Starts them as number `run`, from 1, with their history in `dir`. Fails with `Io`.
+    /// Starts the clients of `run` (counted from 1), which record their history in `dir`. Fails with `Io`.
     pub fn start(node: &Arc<Node>, dir: &Path, run: u32, partitions: u16) -> Result<Clients, Failure> {
         let file = File::create(history::file(dir, run)).map_err(|error| Failure::io("Creating a history", &error))?;
         let shared = Arc::new(Shared {
@@ -72,7 +72,7 @@ impl Clients {
         std::mem::take(&mut self.shared.served.lock())
     }
 
-    /// Waits for their last requests. Fails if one could not write its history, or got a senseless answer.
+    /// Waits for outstanding requests. Fails if a client could not record its history or got an invalid response.
     pub fn stop(self) -> Result<(), Failure> {
         self.shared.stopped.store(true, Ordering::Relaxed);
         self.threads.into_iter().try_for_each(|one| one.join().map_err(|_| Failure::internal("A client panicked."))?)
@@ -135,7 +135,7 @@ impl Shared {
         self.answered(self.node.write(txn.encode()?.into(), PATIENCE).await)?.map(TxnOutcome::decode).transpose()
     }
 
-    /// Notes a failure, whose outcome counts as unknown.
+    /// Records a failed request, whose outcome is unknown.
     fn answered<T>(&self, outcome: Result<T, Failure>) -> Result<Option<T>, Failure> {
         outcome.map(Some).or_else(|failure| self.note(Line::Failed(format!("{:?}", failure.code))).map(|()| None))
     }

@@ -1,4 +1,4 @@
-//! The task `partition-costs`: what partitions cost, beside an undivided store. It only prints; see `docs/benchmarks.md`.
+//! The `partition-costs` command: prints the overhead relative to an unpartitioned store. See `docs/benchmarks.md`.
 
 use std::time::{Duration, Instant};
 
@@ -6,7 +6,7 @@ use quorate_engine::Failure;
 
 use super::mib;
 use super::orders::Order;
-use super::store::{Store, UNDIVIDED};
+use super::store::{Store, UNPARTITIONED};
 use crate::cluster::{ALL, NAMES};
 use crate::disk;
 use crate::latency::Latency;
@@ -39,11 +39,11 @@ fn start(options: &CostOptions, names: &[&'static str], partitions: u16) -> Resu
 
 fn idle(options: &CostOptions) -> Result<(), Failure> {
     println!("idle: one of three nodes, each with all partitions");
-    for partitions in [UNDIVIDED, 1, 4, 16, 32, 64].into_iter().filter(|count| *count <= options.partitions) {
+    for partitions in [UNPARTITIONED, 1, 4, 16, 32, 64].into_iter().filter(|count| *count <= options.partitions) {
         let mut store = start(options, &NAMES, partitions)?;
         let ran =
             || store.cluster.threads().iter().flat_map(|(_, all)| all.values()).map(|one| one.ran_ns).sum::<u64>();
-        // In slices: the median ignores one in which files were still prepared, or a thread ended and took its time along.
+        // The median of several samples ignores those skewed by file preallocation or by a thread that exited.
         let slice = |_| {
             let (before, began) = (ran(), Instant::now());
             std::thread::sleep(Duration::from_millis(500));
@@ -56,14 +56,15 @@ fn idle(options: &CostOptions) -> Result<(), Failure> {
         store.cluster.close(NAMES[2])?;
         store.write_to_all(NAMES[0])?;
         let open = store.reopen(NAMES[2], partitions.into())?;
-        println!("  {}: {busy} % of a processor, {sizes}, open after {open:.0?}", label(partitions));
+        println!("  {}: {busy} % CPU, {sizes}, open after {open:.0?}", label(partitions));
     }
     Ok(())
 }
 
 fn puts(options: &CostOptions) -> Result<(), Failure> {
     println!("puts: {WRITERS} in flight through one of three nodes, to all partitions in turn");
-    let counts: Vec<u16> = [UNDIVIDED, 1, 4, 16, 32].into_iter().filter(|count| *count <= options.partitions).collect();
+    let counts: Vec<u16> =
+        [UNPARTITIONED, 1, 4, 16, 32].into_iter().filter(|count| *count <= options.partitions).collect();
     let mut shared = vec![Vec::new(); counts.len()];
     let rates = in_turns(options, counts.len(), |at| {
         let mut store = start(options, &NAMES, counts[at])?;
@@ -75,7 +76,7 @@ fn puts(options: &CostOptions) -> Result<(), Failure> {
     })?;
     for ((count, own), shared) in counts.into_iter().zip(&rates).zip(shared) {
         let (rate, ratio, shared) = (figure(own.clone(), 0), ratio(own, &rates[0]), figure(shared, 2));
-        println!("  {}: {rate} a second, {ratio} of undivided, log batches per sync {shared}", label(count));
+        println!("  {}: {rate}/s, {ratio} of unpartitioned, log batches per sync {shared}", label(count));
     }
     Ok(())
 }
@@ -90,7 +91,7 @@ fn load(options: &CostOptions, partitions: u16, writers: usize) -> Order {
     Order::Puts { partitions, writers, bytes: options.bytes, seconds: options.seconds }
 }
 
-/// Puts a second to the first `loaded` partitions, through the leader of the first.
+/// Puts per second to the first `loaded` partitions, through the leader of the first.
 fn rate(options: &CostOptions, store: &mut Store, loaded: u16) -> Result<f64, Failure> {
     let leader = store.rest()?.first().map_or(NAMES[0].into(), |place| place.servers[0].clone());
     let answer = store.answer(&leader, load(options, loaded, WRITERS))?;
@@ -108,7 +109,7 @@ fn quiet(options: &CostOptions) -> Result<(), Failure> {
         Ok(rate)
     })?;
     let (alone, among) = (figure(rates[0].clone(), 0), figure(rates[1].clone(), 0));
-    println!("  alone {alone} a second, among the others {among}: {} of it", ratio(&rates[1], &rates[0]));
+    println!("  alone {alone}/s, among the others {among}/s, ratio {}", ratio(&rates[1], &rates[0]));
     Ok(())
 }
 
@@ -116,25 +117,26 @@ fn tell_logs(store: &mut Store, name: &str) -> Result<(), Failure> {
     let loaded = store.metric(name, "quorate_log_bytes_total{group=\"partition-1\"")?;
     let others = store.metric(name, "quorate_log_bytes_total{group=")? - loaded;
     let log = |partition| disk::taken(&store.replica(name, partition).join("group-0/log"));
-    let journal = std::fs::metadata(store.dir.path().join(name).join("groups-journal"));
-    let journal = journal.map_err(|error| Failure::io("Measuring the journal", &error))?.len();
+    let wal = std::fs::metadata(store.dir.path().join(name).join("groups-journal"));
+    let wal = wal.map_err(|error| Failure::io("Measuring the shared WAL", &error))?.len();
     println!(
-        "  MiB of a node: loaded log {:.1} written, {:.1} on disk; quiet logs {:.2} written, {:.1} on disk; journal {:.1}",
+        "  MiB per node: busy log {:.1} written, {:.1} on disk; quiet logs {:.2} written, {:.1} on disk; WAL {:.1}",
         mib(loaded as u64),
         mib(log(1)),
         mib(others as u64),
         mib((2..=store.partitions).map(log).sum()),
-        mib(journal)
+        mib(wal)
     );
     Ok(())
 }
 
 fn latency(options: &CostOptions) -> Result<(), Failure> {
     println!("latency: the median of one put at a time");
-    let mut stores = [start(options, &ALL[..4], 1)?, start(options, &NAMES, UNDIVIDED)?];
+    let mut stores = [start(options, &ALL[..4], 1)?, start(options, &NAMES, UNPARTITIONED)?];
     stores[0].ask::<()>(NAMES[0], Order::Move(vec![(1, NAMES.map(String::from).into())]))?;
     stores[0].rest()?;
-    let ways = [(0, ALL[3], "no replica"), (0, NAMES[1], "a follower"), (1, NAMES[1], "an undivided store's follower")];
+    let ways =
+        [(0, ALL[3], "no replica"), (0, NAMES[1], "a follower"), (1, NAMES[1], "an unpartitioned store's follower")];
     let medians = in_turns(options, ways.len(), |at| {
         let (store, name, _) = ways[at];
         let answer = stores[store].answer(name, load(options, 1, 1))?;
@@ -165,11 +167,11 @@ fn failover(options: &CostOptions) -> Result<(), Failure> {
         let took = began.elapsed().as_secs_f64();
         store.reopen(victim, options.partitions.into()).map(|_| took)
     })?;
-    println!("  the last partition has taken a write after {} s", figure(times.concat(), 2));
+    println!("  all partitions accepted writes again after {} s", figure(times.concat(), 2));
     Ok(())
 }
 
-/// The figures of each of `items`, by round. Each round begins with another item.
+/// The results for each of `items`, by round. The order rotates between rounds.
 fn in_turns(
     options: &CostOptions,
     items: usize,
@@ -194,5 +196,5 @@ fn ratio(above: &[f64], below: &[f64]) -> String {
 }
 
 fn label(partitions: u16) -> String {
-    if partitions == UNDIVIDED { "undivided".into() } else { format!("{partitions:9}") }
+    if partitions == UNPARTITIONED { "unpartitioned".into() } else { format!("{partitions:13}") }
 }

@@ -1,4 +1,4 @@
-//! What clients did: each process appends it to a file of its own, which outlasts a SIGKILL.
+//! The history of client operations. Each process appends to its own file, which survives a SIGKILL.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 /// A key that clients compete for: its partition and its number.
 pub type Register = (u16, u64);
 
-/// [`Act`], for files.
+/// The serialized form of [`Act`].
 #[derive(Serialize, Deserialize)]
 #[serde(remote = "Act")]
 enum Stored {
@@ -24,18 +24,18 @@ enum Stored {
 pub enum Line {
     /// The put of a unique key was acknowledged: partition, number.
     Acknowledged(u16, u64),
-    /// An operation, with the times of its call and its return. A write is noted before its call, too.
+    /// An operation with its invocation and completion times. A write is also recorded before it is sent.
     Did(Register, u64, Option<u64>, #[serde(with = "Stored")] Act),
     /// A request failed with this code.
     Failed(String),
 }
 
-/// The file of the clients that were started as number `run`.
+/// The history file of `run`.
 pub fn file(dir: &Path, run: u32) -> PathBuf {
     dir.join(format!("history-{run}.jsonl"))
 }
 
-/// All files together.
+/// The merged history of all runs.
 #[derive(Default)]
 pub struct History {
     /// The acknowledged unique keys, by partition.
@@ -76,13 +76,15 @@ impl History {
         self.registers.values().flat_map(BTreeMap::values)
     }
 
-    /// A sentence for each register whose history was not found to be linearizable.
+    /// A message for each register whose history could not be shown to be linearizable.
     pub fn violations(&self) -> Vec<String> {
         let judged = self.registers.iter().filter_map(|(register, operations)| {
             let operations = linear::relevant(&operations.values().copied().collect::<Vec<_>>());
             match linear::check(&operations) {
                 Verdict::Linearizable => None,
-                Verdict::Violation(at) => Some(format!("Register {register:?}: no order has {:?}.", operations[at])),
+                Verdict::Violation(at) => {
+                    Some(format!("Register {register:?}: cannot linearize {:?}.", operations[at]))
+                }
                 Verdict::TooHard => Some(format!("Register {register:?}: the search gave up.")),
             }
         });

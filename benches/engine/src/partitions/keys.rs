@@ -1,4 +1,4 @@
-//! The keys and values of these runs. A key begins with the number of its partition, and a value follows from its key.
+//! Test data. A key starts with its partition number, and its value is derived from the key.
 
 use std::time::Duration;
 
@@ -11,27 +11,27 @@ use quorate_engine::{Code, Failure};
 
 use crate::node::runtime;
 
-/// Servers of each partition.
+/// The replication factor.
 pub const REPLICAS: usize = 3;
 /// Size of a value.
 pub const VALUE_BYTES: usize = 128;
-/// The kind of keys that are loaded at first.
+/// Marks preloaded keys.
 pub const LOADED: &str = "loaded";
-/// The kind of keys that clients write once.
+/// Marks keys that clients write once.
 pub const LEDGER: &str = "unique";
 /// Puts in a transaction of [`fill`].
 const PUTS: u64 = 250;
-/// Timeout of a request, and how often it is repeated.
+/// The request timeout and the retry limit.
 const PATIENCE: Duration = Duration::from_secs(60);
 const REPETITIONS: usize = 3;
 
-/// A store of so many partitions.
+/// A layout with the given number of partitions.
 pub fn layout(partitions: u64) -> Layout {
-    let borders = (2..=partitions).map(|partition| format!("{partition:02}/").into_bytes());
-    Layout { replicas: REPLICAS, borders: borders.collect(), everywhere: Vec::new() }
+    let split_keys = (2..=partitions).map(|partition| format!("{partition:02}/").into_bytes());
+    Layout { replicas: REPLICAS, borders: split_keys.collect(), everywhere: Vec::new() }
 }
 
-/// A key of `partition`. Those of one `kind` are in the order of their numbers.
+/// A key in `partition`. Keys of one `kind` sort by number.
 pub fn key(partition: u16, kind: &str, number: u64) -> Bytes {
     format!("{partition:02}/{kind}/{number:010}").into()
 }
@@ -40,12 +40,12 @@ fn value(key: &[u8]) -> Bytes {
     key.iter().copied().cycle().take(VALUE_BYTES).collect()
 }
 
-/// Gives `key` its value.
+/// A put of the expected value for `key`.
 pub fn put(key: Bytes) -> Txn {
     Txn::put(key.clone(), value(&key))
 }
 
-/// Writes the loaded keys of `partition` from `from` to before `to`, ascending. Fails as [`Node::write`].
+/// Preloads the keys `from..to` of `partition` in ascending order. Fails like [`Node::write`].
 pub fn fill(node: &Node, partition: u16, from: u64, to: u64) -> Result<(), Failure> {
     let runtime = runtime()?;
     for first in (from..to).step_by(PUTS as usize) {
@@ -57,11 +57,11 @@ pub fn fill(node: &Node, partition: u16, from: u64, to: u64) -> Result<(), Failu
     Ok(())
 }
 
-/// The numbers of the keys of `kind` that have their right value in this node's replica of `partition`. Fails as [`Node::read`].
+/// The numbers of the keys of `kind` that are intact in the local replica of `partition`. Fails like [`Node::read`].
 pub fn intact(node: &Node, partition: u16, kind: &str) -> Result<Vec<u64>, Failure> {
     let (runtime, prefix) = (runtime()?, Bytes::from(format!("{partition:02}/{kind}/")));
     let read = |how, read: Read| insist(|| runtime.block_on(node.read(how, read.encode().into(), PATIENCE)));
-    // Local reads are at least as new as this one.
+    // A read barrier for the local reads below.
     read(Consistency::Linearizable, Read::Get { key: prefix.clone() })?;
     let (mut numbers, mut after) = (Vec::new(), None);
     loop {
@@ -76,12 +76,12 @@ pub fn intact(node: &Node, partition: u16, kind: &str) -> Result<Vec<u64>, Failu
     }
 }
 
-/// Repeats a request that a slow disk may have failed, and says so.
+/// Retries a request that may have failed because of a slow disk, and logs each retry.
 fn insist(request: impl Fn() -> Result<Bytes, Failure>) -> Result<Bytes, Failure> {
     for _ in 0..REPETITIONS {
         match request() {
             Err(failure) if matches!(failure.code, Code::Timeout | Code::Unavailable) => {
-                eprintln!("A request is repeated: {failure}");
+                eprintln!("Retrying a request: {failure}");
             }
             outcome => return outcome,
         }

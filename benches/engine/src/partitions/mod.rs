@@ -1,6 +1,6 @@
-//! The key-value store in partitions: a large store under faults ([`trial`]), and what partitions cost ([`costs`]).
+//! Benchmarks of the partitioned store: a large store under faults ([`trial`]) and partitioning overhead ([`costs`]).
 //!
-//! Both drive a [`store::Store`], whose processes carry out [`orders`].
+//! Both drive a [`store::Store`], whose processes execute [`orders`].
 
 mod clients;
 pub mod costs;

@@ -1,4 +1,4 @@
-//! What a node's process does for these runs.
+//! The requests that the partition benchmarks send to a node's process.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,19 +16,19 @@ use crate::ask::Answer;
 use crate::load;
 use crate::node::{measured, runtime};
 
-/// Timeout of a move or a removal; the asking process gives up sooner.
+/// Timeout of a move or a removal; the driver times out sooner.
 const PATIENCE: Duration = Duration::from_secs(24 * 3_600);
 
-/// A question about partitions.
+/// A request from the driver.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Order {
-    /// Tell a [`Place`] for each partition.
+    /// Return a [`Place`] for each partition.
     Places,
-    /// Tell the node's metrics.
+    /// Return the node's metrics.
     Metrics,
-    /// Write loaded keys to these partitions at the same time.
+    /// Preload these partitions concurrently.
     Fill { partitions: Vec<u16>, from: u64, to: u64 },
-    /// Tell how many loaded keys of the partition are intact, and which unique ones.
+    /// Return the number of intact preloaded keys in the partition, and the intact unique keys.
     ReadBack(u16),
     /// Put in a closed loop, to the first partitions in turn.
     Puts { partitions: u16, writers: usize, bytes: usize, seconds: u64 },
@@ -44,7 +44,7 @@ pub enum Order {
     Remove(String),
 }
 
-/// Where a partition is; see [`PartitionStatus`].
+/// A partition's placement; see [`PartitionStatus`].
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Place {
     pub number: u16,
@@ -71,14 +71,14 @@ impl Place {
         self.leader.as_deref() == Some(name)
     }
 
-    /// Whether it has all its replicas, none moves or has a problem, and the first leads.
+    /// Whether it is fully replicated, healthy, not moving, and led by its first replica.
     pub fn rests(&self) -> bool {
         let calm = self.moving.is_empty() && self.problems.is_empty();
         calm && self.servers.len() == keys::REPLICAS && self.is_led_by(&self.servers[0])
     }
 }
 
-/// Carries out orders.
+/// Executes requests.
 pub struct Orders {
     dir: PathBuf,
     clients: Option<Clients>,
@@ -90,7 +90,7 @@ impl Orders {
         Orders { dir, clients: None }
     }
 
-    /// Carries out `order`. Fails as the node does.
+    /// Executes `order`, propagating the node's errors.
     pub fn answer(&mut self, node: &Arc<Node>, order: Order) -> Result<Answer, Failure> {
         match order {
             Order::Places => Ok(Answer::of(node.partitions().into_iter().map(Place::of).collect::<Vec<_>>())),
@@ -121,7 +121,7 @@ impl Orders {
     }
 }
 
-/// Works on each of `items` in a thread of its own.
+/// Processes each of `items` on its own thread.
 fn at_once<T: Send>(items: Vec<T>, work: impl Fn(T) -> Result<(), Failure> + Sync) -> Result<Answer, Failure> {
     std::thread::scope(|scope| {
         let threads: Vec<_> = items.into_iter().map(|item| scope.spawn(|| work(item))).collect();

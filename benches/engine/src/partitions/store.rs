@@ -1,4 +1,4 @@
-//! A cluster with a key-value store, as the process that drives it sees it.
+//! The driver's handle on a key-value cluster.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -13,9 +13,9 @@ use crate::cluster::{Cluster, Plan};
 use crate::disk;
 use crate::options::{MachineName, Tuning};
 
-/// The number of partitions that stands for a store without any.
-pub const UNDIVIDED: u16 = 0;
-/// Pause between two looks at what is awaited, and between two lines about it.
+/// The partition count that denotes an unpartitioned store.
+pub const UNPARTITIONED: u16 = 0;
+/// The polling interval, and the interval between progress messages.
 const LOOK: Duration = Duration::from_millis(50);
 const PROGRESS: Duration = Duration::from_secs(10);
 
@@ -30,9 +30,9 @@ pub struct Store {
 }
 
 impl Store {
-    /// Starts the nodes `names` in a new directory below `parent`, and waits until they rest. The first leads the cluster.
+    /// Starts the nodes `names` in a new directory under `parent` and waits until they settle. The first is the leader.
     pub fn start(parent: &Path, names: &[&'static str], partitions: u16) -> Result<Store, Failure> {
-        let tuning = Tuning { partitions: (partitions != UNDIVIDED).then_some(partitions.into()), ..Tuning::NONE };
+        let tuning = Tuning { partitions: (partitions != UNPARTITIONED).then_some(partitions.into()), ..Tuning::NONE };
         let dir = disk::temporary(parent)?;
         let cluster = Cluster::start(Plan { machine: MachineName::Kv, tuning, ..Plan::default() }, dir.path(), names)?;
         let mut store = Store { cluster, dir, partitions, patience: Duration::from_secs(180) };
@@ -75,7 +75,7 @@ impl Store {
         Ok(lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum())
     }
 
-    /// Waits as long as `missing` names something, and prints that now and then.
+    /// Polls until `missing` returns `None`, periodically printing what it returned.
     pub fn wait(
         &mut self,
         mut missing: impl FnMut(&mut Store) -> Result<Option<String>, Failure>,
@@ -83,7 +83,10 @@ impl Store {
         let (began, mut told) = (Instant::now(), Instant::now());
         while let Some(what) = missing(self)? {
             if began.elapsed() > self.patience {
-                return Err(Failure::new(Code::Timeout, format!("Waited {:?} in vain for {what}.", self.patience)));
+                return Err(Failure::new(
+                    Code::Timeout,
+                    format!("Timed out after {:?} waiting for {what}.", self.patience),
+                ));
             }
             if told.elapsed() > PROGRESS {
                 eprintln!("Waiting for {what}.");
@@ -94,25 +97,25 @@ impl Store {
         Ok(())
     }
 
-    /// Waits until all partitions rest.
+    /// Waits until all partitions have settled.
     pub fn rest(&mut self) -> Result<Vec<Place>, Failure> {
         self.rest_with("rest", |_| true)
     }
 
-    /// Waits until all partitions rest and `holds`, which `what` names.
+    /// Waits until all partitions have settled and `holds` is true. `what` describes that condition.
     pub fn rest_with(&mut self, what: &str, holds: impl Fn(&[Place]) -> bool) -> Result<Vec<Place>, Failure> {
         let (names, mut places) = (self.cluster.names(), Vec::<Place>::new());
         self.wait(|store| {
             places = store.ask(names[0], Order::Places)?;
-            let restless = places.iter().find(|place| !place.rests());
-            let done = places.len() == usize::from(store.partitions) && restless.is_none() && holds(&places);
-            let example = restless.map_or(String::new(), |place| format!("; not at rest: {place:?}"));
+            let unsettled = places.iter().find(|place| !place.rests());
+            let done = places.len() == usize::from(store.partitions) && unsettled.is_none() && holds(&places);
+            let example = unsettled.map_or(String::new(), |place| format!("; not settled: {place:?}"));
             Ok((!done).then(|| format!("{what}: {}{example}", spread(&names, &places))))
         })?;
         Ok(places)
     }
 
-    /// Starts the stopped node `name`. Returns the time until its own group and its `replicas` are open and know a leader.
+    /// Restarts `name`. Returns the time until its own group and its `replicas` are open and know a leader.
     pub fn reopen(&mut self, name: &'static str, replicas: usize) -> Result<Duration, Failure> {
         let (began, among) = (Instant::now(), [self.cluster.names(), vec![name]].concat());
         self.cluster.time_to_ready(name, &among, self.patience)?;
@@ -135,7 +138,7 @@ pub fn counts(names: &[&str], places: &[Place]) -> [Vec<usize>; 2] {
         .map(|has| names.iter().map(|name| places.iter().filter(|place| has(place, name)).count()).collect())
 }
 
-/// [`counts`] in words.
+/// [`counts`] as text.
 pub fn spread(names: &[&str], places: &[Place]) -> String {
     let [replicas, leaders] = counts(names, places);
     format!("{} have {replicas:?} replicas and lead {leaders:?}", names.join(", "))

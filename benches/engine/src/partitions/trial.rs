@@ -1,5 +1,5 @@
-//! The task `partitions`: loads a store on five nodes; kills one, moves a partition, adds a node and drains one under load; and judges
-//! what is left.
+//! The `partitions` command. Fills a store on five nodes; then, under load, kills a node, moves a partition, adds a
+//! node and drains one; finally verifies the data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -20,7 +20,7 @@ use crate::options::TrialOptions;
 const NODES: usize = 5;
 /// The largest share of the data that one node may have.
 const SHARE_MAX: f64 = 0.7;
-/// With fewer keys, the size on disk is mostly that of prepared files, and is not judged.
+/// With fewer keys, preallocated files dominate disk usage, so it is not checked.
 const DISK_KEYS_MIN: u64 = 1_000_000;
 /// Keys that are loaded between two lines of progress.
 const STEP: u64 = 400_000;
@@ -30,7 +30,7 @@ struct Trial {
     began: Instant,
     /// Loaded keys of each partition.
     each: u64,
-    /// How long the load goes on between two events, at least.
+    /// The minimum time under load between two events.
     between: Duration,
     /// How often clients were started.
     runs: u32,
@@ -38,7 +38,7 @@ struct Trial {
     failed: usize,
 }
 
-/// Prints progress and verdicts. Fails if a step or a verdict does, and then keeps data and histories.
+/// Prints progress and results. Fails if a step or a check fails, and then keeps the data and histories.
 pub fn run(options: &TrialOptions) -> Result<(), Failure> {
     let (began, between) = (Instant::now(), Duration::from_secs(options.seconds));
     let mut store = Store::start(&options.dir, &ALL[..NODES], options.partitions)?;
@@ -48,14 +48,14 @@ pub fn run(options: &TrialOptions) -> Result<(), Failure> {
     let mut trial = Trial { store, began, each, between, runs: 0, peaks: BTreeMap::new(), failed: 0 };
     trial.all().inspect_err(|_| {
         trial.store.dir.disable_cleanup(true);
-        eprintln!("Data and histories stay in {}.", trial.store.dir.path().display());
+        eprintln!("Data and histories were kept in {}.", trial.store.dir.path().display());
     })
 }
 
 impl Trial {
     fn all(&mut self) -> Result<(), Failure> {
         self.fill()?;
-        self.judge_shares()?;
+        self.check_shares()?;
         ALL[..NODES].iter().try_for_each(|name| self.start_clients(name))?;
         self.serve()?;
         for event in [Trial::kill_and_restart, Trial::move_by_hand, Trial::add, Trial::drain] {
@@ -64,16 +64,16 @@ impl Trial {
         }
         self.store.ask_each::<()>(&self.store.cluster.names(), |_| Order::StopClients)?;
         let history = History::read(self.store.dir.path(), self.runs)?;
-        self.judge_history(&history);
-        self.judge_shares()?;
+        self.check_history(&history);
+        self.check_shares()?;
         self.read_back(&history)?;
         self.note_peaks();
         let peaks: Vec<_> = self.peaks.iter().map(|(name, peak)| format!("{name} {:.0}", mib(*peak))).collect();
         self.say(format!("Peak memory in MiB: {}.", peaks.join(", ")));
         if self.failed > 0 {
-            return Err(Failure::internal(format!("{} of the verdicts above failed.", self.failed)));
+            return Err(Failure::internal(format!("{} of the checks above failed.", self.failed)));
         }
-        self.say("All verdicts hold.".into());
+        self.say("All checks passed.".into());
         Ok(())
     }
 
@@ -94,7 +94,7 @@ impl Trial {
             let [memory, disk] =
                 [self.store.cluster.memory(), self.store.cluster.disk()].map(|all| mib(all.iter().sum()));
             let keys = to * partitions;
-            self.say(format!("{keys} keys, {rate:.0} a second; in all {memory:.0} MiB of memory, {disk:.0} of disk."));
+            self.say(format!("{keys} keys, {rate:.0}/s; in total {memory:.0} MiB of memory, {disk:.0} of disk."));
         }
         Ok(())
     }
@@ -104,7 +104,7 @@ impl Trial {
         self.store.ask(name, Order::StartClients { run: self.runs, partitions: self.store.partitions })
     }
 
-    /// Lets the load go on, at least until each partition has acknowledged a write through each node.
+    /// Sustains the load at least until each partition has acknowledged a write through each node.
     fn serve(&mut self) -> Result<(), Failure> {
         let names = self.store.cluster.names();
         self.store.ask_each::<Vec<u16>>(&names, |_| Order::Served)?;
@@ -119,7 +119,7 @@ impl Trial {
         Ok(())
     }
 
-    /// The cluster's leader, which also places the partitions, if it is one of the first nodes; else the first.
+    /// The cluster leader, which also places partitions, if it is an initial node; otherwise the first node.
     fn victim(&mut self) -> Result<&'static str, Failure> {
         let facts = self.store.cluster.ask(ALL[0], Question::Facts, self.store.patience)?;
         Ok(ALL[..NODES].iter().copied().find(|name| *name == facts.text("leader")).unwrap_or(ALL[0]))
@@ -138,7 +138,7 @@ impl Trial {
         self.balance().map(drop)
     }
 
-    /// Moves a follower's replica of the first partition. It is unpinned afterwards, or balance might be impossible.
+    /// Moves a follower replica of the first partition, then unpins it so that the cluster can rebalance.
     fn move_by_hand(&mut self) -> Result<(), Failure> {
         let mut place = self.store.rest()?.swap_remove(0);
         let to = ALL.into_iter().find(|name| !place.is_on(name)).unwrap_or_default();
@@ -157,11 +157,11 @@ impl Trial {
         self.store.cluster.time_to_ready(name, &ALL[..=NODES], self.store.patience)?;
         self.start_clients(name)?;
         self.balance()?;
-        self.say(format!("Added {name}: in balance after {:.1?}.", began.elapsed()));
+        self.say(format!("Added {name}: rebalanced after {:.1?}.", began.elapsed()));
         Ok(())
     }
 
-    /// Its clients go on until it is out.
+    /// The node's clients keep running until it is removed.
     fn drain(&mut self) -> Result<(), Failure> {
         let (name, asked, began) = (self.victim()?, ALL[NODES], Instant::now());
         self.say(format!("Draining {name}."));
@@ -172,7 +172,7 @@ impl Trial {
         self.store.cluster.all_vote()
     }
 
-    /// Waits until the running nodes have all replicas, and their numbers of replicas, and of leaders, differ by one at most.
+    /// Waits until all replicas are on running nodes, whose replica and leader counts differ by at most one.
     fn balance(&mut self) -> Result<Vec<Place>, Failure> {
         let (names, each) = (self.store.cluster.names(), self.each);
         let even = |all: &[usize]| all.iter().all(|one| all.iter().all(|other| one.abs_diff(*other) <= 1));
@@ -181,36 +181,36 @@ impl Trial {
             let whole = replicas.iter().sum::<usize>() == places.len() * REPLICAS;
             whole && even(&replicas) && even(&leaders) && places.iter().all(|place| place.keys >= each)
         })?;
-        self.judge(true, format!("even: {}", spread(&names, &places)));
+        self.check(true, format!("even: {}", spread(&names, &places)));
         Ok(places)
     }
 
-    fn judge_shares(&mut self) -> Result<(), Failure> {
+    fn check_shares(&mut self) -> Result<(), Failure> {
         let places = self.balance()?;
         let held = |name| places.iter().filter(|place| place.is_on(name)).map(|place| place.keys).sum();
         let keys = largest_share(&self.store.cluster.names().into_iter().map(held).collect::<Vec<_>>());
-        self.judge(keys <= SHARE_MAX, format!("largest share of the keys {keys:.3}, at most {SHARE_MAX}"));
+        self.check(keys <= SHARE_MAX, format!("largest share of the keys {keys:.3}, at most {SHARE_MAX}"));
         let disks = self.store.cluster.disk();
         let (share, sizes) = (largest_share(&disks), disks.into_iter().map(mib).collect::<Vec<_>>());
         let found = format!("largest share of the disk {share:.3}, at most {SHARE_MAX}; MiB {sizes:.0?}");
         match self.keys() >= DISK_KEYS_MIN {
-            true => self.judge(share <= SHARE_MAX, found),
-            false => self.say(format!("Not judged below {DISK_KEYS_MIN} keys: {found}.")),
+            true => self.check(share <= SHARE_MAX, found),
+            false => self.say(format!("Not checked below {DISK_KEYS_MIN} keys: {found}.")),
         }
         Ok(())
     }
 
-    fn judge_history(&mut self, history: &History) {
+    fn check_history(&mut self, history: &History) {
         let times: Vec<u64> = history.operations().filter_map(|one| Some(one.done? - one.call)).collect();
         let (all, longest) = (history.operations().count(), Duration::from_nanos(*times.iter().max().unwrap_or(&0)));
         self.say(format!(
-            "The slowest answer of a register took {longest:.1?}. Failed requests: {:?}.",
+            "The slowest register operation took {longest:.1?}. Failed requests: {:?}.",
             history.failures
         ));
         let violations = history.violations();
         violations.iter().for_each(|violation| self.say(violation.clone()));
         let found = format!("linearizable key by key: {all} operations, {} of unknown outcome", all - times.len());
-        self.judge(violations.is_empty() && !times.is_empty(), found);
+        self.check(violations.is_empty() && !times.is_empty(), found);
     }
 
     fn read_back(&mut self, history: &History) -> Result<(), Failure> {
@@ -228,8 +228,8 @@ impl Trial {
             lost += unique.iter().sum::<usize>();
         }
         let acknowledged = history.ledger.values().flatten().count();
-        self.judge(wrong == 0, format!("{} loaded keys on each replica: {wrong} missing or wrong", self.keys()));
-        self.judge(lost == 0, format!("{acknowledged} acknowledged puts on each replica: {lost} missing or wrong"));
+        self.check(wrong == 0, format!("{} loaded keys on each replica: {wrong} missing or wrong", self.keys()));
+        self.check(lost == 0, format!("{acknowledged} acknowledged puts on each replica: {lost} missing or wrong"));
         Ok(())
     }
 
@@ -239,7 +239,7 @@ impl Trial {
         }
     }
 
-    fn judge(&mut self, holds: bool, what: String) {
+    fn check(&mut self, holds: bool, what: String) {
         self.failed += usize::from(!holds);
         self.say(format!("{}: {what}.", if holds { "ok" } else { "FAILED" }));
     }

@@ -1,5 +1,5 @@
-//! A set of numbers that clients read, keep for a while, and write back with one more, under a lock. That is only right because each
-//! write depends on the lock: a client may find out late that its node was restarted, and another client has the lock.
+//! Clients add numbers to a set by read-modify-write under a lock. Each write carries the fencing token, because a
+//! client may learn too late that its node restarted and another client now holds the lock.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ const LOCK: &str = "locked/lock";
 const SET: &str = "locked/set";
 /// The longest time between reading and writing, in milliseconds.
 const KEPT_MS: u64 = 200;
-/// Pause of a client that did not get the lock or an answer.
+/// The backoff after a client fails to get the lock or a response.
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// One client for each node.
@@ -83,7 +83,7 @@ impl Shared {
         written
     }
 
-    /// Adds `number` under the lock. Returns whether it was written; `None` without the lock, or at the end.
+    /// Adds `number` under the lock. Returns whether it was written; `None` without the lock or once stopped.
     fn add(&self, at: usize, number: u64, rng: &mut Rng) -> Option<bool> {
         let token = self.call(at, &format!("lock {LOCK} {number}"))?;
         let added = if token == "-" {
@@ -93,12 +93,12 @@ impl Shared {
             std::thread::sleep(Duration::from_millis(rng.below(KEPT_MS)));
             self.call(at, &format!("put-while {LOCK} {token} {SET} {set},{number}"))
         };
-        // Also without a token: when the answer was lost, the lock may have been taken at the first attempt.
+        // Unlock even without a token: an attempt whose response was lost may have acquired the lock.
         self.call(at, &format!("unlock {LOCK} {number}"))?;
         added.map(|added| added == "1")
     }
 
-    /// The result of `request`, which goes to the present process of the node until one answers. `None` at the end.
+    /// Sends `request` to the node's current process, retrying until it responds. `None` once stopped.
     fn call(&self, at: usize, request: &str) -> Option<String> {
         while !self.stop.load(Ordering::Relaxed) {
             let process = self.processes[at].read().clone();
