@@ -69,6 +69,9 @@ pub enum Kind {
     Move = 8,
     /// Write the backup of a store in partitions, see [`crate::node::Node::backup`]: empty body. Completes with `index u64 · path in UTF-8`.
     Backup = 9,
+    /// Query every other member, with or without a quorum: empty body. Completes with an EDN vector of maps with
+    /// `:name` and `:reachable`; from 0.4.0 on, reachable members also give `:url` and `:status` (EDN in a string).
+    MemberReports = 10,
 }
 
 /// How fresh a read must be.
@@ -146,6 +149,8 @@ pub enum Op {
     /// `ticket u64 · room u8`. The tickets count up from that one. With `room` 1, half of every limit is free: the next bundle will be
     /// accepted unless the node closes or others submit that much. An empty bundle only asks for that.
     SubmitAll = 22,
+    /// Sets this node's URL for [`Kind::MemberReports`]: up to 2,048 bytes of UTF-8, empty for none. Empty answer.
+    Advertise = 24,
     /// Only for a stopped node's data directory, as all below; see [`crate::stopped::archive`]. Checks all files, or a backup: the path of an empty directory
     /// for copies → `parts u32`, for each `sound u8 · name text · what was found text`.
     Verify = 17,
@@ -159,6 +164,8 @@ pub enum Op {
     Restore = 20,
     /// Confirms that the directory is an up-to-date copy, see [`crate::datadir::confirm_copy`]. Empty body → `copy u8`.
     ConfirmCopy = 23,
+    /// Empty body → an EDN map of limits, and `:routes`, from the first key of each range, in hex, to its partition.
+    Parameters = 25,
 }
 
 /// The result of a poll.
@@ -209,7 +216,20 @@ macro_rules! from_u8 {
     };
 }
 
-from_u8!(Kind, "kind of submission", Command, Read, Barrier, Membership, Snapshot, Ask, Rebuild, Move, Backup);
+from_u8!(
+    Kind,
+    "kind of submission",
+    Command,
+    Read,
+    Barrier,
+    Membership,
+    Snapshot,
+    Ask,
+    Rebuild,
+    Move,
+    Backup,
+    MemberReports
+);
 from_u8!(Consistency, "consistency", Linearizable, Lease, Local);
 from_u8!(Queue, "queue", Events, Apply);
 from_u8!(
@@ -233,9 +253,11 @@ from_u8!(
     SnapshotPath,
     Explain,
     SubmitAll,
+    Advertise,
     Verify,
     Describe,
     Recover,
     Restore,
-    ConfirmCopy
+    ConfirmCopy,
+    Parameters
 );

@@ -53,8 +53,8 @@ pub async fn close_inline(core: &Core) {
 }
 
 fn begin(core: &Core) {
-    core.closing.store(true, Ordering::Release);
-    core.close_bell.notify_one();
+    core.shutdown.closing.store(true, Ordering::Release);
+    core.shutdown.notifier.notify_one();
     let mut due = core.pending.close();
     due.extend(core.requests.close());
     due.extend(core.due_in_partitions(|pending| pending.close()));
@@ -99,7 +99,7 @@ fn release(core: &Core) {
     if let Some(group) = &core.config.group {
         core.groups.remove(group);
     }
-    core.released.send_modify(|released| *released = true);
+    core.shutdown.released.send_modify(|released| *released = true);
 }
 
 /// Waits for the thread of `worker` until `deadline`; true when it ended. A hanging state machine must not block the caller,

@@ -80,6 +80,53 @@ pub struct Workers {
     pub reader: Option<Worker>,
 }
 
+/// The connection pools and the transport below them.
+pub struct Network {
+    /// Opens connections.
+    pub wire: Arc<dyn Wire>,
+    /// Connections to other nodes.
+    pub peers: Peers,
+    /// Connections for questions between hosts and for the data of partitions, so that a large answer does not delay a vote.
+    pub bulk: Peers,
+    /// Connections on which this node names no cluster, so that servers of any cluster say who they are.
+    pub probes: Peers,
+    /// The host's transport, if it carries the messages between nodes.
+    pub carried: Option<Carried>,
+}
+
+/// What the node records for its status, metrics and error messages.
+#[derive(Default)]
+pub struct Diagnostics {
+    /// When the leader's appends arrived.
+    pub arrivals: Arrivals,
+    /// While the cluster's level is lower than this node's: names of the members that may not support the latter.
+    pub behind: Mutex<Vec<String>>,
+    /// What happened lately.
+    pub events: Journal,
+    /// What this node waits for before it has a cluster.
+    pub waiting_for: Mutex<Option<String>>,
+    /// Why the leader or role changed last, and when.
+    pub last_election: Mutex<Option<(&'static str, u64, Instant)>>,
+    /// The URL of this node's HTTP API, if it advertises one.
+    pub url: Mutex<Option<String>>,
+}
+
+/// The progress of closing the node.
+pub struct Shutdown {
+    /// Set at close.
+    pub closing: AtomicBool,
+    /// Notified at close.
+    pub notifier: Notify,
+    /// Set when it has ended, and others may have its data directory.
+    pub released: watch::Sender<bool>,
+}
+
+impl Default for Shutdown {
+    fn default() -> Shutdown {
+        Shutdown { closing: AtomicBool::new(false), notifier: Notify::new(), released: watch::channel(false).0 }
+    }
+}
+
 /// Shared by all parts of one node; all its locks are held briefly.
 pub struct Core {
     /// The node's configuration.
@@ -104,8 +151,6 @@ pub struct Core {
     pub identity: RwLock<Identity>,
     /// What it remembers about other members.
     pub memory: Memory,
-    /// When the leader's appends arrived.
-    pub arrivals: Arrivals,
     /// Submitted commands.
     pub pending: Arc<Pending>,
     /// Other requests.
@@ -122,20 +167,10 @@ pub struct Core {
     pub reads: ReadQueue,
     /// Takes snapshots.
     pub snapshots: Snapshots,
-    /// Opens connections.
-    pub wire: Arc<dyn Wire>,
-    /// Connections to other nodes.
-    pub peers: Peers,
-    /// Connections for questions between hosts and for the data of partitions, so that a large answer does not delay a vote.
-    pub askers: Peers,
-    /// Connections on which this node names no cluster, so that servers of any cluster say who they are.
-    pub probes: Peers,
     /// The configured servers that belong to other clusters.
     pub foreign: ForeignPeers,
     /// Questions between hosts.
     pub asks: Asks,
-    /// The host's transport, if it carries the messages between nodes.
-    pub carried: Option<Carried>,
     /// The consensus core, once it runs.
     pub running: RwLock<Option<Running>>,
     /// Locked during a membership change, so that there is only one at a time.
@@ -143,16 +178,8 @@ pub struct Core {
     /// Set when a leader has added this node without a vote. It asks to join like all newcomers, but must not get a vote for it,
     /// whoever leads by then. Not needed after the next start: by then the node knows that it is a member.
     pub added_as_learner: AtomicBool,
-    /// While the cluster's level is lower than this node's: names of the members that may not support the latter.
-    pub behind: Mutex<Vec<String>>,
     /// What is wrong.
     pub problems: Arc<Problems>,
-    /// What happened lately.
-    pub journal: Journal,
-    /// What this node waits for before it has a cluster.
-    pub waiting_for: Mutex<Option<String>>,
-    /// Why the leader or role changed last, and when.
-    pub last_election: Mutex<Option<(&'static str, u64, Instant)>>,
     /// The key-value store's reading side, when that is the machine.
     pub reader: Option<KvReader>,
     /// This node's session in that store.
@@ -161,12 +188,12 @@ pub struct Core {
     pub host: Option<Arc<Host>>,
     /// Index up to which a hosted machine has applied.
     pub host_applied: watch::Sender<u64>,
-    /// Set at close.
-    pub closing: AtomicBool,
-    /// Rung at close.
-    pub close_bell: Notify,
-    /// Set when it has ended, and others may have its data directory.
-    pub released: watch::Sender<bool>,
+    /// The connection pools and the transport below them.
+    pub network: Network,
+    /// What the node records for its status, metrics and error messages.
+    pub diagnostics: Diagnostics,
+    /// The progress of closing the node.
+    pub shutdown: Shutdown,
 }
 
 impl Core {
@@ -192,14 +219,14 @@ impl Core {
 
     /// The error for requests that come before the node is ready.
     pub fn not_ready(&self) -> Failure {
-        let waiting = self.waiting_for.lock().clone().unwrap_or_else(|| "The node is starting.".into());
+        let waiting = self.diagnostics.waiting_for.lock().clone().unwrap_or_else(|| "The node is starting.".into());
         Failure::new(crate::base::error::Code::Unavailable, waiting)
     }
 
     /// Sets what the node waits for. Logs each change, but repeats no line within a minute.
     pub fn wait_for(&self, sentence: impl Into<String>) {
         let sentence = sentence.into();
-        let mut waiting = self.waiting_for.lock();
+        let mut waiting = self.diagnostics.waiting_for.lock();
         if waiting.as_ref() != Some(&sentence) {
             if let Some(line) = self.problems.said.line("waiting", sentence.clone()) {
                 tracing::info!("{}{line}", self.config.of_group());
@@ -288,6 +315,6 @@ impl Core {
 
     /// True once the node is closing.
     pub fn is_closing(&self) -> bool {
-        self.closing.load(Ordering::Acquire)
+        self.shutdown.closing.load(Ordering::Acquire)
     }
 }

@@ -8,7 +8,6 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use parking_lot::{Mutex, RwLock};
 use tokio::runtime::Handle;
-use tokio::sync::Notify;
 
 use crate::base::error::Failure;
 use crate::base::machine::StateMachine;
@@ -22,15 +21,14 @@ use crate::node::apply::apply_queue::ApplyQueue;
 use crate::node::apply::placed::Placed;
 use crate::node::apply::shared::{Progress, Shared};
 use crate::node::apply::snapshots::Snapshots;
-use crate::node::core::{Core, Identity as Known, Workers};
+use crate::node::core::{Core, Diagnostics, Identity as Known, Network, Shutdown, Workers};
 use crate::node::kind::{self, Machine};
+use crate::node::report::members;
 use crate::node::run::{self, Parts};
-use crate::node::state::arrivals::Arrivals;
 use crate::node::state::asks::Asks;
 use crate::node::state::divergence::Divergence;
 use crate::node::state::foreign::ForeignPeers;
 use crate::node::state::forwarded::ForwardQueue;
-use crate::node::state::journal::Journal;
 use crate::node::state::kept::Kept;
 use crate::node::state::links::Links;
 use crate::node::state::memory::Memory;
@@ -255,14 +253,8 @@ fn assemble(
     let former = data.recovery().or_else(|| data.identity().map(|former| former.cluster));
     let memory = Memory::new(data.lives(), former.filter(|_| identity.cluster.is_none()));
     Ok(Arc::new_cyclic(|weak| Core {
-        peers: peers(&wire, weak),
-        arrivals: Arrivals::default(),
-        askers: peers(&wire, weak),
-        probes: probes(&wire, weak),
         foreign: ForeignPeers::default(),
         parent: within.parent(),
-        wire,
-        carried,
         surroundings: within.surroundings(),
         groups: match &within {
             Within::Node(node) => node.groups.clone(),
@@ -289,24 +281,26 @@ fn assemble(
         running: RwLock::new(None),
         changing: Arc::default(),
         added_as_learner: AtomicBool::new(false),
-        behind: Mutex::default(),
-        journal: Journal::default(),
-        waiting_for: Mutex::new(None),
-        last_election: Mutex::new(None),
         reader: sides.reader,
         own_session: OwnSession::default(),
         host: sides.host,
         host_applied: watch::channel(0).0,
-        closing: AtomicBool::new(false),
-        close_bell: Notify::new(),
-        released: watch::channel(false).0,
+        network: Network {
+            peers: peers(&wire, weak),
+            bulk: peers(&wire, weak),
+            probes: probes(&wire, weak),
+            wire,
+            carried,
+        },
+        diagnostics: Diagnostics::default(),
+        shutdown: Shutdown::default(),
     }))
 }
 
 /// How a node reaches others, and the host's transport, if it is that. A group uses its node's.
 fn network(config: &NodeConfig, shared: &Shared, within: &Within) -> Result<(Arc<dyn Wire>, Option<Carried>), Failure> {
     match within {
-        Within::Node(node) => Ok((node.wire.clone(), None)),
+        Within::Node(node) => Ok((node.network.wire.clone(), None)),
         _ if config.transport == TransportKind::Host => {
             let carried = carried(&config.name, shared.observer.clone());
             Ok((Arc::new(carried.clone()), Some(carried)))
@@ -415,8 +409,8 @@ async fn live(core: Arc<Core>, parts: Parts) {
 
 async fn listen(core: &Arc<Core>) -> Result<Option<Transport>, Failure> {
     let Some(address) = core.config.listen_address() else { return Ok(None) };
-    let service = Arc::new(NodeService::new(Arc::downgrade(core)));
-    Transport::listen_on(&*core.wire, address, service, TransportOptions::default()).await.map(Some)
+    let service = Arc::new(NodeService::new(Arc::downgrade(core), members::local));
+    Transport::listen_on(&*core.network.wire, address, service, TransportOptions::default()).await.map(Some)
 }
 
 /// After a panic of the node's main thread nothing would ever be answered. So this fails everything pending and refuses new

@@ -86,7 +86,7 @@ pub async fn run(core: Arc<Core>, parts: Parts) {
     let reads = reads::run(core.clone());
     // In a set, so that it is polled only when woken.
     let mut probes = FuturesUnordered::from_iter([foreign::watch(&core)]);
-    let wake_bell = core.close_bell.notified();
+    let wake_bell = core.shutdown.notifier.notified();
     tokio::pin!(wake_bell);
     if !core.is_closing() {
         // None but the first ends while all is well.
@@ -104,17 +104,17 @@ pub async fn run(core: Arc<Core>, parts: Parts) {
     if let Some(transport) = &parts.transport {
         transport.close().await;
     }
-    if let Some(carried) = &core.carried {
+    if let Some(carried) = &core.network.carried {
         carried.close();
     }
-    core.peers.close();
-    core.askers.close();
-    core.probes.close();
+    core.network.peers.close();
+    core.network.bulk.close();
+    core.network.probes.close();
 }
 
 /// Keeps the connections over the host's transport alive, if there are any.
 async fn carry(core: &Core) {
-    match &core.carried {
+    match &core.network.carried {
         Some(carried) => carried.run().await,
         None => std::future::pending().await,
     }
@@ -204,7 +204,7 @@ fn duties<'a>(core: &'a Arc<Core>, raft: &'a RaftNode) -> FuturesUnordered<BoxFu
 async fn start_raft(core: &Arc<Core>, parts: &Parts) -> Result<RaftNode, Failure> {
     let log = open_log(core).await?;
     let adapter = MachineAdapter::new(core.applier.clone(), parts.snapshots.clone());
-    let (peers, me) = (core.peers.clone(), core.identity.read().node);
+    let (peers, me) = (core.network.peers.clone(), core.identity.read().node);
     let network = match core.config.transport {
         TransportKind::Tcp => Network::new(peers, me),
         TransportKind::Host => Network::by_name(peers, me),
@@ -327,7 +327,7 @@ async fn settle_in(core: &Arc<Core>, raft: RaftNode) -> Failure {
                 () = ask_to_join(core, &raft, known) => {}
             }
         }
-        *core.waiting_for.lock() = None;
+        *core.diagnostics.waiting_for.lock() = None;
         tokio::join!(addresses::announce(core, &raft), standing::watch(core, &raft));
         std::future::pending().await
     };
@@ -424,7 +424,7 @@ async fn ask_to_join(core: &Arc<Core>, raft: &RaftNode, id: u64) {
     let Ok(body) = encode(&Change::Join { id, member }) else { return };
     loop {
         for (name, address) in &servers {
-            match core.peers.call(address, None, JOIN, body.clone(), JOIN_TIMEOUT).await {
+            match core.network.peers.call(address, None, JOIN, body.clone(), JOIN_TIMEOUT).await {
                 Ok(_) => return let_in.await,
                 Err(failure) => core.wait_for(format!("Waiting for {name} to add this node to the cluster: {failure}")),
             }
@@ -444,7 +444,7 @@ async fn watch_deadlines(core: Arc<Core>) {
         let mut due = core.pending.expire(now, |level| core.missing(level));
         due.extend(core.requests.expire(now));
         due.extend(core.due_in_partitions(|pending| pending.expire(now, |_| core.check_layout().err())));
-        core.journal.ran_out_of_time(due.len());
+        core.diagnostics.events.ran_out_of_time(due.len());
         applier::deliver(due, core.observer.as_ref());
     }
 }
@@ -482,7 +482,7 @@ async fn stop(core: &Arc<Core>) {
     {
         tracing::warn!("The log did not close in {} ms.", STOP_PATIENCE.as_millis());
     }
-    let role = if core.closing.load(Ordering::Acquire) { Role::Closed } else { Role::Waiting };
+    let role = if core.shutdown.closing.load(Ordering::Acquire) { Role::Closed } else { Role::Waiting };
     let term = core.leadership.borrow().term;
     let me = core.identity.read().node;
     leadership::publish(core, View { term, role, leader: None, me, my_name: core.config.name.clone() });

@@ -22,6 +22,8 @@ use crate::node::apply::history;
 use crate::node::partitions::reading::Question;
 use crate::node::partitions::watching::Watching;
 use crate::node::report::history::Kept;
+use crate::node::report::members;
+use crate::node::report::parameters::parameters;
 use crate::node::report::status;
 use crate::node::start::Node;
 use crate::node::state::messages::Change;
@@ -183,6 +185,11 @@ impl Session for NodeSession {
                 self.node.begin_backup(ticket);
                 Ok(ticket)
             }
+            Kind::MemberReports => {
+                let ticket = self.node.open_request(timeout, Reply::Observer, Effect::None)?;
+                self.node.begin_member_reports(ticket);
+                Ok(ticket)
+            }
             Kind::Rebuild => {
                 let ticket = self.node.open_request(timeout, Reply::Observer, Effect::Possible)?;
                 self.node.begin_rebuild(self.node.core(), ticket);
@@ -219,6 +226,10 @@ impl Session for NodeSession {
             Op::Deliver => self.node.deliver(body).map(|()| Vec::new()),
             Op::Gather => self.gather(body),
             Op::SubmitAll => self.submit_all(body),
+            Op::Advertise => {
+                *self.node.core().diagnostics.url.lock() = members::parse_url(&body)?;
+                Ok(Vec::new())
+            }
             Op::Digested => self.digested(body),
             Op::SessionLeft => Ok(self.session_left()),
             Op::History | Op::StateBefore | Op::SnapshotPath if self.node.core().links.is_some() => {
@@ -233,6 +244,7 @@ impl Session for NodeSession {
                 Ok(newest.map(|open| open.file.path.to_string_lossy().into_owned().into_bytes()).unwrap_or_default())
             }
             Op::Explain => Ok(status::events(self.node.core()).into_bytes()),
+            Op::Parameters => Ok(parameters(self.node.core().links.as_ref().map(|links| &links.routes)).into_bytes()),
             Op::Verify | Op::Describe | Op::Recover | Op::Restore | Op::ConfirmCopy => {
                 Err(Failure::invalid("This is only possible for the data directory of a stopped node."))
             }

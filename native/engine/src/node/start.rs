@@ -20,6 +20,7 @@ use crate::node::partitions::reading::{self, Question};
 use crate::node::partitions::watching::{self, Watching};
 use crate::node::partitions::{self, orders, saving, writing};
 use crate::node::report::inspect::{self, Inspection, LogEntry};
+use crate::node::report::members;
 use crate::node::report::metrics;
 use crate::node::report::status;
 use crate::node::state::asks;
@@ -318,6 +319,11 @@ impl Node {
         self.request(timeout, Effect::Possible, |core, ticket| self.begin_rebuild(core, ticket))
     }
 
+    /// Queries the other members and answers `ticket`.
+    pub(crate) fn begin_member_reports(&self, ticket: u64) {
+        self.spawn(members::collect(self.core.clone(), ticket));
+    }
+
     /// Replaces the state and answers `ticket`.
     pub(crate) fn begin_rebuild(&self, core: &Arc<Core>, ticket: u64) {
         self.spawn(rebuild::serve(core.clone(), ticket));
@@ -367,7 +373,7 @@ impl Node {
     /// the host's transport.
     pub fn deliver(&self, datagram: Bytes) -> Result<(), Failure> {
         let _clock = self.clock();
-        match &self.core.carried {
+        match &self.core.network.carried {
             Some(carried) => carried.deliver(datagram),
             None => Err(Failure::invalid("This node does not use the host's transport, so it accepts no datagrams.")),
         }

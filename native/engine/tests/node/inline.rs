@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use crate::support::hooked_disk::{HookedDisk, Hooks};
 use crate::support::inline::{Dice, Lines, Memory, PATIENCE, SlowSync, Trace, config, live, live_on};
 use bytes::Bytes;
-use quorate_engine::disk::{Disk, DiskFile, Open, OsDisk};
+use quorate_engine::disk::{Disk, DiskFile, OsDisk};
 use quorate_engine::error::Code;
 use quorate_engine::hosted::Bounds;
 use quorate_engine::kv::op::Txn;
@@ -20,53 +21,12 @@ use quorate_engine::surroundings::{Surroundings, enter};
 #[derive(Clone, Default)]
 struct Failing(Arc<AtomicBool>);
 
-struct FailingFile(Box<dyn DiskFile>, Option<Failing>);
-
-impl Disk for Failing {
-    fn open(&self, path: &Path, how: Open) -> io::Result<Box<dyn DiskFile>> {
-        let log = path.extension().is_some_and(|extension| extension == "raftlog");
-        Ok(Box::new(FailingFile(OsDisk.open(path, how)?, log.then(|| self.clone()))))
-    }
-
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        OsDisk.rename(from, to)
-    }
-
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        OsDisk.remove(path)
-    }
-
-    fn create_dir(&self, dir: &Path) -> io::Result<()> {
-        OsDisk.create_dir(dir)
-    }
-
-    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        OsDisk.sync_dir(dir)
-    }
-}
-
-impl DiskFile for FailingFile {
-    fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize> {
-        self.0.read_at(offset, into)
-    }
-
-    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<usize> {
-        self.0.write_at(offset, bytes)
-    }
-
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
-    }
-
-    fn len(&self) -> io::Result<u64> {
-        self.0.len()
-    }
-
-    fn sync(&self) -> io::Result<()> {
-        if self.1.as_ref().is_some_and(|failing| failing.0.swap(false, Ordering::Relaxed)) {
+impl Hooks for Failing {
+    fn sync(&self, file: &dyn DiskFile, path: &Path) -> io::Result<()> {
+        if path.extension().is_some_and(|extension| extension == "raftlog") && self.0.swap(false, Ordering::Relaxed) {
             return Err(io::Error::other("the disk is on fire"));
         }
-        self.0.sync()
+        file.sync()
     }
 }
 
@@ -119,7 +79,9 @@ fn a_cluster_without_threads_commits_crashes_and_comes_back_the_same_way_each_ti
 fn a_consensus_core_whose_disk_failed_once_is_started_again_in_place() {
     let root = tempfile::tempdir().unwrap();
     let failing = Failing::default();
-    let disk = |name: &str| -> Arc<dyn Disk> { if name == "a" { Arc::new(failing.clone()) } else { Arc::new(OsDisk) } };
+    let disk = |name: &str| -> Arc<dyn Disk> {
+        if name == "a" { Arc::new(HookedDisk(failing.clone())) } else { Arc::new(OsDisk) }
+    };
     live_on(&disk, root.path(), 3, &Lines::default(), async |nodes, trace| {
         write(&nodes[0], trace, "before").await;
         failing.0.store(true, Ordering::Relaxed);

@@ -20,6 +20,7 @@ mod layers;
 mod learners;
 mod lives;
 mod lives_in_time;
+mod member_reports;
 mod migration;
 mod partitions;
 mod public;

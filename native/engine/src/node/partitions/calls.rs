@@ -36,7 +36,7 @@ pub async fn call(core: &Arc<Core>, server: &str, request: Request, within: Dura
     }
     // What is small and urgent does not wait behind data.
     let urgent = matches!(request, Request::Reports | Request::Control(_) | Request::Leads(_));
-    let peers = if urgent { &core.peers } else { &core.askers };
+    let peers = if urgent { &core.network.peers } else { &core.network.bulk };
     peers.call(&address(core, server)?, None, PARTITIONS, encode(&request)?, within).await
 }
 

@@ -31,7 +31,7 @@ use crate::node::state::problems::Problem;
 pub fn start(core: &Arc<Core>, handle: &Handle) {
     let (core, Some(links)) = (core.clone(), core.links.clone()) else { return };
     handle.spawn(async move {
-        let mut released = core.released.subscribe();
+        let mut released = core.shutdown.released.subscribe();
         tokio::select! {
             biased;
             _ = released.wait_for(|released| *released) => {}

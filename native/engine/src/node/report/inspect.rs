@@ -94,7 +94,7 @@ pub fn inspect(core: &Core) -> Inspection {
         index: progress.index,
         membership: None,
         members: Vec::new(),
-        losses: core.journal.losses(),
+        losses: core.diagnostics.events.losses(),
     };
     if let Some(running) = &*core.running.read() {
         let (data, server) = (running.raft.data_metrics(), running.raft.server_metrics());

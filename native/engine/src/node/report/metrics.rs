@@ -64,7 +64,7 @@ fn own(core: &Core) -> String {
     if let Some(host) = &core.host {
         gauge(&mut out, "quorate_host_lag", "Commands that the host has yet to apply.", host.lag().1 as f64);
     }
-    core.arrivals.tell(&mut out);
+    core.diagnostics.arrivals.tell(&mut out);
     carried(core, &mut out);
     consensus(core, &mut out);
     members(core, &mut out);
@@ -98,7 +98,7 @@ fn shared(core: &Core, out: &mut String) {
 }
 
 fn carried(core: &Core, out: &mut String) {
-    let Some(stats) = core.carried.as_ref().map(|carried| carried.stats()) else { return };
+    let Some(stats) = core.network.carried.as_ref().map(|carried| carried.stats()) else { return };
     let datagrams = "quorate_datagrams";
     counter(out, &format!("{datagrams}_sent_total"), "Datagrams given to the host's transport.", stats.sent as f64);
     counter(out, &format!("{datagrams}_dropped_total"), "Datagrams dropped by a full queue.", stats.dropped as f64);
@@ -127,7 +127,7 @@ fn members(core: &Core, out: &mut String) {
     gauge(out, "quorate_members", "Members of the cluster.", membership.nodes().count() as f64);
     gauge(out, "quorate_voters", "Members with a vote.", membership.voter_ids().count() as f64);
     let me = *running.raft.node_id();
-    let stats = core.peers.stats();
+    let stats = core.network.peers.stats();
     let others: Vec<_> = membership.nodes().filter(|(id, _)| **id != me).collect();
     let peers = others.iter().map(|(_, member)| {
         let address = core.config.reach(&member.name, &member.address);

@@ -3,6 +3,8 @@
 mod families;
 pub mod history;
 pub mod inspect;
+pub mod members;
 pub mod metrics;
+pub mod parameters;
 pub mod partitions;
 pub mod status;

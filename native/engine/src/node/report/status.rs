@@ -162,7 +162,7 @@ fn vector(items: impl Iterator<Item = String>) -> String {
 }
 
 fn level(core: &Core, edn: Edn) -> Edn {
-    let behind: Vec<String> = core.behind.lock().iter().map(|name| quote(name)).collect();
+    let behind: Vec<String> = core.diagnostics.behind.lock().iter().map(|name| quote(name)).collect();
     let edn = edn.raw("level", core.applier.progress.borrow().level);
     if behind.is_empty() { edn } else { edn.raw("level-behind", format_args!("[{}]", behind.join(" "))) }
 }
@@ -245,7 +245,7 @@ fn problems(core: &Core, edn: Edn) -> Edn {
     }
     sentences.extend(partitions::problem(core));
     let problem = (!sentences.is_empty()).then(|| sentences.join(" "));
-    let waiting = core.waiting_for.lock().clone();
+    let waiting = core.diagnostics.waiting_for.lock().clone();
     let past = core
         .problems
         .past()
@@ -275,7 +275,7 @@ fn diverged(core: &Core) -> String {
 
 /// The last events, oldest first, as an EDN vector.
 pub fn events(core: &Core) -> String {
-    let events = core.journal.events();
+    let events = core.diagnostics.events.events();
     let events = events.iter().map(|event| {
         Edn::map()
             .raw("time-ms", event.time_ms)
@@ -288,7 +288,7 @@ pub fn events(core: &Core) -> String {
 }
 
 fn election(core: &Core) -> String {
-    match &*core.last_election.lock() {
+    match &*core.diagnostics.last_election.lock() {
         Some((cause, term, at)) => Edn::map()
             .raw("cause", format_args!(":{cause}"))
             .raw("term", term)
@@ -316,7 +316,7 @@ fn fsync(core: &Core) -> String {
 }
 
 fn peers(core: &Core) -> String {
-    let stats = core.peers.stats();
+    let stats = core.network.peers.stats();
     let all = stats.iter().map(|peer| {
         Edn::map()
             .text("address", &peer.address)

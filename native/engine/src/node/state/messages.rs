@@ -45,6 +45,8 @@ pub const GIVE_STATE: u8 = 41;
 pub const LEAVE: u8 = 42;
 /// All that concerns partitions, see `tasks::serving`. Needs level 1.
 pub const PARTITIONS: u8 = 43;
+/// Empty → the advertised URL and the status, see `report::members`. Releases before 0.4.0 reject it with `Invalid`.
+pub const MEMBER_REPORT: u8 = 44;
 
 /// How far a node has come in joining a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

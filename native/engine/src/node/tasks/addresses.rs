@@ -27,7 +27,7 @@ const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Who answers at `address`, whichever cluster it belongs to.
 pub async fn probe(core: &Core, address: &str) -> Option<About> {
-    decode(&core.probes.call(address, None, ABOUT, Bytes::new(), PROBE_TIMEOUT).await.ok()?).ok()
+    decode(&core.network.probes.call(address, None, ABOUT, Bytes::new(), PROBE_TIMEOUT).await.ok()?).ok()
 }
 
 /// The addresses at which the member `id` may be, starting with the one in the membership.
@@ -57,8 +57,8 @@ pub async fn route(core: &Core, raft: &RaftNode) {
         let others = membership.nodes().filter(|(id, _)| *id != raft.node_id());
         let located = join_all(others.map(|(id, member)| locate(core, *id, member, routes.remove(id)))).await;
         routes = located.into_iter().flatten().collect();
-        core.peers.set_routes(routes.clone());
-        core.askers.set_routes(routes.clone());
+        core.network.peers.set_routes(routes.clone());
+        core.network.bulk.set_routes(routes.clone());
         if let Ok(Err(_)) = timeout(INTERVAL, metrics.changed()).await {
             // A core that stopped is reported by its own watch.
             return std::future::pending().await;
@@ -70,7 +70,8 @@ pub async fn route(core: &Core, raft: &RaftNode) {
 async fn locate(core: &Core, id: u64, member: &Member, last: Option<String>) -> Option<(u64, String)> {
     let candidates = candidates(core, id, member);
     let stored = candidates.first()?;
-    let connected = || core.peers.stats().iter().any(|at| at.connected && at.node == Some(id) && at.address == *stored);
+    let connected =
+        || core.network.peers.stats().iter().any(|at| at.connected && at.node == Some(id) && at.address == *stored);
     if candidates.len() == 1 || connected() {
         return Some((id, stored.clone()));
     }
@@ -104,7 +105,7 @@ pub async fn announce(core: &Arc<Core>, raft: &RaftNode) {
         let mut outcome = membership::change(core, change.clone(), Instant::now() + ANNOUNCE_TIMEOUT).await;
         for (_, peer) in core.config.peers() {
             if outcome.is_err() {
-                outcome = core.peers.call(peer, None, JOIN, body.clone(), ANNOUNCE_TIMEOUT).await.map(drop);
+                outcome = core.network.peers.call(peer, None, JOIN, body.clone(), ANNOUNCE_TIMEOUT).await.map(drop);
             }
         }
         if let Err(failure) = outcome {

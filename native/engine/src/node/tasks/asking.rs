@@ -28,7 +28,7 @@ pub async fn ask(core: &Arc<Core>, server: &str, question: Bytes, deadline: Inst
     let mut body = BytesMut::with_capacity(8 + question.len());
     body.put_u64_le(within.as_millis() as u64);
     body.put_slice(&question);
-    core.askers.call(&address, Some(id), ASK, body.freeze(), within).await.map_err(|failure| match failure.code {
+    core.network.bulk.call(&address, Some(id), ASK, body.freeze(), within).await.map_err(|failure| match failure.code {
         Code::Timeout | Code::StateMachine | Code::TooLarge => failure,
         _ => Failure::new(Code::Unavailable, failure.message),
     })

@@ -41,7 +41,7 @@ pub async fn run(core: &Arc<Core>) -> Result<(), Failure> {
     loop {
         if core.identity.read().cluster.is_some() {
             core.problems.clear(Problem::Bootstrap);
-            *core.waiting_for.lock() = None;
+            *core.diagnostics.waiting_for.lock() = None;
             return Ok(());
         }
         match attempt(core, grace).await {
@@ -86,7 +86,7 @@ async fn attempt(core: &Arc<Core>, grace: Instant) -> Result<(), Failure> {
 
 async fn survey(core: &Arc<Core>) -> Survey {
     let calls = core.config.peers().map(|(name, address)| async move {
-        let answer = core.peers.call(address, None, ABOUT, Bytes::new(), ABOUT_TIMEOUT).await;
+        let answer = core.network.peers.call(address, None, ABOUT, Bytes::new(), ABOUT_TIMEOUT).await;
         (name.clone(), answer.and_then(|answer| decode::<About>(&answer)))
     });
     let mut survey = Survey { found: Vec::new(), silent: Vec::new() };

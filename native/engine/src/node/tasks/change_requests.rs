@@ -37,7 +37,8 @@ pub async fn change(core: &Arc<Core>, change: Change, deadline: Instant) -> Resu
             Some(Leader::Me) => change_here(core, change.clone(), deadline).await,
             Some(Leader::Other { id, address, .. }) => {
                 let timeout = deadline.saturating_duration_since(Instant::now());
-                let outcome = core.peers.call(&address, Some(id), CHANGE, encode(&change)?, timeout).await.map(drop);
+                let outcome =
+                    core.network.peers.call(&address, Some(id), CHANGE, encode(&change)?, timeout).await.map(drop);
                 // A leader that did not answer may have started the change.
                 asked |=
                     outcome.as_ref().is_err_and(|failure| matches!(failure.code, Code::Unavailable | Code::Timeout));

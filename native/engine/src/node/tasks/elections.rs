@@ -152,7 +152,7 @@ async fn is_released(core: &Core, raft: &RaftNode) -> bool {
             Some((vote, Some(member))) => {
                 let address = core.config.reach(&member.name, &member.address);
                 // A node that does not answer may still lead.
-                still_leads(&core.peers, *raft.node_id(), vote, address, pause).await.unwrap_or(true)
+                still_leads(&core.network.peers, *raft.node_id(), vote, address, pause).await.unwrap_or(true)
             }
             Some((_, None)) => true,
             None => false,
@@ -184,7 +184,7 @@ pub async fn watch_round_trips(core: &Core, raft: RaftNode) {
     let mut suspect = None;
     loop {
         tokio::time::sleep(ROUND_TRIPS_LOOK).await;
-        let slow = slowest(&core.peers.stats(), &voters(core, &raft), timeout);
+        let slow = slowest(&core.network.peers.stats(), &voters(core, &raft), timeout);
         match &slow {
             None => core.problems.clear(Problem::RoundTrip),
             // Once may be chance.

@@ -50,9 +50,9 @@ pub async fn watch(core: &Core) {
 }
 
 async fn check(core: &Core, ours: ClusterId, name: &str, address: &str) {
-    if core.peers.reaches_member(address) {
+    if core.network.peers.reaches_member(address) {
         core.foreign.peers.lock().remove(name);
-        return core.probes.forget(address);
+        return core.network.probes.forget(address);
     }
     let Some(about) = probe(core, address).await else { return };
     // An unrelated server may have taken over the address of a former member.

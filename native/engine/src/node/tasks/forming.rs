@@ -155,8 +155,10 @@ pub async fn propose(core: &Arc<Core>) -> Result<Option<ClusterId>, Failure> {
 
 async fn ask_all<T: Serialize>(core: &Arc<Core>, kind: u8, request: &T, own: Promise) -> Result<Vec<Promise>, Failure> {
     let body = encode(request)?;
-    let calls =
-        core.config.peers().map(|(_, address)| core.peers.call(address, None, kind, body.clone(), PHASE_TIMEOUT));
+    let calls = core
+        .config
+        .peers()
+        .map(|(_, address)| core.network.peers.call(address, None, kind, body.clone(), PHASE_TIMEOUT));
     let answers = join_all(calls).await;
     let mut promises = vec![own];
     // Silence and refusals count the same: that server did not agree.

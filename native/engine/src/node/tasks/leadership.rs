@@ -64,7 +64,7 @@ async fn follow(
                 let acknowledged = data.borrow_and_update().last_quorum_acked.as_deref().copied();
                 office.acknowledged(acknowledged, now).max(*confirmed.borrow_and_update())
             }
-            false => core.arrivals.last(),
+            false => core.diagnostics.arrivals.last(),
         };
         let until = office.until((view.term, view.leader_id()), leads && alone, sign, now);
         let doubtful = until <= now || *doubted.borrow_and_update() == Some(view.term);
@@ -124,7 +124,7 @@ impl Office {
 }
 
 fn slowest_round_trip(core: &Core) -> Duration {
-    let peers = core.peers.stats();
+    let peers = core.network.peers.stats();
     let round_trips = peers.iter().filter(|peer| peer.connected).filter_map(|peer| peer.round_trip_us);
     Duration::from_micros(round_trips.max().unwrap_or(0))
 }
@@ -199,7 +199,7 @@ fn publish_one(core: &Core, view: View) {
     });
     if let Some(event) = event {
         witness::tell(core, &event);
-        *core.last_election.lock() = Some((event.cause, event.term, Instant::now()));
+        *core.diagnostics.last_election.lock() = Some((event.cause, event.term, Instant::now()));
         applier::contain("The observer", || core.observer.leader(&event));
     }
 }

@@ -69,7 +69,7 @@ impl Core {
         if active >= level {
             return Ok(());
         }
-        let behind = self.behind.lock().join(", ");
+        let behind = self.diagnostics.behind.lock().join(", ");
         let who = if behind.is_empty() { "the leader has yet to check".into() } else { format!("not yet {behind}") };
         let message = format!(
             "{what} needs level {level}, but the cluster stays at level {active} until every member runs a release with it ({who})."
@@ -78,7 +78,7 @@ impl Core {
     }
 }
 
-/// Raises the cluster's level while this node leads, and keeps its directory and `Core::behind` in step. Runs until dropped.
+/// Raises the cluster's level while this node leads, and keeps its directory and `Diagnostics::behind` in step. Runs until dropped.
 pub async fn run(core: &Arc<Core>, raft: RaftNode) {
     let (mut noted, mut complained) = (0, false);
     let mut leadership = core.leadership.subscribe();
@@ -97,7 +97,7 @@ pub async fn run(core: &Arc<Core>, raft: RaftNode) {
         if active < core.config.level {
             look(core, &raft, active).await;
         } else {
-            core.behind.lock().clear();
+            core.diagnostics.behind.lock().clear();
         }
         // A new leader looks at once, so that a new cluster has its level from the beginning.
         drop(tokio::time::timeout(LOOK, leadership.changed()).await);
@@ -117,13 +117,13 @@ async fn look(core: &Arc<Core>, raft: &RaftNode, active: u16) {
     }
 }
 
-/// The highest level that this node and all members support. Updates `Core::behind`.
+/// The highest level that this node and all members support. Updates `Diagnostics::behind`.
 async fn common(core: &Core, raft: &RaftNode) -> u16 {
     let (mine, levels) = (core.config.level, levels(core, raft).await);
     let behind = levels.iter().filter(|(_, level)| level.is_none_or(|level| level < mine));
     let mut behind: Vec<String> = behind.map(|(name, _)| name.clone()).collect();
     behind.sort();
-    *core.behind.lock() = behind;
+    *core.diagnostics.behind.lock() = behind;
     // A member that does not answer may support none, unless it is a partition's: then it has the level of the cluster.
     let server = core.parent.upgrade().filter(|_| core.config.is_partition());
     let least = server.map_or(0, |server| server.applier.progress.borrow().level);
@@ -141,8 +141,8 @@ async fn level_of(core: &Core, id: u64, member: &Member) -> (String, Option<u16>
         return (member.name.clone(), Some(core.config.level));
     }
     let address = core.config.reach(&member.name, &member.address);
-    let answers = core.peers.call(address, Some(id), ABOUT, Bytes::new(), ANSWER).await.is_ok();
-    let known = core.peers.stats_of(address, id).filter(|_| answers);
+    let answers = core.network.peers.call(address, Some(id), ABOUT, Bytes::new(), ANSWER).await.is_ok();
+    let known = core.network.peers.stats_of(address, id).filter(|_| answers);
     (member.name.clone(), known.and_then(|peer| peer.life).map(|life| life.level))
 }
 

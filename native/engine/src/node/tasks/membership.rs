@@ -169,13 +169,13 @@ fn by_name(membership: &Membership, name: &str) -> Option<(u64, Member)> {
 }
 
 async fn about(core: &Core, address: &str) -> Result<About, Failure> {
-    decode(&core.peers.call(address, None, ABOUT, Bytes::new(), ABOUT_TIMEOUT).await?)
+    decode(&core.network.peers.call(address, None, ABOUT, Bytes::new(), ABOUT_TIMEOUT).await?)
 }
 
 /// Whether `member` was added without a vote by this or a former leader; `added`: it is told that it was.
 async fn as_learner(core: &Core, member: &Member, added: bool) -> Result<bool, Failure> {
     let address = core.config.reach(&member.name, &member.address);
-    match core.peers.call(address, None, AS_LEARNER, encode(&added)?, ABOUT_TIMEOUT).await {
+    match core.network.peers.call(address, None, AS_LEARNER, encode(&added)?, ABOUT_TIMEOUT).await {
         Ok(answer) => decode(&answer),
         // An older release: it gets a vote for asking.
         Err(failure) if failure.code == Code::Invalid => Ok(false),
@@ -199,7 +199,7 @@ async fn identify(core: &Arc<Core>, member: &Member) -> Result<u64, Failure> {
     match present.stage {
         Stage::Empty => {
             let invite = encode(&Invite { cluster, name: member.name.clone() })?;
-            let answer = core.peers.call(&member.address, None, INVITE, invite, ABOUT_TIMEOUT).await?;
+            let answer = core.network.peers.call(&member.address, None, INVITE, invite, ABOUT_TIMEOUT).await?;
             decode::<u64>(&answer)
         }
         _ if present.cluster == Some(cluster) => Ok(present.node),
@@ -382,7 +382,7 @@ async fn remove(core: &Core, raft: &RaftNode, name: &str) -> Result<(), Failure>
     } else {
         // The session of one that does not answer ends by itself.
         let address = core.config.reach(&member.name, &member.address);
-        drop(core.peers.call(address, None, LEAVE, Bytes::new(), ABOUT_TIMEOUT).await);
+        drop(core.network.peers.call(address, None, LEAVE, Bytes::new(), ABOUT_TIMEOUT).await);
     }
     raft.change_membership(change, false).await.map_err(refused)?;
     tracing::info!("Removed {name} ({id:x}) from the cluster.");
@@ -447,6 +447,17 @@ mod tests {
         fn leader(&self, _event: &LeaderEvent) {}
     }
 
+    fn start_three(root: &std::path::Path) -> ([(String, String); 3], [Node; 3]) {
+        let free = || std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+        let servers = ["a", "b", "c"].map(|name| (name.to_string(), free()));
+        let start = |name: &str| {
+            let config = NodeConfig::new(name, servers.clone().into(), root.join(name));
+            Node::start(config, Arc::new(Silent)).unwrap()
+        };
+        let nodes = ["a", "b", "c"].map(start);
+        (servers, nodes)
+    }
+
     fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
         let started = Instant::now();
         while !holds() {
@@ -458,13 +469,7 @@ mod tests {
     #[test]
     fn a_change_that_was_left_half_way_is_finished() {
         let root = tempfile::tempdir().unwrap();
-        let free = || std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-        let servers = ["a", "b", "c"].map(|name| (name.to_string(), free()));
-        let start = |name: &str| {
-            let config = NodeConfig::new(name, servers.clone().into(), root.path().join(name));
-            Node::start(config, Arc::new(Silent)).unwrap()
-        };
-        let nodes = ["a", "b", "c"].map(start);
+        let (_, nodes) = start_three(root.path());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let mut begun: Option<(RaftNode, Instant)> = None;
         eventually("the last step", || {
@@ -485,13 +490,7 @@ mod tests {
     #[test]
     fn a_former_id_of_a_voter_does_not_stay_a_member() {
         let root = tempfile::tempdir().unwrap();
-        let free = || std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-        let servers = ["a", "b", "c"].map(|name| (name.to_string(), free()));
-        let start = |name: &str| {
-            let config = NodeConfig::new(name, servers.clone().into(), root.path().join(name));
-            Node::start(config, Arc::new(Silent)).unwrap()
-        };
-        let nodes = ["a", "b", "c"].map(start);
+        let (servers, nodes) = start_three(root.path());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let leads = |node: &&Node| node.core().leadership.borrow().leader == Some(Leader::Me);
         for (former, (name, address)) in (90..).zip(&servers) {

@@ -161,7 +161,7 @@ impl Proposer {
             self.pace.gone(&batch);
             let body = batch.finish(0, 0).0;
             let timeout = Duration::from_millis(self.core.config.election_timeout_ms) * STALE_ELECTIONS;
-            let (peers, address) = (self.core.peers.clone(), address.to_string());
+            let (peers, address) = (self.core.network.peers.clone(), address.to_string());
             self.flights.push(Box::pin(async move {
                 match peers.call(&address, Some(leader), FORWARD, body, timeout).await {
                     Ok(_) => None,

@@ -160,7 +160,7 @@ impl Watch<'_> {
 
     /// Asks the others, when a heartbeat of the leader is missing.
     async fn ask(&mut self, voters: &Voters, leader: Option<&Leader>) {
-        let (now, heard) = (Instant::now(), self.core.arrivals.last());
+        let (now, heard) = (Instant::now(), self.core.diagnostics.arrivals.last());
         let quiet = Duration::from_millis(self.core.config.heartbeat_ms) + self.timeout / LOOKS;
         self.led |= heard.is_some();
         match (leader, heard) {
@@ -186,7 +186,7 @@ impl Watch<'_> {
     async fn call(&mut self, voters: &Voters, within: Duration) {
         let (core, asked) = (self.core, Instant::now());
         let calls = voters.others.iter().map(|(id, (who, address))| async move {
-            (*id, who, core.peers.call(address, Some(*id), ABOUT, Bytes::new(), within).await)
+            (*id, who, core.network.peers.call(address, Some(*id), ABOUT, Bytes::new(), within).await)
         });
         for (id, who, answer) in join_all(calls).await {
             let Err(failure) = answer else {
@@ -246,7 +246,7 @@ fn report(core: &Core, loss: Option<Loss>) {
                 loss.until()
             );
             tracing::warn!("{line}");
-            core.journal.note(Kind::Majority, view.term, line);
+            core.diagnostics.events.note(Kind::Majority, view.term, line);
         }
         (Some(loss), None) => {
             let (leader, seconds) = (view.leader_name().unwrap_or("nobody"), loss.since.elapsed().as_secs());
@@ -254,7 +254,7 @@ fn report(core: &Core, loss: Option<Loss>) {
             let line =
                 format!("{name} has a leader with a majority again after {seconds} s: {leader}, in term {term}.");
             tracing::info!("{line}");
-            core.journal.note(Kind::Majority, term, line);
+            core.diagnostics.events.note(Kind::Majority, term, line);
         }
         _ => {}
     }

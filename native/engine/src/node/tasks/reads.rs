@@ -149,7 +149,7 @@ pub async fn read_index(core: &Arc<Core>, policy: ReadPolicy) -> Result<u64, Fai
         Some(Leader::Other { id, address, .. }) => {
             let body = Bytes::copy_from_slice(&[u8::from(policy == ReadPolicy::LeaseRead)]);
             let timeout = Duration::from_millis(core.config.election_timeout_ms * 2);
-            let mut answer = core.peers.call(&address, Some(id), READ_INDEX, body, timeout).await?;
+            let mut answer = core.network.peers.call(&address, Some(id), READ_INDEX, body, timeout).await?;
             if answer.len() != 8 {
                 return Err(Failure::new(Code::Corrupt, "A read index must have eight bytes."));
             }

@@ -150,7 +150,8 @@ async fn take_from(core: &Core, donor: &Donor, next: u64, deadline: Instant) -> 
     let (taken, snapshot) = oneshot::channel();
     *core.applier.divergence.expected.lock() = Some(Expected { token, taken });
     let within = deadline.saturating_duration_since(Instant::now());
-    let asked = core.askers.call(address, Some(donor.id), GIVE_STATE, encode(&Wanted { token, next })?, within).await;
+    let asked =
+        core.network.bulk.call(address, Some(donor.id), GIVE_STATE, encode(&Wanted { token, next })?, within).await;
     *core.applier.divergence.expected.lock() = None;
     asked?;
     let snapshot = snapshot
@@ -184,7 +185,10 @@ pub async fn give(core: &Arc<Core>, to: u64, body: &[u8]) -> Result<Bytes, Failu
     drop(reached.map_err(|_| behind())?.map_err(|_| Failure::closed())?);
     let snapshot = core.snapshots.newest(&raft).await?;
     let head = Bytes::copy_from_slice(&token.to_le_bytes());
-    core.peers.send_snapshot(core.config.reach(&member.name, &member.address), to, head, snapshot.file, STALL).await
+    core.network
+        .peers
+        .send_snapshot(core.config.reach(&member.name, &member.address), to, head, snapshot.file, STALL)
+        .await
 }
 
 /// The snapshot with this head, when it is one that this node has asked for.

@@ -73,7 +73,7 @@ async fn bump_revision(core: &Arc<Core>, last: LogId) -> Result<(), Failure> {
             // Never retried: damage stays, and a slow clock would be accepted just as it reaches the lost revisions.
             Code::Invalid | Code::Corrupt => {
                 tracing::error!("{group}The node cannot start: {failure}");
-                *core.waiting_for.lock() = Some(failure.message.clone());
+                *core.diagnostics.waiting_for.lock() = Some(failure.message.clone());
                 core.problems.set(Problem::Bootstrap, failure);
                 return std::future::pending().await;
             }

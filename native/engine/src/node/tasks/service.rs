@@ -15,11 +15,12 @@ use tokio::time::Instant;
 use crate::base::command::Batch;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::BATCH_COMMANDS_MAX;
+use crate::base::machine::Outcome;
 use crate::consensus::network::is_consensus_call;
 use crate::node::core::{Core, Running};
 use crate::node::state::messages::{
     ABOUT, ACCEPT, AS_LEARNER, ASK, About, CHANGE, Change, DIGESTS, FORWARD, Facts, GIVE_STATE, INVITE, Invite, JOIN,
-    LEAVE, PARTITIONS, PREPARE, READ_INDEX, REMEMBERED, Remembered, Stage, decode, encode,
+    LEAVE, MEMBER_REPORT, PARTITIONS, PREPARE, READ_INDEX, REMEMBERED, Remembered, Stage, decode, encode,
 };
 use crate::node::tasks::serving;
 use crate::partitions::map::CONTROL_NODE;
@@ -44,12 +45,14 @@ const CHANGE_PATIENCE: Duration = Duration::from_secs(60);
 /// Answers other nodes. Holds the core weakly: the transport's tasks must not keep a closed node alive.
 pub struct NodeService {
     core: Weak<Core>,
+    /// Answers [`MEMBER_REPORT`]. Injected, because `report` depends on `tasks`.
+    report: fn(&Core) -> Outcome,
 }
 
 impl NodeService {
     /// For the node behind `core`.
-    pub fn new(core: Weak<Core>) -> NodeService {
-        NodeService { core }
+    pub fn new(core: Weak<Core>, report: fn(&Core) -> Outcome) -> NodeService {
+        NodeService { core, report }
     }
 
     fn core(&self) -> Result<Arc<Core>, Failure> {
@@ -69,7 +72,7 @@ impl Service for NodeService {
 
     fn group(&self, name: &str) -> Option<Arc<dyn Service>> {
         let group = self.core.upgrade()?.groups.get(name)?;
-        Some(Arc::new(NodeService::new(Arc::downgrade(&group))))
+        Some(Arc::new(NodeService::new(Arc::downgrade(&group), self.report)))
     }
 
     fn ended(&self) -> BoxFuture<'static, ()> {
@@ -78,7 +81,7 @@ impl Service for NodeService {
             // A node's connections end with its transport.
             return Box::pin(std::future::pending());
         }
-        let mut released = core.released.subscribe();
+        let mut released = core.shutdown.released.subscribe();
         Box::pin(async move { drop(released.wait_for(|released| *released).await) })
     }
 
@@ -87,10 +90,13 @@ impl Service for NodeService {
     }
 
     fn call(&self, from: Peer, kind: u8, body: Bytes) -> BoxFuture<'static, Result<Bytes, Failure>> {
-        let (core, running) = (self.core(), self.running());
+        let (core, running, report) = (self.core(), self.running(), self.report);
         Box::pin(async move {
             if is_consensus_call(kind) {
                 return running?.inbound.call(from, kind, body).await;
+            }
+            if kind == MEMBER_REPORT {
+                return report(core?.as_ref());
             }
             answer(core?, &from, kind, body).await
         })
@@ -102,7 +108,7 @@ impl Service for NodeService {
                 let core = self.core.clone();
                 let noted = input.inspect(move |_| {
                     if let Some(core) = core.upgrade() {
-                        core.arrivals.note();
+                        core.diagnostics.arrivals.note();
                     }
                 });
                 running.inbound.append_stream(from, noted.boxed())

@@ -223,7 +223,8 @@ fn report(replica: &Core, leads: bool) -> Report {
 /// Fails with `Membership` unless the newcomer at `address` divides the store as the map does, and as the call does.
 pub async fn check_newcomer(core: &Core, name: &str, address: &str) -> Result<(), Failure> {
     let Some(map) = core.applier.placed.borrow().map.clone() else { return Ok(()) };
-    let answer = core.peers.call(address, None, PARTITIONS, encode(&Request::Layout)?, core.call_patience()).await;
+    let answer =
+        core.network.peers.call(address, None, PARTITIONS, encode(&Request::Layout)?, core.call_patience()).await;
     // The connection may be from before it knew its cluster.
     let answer = answer.map_err(|failure| Failure::new(Code::Unavailable, failure.message))?;
     if decode::<Option<Layout>>(&answer)?.as_ref() == Some(&map.layout) {

@@ -98,7 +98,7 @@ async fn members_without(core: &Arc<Core>, raft: &RaftNode) -> Option<String> {
     }
     let cluster = core.identity.read().cluster;
     let asked = whom.iter().map(|address| async move {
-        let answer = core.peers.call(address, None, ABOUT, Bytes::new(), PATIENCE).await.ok()?;
+        let answer = core.network.peers.call(address, None, ABOUT, Bytes::new(), PATIENCE).await.ok()?;
         decode::<About>(&answer).ok().filter(|about| about.stage == Stage::Member && about.cluster == cluster)
     });
     let answers: Vec<About> = join_all(asked).await.into_iter().flatten().collect();

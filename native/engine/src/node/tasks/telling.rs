@@ -100,14 +100,14 @@ async fn exchange(core: &Core, id: u64, address: &str, body: Bytes) -> Result<Re
     if level(core, id, address).await? < LEVEL_OF_DIGESTS {
         return Err(Failure::new(Code::Unavailable, "Its release does not compare states."));
     }
-    decode_report(&core.peers.call(address, Some(id), DIGESTS, body, PATIENCE).await?)
+    decode_report(&core.network.peers.call(address, Some(id), DIGESTS, body, PATIENCE).await?)
 }
 
 /// The level of the release of a member, which is called if its level is unknown.
 pub async fn level(core: &Core, id: u64, address: &str) -> Result<u16, Failure> {
-    let known = || core.peers.stats_of(address, id)?.life;
+    let known = || core.network.peers.stats_of(address, id)?.life;
     if known().is_none() {
-        core.peers.call(address, Some(id), ABOUT, Bytes::new(), PATIENCE).await?;
+        core.network.peers.call(address, Some(id), ABOUT, Bytes::new(), PATIENCE).await?;
     }
     Ok(known().map_or(0, |life| life.level))
 }

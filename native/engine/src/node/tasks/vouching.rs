@@ -30,7 +30,7 @@ pub async fn watch(core: &Core, raft: &RaftNode, doubt: &Sender<Option<u64>>) {
             None => None,
             Some((term, leader, address)) => {
                 let question = Bytes::from_static(BY_LEASE);
-                match core.peers.call(&address, Some(leader), READ_INDEX, question, timeout).await {
+                match core.network.peers.call(&address, Some(leader), READ_INDEX, question, timeout).await {
                     Ok(_) => None,
                     Err(failure) if failure.code == Code::NotLeader => Some(term),
                     // No answer proves nothing: heartbeats show whether the leader is alive.

@@ -35,16 +35,16 @@ pub async fn run(core: &Arc<Core>, raft: &RaftNode) {
         let term = core.leadership.borrow().term;
         let late = before.elapsed().saturating_sub(LOOK);
         if late >= SLOW {
-            core.journal.note_slow(Kind::Pause, term, late);
+            core.diagnostics.events.note_slow(Kind::Pause, term, late);
         }
         let sync = core.applier.log.lock().as_ref().map_or(0, |log| log.take_longest_sync_us());
         if Duration::from_micros(sync) >= SLOW {
-            core.journal.note_slow(Kind::Disk, term, Duration::from_micros(sync));
+            core.diagnostics.events.note_slow(Kind::Disk, term, Duration::from_micros(sync));
         }
-        match core.journal.take_late() {
+        match core.diagnostics.events.take_late() {
             0 => {}
-            1 => core.journal.note(Kind::Refused, term, "A request ran out of time.".into()),
-            many => core.journal.note(Kind::Refused, term, format!("{many} requests ran out of time.")),
+            1 => core.diagnostics.events.note(Kind::Refused, term, "A request ran out of time.".into()),
+            many => core.diagnostics.events.note(Kind::Refused, term, format!("{many} requests ran out of time.")),
         }
         seen.look(core, raft, term);
     }
@@ -52,26 +52,28 @@ pub async fn run(core: &Arc<Core>, raft: &RaftNode) {
 
 impl Seen {
     fn look(&mut self, core: &Core, raft: &RaftNode, term: u64) {
-        for peer in core.peers.stats() {
+        for peer in core.network.peers.stats() {
             let who = peer.name.unwrap_or(peer.address);
             let before = self.connected.insert(who.clone(), peer.connected);
             match (before, peer.connected) {
                 (Some(true), false) => {
                     let why = peer.last_error.map_or(".".into(), |why| format!(": {why}"));
-                    core.journal.note(Kind::Connection, term, format!("The connection to {who} broke{why}"));
+                    core.diagnostics.events.note(Kind::Connection, term, format!("The connection to {who} broke{why}"));
                 }
-                (Some(false), true) => core.journal.note(Kind::Connection, term, format!("{who} answers again.")),
+                (Some(false), true) => {
+                    core.diagnostics.events.note(Kind::Connection, term, format!("{who} answers again."))
+                }
                 _ => {}
             }
         }
         let problems: BTreeSet<String> = core.problems.present().into_iter().collect();
         for new in problems.difference(&self.problems) {
-            core.journal.note(Kind::Problem, term, new.clone());
+            core.diagnostics.events.note(Kind::Problem, term, new.clone());
         }
         self.problems = problems;
         let members = members(raft);
         if !members.is_empty() && members != self.members {
-            core.journal.note(Kind::Members, term, format!("The members are {members}."));
+            core.diagnostics.events.note(Kind::Members, term, format!("The members are {members}."));
             self.members = members;
         }
     }
@@ -102,7 +104,7 @@ pub fn forgot(core: &Core, who: &str) {
     );
     if let Some(text) = core.problems.said.line("forgot", text) {
         tracing::warn!("{}{text}", core.config.of_group());
-        core.journal.note_loss(core.leadership.borrow().term, text);
+        core.diagnostics.events.note_loss(core.leadership.borrow().term, text);
     }
 }
 
@@ -110,7 +112,7 @@ pub fn forgot(core: &Core, who: &str) {
 pub fn tell(core: &Core, event: &LeaderEvent) {
     let (me, term) = (&core.config.name, event.term);
     let timeout = Duration::from_millis(core.config.election_timeout_ms);
-    let heard = core.arrivals.last().map(|at| match at.elapsed() {
+    let heard = core.diagnostics.arrivals.last().map(|at| match at.elapsed() {
         quiet if quiet >= timeout => format!("nothing was heard from it for {} ms", quiet.as_millis()),
         _ => "it handed the lead over, or another server stood for election".into(),
     });
@@ -129,12 +131,12 @@ pub fn tell(core: &Core, event: &LeaderEvent) {
         _ if silent.is_empty() => return,
         _ => silent,
     };
-    core.journal.note(Kind::Election, term, text + &core.journal.around() + &far_away(core));
+    core.diagnostics.events.note(Kind::Election, term, text + &core.diagnostics.events.around() + &far_away(core));
 }
 
 /// The slowest connection, if its round trip takes a notable part of an election timeout; begins with a space, or is empty.
 fn far_away(core: &Core) -> String {
-    let peers = core.peers.stats();
+    let peers = core.network.peers.stats();
     let slowest = peers.iter().filter(|peer| peer.connected).max_by_key(|peer| peer.round_trip_us);
     let Some((peer, us)) = slowest.and_then(|peer| Some((peer, peer.round_trip_us?))) else { return String::new() };
     if us / 1_000 * 4 < core.config.election_timeout_ms {

@@ -14,6 +14,7 @@ use rustix::io::Errno;
 use super::super::files::append_name;
 use super::super::on_disk::{Cursor, OnDisk};
 use super::super::scan::FILE_HEADER;
+use super::hooked_disk::{HookedDisk, Hooks};
 use crate::runtime::disk::{BLOCK_BYTES, Disk, DiskFile, Open, OsDisk};
 
 const FILE_BYTES: usize = (4 << 20) + 100;
@@ -25,56 +26,23 @@ struct Limited {
     room: Arc<AtomicUsize>,
 }
 
-struct LimitedFile(Box<dyn DiskFile>, Limited);
-
-impl Disk for Limited {
+impl Hooks for Limited {
     fn open(&self, path: &Path, how: Open) -> io::Result<Box<dyn DiskFile>> {
         match how {
             Open::Direct if self.room.load(Ordering::SeqCst) == 0 => Err(Errno::INVAL.into()),
-            Open::Direct => Ok(Box::new(LimitedFile(OsDisk.open(path, how)?, self.clone()))),
             _ => OsDisk.open(path, how),
         }
     }
 
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        OsDisk.rename(from, to)
+    fn intercepts(&self, _path: &Path, how: Open) -> bool {
+        how == Open::Direct
     }
 
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        OsDisk.remove(path)
-    }
-
-    fn create_dir(&self, dir: &Path) -> io::Result<()> {
-        OsDisk.create_dir(dir)
-    }
-
-    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        OsDisk.sync_dir(dir)
-    }
-}
-
-impl DiskFile for LimitedFile {
-    fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize> {
-        self.0.read_at(offset, into)
-    }
-
-    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<usize> {
+    fn write_at(&self, file: &dyn DiskFile, _path: &Path, offset: u64, bytes: &[u8]) -> io::Result<usize> {
         assert_eq!((offset as usize | bytes.len() | bytes.as_ptr().addr()) % BLOCK_BYTES, 0, "not aligned");
-        let taken = self.1.room.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |room| room.checked_sub(bytes.len()));
+        let taken = self.room.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |room| room.checked_sub(bytes.len()));
         taken.map_err(|_| Errno::INVAL)?;
-        self.0.write_at(offset, bytes)
-    }
-
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
-    }
-
-    fn len(&self) -> io::Result<u64> {
-        self.0.len()
-    }
-
-    fn sync(&self) -> io::Result<()> {
-        self.0.sync()
+        file.write_at(offset, bytes)
     }
 }
 
@@ -112,7 +80,7 @@ fn read_from_disk() -> u64 {
 fn batches_go_directly_and_next_to_nothing_is_read() {
     let dir = tempfile::tempdir().unwrap();
     let room = Arc::new(AtomicUsize::new(usize::MAX));
-    let (path, mut writer) = reused(dir.path(), Limited { room: room.clone() });
+    let (path, mut writer) = reused(dir.path(), HookedDisk(Limited { room: room.clone() }));
     let all = batches(FILE_BYTES - 50);
 
     let before = read_from_disk();
@@ -131,7 +99,7 @@ fn batches_go_directly_and_next_to_nothing_is_read() {
 fn a_disk_that_refuses_direct_writes_at_once_or_later_gets_the_same_contents() {
     for room in [0, 1, 100_000] {
         let dir = tempfile::tempdir().unwrap();
-        let (path, mut writer) = reused(dir.path(), Limited { room: Arc::new(room.into()) });
+        let (path, mut writer) = reused(dir.path(), HookedDisk(Limited { room: Arc::new(room.into()) }));
         let all = batches(FILE_BYTES + 5_000);
         all.iter().for_each(|batch| writer.write_all(batch).unwrap());
         assert!(fs::read(&path).unwrap() == all.concat(), "with room for {room} bytes");

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use parking_lot::Mutex;
 
+use super::hooked_disk::{HookedDisk, Hooks};
 use super::*;
 use crate::base::error::Code;
 use crate::runtime::delays::Pace;
@@ -31,78 +32,46 @@ struct Plan {
 #[derive(Clone, Default)]
 struct Failing(Arc<Plan>);
 
-struct FailingFile(Box<dyn DiskFile>, Arc<Plan>, PathBuf);
+/// Whether `count` was above 0; counts it down.
+fn is_due(count: &AtomicU32) -> bool {
+    count.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |count| count.checked_sub(1)).is_ok()
+}
 
-impl Disk for Failing {
+impl Hooks for Failing {
     fn open(&self, path: &Path, how: Open) -> io::Result<Box<dyn DiskFile>> {
         let file = OsDisk.open(path, how)?;
         if path.extension().is_some_and(|end| end == "raftlog") && self.0.directory.swap(false, Ordering::SeqCst) {
             let dir = path.parent().unwrap();
             std::fs::rename(dir, dir.with_extension("away"))?;
         }
-        Ok(Box::new(FailingFile(file, self.0.clone(), path.into())))
+        Ok(file)
     }
 
-    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        OsDisk.rename(from, to)
-    }
-
-    fn remove(&self, path: &Path) -> io::Result<()> {
-        OsDisk.remove(path)
-    }
-
-    fn create_dir(&self, dir: &Path) -> io::Result<()> {
-        OsDisk.create_dir(dir)
-    }
-
-    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        OsDisk.sync_dir(dir)
-    }
-}
-
-/// Whether `count` was above 0; counts it down.
-fn is_due(count: &AtomicU32) -> bool {
-    count.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |count| count.checked_sub(1)).is_ok()
-}
-
-impl DiskFile for FailingFile {
-    fn read_at(&self, offset: u64, into: &mut [u8]) -> io::Result<usize> {
-        self.0.read_at(offset, into)
-    }
-
-    fn write_at(&self, offset: u64, data: &[u8]) -> io::Result<usize> {
-        if is_due(&self.1.write) {
+    fn write_at(&self, file: &dyn DiskFile, path: &Path, offset: u64, data: &[u8]) -> io::Result<usize> {
+        if is_due(&self.0.write) {
             return Err(rustix::io::Errno::NOSPC.into());
         }
-        let written = self.0.write_at(offset, data)?;
+        let written = file.write_at(offset, data)?;
         let place = offset..offset + written as u64;
         let covered = |lost: &Range<u64>| place.start <= lost.start && lost.end <= place.end;
-        self.1.lost.lock().retain(|(path, lost)| *path != self.2 || !covered(lost));
-        self.1.dirty.lock().push((self.2.clone(), place));
+        self.0.lost.lock().retain(|(other, lost)| other != path || !covered(lost));
+        self.0.dirty.lock().push((path.into(), place));
         Ok(written)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
-    }
-
-    fn len(&self) -> io::Result<u64> {
-        self.0.len()
-    }
-
-    fn sync(&self) -> io::Result<()> {
-        std::thread::sleep(Duration::from_millis(self.1.slow_sync_ms.load(Ordering::SeqCst).into()));
-        let own: Vec<_> = self.1.dirty.lock().extract_if(.., |(path, _)| *path == self.2).collect();
-        if is_due(&self.1.sync) {
-            self.1.lost.lock().extend(own);
+    fn sync(&self, file: &dyn DiskFile, path: &Path) -> io::Result<()> {
+        std::thread::sleep(Duration::from_millis(self.0.slow_sync_ms.load(Ordering::SeqCst).into()));
+        let own: Vec<_> = self.0.dirty.lock().extract_if(.., |(other, _)| other.as_path() == path).collect();
+        if is_due(&self.0.sync) {
+            self.0.lost.lock().extend(own);
             return Err(io::Error::other("the disk is on fire"));
         }
-        self.0.sync()
+        file.sync()
     }
 }
 
 fn open_on(dir: &Path, disk: &Failing) -> Result<LogStore, crate::Failure> {
-    LogStore::open_on(dir, small(), Arc::new(disk.clone()), Pace::default())
+    LogStore::open_on(dir, small(), Arc::new(HookedDisk(disk.clone())), Pace::default())
 }
 
 fn open_failing(dir: &Path) -> (LogStore, Failing) {

@@ -6,6 +6,8 @@ mod damage;
 mod direct;
 mod faults;
 mod fuzz;
+#[path = "../../../../tests/node/support/hooked_disk.rs"]
+mod hooked_disk;
 mod restart;
 
 use std::path::Path;

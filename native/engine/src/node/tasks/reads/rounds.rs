@@ -37,7 +37,7 @@ async fn round(core: &Core) -> Result<u64, Failure> {
     if hands_over(&raft).await {
         return Err(Failure::new(Code::Unavailable, "The leader is transferring its leadership."));
     }
-    confirm(&core.peers, &office, within).await?;
+    confirm(&core.network.peers, &office, within).await?;
     let leader = office.vote.leader_id.to_committed();
     core.reads.set_lease(Lease { leader, begun });
     match office.committed {

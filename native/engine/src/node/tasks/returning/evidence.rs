@@ -167,7 +167,7 @@ async fn ask(core: &Core, former: &Former, address: &str) -> Option<Reply> {
     if about.cluster != Some(former.identity.cluster) || about.node == core.identity.read().node {
         return Some(Reply::Unrelated);
     }
-    let facts = match core.probes.call(address, None, REMEMBERED, encode(&me).ok()?, PROBE_TIMEOUT).await {
+    let facts = match core.network.probes.call(address, None, REMEMBERED, encode(&me).ok()?, PROBE_TIMEOUT).await {
         Ok(body) => match decode::<(Remembered, Option<Facts>)>(&body) {
             Ok((_, facts)) => facts?,
             Err(_) => of_older_release(former, about, decode(&body).ok()?)?,

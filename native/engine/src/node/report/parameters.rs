@@ -1,0 +1,22 @@
+//! The limits and the routing table that a host needs, so that it does not keep copies of them.
+
+use crate::base::limits;
+use crate::node::report::status::{Edn, quote};
+use crate::partitions::{Routes, hex};
+
+/// The response to [`crate::session::Op::Parameters`]. `routes` is `None` unless the store is partitioned.
+pub fn parameters(routes: Option<&Routes>) -> String {
+    let ranges = routes.into_iter().flat_map(|routes| routes.between(&[], None));
+    let ranges: Vec<String> = ranges.map(|range| format!("{} {}", quote(&hex(&range.from)), range.owner)).collect();
+    Edn::map()
+        .raw("routes", format!("{{{}}}", ranges.join(" ")))
+        .raw("scan-entries-max", limits::SCAN_ENTRIES_MAX)
+        .raw("delete-range-max", limits::DELETE_RANGE_MAX)
+        .raw("session-ms", limits::SESSION_MS)
+        .raw("entry-bytes-max", limits::ENTRY_BYTES_MAX)
+        .raw("key-bytes-max", limits::KEY_BYTES_MAX)
+        .raw("answer-bytes-max", limits::ASK_ANSWER_BYTES_MAX)
+        .raw("handshake-bytes-max", limits::HANDSHAKE_FRAME_BYTES_MAX)
+        .raw("watches-max", limits::WATCHES_MAX)
+        .end()
+}
