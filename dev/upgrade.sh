@@ -42,10 +42,14 @@ classpath() {
     printf '%s\n' "$compiled/$3:$path"
 }
 
-# level FOLDER: prints the cluster level of the sources in FOLDER. Release 0.2.0 predates levels.
-level() {
-    local file=$1/native/engine/src/base/level.rs
-    if [ -f "$file" ]; then sed -n 's/^pub const LEVEL: u16 = \([0-9]*\);$/\1/p' "$file"; else echo 0; fi
+# cluster_version FOLDER: prints the cluster version of the sources in FOLDER. 0.3.0 calls it LEVEL; 0.2.0 has none.
+cluster_version() {
+    local base=$1/native/engine/src/base
+    if [ -d "$base" ]; then
+        sed -En 's/^pub const (CLUSTER_VERSION|LEVEL): u16 = ([0-9]+);$/\2/p' "$base"/*.rs
+    else
+        echo 0
+    fi
 }
 
 old_target=$old/target
@@ -56,5 +60,5 @@ old_classpath=$(classpath "$old" "$old_target" old)
 new_classpath=$(classpath "$new" "$new_target" new)
 
 timeout --foreground "$upgrade_seconds" java -cp "$new_classpath:$new/tests/cluster" clojure.main -m quorate.cluster.upgrade \
-    "$old_target/checks/libquorate.so" "$old_classpath" "$(level "$old")" \
-    "$new_target/checks/libquorate.so" "$new_classpath" "$(level "$new")" </dev/null
+    "$old_target/checks/libquorate.so" "$old_classpath" "$(cluster_version "$old")" \
+    "$new_target/checks/libquorate.so" "$new_classpath" "$(cluster_version "$new")" </dev/null

@@ -5,8 +5,8 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::base::cluster_version::CLUSTER_VERSION;
 use crate::base::error::{Code, Failure};
-use crate::base::level::LEVEL;
 use crate::base::limits::{GROUP_NAME_BYTES_MAX, MEMBERS_MAX, NAME_BYTES_MAX, SHARES_MAX};
 use crate::datadir::group_dir;
 use crate::partitions::{GROUP_PREFIX, Layout, group_name};
@@ -117,7 +117,7 @@ pub struct NodeConfig {
     pub partitions: Option<Layout>,
     /// After how long without an answer other servers get the partitions of one.
     pub replace_after_ms: u64,
-    /// The level that the node claims, see [`crate::node::tasks::level`]; tests claim that of an earlier release.
+    /// The level that the node claims, see [`crate::node::tasks::cluster_version`]; tests claim that of an earlier release.
     #[doc(hidden)]
     pub level: u16,
 }
@@ -190,7 +190,7 @@ impl NodeConfig {
             pause_ms: PAUSE_MS,
             partitions: None,
             replace_after_ms: REPLACE_AFTER_MS,
-            level: LEVEL,
+            level: CLUSTER_VERSION,
         }
     }
 

@@ -11,15 +11,15 @@
 //! DATA_DIR/group-N/snapshots/   snapshots
 //! DATA_DIR/group-N/state/       applied state; may be deleted, it is rebuilt
 //! DATA_DIR/group-NAME/          a named group: a whole data directory of its own
-//! DATA_DIR/groups-journal       the newest part of the logs of those, see `consensus::log::together`
+//! DATA_DIR/groups-journal       the newest part of the logs of those, see `consensus::log::shared_wal`
 //! ```
 //!
 //! These files are replaced atomically: written to a temporary file, fsynced, renamed, the directory fsynced.
 
 mod copies;
-mod lives;
-mod noted;
-mod order;
+mod incarnations;
+mod metadata;
+mod recovery_marker;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
@@ -34,27 +34,27 @@ use std::time::Duration;
 
 use fs2::FileExt;
 
+use crate::base::cluster_version::CLUSTER_VERSION;
 use crate::base::error::{Code, Failure};
-use crate::base::level::LEVEL;
 use crate::base::planted::{self, Defect};
 use crate::runtime::disk::{Disk, Open, OsDisk, write_all_at};
 use crate::runtime::durable::{make_dir, wait_at_most};
 
 pub use copies::confirm_copy;
-pub use lives::{Life, Lives, Meeting};
-pub use noted::{Noted, Place};
-pub use order::{order_recovery, ordered_in, ordered_revision};
+pub use incarnations::{Comparison, Incarnation, Incarnations};
+pub use metadata::{FileId, Metadata};
+pub use recovery_marker::{order_recovery, ordered_in, ordered_revision};
 
 /// Format of the first release. Once its cluster has a level, a directory has a format higher by that level
-/// ([`crate::node::tasks::level`]), so that releases that do not know the level refuse to open it.
+/// ([`crate::node::tasks::cluster_version`]), so that releases that do not know the level refuse to open it.
 const FORMAT: u32 = 2;
-const FORMAT_MAX: u32 = FORMAT + LEVEL as u32;
+const FORMAT_MAX: u32 = FORMAT + CLUSTER_VERSION as u32;
 const LOCK: &str = "LOCK";
 /// Name prefix for the directory of a group: a number, or a name, which begins with a letter.
 const GROUP: &str = "group-";
 const NODE: &str = "node";
 const FORMING: &str = "forming";
-const LIVES: &str = "lives";
+const INCARNATIONS: &str = "lives";
 /// Name prefix for the log of an abandoned identity; a number follows.
 const LOG_ASIDE: &str = "log-aside-";
 /// Maximum time that closing waits for a disk that does not respond.
@@ -83,10 +83,10 @@ pub struct DataDir {
     /// `None` once unlocked.
     lock: Option<File>,
     /// Where the directory is at present.
-    place: Place,
+    place: FileId,
     identity: Option<NodeIdentity>,
     /// The facts in the node file.
-    noted: Noted,
+    noted: Metadata,
     /// The kind of state machine to record at the next write.
     machine: Option<String>,
     /// The cluster that the node is to found.
@@ -113,7 +113,7 @@ impl DataDir {
         make_dir(disk.as_ref(), path)
             .map_err(|error| Failure::io(format!("Making the data directory {}", path.display()), &error))?;
         let lock = lock(path)?;
-        let place = Place::of(&lock).map_err(|error| Failure::io(format!("Looking at {}", path.display()), &error))?;
+        let place = FileId::of(&lock).map_err(|error| Failure::io(format!("Looking at {}", path.display()), &error))?;
         let (identity, noted) = stored_in(path)?.unzip();
         let noted = noted.unwrap_or_default();
         let recovery = ordered_in(path)?;
@@ -136,7 +136,7 @@ impl DataDir {
 
     /// The cluster is founded. Fails with `Closed` after [`DataDir::unlock`], and `Io`.
     pub fn recovered(&mut self) -> Result<(), Failure> {
-        self.remove(order::FILE)?;
+        self.remove(recovery_marker::FILE)?;
         self.recovery = None;
         Ok(())
     }
@@ -166,11 +166,11 @@ impl DataDir {
         self.noted.rejoined
     }
 
-    /// The lives of others that [`save_lives`] stored; none, with a warning in the log, when they cannot be read.
-    pub fn lives(&self) -> Lives {
-        lives_in(&self.path).unwrap_or_else(|failure| {
+    /// The lives of others that [`save_incarnations`] stored; none, with a warning in the log, when they cannot be read.
+    pub fn incarnations(&self) -> Incarnations {
+        incarnations_in(&self.path).unwrap_or_else(|failure| {
             tracing::warn!("{failure}");
-            Lives::default()
+            Incarnations::default()
         })
     }
 
@@ -229,7 +229,7 @@ impl DataDir {
             _ => self.noted.rejoined,
         };
         let (machine, place) = (self.machine.clone(), Some(self.place));
-        let noted = Noted { format, machine, place, closed: false, confirmed: None, rejoined };
+        let noted = Metadata { format, machine, place, closed: false, confirmed: None, rejoined };
         self.replace(NODE, print(identity, &noted).as_bytes())?;
         self.identity = Some(identity.clone());
         self.noted = noted;
@@ -376,7 +376,7 @@ pub fn hold(dir: &Path) -> Result<Option<File>, Failure> {
 
 /// The identity and the other facts in the node file of `dir`, without opening the directory. Fails with `Corrupt`
 /// and with `Io`.
-pub fn stored_in(dir: &Path) -> Result<Option<(NodeIdentity, Noted)>, Failure> {
+pub fn stored_in(dir: &Path) -> Result<Option<(NodeIdentity, Metadata)>, Failure> {
     let path = dir.join(NODE);
     read(&path)?.map(|data| parse(&path, &data)).transpose()
 }
@@ -394,19 +394,19 @@ pub fn forming_in(dir: &Path) -> Result<Option<Vec<u8>>, Failure> {
     }
 }
 
-/// The lives that [`save_lives`] stored in `dir`. Fails with `Corrupt` and with `Io`.
-pub fn lives_in(dir: &Path) -> Result<Lives, Failure> {
-    let path = dir.join(LIVES);
-    let Some(data) = read(&path)? else { return Ok(Lives::default()) };
+/// The lives that [`save_incarnations`] stored in `dir`. Fails with `Corrupt` and with `Io`.
+pub fn incarnations_in(dir: &Path) -> Result<Incarnations, Failure> {
+    let path = dir.join(INCARNATIONS);
+    let Some(data) = read(&path)? else { return Ok(Incarnations::default()) };
     let damaged =
         || Failure::new(Code::Corrupt, format!("{} is damaged. Delete it; the node writes a new one.", path.display()));
-    Lives::parse(&data).ok_or_else(damaged)
+    Incarnations::parse(&data).ok_or_else(damaged)
 }
 
 /// Stores `lives` in the data directory at `dir`, durably. Calls must not overlap. Fails with `Io`.
-pub fn save_lives(disk: &dyn Disk, dir: &Path, lives: &Lives) -> Result<(), Failure> {
-    let path = dir.join(LIVES);
-    replace(disk, &path, lives.print().as_bytes())
+pub fn save_incarnations(disk: &dyn Disk, dir: &Path, incarnations: &Incarnations) -> Result<(), Failure> {
+    let path = dir.join(INCARNATIONS);
+    replace(disk, &path, incarnations.print().as_bytes())
         .map_err(|error| Failure::io(format!("Writing {}", path.display()), &error))
 }
 
@@ -448,7 +448,7 @@ fn read(path: &Path) -> Result<Option<Vec<u8>>, Failure> {
 }
 
 /// The node file: lines with a word and a value.
-fn print(identity: &NodeIdentity, noted: &Noted) -> String {
+fn print(identity: &NodeIdentity, noted: &Metadata) -> String {
     let cluster: String = identity.cluster.iter().map(|byte| format!("{byte:02x}")).collect();
     let NodeIdentity { node, name, incarnation, .. } = identity;
     let format = noted.format.max(FORMAT);
@@ -458,7 +458,7 @@ fn print(identity: &NodeIdentity, noted: &Noted) -> String {
     text::seal(&content)
 }
 
-fn parse(path: &Path, data: &[u8]) -> Result<(NodeIdentity, Noted), Failure> {
+fn parse(path: &Path, data: &[u8]) -> Result<(NodeIdentity, Metadata), Failure> {
     let text = std::str::from_utf8(data).ok();
     let format = text.and_then(|text| text.lines().next()?.strip_prefix("quorate-node ")?.parse::<u32>().ok());
     if let Some(format) = format.filter(|format| *format > FORMAT_MAX) {
@@ -469,16 +469,16 @@ fn parse(path: &Path, data: &[u8]) -> Result<(NodeIdentity, Noted), Failure> {
         return Err(Failure::new(Code::Corrupt, message));
     }
     text.and_then(fields)
-        .map(|(identity, noted)| (identity, Noted { format: format.unwrap_or_default(), ..noted }))
+        .map(|(identity, noted)| (identity, Metadata { format: format.unwrap_or_default(), ..noted }))
         .ok_or_else(|| Failure::new(Code::Corrupt, format!("{} is damaged. {WAY_OUT}", path.display())))
 }
 
-fn fields(text: &str) -> Option<(NodeIdentity, Noted)> {
+fn fields(text: &str) -> Option<(NodeIdentity, Metadata)> {
     let mut lines = text::unseal(text)?.lines().skip(1);
     let mut field = |word: &str| lines.next()?.strip_prefix(word)?.strip_prefix(' ');
     let cluster = u128::from_str_radix(field("cluster")?, 16).ok()?.to_be_bytes();
     let node = u64::from_str_radix(field("node")?, 16).ok()?;
     let name = field("name")?.to_string();
     let identity = NodeIdentity { cluster, node, name, incarnation: field("incarnation")?.parse().ok()? };
-    Some((identity, Noted::read(lines)))
+    Some((identity, Metadata::read(lines)))
 }

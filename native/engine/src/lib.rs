@@ -54,7 +54,7 @@ pub mod snapshot;
 pub mod transport;
 
 #[doc(hidden)]
-pub use base::{codec, dedup, level, planted};
+pub use base::{cluster_version, codec, dedup, planted};
 #[doc(hidden)]
 pub use runtime::repetitions;
 #[doc(hidden)]

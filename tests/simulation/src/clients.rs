@@ -24,7 +24,7 @@ use crate::invariants::lists::Lists;
 use crate::machine::Registers;
 use crate::plan::Plan;
 use crate::state::State;
-use crate::store::words;
+use crate::store::operations;
 use crate::world::{Happening, Seen, Shared, World};
 
 /// The first key of a list.
@@ -221,7 +221,7 @@ impl Clients {
         };
         let ask = Ask { id, deed };
         let padding = self.rng.below(self.padding + 1) as usize;
-        let encoded = if self.store { words::command(&ask, padding) } else { Ok(ask.encode(padding)) };
+        let encoded = if self.store { operations::command(&ask, padding) } else { Ok(ask.encode(padding)) };
         let body = encoded.as_ref().map_or(0, |body| hash(body));
         let call = shared.lock().stamp();
         let ticket = hand_over((host, self.group), encoded, self.patience, &ask.deed, now, shared);
@@ -270,7 +270,7 @@ impl Clients {
 
     fn acknowledged(&mut self, ticket: Ticket, write: Write, bytes: &Bytes, stamp: u64, world: &mut World) {
         self.counts.acknowledged += 1;
-        let answer = if self.store { words::answer(bytes, &write.ask) } else { Answer::decode(bytes) };
+        let answer = if self.store { operations::answer(bytes, &write.ask) } else { Answer::decode(bytes) };
         let answer = answer.ok().filter(|answer| answer.id == write.ask.id);
         let Some(answer) = answer else {
             let what = format!("{ticket:?} got the answer of another command");
@@ -398,8 +398,8 @@ fn ask(
             Box::pin(async move { barrier.await.map(|_| seen(&registers, key)) })
         }
         State::Store(_) => {
-            let answer = node.read(how, words::read(key), patience);
-            Box::pin(async move { words::seen(key, answer.await?) })
+            let answer = node.read(how, operations::read(key), patience);
+            Box::pin(async move { operations::seen(key, answer.await?) })
         }
     }
 }

@@ -8,19 +8,19 @@ use quorate_engine::node::{LeaderEvent, Role};
 use quorate_linear::rng::Rng;
 
 use crate::agenda::Agenda;
-use crate::beside::Beside;
 use crate::clients::{Clients, Counts};
 use crate::disk::Harm;
-use crate::divided::Replicas;
-use crate::divided::users::Users;
 use crate::host::Host;
 use crate::invariants::answered_once::Ticket;
 use crate::invariants::progress::Progress;
 use crate::invariants::{Judge, Violation};
 use crate::looking::Looked;
+use crate::named_groups::NamedGroup;
 use crate::network::{Network, Traffic};
 use crate::operator::Operator;
 use crate::panics;
+use crate::partitioned::Replicas;
+use crate::partitioned::users::Users;
 use crate::plan::Plan;
 use crate::store::owners::Owners;
 use crate::world::{Happening, Shared};
@@ -70,7 +70,7 @@ pub struct Run<'a> {
     pub(crate) shared: Shared,
     pub(crate) clients: Clients,
     pub(crate) owners: Owners,
-    pub(crate) besides: Vec<Beside>,
+    pub(crate) besides: Vec<NamedGroup>,
     pub(crate) users: Users<'a>,
     pub(crate) replicas: Replicas,
     pub(crate) agenda: Agenda,
@@ -112,7 +112,7 @@ impl<'a> Run<'a> {
             shared,
             clients: Clients::new(plan),
             owners: Owners::new(plan),
-            besides: Beside::all(plan),
+            besides: NamedGroup::all(plan),
             agenda: Agenda::new(plan),
             operator: Operator::new(plan, root),
             progress: Progress::default(),
@@ -169,7 +169,7 @@ impl<'a> Run<'a> {
         }
         self.operator.strays.iter_mut().for_each(|stray| stray.step(self.now, ms));
         if busy {
-            self.witness();
+            self.revision_tracker();
         }
         self.listen();
         if let Some(host) = self.won.take() {
@@ -182,10 +182,10 @@ impl<'a> Run<'a> {
         }
         self.look(deep);
         self.look_at_damaged();
-        self.look_at_replicas();
+        self.check_replicas();
         if deep {
-            self.look_for_refusals();
-            self.look_for_deleted();
+            self.check_replica_refusals();
+            self.check_deleted_replicas();
             for host in self.agenda.damaged.keys().copied().collect::<Vec<_>>() {
                 self.begin_anew(host)?;
             }

@@ -16,10 +16,10 @@ use quorate_linear::rng::Rng;
 use tokio::runtime::Runtime;
 use tokio::time::Instant;
 
-use crate::beside;
 use crate::chance::{NodeChance, NodeDelays, Slow};
 use crate::disk::{Power, SimDisk};
 use crate::machine::RegisterMachine;
+use crate::named_groups;
 use crate::network::{Network, SimWire};
 use crate::plan::Plan;
 use crate::process::{Hosting, Place, Process};
@@ -242,7 +242,7 @@ impl Host {
             let (machine, registers) = RegisterMachine::new(self.index, shared.clone(), self.broken.clone());
             let (power, shared, network) = (self.power.clone(), shared.clone(), network.clone());
             let observer = SimObserver { node: self.index, life: self.lives, power, shared, waiters: None, network };
-            let config = NodeConfig { group: Some(beside::name(group)), ..self.config.clone() };
+            let config = NodeConfig { group: Some(named_groups::name(group)), ..self.config.clone() };
             let group = node.start_group_with(config, Machine::Own(Box::new(machine)), Arc::new(observer))?;
             Ok((group, State::Registers(registers)))
         };
@@ -425,9 +425,9 @@ fn config(plan: &Plan, index: usize, directory: &Path) -> NodeConfig {
     if let Some(hosting) = &plan.hosting {
         config.snapshot_timeout_ms = hosting.timeout_ms;
     }
-    if let Some(division) = &plan.division {
-        config.partitions = Some(division.layout());
-        config.replace_after_ms = division.replace_after_ms;
+    if let Some(partitioning) = &plan.partitioning {
+        config.partitions = Some(partitioning.layout());
+        config.replace_after_ms = partitioning.replace_after_ms;
     }
     config.join_only = index >= plan.founders;
     config.insecure = true;

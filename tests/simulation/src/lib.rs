@@ -6,13 +6,11 @@
 #![forbid(unsafe_code)]
 
 mod agenda;
-pub mod beside;
 pub mod chance;
 pub mod clients;
 pub mod command;
 pub mod damage;
 pub mod disk;
-pub mod divided;
 pub mod driver;
 mod faults;
 pub mod host;
@@ -20,10 +18,12 @@ pub mod invariants;
 mod looking;
 pub mod machine;
 pub mod mutants;
+pub mod named_groups;
 pub mod network;
 mod operator;
 mod outdated;
 pub mod panics;
+pub mod partitioned;
 pub mod plan;
 pub mod process;
 mod recovery;

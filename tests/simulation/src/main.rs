@@ -6,7 +6,7 @@ use std::{fs, io};
 
 use clap::{Args, Parser};
 use quorate_simulation::mutants::Mutant;
-use quorate_simulation::plan::{DIVIDED, Focus, OPERATED, Plan};
+use quorate_simulation::plan::{PARTITIONED, Focus, OPERATED, Plan};
 use quorate_simulation::runner::{self, Order};
 use quorate_simulation::{mutants, shrink, tally};
 
@@ -111,7 +111,7 @@ fn main() -> ExitCode {
 
 fn run(options: RunOptions) -> io::Result<bool> {
     let before = if options.partitions {
-        DIVIDED.start - 1
+        PARTITIONED.start - 1
     } else if options.operator {
         OPERATED.start - 1
     } else {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::plan::{DIVIDED, Focus, OPERATED, Plan};
+use crate::plan::{Focus, OPERATED, PARTITIONED, Plan};
 #[cfg(feature = "planted")]
 use crate::runner;
 
@@ -43,12 +43,12 @@ pub const ALL: [Mutant; 40] = [
     Mutant { number: 22, name: "a lease forgets a suspension", focus: Focus::Leases },
     Mutant { number: 23, name: "a restarted node votes at once", focus: Focus::Leases },
     Mutant { number: 24, name: "the state of one node diverges", focus: Focus::Snapshots },
-    Mutant { number: 25, name: "a tick of an old term counts", focus: Focus::Lives },
-    Mutant { number: 26, name: "lifetimes begin anew after an election", focus: Focus::Lives },
-    Mutant { number: 27, name: "a lock is released without its revision", focus: Focus::Lives },
-    Mutant { number: 28, name: "progress between two changes of one transaction", focus: Focus::Lives },
-    Mutant { number: 29, name: "a job that was taken still waits", focus: Focus::Lives },
-    Mutant { number: 30, name: "a page leaves out its first entry", focus: Focus::Lives },
+    Mutant { number: 25, name: "a tick of an old term counts", focus: Focus::Expiry },
+    Mutant { number: 26, name: "lifetimes begin anew after an election", focus: Focus::Expiry },
+    Mutant { number: 27, name: "a lock is released without its revision", focus: Focus::Expiry },
+    Mutant { number: 28, name: "progress between two changes of one transaction", focus: Focus::Expiry },
+    Mutant { number: 29, name: "a job that was taken still waits", focus: Focus::Expiry },
+    Mutant { number: 30, name: "a page leaves out its first entry", focus: Focus::Expiry },
     Mutant { number: 31, name: "the journal is not replayed", focus: Focus::Partitions },
     Mutant { number: 32, name: "a checkpoint does not sync the log files", focus: Focus::Partitions },
     Mutant { number: 33, name: "a partition keeps no outcome for a repeated command", focus: Focus::Partitions },
@@ -79,7 +79,7 @@ pub struct Caught {
 /// The plan of `seed` for finding `mutant`. Every second one is ordinary; with partitions or an operator, all are.
 pub fn plan(mutant: &Mutant, seed: u64) -> Plan {
     if mutant.focus == Focus::Partitions {
-        return Plan::new(DIVIDED.start - 1 + seed);
+        return Plan::new(PARTITIONED.start - 1 + seed);
     }
     if mutant.focus == Focus::Operator {
         return Plan::new(OPERATED.start - 1 + seed);

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use quorate_engine::kv::SessionId;
 use quorate_engine::{Code, Failure};
 
-use crate::beside::Beside;
 use crate::driver::Run;
 use crate::host::Host;
 use crate::invariants::{Holds, Violation};
+use crate::named_groups::NamedGroup;
 use crate::state::State;
 
 /// The time limit: a number of ms, plus a number of election timeouts.
@@ -145,7 +145,7 @@ impl Run<'_> {
         self.besides.iter_mut().for_each(|group| group.read_all(&self.hosts));
         let (until, mut readmit_at) = (self.now + BOUND_MS, self.now + READMIT_MS);
         let (mut calm, mut leader) = (self.now, self.agenda.leader());
-        let is_reading = |run: &Run| run.clients.is_reading() || run.besides.iter().any(Beside::is_reading);
+        let is_reading = |run: &Run| run.clients.is_reading() || run.besides.iter().any(NamedGroup::is_reading);
         let is_busy = |run: &Run| is_reading(run) || !run.has_recovered(hosts) || !run.lives_are_over();
         while is_busy(self) && self.now < until && self.holds() {
             self.tick(false)?;
@@ -173,14 +173,14 @@ impl Run<'_> {
 
     /// Whether nothing is left that still must end by itself.
     fn lives_are_over(&self) -> bool {
-        self.plan.store.is_none() || self.shared.lock().judge.lives.are_over(&self.sessions())
+        self.plan.store.is_none() || self.shared.lock().judge.expiry.are_over(&self.sessions())
     }
 
     /// Checks that nothing is overdue, with the same leader since `calm`.
     fn judge_lives(&self, calm: u64) {
         let running = self.sessions();
         let mut world = self.shared.lock();
-        let holds = world.judge.lives.overdue(calm, self.now, &running);
+        let holds = world.judge.expiry.overdue(calm, self.now, &running);
         world.judge.note(holds);
     }
 

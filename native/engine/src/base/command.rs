@@ -14,7 +14,7 @@
 //! are not repeated for each command. Releases up to 0.2.0 did repeat them and left the highest bit of the time
 //! clear; their logs are still read.
 //!
-//! A batch without commands raises the level of the cluster ([`crate::node::tasks::level`]), which is stored in bits
+//! A batch without commands raises the level of the cluster ([`crate::node::tasks::cluster_version`]), which is stored in bits
 //! 48 to 62 of the time. Releases without levels see a batch that does nothing.
 
 use std::fmt;

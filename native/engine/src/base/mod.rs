@@ -1,11 +1,11 @@
 //! The terms that all other modules share: commands, state machines, errors, limits.
 
 pub mod bundle;
+pub mod cluster_version;
 pub mod codec;
 pub mod command;
 pub mod dedup;
 pub mod error;
-pub mod level;
 pub mod limits;
 pub mod machine;
 pub mod planted;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::{LOCK, NODE, Noted, Place, group_dir, groups_in, lock, print, replace, stored_in};
+use super::{FileId, LOCK, Metadata, NODE, group_dir, groups_in, lock, print, replace, stored_in};
 use crate::base::error::Failure;
 use crate::runtime::disk::OsDisk;
 
@@ -19,10 +19,10 @@ pub fn confirm_copy(dir: &Path) -> Result<bool, Failure> {
     let all = [dir.to_path_buf()].into_iter().chain(groups).map(|dir| Ok((lock(&dir)?, dir)));
     for (lock, dir) in &all.collect::<Result<Vec<_>, Failure>>()? {
         let failed = |error| Failure::io(format!("Confirming {}", dir.display()), &error);
-        let place = Place::of(lock).map_err(failed)?;
+        let place = FileId::of(lock).map_err(failed)?;
         let Some((identity, noted)) = stored_in(dir)? else { continue };
         if noted.place.is_some_and(|noted| !noted.is(place)) {
-            let content = print(&identity, &Noted { confirmed: Some(place), ..noted });
+            let content = print(&identity, &Metadata { confirmed: Some(place), ..noted });
             replace(&OsDisk, &dir.join(NODE), content.as_bytes()).map_err(failed)?;
             confirmed = true;
         }
@@ -34,7 +34,7 @@ pub fn confirm_copy(dir: &Path) -> Result<bool, Failure> {
 pub(super) fn has_copied_group(dir: &Path) -> bool {
     let is_copy = |group: &Path| {
         let Some(noted) = stored_in(group).ok()?.and_then(|(_, noted)| noted.place) else { return Some(false) };
-        Some(!noted.is(Place::of(&std::fs::File::open(group.join(LOCK)).ok()?).ok()?))
+        Some(!noted.is(FileId::of(&std::fs::File::open(group.join(LOCK)).ok()?).ok()?))
     };
     !groups_in(dir).is_ok_and(|groups| groups.iter().all(|group| is_copy(&group_dir(dir, group)) == Some(false)))
 }

@@ -67,7 +67,7 @@ fn a_level_closes_the_directory_to_releases_that_do_not_know_it() {
     let mut data = DataDir::open(root.path(), "a").unwrap();
     data.save_identity(&identity("a")).unwrap();
     assert_eq!(first_line(), "quorate-node 2", "release 31e8860 opens it");
-    data.raise(LEVEL).unwrap();
+    data.raise(CLUSTER_VERSION).unwrap();
     data.raise(0).unwrap();
     drop(data);
     DataDir::open(root.path(), "a").unwrap().next_incarnation().unwrap();

@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use sled::IVec;
 
-use super::lives;
+use super::expiry;
 use super::number;
 use super::op::{Condition, Entry, FailedGuard, Guard, Txn, TxnOutcome, Upkeep, Write, Written};
 use super::overlay::Overlay;
@@ -50,7 +50,7 @@ impl Outcomes {
 /// The outcome of `command`, which may be a refusal. `Err` means that the store failed.
 pub(super) fn execute(overlay: &mut Overlay, command: &Committed, outcomes: &mut Outcomes) -> Result<Outcome, Failure> {
     if let Some(upkeep) = Upkeep::decode(&command.body) {
-        return lives::execute(overlay, &upkeep, command).map(Ok);
+        return expiry::execute(overlay, &upkeep, command).map(Ok);
     }
     let txn = match Txn::decode(command.body.clone()) {
         Ok(txn) => txn,
@@ -84,7 +84,7 @@ fn perform(
     match write {
         Write::Put { key, value } => Ok(Ok(Written::Existed(overlay.put(key, value, revision)?))),
         Write::PutFor { key, value, life } => {
-            let mark = match lives::begin(overlay, *life, command)? {
+            let mark = match expiry::begin(overlay, *life, command)? {
                 Ok(mark) => mark,
                 Err(refusal) => return Ok(Err(refusal)),
             };

@@ -8,11 +8,11 @@ use std::io;
 
 use sled::{Batch, IVec};
 
-use super::fronts::Fronts;
 use super::layers::Layers;
 use super::machine::KvMachine;
 use super::op::check_key;
-use super::record::{Digest, LIFE, Meta, Phase, TOTAL, key_in};
+use super::queue_heads::QueueHeads;
+use super::record::{Digest, EXPIRY, Meta, Phase, TOTAL, key_in};
 use super::shared::Mode;
 use super::snapshot::{Loaded, PayloadReader};
 use super::store::Store;
@@ -57,7 +57,7 @@ impl KvMachine {
         self.meta = Meta { phase: Phase::Installing, ..Meta::default() };
         self.notes.clear();
         self.declared = Declared::default();
-        self.fronts = Fronts::default();
+        self.queue_heads = QueueHeads::default();
         store.commit(Batch::default(), &self.meta)?;
         store.sync()?;
         store.clear()
@@ -67,7 +67,7 @@ impl KvMachine {
         let mut entries = Digest::default();
         let (mut batch, mut count, mut bytes) = (Batch::default(), 0, 0);
         while let Some(Loaded { space, key, stored }) = payload.next(entries)? {
-            if space != LIFE {
+            if space != EXPIRY {
                 check_key(&key)?;
             }
             let key = key_in(space, &key);
@@ -113,6 +113,6 @@ impl KvMachine {
         let shown = visible.revision;
         drop(visible);
         self.shared.hub.lock().reset(shown);
-        self.publish_lives()
+        self.publish_expiry_summary()
     }
 }

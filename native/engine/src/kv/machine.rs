@@ -12,13 +12,13 @@ use sled::IVec;
 use super::behind::{Behind, Drive};
 use super::database::{Database, Ending};
 use super::execute::{Outcomes, execute};
-use super::fronts::Fronts;
 use super::layers::{self, Layers};
 use super::merged::{Merged, Order};
 use super::overlay::{Effects, Overlay};
 use super::panics::panic_message;
+use super::queue_heads::QueueHeads;
 use super::reader::KvReader;
-use super::record::{LIFE, Meta, NOTE, NOTE_END, fingerprint, key_in};
+use super::record::{EXPIRY, Meta, NOTE, NOTE_END, fingerprint, key_in};
 use super::recover::{self, Recovered};
 use super::shared::{Mode, Shared};
 use super::snapshot::KvFrozen;
@@ -43,7 +43,7 @@ pub struct KvMachine {
     /// Fingerprint of each note, so that replacing one need not read it.
     pub(super) notes: HashMap<Vec<u8>, u64>,
     pub(super) declared: Declared,
-    pub(super) fronts: Fronts,
+    pub(super) queue_heads: QueueHeads,
     /// The memory of the last call.
     spent: Effects,
     broken: Option<Failure>,
@@ -77,9 +77,10 @@ impl KvMachine {
         let Store { db, dir, .. } = &store;
         let (db, dir) = (db.clone(), dir.clone());
         let behind = Behind::start(store, shared.clone(), drive)?;
-        let (fronts, spent) = (Fronts::default(), Effects::default());
-        let machine = KvMachine { behind, db, dir, shared, meta, notes, declared, fronts, spent, broken: None, reset };
-        machine.publish_lives()?;
+        let (queue_heads, spent) = (QueueHeads::default(), Effects::default());
+        let machine =
+            KvMachine { behind, db, dir, shared, meta, notes, declared, queue_heads, spent, broken: None, reset };
+        machine.publish_expiry_summary()?;
         Ok(machine)
     }
 
@@ -117,7 +118,7 @@ impl KvMachine {
 
     fn apply_all(&mut self, commands: &[Committed], notes: &[Note]) -> Result<Applied, Failure> {
         let mut meta = self.meta;
-        let (kept, spent) = ((&mut self.declared, &mut self.fronts), std::mem::take(&mut self.spent));
+        let (kept, spent) = ((&mut self.declared, &mut self.queue_heads), std::mem::take(&mut self.spent));
         let mut overlay = Overlay::new(&self.shared, &self.db, kept, spent, commands.len());
         let (mut outcomes, mut encoded) = (Vec::with_capacity(commands.len()), Outcomes::of(commands.len()));
         for command in commands {
@@ -129,12 +130,12 @@ impl KvMachine {
             meta.revision = command.index;
         }
         let mut effects = overlay.finish(&mut meta.entries);
-        let lives_changed = effects.changed.iter().any(|(key, _)| key[0] == LIFE);
+        let lives_changed = effects.changed.iter().any(|(key, _)| key[0] == EXPIRY);
         effects.changed.extend(self.take_notes(notes, &mut meta));
         self.commit(&mut effects, meta)?;
         self.spent = effects.spent();
         if lives_changed {
-            self.publish_lives()?;
+            self.publish_expiry_summary()?;
         }
         Ok(Applied::Now(outcomes))
     }

@@ -7,18 +7,16 @@
 
 pub mod op;
 
-pub(crate) mod afar;
 mod behind;
 mod database;
 mod execute;
-mod fronts;
+mod expiry;
 mod history;
 mod hub;
 mod install;
 mod interest;
 mod journal;
 mod layers;
-mod lives;
 mod machine;
 mod mark;
 mod merged;
@@ -26,10 +24,12 @@ mod number;
 mod overlay;
 mod panics;
 mod prefixes;
+mod queue_heads;
 mod queues;
 mod reader;
 mod record;
 mod recover;
+pub(crate) mod remote_watch;
 mod seal;
 mod shared;
 mod slots;
@@ -44,8 +44,8 @@ mod walk;
 mod walks;
 mod watching;
 
+pub use expiry::{Lives, SessionId};
 pub use hub::WatchSink;
-pub use lives::{Lives, SessionId};
 pub use machine::KvMachine;
 pub use reader::KvReader;
 pub(crate) use snapshot::renumber_snapshot;

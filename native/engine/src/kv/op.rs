@@ -94,17 +94,17 @@
 //! - A watch that gets a *compacted* event goes on by itself with the changes of revision `oldest` and later.
 
 mod event;
+mod keepalive;
 mod outcome;
 mod query;
 mod txn;
-mod upkeep;
 
 pub use event::Event;
+pub use keepalive::Upkeep;
 pub use outcome::{Entry, FailedGuard, TxnOutcome, Written};
 pub(in crate::kv) use query::ScanWriter;
 pub use query::{CountAnswer, GetAnswer, Read, ScanAnswer, ScanEntry, WalkAnswer};
 pub use txn::{Append, Condition, Guard, Life, Measure, Txn, Write};
-pub use upkeep::Upkeep;
 
 use crate::base::error::Failure;
 use crate::base::limits::KEY_BYTES_MAX;

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use sled::IVec;
 
 use super::database::Database;
-use super::fronts::{self, First, Fronts};
+use super::expiry::{self, Mark};
 use super::history::Change;
 use super::layers;
-use super::lives::{self, Mark};
 use super::merged::{Merged, Order};
+use super::queue_heads::{self, First, QueueHeads};
 use super::record::{DATA, Digest, Record, TOTAL, end_of_prefix, key_in};
 use super::shared::Shared;
 use super::slots::Slots;
@@ -32,7 +32,7 @@ pub(super) struct Overlay<'a> {
     shared: &'a Arc<Shared>,
     db: &'a Database,
     declared: &'a mut Declared,
-    fronts: &'a mut Fronts,
+    queue_heads: &'a mut QueueHeads,
     slots: HashMap<IVec, Slot>,
     /// Only the changes, until the end.
     effects: Effects,
@@ -75,7 +75,7 @@ impl<'a> Overlay<'a> {
     pub fn new(
         shared: &'a Arc<Shared>,
         db: &'a Database,
-        (declared, fronts): (&'a mut Declared, &'a mut Fronts),
+        (declared, queue_heads): (&'a mut Declared, &'a mut QueueHeads),
         mut effects: Effects,
         commands: usize,
     ) -> Overlay<'a> {
@@ -83,7 +83,7 @@ impl<'a> Overlay<'a> {
         slots.reserve(commands);
         effects.changes.reserve(commands);
         let (former, key_scratch, value_scratch) = (Vec::new(), Vec::new(), Vec::new());
-        Overlay { shared, db, declared, fronts, slots, effects, former, begun: 0, key_scratch, value_scratch }
+        Overlay { shared, db, declared, queue_heads, slots, effects, former, begun: 0, key_scratch, value_scratch }
     }
 
     /// Begins a command, which [`Overlay::undo`] takes back.
@@ -100,7 +100,7 @@ impl<'a> Overlay<'a> {
                 self.declared.remove(&key[1..]);
             }
             if key[0] == DATA {
-                self.fronts.forget(&key);
+                self.queue_heads.forget(&key);
             }
             if let Some(slot) = self.slots.get_mut(&key) {
                 slot.now = former;
@@ -193,11 +193,11 @@ impl<'a> Overlay<'a> {
     /// The first keys with `prefix`, at most `max`, all with their space byte.
     pub fn first_keys(&mut self, prefix: &[u8], max: usize) -> Result<Vec<IVec>, Failure> {
         loop {
-            match self.fronts.first(prefix, max) {
+            match self.queue_heads.first(prefix, max) {
                 First::Keys(keys) => return Ok(keys),
                 First::Unknown(from, to) => {
-                    let found = self.keys(&from, &to, fronts::PART)?;
-                    self.fronts.learn(prefix, found);
+                    let found = self.keys(&from, &to, queue_heads::PART)?;
+                    self.queue_heads.learn(prefix, found);
                 }
             }
         }
@@ -205,9 +205,9 @@ impl<'a> Overlay<'a> {
 
     /// Notes a change of an entry that was `former`.
     fn changed(&mut self, change: Change, former: Option<IVec>) -> Result<(), Failure> {
-        lives::track(self, change.user_key(), former.as_ref(), change.stored.as_ref())?;
+        expiry::track(self, change.user_key(), former.as_ref(), change.stored.as_ref())?;
         if former.is_some() != change.stored.is_some() {
-            self.fronts.note(&change.key, change.stored.is_some());
+            self.queue_heads.note(&change.key, change.stored.is_some());
         }
         let totals: Vec<IVec> = self.declared.covering(change.user_key()).cloned().collect();
         for total in totals {

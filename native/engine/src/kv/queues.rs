@@ -9,7 +9,7 @@
 use bytes::{BufMut, Bytes};
 
 use super::execute::{Budget, Refusable};
-use super::lives;
+use super::expiry;
 use super::op::{Append, Life, Written, check_key};
 use super::overlay::Overlay;
 use super::record::Record;
@@ -31,12 +31,12 @@ pub(super) fn put_aside(
     away: (u64, &[u8]),
     command: &Committed,
 ) -> Refusable<bool> {
-    let mark = match lives::begin(overlay, Life::Ttl(away.0), command)? {
+    let mark = match expiry::begin(overlay, Life::Ttl(away.0), command)? {
         Ok(mark) => mark,
         Err(refusal) => return Ok(Err(refusal)),
     };
     let existed = overlay.put_until(key, value, Some(mark), command.index)?;
-    lives::lead_home(overlay, mark, key, away.1)?;
+    expiry::requeue_on_expiry(overlay, mark, key, away.1)?;
     Ok(Ok(existed))
 }
 
@@ -85,7 +85,7 @@ pub(super) fn take(
     if found.is_empty() {
         return Ok(Ok(Written::Taken(taken)));
     }
-    let mark = match lives::begin(overlay, Life::Session, command)? {
+    let mark = match expiry::begin(overlay, Life::Session, command)? {
         Ok(mark) => mark,
         Err(refusal) => return Ok(Err(refusal)),
     };
@@ -108,7 +108,7 @@ pub(super) fn take(
             overlay.delete(home, command.index)?;
         }
         overlay.put_until(&key, &value, Some(mark), command.index)?;
-        lives::lead_home(overlay, mark, &key, home)?;
+        expiry::requeue_on_expiry(overlay, mark, &key, home)?;
         taken.push((key.into(), value.into()));
     }
     Ok(Ok(Written::Taken(taken)))

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::execute::entry;
-use super::lives::Lives;
+use super::expiry::Lives;
 use super::merged::{Order, Stored};
 use super::op::{CountAnswer, GetAnswer, Read, ScanWriter};
 use super::panics::panic_message;

@@ -15,16 +15,16 @@
 use bytes::{Buf, BufMut};
 use sled::IVec;
 
-use super::lives;
+use super::expiry;
 use crate::base::error::{Code, Failure};
 
 pub(super) const DATA: u8 = b'd';
 /// Right after the entries, so that a snapshot reads both in one walk.
 pub(super) const TOTAL: u8 = DATA + 1;
 pub(super) const TOTAL_END: u8 = TOTAL + 1;
-pub(super) const LIFE: u8 = TOTAL_END;
+pub(super) const EXPIRY: u8 = TOTAL_END;
 /// The end of the state that all members have in common.
-pub(super) const STATE_END: u8 = LIFE + 1;
+pub(super) const STATE_END: u8 = EXPIRY + 1;
 pub(super) const NOTE: u8 = b'n';
 pub(super) const NOTE_END: u8 = NOTE + 1;
 pub(super) const META: &[u8] = b"m";
@@ -49,7 +49,7 @@ impl<'a> Record<'a> {
         if stored.len() < HEADER_BYTES {
             return Err(Failure::new(Code::Corrupt, format!("A stored entry has only {} bytes.", stored.len())));
         }
-        let (mut stored, _) = lives::split(stored);
+        let (mut stored, _) = expiry::split(stored);
         Ok(Record { create: stored.get_u64_le() & REVISION_MAX, modified: stored.get_u64_le(), value: stored })
     }
 
@@ -64,7 +64,7 @@ impl<'a> Record<'a> {
     }
 }
 
-/// The sled key of a user's key (`space` [`DATA`]), a declared prefix ([`TOTAL`]), the end of an entry ([`LIFE`]) or a note ([`NOTE`]).
+/// The sled key of a user's key (`space` [`DATA`]), a declared prefix ([`TOTAL`]), the end of an entry ([`EXPIRY`]) or a note ([`NOTE`]).
 pub(super) fn key_in(space: u8, key: &[u8]) -> Vec<u8> {
     let mut full = Vec::with_capacity(1 + key.len());
     full.push(space);

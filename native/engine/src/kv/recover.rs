@@ -12,7 +12,7 @@ use sled::Batch;
 
 use super::database;
 use super::panics::panic_message;
-use super::record::{DATA, Digest, LIFE, META, Meta, NOTE, NOTE_END, Phase, Record, TOTAL, TOTAL_END, fingerprint};
+use super::record::{DATA, Digest, EXPIRY, META, Meta, NOTE, NOTE_END, Phase, Record, TOTAL, TOTAL_END, fingerprint};
 use super::seal;
 use super::store::{Store, sync_dir};
 use super::totals::Declared;
@@ -120,7 +120,7 @@ fn verify(store: &Store, meta: &Meta, sealed: bool) -> Result<HashMap<Vec<u8>, u
     for item in items {
         let (key, stored) = item.map_err(|error| store.db.read_failure("Verifying the store", &error))?;
         match key.first() {
-            Some(&(DATA | TOTAL | LIFE)) => {
+            Some(&(DATA | TOTAL | EXPIRY)) => {
                 Record::parse(&stored)?;
                 entries.enter(&key, &stored);
             }

@@ -7,9 +7,9 @@ use parking_lot::{Mutex, RwLock};
 use sled::IVec;
 
 use super::database::Database;
+use super::expiry::Lives;
 use super::hub::Hub;
 use super::layers::Layers;
-use super::lives::Lives;
 use super::merged::{Merged, Order};
 use super::undo::UndoLogs;
 use crate::base::error::{Code, Failure};

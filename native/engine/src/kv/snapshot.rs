@@ -13,9 +13,9 @@ use std::sync::Arc;
 
 use bytes::BufMut;
 
-use super::lives::MARK_BYTES;
+use super::expiry::MARK_BYTES;
 use super::merged::{Order, Stored};
-use super::record::{DATA, Digest, HEADER_BYTES, LIFE, Meta, Record, STATE_END, TOTAL, key_in};
+use super::record::{DATA, Digest, EXPIRY, HEADER_BYTES, Meta, Record, STATE_END, TOTAL, key_in};
 use super::shared::Shared;
 use super::walk::Walk;
 use crate::base::codec::put_bytes;
@@ -136,7 +136,7 @@ impl<'a> PayloadReader<'a> {
         match self.array::<1>()? {
             [kind @ 1..=3] => {
                 let space = DATA + kind - 1;
-                let key = self.bytes(if space == LIFE { MARK_BYTES + KEY_BYTES_MAX } else { KEY_BYTES_MAX })?;
+                let key = self.bytes(if space == EXPIRY { MARK_BYTES + KEY_BYTES_MAX } else { KEY_BYTES_MAX })?;
                 let header: [u8; HEADER_BYTES] = self.array()?;
                 let stored = [&header[..], &self.bytes(ENTRY_BYTES_MAX)?].concat();
                 Ok(Some(Loaded { space, key, stored }))

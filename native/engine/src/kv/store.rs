@@ -18,7 +18,7 @@ use super::database::{Database, sled_failure};
 use super::journal::{Journal, Journaled};
 use super::layers::Layer;
 use super::mark::DurableMark;
-use super::record::{DATA, LIFE, META, Meta, NOTE, TOTAL};
+use super::record::{DATA, EXPIRY, META, Meta, NOTE, TOTAL};
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{SLED_CACHE_BYTES, UNFLUSHED_BATCHES_MAX};
 
@@ -128,7 +128,7 @@ impl Store {
 
     /// Removes every entry, total and note, batch by batch; the metadata stays.
     pub fn clear(&self) -> Result<(), Failure> {
-        for space in [DATA, TOTAL, LIFE, NOTE] {
+        for space in [DATA, TOTAL, EXPIRY, NOTE] {
             loop {
                 let keys: Result<Vec<IVec>, sled::Error> =
                     self.db.range([space]..[space + 1]).keys().take(CLEAR_BATCH).collect();

@@ -11,7 +11,7 @@
 use bytes::{Buf, BufMut, Bytes};
 use sled::IVec;
 
-use super::lives;
+use super::expiry;
 use super::op::{Entry, Measure};
 use super::prefixes::Prefixes;
 use super::record::{HEADER_BYTES, Record};
@@ -103,5 +103,5 @@ pub(super) fn entry(stored: &[u8]) -> Result<Entry, Failure> {
 }
 
 fn size(key: &[u8], stored: &[u8]) -> u64 {
-    (key.len() - 1 + lives::split(stored).0.len() - HEADER_BYTES) as u64
+    (key.len() - 1 + expiry::split(stored).0.len() - HEADER_BYTES) as u64
 }

@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 
 use crate::node::apply::applier;
 use crate::node::core::{Core, Workers};
-use crate::node::tasks::upkeep;
+use crate::node::tasks::keepalive;
 use crate::runtime::worker::Worker;
 
 /// How long closing waits for the threads of a node, and before that for those of its groups.
-const CLOSE_PATIENCE: Duration = Duration::from_secs(5);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often it checks.
-const JOIN_LOOK: Duration = Duration::from_millis(1);
+const JOIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The groups that end with `core`; a group ends alone.
 fn groups(core: &Core) -> Vec<Arc<Core>> {
@@ -26,19 +26,19 @@ pub fn close(core: &Core) {
     if threads {
         // At the same time, since each may wait for its leader.
         std::thread::scope(|scope| {
-            groups.iter().for_each(|group| drop(scope.spawn(|| upkeep::end_session(group))));
-            upkeep::end_session(core);
+            groups.iter().for_each(|group| drop(scope.spawn(|| keepalive::end_session(group))));
+            keepalive::end_session(core);
         });
     }
     groups.iter().for_each(|group| begin(group));
     if threads {
-        let deadline = Instant::now() + CLOSE_PATIENCE;
+        let deadline = Instant::now() + CLOSE_TIMEOUT;
         groups.iter().for_each(|group| await_end(group, deadline));
     }
     // Only now: the groups run on the node's thread.
     begin(core);
     if threads {
-        await_end(core, Instant::now() + CLOSE_PATIENCE);
+        await_end(core, Instant::now() + CLOSE_TIMEOUT);
     }
 }
 
@@ -84,7 +84,7 @@ async fn await_tasks(core: &Core) {
     let mut ended = true;
     for worker in [Some(main), Some(applier), reader].into_iter().flatten() {
         if let Worker::Task(task) = worker {
-            ended &= matches!(tokio::time::timeout(CLOSE_PATIENCE, task).await, Ok(Ok(())));
+            ended &= matches!(tokio::time::timeout(CLOSE_TIMEOUT, task).await, Ok(Ok(())));
         }
     }
     match ended {
@@ -110,7 +110,7 @@ fn join(worker: Worker, what: &str, deadline: Instant) -> bool {
             tracing::error!("{what} did not end in time; the data directory stays locked until this process ends.");
             return false;
         }
-        std::thread::sleep(JOIN_LOOK);
+        std::thread::sleep(JOIN_POLL_INTERVAL);
     }
     if worker.join().is_err() {
         tracing::error!("{what} panicked.");

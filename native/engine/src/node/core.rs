@@ -8,7 +8,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::consensus::log::together::Together;
+use crate::consensus::log::shared_wal::SharedWal;
 use crate::consensus::log::{LogOptions, LogStore};
 use crate::node::apply::placed::other_layout;
 use crate::node::state::links::{Link, Links};
@@ -26,10 +26,10 @@ use crate::node::apply::shared::Shared;
 use crate::node::apply::snapshots::Snapshots;
 use crate::node::state::arrivals::Arrivals;
 use crate::node::state::asks::Asks;
+use crate::node::state::event_log::EventLog;
 use crate::node::state::foreign::ForeignPeers;
 use crate::node::state::forwarded::ForwardQueue;
 use crate::node::state::groups::Groups;
-use crate::node::state::journal::Journal;
 use crate::node::state::memory::Memory;
 use crate::node::state::messages::ClusterId;
 use crate::node::state::observer::Observer;
@@ -102,7 +102,7 @@ pub struct Diagnostics {
     /// While the cluster's level is lower than this node's: names of the members that may not support the latter.
     pub behind: Mutex<Vec<String>>,
     /// What happened lately.
-    pub events: Journal,
+    pub events: EventLog,
     /// What this node waits for before it has a cluster.
     pub waiting_for: Mutex<Option<String>>,
     /// Why the leader or role changed last, and when.
@@ -138,7 +138,7 @@ pub struct Core {
     /// The named groups that run beside this node, or of which this is one.
     pub groups: Arc<Groups<Core>>,
     /// Syncs the logs of those groups.
-    pub together: Arc<Together>,
+    pub shared_wal: Arc<SharedWal>,
     /// For a partition's replica: among how many the memory of a store is divided. Otherwise 1.
     pub shares: u64,
     /// The ways to the partitions, if the store has any.
@@ -256,8 +256,8 @@ impl Core {
             // Its files are seldom synced, so it does not matter that they grow.
             let options =
                 LogOptions { prefill_bytes: 0, cache_bytes: options.cache_bytes / self.shares as usize, ..options };
-            let together = self.together.clone();
-            return blocking(move || LogStore::open_on(&directory, options, together.for_log()?, pace)).await;
+            let shared_wal = self.shared_wal.clone();
+            return blocking(move || LogStore::open_on(&directory, options, shared_wal.for_log()?, pace)).await;
         }
         match &self.surroundings {
             None => blocking(move || LogStore::open(&directory, options)).await,
@@ -271,12 +271,12 @@ impl Core {
     }
 
     /// How long a server has to answer a call about partitions.
-    pub fn call_patience(&self) -> Duration {
+    pub fn call_timeout(&self) -> Duration {
         Duration::from_millis(self.config.election_timeout_ms) * 4
     }
 
     /// How often partitions are looked after.
-    pub fn look(&self) -> Duration {
+    pub fn partition_poll_interval(&self) -> Duration {
         Duration::from_millis(self.config.election_timeout_ms) / 2
     }
 

@@ -12,7 +12,7 @@ use tokio::runtime::Handle;
 use crate::base::error::Failure;
 use crate::base::machine::StateMachine;
 use crate::config::{NodeConfig, TransportKind};
-use crate::consensus::log::together::Together;
+use crate::consensus::log::shared_wal::SharedWal;
 use crate::datadir::DataDir;
 use crate::hosted::{self, Host};
 use crate::kv::{KvMachine, KvReader};
@@ -29,7 +29,6 @@ use crate::node::state::asks::Asks;
 use crate::node::state::divergence::Divergence;
 use crate::node::state::foreign::ForeignPeers;
 use crate::node::state::forwarded::ForwardQueue;
-use crate::node::state::kept::Kept;
 use crate::node::state::links::Links;
 use crate::node::state::memory::Memory;
 use crate::node::state::observer::Observer;
@@ -38,10 +37,11 @@ use crate::node::state::pending::Pending;
 use crate::node::state::problems::{Problem, Problems};
 use crate::node::state::read_queue::ReadQueue;
 use crate::node::state::requests::Requests;
+use crate::node::state::result_cache::ResultCache;
 use crate::node::state::view::View;
 use crate::node::tasks::bootstrap;
 use crate::node::tasks::forming;
-use crate::node::tasks::judge::Judge;
+use crate::node::tasks::peer_validation::IncarnationValidator;
 use crate::node::tasks::reads;
 use crate::node::tasks::service::{self, NodeService};
 use crate::runtime::chance::random_u64;
@@ -79,13 +79,13 @@ impl Within {
         }
     }
 
-    fn together(&self, config: &NodeConfig) -> Arc<Together> {
+    fn shared_wal(&self, config: &NodeConfig) -> Arc<SharedWal> {
         let disk: Arc<dyn Disk> = match self {
-            Within::Node(node) => return node.together.clone(),
+            Within::Node(node) => return node.shared_wal.clone(),
             Within::Runtime(around) => around.disk.clone(),
             Within::Process => Arc::new(OsDisk),
         };
-        Arc::new(Together::new(disk, &config.data_dir, config.log_bytes))
+        Arc::new(SharedWal::new(disk, &config.data_dir, config.log_bytes))
     }
 
     fn parent(&self) -> Weak<Core> {
@@ -134,7 +134,7 @@ pub fn open(
     };
     if let Within::Node(node) = &within {
         // While the group's directory still says whether it was closed.
-        node.together.ready()?;
+        node.shared_wal.ready()?;
     }
     let mut data = DataDir::open_on(disk.clone(), &config.data_dir, &config.name)?;
     kind::check(&mut data, &machine, &config)?;
@@ -148,8 +148,8 @@ pub fn open(
     }
     let core = assemble(config, data, identity, shared, sides, snapshots.clone(), within)?;
     core.check_layout()?;
-    if core.together.exists()
-        && let Err(failure) = core.together.ready()
+    if core.shared_wal.exists()
+        && let Err(failure) = core.shared_wal.ready()
     {
         tracing::error!("The groups of this node cannot start: {failure}");
     }
@@ -161,7 +161,7 @@ pub fn open(
 fn identify(data: &mut DataDir, config: &NodeConfig, within: &Within) -> Result<Known, Failure> {
     let run = random_u64()?.max(1);
     let alone = config.servers.len() == 1
-        && data.lives().iter().next().is_none()
+        && data.incarnations().iter().next().is_none()
         && within.parent().upgrade().is_none_or(|server| server.kept_its_identity());
     if data.is_copy() && alone {
         tracing::info!("The data directory {} was moved or copied.", data.path().display());
@@ -228,7 +228,7 @@ fn open_applier(
         handed: Mutex::default(),
         divergence: Divergence::default(),
         placed: watch::channel(Placed::default()).0,
-        kept: Kept::default(),
+        kept: ResultCache::default(),
     });
     let applier = Applier::open(machine, snapshots.latest()?, shared.clone())?.reviving(snapshots.clone());
     let books = applier.books();
@@ -251,7 +251,7 @@ fn assemble(
     let possible = config.snapshots;
     // What others are told, so that none counts this node among the empty ones.
     let former = data.recovery().or_else(|| data.identity().map(|former| former.cluster));
-    let memory = Memory::new(data.lives(), former.filter(|_| identity.cluster.is_none()));
+    let memory = Memory::new(data.incarnations(), former.filter(|_| identity.cluster.is_none()));
     Ok(Arc::new_cyclic(|weak| Core {
         foreign: ForeignPeers::default(),
         parent: within.parent(),
@@ -260,7 +260,7 @@ fn assemble(
             Within::Node(node) => node.groups.clone(),
             Within::Process | Within::Runtime(_) => Arc::default(),
         },
-        together: within.together(&config),
+        shared_wal: within.shared_wal(&config),
         shares: within.shares(&config),
         links: config.partitions.as_ref().map(|layout| Arc::new(Links::new(layout))),
         workers: Mutex::new(None),
@@ -333,7 +333,7 @@ fn carried(name: &str, observer: Arc<dyn Observer>) -> Carried {
 }
 
 fn peers(wire: &Arc<dyn Wire>, core: &Weak<Core>) -> Peers {
-    let (core, judge) = (core.clone(), Arc::new(Judge(core.clone())));
+    let (core, judge) = (core.clone(), Arc::new(IncarnationValidator(core.clone())));
     // How the node introduces itself to those it connects to.
     let identity = move || -> Identity { core.upgrade().map_or_else(service::nobody, |core| service::identity(&core)) };
     Peers::among(wire.clone(), identity, judge)

@@ -31,19 +31,19 @@ use crate::node::state::problems::Problem;
 use crate::node::state::view::View;
 use crate::node::tasks::addresses;
 use crate::node::tasks::bootstrap;
+use crate::node::tasks::cluster_version;
+use crate::node::tasks::digest_exchange;
 use crate::node::tasks::elections;
+use crate::node::tasks::event_recorder;
 use crate::node::tasks::foreign;
 use crate::node::tasks::forming;
+use crate::node::tasks::keepalive;
 use crate::node::tasks::leadership;
-use crate::node::tasks::level;
 use crate::node::tasks::membership;
 use crate::node::tasks::proposer;
 use crate::node::tasks::reads;
+use crate::node::tasks::removal_check;
 use crate::node::tasks::single_voter;
-use crate::node::tasks::standing;
-use crate::node::tasks::telling;
-use crate::node::tasks::upkeep;
-use crate::node::tasks::witness;
 use crate::raft_types::{LogId, Member, Membership};
 use crate::runtime::durable::blocking;
 use crate::snapshot::SnapshotDir;
@@ -188,15 +188,15 @@ fn duties<'a>(core: &'a Arc<Core>, raft: &'a RaftNode) -> FuturesUnordered<BoxFu
         ends(elections::run(core.clone(), raft.clone()).boxed(), "Elections ended."),
         ends(elections::watch_round_trips(core, raft.clone()).boxed(), "The watch over round trips ended."),
         ends(leadership::run(core.clone(), raft.clone()).boxed(), "The consensus core went away."),
-        ends(telling::run(core.clone(), raft.clone()).boxed(), "Comparing states ended."),
+        ends(digest_exchange::run(core.clone(), raft.clone()).boxed(), "Comparing states ended."),
         ends(core.snapshots.run(raft.clone(), &core.config).boxed(), "Snapshots ended."),
         settle_in(core, raft.clone()).boxed(),
         ends(membership::finish_changes(core.clone(), raft.clone()).boxed(), "Membership work ended."),
-        ends(level::run(core, raft.clone()).boxed(), "The watch over levels ended."),
+        ends(cluster_version::run(core, raft.clone()).boxed(), "The watch over levels ended."),
         ends(addresses::route(core, raft).boxed(), "Locating the members ended."),
         ends(single_voter::watch(core, raft).boxed(), "The check of the voters ended."),
-        ends(witness::run(core, raft).boxed(), "The journal ended."),
-        ends(upkeep::run(core).boxed(), "Time and sessions ended."),
+        ends(event_recorder::run(core, raft).boxed(), "The journal ended."),
+        ends(keepalive::run(core).boxed(), "Time and sessions ended."),
         ends(hand_over_when_stuck(core, raft.clone()).boxed(), "The watch over the host ended."),
     ])
 }
@@ -211,7 +211,7 @@ async fn start_raft(core: &Arc<Core>, parts: &Parts) -> Result<RaftNode, Failure
     };
     let told = Arc::downgrade(core);
     let network =
-        network.telling(Arc::new(move |who| told.upgrade().iter().for_each(|core| witness::forgot(core, who))));
+        network.telling(Arc::new(move |who| told.upgrade().iter().for_each(|core| event_recorder::forgot(core, who))));
     let config = Arc::new(raft_config(&core.config)?);
     let node = core.identity.read().node;
     let raft = RaftNode::new(node, config, network, log.clone(), adapter).await;
@@ -328,7 +328,7 @@ async fn settle_in(core: &Arc<Core>, raft: RaftNode) -> Failure {
             }
         }
         *core.diagnostics.waiting_for.lock() = None;
-        tokio::join!(addresses::announce(core, &raft), standing::watch(core, &raft));
+        tokio::join!(addresses::announce(core, &raft), removal_check::watch(core, &raft));
         std::future::pending().await
     };
     let forgotten = async {
@@ -337,7 +337,7 @@ async fn settle_in(core: &Arc<Core>, raft: RaftNode) -> Failure {
             // A newcomer that is restarted before it has its vote must ask for it again.
             let voter = || agreed(&raft, |members| members.voter_ids().any(|id| id == known));
             while !core.added_as_learner.load(Ordering::Acquire) {
-                if timeout(core.look(), voter()).await.is_ok() {
+                if timeout(core.partition_poll_interval(), voter()).await.is_ok() {
                     break;
                 }
             }
@@ -435,7 +435,8 @@ async fn ask_to_join(core: &Arc<Core>, raft: &RaftNode, id: u64) {
 
 async fn watch_deadlines(core: Arc<Core>) {
     // Callers wait at their own nodes, not at the replicas of partitions.
-    let mut tick = tokio::time::interval(if core.config.is_partition() { core.look() } else { DEADLINES });
+    let mut tick =
+        tokio::time::interval(if core.config.is_partition() { core.partition_poll_interval() } else { DEADLINES });
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tick.tick().await;

@@ -21,7 +21,7 @@ use crate::kv::WatchSink;
 use crate::node::apply::history;
 use crate::node::partitions::reading::Question;
 use crate::node::partitions::watching::Watching;
-use crate::node::report::history::Kept;
+use crate::node::report::history::RetainedLog;
 use crate::node::report::members;
 use crate::node::report::parameters::parameters;
 use crate::node::report::status;
@@ -237,8 +237,8 @@ impl Session for NodeSession {
                     "A store with partitions has no single log, and so no history: watch its keys instead.",
                 ))
             }
-            Op::History => history::page(&Kept::of(self.node.core())?, body),
-            Op::StateBefore => history::state_before(&Kept::of(self.node.core())?, body),
+            Op::History => history::page(&RetainedLog::of(self.node.core())?, body),
+            Op::StateBefore => history::state_before(&RetainedLog::of(self.node.core())?, body),
             Op::SnapshotPath => {
                 let newest = self.node.core().snapshots.directory().latest()?;
                 Ok(newest.map(|open| open.file.path.to_string_lossy().into_owned().into_bytes()).unwrap_or_default())

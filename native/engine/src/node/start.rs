@@ -18,7 +18,7 @@ use crate::node::kind::Machine;
 use crate::node::launch::{self, Within};
 use crate::node::partitions::reading::{self, Question};
 use crate::node::partitions::watching::{self, Watching};
-use crate::node::partitions::{self, orders, saving, writing};
+use crate::node::partitions::{self, admin, backups, writing};
 use crate::node::report::inspect::{self, Inspection, LogEntry};
 use crate::node::report::members;
 use crate::node::report::metrics;
@@ -32,9 +32,9 @@ use crate::node::state::pending::{Fate, Reply};
 use crate::node::state::read_queue::Then;
 use crate::node::state::requests::Effect;
 use crate::node::tasks::asking;
+use crate::node::tasks::keepalive;
 use crate::node::tasks::reads;
 use crate::node::tasks::rebuild;
-use crate::node::tasks::upkeep;
 use crate::partitions::{PartitionStatus, group_name};
 use crate::runtime::chance::is_inline;
 use crate::session::{Consistency, Polled};
@@ -120,11 +120,11 @@ impl Node {
     /// `Unavailable` and names them.
     pub fn submit(&self, body: Bytes, timeout: Duration, reply: Reply) -> Result<u64, Failure> {
         let _clock = self.clock();
-        upkeep::check_session(&self.core, &body)?;
+        keepalive::check_session(&self.core, &body)?;
         if let Some(links) = &self.core.links {
             return writing::submit(&self.core, links, body, timeout, reply);
         }
-        let level = self.core.level_for(&body);
+        let level = self.core.version_for(&body);
         self.core.pending.submit(body, level, timeout, reply)
     }
 
@@ -213,7 +213,7 @@ impl Node {
         let core = self.core.clone();
         self.spawn(async move {
             let Some(deadline) = core.requests.deadline(ticket) else { return };
-            core.answer(ticket, orders::pin(&core, number, servers, deadline).await.map(|()| Bytes::new()));
+            core.answer(ticket, admin::pin(&core, number, servers, deadline).await.map(|()| Bytes::new()));
         });
     }
 
@@ -272,7 +272,7 @@ impl Node {
         let core = core.clone();
         self.spawn(async move {
             let Some(deadline) = core.requests.deadline(ticket) else { return };
-            let outcome = orders::change(&core, change, deadline).await;
+            let outcome = admin::change(&core, change, deadline).await;
             core.answer(ticket, outcome.map(|()| Bytes::new()));
         });
     }
@@ -288,10 +288,12 @@ impl Node {
         self.spawn(async move {
             // A node that is still starting, after a restore for example, is waited for.
             let has_time = || {
-                core.requests.deadline(ticket).is_some_and(|end| tokio::time::Instant::now() + core.look() * 2 < end)
+                core.requests
+                    .deadline(ticket)
+                    .is_some_and(|end| tokio::time::Instant::now() + core.partition_poll_interval() * 2 < end)
             };
             while core.raft().is_err() && has_time() {
-                tokio::time::sleep(core.look()).await;
+                tokio::time::sleep(core.partition_poll_interval()).await;
             }
             let outcome = match core.raft() {
                 Ok(raft) => core.snapshots.take(&raft).await,
@@ -310,7 +312,7 @@ impl Node {
 
     /// Writes a backup and answers `ticket`.
     pub(crate) fn begin_backup(&self, ticket: u64) {
-        self.spawn(saving::serve(self.core.clone(), ticket));
+        self.spawn(backups::serve(self.core.clone(), ticket));
     }
 
     /// Replaces the wrong state of this node by another member's, and returns the index of the new state. A leader transfers
@@ -489,7 +491,7 @@ impl Node {
     /// caller's part, since the other nodes must run meanwhile. Fails with `Unavailable` or `Timeout` after a second.
     pub fn end_session(&self) -> BoxFuture<'static, Outcome> {
         let core = self.core.clone();
-        Box::pin(async move { upkeep::end_session_inline(&core).await })
+        Box::pin(async move { keepalive::end_session_inline(&core).await })
     }
 
     /// [`Node::close`] for an inline node: shuts it down cleanly, in its own runtime.

@@ -156,15 +156,15 @@ mod tests {
 
     /// The payload of a backup with one part.
     fn packed(dir: &SnapshotDir, mut state: &[u8]) -> Vec<u8> {
-        let divided = Layout { replicas: 3, borders: vec![b"m".into()], everywhere: Vec::new() };
-        let mut writer = Writer::begin(dir, &divided).unwrap();
+        let partitioned = Layout { replicas: 3, borders: vec![b"m".into()], everywhere: Vec::new() };
+        let mut writer = Writer::begin(dir, &partitioned).unwrap();
         writer.head(&Head { meta: SnapshotMeta::default(), index: 7, notes: vec![(vec![1], vec![2])] }).unwrap();
         while !state.is_empty() {
             writer.piece(&cut_piece(&mut state).unwrap()).unwrap();
         }
         writer.piece(&[]).unwrap();
         let backup = open_whole(&writer.finish().unwrap()).unwrap();
-        assert_eq!(layout(&backup).unwrap(), Some(divided));
+        assert_eq!(layout(&backup).unwrap(), Some(partitioned));
         io::BufReader::new(backup.payload().unwrap()).bytes().map(Result::unwrap).collect()
     }
 

@@ -47,13 +47,13 @@ impl Layout {
         if self.everywhere.iter().any(|prefix| key.starts_with(prefix)) {
             return EVERYWHERE;
         }
-        self.borders.partition_point(|border| border.as_slice() <= key) as u16 + 1
+        self.borders.partition_point(|split_key| split_key.as_slice() <= key) as u16 + 1
     }
 }
 
 impl fmt::Display for Layout {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let borders: Vec<String> = self.borders.iter().map(|border| format!("#x{}", hex(border))).collect();
+        let borders: Vec<String> = self.borders.iter().map(|split_key| format!("#x{}", hex(split_key))).collect();
         write!(f, "replicas {}, split at [{}]", self.replicas, borders.join(" "))
     }
 }
@@ -121,9 +121,9 @@ impl Routes {
 
     fn of_range(&self, from: &[u8], to: Option<&[u8]>) -> Result<u16, Failure> {
         let Some(next) = self.between(from, to).get(1) else { return Ok(self.owner(from)) };
-        let (from, border) = (hex(from), hex(&next.from));
+        let (from, split_key) = (hex(from), hex(&next.from));
         let message = format!(
-            "The keys from #x{from} on reach over the border #x{border} of their partition, so nothing was done: use one partition at a time."
+            "The keys from #x{from} on reach over the border #x{split_key} of their partition, so nothing was done: use one partition at a time."
         );
         Err(Failure::new(Code::CrossPartition, message))
     }
@@ -178,9 +178,9 @@ impl<'a> Route<'a> {
             return Ok(());
         }
         let (low, high) = (first.min(key), first.max(key));
-        let (low, border, high) = (hex(low), hex(&self.routes.0[self.routes.position(high)].from), hex(high));
+        let (low, split_key, high) = (hex(low), hex(&self.routes.0[self.routes.position(high)].from), hex(high));
         let message = format!(
-            "The keys #x{low} and #x{high} are in different partitions, with the border #x{border} between them, so nothing was done: \
+            "The keys #x{low} and #x{high} are in different partitions, with the border #x{split_key} between them, so nothing was done: \
              use one transaction for each partition."
         );
         Err(Failure::new(Code::CrossPartition, message))

@@ -57,13 +57,13 @@ pub fn user(node: u64) -> u64 {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Control {
     /// Begins the map, unless there is one, or the store was written to.
-    Found(Map),
+    Bootstrap(Map),
     /// New servers for partitions, unless the map has changed since `epoch`.
     Place { epoch: u64, moves: Vec<(u16, Vec<String>)> },
     /// A move by hand; without servers, the partition is left to placement again.
     Pin { partition: u16, servers: Vec<String> },
     /// The group of the partition has a leader.
-    Founded { partition: u16, cluster: [u8; 16] },
+    Bootstrapped { partition: u16, cluster: [u8; 16] },
     /// Its members are the servers that the map named at the epoch `changed`.
     Settled { partition: u16, changed: u64 },
     /// Begins or ends the draining of a server.
@@ -103,7 +103,7 @@ impl Map {
                 partition.pinned = !servers.is_empty();
                 partition.place(servers, next);
             }),
-            Control::Founded { partition, cluster } => {
+            Control::Bootstrapped { partition, cluster } => {
                 self.change(partition, |partition| partition.cluster = partition.cluster.or(Some(cluster)));
             }
             Control::Settled { partition, changed } => self.change(partition, |partition| partition.settle(changed)),
@@ -114,7 +114,7 @@ impl Map {
             }),
             Control::Drain { server, drains: true } => drop(self.draining.insert(server)),
             Control::Drain { server, drains: false } => drop(self.draining.remove(&server)),
-            Control::Place { .. } | Control::Found(_) | Control::Users(_) => return,
+            Control::Place { .. } | Control::Bootstrap(_) | Control::Users(_) => return,
         }
         self.epoch = next;
     }

@@ -154,11 +154,11 @@ impl<'a> Planner<'a> {
 mod tests {
     use super::*;
 
-    fn founded(partitions: u8, replicas: usize, servers: usize) -> (Map, Servers) {
+    fn bootstrapped(partitions: u8, replicas: usize, servers: usize) -> (Map, Servers) {
         let layout = Layout { replicas, borders: (1..partitions).map(|at| vec![at]).collect(), everywhere: vec![] };
         let names: Vec<String> = (0..servers).map(|at| format!("s{at}")).collect();
         let mut map = first(&layout, &names);
-        (1..=partitions.into()).for_each(|partition| map.apply(Control::Founded { partition, cluster: [1; 16] }));
+        (1..=partitions.into()).for_each(|partition| map.apply(Control::Bootstrapped { partition, cluster: [1; 16] }));
         (map, names.into_iter().map(|name| (name, Health::Up)).collect())
     }
 
@@ -194,7 +194,7 @@ mod tests {
     fn servers_come_and_go_and_only_the_newcomers_share_is_copied() {
         for partitions in [1, 2, 5, 7, 16, 32] {
             for (replicas, count) in (1..=3).flat_map(|replicas| (1..=7).map(move |count| (replicas, count))) {
-                let (mut map, mut servers) = founded(partitions, replicas, count);
+                let (mut map, mut servers) = bootstrapped(partitions, replicas, count);
                 assert_eq!(next(&map, &servers), None);
                 assert_even(&map, &servers);
                 servers.insert("new".into(), Health::Up);
@@ -216,7 +216,7 @@ mod tests {
     #[test]
     fn a_server_that_is_down_keeps_its_replicas_until_it_is_gone_and_another_can_take_them() {
         for (count, left) in [(3, 8), (5, 0)] {
-            let (mut map, mut servers) = founded(8, 3, count);
+            let (mut map, mut servers) = bootstrapped(8, 3, count);
             servers.insert("s1".into(), Health::Down);
             assert_eq!(next(&map, &servers), None);
             servers.insert("s1".into(), Health::Gone);
@@ -227,7 +227,7 @@ mod tests {
 
     #[test]
     fn a_move_by_hand_stays_unless_its_receiver_dies_and_late_news_frees_nobody() {
-        let (mut map, mut servers) = founded(4, 3, 4);
+        let (mut map, mut servers) = bootstrapped(4, 3, 4);
         let wanted = ["s3", "s1", "s2"].map(String::from).to_vec();
         map.apply(Control::Pin { partition: 1, servers: wanted.clone() });
         let mut arrived = map.clone();

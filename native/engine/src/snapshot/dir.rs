@@ -228,7 +228,7 @@ impl SnapshotDir {
         Ok(Kept { older, whole, purgeable })
     }
 
-    /// Deletes what is neither `current` nor `kept`.
+    /// Deletes what is neither `current` nor `result_cache`.
     fn tidy(&self, current: &Path, kept: &Kept) {
         // Listed before there are new marks.
         let all = [SUFFIX, MARK].map(|suffix| list(&self.inner.path, suffix).unwrap_or_default()).concat();

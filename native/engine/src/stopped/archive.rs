@@ -92,11 +92,11 @@ impl Opened {
 /// What a backup has.
 fn backup(file: &Path) -> Part {
     let found = open_whole(file).and_then(|open| {
-        let (index, divided) = match backup::layout(&open)? {
+        let (index, partitioned) = match backup::layout(&open)? {
             Some(layout) => (backup::index(&open, &layout)?, format!(", {layout}")),
             None => (open.index, String::new()),
         };
-        Ok(format!("index {index}, {} bytes{divided}", open.file.len))
+        Ok(format!("index {index}, {} bytes{partitioned}", open.file.len))
     });
     Part { name: "backup".into(), found }
 }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use crate::base::error::{Code, Failure};
 use crate::base::machine::StateMachine;
 use crate::consensus::log::OfflineLog;
-use crate::consensus::log::together;
+use crate::consensus::log::shared_wal;
 use crate::datadir::{self, NodeIdentity};
 use crate::kv::KvMachine;
 use crate::node::apply::bookkeeping::Books;
@@ -71,7 +71,7 @@ impl Offline {
         let dir =
             self.dir.canonicalize().map_err(|error| Failure::io(format!("Finding {}", self.dir.display()), &error))?;
         if let Some(node) = dir.parent().filter(|above| above.join(GROUP).exists()) {
-            together::check_complete(node, &dir)?;
+            shared_wal::check_complete(node, &dir)?;
         }
         OfflineLog::read(&self.dir.join(GROUP).join("log"), 0)
     }
@@ -106,7 +106,7 @@ impl Offline {
         self.check_snapshots(&mut seen, &mut parts);
         parts.push(Part { name: "state".into(), found: self.check_state(scratch, &mut seen) });
         if let Some(log) = &seen.log {
-            parts.push(Part { name: "together".into(), found: check_together(log, &seen) });
+            parts.push(Part { name: "together".into(), found: check_shared_wal(log, &seen) });
         }
         self.check_groups(scratch, &mut parts);
         parts
@@ -152,8 +152,8 @@ impl Offline {
     }
 
     fn check_lives(&self) -> Result<String, Failure> {
-        let lives = datadir::lives_in(&self.dir)?;
-        let met = lives.iter().map(|(_, life)| format!("\"{}\" (start {})", life.name, life.incarnation));
+        let incarnations = datadir::incarnations_in(&self.dir)?;
+        let met = incarnations.iter().map(|(_, life)| format!("\"{}\" (start {})", life.name, life.incarnation));
         let met = met.collect::<Vec<_>>().join(", ");
         Ok(if met.is_empty() { "met no other member".into() } else { format!("met {met}") })
     }
@@ -252,7 +252,7 @@ fn lost_log(dir: &Path) -> Failure {
 }
 
 /// Every entry must be in the log, in a snapshot, or in the state.
-fn check_together(log: &OfflineLog, seen: &Seen) -> Result<String, Failure> {
+fn check_shared_wal(log: &OfflineLog, seen: &Seen) -> Result<String, Failure> {
     let purged = log.purged();
     let index = |log_id: Option<LogId>| log_id.map_or("nothing".into(), |log_id| format!("entry {}", log_id.index));
     let reached = seen.snapshot.max(seen.applied);

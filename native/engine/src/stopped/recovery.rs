@@ -61,7 +61,7 @@ impl Prospect {
             }
         }
         let (last, committed) = (index(log.last()), index(log.committed().max(log.purged())));
-        Ok(Prospect { name: identity.name, last, committed, time_ms, groups: founded_groups(dir)? })
+        Ok(Prospect { name: identity.name, last, committed, time_ms, groups: bootstrapped_groups(dir)? })
     }
 
     fn encode(&self) -> Vec<u8> {
@@ -75,14 +75,14 @@ impl Prospect {
 }
 
 /// The groups in `dir` that have been members of a cluster.
-fn founded_groups(dir: &Path) -> Result<Vec<String>, Failure> {
-    let mut founded = Vec::new();
+fn bootstrapped_groups(dir: &Path) -> Result<Vec<String>, Failure> {
+    let mut bootstrapped = Vec::new();
     for group in groups_in(dir)? {
         if stored_in(&group_dir(dir, &group))?.is_some() {
-            founded.push(group);
+            bootstrapped.push(group);
         }
     }
-    Ok(founded)
+    Ok(bootstrapped)
 }
 
 /// What a new cluster would begin with that is founded from `dir`, encoded; with `really`, the node that is started there next

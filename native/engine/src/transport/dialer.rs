@@ -6,25 +6,25 @@ use tokio::time::{Duration, Instant, timeout_at};
 
 use crate::base::error::{Code, Failure};
 
-use super::acquaintance::Acquaintance;
 use super::frame::{FrameReader, FrameSink, failure_in};
 use super::handshake::{Host, Identity, Purpose, introduce};
+use super::peer_validator::PeerValidator;
 use super::wire::Wire;
 
 /// Opens connections and performs the client's handshake.
 pub(super) struct Dialer {
     wire: Arc<dyn Wire>,
     identity: Box<dyn Fn() -> Identity + Send + Sync>,
-    acquaintance: Arc<dyn Acquaintance>,
+    validator: Arc<dyn PeerValidator>,
 }
 
 impl Dialer {
     pub(super) fn new(
         wire: Arc<dyn Wire>,
         identity: Box<dyn Fn() -> Identity + Send + Sync>,
-        acquaintance: Arc<dyn Acquaintance>,
+        validator: Arc<dyn PeerValidator>,
     ) -> Dialer {
-        Dialer { wire, identity, acquaintance }
+        Dialer { wire, identity, validator }
     }
 
     pub(super) fn identity(&self) -> Identity {
@@ -32,7 +32,7 @@ impl Dialer {
     }
 
     /// Connects to `address` and introduces `mine`, `within` the timeout. Fails with `Unavailable`, `Timeout`, or as
-    /// the handshake and the [`Acquaintance`] do.
+    /// the handshake and the [`PeerValidator`] do.
     pub(super) async fn connect(
         &self,
         address: &str,
@@ -54,10 +54,10 @@ impl Dialer {
         };
         let left = deadline.saturating_duration_since(Instant::now());
         let introduced = introduce(connection, mine, to, purpose, left).await;
-        let (reader, sink, host) = introduced.inspect_err(|reason| self.acquaintance.refused(address, reason))?;
+        let (reader, sink, host) = introduced.inspect_err(|reason| self.validator.refused(address, reason))?;
         let peer = host.peer(mine, address);
         if !peer.stranger {
-            self.acquaintance.meet(peer).await?;
+            self.validator.validate(peer).await?;
         }
         Ok((reader, sink, host))
     }

@@ -214,11 +214,11 @@ pub(super) struct Received {
     pub purpose: Purpose,
 }
 
-/// Performs the server's side of the handshake on `connection` for the group of `door` that the client names. Fails with the
+/// Performs the server's side of the handshake on `connection` for the group of `root_service` that the client names. Fails with the
 /// reason that the client gets; the connection is then unusable.
 pub(super) async fn receive(
     connection: Duplex,
-    door: &Arc<dyn Service>,
+    root_service: &Arc<dyn Service>,
     within: Duration,
 ) -> Result<Received, Failure> {
     let remote = connection.remote;
@@ -226,7 +226,7 @@ pub(super) async fn receive(
     let mut sink = FrameSink::new(connection.writer, OWN, HANDSHAKE_FRAME_BYTES_MAX, remote.clone());
     let talk = async {
         let frame = reader.next_of_any_group().await?;
-        match meet(frame, door, &remote).await {
+        match validate(frame, root_service, &remote).await {
             Ok((service, me, peer, hello)) => {
                 sink.push(kind::WELCOME, &[welcome(&me, hello.max.min(PROTOCOL_MAX))])?;
                 sink.flush().await?;
@@ -249,21 +249,21 @@ pub(super) async fn receive(
 }
 
 /// Finds who is to serve the client that sent `frame`, and whether it may connect.
-async fn meet(
+async fn validate(
     frame: Option<(u16, Frame)>,
-    door: &Arc<dyn Service>,
+    root_service: &Arc<dyn Service>,
     remote: &str,
 ) -> Result<(Arc<dyn Service>, Identity, Peer, Hello), Failure> {
-    let hello = first(frame, &door.identity(), remote)?;
+    let hello = first(frame, &root_service.identity(), remote)?;
     let service = match &hello.from.group {
-        None => door.clone(),
-        Some(name) => door.group(name).ok_or_else(|| not_here(&door.identity().name, name))?,
+        None => root_service.clone(),
+        Some(name) => root_service.group(name).ok_or_else(|| not_here(&root_service.identity().name, name))?,
     };
     let me = service.identity();
     let hello = judge(hello, &me)?;
     let peer = hello.from.clone().seen_by(&me);
     if !peer.stranger {
-        service.acquaintance().meet(peer.clone()).await?;
+        service.validator().validate(peer.clone()).await?;
     }
     Ok((service, me, peer, hello))
 }

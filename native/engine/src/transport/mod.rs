@@ -6,7 +6,6 @@
 //! has one [`Purpose`]: `Calls` carries many concurrent requests, so a slow one does not delay others; append streams
 //! and snapshots have separate connections, so that neither waits for the other.
 
-mod acquaintance;
 mod append;
 mod backoff;
 pub mod carried;
@@ -14,6 +13,7 @@ mod dialer;
 mod frame;
 mod handshake;
 mod link;
+mod peer_validator;
 mod peers;
 mod segments;
 mod serve;
@@ -28,10 +28,10 @@ pub mod tls;
 mod warnings;
 pub mod wire;
 
-pub use crate::base::level::LEVEL;
-pub use acquaintance::{Acquaintance, Anybody};
+pub use crate::base::cluster_version::CLUSTER_VERSION;
 pub use append::{AppendReceiver, AppendSender};
 pub use handshake::{Identity, Life, PROTOCOL_MAX, PROTOCOL_MIN, Peer, Purpose};
+pub use peer_validator::{AcceptAll, PeerValidator};
 pub use peers::Peers;
 pub use server::{Transport, TransportOptions};
 pub use service::Service;

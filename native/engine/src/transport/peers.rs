@@ -10,9 +10,9 @@ use tokio::time::{Duration, timeout};
 use crate::base::error::{Code, Failure};
 use crate::base::limits::PEERS_MAX;
 
-use super::acquaintance::{Acquaintance, Anybody};
 use super::dialer::{Dialer, no_answer};
 use super::handshake::{Identity, strangers, wrong_node};
+use super::peer_validator::{AcceptAll, PeerValidator};
 use super::slot::{PeerStats, Slot};
 use super::wire::{Tcp, Wire};
 
@@ -38,16 +38,16 @@ impl Peers {
 
     /// [`Peers::new`] over any `wire`.
     pub fn over(wire: Arc<dyn Wire>, identity: impl Fn() -> Identity + Send + Sync + 'static) -> Peers {
-        Peers::among(wire, identity, Arc::new(Anybody))
+        Peers::among(wire, identity, Arc::new(AcceptAll))
     }
 
-    /// Like [`Peers::over`]; `acquaintance` accepts or rejects members.
+    /// Like [`Peers::over`]; `peer_validator` accepts or rejects members.
     pub fn among(
         wire: Arc<dyn Wire>,
         identity: impl Fn() -> Identity + Send + Sync + 'static,
-        acquaintance: Arc<dyn Acquaintance>,
+        validator: Arc<dyn PeerValidator>,
     ) -> Peers {
-        let dialer = Arc::new(Dialer::new(wire, Box::new(identity), acquaintance));
+        let dialer = Arc::new(Dialer::new(wire, Box::new(identity), validator));
         Peers {
             shared: Arc::new(SharedPeers {
                 dialer,

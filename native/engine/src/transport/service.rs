@@ -8,8 +8,8 @@ use futures_util::stream::BoxStream;
 
 use crate::base::error::Failure;
 
-use super::acquaintance::{Acquaintance, Anybody};
 use super::handshake::{Identity, Peer};
+use super::peer_validator::{AcceptAll, PeerValidator};
 
 /// Serves the peers that connect to a node. Futures and streams are dropped when their connection ends or the
 /// transport closes, at any await point.
@@ -29,8 +29,8 @@ pub trait Service: Send + Sync + 'static {
     }
 
     /// Accepts or rejects the members that connect.
-    fn acquaintance(&self) -> Arc<dyn Acquaintance> {
-        Arc::new(Anybody)
+    fn validator(&self) -> Arc<dyn PeerValidator> {
+        Arc::new(AcceptAll)
     }
 
     /// Answers one call. Strangers can only make calls of kinds below [`super::MEMBER_CALLS_FROM`]. The caller gets

@@ -97,7 +97,7 @@ fn when_all_members_are_copies_of_running_ones_they_wait_until_one_is_recovered(
     }
     assert!(cluster.put_within("c", "later", "x", SHORT).is_err());
     stop_all(&mut cluster);
-    crate::anew::recover(&cluster, "c");
+    crate::restore::recover(&cluster, "c");
     cluster.start("c");
     for name in ["a", "b"] {
         cluster.wipe(name);

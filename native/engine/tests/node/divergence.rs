@@ -174,7 +174,7 @@ fn an_idle_member_with_another_index_at_the_same_log_entry_is_named_until_it_is_
     block_on(cluster.node("c").snapshot(LONG)).unwrap();
     cluster.stop("c");
 
-    let path = crate::anew::backup_of(&cluster, "c");
+    let path = crate::restore::backup_of(&cluster, "c");
     let mut snapshot = open_whole(&path).unwrap();
     std::fs::remove_file(&path).unwrap();
     let applied: (Option<LogId>, u64) = (snapshot.meta.last_log_id, 4);

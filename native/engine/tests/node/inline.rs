@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::support::hooked_disk::{HookedDisk, Hooks};
-use crate::support::inline::{Dice, Lines, Memory, PATIENCE, SlowSync, Trace, config, live, live_on};
+use crate::support::inline::{Dice, Lines, Memory, SlowSync, TIMEOUT, Trace, config, live, live_on};
 use bytes::Bytes;
 use quorate_engine::disk::{Disk, DiskFile, OsDisk};
 use quorate_engine::error::Code;
@@ -32,7 +32,7 @@ impl Hooks for Failing {
 
 async fn write(node: &Node, trace: &Trace, key: &str) {
     let command = Txn::put(key.to_string(), "value").encode().unwrap();
-    let outcome = node.write(command.into(), PATIENCE).await.unwrap();
+    let outcome = node.write(command.into(), TIMEOUT).await.unwrap();
     trace.note(format!("{key} {outcome:?} {:?}", node.inspect()));
 }
 
@@ -49,7 +49,7 @@ fn story(seed: u64) -> Vec<String> {
     });
     live(root.path(), seed + 1, &lines, async |nodes, trace| {
         for (number, node) in nodes.iter().enumerate() {
-            node.barrier(Consistency::Linearizable, PATIENCE).await.unwrap();
+            node.barrier(Consistency::Linearizable, TIMEOUT).await.unwrap();
             assert_eq!(node.index(), 100 + number as u64, "what was acknowledged outlives a crash");
             write(node, trace, "again").await;
         }
@@ -60,7 +60,7 @@ fn story(seed: u64) -> Vec<String> {
         for node in nodes {
             node.close_inline().await;
         }
-        assert_eq!(nodes[0].write(Bytes::new(), PATIENCE).await.unwrap_err().code, Code::Closed);
+        assert_eq!(nodes[0].write(Bytes::new(), TIMEOUT).await.unwrap_err().code, Code::Closed);
     });
     Arc::into_inner(lines).unwrap().into_inner()
 }
@@ -90,7 +90,7 @@ fn a_consensus_core_whose_disk_failed_once_is_started_again_in_place() {
         assert!(!failing.0.load(Ordering::Relaxed), "it did fail");
         assert!(nodes[0].status().contains("on fire"), "{}", nodes[0].status());
         write(&nodes[0], trace, "after").await;
-        nodes[0].barrier(Consistency::Linearizable, PATIENCE).await.unwrap();
+        nodes[0].barrier(Consistency::Linearizable, TIMEOUT).await.unwrap();
         assert_eq!(nodes[0].index(), 3);
         assert_eq!(nodes[0].log_entries(0, u64::MAX).unwrap(), nodes[2].log_entries(0, u64::MAX).unwrap());
     });

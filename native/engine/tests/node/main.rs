@@ -3,28 +3,28 @@
 
 mod support;
 
-mod anew;
 mod asks;
 mod carried;
 mod cluster;
 mod copies;
 mod divergence;
 mod exactly_once;
+mod expiry;
+mod expiry_timing;
 mod foreign;
-mod forgetting;
 mod gathering;
 mod groups;
 mod hosted_snapshots;
 mod inline;
 mod layers;
 mod learners;
-mod lives;
-mod lives_in_time;
+mod lost_entries;
 mod member_reports;
 mod migration;
 mod partitions;
 mod public;
 mod recovery;
+mod restore;
 mod revisions;
 mod revival;
 mod tls;

@@ -17,16 +17,16 @@ use quorate_engine::{Code, NodeConfig, archive};
 use crate::support::{Cluster, Events, LONG, block_on, code, eventually, free_address};
 
 /// Partitions from "", "g" and "n" on; every server has the keys below "i/".
-fn divide(config: &mut NodeConfig) {
+fn configure_partitions(config: &mut NodeConfig) {
     let (borders, everywhere) = (vec![b"g".into(), b"n".into()], vec![b"i/".into()]);
     config.partitions = Some(Layout { replicas: 3, borders, everywhere });
     config.log_bytes = 4 << 20;
     config.session_ms = 1_000;
 }
 
-fn divided(names: &[&str]) -> Cluster {
+fn partitioned(names: &[&str]) -> Cluster {
     let mut cluster = Cluster::new(names);
-    cluster.tune = divide;
+    cluster.tune = configure_partitions;
     names.iter().for_each(|name| cluster.start(name));
     rest(&cluster, |_| true);
     cluster
@@ -98,7 +98,7 @@ impl WatchSink for Seen {
 
 #[test]
 fn scans_counts_and_walks_over_borders_show_each_key_once_and_in_order() {
-    let cluster = divided(&["a", "b", "c", "d"]);
+    let cluster = partitioned(&["a", "b", "c", "d"]);
     let mut model: Vec<&str> = Vec::new();
     let keys = ["z", "j", "h", "i/1", "g", "i0", "a", "n", "i/", "f", "i"];
     for (key, (name, node)) in keys.into_iter().zip(cluster.nodes.iter().cycle()) {
@@ -127,7 +127,7 @@ fn scans_counts_and_walks_over_borders_show_each_key_once_and_in_order() {
 
 #[test]
 fn a_node_counts_exactly_once_and_watches_without_a_gap_while_leaders_die_and_the_partition_moves() {
-    let mut cluster = divided(&["a", "b", "c", "d"]);
+    let mut cluster = partitioned(&["a", "b", "c", "d"]);
     let to = |node: &Node, servers: [&str; 3]| block_on(node.move_partition(1, servers.map(String::from).into(), LONG));
     to(cluster.node("d"), ["a", "b", "c"]).unwrap();
     let (user, seen, done) = (cluster.nodes.remove("d").unwrap(), Arc::new(Seen::default()), AtomicBool::new(false));
@@ -156,7 +156,7 @@ fn a_node_counts_exactly_once_and_watches_without_a_gap_while_leaders_die_and_th
 
 #[test]
 fn replicas_follow_servers_that_come_lose_their_disk_or_a_log_and_go() {
-    let mut cluster = divided(&["a", "b", "c"]);
+    let mut cluster = partitioned(&["a", "b", "c"]);
     let keys = ["a", "g", "n"];
     keys.iter().for_each(|key| drop(cluster.put("a", key, "kept").unwrap()));
     let held =
@@ -185,7 +185,7 @@ fn replicas_follow_servers_that_come_lose_their_disk_or_a_log_and_go() {
 
 #[test]
 fn servers_that_lost_a_partition_do_not_begin_it_empty_and_the_others_go_on() {
-    let mut cluster = divided(&["a"]);
+    let mut cluster = partitioned(&["a"]);
     cluster.put("a", "g", "lost").unwrap();
     write(cluster.node("a"), Txn::put_for("alive", "yes", Life::Session)).unwrap();
     cluster.stop("a");
@@ -214,7 +214,7 @@ fn a_server_with_other_borders_or_none_neither_reads_nor_writes() {
         cluster.nodes.insert(name.into(), Node::start(config, Arc::new(Events::default())).unwrap());
         eventually("the problem", || cluster.node(name).status().contains("is divided otherwise"));
     };
-    let mut cluster = divided(&["a"]);
+    let mut cluster = partitioned(&["a"]);
     cluster.put("a", "h", "right").unwrap();
     cluster.servers.insert("b".into(), free_address());
     for partitions in [None, Some(other.clone())] {
@@ -253,7 +253,7 @@ fn restore(backup: &Path, dir: &Path) -> Result<Vec<u8>, quorate_engine::Failure
 
 #[test]
 fn a_backup_has_all_partitions_and_founds_a_cluster_that_spreads_them_again() {
-    let mut cluster = divided(&["a", "b", "c", "d"]);
+    let mut cluster = partitioned(&["a", "b", "c", "d"]);
     block_on(cluster.node("d").move_partition(1, ["a", "b", "c"].map(String::from).into(), LONG)).unwrap();
     // Partition 1 takes several pieces, and comes over the network.
     let large = "x".repeat(700_000);
@@ -271,7 +271,7 @@ fn a_backup_has_all_partitions_and_founds_a_cluster_that_spreads_them_again() {
     assert_eq!(code(restore(&file, &other.data_dir("w"))), Code::Invalid);
     let refused = Node::start(other.config("w"), Arc::new(Events::default())).map(drop).unwrap_err();
     assert!(refused.message.contains("This backup has partitions"), "{refused}");
-    other.tune = divide;
+    other.tune = configure_partitions;
     ["w", "x", "y", "z"].iter().for_each(|name| other.start(name));
     let held = |all: &[PartitionStatus]| all.iter().filter(|one| one.servers.contains(&"w".into())).count();
     rest(&other, |all| all.iter().all(|one| one.servers.len() == 3 && !one.pinned) && held(all) >= 2);
@@ -286,14 +286,14 @@ fn a_backup_has_all_partitions_and_founds_a_cluster_that_spreads_them_again() {
 
 #[test]
 fn a_restore_that_was_cut_short_or_is_divided_otherwise_serves_nothing() {
-    let mut cluster = divided(&["a"]);
+    let mut cluster = partitioned(&["a"]);
     ["a", "g", "i/k"].iter().for_each(|key| drop(cluster.put("a", key, "v").unwrap()));
     let file = backup(cluster.node("a"));
     let found = archive::open(&file).control(Op::Verify, Bytes::new()).unwrap();
     assert!(String::from_utf8_lossy(&found).contains("index 3, "), "one write in each of three groups");
     cluster.stop("a");
     let mut other = Cluster::new(&["x"]);
-    other.tune = divide;
+    other.tune = configure_partitions;
     assert_eq!(restore(&file, &other.data_dir("x")).unwrap(), 3_u64.to_le_bytes());
     // What a crash leaves while the last partition is written.
     for late in ["group-0/snapshots", "group-partition-3"] {
@@ -311,7 +311,7 @@ fn a_restore_that_was_cut_short_or_is_divided_otherwise_serves_nothing() {
     block_on(whole.node("a").snapshot(LONG)).unwrap();
     whole.stop("a");
     other.wipe("x");
-    restore(&crate::anew::backup_of(&whole, "a"), &other.data_dir("x")).unwrap();
+    restore(&crate::restore::backup_of(&whole, "a"), &other.data_dir("x")).unwrap();
     assert_eq!(code(Node::start(other.config("x"), Arc::new(Events::default())).map(drop)), Code::Invalid);
     other.tune = |_| {};
     other.start("x");

@@ -12,7 +12,7 @@ use quorate_engine::kv::op::{Event, GetAnswer, Read};
 use quorate_engine::recovery::restore;
 use quorate_engine::session::Consistency;
 
-use crate::anew::{backup_of, recover};
+use crate::restore::{backup_of, recover};
 use crate::support::{Cluster, LONG, block_on, code, eventually};
 
 #[derive(Default)]

@@ -2,12 +2,14 @@
 
 pub mod acknowledged;
 pub mod answered_once;
+pub mod atomic_watch;
 pub mod completeness;
 pub mod counted;
+pub mod expiry;
+pub mod gapless_watch;
 pub mod jobs;
 pub mod linearizable;
 pub mod lists;
-pub mod lives;
 pub mod log_matching;
 pub mod members;
 pub mod one_holder;
@@ -16,18 +18,17 @@ pub mod progress;
 pub mod readers;
 pub mod revisions;
 pub mod same_everywhere;
-pub mod seen_together;
 pub mod takes_effect_once;
-pub mod unbroken;
 pub mod voters;
 
 use std::fmt;
 
 use acknowledged::Acknowledged;
 use answered_once::AnsweredOnce;
+use atomic_watch::AtomicWatch;
 use completeness::Completeness;
+use expiry::Expiry;
 use jobs::Jobs;
-use lives::Lives;
 use log_matching::LogMatching;
 use members::Members;
 use one_holder::OneHolder;
@@ -36,7 +37,6 @@ use quorate_engine::kv::SessionId;
 use quorate_engine::kv::op::{Event, Guard, Upkeep, Write};
 use readers::Readers;
 use same_everywhere::{SameEverywhere, Step};
-use seen_together::SeenTogether;
 use takes_effect_once::TakesEffectOnce;
 use voters::Voters;
 
@@ -120,7 +120,7 @@ pub struct Judge {
     /// No server loses its vote unasked.
     pub voters: Voters,
     /// Nothing in the key-value store ends early, and everything in the end.
-    pub lives: Lives,
+    pub expiry: Expiry,
     /// A lock has one holder at a time.
     pub holder: OneHolder,
     /// A job has one owner at a time, and one end.
@@ -128,7 +128,7 @@ pub struct Judge {
     /// Readers of a log miss nothing.
     pub readers: Readers,
     /// Watches show the changes of a command together.
-    pub together: SeenTogether,
+    pub atomic_watch: AtomicWatch,
     /// The last command that any key-value store has applied.
     stored: u64,
     first: Option<Violation>,
@@ -138,7 +138,7 @@ impl Judge {
     /// The judge of a cluster of `plan`.
     pub fn new(plan: &Plan) -> Judge {
         let fastest = plan.hosts.iter().map(|host| host.drift).max().unwrap_or(1_000);
-        Judge { lives: Lives::new(fastest, plan.tick_ms), ..Judge::default() }
+        Judge { expiry: Expiry::new(fastest, plan.tick_ms), ..Judge::default() }
     }
 
     /// Records a violation, if it is the first.
@@ -169,7 +169,7 @@ impl Judge {
         }
         self.stored = stored.index;
         let holds = [
-            self.lives.stored(stored),
+            self.expiry.stored(stored),
             self.holder.stored(stored),
             self.jobs.stored(stored),
             self.readers.stored(stored),

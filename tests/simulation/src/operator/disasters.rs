@@ -11,8 +11,8 @@ use quorate_engine::session::Consistency;
 use quorate_engine::{Failure, recovery, snapshot};
 
 use super::Step;
-use super::waiting::{PATIENCE, send};
-use super::witness::Marks;
+use super::revision_tracker::Marks;
+use super::waiting::{TIMEOUT, send};
 use crate::driver::Run;
 use crate::invariants::Judge;
 use crate::plan::{Shape, Starts, Who};
@@ -33,7 +33,7 @@ impl Run<'_> {
         self.mark_every_group()?;
         self.agenda.frozen = false;
         let (source, marks) = self.until("progress", |run| {
-            let (via, marks) = (run.any_server(), run.operator.witness.marks.clone());
+            let (via, marks) = (run.any_server(), run.operator.revision_tracker.marks.clone());
             Ok(run.save(via)?.map(|source| (source, marks)).map_err(|failure| format!("no backup succeeds: {failure}")))
         })?;
         let file = self.operator.fresh_path("backup");
@@ -44,15 +44,15 @@ impl Run<'_> {
 
     /// Has `via` write the cluster's state to a file.
     fn save(&mut self, via: usize) -> Step<Result<PathBuf, Failure>> {
-        let saved = if self.plan.division.is_some() {
-            let answer = self.answer(send(&self.hosts[via], |node| node.backup(PATIENCE)))?;
+        let saved = if self.plan.partitioning.is_some() {
+            let answer = self.answer(send(&self.hosts[via], |node| node.backup(TIMEOUT)))?;
             answer.map(|answer| String::from_utf8_lossy(&answer[size_of::<u64>()..]).into_owned().into())
         } else {
-            let barrier = send(&self.hosts[via], |node| node.barrier(Consistency::Linearizable, PATIENCE));
+            let barrier = send(&self.hosts[via], |node| node.barrier(Consistency::Linearizable, TIMEOUT));
             if let Err(failure) = self.answer(barrier)? {
                 return Ok(Err(failure));
             }
-            self.answer(send(&self.hosts[via], |node| node.snapshot(PATIENCE)))?.and_then(|_| {
+            self.answer(send(&self.hosts[via], |node| node.snapshot(TIMEOUT)))?.and_then(|_| {
                 let all = snapshot::all_heads(&self.hosts[via].data_dir().join("group-0/snapshots"))?;
                 let newest = all.into_iter().max_by_key(|one| one.head.index);
                 newest.map(|one| one.head.file.path.clone()).ok_or_else(|| Failure::internal("There is no snapshot."))
@@ -71,7 +71,7 @@ impl Run<'_> {
         self.hosts[first].offline(self.now, |dir| recovery::restore(&backup.file, dir, None))?;
         if extra > 0 {
             let others: Vec<usize> = servers.iter().copied().filter(|host| *host != first).take(extra).collect();
-            self.restore_beside(first, &others)?;
+            self.restore_separately(first, &others)?;
         }
         self.rebuild_cluster(starts)?;
         Ok(true)
@@ -80,7 +80,7 @@ impl Run<'_> {
     /// See [`crate::plan::Procedure::Recover`]. The survivor misses the last writes, or has uncommitted ones.
     pub(super) fn recover_from(&mut self, survivor: usize, starts: Starts) -> Step {
         self.mark_every_group()?;
-        let (marks, last) = (self.operator.witness.marks.clone(), self.shared.lock().judge.same.last());
+        let (marks, last) = (self.operator.revision_tracker.marks.clone(), self.shared.lock().judge.same.last());
         self.until("progress", |run| {
             let has_all = run.hosts[survivor].with(|life| life.state.index()) >= Some(last);
             Ok(has_all.then_some(()).ok_or_else(|| format!("node {survivor} does not catch up")))
@@ -102,7 +102,7 @@ impl Run<'_> {
     fn next_era(&mut self, first: usize, marks: Marks) {
         self.say(format_args!("bootstraps a new cluster from n{first}"));
         self.collect_marks();
-        self.operator.witness.marks = marks;
+        self.operator.revision_tracker.marks = marks;
         self.users.next_era(&mut self.report);
         self.clients.next_era();
         self.replicas = Default::default();

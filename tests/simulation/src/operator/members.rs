@@ -1,7 +1,7 @@
 //! Replaces and removes servers for good.
 
 use super::Step;
-use super::waiting::{PATIENCE, send};
+use super::waiting::{TIMEOUT, send};
 use crate::driver::Run;
 use crate::invariants::voters;
 
@@ -34,7 +34,7 @@ impl Run<'_> {
                 return Ok(Ok(()));
             }
             let via = run.any_server();
-            let outcome = run.answer(send(&run.hosts[via], |node| node.remove_member(&name, PATIENCE)))?;
+            let outcome = run.answer(send(&run.hosts[via], |node| node.remove_member(&name, TIMEOUT)))?;
             Ok(Err(format!("node {host} is not removed: {outcome:?}")))
         })?;
         self.destroy(host)?;

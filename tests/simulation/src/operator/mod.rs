@@ -7,9 +7,9 @@
 mod copies;
 mod disasters;
 mod members;
+mod revision_tracker;
 mod strays;
 mod waiting;
-mod witness;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -57,7 +57,7 @@ pub(crate) struct Operator {
     pub held: BTreeSet<usize>,
     /// Servers of other clusters, each at the address of a held host.
     pub strays: Vec<Host>,
-    witness: witness::Witness,
+    revision_tracker: revision_tracker::RevisionTracker,
     copies: BTreeMap<usize, copies::Copied>,
     backup: Option<disasters::Backup>,
     root: PathBuf,
@@ -71,7 +71,7 @@ impl Operator {
             busy: false,
             held: BTreeSet::new(),
             strays: Vec::new(),
-            witness: witness::Witness::new(plan),
+            revision_tracker: revision_tracker::RevisionTracker::new(plan),
             copies: BTreeMap::new(),
             backup: None,
             root: root.to_owned(),

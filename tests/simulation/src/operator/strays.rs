@@ -3,7 +3,7 @@
 
 use quorate_engine::{Code, recovery};
 
-use super::witness::mark;
+use super::revision_tracker::mark;
 use super::{Step, violated};
 use crate::driver::Run;
 use crate::host::Host;
@@ -40,7 +40,7 @@ impl Run<'_> {
     }
 
     /// Starts `first` on its restored directory, and `others` on the same backup, until the mistake is noticed.
-    pub(super) fn restore_beside(&mut self, first: usize, others: &[usize]) -> Step {
+    pub(super) fn restore_separately(&mut self, first: usize, others: &[usize]) -> Step {
         others.iter().try_for_each(|host| self.start_stray(*host))?;
         self.pass(ALONE_MS)?;
         self.release(first)?;

@@ -12,9 +12,9 @@ use crate::host::Host;
 /// The limit of a wait, including the faults during it, in ms.
 const BOUND_MS: u64 = 45_000;
 /// Interval between two looks, in ms.
-const LOOK_MS: u64 = 100;
+const POLL_INTERVAL_MS: u64 = 100;
 /// Timeout of a request.
-pub(super) const PATIENCE: std::time::Duration = std::time::Duration::from_secs(5);
+pub(super) const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// Sends a request to the node of `host`. The channel closes if the node is down, or goes down.
 pub(super) fn send<T: Send + 'static>(host: &Host, ask: impl FnOnce(&Node) -> BoxFuture<'static, T>) -> Receiver<T> {
@@ -53,7 +53,7 @@ impl Run<'_> {
             match attempt(self)? {
                 Ok(found) => return Ok(found),
                 Err(missing) if self.now > until => return Err(violated(invariant, missing)),
-                Err(_) => self.pass(LOOK_MS)?,
+                Err(_) => self.pass(POLL_INTERVAL_MS)?,
             }
             self.attend_copies()?;
         }

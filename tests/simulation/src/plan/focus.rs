@@ -26,7 +26,7 @@ pub enum Focus {
     /// Damage to durable data.
     Damage,
     /// Leaders that change while much in the key-value store ends by itself.
-    Lives,
+    Expiry,
     /// A store in partitions that move, under the faults of any other focus.
     Partitions,
     /// The procedures of an operator, under any faults.
@@ -49,7 +49,7 @@ impl Focus {
 
     /// All of them.
     pub fn all() -> impl Iterator<Item = Focus> {
-        Focus::FAULTS.into_iter().chain([Focus::Lives, Focus::Partitions, Focus::Operator])
+        Focus::FAULTS.into_iter().chain([Focus::Expiry, Focus::Partitions, Focus::Operator])
     }
 
     /// The numbers of its faults in `kind`.
@@ -64,7 +64,7 @@ impl Focus {
             Focus::Wipes => &[0, 1, 7, 21, 21, 23],
             Focus::Disks => &[1, 11, 12, 13, 13, 14, 15, 11],
             Focus::Damage => &[1, 2, 24, 24, 23],
-            Focus::Lives => &[0, 5, 6, 18, 18, 19, 23, 30, 30, 30, 30],
+            Focus::Expiry => &[0, 5, 6, 18, 18, 19, 23, 30, 30, 30, 30],
             Focus::Partitions => &[2, 21],
             Focus::Operator => &[],
         }
@@ -99,7 +99,7 @@ impl Focus {
             }
             Focus::Partitions | Focus::Operator => {}
             Focus::Disks => plan.padding = 2_000,
-            Focus::Lives => {
+            Focus::Expiry => {
                 plan.duration_ms += 4_000;
                 // So that a leader may pause for as long as a tick can count.
                 (plan.heartbeat_ms, plan.election_ms) = (100, rng.range(1_100, 1_600));

@@ -1,11 +1,11 @@
 //! The plan of a run, drawn from a seed: the cluster, its clients, and the faults with their times. A plan is data, so a
 //! failing one can be shortened.
 
-mod divided;
 mod draw;
 mod focus;
 mod kinds;
 mod operated;
+mod partitioned;
 mod procedures;
 mod stale;
 
@@ -14,15 +14,15 @@ use std::fmt;
 use quorate_linear::rng::Rng;
 
 use crate::chance::Slow;
-use crate::divided::Division;
 use crate::network::Weather;
+use crate::partitioned::Partitioning;
 use crate::process::Hosting;
 use crate::store;
 
-pub use divided::DIVIDED;
 pub use focus::Focus;
 pub use kinds::{Fault, Kind, Shape, Who};
 pub use operated::OPERATED;
+pub use partitioned::PARTITIONED;
 pub use procedures::{Data, Procedure, Servers, Starts};
 
 /// One machine.
@@ -52,7 +52,7 @@ pub struct Plan {
     /// The settings of the key-value store, if the nodes have it.
     pub store: Option<store::Shape>,
     /// The partitions of the store, if it has any.
-    pub division: Option<Division>,
+    pub partitioning: Option<Partitioning>,
     /// Named groups beside the nodes.
     pub groups: usize,
     /// Interval of heartbeats, in ms.
@@ -105,7 +105,7 @@ impl Plan {
 
     /// The numbers of the partitions.
     pub fn partitions(&self) -> std::ops::RangeInclusive<u16> {
-        1..=self.division.map_or(0, |division| division.partitions)
+        1..=self.partitioning.map_or(0, |partitioning| partitioning.partitions)
     }
 
     /// The plan of a seed.
@@ -113,14 +113,14 @@ impl Plan {
         if OPERATED.contains(&seed) {
             return operated::plan(seed);
         }
-        if DIVIDED.contains(&seed) {
-            return divided::plan(seed);
+        if PARTITIONED.contains(&seed) {
+            return partitioned::plan(seed);
         }
         let rng = &mut Rng::new(seed).split(7);
         let focus = if rng.chance(60) { None } else { rng.pick(&Focus::FAULTS).copied() };
         // Drawn separately, too.
         let lives = Rng::new(seed).split(12).chance(12);
-        Plan::build(seed, if lives { Some(Focus::Lives) } else { focus }, rng)
+        Plan::build(seed, if lives { Some(Focus::Expiry) } else { focus }, rng)
     }
 
     /// The plan of a seed with a focus.
@@ -129,7 +129,7 @@ impl Plan {
             return operated::plan(seed);
         }
         if focus == Focus::Partitions {
-            return divided::plan(seed);
+            return partitioned::plan(seed);
         }
         Plan::build(seed, Some(focus), &mut Rng::new(seed).split(8))
     }
@@ -143,7 +143,7 @@ impl Plan {
             datagrams: false,
             hosting: None,
             store: None,
-            division: None,
+            partitioning: None,
             groups: 0,
             heartbeat_ms: 50,
             election_ms: 300,
@@ -178,8 +178,8 @@ impl Plan {
         });
         let hosts: Vec<HostShape> = hosts.collect();
         // Drawn separately, so that the rest of a seed's plan does not depend on them.
-        let hosting = draw::hosting(&mut Rng::new(seed).split(9)).filter(|_| focus != Some(Focus::Lives));
-        let store = draw::store(&mut Rng::new(seed).split(10), focus == Some(Focus::Lives));
+        let hosting = draw::hosting(&mut Rng::new(seed).split(9)).filter(|_| focus != Some(Focus::Expiry));
+        let store = draw::store(&mut Rng::new(seed).split(10), focus == Some(Focus::Expiry));
         let mut plan = Plan {
             seed,
             founders,
@@ -187,7 +187,7 @@ impl Plan {
             datagrams: rng.chance(25),
             hosting,
             store: store.filter(|_| hosting.is_none()),
-            division: None,
+            partitioning: None,
             groups: draw::groups(&mut Rng::new(seed).split(14)),
             heartbeat_ms,
             election_ms: heartbeat_ms * rng.range(3, 8),
@@ -242,8 +242,8 @@ impl fmt::Display for Plan {
         if let Some(store) = &self.store {
             writeln!(f, "  key-value store: {store:?}")?;
         }
-        if let Some(division) = &self.division {
-            writeln!(f, "  {division:?}")?;
+        if let Some(partitioning) = &self.partitioning {
+            writeln!(f, "  {partitioning:?}")?;
         }
         if self.groups > 0 {
             writeln!(f, "  {} groups beside the nodes", self.groups)?;
@@ -276,7 +276,7 @@ mod tests {
         for seed in 0..200 {
             let plan = Plan::new(seed);
             assert!(plan.store.is_none() || plan.hosting.is_none());
-            assert!(Plan::focused(seed, Focus::Lives).store.is_some());
+            assert!(Plan::focused(seed, Focus::Expiry).store.is_some());
             assert!(plan.hosts.len() >= 3 && plan.hosts.len() <= 7);
             assert!(plan.faults.is_sorted_by_key(|fault| fault.at));
             assert!(plan.faults.iter().all(|fault| fault.at < plan.duration_ms));

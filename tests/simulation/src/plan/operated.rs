@@ -5,7 +5,7 @@ use std::ops::Range;
 use quorate_linear::rng::Rng;
 
 use super::{Data, Fault, Kind, Plan, Procedure, Servers, Starts, draw};
-use crate::divided::Division;
+use crate::partitioned::Partitioning;
 use crate::store;
 
 /// The seeds with an operator. Every fourth has partitions.
@@ -17,22 +17,22 @@ const ROUND_MS: u64 = 2_000;
 /// A lightly loaded cluster with a few procedures, most of them under faults.
 pub(super) fn plan(seed: u64) -> Plan {
     let rng = &mut Rng::new(seed).split(17);
-    let (divided, disasters) = (seed.is_multiple_of(4), rng.chance(35));
+    let (partitioned, disasters) = (seed.is_multiple_of(4), rng.chance(35));
     let mut plan = Plan::build(seed, None, rng);
     plan.hosts.resize(plan.founders + 1, plan.hosts[0]);
     (plan.groups, plan.clients, plan.think_ms, plan.padding) = (0, 3, 200, plan.padding.min(1_000));
     (plan.heartbeat_ms, plan.election_ms, plan.tick_ms) = (100, rng.range(300, 450), rng.range(8, 21));
-    if divided || disasters {
+    if partitioned || disasters {
         plan.hosting = None;
         plan.store = Some(store::Shape { session_ms: 2_000, owners: 0, think_ms: 200, lost: 50 * rng.below(3) });
     }
-    plan.division = divided.then(|| Division {
+    plan.partitioning = partitioned.then(|| Partitioning {
         partitions: rng.range(1, 3) as u16,
         replicas: *rng.pick(&[1, 2, 3, 3, 3]).unwrap_or(&3),
         replace_after_ms: *rng.pick(&[2_500, 1_800_000]).unwrap_or(&2_500),
         think_ms: 200,
     });
-    let mut procedures = if disasters { disaster(divided, rng) } else { vec![relocation(&plan, rng)] };
+    let mut procedures = if disasters { disaster(partitioned, rng) } else { vec![relocation(&plan, rng)] };
     for _ in 0..rng.below(3) {
         procedures.insert(rng.below(procedures.len() as u64 + 1) as usize, routine(&plan, rng));
     }
@@ -46,7 +46,7 @@ pub(super) fn plan(seed: u64) -> Plan {
             let kind = draw::kind(&plan, *rng.pick(&mix).unwrap_or(&0), rng);
             plan.faults.push(Fault { at: at + rng.below(ROUND_MS), kind });
         }
-        if divided && rng.chance(50) {
+        if partitioned && rng.chance(50) {
             let kind = Kind::Move { via: draw::who(rng), choice: rng.next_u64() };
             plan.faults.push(Fault { at: at + ROUND_MS - 1, kind });
         }
@@ -99,8 +99,8 @@ fn routine(plan: &Plan, rng: &mut Rng) -> Procedure {
 }
 
 /// A backup, then one or two losses of the cluster. `recover` refuses partitions.
-fn disaster(divided: bool, rng: &mut Rng) -> Vec<Procedure> {
-    let losses = (0..rng.range(1, 3)).map(|_| match !divided && rng.chance(40) {
+fn disaster(partitioned: bool, rng: &mut Rng) -> Vec<Procedure> {
+    let losses = (0..rng.range(1, 3)).map(|_| match !partitioned && rng.chance(40) {
         true => Procedure::Recover { who: draw::who(rng), starts: starts(rng) },
         false => Procedure::Restore { extra: *rng.pick(&[0, 0, 0, 1, 2]).unwrap_or(&0), starts: starts(rng) },
     });
@@ -114,8 +114,8 @@ mod tests {
 
     #[test]
     fn every_procedure_is_drawn_with_and_without_partitions() {
-        let count = |divided: bool| {
-            let plans = OPERATED.take(1_000).map(Plan::new).filter(|plan| plan.division.is_some() == divided);
+        let count = |partitioned: bool| {
+            let plans = OPERATED.take(1_000).map(Plan::new).filter(|plan| plan.partitioning.is_some() == partitioned);
             let names = plans.flat_map(|plan| plan.faults).map(|fault| fault.kind.name());
             names.filter(|name| name.starts_with("operator")).collect::<BTreeSet<_>>().len()
         };

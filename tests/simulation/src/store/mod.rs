@@ -1,12 +1,12 @@
 //! Nodes with the real key-value store on sled, and their clients.
 //!
-//! [`observed`] tells the judge what the store applies, and what its watches show. [`words`] says the ordinary clients' commands in
+//! [`observed`] tells the judge what the store applies, and what its watches show. [`operations`] says the ordinary clients' commands in
 //! the store's language. [`owners`] are clients that own something for a time, and [`work`] has their queue and their log.
 
 pub mod files;
 pub mod observed;
+pub mod operations;
 pub mod owners;
-pub mod words;
 pub mod work;
 
 /// The settings of a run with the store.

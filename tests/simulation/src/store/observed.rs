@@ -19,8 +19,8 @@ use quorate_engine::node::Around;
 use quorate_engine::{Code, Failure};
 
 use crate::command::hash;
+use crate::invariants::atomic_watch::Seen;
 use crate::invariants::same_everywhere::{SameEverywhere, Step};
-use crate::invariants::seen_together::Seen;
 use crate::invariants::{Stored, Violation, What};
 use crate::world::{Shared, World};
 
@@ -116,7 +116,7 @@ impl Place {
 
 impl Observer {
     /// The changes of each revision that the watch has shown since the last call.
-    fn look(&self, world: &mut World) -> BTreeMap<u64, Vec<Event>> {
+    fn poll(&self, world: &mut World) -> BTreeMap<u64, Vec<Event>> {
         let mut changes: BTreeMap<u64, Vec<Event>> = BTreeMap::new();
         for event in std::mem::take(&mut *self.watch.0.lock()) {
             let event = match Event::decode(event.into()) {
@@ -127,7 +127,7 @@ impl Observer {
                     continue;
                 }
             };
-            let holds = world.judge.together.saw(self.place.node, &mut self.seen.lock(), &event);
+            let holds = world.judge.atomic_watch.saw(self.place.node, &mut self.seen.lock(), &event);
             world.judge.note(holds);
             if let Event::Put { revision, .. } | Event::Delete { revision, .. } = event {
                 changes.entry(revision).or_default().push(event);
@@ -148,7 +148,7 @@ impl Observed {
         }
         let mut position = self.observer.place.position.lock();
         let mut world = self.observer.place.shared.lock();
-        let changes = self.observer.look(&mut world);
+        let changes = self.observer.poll(&mut world);
         for (command, outcome) in commands.iter().zip(outcomes) {
             let by = SessionId { node: command.id.node, incarnation: command.id.incarnation };
             let step = step(command, outcome);
@@ -232,7 +232,7 @@ impl StateMachine for Observed {
         let place = &self.observer.place;
         let before = self.applied.replace(index).unwrap_or(0);
         place.shared.installed(place.node, before, index, (index, state), SameEverywhere::stands);
-        drop(self.observer.look(&mut place.shared.lock()));
+        drop(self.observer.poll(&mut place.shared.lock()));
         let mut position = place.position.lock();
         (position.index, position.state) = (index, state);
         Ok(())

@@ -14,7 +14,7 @@ use quorate_engine::session::Consistency;
 use quorate_engine::{Code, Failure};
 use quorate_linear::rng::Rng;
 
-use super::words::text;
+use super::operations::text;
 use super::work::{self, Job};
 use crate::clients::hand_over;
 use crate::command::hash;
@@ -80,7 +80,7 @@ pub struct Owners {
     /// Places that are given back a second time, by another node: a client that got no answer soon.
     again: Vec<(usize, Place)>,
     next: u64,
-    patience: Duration,
+    time_limit: Duration,
     think_ms: u64,
     nodes: u64,
     /// How often one of them got a lock.
@@ -106,7 +106,7 @@ impl Owners {
             asked: BTreeMap::new(),
             again: Vec::new(),
             next: 1,
-            patience: Duration::from_millis(plan.patience_ms),
+            time_limit: Duration::from_millis(plan.patience_ms),
             think_ms: plan.store.map_or(0, |store| store.think_ms),
             nodes: plan.founders as u64,
             turns: 0,
@@ -129,7 +129,7 @@ impl Owners {
             match owner.place.clone() {
                 None if self.all[number].rng.chance(50) => self.work(number, now, host, shared),
                 None => self.begin(number, now, host, shared),
-                Some(place) if place.left.is_none() => self.look(number, &place, host, shared),
+                Some(place) if place.left.is_none() => self.poll(number, &place, host, shared),
                 Some(place) if place.left == Some(0) => {
                     self.leave(Some(number), &place, now, host, shared);
                     let rng = &mut self.all[number].rng;
@@ -254,7 +254,7 @@ impl Owners {
     }
 
     /// Reads the line of a lock, as this node knows it.
-    fn look(&mut self, number: usize, place: &Place, host: &Host, shared: &Shared) {
+    fn poll(&mut self, number: usize, place: &Place, host: &Host, shared: &Shared) {
         let prefix = text(format_args!("line/{}/", place.lock));
         let read = Read::Scan { prefix, after: None, limit: 0, keys_only: true };
         self.scan(number, &read, host, shared, |owner, process, outcome| Happening::Line { owner, process, outcome });
@@ -281,7 +281,7 @@ impl Owners {
         });
     }
 
-    /// Handles the answer of [`Owners::look`].
+    /// Handles the answer of [`Owners::poll`].
     pub fn saw(&mut self, number: usize, process: u64, outcome: Result<ScanAnswer, Failure>, world: &mut World) {
         let owner = &mut self.all[number];
         if owner.process != process {

@@ -9,7 +9,7 @@
 use bytes::Bytes;
 use quorate_engine::kv::op::{Append, Condition, Guard, Read, ScanEntry, Txn, Write};
 
-use super::words::text;
+use super::operations::text;
 use crate::invariants::readers::number;
 
 /// Where jobs wait.

@@ -1,8 +1,8 @@
 //! Defects that an operator could run into, and a few seeds with an operator. `make sim OPERATOR=1` runs more.
 
 use quorate_simulation::chance::Slow;
-use quorate_simulation::divided::Division;
 use quorate_simulation::driver::Report;
+use quorate_simulation::partitioned::Partitioning;
 use quorate_simulation::plan::{Data, Fault, Kind, OPERATED, Plan, Procedure, Servers, Starts, Who};
 use quorate_simulation::{runner, store};
 
@@ -18,9 +18,9 @@ fn plan(seed: u64, founders: usize, kinds: &[Kind]) -> Plan {
 
 /// `plan` with the key-value store; in two partitions if it has `replicas`.
 fn stored(plan: Plan, replicas: Option<usize>) -> Plan {
-    let division =
-        replicas.map(|replicas| Division { partitions: 2, replicas, replace_after_ms: 600_000, think_ms: 300 });
-    Plan { store: Some(store::Shape { session_ms: 2_000, owners: 0, think_ms: 0, lost: 0 }), division, ..plan }
+    let partitioning =
+        replicas.map(|replicas| Partitioning { partitions: 2, replicas, replace_after_ms: 600_000, think_ms: 300 });
+    Plan { store: Some(store::Shape { session_ms: 2_000, owners: 0, think_ms: 0, lost: 0 }), partitioning, ..plan }
 }
 
 fn relocate_all(data: Data, readdress: bool, starts: Starts) -> Kind {

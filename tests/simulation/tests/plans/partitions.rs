@@ -5,8 +5,8 @@ use std::fs;
 use quorate_engine::datadir;
 use quorate_linear::rng::Rng;
 use quorate_simulation::disk::{Power, SimDisk};
-use quorate_simulation::divided::Division;
-use quorate_simulation::plan::{DIVIDED, Fault, Kind, Plan, Who};
+use quorate_simulation::partitioned::Partitioning;
+use quorate_simulation::plan::{Fault, Kind, PARTITIONED, Plan, Who};
 use quorate_simulation::{runner, store};
 
 fn hold(name: &str, plan: &Plan) {
@@ -16,7 +16,7 @@ fn hold(name: &str, plan: &Plan) {
 
 #[test]
 fn seeds_with_partitions_hold() {
-    DIVIDED.take(3).for_each(|seed| hold("seeds", &Plan::new(seed)));
+    PARTITIONED.take(3).for_each(|seed| hold("seeds", &Plan::new(seed)));
 }
 
 /// A replica whose disk failed while it founded its group waited for a restart of its node, which otherwise worked.
@@ -25,7 +25,7 @@ fn a_replica_tries_again_after_its_disk_failed_during_the_founding() {
     for at in [1_100, 1_250] {
         let plan = Plan {
             store: Some(store::Shape { session_ms: 1_000, owners: 0, think_ms: 0, lost: 0 }),
-            division: Some(Division { partitions: 1, replicas: 3, replace_after_ms: 60_000, think_ms: 500 }),
+            partitioning: Some(Partitioning { partitions: 1, replicas: 3, replace_after_ms: 60_000, think_ms: 500 }),
             faults: vec![Fault { at, kind: Kind::Full { who: Who::Exactly(2), strict: true, ms: 500 } }],
             clients: 0,
             heartbeat_ms: 100,

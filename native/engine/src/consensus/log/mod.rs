@@ -27,13 +27,13 @@ mod plants;
 mod reader;
 mod record;
 mod scan;
-mod seen;
+pub(crate) mod shared_wal;
 mod state;
 mod store;
+mod sync_monitor;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
-pub(crate) mod together;
 pub(crate) mod traits;
 mod writer;
 

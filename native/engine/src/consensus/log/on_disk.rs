@@ -11,7 +11,7 @@ use raft_engine::env::{FileSystem, Handle, Permission, WriteExt};
 use super::direct::Direct;
 use super::files::append_seq;
 use super::scan::FILE_HEADER;
-use super::seen::Seen;
+use super::sync_monitor::SyncMonitor;
 use crate::base::planted::{self, Defect};
 use crate::runtime::disk::{Disk, DiskFile, Open};
 
@@ -27,7 +27,7 @@ const FULL: &str = "nospace";
 /// See the module.
 pub(super) struct OnDisk {
     pub disk: Arc<dyn Disk>,
-    pub seen: Arc<Seen>,
+    pub seen: Arc<SyncMonitor>,
 }
 
 pub(super) struct OpenFile {
@@ -35,7 +35,7 @@ pub(super) struct OpenFile {
     path: PathBuf,
     /// Its number in the log; `None` for a spare file.
     seq: Option<u64>,
-    seen: Arc<Seen>,
+    seen: Arc<SyncMonitor>,
 }
 
 /// A position in a file, for reading and writing.
@@ -102,7 +102,7 @@ impl Handle for OpenFile {
         self.file.len().map(|len| len as usize)
     }
 
-    /// Never fails; see [`Seen`].
+    /// Never fails; see [`SyncMonitor`].
     fn sync(&self) -> io::Result<()> {
         self.seen.sync(|| self.file.sync());
         Ok(())

@@ -15,8 +15,8 @@ use super::marks::{self, Marks};
 use super::on_disk::{OnDisk, system_error};
 use super::options::{LogOptions, LogStats};
 use super::reader::{self, Engine, Request};
-use super::seen::Seen;
 use super::state::{Shared, corrupt};
+use super::sync_monitor::SyncMonitor;
 use super::writer::Writer;
 use super::{scan, state};
 use crate::base::error::{Code, Failure};
@@ -45,7 +45,7 @@ pub(super) struct Inner {
     pub shared: Arc<Shared>,
     pub requests: Mutex<Option<mpsc::Sender<Request>>>,
     pub listener: OnceLock<Listener>,
-    seen: Arc<Seen>,
+    seen: Arc<SyncMonitor>,
     workers: Mutex<Vec<Worker>>,
     /// Reads files directly, for [`LogStore::read_now`]; `None` once closed.
     files: Mutex<Option<ReadFiles>>,
@@ -72,7 +72,7 @@ struct Opened {
     engine: Arc<Engine>,
     writer: Writer,
     marks: Marks,
-    seen: Arc<Seen>,
+    seen: Arc<SyncMonitor>,
 }
 
 impl LogStore {
@@ -257,7 +257,7 @@ fn prepare(dir: &Path, options: &LogOptions, disk: &Arc<dyn Disk>, threads: usiz
     let (mut examined, bounds) = scan::verify(disk.as_ref(), &files.live, options.group, options.verify_bytes)?;
     scan::remove_empty(disk.as_ref(), &mut files.live, &mut examined)?;
     scan::write_again(disk.as_ref(), &examined)?;
-    let seen = Arc::new(Seen::default());
+    let seen = Arc::new(SyncMonitor::default());
     let engine = open_engine(dir, options, OnDisk { disk: disk.clone(), seen: seen.clone() }, threads)?;
     let marks = load_marks(&engine, dir, options.group, files.missing.as_deref())?;
     remove_stale(disk.as_ref(), &files.stale);

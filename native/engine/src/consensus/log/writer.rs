@@ -12,8 +12,8 @@ use super::on_disk::{system_error, system_error_in};
 use super::plants::{self, Plants};
 use super::reader::Engine;
 use super::record::Record;
-use super::seen::Seen;
 use super::state::{Operation, Shared};
+use super::sync_monitor::SyncMonitor;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::LOG_BATCH_BYTES;
 use crate::base::planted::{self, Defect};
@@ -28,7 +28,7 @@ const LINGER: Duration = Duration::from_millis(20);
 pub(super) struct Writer {
     engine: Arc<Engine>,
     group: u64,
-    seen: Arc<Seen>,
+    seen: Arc<SyncMonitor>,
     pub shared: Arc<Shared>,
     /// The marks of the last batch written.
     marks: Marks,
@@ -52,7 +52,7 @@ impl Writer {
     pub fn new(
         engine: Arc<Engine>,
         group: u64,
-        seen: Arc<Seen>,
+        seen: Arc<SyncMonitor>,
         shared: Arc<Shared>,
         marks: Marks,
         ledger: Ledger,

@@ -25,7 +25,7 @@ use super::codec::{Request, decode, encode_request};
 
 /// The basis on which a node leads.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Office {
+pub struct LeaderState {
     /// The vote that it won.
     pub vote: Vote,
     /// The newest committed entry.
@@ -36,14 +36,14 @@ pub struct Office {
     pub addresses: BTreeMap<u64, String>,
 }
 
-impl Office {
+impl LeaderState {
     fn is_confirmed_by(&self, agreed: &BTreeSet<u64>) -> bool {
         self.quorums.iter().all(|voters| voters.intersection(agreed).count() * 2 > voters.len())
     }
 
     /// A request without entries and without a previous entry that must match: only a later vote refuses it.
     fn request(&self) -> Result<Bytes, Failure> {
-        let Office { vote, committed, .. } = *self;
+        let LeaderState { vote, committed, .. } = *self;
         let request = Request { vote, prev_log_id: None, entries: Vec::new(), leader_commit: committed };
         Ok(encode_request(&request, &mut BytesMut::new())?.concat().into())
     }
@@ -52,9 +52,9 @@ impl Office {
 /// Asks every other voter whether this node is still its leader, and returns once a majority agrees: then nobody else
 /// was elected before this call. A voter that agrees votes for nobody else for one election timeout. Fails with
 /// `Unavailable`.
-pub async fn confirm(peers: &Peers, office: &Office, within: Duration) -> Result<(), Failure> {
-    let (me, body) = (office.vote.leader_id.node_id, office.request()?);
-    let others = office.addresses.iter().filter(|(id, _)| **id != me);
+pub async fn confirm(peers: &Peers, leader_state: &LeaderState, within: Duration) -> Result<(), Failure> {
+    let (me, body) = (leader_state.vote.leader_id.node_id, leader_state.request()?);
+    let others = leader_state.addresses.iter().filter(|(id, _)| **id != me);
     let mut asked: FuturesUnordered<_> = others
         .map(|(id, address)| {
             let body = body.clone();
@@ -62,7 +62,7 @@ pub async fn confirm(peers: &Peers, office: &Office, within: Duration) -> Result
         })
         .collect();
     let (mut agreed, mut refusal) = (BTreeSet::from([me]), None);
-    while !office.is_confirmed_by(&agreed) {
+    while !leader_state.is_confirmed_by(&agreed) {
         match asked.next().await {
             Some((id, Ok(()))) => drop(agreed.insert(id)),
             Some((_, Err(failure))) => refusal = Some(failure),
@@ -108,13 +108,13 @@ mod tests {
 
     #[test]
     fn while_the_voters_change_a_majority_of_both_sets_is_needed() {
-        let office = Office {
+        let leader_state = LeaderState {
             vote: Vote { leader_id: Candidate { term: 1, node_id: 1 }, committed: true },
             committed: None,
             quorums: vec![BTreeSet::from([1, 2, 3]), BTreeSet::from([3, 4, 5, 6])],
             addresses: BTreeMap::new(),
         };
-        let confirmed = |agreed: &[u64]| office.is_confirmed_by(&agreed.iter().copied().collect());
+        let confirmed = |agreed: &[u64]| leader_state.is_confirmed_by(&agreed.iter().copied().collect());
         assert!(confirmed(&[1, 3, 4, 5]));
         assert!(!confirmed(&[1, 2, 3, 4]), "half of the second set");
         assert!(!confirmed(&[1, 4, 5, 6]), "one of the first");

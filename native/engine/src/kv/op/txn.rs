@@ -43,7 +43,7 @@ pub enum Measure {
 }
 
 impl Condition {
-    /// See [`Write::level`].
+    /// See [`Write::cluster_version`].
     fn level(&self) -> u16 {
         matches!(self, Condition::Unchanged(_) | Condition::AtMost(..)).into()
     }
@@ -324,7 +324,7 @@ impl Write {
         }
     }
 
-    /// The level (see [`crate::base::level`]) of the first release that knows this write.
+    /// The level (see [`crate::base::cluster_version`]) of the first release that knows this write.
     fn level(&self) -> u16 {
         match self {
             Write::Put { .. } | Write::Delete { .. } => 0,
@@ -432,7 +432,7 @@ impl Txn {
         decode_txn(Reader::new(command)).map_err(|reason| malformed("command", &reason))
     }
 
-    /// The level (see [`crate::base::level`]) that a cluster needs for this command: members of older releases would refuse it.
+    /// The level (see [`crate::base::cluster_version`]) that a cluster needs for this command: members of older releases would refuse it.
     pub fn level(&self) -> u16 {
         let guards = self.guards.iter().map(|guard| guard.condition.level());
         let writes = self.writes.iter().chain(&self.else_writes).map(Write::level);

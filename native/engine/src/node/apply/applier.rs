@@ -24,10 +24,10 @@ use crate::node::apply::placed::{MAPPED, other_layout};
 use crate::node::apply::shared::Shared;
 use crate::node::apply::until_closed::UntilClosed;
 use crate::node::state::divergence::BatchClock;
-use crate::node::state::kept::{self, Decided};
 use crate::node::state::observer::Observer;
 use crate::node::state::pending::{Due, Reply};
 use crate::node::state::problems::Problem;
+use crate::node::state::result_cache::{self, Decided};
 use crate::raft_types::{Entry, SnapshotMeta, StoredMembership};
 use crate::runtime::delays::Stage;
 use crate::runtime::worker::Worker;
@@ -326,7 +326,7 @@ impl Applier {
         let decided = |(command, outcome): (&Committed, &crate::base::machine::Outcome)| -> (CommandId, Decided) {
             (command.id, (command.index, outcome.clone()))
         };
-        let repeated = round.repeated.iter().map(|id| (*id, kept::unknown()));
+        let repeated = round.repeated.iter().map(|id| (*id, result_cache::unknown()));
         self.shared.kept.keep(
             &users.iter().filter_map(low).collect(),
             round.commands.iter().zip(outcomes).map(decided).chain(repeated),

@@ -6,10 +6,10 @@
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::base::cluster_version::CLUSTER_VERSION;
 use crate::base::command::Command;
 use crate::base::dedup::{SessionTable, Verdict, Window};
 use crate::base::error::{Code, Failure};
-use crate::base::level::LEVEL;
 use crate::base::machine::{Note, Notes};
 use crate::base::planted::{self, Defect};
 use crate::node::apply::placed::Placed;
@@ -42,7 +42,7 @@ pub struct Books {
     pub sessions: SessionTable,
     /// What concerns partitions; stored only if there are any.
     pub placed: Placed,
-    /// The cluster's level, see `node::tasks::level`; stored from level 1 on, because releases without levels do not know this
+    /// The cluster's level, see `node::tasks::cluster_version`; stored from level 1 on, because releases without levels do not know this
     /// note.
     level: u16,
     /// Nodes whose window changed since the last [`Books::changes`].
@@ -145,7 +145,7 @@ impl Books {
             self.control(&command.body);
             return Verdict::Repeated;
         }
-        if !(self.is_member(node) || self.placed.users.ids.contains(&node)) || self.placed.is_astray(&command.body) {
+        if !(self.is_member(node) || self.placed.users.ids.contains(&node)) || self.placed.is_misrouted(&command.body) {
             let verdict = self.sessions.refuse(&command.id, command.low_water);
             self.touch(command.id.node);
             return verdict;
@@ -188,11 +188,11 @@ impl Books {
 }
 
 fn known(level: u16) -> Result<u16, Failure> {
-    if level <= LEVEL {
+    if level <= CLUSTER_VERSION {
         return Ok(level);
     }
     let message = format!(
-        "This state comes from a cluster of level {level}, but this version of Quorate supports levels up to {LEVEL}: use a newer one."
+        "This state comes from a cluster of level {level}, but this version of Quorate supports levels up to {CLUSTER_VERSION}: use a newer one."
     );
     Err(Failure::new(Code::Corrupt, message))
 }
@@ -284,17 +284,17 @@ mod tests {
             (1, 2),
             "nothing that releases without levels do not know"
         );
-        books.raise(LEVEL).unwrap();
+        books.raise(CLUSTER_VERSION).unwrap();
         books.raise(0).unwrap();
         store(&mut notes, books.changes().unwrap());
         let stored: Vec<_> = notes.into_iter().collect();
-        assert_eq!(Books::from_notes(&stored).unwrap().level(), LEVEL);
-        assert_eq!(Books::from_notes(&books.to_notes().unwrap()).unwrap().level(), LEVEL);
+        assert_eq!(Books::from_notes(&stored).unwrap().level(), CLUSTER_VERSION);
+        assert_eq!(Books::from_notes(&books.to_notes().unwrap()).unwrap().level(), CLUSTER_VERSION);
     }
 
     #[test]
     fn a_level_of_a_newer_release_is_refused_by_name() {
-        let newer = LEVEL + 1;
+        let newer = CLUSTER_VERSION + 1;
         let refused = Books::default().raise(newer).unwrap_err();
         assert!(refused.message.contains("use a newer one"), "{refused}");
         assert_eq!(Books::from_notes(&[(LEVEL_KEY.to_vec(), encode(&newer).unwrap())]).unwrap_err(), refused);

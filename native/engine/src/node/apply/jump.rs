@@ -39,8 +39,8 @@ pub async fn run(
         return Ok(shared.progress.borrow().index);
     }
     let read = log.try_get_log_entries(last.index + 1..=last.index + 1).await;
-    let founding = read.map_err(|error| Failure::io("Reading the log", &error))?.pop();
-    let Some(Entry { log_id, payload: Payload::Membership(membership) }) = founding else {
+    let bootstrap = read.map_err(|error| Failure::io("Reading the log", &error))?.pop();
+    let Some(Entry { log_id, payload: Payload::Membership(membership) }) = bootstrap else {
         return Err(Failure::internal("The log lacks the membership of the new cluster."));
     };
     let former = state_at(shared, directory.clone(), log, last).await?;

@@ -42,7 +42,7 @@ impl Placed {
     pub fn apply(&mut self, control: Control, written: bool) {
         match (control, &mut self.map) {
             (Control::Users(users), _) if users.epoch > self.users.epoch => self.users = Arc::new(users),
-            (Control::Found(map), None) if !written => *self = Placed::restore((Some(map), Users::default())),
+            (Control::Bootstrap(map), None) if !written => *self = Placed::restore((Some(map), Users::default())),
             (control, Some(map)) => Arc::make_mut(map).apply(control),
             (_, None) => {}
         }
@@ -57,7 +57,7 @@ impl Placed {
     }
 
     /// Whether `command` belongs to a partition, and not here: its server was started without the store's borders.
-    pub fn is_astray(&self, command: &Bytes) -> bool {
+    pub fn is_misrouted(&self, command: &Bytes) -> bool {
         let Some(routes) = &self.routes else { return false };
         Txn::decode(command.clone()).is_ok_and(|txn| routes.of_txn(&txn) != Ok(EVERYWHERE))
     }
@@ -79,12 +79,12 @@ mod tests {
     #[test]
     fn a_map_never_hides_keys_of_the_own_group() {
         let layout = Layout { replicas: 1, borders: Vec::new(), everywhere: vec![b"own".into()] };
-        let found = Control::Found(placement::first(&layout, &["a".into()]));
+        let found = Control::Bootstrap(placement::first(&layout, &["a".into()]));
         let put = |key: &'static str| Bytes::from(Txn::put(key, "").encode().unwrap());
         let mut placed = Placed::default();
         placed.apply(found.clone(), true);
-        assert!(placed.map.is_none() && !placed.is_astray(&put("other")));
+        assert!(placed.map.is_none() && !placed.is_misrouted(&put("other")));
         placed.apply(found, false);
-        assert!(placed.is_astray(&put("other")) && !placed.is_astray(&put("own/1")));
+        assert!(placed.is_misrouted(&put("other")) && !placed.is_misrouted(&put("own/1")));
     }
 }

@@ -10,10 +10,10 @@ use crate::consensus::log::LogStore;
 use crate::node::apply::apply_queue::ApplyQueue;
 use crate::node::apply::placed::Placed;
 use crate::node::state::divergence::Divergence;
-use crate::node::state::kept::Kept;
 use crate::node::state::observer::Observer;
 use crate::node::state::pending::Pending;
 use crate::node::state::problems::Problems;
+use crate::node::state::result_cache::ResultCache;
 use crate::raft_types::{Entry, LogId, StoredMembership};
 use crate::runtime::delays::Pace;
 use crate::runtime::watch;
@@ -26,7 +26,7 @@ pub struct Progress {
     pub next_log_index: u64,
     /// The user-visible index.
     pub index: u64,
-    /// The cluster's level, see `node::tasks::level`.
+    /// The cluster's level, see `node::tasks::cluster_version`.
     pub level: u16,
     /// This node's own low-water mark as the applied log knows it.
     pub own_low: u64,
@@ -63,7 +63,7 @@ pub struct Shared {
     /// The map of partitions, or the users of this one, as applied.
     pub placed: watch::Sender<Placed>,
     /// Outcomes for those users.
-    pub kept: Kept,
+    pub kept: ResultCache,
 }
 
 impl Shared {

@@ -14,8 +14,8 @@ use crate::base::machine::Outcome;
 use crate::node::core::Core;
 use crate::node::state::links::Link;
 use crate::node::state::messages::{PARTITIONS, decode, encode};
+use crate::node::tasks::partition_service::{self, Request};
 use crate::node::tasks::reads;
-use crate::node::tasks::serving::{self, Request};
 use crate::partitions::map::{Control, Map};
 
 /// The pause after a call that failed.
@@ -32,7 +32,7 @@ pub fn address(core: &Core, server: &str) -> Result<String, Failure> {
 /// Asks `server`, which may be this one. Fails as [`crate::transport::Peers::call`].
 pub async fn call(core: &Arc<Core>, server: &str, request: Request, within: Duration) -> Outcome {
     if server == core.config.name {
-        return timeout(within, serving::answer(core, request)).await.map_err(|_| Failure::not_leader())?;
+        return timeout(within, partition_service::answer(core, request)).await.map_err(|_| Failure::not_leader())?;
     }
     // What is small and urgent does not wait behind data.
     let urgent = matches!(request, Request::Reports | Request::Control(_) | Request::Leads(_));
@@ -41,7 +41,7 @@ pub async fn call(core: &Arc<Core>, server: &str, request: Request, within: Dura
 }
 
 /// Whether a call that failed so may succeed later, or at another server.
-pub fn may_pass(failure: &Failure) -> bool {
+pub fn is_retryable(failure: &Failure) -> bool {
     matches!(failure.code, Code::NotLeader | Code::Unavailable | Code::Timeout | Code::Closed | Code::Refused)
 }
 
@@ -70,7 +70,7 @@ pub async fn call_leader(core: &Arc<Core>, link: &Link, leader: &str, request: R
         _ = known.wait_for(|known| known.as_ref().is_some_and(|known| known != leader)) => Err(Failure::not_leader()),
     };
     outcome.inspect_err(|failure| {
-        if may_pass(failure) {
+        if is_retryable(failure) {
             link.doubt(leader);
         }
     })
@@ -106,7 +106,7 @@ async fn ask_around(core: &Arc<Core>, link: &Link) -> Option<String> {
 
 /// Waits until `core` has applied all that its group had committed. Fails with `Unavailable`, `NotLeader`.
 pub async fn catch_up(core: &Arc<Core>) -> Result<(), Failure> {
-    let passed = timeout(core.call_patience(), reads::barrier(core, ReadPolicy::ReadIndex)).await;
+    let passed = timeout(core.call_timeout(), reads::barrier(core, ReadPolicy::ReadIndex)).await;
     passed.map_err(|_| Failure::new(Code::Unavailable, "No majority answered in time."))?
 }
 
@@ -120,6 +120,6 @@ pub async fn confirmed_map(core: &Arc<Core>) -> Result<Arc<Map>, Failure> {
 /// Has the cluster's leader commit `control`, and returns the map after it. After a failure it may still take effect.
 pub async fn control(core: &Arc<Core>, control: Control) -> Result<Arc<Map>, Failure> {
     let leader = core.leadership.borrow().leader_name().map(str::to_owned).ok_or_else(Failure::not_leader)?;
-    call(core, &leader, Request::Control(control), core.call_patience()).await?;
+    call(core, &leader, Request::Control(control), core.call_timeout()).await?;
     confirmed_map(core).await
 }

@@ -1,18 +1,18 @@
 //! Runs a key-value store in partitions ([`crate::partitions`]). Each is a named group on some of the servers.
 //!
-//! Every node *uses* all partitions, through their leaders: `writing`, `reading`, `touring`, `watching`, `saving`. It starts and deletes its own
-//! `replicas` as the map says. The leader of a partition makes its members those of the map (`steering`), and the leader of the
-//! cluster changes the map (`placing`), by what the servers report (`survey`) and by `orders` of the operator.
+//! Every node *uses* all partitions, through their leaders: `writing`, `reading`, `scan`, `watching`, `backups`. It starts and deletes its own
+//! `replicas` as the map says. The leader of a partition makes its members those of the map (`reconciler`), and the leader of the
+//! cluster changes the map (`rebalancer`), by what the servers report (`survey`) and by `admin` of the operator.
 
+pub mod admin;
+pub mod backups;
 mod calls;
-pub mod orders;
-mod placing;
 pub mod reading;
+mod rebalancer;
+mod reconciler;
 mod replicas;
-pub mod saving;
-mod steering;
+mod scan;
 mod survey;
-mod touring;
 pub mod watching;
 pub mod writing;
 
@@ -46,15 +46,15 @@ pub fn start(core: &Arc<Core>, handle: &Handle) {
 
 async fn run(core: &Arc<Core>, links: &Links) {
     let mut tasks = FuturesUnordered::new();
-    tasks.extend([survey::run(core, links).boxed(), placing::run(core, links).boxed()]);
+    tasks.extend([survey::run(core, links).boxed(), rebalancer::run(core, links).boxed()]);
     for link in &links.all {
         tasks.extend([
             calls::find_leader(core, link).boxed(),
             writing::run(core, link).boxed(),
-            writing::keep_session(core, link).boxed(),
+            writing::renew_session(core, link).boxed(),
             watching::run(core, link).boxed(),
             replicas::run(core, links, link.number).boxed(),
-            steering::run(core, links, link.number).boxed(),
+            reconciler::run(core, links, link.number).boxed(),
         ]);
     }
     tasks.next().await;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use tokio::time::{Instant, sleep};
 
-use super::{calls, touring, watching};
+use super::{calls, scan, watching};
 use crate::base::codec::Reader;
 use crate::base::error::Failure;
 use crate::base::machine::Outcome;
@@ -16,7 +16,7 @@ use crate::kv::op::{CountAnswer, Read, ScanAnswer};
 use crate::node::core::Core;
 use crate::node::state::links::{Link, Links};
 use crate::node::state::messages::decode;
-use crate::node::tasks::serving::{self, Reading, Request};
+use crate::node::tasks::partition_service::{self, Reading, Request};
 use crate::partitions::{EVERYWHERE, end_of};
 use crate::session::Consistency;
 
@@ -67,9 +67,9 @@ impl Asking<'_> {
             Read::Total { prefix } => Ok(self.ask(self.links.routes.of_prefix(prefix)?, &read).await?.body),
             Read::Count { prefix } => self.count(prefix, &read).await,
             Read::Scan { prefix, after, limit, keys_only } => self.scan(prefix, after, *limit, *keys_only).await,
-            Read::Walk { from, to, descending } => touring::begin(self, from, to, *descending).await,
-            Read::Next { walk } => touring::next(self, *walk).await,
-            Read::End { walk } => touring::end(self, *walk).await,
+            Read::Walk { from, to, descending } => scan::begin(self, from, to, *descending).await,
+            Read::Next { walk } => scan::next(self, *walk).await,
+            Read::End { walk } => scan::end(self, *walk).await,
         }
     }
 
@@ -129,7 +129,7 @@ impl Asking<'_> {
     /// Asks the replica of partition `owner` on `server`, once.
     pub async fn ask_at(&self, server: &str, owner: u16, reading: Reading) -> Result<Answer, Failure> {
         let answer = match owner {
-            EVERYWHERE => serving::read(self.core, reading).await,
+            EVERYWHERE => partition_service::read(self.core, reading).await,
             _ => calls::call(self.core, server, Request::Read(owner, reading), self.left()).await,
         };
         Answer::of(server, &answer?)
@@ -164,7 +164,7 @@ impl Asking<'_> {
                 leader.map_err(|_| self.core.check_layout().err().unwrap_or_else(|| calls::no_leader(link)))?;
             let request = Request::Read(link.number, self.reading(read, least, None));
             match calls::call_leader(self.core, link, &leader, request, self.left()).await {
-                Err(failure) if calls::may_pass(&failure) => sleep(calls::RETRY).await,
+                Err(failure) if calls::is_retryable(&failure) => sleep(calls::RETRY).await,
                 answer => return Answer::of(&leader, &answer?),
             }
         }

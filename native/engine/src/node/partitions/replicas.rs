@@ -22,7 +22,7 @@ use crate::node::launch::{self, Within};
 use crate::node::state::links::Links;
 use crate::node::state::observer::{LeaderEvent, Observer};
 use crate::node::state::problems::Problem;
-use crate::node::tasks::serving::Request;
+use crate::node::tasks::partition_service::Request;
 use crate::partitions::group_name;
 use crate::partitions::map::{Control, Partition};
 use crate::runtime::durable::blocking;
@@ -36,7 +36,7 @@ impl Observer for Unobserved {
 }
 
 /// This server's part in one partition.
-struct Keeper<'a> {
+struct ReplicaManager<'a> {
     core: &'a Arc<Core>,
     number: u16,
     name: String,
@@ -46,26 +46,26 @@ struct Keeper<'a> {
 
 /// Keeps this server's replica of partition `number` as the map says, until dropped.
 pub async fn run(core: &Arc<Core>, links: &Links, number: u16) {
-    let mut keeper = Keeper { core, number, name: group_name(number), may_exist: true };
+    let mut manager = ReplicaManager { core, number, name: group_name(number), may_exist: true };
     let mut placed = core.applier.placed.subscribe();
     loop {
         drop(placed.borrow_and_update());
-        match keeper.look().await {
+        match manager.poll().await {
             Ok(()) => drop(links.unstarted.lock().remove(&number)),
-            Err(failure) if calls::may_pass(&failure) => tracing::debug!("Partition {number} waits: {failure}"),
+            Err(failure) if calls::is_retryable(&failure) => tracing::debug!("Partition {number} waits: {failure}"),
             Err(failure) => {
                 if links.unstarted.lock().insert(number, failure.message.clone()).as_ref() != Some(&failure.message) {
                     tracing::error!("The replica of partition {number} on this server has a problem: {failure}");
                 }
-                sleep(core.call_patience()).await;
+                sleep(core.call_timeout()).await;
             }
         }
-        drop(tokio::time::timeout(core.look() * 2, placed.changed()).await);
+        drop(tokio::time::timeout(core.partition_poll_interval() * 2, placed.changed()).await);
     }
 }
 
-impl Keeper<'_> {
-    async fn look(&mut self) -> Result<(), Failure> {
+impl ReplicaManager<'_> {
+    async fn poll(&mut self) -> Result<(), Failure> {
         let core = self.core;
         let Some(map) = core.map().filter(|_| !core.is_closing()) else { return Ok(()) };
         let Some(partition) = map.partition(self.number) else { return Ok(()) };
@@ -123,12 +123,12 @@ impl Keeper<'_> {
 
     /// Whether the others have everything: one of them leads without this replica, which has been silent for a while.
     async fn is_replaceable(&self, partition: &Partition) -> bool {
-        let (core, together) = (self.core, self.core.together.clone());
-        sleep(core.call_patience()).await;
+        let (core, shared_wal) = (self.core, self.core.shared_wal.clone());
+        sleep(core.call_timeout()).await;
         for server in partition.servers.iter().chain(&partition.leaving).filter(|server| **server != core.config.name) {
-            if calls::call(core, server, Request::Leads(self.number), core.call_patience()).await.is_ok() {
+            if calls::call(core, server, Request::Leads(self.number), core.call_timeout()).await.is_ok() {
                 // If what all groups share is damaged, a new replica would be no better.
-                return blocking(move || together.ready()).await.is_ok();
+                return blocking(move || shared_wal.ready()).await.is_ok();
             }
         }
         false
@@ -168,7 +168,7 @@ impl Keeper<'_> {
 
     async fn delete(&self) -> Result<(), Failure> {
         self.close().await?;
-        let (disk, directory) = (self.core.together.disk(), group_dir(&self.core.config.data_dir, &self.name));
+        let (disk, directory) = (self.core.shared_wal.disk(), group_dir(&self.core.config.data_dir, &self.name));
         if blocking(move || datadir::delete(disk.as_ref(), &directory)).await? {
             tracing::info!("Deleted this server's replica of partition {}.", self.number);
         }

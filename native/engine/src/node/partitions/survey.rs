@@ -14,12 +14,12 @@ use crate::node::core::Core;
 use crate::node::report::partitions::{is_fresh, leader};
 use crate::node::state::links::{Heard, Links, Report};
 use crate::node::state::messages::decode;
-use crate::node::tasks::serving::Request;
+use crate::node::tasks::partition_service::Request;
 use crate::partitions::placement::{Health, Servers};
 
 /// Asks each server twice in an election timeout, unless it has yet to answer. Runs until dropped.
 pub async fn run(core: &Arc<Core>, links: &Links) {
-    let mut tick = tokio::time::interval(core.look());
+    let mut tick = tokio::time::interval(core.partition_poll_interval());
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut asked, mut answers) = (BTreeSet::new(), FuturesUnordered::new());
     loop {
@@ -27,7 +27,7 @@ pub async fn run(core: &Arc<Core>, links: &Links) {
             biased;
             Some(server) = answers.next() => drop(asked.remove(&server)),
             _ = tick.tick() => {
-                links.loans.expire();
+                links.exports.expire();
                 let unasked = members(core, links).into_iter().filter(|server| asked.insert(server.clone()));
                 answers.extend(unasked.map(|server| ask(core, links, server)));
             }
@@ -47,7 +47,7 @@ fn members(core: &Core, links: &Links) -> BTreeSet<String> {
 }
 
 async fn ask(core: &Arc<Core>, links: &Links, server: String) -> String {
-    let answer = calls::call(core, &server, Request::Reports, core.call_patience()).await;
+    let answer = calls::call(core, &server, Request::Reports, core.call_timeout()).await;
     // Silence is what the age of its last answer shows.
     let Ok(replicas) = answer.and_then(|answer| decode::<BTreeMap<u16, Report>>(&answer)) else { return server };
     let led: Vec<u16> = replicas.iter().filter(|(_, report)| report.leads).map(|(number, _)| *number).collect();

@@ -8,12 +8,12 @@ use tokio::time::sleep;
 use super::calls;
 use crate::base::error::Failure;
 use crate::kv::WatchSink;
-use crate::kv::afar::{Changes, Wanted};
 use crate::kv::op::{check_key, check_prefix};
+use crate::kv::remote_watch::{Changes, Wanted};
 use crate::node::core::Core;
 use crate::node::state::links::Link;
 use crate::node::state::messages::decode;
-use crate::node::tasks::serving::Request;
+use crate::node::tasks::partition_service::Request;
 use crate::partitions::EVERYWHERE;
 
 /// A watch, for [`crate::node::Node::unwatch`]: its id in each partition.
@@ -35,12 +35,12 @@ pub fn watch(core: &Core, from: u64, exact: bool, key: &[u8], sink: Arc<dyn Watc
     // Only the node's own store can refuse, and it comes first.
     let begin = |owner| match core.link(owner) {
         None => Ok((owner, own.watch(from, exact, key, sink.clone())?)),
-        Some(link) => Ok((owner, watch_afar(link, from, exact, key, sink.clone()))),
+        Some(link) => Ok((owner, watch_remote(link, from, exact, key, sink.clone()))),
     };
     owners.into_iter().map(begin).collect::<Result<_, _>>().map(Watching)
 }
 
-fn watch_afar(link: &Link, from: u64, exact: bool, key: &[u8], sink: Arc<dyn WatchSink>) -> u64 {
+fn watch_remote(link: &Link, from: u64, exact: bool, key: &[u8], sink: Arc<dyn WatchSink>) -> u64 {
     let (now, mut id) = (link.heard.load(Ordering::Acquire), 0);
     // What is read after this must not be older than the watch.
     link.show(now);
@@ -100,7 +100,7 @@ pub async fn run(core: &Arc<Core>, link: &Link) {
 
 async fn fetch(core: &Arc<Core>, link: &Link, leader: &str, wanted: Wanted, covered: u64) -> Result<(), Failure> {
     let request = Request::Changes(link.number, wanted);
-    let changes: Changes = decode(&calls::call_leader(core, link, leader, request, core.call_patience()).await?)?;
+    let changes: Changes = decode(&calls::call_leader(core, link, leader, request, core.call_timeout()).await?)?;
     link.show(changes.upto);
     let mut delivered = Ok(());
     link.watches.send_modify(|watches| delivered = watches.deliver(changes, covered));

@@ -1,7 +1,7 @@
 //! Brings commands to the leaders of their partitions, and the outcomes back.
 //!
 //! One batch is on its way to a partition at a time, so commands take effect in their order. After a failure they are sent again, to
-//! whoever leads then: replicas drop what they have seen, and still have its outcome (`kept`).
+//! whoever leads then: replicas drop what they have seen, and still have its outcome (`result_cache`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,8 +21,8 @@ use crate::node::state::links::{Link, Links};
 use crate::node::state::messages::decode;
 use crate::node::state::pending::Reply;
 use crate::node::state::problems::Problem;
-use crate::node::tasks::serving::{Executed, Request};
-use crate::node::tasks::{foreign, upkeep};
+use crate::node::tasks::partition_service::{Executed, Request};
+use crate::node::tasks::{foreign, keepalive};
 use crate::partitions::map::user;
 
 /// Accepts a command for the partition of its keys, and returns its ticket. Fails as [`crate::node::Node::submit`].
@@ -45,11 +45,11 @@ pub fn submit(core: &Core, links: &Links, body: Bytes, timeout: Duration, reply:
 /// Sends what is submitted, until dropped.
 pub async fn run(core: &Arc<Core>, link: &Link) {
     // No older release has partitions.
-    link.pending.reach(crate::base::level::LEVEL);
+    link.pending.reach(crate::base::cluster_version::CLUSTER_VERSION);
     while link.pending.identity().is_none() {
         match core.pending.identity() {
             Some((node, incarnation)) => link.pending.identify(user(node), incarnation),
-            None => sleep(core.look()).await,
+            None => sleep(core.partition_poll_interval()).await,
         }
     }
     foreign::first_probes(core).await;
@@ -72,8 +72,7 @@ pub async fn run(core: &Arc<Core>, link: &Link) {
 
 async fn send(core: &Arc<Core>, link: &Link, leader: &str, batch: Batch) -> Result<(), Failure> {
     let request = Request::Execute(link.number, batch);
-    let executed: Vec<Executed> =
-        decode(&calls::call_leader(core, link, leader, request, core.call_patience()).await?)?;
+    let executed: Vec<Executed> = decode(&calls::call_leader(core, link, leader, request, core.call_timeout()).await?)?;
     watching::show(link, executed.iter().map(|(_, index, _)| *index).max().unwrap_or(0)).await;
     let failure = |(code, message)| Failure::new(Code::of(code).unwrap_or(Code::Internal), message);
     let outcomes = executed.into_iter().map(|(sequence, index, result)| (sequence, index, result.map_err(failure)));
@@ -81,16 +80,16 @@ async fn send(core: &Arc<Core>, link: &Link, leader: &str, batch: Batch) -> Resu
     Ok(())
 }
 
-/// Renews this node's session in the partition, from its first write of one on, as `upkeep` does in the node's own group. Runs until
+/// Renews this node's session in the partition, from its first write of one on, as `keepalive` does in the node's own group. Runs until
 /// dropped.
-pub async fn keep_session(core: &Arc<Core>, link: &Link) {
+pub async fn renew_session(core: &Arc<Core>, link: &Link) {
     let (mut writes, mut leader) = (link.session_writes.subscribe(), link.leader.subscribe());
     let last = Duration::from_millis(core.config.session_ms);
     while writes.wait_for(|writes| *writes > 0).await.is_ok() {
         drop(leader.borrow_and_update());
         let renew = Upkeep::Renew { last_ms: core.config.session_ms };
         let renewed = !core.own_session.is_abandoned(Duration::from_millis(core.config.pause_ms))
-            && upkeep::submit_to(&link.pending, renew, last).await.is_ok();
+            && keepalive::submit_to(&link.pending, renew, last).await.is_ok();
         // A new leader soon ends what was not renewed.
         drop(tokio::time::timeout(if renewed { last * 3 / 10 } else { last / 20 }, leader.changed()).await);
     }

@@ -10,25 +10,25 @@ use crate::raft_types::Entry;
 use crate::snapshot::{Older, SnapshotDir};
 
 /// The log and the snapshots of a running node.
-pub struct Kept {
+pub struct RetainedLog {
     log: LogStore,
     snapshots: SnapshotDir,
     ends: u64,
 }
 
-impl Kept {
+impl RetainedLog {
     /// What the node behind `core` has now. Fails with `Unavailable` while there is no log.
-    pub fn of(core: &Arc<Core>) -> Result<Kept, Failure> {
+    pub fn of(core: &Arc<Core>) -> Result<RetainedLog, Failure> {
         let log = core.applier.log.lock().clone().ok_or_else(|| core.not_ready())?;
         // A machine in the host answers before the progress says that it has the entry. What was handed over is committed.
         let handed = core.applier.handed.lock().0.map_or(0, |last| last.index + 1);
         let logged = log.extent().last.map_or(0, |last| last.index + 1);
         let ends = core.applier.progress.borrow().next_log_index.max(handed.min(logged));
-        Ok(Kept { log, snapshots: core.snapshots.directory(), ends })
+        Ok(RetainedLog { log, snapshots: core.snapshots.directory(), ends })
     }
 }
 
-impl Source for Kept {
+impl Source for RetainedLog {
     fn begins(&self) -> u64 {
         self.log.extent().purged.map_or(0, |purged| purged.index + 1)
     }

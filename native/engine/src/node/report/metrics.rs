@@ -79,12 +79,12 @@ fn shared(core: &Core, out: &mut String) {
         out.push_str("# HELP quorate_build_info The release that this node runs.\n# TYPE quorate_build_info gauge\n");
         out.push_str(concat!("quorate_build_info{version=\"", env!("CARGO_PKG_VERSION"), "\"} 1\n"));
     }
-    if core.config.group.is_none() && core.together.syncs() > 0 {
+    if core.config.group.is_none() && core.shared_wal.syncs() > 0 {
         counter(
             out,
             "quorate_groups_syncs_total",
             "Syncs for the logs of all groups together.",
-            core.together.syncs() as f64,
+            core.shared_wal.syncs() as f64,
         );
     }
     let all = partitions::all(core);

@@ -9,7 +9,7 @@ use crate::partitions::{PartitionStatus, group_name};
 
 /// Whether a server has answered lately.
 pub fn is_fresh(core: &Core, heard: &Heard) -> bool {
-    heard.replicas.is_some() && heard.at.elapsed() <= core.call_patience() * 3 / 2
+    heard.replicas.is_some() && heard.at.elapsed() <= core.call_timeout() * 3 / 2
 }
 
 /// What the servers that answer say about their replica of partition `number`.

@@ -7,8 +7,8 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::kv::afar::Afar;
-use crate::node::state::loans::Loans;
+use crate::kv::remote_watch::RemoteWatches;
+use crate::node::state::exports::Exports;
 use crate::node::state::pending::{Due, Fate, Pending};
 use crate::partitions::{Layout, Piece, Routes};
 use crate::runtime::watch;
@@ -34,7 +34,7 @@ pub struct Link {
     /// The newest revision that this node has shown to a caller: no read goes back behind it.
     pub shown: AtomicU64,
     /// This node's watches.
-    pub watches: watch::Sender<Afar>,
+    pub watches: watch::Sender<RemoteWatches>,
     /// The newest of them that the present request for changes covers.
     pub covered: watch::Sender<u64>,
     /// Counts the commands that wrote something for the time of this node's session.
@@ -108,7 +108,7 @@ pub struct Walking {
 
 /// A walk over several partitions, one after the other.
 #[derive(Debug)]
-pub struct Tour {
+pub struct Scan {
     pub present: Option<Walking>,
     /// What is left to walk; the next is last.
     pub rest: Vec<Piece>,
@@ -126,9 +126,9 @@ pub struct Links {
     /// Why replicas that should run here do not.
     pub unstarted: Mutex<BTreeMap<u16, String>>,
     /// By the ticket of the request that began them.
-    pub tours: Mutex<BTreeMap<u64, Tour>>,
+    pub scans: Mutex<BTreeMap<u64, Scan>>,
     /// What backups read from this server.
-    pub loans: Loans,
+    pub exports: Exports,
     /// Held while this server writes a backup, which takes as much disk as all the data.
     pub saving: tokio::sync::Mutex<()>,
 }
@@ -142,13 +142,13 @@ impl Links {
             leader: watch::channel(None).0,
             heard: AtomicU64::new(0),
             shown: AtomicU64::new(0),
-            watches: watch::channel(Afar::default()).0,
+            watches: watch::channel(RemoteWatches::default()).0,
             covered: watch::channel(0).0,
             session_writes: watch::channel(0).0,
         };
         let (routes, all) = (Routes::of(layout), (1..=layout.partitions()).map(link).collect());
-        let (heard, unstarted, tours, loans, saving) = Default::default();
-        Links { routes, all, heard, unstarted, tours, loans, saving }
+        let (heard, unstarted, scans, exports, saving) = Default::default();
+        Links { routes, all, heard, unstarted, scans, exports, saving }
     }
 
     /// The link to partition `number`; `None` for the node's own group.

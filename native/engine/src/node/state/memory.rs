@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 
-use crate::datadir::Lives;
+use crate::datadir::Incarnations;
 use crate::node::state::messages::{ClusterId, Facts};
 
 /// What a node remembers about other members, and about its former self while it runs on a copied directory.
@@ -15,15 +15,15 @@ pub struct Memory {
     /// The cluster that the copy belongs to.
     former: Mutex<Option<ClusterId>>,
     /// The newest known start of each other member.
-    pub lives: Mutex<Lives>,
+    pub incarnations: Mutex<Incarnations>,
     /// Held while the file is written, so that what is newest is written last.
     pub writing: Mutex<()>,
 }
 
 impl Memory {
     /// `lives` as the data directory has them; `former` is its cluster, if the directory is a copy.
-    pub fn new(lives: Lives, former: Option<ClusterId>) -> Memory {
-        Memory { lives: Mutex::new(lives), former: Mutex::new(former), ..Memory::default() }
+    pub fn new(incarnations: Incarnations, former: Option<ClusterId>) -> Memory {
+        Memory { incarnations: Mutex::new(incarnations), former: Mutex::new(former), ..Memory::default() }
     }
 
     /// The cluster that the copy belongs to, until this node has an identity again.
@@ -39,16 +39,16 @@ impl Memory {
 
     /// The newest known start of `node`; 0 for none.
     pub fn newest(&self, node: u64) -> u64 {
-        self.lives.lock().of(node).map_or(0, |life| life.incarnation)
+        self.incarnations.lock().of(node).map_or(0, |start| start.incarnation)
     }
 
     /// The newest known start of each member.
     pub fn seen(&self) -> BTreeMap<u64, u64> {
-        self.lives.lock().iter().map(|(node, life)| (*node, life.incarnation)).collect()
+        self.incarnations.lock().iter().map(|(node, start)| (*node, start.incarnation)).collect()
     }
 
     /// Name and address of every member met so far.
     pub fn met(&self) -> Vec<(String, String)> {
-        self.lives.lock().iter().map(|(_, life)| (life.name.clone(), life.address.clone())).collect()
+        self.incarnations.lock().iter().map(|(_, start)| (start.name.clone(), start.address.clone())).collect()
     }
 }

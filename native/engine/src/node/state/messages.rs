@@ -43,7 +43,7 @@ pub const GIVE_STATE: u8 = 41;
 
 /// The leader is about to remove this server, which gives up its session → empty. 31e8860 does not know this call.
 pub const LEAVE: u8 = 42;
-/// All that concerns partitions, see `tasks::serving`. Needs level 1.
+/// All that concerns partitions, see `tasks::partition_service`. Needs level 1.
 pub const PARTITIONS: u8 = 43;
 /// Empty → the advertised URL and the status, see `report::members`. Releases before 0.4.0 reject it with `Invalid`.
 pub const MEMBER_REPORT: u8 = 44;

@@ -39,7 +39,7 @@ pub fn candidates(core: &Core, id: u64, member: &Member) -> Vec<String> {
         let handed = server.applier.handed.lock();
         known.extend(handed.1.nodes().filter(|(_, one)| one.name == member.name).map(|(_, one)| one.address.clone()));
     }
-    known.extend(core.memory.lives.lock().of(id).map(|life| life.address.clone()));
+    known.extend(core.memory.incarnations.lock().of(id).map(|start| start.address.clone()));
     let mut distinct = Vec::new();
     for address in known.iter().map(|address| core.config.reach(&member.name, address).to_owned()) {
         if !address.is_empty() && !distinct.contains(&address) {

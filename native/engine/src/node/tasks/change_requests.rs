@@ -15,7 +15,7 @@ use crate::node::tasks::membership::change_here;
 use crate::raft_types::LogId;
 
 /// After this many election timeouts without a majority, changes are refused: no election takes that long.
-const MAJORITY_PATIENCE: u32 = 4;
+const NO_QUORUM_TIMEOUTS: u32 = 4;
 /// The wait before a change is tried again with a new leader.
 const RETRY: Duration = Duration::from_millis(50);
 /// How long refusals are retried. Just after a leader has joined, others may still address it by its former id, which it
@@ -47,7 +47,7 @@ pub async fn change(core: &Arc<Core>, change: Change, deadline: Instant) -> Resu
             None => Err(Failure::not_leader()),
         };
         match outcome {
-            Err(failure) if may_pass(&failure, introduced) && Instant::now() + RETRY < deadline => {
+            Err(failure) if is_retryable(&failure, introduced) && Instant::now() + RETRY < deadline => {
                 tokio::time::sleep(RETRY).await;
             }
             Err(failure) if failure.code == Code::NotLeader => {
@@ -61,8 +61,8 @@ pub async fn change(core: &Arc<Core>, change: Change, deadline: Instant) -> Resu
 
 /// The voters that are missing for a change, if there has been no majority for long.
 fn no_majority(core: &Core) -> Option<Loss> {
-    let patience = Duration::from_millis(core.config.election_timeout_ms) * MAJORITY_PATIENCE;
-    core.problems.loss().filter(|loss| loss.since.elapsed() >= patience)
+    let time_limit = Duration::from_millis(core.config.election_timeout_ms) * NO_QUORUM_TIMEOUTS;
+    core.problems.loss().filter(|loss| loss.since.elapsed() >= time_limit)
 }
 
 fn not_possible(loss: &Loss) -> Failure {
@@ -100,7 +100,7 @@ fn last_change(core: &Core) -> Option<LogId> {
     *metrics.membership_config.log_id()
 }
 
-fn may_pass(failure: &Failure, introduced: Instant) -> bool {
+fn is_retryable(failure: &Failure, introduced: Instant) -> bool {
     match failure.code {
         Code::Unavailable | Code::NotLeader => true,
         Code::Refused => Instant::now() < introduced,

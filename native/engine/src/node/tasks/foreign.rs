@@ -121,7 +121,7 @@ pub async fn first_probes(core: &Core) {
         }
         // Groups and partitions may be ready before their server knows the voters.
         while one.raft().is_err() && !one.foreign.peers.lock().is_empty() {
-            sleep(one.look()).await;
+            sleep(one.partition_poll_interval()).await;
         }
     }
 }

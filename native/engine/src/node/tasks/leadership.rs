@@ -15,8 +15,8 @@ use crate::node::core::Core;
 use crate::node::state::observer::{LeaderEvent, Role};
 use crate::node::state::problems::Problem;
 use crate::node::state::view::{Leader, View};
-use crate::node::tasks::quorum::{self, LOOKS};
-use crate::node::tasks::{vouching, witness};
+use crate::node::tasks::quorum::{self, POLLS_PER_TIMEOUT};
+use crate::node::tasks::{check_quorum, event_recorder};
 use crate::raft_types::{StoredMembership, TypeConfig};
 use crate::runtime::watch;
 
@@ -30,8 +30,8 @@ pub async fn run(core: Arc<Core>, raft: RaftNode) {
     tokio::select! {
         biased;
         () = follow(&core, &raft, doubted, confirmed) => {}
-        () = vouching::watch(&core, &raft, &doubt) => {}
-        () = vouching::confirm(&core, &raft, &confirm) => {}
+        () = check_quorum::watch(&core, &raft, &doubt) => {}
+        () = check_quorum::confirm(&core, &raft, &confirm) => {}
         () = quorum::watch(&core, &raft) => {}
     }
 }
@@ -46,7 +46,7 @@ async fn follow(
     mut confirmed: watch::Receiver<Option<Instant>>,
 ) {
     let (mut server, mut data) = (raft.server_metrics(), raft.data_metrics());
-    let mut office = Office::new(Duration::from_millis(core.config.election_timeout_ms));
+    let mut office = LeaderState::new(Duration::from_millis(core.config.election_timeout_ms));
     let mut ticks = true;
     loop {
         let (view, alone) = {
@@ -78,7 +78,7 @@ async fn follow(
             changed = data.changed(), if over && leads => if changed.is_err() { return },
             changed = confirmed.changed() => if changed.is_err() { return },
             changed = doubted.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep_until(if doubtful || leads { now + office.timeout / LOOKS } else { until }) => {}
+            () = tokio::time::sleep_until(if doubtful || leads { now + office.timeout / POLLS_PER_TIMEOUT } else { until }) => {}
         }
     }
 }
@@ -91,7 +91,7 @@ pub fn refresh(core: &Core, raft: &RaftNode) {
 /// How long the current leader counts as one: for one election timeout after the last sign that a majority follows it. For the
 /// leader itself, the sign is an acknowledgement by a majority. Its arrival counts, not the time of the request, because a
 /// round trip may take most of an election timeout. For the others, the sign is the leader's last append.
-struct Office {
+struct LeaderState {
     timeout: Duration,
     /// Term and leader.
     known: (u64, Option<u64>),
@@ -101,9 +101,9 @@ struct Office {
     acknowledged: Option<InstantOf<TypeConfig>>,
 }
 
-impl Office {
-    fn new(timeout: Duration) -> Office {
-        Office { timeout, known: (0, None), alone: false, heard: Instant::now(), acknowledged: None }
+impl LeaderState {
+    fn new(timeout: Duration) -> LeaderState {
+        LeaderState { timeout, known: (0, None), alone: false, heard: Instant::now(), acknowledged: None }
     }
 
     /// `now` when a majority has acknowledged something since the last look.
@@ -198,7 +198,7 @@ fn publish_one(core: &Core, view: View) {
         true
     });
     if let Some(event) = event {
-        witness::tell(core, &event);
+        event_recorder::tell(core, &event);
         *core.diagnostics.last_election.lock() = Some((event.cause, event.term, Instant::now()));
         applier::contain("The observer", || core.observer.leader(&event));
     }
@@ -251,7 +251,7 @@ mod tests {
     fn a_leader_is_believed_in_for_one_election_timeout_after_the_last_sign_of_a_majority() {
         let (begun, timeout) = (Instant::now(), Duration::from_millis(100));
         let at = |ms| begun + Duration::from_millis(ms);
-        let mut office = Office::new(timeout);
+        let mut office = LeaderState::new(timeout);
         assert_eq!(office.until((1, Some(2)), false, None, at(10)), at(110), "elected just now");
         assert_eq!(office.until((1, Some(2)), false, None, at(90)), at(110));
         assert_eq!(office.until((1, Some(2)), false, Some(at(70)), at(110)), at(170));
@@ -264,7 +264,7 @@ mod tests {
     fn who_is_the_only_voter_is_a_majority_for_as_long() {
         let (begun, timeout) = (Instant::now(), Duration::from_millis(100));
         let at = |ms| begun + Duration::from_millis(ms);
-        let mut office = Office::new(timeout);
+        let mut office = LeaderState::new(timeout);
         for ms in [10, 5_000] {
             assert_eq!(office.until((1, Some(1)), true, None, at(ms)), at(ms + 100));
         }

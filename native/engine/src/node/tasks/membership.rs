@@ -20,8 +20,8 @@ use crate::node::core::Core;
 use crate::node::state::messages::{ABOUT, AS_LEARNER, About, Change, INVITE, Invite, LEAVE, Stage, decode, encode};
 use crate::node::state::view::Leader;
 use crate::node::tasks::change_requests::{late, majority_lost, unfinished};
-use crate::node::tasks::serving;
-use crate::node::tasks::upkeep;
+use crate::node::tasks::keepalive;
+use crate::node::tasks::partition_service;
 use crate::raft_types::{Member, Membership, TypeConfig};
 
 pub use crate::node::tasks::change_requests::change;
@@ -236,7 +236,7 @@ async fn join(core: &Arc<Core>, raft: &RaftNode, id: u64, member: Member, voter:
         if present.nodes().count() >= MEMBERS_MAX {
             return Err(Failure::new(Code::Membership, format!("A cluster has at most {MEMBERS_MAX} members.")));
         }
-        serving::check_newcomer(core, &member.name, core.config.reach(&member.name, &member.address)).await?;
+        partition_service::check_newcomer(core, &member.name, core.config.reach(&member.name, &member.address)).await?;
         let who = format!("{} ({id:x}) at {}", member.name, member.address);
         raft.add_learner(id, member.clone(), false).await.map_err(refused)?;
         tracing::info!("Adding {who} to the cluster.");
@@ -378,7 +378,7 @@ async fn remove(core: &Core, raft: &RaftNode, name: &str) -> Result<(), Failure>
         _ => ChangeMembers::RemoveNodes([id].into()),
     };
     if id == *raft.node_id() {
-        upkeep::leave(core).await;
+        keepalive::leave(core).await;
     } else {
         // The session of one that does not answer ends by itself.
         let address = core.config.reach(&member.name, &member.address);

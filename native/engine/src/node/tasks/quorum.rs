@@ -15,14 +15,14 @@ use tokio::time::Instant;
 use crate::base::error::Code;
 use crate::node::apply::adapter::RaftNode;
 use crate::node::core::Core;
-use crate::node::state::journal::Kind;
+use crate::node::state::event_log::Kind;
 use crate::node::state::loss::Loss;
 use crate::node::state::messages::ABOUT;
 use crate::node::state::problems::Problem;
 use crate::node::state::view::Leader;
 
 /// Checks in one election timeout.
-pub const LOOKS: u32 = 8;
+pub const POLLS_PER_TIMEOUT: u32 = 8;
 /// If a majority answers, a leader is normally elected within this many election timeouts. A longer delay is reported.
 const ELECTIONS_EXPECTED: u32 = 6;
 
@@ -66,9 +66,9 @@ impl Voters {
 
 /// Whether each voter answers, and since when it does not.
 #[derive(Default)]
-struct Roll(BTreeMap<u64, (bool, Instant)>);
+struct Liveness(BTreeMap<u64, (bool, Instant)>);
 
-impl Roll {
+impl Liveness {
     fn answered(&mut self, id: u64, at: Instant) {
         self.0.insert(id, (true, at));
     }
@@ -107,7 +107,7 @@ pub async fn watch(core: &Core, raft: &RaftNode) {
     let mut watch = Watch {
         core,
         timeout,
-        roll: Roll::default(),
+        liveness: Liveness::default(),
         called: None,
         leaderless: None,
         led: false,
@@ -121,11 +121,11 @@ pub async fn watch(core: &Core, raft: &RaftNode) {
             Some(acknowledged) => watch.read(&voters, &acknowledged),
             None => watch.ask(&voters, leader.as_ref()).await,
         }
-        report(core, watch.judge(&voters));
+        report(core, watch.evaluate(&voters));
         tokio::select! {
             biased;
             changed = leadership.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(timeout / LOOKS) => {}
+            () = tokio::time::sleep(timeout / POLLS_PER_TIMEOUT) => {}
         }
     }
 }
@@ -133,7 +133,7 @@ pub async fn watch(core: &Core, raft: &RaftNode) {
 struct Watch<'a> {
     core: &'a Core,
     timeout: Duration,
-    roll: Roll,
+    liveness: Liveness,
     /// When the others were last asked.
     called: Option<Instant>,
     /// Since when there is no leader.
@@ -151,9 +151,9 @@ impl Watch<'_> {
         self.led = true;
         for id in voters.others.keys() {
             let last = acknowledged.get(id).copied().flatten();
-            last.into_iter().for_each(|at| self.roll.answered(*id, at));
+            last.into_iter().for_each(|at| self.liveness.answered(*id, at));
             if last.is_none_or(|at| at + self.timeout <= now) {
-                self.roll.silent(*id, now);
+                self.liveness.silent(*id, now);
             }
         }
     }
@@ -161,13 +161,13 @@ impl Watch<'_> {
     /// Asks the others, when a heartbeat of the leader is missing.
     async fn ask(&mut self, voters: &Voters, leader: Option<&Leader>) {
         let (now, heard) = (Instant::now(), self.core.diagnostics.arrivals.last());
-        let quiet = Duration::from_millis(self.core.config.heartbeat_ms) + self.timeout / LOOKS;
+        let quiet = Duration::from_millis(self.core.config.heartbeat_ms) + self.timeout / POLLS_PER_TIMEOUT;
         self.led |= heard.is_some();
         match (leader, heard) {
             (Some(Leader::Other { id, .. }), Some(heard)) if heard + quiet > now => {
                 // What was known about the others is outdated.
-                self.roll.0.clear();
-                self.roll.answered(*id, heard);
+                self.liveness.0.clear();
+                self.liveness.answered(*id, heard);
                 self.called = None;
             }
             _ if self.called.is_some_and(|called| called + self.timeout / 2 > now) => {}
@@ -175,7 +175,7 @@ impl Watch<'_> {
                 self.called = Some(now);
                 // While a leader still counts as one, the answers are needed by the time that this ends.
                 let rest = heard.filter(|_| leader.is_some()).map(|heard| (heard + self.timeout).duration_since(now));
-                let within = rest.unwrap_or(self.timeout / 2).max(self.timeout / LOOKS);
+                let within = rest.unwrap_or(self.timeout / 2).max(self.timeout / POLLS_PER_TIMEOUT);
                 self.call(voters, within).await;
             }
         }
@@ -190,10 +190,10 @@ impl Watch<'_> {
         });
         for (id, who, answer) in join_all(calls).await {
             let Err(failure) = answer else {
-                self.roll.answered(id, Instant::now());
+                self.liveness.answered(id, Instant::now());
                 continue;
             };
-            self.roll.silent(id, asked);
+            self.liveness.silent(id, asked);
             if failure.code == Code::Refused && core.problems.loss().is_some() && self.refusing.insert(id) {
                 tracing::warn!("{who} is running, but refuses {}. {}", core.config.name, failure.message);
             }
@@ -201,7 +201,7 @@ impl Watch<'_> {
     }
 
     /// What to report, if anything.
-    fn judge(&mut self, voters: &Voters) -> Option<Loss> {
+    fn evaluate(&mut self, voters: &Voters) -> Option<Loss> {
         // A server that was removed misses no leader.
         let led = self.core.leadership.borrow().leader.is_some()
             || voters.others.is_empty()
@@ -210,7 +210,7 @@ impl Watch<'_> {
             self.refusing.clear();
         }
         self.leaderless = if led { None } else { self.leaderless.or(Some(Instant::now())) };
-        let loss = self.roll.loss(voters, self.leaderless?);
+        let loss = self.liveness.loss(voters, self.leaderless?);
         let late = loss.since.elapsed() > self.timeout * ELECTIONS_EXPECTED;
         // Servers that are started together do not come up at the same moment. A newcomer that catches up sees former
         // memberships, whose voters may all be gone.
@@ -273,14 +273,14 @@ mod tests {
 
     /// What is said when `answering` do and the others were silent for 4 s.
     fn said(voters: &Voters, answering: &[u64]) -> String {
-        let (mut roll, now) = (Roll::default(), Instant::now());
+        let (mut liveness, now) = (Liveness::default(), Instant::now());
         for id in voters.others.keys() {
-            roll.answered(*id, now - Duration::from_secs(4));
+            liveness.answered(*id, now - Duration::from_secs(4));
             if !answering.contains(id) {
-                roll.silent(*id, now);
+                liveness.silent(*id, now);
             }
         }
-        roll.loss(voters, now).sentence()
+        liveness.loss(voters, now).sentence()
     }
 
     #[tokio::test(start_paused = true)]

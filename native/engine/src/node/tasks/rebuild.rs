@@ -21,8 +21,8 @@ use crate::node::core::Core;
 use crate::node::state::divergence::Expected;
 use crate::node::state::messages::{Change, GIVE_STATE, decode, encode};
 use crate::node::state::view::Leader;
+use crate::node::tasks::digest_exchange::peer_version;
 use crate::node::tasks::membership;
-use crate::node::tasks::telling::level;
 use crate::raft_types::Member;
 use crate::runtime::chance::random_u64;
 use crate::runtime::durable::blocking;
@@ -35,9 +35,9 @@ const STALL: Duration = Duration::from_secs(10);
 /// How long a member that is behind is given to apply what this node has applied.
 const CATCH_UP: Duration = Duration::from_secs(10);
 /// How often to check whether the log has reached the new state.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Releases of a lower level do not send their state.
-const LEVEL_OF_REBUILDS: u16 = 1;
+const REQUIRED_VERSION: u16 = 1;
 
 /// Asks for a snapshot with at least the log entries below `next`, to be sent under `token`.
 #[derive(Serialize, Deserialize)]
@@ -87,7 +87,7 @@ async fn rebuild(core: &Arc<Core>, deadline: Instant) -> Result<u64, Failure> {
     done.await.map_err(|_| Failure::closed())?;
     // openraft must not see a snapshot of entries that it has not committed yet, and this node's next one would be such.
     while core.applier.handed.lock().0 < last {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     tracing::info!("Replaced this server's state by another member's, as of index {index}.");
     Ok(index)
@@ -142,7 +142,7 @@ async fn take_from_any(core: &Core, donors: &[Donor], next: u64, deadline: Insta
 
 async fn take_from(core: &Core, donor: &Donor, next: u64, deadline: Instant) -> Result<OpenSnapshot, Failure> {
     let address = core.config.reach(&donor.member.name, &donor.member.address);
-    if level(core, donor.id, address).await? < LEVEL_OF_REBUILDS {
+    if peer_version(core, donor.id, address).await? < REQUIRED_VERSION {
         let message = format!("The server {:?} runs a release that is too old to send its state.", donor.member.name);
         return Err(Failure::new(Code::Unavailable, message));
     }

@@ -30,7 +30,7 @@ pub async fn run(core: &Arc<Core>) -> Result<(), Failure> {
     };
     // After a crash in between, only the order is left over.
     if known != Some(cluster) {
-        let last = survivor::go_on_alone(core, node, BTreeMap::new()).await?;
+        let last = survivor::force_single_voter(core, node, BTreeMap::new()).await?;
         bump_revision(core, last).await?;
         tracing::warn!(
             "Founding cluster {} with the data in {}, up to entry {} of term {}.",

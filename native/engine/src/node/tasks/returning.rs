@@ -22,7 +22,7 @@ use crate::base::planted::{self, Defect};
 use crate::datadir::NodeIdentity;
 use crate::node::core::Core;
 use crate::node::state::problems::Problem;
-use crate::node::tasks::standing::taken_out;
+use crate::node::tasks::removal_check::removed_error;
 use crate::node::tasks::{bootstrap, survivor};
 
 /// How long a missing proof is waited for when there is a way to continue without it. Longer than the backoff of a
@@ -56,7 +56,7 @@ pub async fn run(core: &Arc<Core>) -> Result<(), Failure> {
                 break bootstrap::adopt(core, former.identity.cluster)?;
             }
             Verdict::Removed(members) => {
-                let failure = taken_out(core, &members);
+                let failure = removed_error(core, &members);
                 core.wait_for(failure.message.clone());
                 core.refuse_unsent(&failure);
                 core.problems.clear(Problem::Copied);
@@ -124,7 +124,7 @@ async fn resume(core: &Arc<Core>, former: &Former, answers: &[Answer]) -> Result
     let NodeIdentity { node, name, incarnation, .. } = &former.identity;
     if planted::is(Defect::CopyContinuesAlone) && answers.iter().all(|one| one.copy.is_some() && one.node < *node) {
         let members = former.membership.nodes().map(|(id, member)| (*id, member.clone()));
-        survivor::go_on_alone(core, *node, members.collect()).await?;
+        survivor::force_single_voter(core, *node, members.collect()).await?;
     }
     tracing::info!("The copy lacks nothing that the other members know of: {name} continues with it.");
     // In this order, see `bootstrap::settle`.

@@ -22,19 +22,19 @@ use crate::node::state::messages::{
     ABOUT, ACCEPT, AS_LEARNER, ASK, About, CHANGE, Change, DIGESTS, FORWARD, Facts, GIVE_STATE, INVITE, Invite, JOIN,
     LEAVE, MEMBER_REPORT, PARTITIONS, PREPARE, READ_INDEX, REMEMBERED, Remembered, Stage, decode, encode,
 };
-use crate::node::tasks::serving;
+use crate::node::tasks::partition_service;
 use crate::partitions::map::CONTROL_NODE;
 
 use crate::node::tasks::asking;
 use crate::node::tasks::bootstrap;
+use crate::node::tasks::digest_exchange;
 use crate::node::tasks::forming;
-use crate::node::tasks::judge::Judge;
+use crate::node::tasks::keepalive;
 use crate::node::tasks::membership;
+use crate::node::tasks::peer_validation::IncarnationValidator;
 use crate::node::tasks::reads;
 use crate::node::tasks::rebuild;
-use crate::node::tasks::telling;
-use crate::node::tasks::upkeep;
-use crate::transport::{Acquaintance, Identity, Life, Peer, Service};
+use crate::transport::{Identity, Life, Peer, PeerValidator, Service};
 
 /// How long an append stream stays open while the consensus core does not run: the leader opens the next one as soon as it
 /// ends.
@@ -85,8 +85,8 @@ impl Service for NodeService {
         Box::pin(async move { drop(released.wait_for(|released| *released).await) })
     }
 
-    fn acquaintance(&self) -> Arc<dyn Acquaintance> {
-        Arc::new(Judge(self.core.clone()))
+    fn validator(&self) -> Arc<dyn PeerValidator> {
+        Arc::new(IncarnationValidator(self.core.clone()))
     }
 
     fn call(&self, from: Peer, kind: u8, body: Bytes) -> BoxFuture<'static, Result<Bytes, Failure>> {
@@ -194,11 +194,11 @@ async fn answer(core: Arc<Core>, from: &Peer, kind: u8, body: Bytes) -> Result<B
         }
         READ_INDEX => Err(Failure::not_leader()),
         ASK => asking::receive(&core, &from.name, body).await,
-        DIGESTS => telling::hear(&core, from.node, &body),
+        DIGESTS => digest_exchange::hear(&core, from.node, &body),
         GIVE_STATE => rebuild::give(&core, from.node, &body).await,
-        PARTITIONS => serving::receive(&core, &body).await,
+        PARTITIONS => partition_service::receive(&core, &body).await,
         LEAVE => {
-            upkeep::leave(&core).await;
+            keepalive::leave(&core).await;
             Ok(Bytes::new())
         }
         _ => Err(Failure::invalid(format!("There is no call of kind {kind}."))),

@@ -16,7 +16,7 @@ use crate::raft_types::{Candidate, Entry, LeaderId, LogId, Member, Membership, P
 
 /// Makes `me` the only voter; `others`, by their former ids, stay members until they join again. Returns the last entry that the log
 /// had. Fails with `Corrupt`, `Io`.
-pub async fn go_on_alone(core: &Arc<Core>, me: u64, others: BTreeMap<u64, Member>) -> Result<LogId, Failure> {
+pub async fn force_single_voter(core: &Arc<Core>, me: u64, others: BTreeMap<u64, Member>) -> Result<LogId, Failure> {
     let mut log = core.open_log().await?;
     let written = write(core, &mut log, me, others).await;
     log.closed().await;

@@ -52,9 +52,9 @@ fn fuzz_frames() {
 fn fuzz_the_handshake_of_a_client() {
     let allowed = Allowance { fixed: BUFFERS, per_byte: 8 };
     let (runtime, echo) = (runtime(), Echo::new(identity(1, Some(7))));
-    let door: Arc<dyn Service> = Arc::new(EchoService(Arc::new(echo)));
+    let root_service: Arc<dyn Service> = Arc::new(EchoService(Arc::new(echo)));
     fuzz("hello", &[hellos(), vec![hello_of_group()]].concat(), &["QRTP"], allowed, |input| {
-        drop(runtime.block_on(receive(connection(input), &door, SOON)));
+        drop(runtime.block_on(receive(connection(input), &root_service, SOON)));
     });
 }
 

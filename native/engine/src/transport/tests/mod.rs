@@ -39,7 +39,7 @@ fn identity(node: u64, cluster: Option<u8>) -> Identity {
         node,
         name: format!("server{node}"),
         address: String::new(),
-        life: Life { level: LEVEL, incarnation: 3, run: node },
+        life: Life { level: CLUSTER_VERSION, incarnation: 3, run: node },
         least: 0,
     }
 }

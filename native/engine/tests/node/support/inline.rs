@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 pub const NAMES: [&str; 3] = ["a", "b", "c"];
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A seeded xorshift, and a wall clock that stands still.
 pub struct Dice(pub AtomicU64);

@@ -21,7 +21,7 @@ use super::{SOON, identity};
 use crate::base::command::Batch;
 use crate::base::error::Failure;
 use crate::consensus::network::codec::{Request, decode, decode_request, encode, encode_answer};
-use crate::consensus::network::{APPEND, Office, PRE_VOTE, VOTE, confirm, hands_over};
+use crate::consensus::network::{APPEND, LeaderState, PRE_VOTE, VOTE, confirm, hands_over};
 use crate::raft_types::{Member, TypeConfig};
 use crate::transport::{Identity, Peer, Service, Transport};
 
@@ -125,10 +125,10 @@ impl Scene {
     }
 
     /// By what the leader leads.
-    fn office(&self) -> Office {
+    fn leader_state(&self) -> LeaderState {
         let addresses = self.members.iter().map(|(id, member)| (*id, member.address.clone())).collect();
         let vote = self.leader.raft.metrics().borrow_watched().vote;
-        Office { vote, committed: None, quorums: vec![BTreeSet::from([1, 2, 3])], addresses }
+        LeaderState { vote, committed: None, quorums: vec![BTreeSet::from([1, 2, 3])], addresses }
     }
 
     fn say(&self, first: Says, second: Says) {
@@ -156,8 +156,8 @@ async fn an_answer_confirms_the_request_that_it_answers_and_no_later_one() {
     // Whatever the followers say about the second entry, they may have said before the read came in.
     let raft = scene.leader.raft.clone();
     let believed = tokio::spawn(async move { raft.get_read_linearizer(ReadPolicy::ReadIndex).await });
-    let (peers, office) = (scene.leader.peers.clone(), scene.office());
-    let mut confirmed = tokio::spawn(async move { confirm(&peers, &office, SOON).await });
+    let (peers, leader_state) = (scene.leader.peers.clone(), scene.leader_state());
+    let mut confirmed = tokio::spawn(async move { confirm(&peers, &leader_state, SOON).await });
     sleep(Duration::from_millis(50)).await;
     scene.say(Says::Nothing, Says::Entries);
     timeout(SOON, write).await.unwrap().unwrap().unwrap();

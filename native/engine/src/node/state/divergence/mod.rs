@@ -1,5 +1,5 @@
 //! Detects replicas whose states differ. Each node takes digests of its own state ([`own`]), exchanges them with the others
-//! (`telling`), and compares those of the same index ([`table`]). Every node names the members that differ from a majority.
+//! (`digest_exchange`), and compares those of the same index ([`table`]). Every node names the members that differ from a majority.
 //!
 //! Digests are comparable if they are of the same index, whatever triggered them. So nodes that take digests at different
 //! moments compare less often, but never wrongly.

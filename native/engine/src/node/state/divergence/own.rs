@@ -48,7 +48,7 @@ struct State {
     /// Counts the changes of `taken` and `positions`.
     version: u64,
     /// Counts how often the state was replaced, so that late digests of a former state are ignored.
-    life: u64,
+    generation: u64,
     /// The last index that a digest was asked for.
     asked: Option<u64>,
     /// When the last digest was started, and the last one at the end of a period: a digest in between must not make this node
@@ -75,7 +75,7 @@ impl Default for Own {
             taken: Vec::new(),
             positions: Vec::new(),
             version: 0,
-            life: 0,
+            generation: 0,
             asked: None,
             begun: None,
             met: None,
@@ -121,14 +121,14 @@ impl Own {
         if ends_period {
             state.met = now;
         }
-        let (own, life) = (self.clone(), state.life);
-        Some(Box::new(move |hash, took| own.enter(life, Digest { index, hash }, took)))
+        let (own, generation) = (self.clone(), state.generation);
+        Some(Box::new(move |hash, took| own.enter(generation, Digest { index, hash }, took)))
     }
 
-    fn enter(&self, life: u64, digest: Digest, took: Duration) {
+    fn enter(&self, generation: u64, digest: Digest, took: Duration) {
         let mut state = self.state.lock();
         state.spent += took;
-        if life != state.life {
+        if generation != state.generation {
             return;
         }
         state.cost = took;
@@ -159,7 +159,7 @@ impl Own {
         state.taken.clear();
         state.positions.clear();
         state.version += 1;
-        state.life += 1;
+        state.generation += 1;
         state.asked = None;
     }
 

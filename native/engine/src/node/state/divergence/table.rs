@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::{DIGESTS_KEPT, Digest};
 
 /// If members differ and there is no majority yet, the others get this long to report before all that differ are named.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Where a member began to differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,7 +73,7 @@ impl Table {
     }
 
     /// Which of `members` differ, and since which index. They stay listed until they agree with a majority of `voters` again.
-    pub fn judge(&mut self, voters: &BTreeSet<u64>, members: &BTreeSet<u64>, now: Instant) -> BTreeMap<u64, Range> {
+    pub fn evaluate(&mut self, voters: &BTreeSet<u64>, members: &BTreeSet<u64>, now: Instant) -> BTreeMap<u64, Range> {
         self.rows.retain(|node, _| members.contains(node));
         self.spoke.retain(|node, _| members.contains(node));
         self.agreed.retain(|node, _| members.contains(node));
@@ -81,8 +81,8 @@ impl Table {
         let indexes: BTreeSet<u64> = self.rows.values().flatten().map(|seen| seen.digest.index).collect();
         let verdicts: BTreeMap<u64, Verdict> =
             indexes.into_iter().map(|index| (index, self.verdict(index, voters, now))).collect();
-        let judged: Vec<_> = self.rows.iter().map(|(node, row)| (*node, judged(row, &verdicts))).collect();
-        judged.iter().for_each(|(node, judged)| self.conclude(*node, judged));
+        let evaluated: Vec<_> = self.rows.iter().map(|(node, row)| (*node, evaluated(row, &verdicts))).collect();
+        evaluated.iter().for_each(|(node, evaluated)| self.conclude(*node, evaluated));
         self.diverged.clone()
     }
 
@@ -107,21 +107,21 @@ impl Table {
         let first = hashes.next();
         let differ = hashes.any(|hash| Some(hash) != first);
         let all = voters.iter().all(|voter| told.contains_key(voter));
-        let late = told.values().all(|seen| now.saturating_duration_since(seen.at) >= PATIENCE);
+        let late = told.values().all(|seen| now.saturating_duration_since(seen.at) >= TIMEOUT);
         if differ && (all || late) { Verdict::Unclear } else { Verdict::Open }
     }
 
-    /// `judged` has indexes, each with its verdict and whether the member agrees with that.
-    fn conclude(&mut self, node: u64, judged: &[(u64, Verdict, bool)]) {
-        let Some((last, verdict, agrees)) = judged.last() else { return };
+    /// `evaluated` has indexes, each with its verdict and whether the member agrees with that.
+    fn conclude(&mut self, node: u64, evaluated: &[(u64, Verdict, bool)]) {
+        let Some((last, verdict, agrees)) = evaluated.last() else { return };
         if *agrees {
             self.agreed.insert(node, *last);
             self.diverged.remove(&node);
             return;
         }
-        let began = judged.iter().rposition(|(_, _, agrees)| *agrees).map_or(0, |last| last + 1);
-        let to = judged[began].0;
-        let agreed = began.checked_sub(1).map(|last| judged[last].0);
+        let began = evaluated.iter().rposition(|(_, _, agrees)| *agrees).map_or(0, |last| last + 1);
+        let to = evaluated[began].0;
+        let agreed = began.checked_sub(1).map(|last| evaluated[last].0);
         let from = agreed.unwrap_or(Some(self.agreed(node)).filter(|agreed| *agreed < to).unwrap_or(0));
         let certain = matches!(verdict, Verdict::Right(_));
         let range = match self.diverged.get(&node) {
@@ -137,12 +137,12 @@ fn at(row: &[Seen], index: u64) -> Option<&Seen> {
     row.iter().find(|seen| seen.digest.index == index)
 }
 
-fn judged(row: &[Seen], verdicts: &BTreeMap<u64, Verdict>) -> Vec<(u64, Verdict, bool)> {
-    let judge = |seen: &Seen| match verdicts.get(&seen.digest.index)? {
+fn evaluated(row: &[Seen], verdicts: &BTreeMap<u64, Verdict>) -> Vec<(u64, Verdict, bool)> {
+    let evaluate = |seen: &Seen| match verdicts.get(&seen.digest.index)? {
         Verdict::Open => None,
         verdict => Some((seen.digest.index, *verdict, *verdict == Verdict::Right(seen.digest.hash))),
     };
-    row.iter().filter_map(judge).collect()
+    row.iter().filter_map(evaluate).collect()
 }
 
 #[cfg(test)]
@@ -167,7 +167,7 @@ mod tests {
         }
 
         fn diverged(&mut self) -> Vec<(u64, u64, u64, bool)> {
-            let diverged = self.table.judge(&self.members, &self.members, self.now);
+            let diverged = self.table.evaluate(&self.members, &self.members, self.now);
             diverged.into_iter().map(|(node, range)| (node, range.from, range.to, range.certain)).collect()
         }
     }
@@ -202,7 +202,7 @@ mod tests {
         let mut three = Cluster::of(3);
         [1, 2].iter().for_each(|node| three.tell(*node, &[(20, *node)]));
         assert_eq!(three.diverged(), []);
-        three.now += PATIENCE;
+        three.now += TIMEOUT;
         [1, 2].iter().for_each(|node| three.tell(*node, &[(20, *node)]));
         assert_eq!(three.diverged(), [(1, 0, 20, false), (2, 0, 20, false)]);
         three.tell(3, &[(20, 1)]);
@@ -226,14 +226,14 @@ mod tests {
     fn a_minority_that_agrees_says_nothing_and_a_learner_has_no_vote() {
         let mut five = Cluster::of(5);
         [1, 2].iter().for_each(|node| five.tell(*node, &[(10, 1)]));
-        five.now += PATIENCE;
+        five.now += TIMEOUT;
         assert_eq!(five.diverged(), []);
         let mut table = Table::default();
         let now = Instant::now();
         let tell = |table: &mut Table, node, hash| table.tell(node, &[Digest { index: 5, hash }], now);
         [2, 3].iter().for_each(|node| tell(&mut table, *node, 8));
         tell(&mut table, 1, 7);
-        let diverged = table.judge(&BTreeSet::from([1]), &BTreeSet::from([1, 2, 3]), now);
+        let diverged = table.evaluate(&BTreeSet::from([1]), &BTreeSet::from([1, 2, 3]), now);
         assert!(diverged.keys().eq(&[2, 3]));
     }
 }

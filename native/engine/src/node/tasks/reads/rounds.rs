@@ -8,7 +8,7 @@ use openraft::{ReadPolicy, ServerState};
 
 use crate::base::error::{Code, Failure};
 use crate::base::planted::{self, Defect};
-use crate::consensus::network::{Office, confirm, hands_over};
+use crate::consensus::network::{LeaderState, confirm, hands_over};
 use crate::node::apply::adapter::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::lease::Lease;
@@ -33,33 +33,33 @@ async fn round(core: &Core) -> Result<u64, Failure> {
         let read = raft.get_read_linearizer(ReadPolicy::ReadIndex).await;
         return read.map(|read| read.read_log_id().index()).map_err(|error| Failure::internal(error.to_string()));
     }
-    let office = office(core, &raft).await?;
+    let leader_state = leader_state(core, &raft).await?;
     if hands_over(&raft).await {
         return Err(Failure::new(Code::Unavailable, "The leader is transferring its leadership."));
     }
-    confirm(&core.network.peers, &office, within).await?;
-    let leader = office.vote.leader_id.to_committed();
+    confirm(&core.network.peers, &leader_state, within).await?;
+    let leader = leader_state.vote.leader_id.to_committed();
     core.reads.set_lease(Lease { leader, begun });
-    match office.committed {
+    match leader_state.committed {
         Some(committed) if committed.leader_id == leader => Ok(committed.index),
         _ => first_commit(&raft, leader, within).await,
     }
 }
 
 /// The vote and the quorums by which this node leads. Fails with `NotLeader`, `Unavailable`.
-async fn office(core: &Core, raft: &RaftNode) -> Result<Office, Failure> {
+async fn leader_state(core: &Core, raft: &RaftNode) -> Result<LeaderState, Failure> {
     let me = *raft.node_id();
-    let office = raft.with_raft_state(move |state| {
+    let leader_state = raft.with_raft_state(move |state| {
         let (vote, members) = (*state.vote_ref(), state.membership_state.effective().clone());
         let leads = state.server_state == ServerState::Leader && vote.committed && vote.leader_id.node_id == me;
         leads.then(|| (vote, state.local_committed().copied(), members))
     });
-    let office = office.await.map_err(|fatal| Failure::new(Code::Unavailable, format!("{fatal}.")))?;
-    let (vote, committed, members) = office.ok_or_else(Failure::not_leader)?;
+    let leader_state = leader_state.await.map_err(|fatal| Failure::new(Code::Unavailable, format!("{fatal}.")))?;
+    let (vote, committed, members) = leader_state.ok_or_else(Failure::not_leader)?;
     let voters = members.voter_ids().filter_map(|id| Some((id, members.get_node(&id)?)));
     let addresses =
         voters.map(|(id, member)| (id, core.config.reach(&member.name, &member.address).to_string())).collect();
-    Ok(Office { vote, committed, quorums: members.membership().get_joint_config().clone(), addresses })
+    Ok(LeaderState { vote, committed, quorums: members.membership().get_joint_config().clone(), addresses })
 }
 
 /// A new leader knows what earlier ones committed only after it has committed an entry of its own (Raft dissertation, 6.4).

@@ -1,0 +1,237 @@
+//! One fdatasync for the logs of all groups of a node.
+//!
+//! Each group has its own log files, and writes them as a node does. But instead of syncing its file, it hands what it has written to
+//! the node's *journal*. Whoever finds the journal idle writes all that waits as one block, and syncs once. When the journal is full,
+//! the log files are synced and it begins again (a *checkpoint*). After a crash it is written into the files before any is opened.
+//!
+//! So a quiet group holds nothing back, and a closed group's directory is complete. The price: small batches are written twice. The
+//! node's own log takes no part, and is as fast as without groups.
+
+mod file;
+mod format;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
+
+use self::file::{LogFile, WalDisk};
+use self::format::{Contents, SECTOR};
+use super::state::corrupt;
+use crate::base::error::Failure;
+use crate::base::planted::{self, Defect};
+use crate::datadir;
+use crate::runtime::chance::random_u64;
+use crate::runtime::disk::{Disk, DiskFile, Open, write_all_at};
+
+/// The journal's name in the node's data directory.
+const NAME: &str = "groups-journal";
+/// The journal's size: at a checkpoint all groups wait until so much is on disk.
+const BYTES_MAX: u64 = 16 << 20;
+/// It is filled in writes of this size, for the reason in `on_disk`.
+const FILL_BYTES: u64 = 64 << 10;
+
+/// The journal of one node.
+pub struct SharedWal {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    bytes: u64,
+    queue: Mutex<CommitQueue>,
+    turn_over: Condvar,
+    wal: Mutex<WalFile>,
+    syncs: AtomicU64,
+}
+
+/// Who waits for the next block; at most one for each group, whose log waits meanwhile.
+#[derive(Default)]
+struct CommitQueue {
+    waiting: Vec<(Arc<LogFile>, Vec<u8>)>,
+    /// What becomes of that block.
+    outcome: Arc<OnceLock<Result<(), String>>>,
+    writing: bool,
+}
+
+#[derive(Default)]
+struct WalFile {
+    /// `None` before it is opened, and after a failure.
+    file: Option<Box<dyn DiskFile>>,
+    generation: u64,
+    end: u64,
+    /// The files that it has parts of.
+    covered: BTreeMap<PathBuf, Arc<LogFile>>,
+}
+
+impl SharedWal {
+    /// For the node with the data directory `dir` and a log of `log_bytes`. Touches no file.
+    pub fn new(disk: Arc<dyn Disk>, dir: &Path, log_bytes: u64) -> SharedWal {
+        let bytes = (log_bytes / 8).min(BYTES_MAX).next_multiple_of(FILL_BYTES);
+        let (queue, wal, syncs) = (Mutex::default(), Mutex::default(), AtomicU64::new(0));
+        SharedWal { disk, dir: dir.to_owned(), bytes, queue, turn_over: Condvar::new(), wal, syncs }
+    }
+
+    /// The disk below.
+    pub fn disk(&self) -> Arc<dyn Disk> {
+        self.disk.clone()
+    }
+
+    /// The disk for the log of a group. Blocks, and fails, as [`SharedWal::ready`].
+    pub fn for_log(self: &Arc<SharedWal>) -> Result<Arc<dyn Disk>, Failure> {
+        self.ready()?;
+        Ok(Arc::new(WalDisk(self.clone())))
+    }
+
+    /// How many blocks were synced.
+    pub fn syncs(&self) -> u64 {
+        self.syncs.load(Ordering::Relaxed)
+    }
+
+    /// Whether the node ever had groups.
+    pub fn exists(&self) -> bool {
+        self.dir.join(NAME).exists()
+    }
+
+    /// Opens the journal, unless it is open and sound, and completes the log files from it. Fails with `Corrupt`, `Io`.
+    pub fn ready(&self) -> Result<(), Failure> {
+        let mut wal = self.wal.lock();
+        if wal.file.is_some() {
+            return Ok(());
+        }
+        let path = self.dir.join(NAME);
+        let failed = |error| Failure::io(format!("Opening {}", path.display()), &error);
+        if let Some(contents) = read(&self.dir)?.filter(|_| !planted::is(Defect::JournalNotReplayed)) {
+            self.replay(&contents).map_err(failed)?;
+        }
+        let generation = random_u64()?;
+        let file = Some(self.create(&path, generation).map_err(failed)?);
+        *wal = WalFile { file, generation, end: SECTOR as u64, covered: BTreeMap::new() };
+        Ok(())
+    }
+
+    fn replay(&self, contents: &Contents) -> io::Result<()> {
+        for (name, parts) in contents {
+            let file = match self.disk.open(&self.dir.join(name), Open::ReadWrite) {
+                // Its group was deleted; if only the file was, the group's log notices that.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                opened => opened?,
+            };
+            parts.iter().try_for_each(|(offset, bytes)| write_all_at(file.as_ref(), *offset, bytes))?;
+            file.sync()?;
+        }
+        Ok(())
+    }
+
+    /// An empty journal in place of the former. It has its whole size, so that a sync changes no metadata.
+    fn create(&self, path: &Path, generation: u64) -> io::Result<Box<dyn DiskFile>> {
+        let (temporary, zeros) = (path.with_extension("tmp"), vec![0; FILL_BYTES as usize]);
+        let file = self.disk.open(&temporary, Open::Create)?;
+        (0..self.bytes).step_by(zeros.len()).try_for_each(|at| write_all_at(file.as_ref(), at, &zeros))?;
+        write_all_at(file.as_ref(), 0, &format::header(generation, self.bytes))?;
+        file.sync()?;
+        self.disk.rename(&temporary, path)?;
+        self.disk.sync_dir(&self.dir)?;
+        self.disk.open(path, Open::ReadWrite)
+    }
+
+    /// Makes `parts` of `file` durable, together with those of other files.
+    fn commit(&self, file: Arc<LogFile>, parts: Vec<u8>) -> io::Result<()> {
+        let mut queue = self.queue.lock();
+        queue.waiting.push((file, parts));
+        let outcome = queue.outcome.clone();
+        while queue.writing && outcome.get().is_none() {
+            self.turn_over.wait(&mut queue);
+        }
+        if outcome.get().is_none() {
+            let waiting =
+                std::mem::replace(&mut *queue, CommitQueue { writing: true, ..CommitQueue::default() }).waiting;
+            let written = MutexGuard::unlocked(&mut queue, || self.guarded(|wal| self.append(wal, waiting)));
+            outcome.get_or_init(|| written.map_err(|error| error.to_string()));
+            queue.writing = false;
+            self.turn_over.notify_all();
+        }
+        outcome.wait().clone().map_err(io::Error::other)
+    }
+
+    fn append(&self, wal: &mut WalFile, waiting: Vec<(Arc<LogFile>, Vec<u8>)>) -> io::Result<()> {
+        let block = format::block(wal.generation, wal.end, waiting.iter().map(|(_, parts)| parts.as_slice()));
+        wal.covered.extend(waiting.into_iter().map(|(file, _)| (file.path.clone(), file)));
+        if wal.end + block.len() as u64 > self.bytes {
+            return self.checkpoint(wal);
+        }
+        self.syncs.fetch_add(1, Ordering::Relaxed);
+        wal.write(wal.end, &block)
+    }
+
+    /// Makes sure that the journal has nothing of the file at `path`: after a crash it would undo what is done to the file next.
+    fn release(&self, path: &Path) -> io::Result<()> {
+        self.guarded(|wal| if wal.covered.contains_key(path) { self.checkpoint(wal) } else { Ok(()) })
+    }
+
+    fn checkpoint(&self, wal: &mut WalFile) -> io::Result<()> {
+        if !planted::is(Defect::CheckpointWithoutSync) {
+            wal.covered.values().try_for_each(|file| file.sync())?;
+        }
+        wal.generation = wal.generation.wrapping_add(1);
+        wal.write(0, &format::header(wal.generation, self.bytes))?;
+        wal.covered.clear();
+        Ok(())
+    }
+
+    /// After a failure the journal stays as it is on disk, and all logs fail until one is opened again.
+    fn guarded(&self, work: impl FnOnce(&mut WalFile) -> io::Result<()>) -> io::Result<()> {
+        let mut wal = self.wal.lock();
+        work(&mut wal).inspect_err(|_| wal.file = None)
+    }
+}
+
+impl WalFile {
+    fn write(&mut self, at: u64, bytes: &[u8]) -> io::Result<()> {
+        let file =
+            self.file.as_deref().ok_or_else(|| io::Error::other("the journal of the node's groups has failed"))?;
+        write_all_at(file, at, bytes)?;
+        self.end = at + bytes.len() as u64;
+        file.sync()
+    }
+}
+
+/// What the journal in the data directory `dir` has; `None` if there is none, and none is needed. Fails with `Corrupt`, `Io`.
+fn read(dir: &Path) -> Result<Option<Contents>, Failure> {
+    let path = dir.join(NAME);
+    let damaged = |offset| corrupt(format!("{} is damaged at offset {offset}.", path.display()));
+    match std::fs::read(&path) {
+        Ok(data) => return format::parse(data.into()).map(Some).map_err(damaged),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        Err(error) => return Err(Failure::io(format!("Reading {}", path.display()), &error)),
+    }
+    for group in datadir::groups_in(dir)? {
+        let dir = datadir::group_dir(dir, &group);
+        if datadir::stored_in(&dir)?.is_some_and(|(_, noted)| !noted.closed) && datadir::ordered_in(&dir)?.is_none() {
+            return Err(corrupt(format!("{} is missing, and the group \"{group}\" was not closed.", path.display())));
+        }
+    }
+    Ok(None)
+}
+
+/// Checks that the log files below `within` lack nothing that the journal in the data directory `dir` has. Changes nothing. Fails with
+/// `Corrupt`, `Io`, and with `Unavailable` when they do.
+pub fn check_complete(dir: &Path, within: &Path) -> Result<(), Failure> {
+    for (name, parts) in read(dir)?.unwrap_or_default() {
+        let path = dir.join(name);
+        if !path.starts_with(within) || !path.exists() {
+            continue;
+        }
+        let data = std::fs::read(&path).map_err(|error| Failure::io(format!("Reading {}", path.display()), &error))?;
+        if !parts.iter().all(|(at, bytes)| data.get(*at as usize..).is_some_and(|there| there.starts_with(bytes))) {
+            let (path, dir) = (path.display(), dir.display());
+            let message =
+                format!("The end of {path} is still in the node's journal: start and stop the node of {dir} once.");
+            return Err(Failure::new(crate::base::error::Code::Unavailable, message));
+        }
+    }
+    Ok(())
+}

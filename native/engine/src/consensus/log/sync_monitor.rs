@@ -1,0 +1,77 @@
+//! What is seen of the log's files: how long syncs take, which file is the current one, and whether a sync has failed.
+//!
+//! raft-engine panics when a sync fails. Here the failure is remembered and the sync reported as done. The writer
+//! checks for failures after every batch and acknowledges nothing from the first one on. (A file whose fsync failed
+//! is never trusted again: the kernel may have dropped the dirty pages; see Rebello et al., "Can Applications Recover
+//! from fsync Failures?", USENIX ATC 2020.) Nothing is written after a failure either: after a power cut, a batch in
+//! the next file would follow a gap.
+
+use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
+
+use parking_lot::Mutex;
+
+use crate::base::error::Failure;
+use crate::base::planted::{self, Defect};
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(super) struct SyncMonitor {
+    /// Number of the log file that was written last.
+    current: AtomicU64,
+    syncs: AtomicU64,
+    total_us: AtomicU64,
+    last_us: AtomicU64,
+    max_us: AtomicU64,
+    /// The longest since somebody asked.
+    recent_us: AtomicU64,
+    failure: Mutex<Option<Failure>>,
+}
+
+impl SyncMonitor {
+    /// Number of the log file that was written last; 0 before the first write.
+    pub fn current(&self) -> u64 {
+        self.current.load(Ordering::Relaxed)
+    }
+
+    /// Count, last, mean and longest duration of syncs, in microseconds.
+    pub fn syncs(&self) -> (u64, u64, u64, u64) {
+        let syncs = self.syncs.load(Ordering::Relaxed);
+        let mean = self.total_us.load(Ordering::Relaxed) / syncs.max(1);
+        (syncs, self.last_us.load(Ordering::Relaxed), mean, self.max_us.load(Ordering::Relaxed))
+    }
+
+    /// The longest sync since the last call, in microseconds.
+    pub fn take_longest(&self) -> u64 {
+        self.recent_us.swap(0, Ordering::Relaxed)
+    }
+
+    /// The first failed sync.
+    pub fn failure(&self) -> Option<Failure> {
+        self.failure.lock().clone()
+    }
+
+    /// Notes a write to log file number `seq`.
+    pub fn writing(&self, seq: u64) {
+        self.current.store(seq, Ordering::Relaxed);
+    }
+
+    /// Calls `sync`, and notes its duration and its failure.
+    pub fn sync(&self, sync: impl Fn() -> io::Result<()>) {
+        let begin = Instant::now();
+        let mut outcome = sync();
+        if planted::is(Defect::SyncErrorRetried) && outcome.is_err() {
+            outcome = sync();
+        }
+        let took_us = begin.elapsed().as_micros() as u64;
+        self.syncs.fetch_add(1, Ordering::Relaxed);
+        self.total_us.fetch_add(took_us, Ordering::Relaxed);
+        self.last_us.store(took_us, Ordering::Relaxed);
+        self.max_us.fetch_max(took_us, Ordering::Relaxed);
+        self.recent_us.fetch_max(took_us, Ordering::Relaxed);
+        if let Err(error) = outcome {
+            self.failure.lock().get_or_insert_with(|| Failure::io("Making the log durable failed", &error));
+        }
+    }
+}

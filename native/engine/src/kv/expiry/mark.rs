@@ -1,0 +1,71 @@
+//! The mark of an entry that ends by itself: its last bytes, and the highest bit of its creation's revision, which no revision
+//! needs, to tell that they are there.
+
+use sled::IVec;
+
+use super::summary::SessionId;
+use crate::kv::record::HEADER_BYTES;
+
+/// Bytes of a mark.
+pub const MARK_BYTES: usize = 17;
+
+/// The byte of a stored entry, and its bit, that tell whether there is a mark.
+const FLAG_AT: usize = 7;
+const FLAG: u8 = 0x80;
+
+pub(super) const AT: u8 = 1;
+pub(super) const WITH: u8 = 2;
+
+/// When an entry ends; also the beginning of its key in the space of lives.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Mark([u8; MARK_BYTES]);
+
+impl Mark {
+    /// The end of an entry at `deadline`.
+    pub fn at(deadline: u64) -> Mark {
+        Mark::new(AT, deadline, 0)
+    }
+
+    /// The end of an entry with `session`.
+    pub fn with(session: SessionId) -> Mark {
+        Mark::new(WITH, session.node, session.incarnation)
+    }
+
+    pub(super) fn new(kind: u8, first: u64, second: u64) -> Mark {
+        let mut mark = [kind; MARK_BYTES];
+        mark[1..9].copy_from_slice(&first.to_be_bytes());
+        mark[9..].copy_from_slice(&second.to_be_bytes());
+        Mark(mark)
+    }
+
+    /// Whether it is one of [`Mark::at`].
+    pub fn is_deadline(&self) -> bool {
+        self.0[0] == AT
+    }
+
+    /// The mark of a stored entry, if it has one.
+    pub fn of(stored: &[u8]) -> Option<Mark> {
+        let (_, mark) = split(stored);
+        mark.try_into().ok().map(Mark)
+    }
+
+    /// The entry `stored`, which has no mark, with this one.
+    pub fn put_on(&self, stored: &[u8]) -> IVec {
+        let mut marked = Vec::with_capacity(stored.len() + MARK_BYTES);
+        marked.extend_from_slice(stored);
+        marked.extend_from_slice(&self.0);
+        marked[FLAG_AT] |= FLAG;
+        IVec::from(marked)
+    }
+
+    /// The key, without its space byte, that names the entry `key`.
+    pub fn key(&self, key: &[u8]) -> Vec<u8> {
+        [&self.0, key].concat()
+    }
+}
+
+/// A stored entry without its mark, but with the flag, and the mark; this is empty if there is none.
+pub fn split(stored: &[u8]) -> (&[u8], &[u8]) {
+    let marked = stored.len() >= HEADER_BYTES + MARK_BYTES && stored[FLAG_AT] & FLAG != 0;
+    stored.split_at(if marked { stored.len() - MARK_BYTES } else { stored.len() })
+}

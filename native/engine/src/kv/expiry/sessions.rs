@@ -1,0 +1,116 @@
+//! Sessions: each lasts as long as its node renews it, and its entries as long as the session.
+
+use bytes::Buf;
+use sled::IVec;
+
+use super::mark::{MARK_BYTES, Mark};
+use super::summary::SessionId;
+use super::{ExpiryBudget, TICK_MAX_MS, clock};
+use crate::base::error::{Code, Failure};
+use crate::base::limits::SESSION_MS;
+use crate::kv::overlay::Overlay;
+use crate::kv::record::{EXPIRY, end_of_prefix, key_in};
+
+const SESSION: u8 = 3;
+const OVER: u64 = 0;
+/// The keys of all sessions, with their space byte, are in this range.
+pub const ALL: ([u8; 2], [u8; 2]) = ([EXPIRY, SESSION], [EXPIRY, SESSION + 1]);
+
+struct Session {
+    /// [`OVER`] when its entries are being removed.
+    deadline: u64,
+    /// The revision at which it began.
+    began: u64,
+}
+
+/// `session` writes an entry that ends with it: it lasts for at least [`SESSION_MS`] from now on. False if it is over, and still has
+/// entries.
+pub fn begin(overlay: &mut Overlay, session: SessionId, revision: u64) -> Result<bool, Failure> {
+    let until = deadline(overlay, SESSION_MS)?;
+    let present = read(overlay, session)?.unwrap_or(Session { deadline: until, began: revision });
+    if present.deadline == OVER {
+        return Ok(false);
+    }
+    write(overlay, session, Some(Session { deadline: until.max(present.deadline), ..present }))?;
+    Ok(true)
+}
+
+/// Lets `session` last for `last_ms` from now on, if it has any entries, and returns its beginning. Ends the earlier ones of its node.
+pub fn renew(
+    overlay: &mut Overlay,
+    session: SessionId,
+    last_ms: u64,
+    budget: &mut ExpiryBudget,
+) -> Result<u64, Failure> {
+    if let Some(earlier) = session.incarnation.checked_sub(1) {
+        end_up_to(overlay, SessionId { incarnation: earlier, ..session }, budget)?;
+    }
+    let present = read(overlay, session)?.filter(|session| session.deadline != OVER);
+    let Some(Session { began, .. }) = present else { return Ok(0) };
+    let deadline = deadline(overlay, last_ms)?;
+    write(overlay, session, Some(Session { deadline, began }))?;
+    Ok(began)
+}
+
+/// Ends `session` and the earlier ones of its node.
+pub fn end_up_to(overlay: &mut Overlay, session: SessionId, budget: &mut ExpiryBudget) -> Result<(), Failure> {
+    for ended in
+        all(overlay)?.into_iter().filter(|one| one.node == session.node && one.incarnation <= session.incarnation)
+    {
+        end(overlay, ended, budget)?;
+    }
+    Ok(())
+}
+
+/// Ends the sessions that were not renewed until `now`.
+pub fn end_overdue(overlay: &mut Overlay, now: u64, budget: &mut ExpiryBudget) -> Result<(), Failure> {
+    for session in all(overlay)? {
+        if read(overlay, session)?.is_some_and(|session| session.deadline <= now) {
+            end(overlay, session, budget)?;
+        }
+    }
+    Ok(())
+}
+
+fn end(overlay: &mut Overlay, session: SessionId, budget: &mut ExpiryBudget) -> Result<(), Failure> {
+    let from = key_in(EXPIRY, &Mark::with(session).key(b""));
+    let all = budget.remove(overlay, &from, &end_of_prefix(&from))?;
+    // The next tick ends what is left.
+    write(overlay, session, (!all).then_some(Session { deadline: OVER, began: budget.revision }))
+}
+
+fn all(overlay: &Overlay) -> Result<Vec<SessionId>, Failure> {
+    let keys = overlay.keys(&ALL.0, &ALL.1, usize::MAX)?;
+    keys.iter().map(|key| parse_key(key)).collect()
+}
+
+/// The session whose key, with its space byte, is `key`. Fails with `Corrupt`.
+pub fn parse_key(key: &[u8]) -> Result<SessionId, Failure> {
+    if key.len() != 1 + MARK_BYTES {
+        return Err(Failure::new(Code::Corrupt, format!("The key of a session has {} bytes.", key.len())));
+    }
+    let mut numbers = &key[2..];
+    Ok(SessionId { node: numbers.get_u64(), incarnation: numbers.get_u64() })
+}
+
+fn deadline(overlay: &mut Overlay, last_ms: u64) -> Result<u64, Failure> {
+    Ok(clock::now(overlay)?.saturating_add(last_ms).saturating_add(TICK_MAX_MS))
+}
+
+fn key(session: SessionId) -> Vec<u8> {
+    Mark::new(SESSION, session.node, session.incarnation).key(b"")
+}
+
+fn read(overlay: &mut Overlay, session: SessionId) -> Result<Option<Session>, Failure> {
+    let Some(stored) = overlay.found(EXPIRY, &key(session))? else { return Ok(None) };
+    if stored.len() != 16 {
+        return Err(Failure::new(Code::Corrupt, format!("A session has {} bytes instead of 16.", stored.len())));
+    }
+    let mut numbers = &stored[..];
+    Ok(Some(Session { deadline: numbers.get_u64_le(), began: numbers.get_u64_le() }))
+}
+
+fn write(overlay: &mut Overlay, session: SessionId, to: Option<Session>) -> Result<(), Failure> {
+    let stored = to.map(|to| IVec::from([to.deadline.to_le_bytes(), to.began.to_le_bytes()].concat()));
+    overlay.set(EXPIRY, &key(session), stored)
+}

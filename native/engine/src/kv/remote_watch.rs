@@ -1,0 +1,145 @@
+//! Watches of a store on another server. That server keeps nothing for them: it is asked for the next changes again and again, so any
+//! replica can continue where another stopped.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::hub::{Watch, WatchSink};
+use super::interest::Interest;
+use super::op::Event;
+use super::reader::KvReader;
+use crate::base::error::Failure;
+use crate::base::limits::{FRAME_BYTES_MAX, SCAN_BYTES_MAX};
+use crate::base::planted::{self, Defect};
+
+/// Changes that are taken from the history at once.
+const CHUNK: usize = 512;
+
+/// Which changes a server wants.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Wanted {
+    /// The first revision.
+    pub from: u64,
+    /// Keys (`true`) and prefixes.
+    keys: BTreeSet<(bool, Vec<u8>)>,
+}
+
+/// All wanted changes of the revisions `from` to `upto`. Earlier ones are not known any more.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Changes {
+    from: u64,
+    /// The last revision.
+    pub upto: u64,
+    events: Vec<Bytes>,
+}
+
+impl KvReader {
+    /// The first of the `wanted` changes, in whole revisions.
+    pub(crate) fn changes(&self, wanted: &Wanted) -> Changes {
+        let mut interest = Interest::default();
+        wanted.keys.iter().for_each(|(exact, key)| interest.add(0, *exact, key));
+        let hub = self.shared.hub.lock();
+        let from = wanted.from.max(hub.history.oldest());
+        let positions = hub.history.position(from).into_iter().flat_map(|first| (first..).step_by(CHUNK));
+        let chunks = positions.map_while(|at| hub.history.from(at, CHUNK).filter(|chunk| !chunk.is_empty()));
+        let (mut events, mut bytes, mut last) = (Vec::new(), 0, 0);
+        for change in chunks.flatten().filter(|change| interest.of(change.user_key()).next().is_some()) {
+            if bytes > SCAN_BYTES_MAX && change.revision > last {
+                return Changes { from, upto: last, events };
+            }
+            if bytes > FRAME_BYTES_MAX / 2 {
+                // No answer can carry this revision: it counts as lost.
+                return Changes { from: last + 1, upto: last, events: Vec::new() };
+            }
+            let event = change.event();
+            (bytes, last) = (bytes + event.len(), change.revision);
+            events.push(event.into());
+        }
+        Changes { from, upto: hub.history.current(), events }
+    }
+}
+
+/// The watches that a node has on one store elsewhere. `from` of each is the next revision that it needs.
+#[derive(Default)]
+pub struct RemoteWatches {
+    watches: BTreeMap<u64, Watch>,
+    interest: Interest,
+    /// Watches that lost an event, and have not been told yet.
+    owing: BTreeSet<u64>,
+    /// Watches that began in the past, and get progress even if nothing concerns them.
+    past: BTreeSet<u64>,
+    last_id: u64,
+}
+
+impl RemoteWatches {
+    /// Starts a watch at the revision `from`, see [`KvReader::watch`], and returns its id.
+    pub fn watch(&mut self, from: u64, past: bool, exact: bool, key: &[u8], sink: Arc<dyn WatchSink>) -> u64 {
+        self.last_id += 1;
+        self.interest.add(self.last_id, exact, key);
+        self.watches.insert(self.last_id, Watch { sink, from, exact, key: key.to_vec() });
+        self.past.extend(past.then_some(self.last_id));
+        self.last_id
+    }
+
+    /// Ends a watch.
+    pub fn unwatch(&mut self, id: u64) {
+        if let Some(watch) = self.watches.remove(&id) {
+            self.interest.remove(id, watch.exact, &watch.key);
+            self.owing.remove(&id);
+            self.past.remove(&id);
+        }
+    }
+
+    /// What to ask for; `None` without watches.
+    pub fn wanted(&self) -> Option<Wanted> {
+        let from = self.watches.values().map(|watch| watch.from).min()?;
+        let keys = self.watches.values().map(|watch| (watch.exact, watch.key.clone())).collect();
+        Some(Wanted { from, keys })
+    }
+
+    /// The id of the newest watch.
+    pub fn newest(&self) -> u64 {
+        self.last_id
+    }
+
+    /// Whether the watches up to `newest` that want progress have all changes up to `revision`.
+    pub fn has(&self, revision: u64, newest: u64) -> bool {
+        self.watches.range(..=newest).all(|(_, watch)| watch.from > revision || !watch.sink.wants_progress())
+    }
+
+    /// Gives the watches up to `covered` their `changes`: all events first, then progress. Fails with `Invalid`, and then gives none.
+    pub fn deliver(&mut self, changes: Changes, covered: u64) -> Result<(), Failure> {
+        let events: Vec<Event> = changes.events.into_iter().map(Event::decode).collect::<Result<_, _>>()?;
+        for (id, watch) in self.watches.range_mut(..=covered) {
+            if self.owing.remove(id) || watch.from < changes.from {
+                watch.from = watch.from.max(changes.from);
+                let told = watch.sink.event(Event::Compacted { oldest: watch.from }.encode());
+                self.owing.extend((!told).then_some(*id));
+            }
+        }
+        let mut concerned = BTreeSet::new();
+        events.iter().for_each(|event| self.deliver_one(event, covered, &mut concerned));
+        for (id, watch) in self.watches.range_mut(..=covered).filter(|(_, watch)| watch.from <= changes.upto) {
+            watch.from = changes.upto + 1 + u64::from(planted::is(Defect::WatchAfarSkips));
+            let due = self.past.remove(id) || concerned.contains(id);
+            if due && !self.owing.contains(id) && !watch.complete(changes.upto) {
+                self.owing.insert(*id);
+            }
+        }
+        Ok(())
+    }
+
+    fn deliver_one(&mut self, event: &Event, covered: u64, concerned: &mut BTreeSet<u64>) {
+        let (Event::Put { revision, key, .. } | Event::Delete { revision, key }) = event else { return };
+        for id in self.interest.of(key).filter(|id| *id <= covered) {
+            let Some(watch) = self.watches.get(&id).filter(|watch| watch.from <= *revision) else { continue };
+            if self.owing.contains(&id) || !watch.sink.event(event.encode()) {
+                self.owing.insert(id);
+            }
+            concerned.insert(id);
+        }
+    }
+}

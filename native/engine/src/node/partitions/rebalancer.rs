@@ -1,0 +1,57 @@
+//! What the cluster's leader does for the partitions: it founds the map, changes it as [`placement`] says, and removes drained servers.
+
+use std::sync::Arc;
+
+use tokio::time::{Instant, sleep};
+
+use super::{calls, survey};
+use crate::base::error::Failure;
+use crate::node::core::Core;
+use crate::node::state::links::Links;
+use crate::node::state::messages::Change;
+use crate::node::tasks::membership;
+use crate::partitions::map::{Control, Map};
+use crate::partitions::placement::{self, Health, Servers};
+
+/// Runs until dropped.
+pub async fn run(core: &Arc<Core>, links: &Links) {
+    let mut since = Instant::now();
+    loop {
+        sleep(core.partition_poll_interval()).await;
+        if !core.leads() || core.check_layout().is_err() {
+            since = Instant::now();
+            continue;
+        }
+        let servers = survey::servers(core, links);
+        // A new leader may have been cut off until now, and take the others for gone.
+        if since.elapsed() < core.call_timeout() && servers.values().any(|health| *health != Health::Up) {
+            continue;
+        }
+        let done = match core.map() {
+            Some(map) => place(core, &map, &servers).await,
+            None => bootstrap(core, &servers).await,
+        };
+        if let Err(failure) = done {
+            tracing::debug!("The map of partitions could not be updated: {failure}");
+        }
+    }
+}
+
+async fn bootstrap(core: &Arc<Core>, servers: &Servers) -> Result<(), Failure> {
+    let up: Vec<String> = servers.keys().filter(|server| servers[*server] == Health::Up).cloned().collect();
+    let Some(layout) = core.config.partitions.as_ref().filter(|_| up.len() * 2 > servers.len()) else { return Ok(()) };
+    let founders = if up.len() >= layout.replicas { up } else { servers.keys().cloned().collect() };
+    calls::control(core, Control::Bootstrap(placement::first(layout, &founders))).await.map(drop)
+}
+
+async fn place(core: &Arc<Core>, map: &Map, servers: &Servers) -> Result<(), Failure> {
+    if let Some(control) = placement::next(map, servers) {
+        return calls::control(core, control).await.map(drop);
+    }
+    let Some(server) = map.draining.iter().find(|server| map.held_by(server) == 0).cloned() else { return Ok(()) };
+    if calls::address(core, &server).is_ok() {
+        let deadline = Instant::now() + core.call_timeout();
+        membership::change_here(core, Change::Remove { name: server.clone() }, deadline).await?;
+    }
+    calls::control(core, Control::Drain { server, drains: false }).await.map(drop)
+}

@@ -1,0 +1,148 @@
+//! What the leader of a partition does so that its group is what the map says. It remembers nothing, so the next leader goes on
+//! wherever this one stops.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::async_runtime::WatchReceiver;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::calls;
+use crate::base::error::Failure;
+use crate::node::core::Core;
+use crate::node::report::partitions::reports;
+use crate::node::state::links::{Links, Report};
+use crate::node::state::messages::Change;
+use crate::node::tasks::membership;
+use crate::node::tasks::partition_service::{self, READY_ENTRIES};
+use crate::partitions::group_name;
+use crate::partitions::map::{Control, Partition, Users, user};
+use crate::raft_types::{Member, StoredMembership};
+
+/// How long a change of members is waited for before the map is looked at again; the change goes on.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
+
+enum Step {
+    Tell(Control),
+    Change(Change),
+}
+
+/// Steers partition `number` whenever this server leads it, until dropped.
+pub async fn run(core: &Arc<Core>, links: &Links, number: u16) {
+    let name = group_name(number);
+    loop {
+        sleep(core.partition_poll_interval()).await;
+        let Some(replica) = core.groups.get(&name).filter(|replica| replica.leads()) else { continue };
+        if let Err(failure) = reconcile(core, links, number, &replica).await {
+            tracing::debug!("Partition {number} is not as the map says yet: {failure}");
+        }
+    }
+}
+
+async fn reconcile(core: &Arc<Core>, links: &Links, number: u16, replica: &Arc<Core>) -> Result<(), Failure> {
+    admit_users(core, replica).await?;
+    let due = || Group::of(core, links, number, replica)?.next(number);
+    if due().is_none() {
+        return Ok(());
+    }
+    // A server deletes its replica on this one's word, so neither map nor members may be old. In this order.
+    calls::confirmed_map(core).await?;
+    calls::catch_up(replica).await?;
+    match due().filter(|_| replica.changing.try_lock().is_ok()) {
+        Some(Step::Tell(control)) => calls::control(core, control).await.map(drop),
+        Some(Step::Change(change)) => membership::change_here(replica, change, Instant::now() + CHANGE_TIMEOUT).await,
+        None => Ok(()),
+    }
+}
+
+/// Lets the members of the cluster submit to the partition, and no others.
+async fn admit_users(core: &Core, replica: &Core) -> Result<(), Failure> {
+    let users = {
+        let members = &core.applier.handed.lock().1;
+        let epoch = members.log_id().map_or(0, |log_id| log_id.index + 1);
+        Users { epoch, ids: members.nodes().map(|(id, _)| user(*id)).collect() }
+    };
+    if users.epoch <= replica.applier.placed.borrow().users.epoch {
+        return Ok(());
+    }
+    let written = timeout(core.call_timeout(), partition_service::write(replica, &Control::Users(users))).await;
+    written.map_err(|_| Failure::not_leader())?
+}
+
+/// The group of a partition, as its leader sees it.
+struct Group<'a> {
+    core: &'a Core,
+    cluster: [u8; 16],
+    wanted: Partition,
+    members: StoredMembership,
+    reports: BTreeMap<String, Report>,
+    /// The members whose log has about everything.
+    caught_up: Vec<u64>,
+}
+
+impl<'a> Group<'a> {
+    /// `None` while its members change.
+    fn of(core: &'a Core, links: &Links, number: u16, replica: &Core) -> Option<Group<'a>> {
+        let raft = replica.raft().ok()?;
+        let members = replica.applier.handed.lock().1.clone();
+        let committed = raft.server_metrics().borrow_watched().membership_config.log_id() == members.log_id();
+        if !committed || members.membership().get_joint_config().len() > 1 {
+            return None;
+        }
+        let data = raft.data_metrics().borrow_watched().clone();
+        let last = data.last_log?.index;
+        let near =
+            data.replication?.into_iter().filter(|(_, has)| has.is_some_and(|has| has.index + READY_ENTRIES >= last));
+        let (wanted, cluster) = (core.map()?.partition(number)?.clone(), replica.identity.read().cluster?);
+        let caught_up = near.map(|(id, _)| id).collect();
+        Some(Group { core, cluster, wanted, members, reports: reports(core, links, number), caught_up })
+    }
+
+    fn next(&self, partition: u16) -> Option<Step> {
+        match self.wanted.cluster {
+            None => return Some(Step::Tell(Control::Bootstrapped { partition, cluster: self.cluster })),
+            Some(cluster) if cluster != self.cluster => return None,
+            Some(_) => {}
+        }
+        if let Some(change) = self.wanted.servers.iter().find_map(|server| self.bring_in(server)) {
+            return Some(Step::Change(change));
+        }
+        let ready: Vec<&String> = self.wanted.servers.iter().filter(|server| self.is_ready(server)).collect();
+        let arrived = self.wanted.joining.iter().all(|server| ready.contains(&server));
+        if !arrived || ready.len() * 2 <= self.wanted.servers.len() {
+            return None;
+        }
+        let me = &self.core.config.name;
+        let heir = *ready.first()?;
+        if !self.wanted.is_on(me) || heir != me && Some(heir) == self.wanted.servers.first() {
+            return Some(Step::Change(Change::Transfer { name: heir.clone() }));
+        }
+        // First those that do not work: until they are out, the majority may need the others.
+        let leavers = self.members.nodes().filter(|(_, member)| !self.wanted.is_on(&member.name));
+        if let Some((_, member)) = leavers.min_by_key(|(_, member)| self.is_ready(&member.name)) {
+            return Some(Step::Change(Change::Remove { name: member.name.clone() }));
+        }
+        (!self.wanted.is_settled()).then_some(Step::Tell(Control::Settled { partition, changed: self.wanted.changed }))
+    }
+
+    /// The change that the replica on `server` needs: it is new, replaces a lost one, or has another address.
+    fn bring_in(&self, server: &str) -> Option<Change> {
+        let id = self.reports.get(server).map(|report| report.id).filter(|id| *id != 0)?;
+        let (name, address) = (server.to_owned(), calls::address(self.core, server).ok()?);
+        match self.members.get_node(&id).filter(|_| self.votes(id)) {
+            None => Some(Change::Add { name, address, voter: true }),
+            Some(known) if self.core.config.reach(server, &known.address) == address => None,
+            Some(_) => Some(Change::Readdress { id, member: Member { name, address } }),
+        }
+    }
+
+    fn votes(&self, id: u64) -> bool {
+        self.members.voter_ids().any(|voter| voter == id)
+    }
+
+    fn is_ready(&self, server: &str) -> bool {
+        let report = self.reports.get(server);
+        report.is_some_and(|report| report.ready && self.votes(report.id) && self.caught_up.contains(&report.id))
+    }
+}

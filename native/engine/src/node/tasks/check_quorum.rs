@@ -1,0 +1,84 @@
+//! Heartbeats show a follower that its leader is alive, not that a majority follows it. If leader and follower are a majority,
+//! that is the same. Otherwise (with four or more voters, or on a learner) the follower asks the leader, as for a read by
+//! lease.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use openraft::ServerState;
+use openraft::async_runtime::WatchReceiver;
+use tokio::time::Instant;
+
+use crate::base::error::Code;
+use crate::node::apply::adapter::RaftNode;
+use crate::node::core::Core;
+use crate::node::state::messages::READ_INDEX;
+use crate::node::tasks::quorum::{POLLS_PER_TIMEOUT, Voters};
+use crate::runtime::watch::Sender;
+
+/// Questions in one election timeout.
+const QUESTIONS: u32 = 4;
+/// Asks whether a lease is valid, not for a round of heartbeats.
+const BY_LEASE: &[u8] = &[1];
+
+/// Sets `doubt` to the term whose leader says that it has no majority. Runs until dropped.
+pub async fn watch(core: &Core, raft: &RaftNode, doubt: &Sender<Option<u64>>) {
+    let timeout = Duration::from_millis(core.config.election_timeout_ms);
+    loop {
+        tokio::time::sleep(timeout / QUESTIONS).await;
+        let doubted = match to_ask(core, raft) {
+            None => None,
+            Some((term, leader, address)) => {
+                let question = Bytes::from_static(BY_LEASE);
+                match core.network.peers.call(&address, Some(leader), READ_INDEX, question, timeout).await {
+                    Ok(_) => None,
+                    Err(failure) if failure.code == Code::NotLeader => Some(term),
+                    // No answer proves nothing: heartbeats show whether the leader is alive.
+                    Err(_) => doubt.borrow().filter(|doubted| *doubted == term),
+                }
+            }
+        };
+        doubt.send_if_modified(|known| std::mem::replace(known, doubted) != doubted);
+    }
+}
+
+/// Sets `confirmed` to the time when a majority last confirmed that it follows this node, if openraft's heartbeats do not show
+/// it: they wait for answers for only one heartbeat interval (`HeartbeatWorker`), and a round trip may take half an election
+/// timeout. Runs until dropped.
+pub async fn confirm(core: &Core, raft: &RaftNode, confirmed: &Sender<Option<Instant>>) {
+    let timeout = Duration::from_millis(core.config.election_timeout_ms);
+    let (mut acknowledged, mut since) = (None, Instant::now());
+    loop {
+        tokio::time::sleep(timeout / POLLS_PER_TIMEOUT).await;
+        let last = raft.data_metrics().borrow_watched().last_quorum_acked.as_deref().copied();
+        if std::mem::replace(&mut acknowledged, last) != last {
+            since = Instant::now();
+        }
+        if since.elapsed() < timeout / 2 || !leads_others(raft) {
+            continue;
+        }
+        if core.reads.next_round().await.is_ok() {
+            confirmed.send_if_modified(|at| {
+                *at = Some(Instant::now());
+                true
+            });
+        }
+    }
+}
+
+fn leads_others(raft: &RaftNode) -> bool {
+    let metrics = raft.server_metrics();
+    let metrics = metrics.borrow_watched();
+    metrics.state == ServerState::Leader && !metrics.membership_config.voter_ids().eq([metrics.id])
+}
+
+/// Term, id and address of another node that leads, unless it and this one are a majority.
+fn to_ask(core: &Core, raft: &RaftNode) -> Option<(u64, u64, String)> {
+    let voters = Voters::of(core, raft);
+    let metrics = raft.server_metrics();
+    let metrics = metrics.borrow_watched();
+    let leader = metrics.current_leader.filter(|leader| *leader != metrics.id)?;
+    let member = metrics.membership_config.get_node(&leader)?;
+    let address = core.config.reach(&member.name, &member.address).to_string();
+    (voters.lacking(|id| id == leader) > 0).then_some((metrics.vote.leader_id.term, leader, address))
+}

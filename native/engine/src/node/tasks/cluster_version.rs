@@ -1,0 +1,163 @@
+//! The level of a cluster: which kinds of commands, log entries and snapshots it uses.
+//!
+//! Each release knows the levels up to its own ([`CLUSTER_VERSION`]) and sends it in every handshake. The cluster's
+//! level is part of the applied state: 0 at first, the same on every replica at the same index, and never lowered. The leader
+//! raises it when all members, learners too, have just answered with a higher one. From then on
+//!
+//! - the features of that level may be used: new kinds of key-value commands wait for their level ([`Core::version_for`]), and code
+//!   that uses anything else that is new calls [`Core::require`] first;
+//! - nodes of older releases are refused at the handshake (`transport::handshake`), members and newcomers alike;
+//! - older releases refuse the data directory (`datadir`).
+//!
+//! So members can be upgraded one after the other, and downgraded again until the last one has the new release.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use openraft::async_runtime::WatchReceiver;
+
+use crate::base::cluster_version::CLUSTER_VERSION;
+use crate::base::command::Batch;
+use crate::base::error::{Code, Failure};
+use crate::kv::op::{Txn, Upkeep};
+use crate::node::apply::adapter::RaftNode;
+use crate::node::apply::placed::MAPPED;
+use crate::node::core::Core;
+use crate::node::state::messages::ABOUT;
+use crate::node::state::view::Leader;
+use crate::raft_types::Member;
+use crate::runtime::chance::wall_ms;
+use crate::runtime::durable::blocking;
+
+/// How often the members' levels are checked.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a member has to answer.
+const ANSWER: Duration = Duration::from_millis(500);
+/// How long to wait until the entry that raises the level is applied, before the next attempt.
+const RAISE: Duration = Duration::from_secs(5);
+
+impl Core {
+    /// The level that the cluster needs for the command `body`; 0 if it has every level that this release knows.
+    pub fn version_for(&self, body: &Bytes) -> u16 {
+        if self.reader.is_none() || self.applier.progress.borrow().level >= CLUSTER_VERSION {
+            return 0;
+        }
+        if Upkeep::decode(body).is_some() {
+            return 1;
+        }
+        // What cannot be decoded is refused by every member.
+        Txn::decode(body.clone()).map_or(0, |txn| txn.level())
+    }
+
+    /// Why a command that waited for `cluster_version` was not sent; `None` if that is not the reason.
+    pub fn missing(&self, version: u16) -> Option<Failure> {
+        self.leadership.borrow().leader.as_ref()?;
+        if version == MAPPED {
+            let unfounded =
+                Failure::new(Code::Unavailable, "The partitions have not been founded yet; the command was not sent.");
+            return self.applier.placed.borrow().map.is_none().then_some(unfounded);
+        }
+        self.require(version, "This operation").err()
+    }
+
+    /// Checks that the cluster uses `cluster_version`. Fails with `Unavailable` otherwise, and names the members that are behind. `what`
+    /// begins that sentence.
+    pub fn require(&self, version: u16, what: &str) -> Result<(), Failure> {
+        let active = self.applier.progress.borrow().level;
+        if active >= version {
+            return Ok(());
+        }
+        let behind = self.diagnostics.behind.lock().join(", ");
+        let who = if behind.is_empty() { "the leader has yet to check".into() } else { format!("not yet {behind}") };
+        let message = format!(
+            "{what} needs level {version}, but the cluster stays at level {active} until every member runs a release with it ({who})."
+        );
+        Err(Failure::new(Code::Unavailable, message))
+    }
+}
+
+/// Raises the cluster's level while this node leads, and keeps its directory and `Diagnostics::behind` in step. Runs until dropped.
+pub async fn run(core: &Arc<Core>, raft: RaftNode) {
+    let (mut noted, mut complained) = (0, false);
+    let mut leadership = core.leadership.subscribe();
+    loop {
+        let active = core.applier.progress.borrow().level;
+        if noted < active {
+            let owner = core.clone();
+            match blocking(move || owner.data.lock().raise(active)).await {
+                Ok(()) => noted = active,
+                Err(failure) if !std::mem::replace(&mut complained, true) => {
+                    tracing::warn!("Cannot save the cluster's level in the data directory yet: {failure}");
+                }
+                Err(_) => {}
+            }
+        }
+        if active < core.config.level {
+            poll(core, &raft, active).await;
+        } else {
+            core.diagnostics.behind.lock().clear();
+        }
+        // A new leader looks at once, so that a new cluster has its level from the beginning.
+        drop(tokio::time::timeout(POLL_INTERVAL, leadership.changed()).await);
+    }
+}
+
+/// Raises the cluster's level when all members know a higher one.
+async fn poll(core: &Arc<Core>, raft: &RaftNode, active: u16) {
+    if common(core, raft).await <= active || core.leadership.borrow().leader != Some(Leader::Me) {
+        return;
+    }
+    // No node can join between the second check and the entry.
+    let Ok(_one_at_a_time) = core.changing.clone().try_lock_owned() else { return };
+    let version = common(core, raft).await;
+    if version > active {
+        raise(core, raft, version).await;
+    }
+}
+
+/// The highest level that this node and all members support. Updates `Diagnostics::behind`.
+async fn common(core: &Core, raft: &RaftNode) -> u16 {
+    let (mine, member_versions) = (core.config.level, member_versions(core, raft).await);
+    let behind = member_versions.iter().filter(|(_, version)| version.is_none_or(|version| version < mine));
+    let mut behind: Vec<String> = behind.map(|(name, _)| name.clone()).collect();
+    behind.sort();
+    *core.diagnostics.behind.lock() = behind;
+    // A member that does not answer may support none, unless it is a partition's: then it has the level of the cluster.
+    let server = core.parent.upgrade().filter(|_| core.config.is_partition());
+    let least = server.map_or(0, |server| server.applier.progress.borrow().level);
+    member_versions.iter().map(|(_, version)| version.unwrap_or(least)).min().unwrap_or(0).min(mine)
+}
+
+/// Each member's name and the level of its release; `None` if it does not answer.
+async fn member_versions(core: &Core, raft: &RaftNode) -> Vec<(String, Option<u16>)> {
+    let membership = raft.server_metrics().borrow_watched().membership_config.membership().clone();
+    join_all(membership.nodes().map(|(id, member)| version_of(core, *id, member))).await
+}
+
+async fn version_of(core: &Core, id: u64, member: &Member) -> (String, Option<u16>) {
+    if id == core.identity.read().node {
+        return (member.name.clone(), Some(core.config.level));
+    }
+    let address = core.config.reach(&member.name, &member.address);
+    let answers = core.network.peers.call(address, Some(id), ABOUT, Bytes::new(), ANSWER).await.is_ok();
+    let known = core.network.peers.stats_of(address, id).filter(|_| answers);
+    (member.name.clone(), known.and_then(|peer| peer.life).map(|life| life.level))
+}
+
+async fn raise(core: &Core, raft: &RaftNode, version: u16) {
+    let mut progress = core.applier.progress.subscribe();
+    let raised = async {
+        // After a failure, the next check tries again.
+        if raft.client_write(Batch::raise(wall_ms(), version)).await.is_ok() {
+            drop(progress.wait_for(|progress| progress.level >= version).await);
+            tracing::info!("All members support level {version}; the cluster uses it from here on.");
+        }
+    };
+    drop(tokio::time::timeout(RAISE, raised).await);
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;

@@ -1,0 +1,152 @@
+//! Clusters in which some nodes claim the level of the release before there were any.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tempfile::TempDir;
+
+use crate::base::cluster_version::CLUSTER_VERSION;
+use crate::base::error::Code;
+use crate::base::machine::Outcome;
+use crate::config::NodeConfig;
+use crate::kv::op::{GetAnswer, Read, Txn};
+use crate::node::{LeaderEvent, Node, Observer};
+use crate::session::Consistency;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+struct Silent;
+
+impl Observer for Silent {
+    fn completed(&self, _outcomes: Vec<(u64, Outcome)>) {}
+    fn leader(&self, _event: &LeaderEvent) {}
+}
+
+struct Cluster {
+    root: TempDir,
+    servers: BTreeMap<String, String>,
+    nodes: BTreeMap<String, Node>,
+    runtime: tokio::runtime::Runtime,
+}
+
+impl Cluster {
+    fn start(names: &[&str], version: u16) -> Cluster {
+        let ports: Vec<_> = names.iter().map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
+        let servers =
+            names.iter().zip(&ports).map(|(name, port)| (name.to_string(), port.local_addr().unwrap().to_string()));
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let (root, servers) = (tempfile::tempdir().unwrap(), servers.collect());
+        drop(ports);
+        let mut cluster = Cluster { root, servers, nodes: BTreeMap::new(), runtime };
+        names.iter().for_each(|name| cluster.run(name, version));
+        cluster.eventually("three votes", |nodes| {
+            nodes.values().all(|node| node.status().matches(":voter true").count() == 3)
+        });
+        cluster
+    }
+
+    /// Starts `name` with a release of `cluster_version`, in place of the one that runs.
+    fn run(&mut self, name: &str, version: u16) {
+        drop(self.nodes.remove(name));
+        let mut config = NodeConfig::new(name, self.servers.clone(), self.root.path().join(name));
+        config.level = version;
+        self.nodes.insert(name.into(), Node::start(config, Arc::new(Silent)).unwrap());
+    }
+
+    fn eventually(&self, what: &str, mut holds: impl FnMut(&BTreeMap<String, Node>) -> bool) {
+        let begun = Instant::now();
+        while !holds(&self.nodes) {
+            let statuses: Vec<String> = self.nodes.values().map(Node::status).collect();
+            assert!(begun.elapsed() < TIMEOUT, "{what} did not happen: {statuses:#?}");
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
+
+    fn add(&self, node: &str, key: &str) {
+        let put = Txn::put(key.to_string(), "here").encode().unwrap().into();
+        self.runtime.block_on(self.nodes[node].write(put, TIMEOUT)).unwrap();
+    }
+
+    fn count_up(&self, node: &str, time_limit: Duration) -> Outcome {
+        let add = Txn::add("n", 1).encode().unwrap().into();
+        self.runtime.block_on(self.nodes[node].write(add, time_limit))
+    }
+
+    fn has(&self, node: &str, key: &str) -> bool {
+        let read = Read::Get { key: key.as_bytes().to_vec().into() }.encode().into();
+        let answer = self.runtime.block_on(self.nodes[node].read(Consistency::Linearizable, read, TIMEOUT)).unwrap();
+        GetAnswer::decode(answer).unwrap().found.is_some()
+    }
+}
+
+fn says(node: &Node, what: &str) -> bool {
+    node.status().contains(what)
+}
+
+#[test]
+fn a_cluster_uses_a_level_when_its_last_member_knows_it_and_keeps_it() {
+    let mut cluster = Cluster::start(&["a", "b", "c"], 0);
+    for (name, behind) in [("a", "b, c"), ("b", "c")] {
+        cluster.run(name, CLUSTER_VERSION);
+        let listed = format!(":level 0 :level-behind [\"{}\"]", behind.replace(", ", "\" \""));
+        cluster.eventually(&listed, |nodes| says(&nodes[name], &listed));
+        let refused = cluster.nodes[name].core().require(CLUSTER_VERSION, "Counting backwards").unwrap_err();
+        assert_eq!(refused.code, Code::Unavailable);
+        assert!(refused.message.starts_with("Counting backwards needs level 1"), "{refused}");
+        assert!(refused.message.contains(&format!("(not yet {behind})")), "{refused}");
+        // Members of the old release would refuse it, and end with another state.
+        cluster.eventually("the refusal to count", |_| {
+            let refused = cluster.count_up(name, Duration::from_millis(100)).unwrap_err();
+            refused.code == Code::Unavailable && refused.message.contains(&format!("(not yet {behind})"))
+        });
+        cluster.add(name, name);
+    }
+    cluster.run("c", CLUSTER_VERSION);
+    cluster.eventually("level 1", |nodes| {
+        nodes.values().all(|node| says(node, ":level 1 ") && !says(node, ":level-behind"))
+    });
+    assert_eq!(cluster.nodes["c"].core().require(CLUSTER_VERSION, "Counting backwards"), Ok(()));
+    assert!(cluster.has("c", "a") && cluster.has("c", "b") && !cluster.has("c", "n"));
+    cluster.count_up("c", TIMEOUT).unwrap();
+    assert!(cluster.has("a", "n"));
+    let marked = |name: &str| fs::read_to_string(cluster.root.path().join(name).join("node")).unwrap();
+    cluster.eventually("the mark that 31e8860 refuses", |_| {
+        ["a", "b", "c"].iter().all(|name| marked(name).starts_with("quorate-node 3\n"))
+    });
+
+    // Nobody but its own disk can tell it to a node that is alone: first its state, then a snapshot.
+    cluster.runtime.block_on(cluster.nodes["a"].snapshot(TIMEOUT)).unwrap();
+    cluster.nodes.clear();
+    for lost in ["nothing", "group-0/state"] {
+        let _absent = fs::remove_dir_all(cluster.root.path().join("a").join(lost));
+        cluster.run("a", CLUSTER_VERSION);
+        cluster.eventually("level 1 of a node that is alone", |nodes| says(&nodes["a"], ":level 1 "));
+        cluster.nodes.clear();
+    }
+}
+
+#[test]
+fn an_older_release_is_refused_by_name_as_newcomer_and_as_member() {
+    let mut cluster = Cluster::start(&["a", "b", "c"], CLUSTER_VERSION);
+    cluster.eventually("level 1", |nodes| nodes.values().all(|node| says(node, ":level 1 ")));
+    let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    cluster.servers.insert("d".into(), address.clone());
+    cluster.run("d", 0);
+    let sentence =
+        "Node \\\"d\\\" runs an older release than its cluster: it has level 0, and the cluster uses level 1.";
+    cluster.eventually("the refusal of d", |nodes| says(&nodes["d"], sentence));
+    let added = cluster.runtime.block_on(cluster.nodes["a"].add_member("d", &address, true, TIMEOUT)).unwrap_err();
+    assert!(added.message.contains("runs an older release than its cluster"), "{added}");
+    // A member whose disk was replaced together with its release, by an older one.
+    drop(cluster.nodes.remove("c"));
+    fs::remove_dir_all(cluster.root.path().join("c")).unwrap();
+    cluster.run("c", 0);
+    cluster.eventually("the refusal of c", |nodes| says(&nodes["c"], "Node \\\"c\\\" runs an older release"));
+    cluster.run("c", CLUSTER_VERSION);
+    cluster.run("d", CLUSTER_VERSION);
+    cluster.add("c", "k");
+    assert!(cluster.has("d", "k"));
+}

@@ -1,0 +1,216 @@
+//! Exchanges digests between the members, and reports those whose states differ.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use openraft::async_runtime::WatchReceiver;
+use tokio::time::Instant;
+
+use crate::base::error::{Code, Failure};
+use crate::node::apply::adapter::RaftNode;
+use crate::node::apply::apply_queue::Work;
+use crate::node::apply::shared::Progress;
+use crate::node::core::Core;
+use crate::node::state::divergence::{Digest, Diverged, Range};
+use crate::node::state::messages::{ABOUT, DIGESTS, decode, encode};
+use crate::node::state::problems::Problem;
+use crate::raft_types::StoredMembership;
+
+/// How often to check whether there is work; new digests are sent at once.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a member may take to answer.
+const TIMEOUT: Duration = Duration::from_secs(1);
+/// Releases of a lower level know nothing of digests.
+const REQUIRED_VERSION: u16 = 1;
+
+/// The body of [`DIGESTS`] and of its answer: digests, then positions. Release 0.3.0 ignores the latter and sends none.
+type Report = (Vec<Digest>, Vec<Digest>);
+
+fn decode_report(body: &[u8]) -> Result<Report, Failure> {
+    let (digests, positions): Report = match postcard::take_from_bytes(body) {
+        Ok((digests, [])) => (digests, Vec::new()),
+        _ => decode(body)?,
+    };
+    if ![&digests, &positions].iter().all(|list| list.is_sorted_by(|one, next| one.index < next.index)) {
+        return Err(Failure::new(Code::Corrupt, "The digests are not in ascending order."));
+    }
+    Ok((digests, positions))
+}
+
+/// Takes digests when writing stops, sends all digests to the others, and reports who differs. Runs until dropped.
+pub async fn run(core: Arc<Core>, raft: RaftNode) {
+    let own = core.applier.divergence.own.clone();
+    // For each member the version of this node's digests that it has.
+    let mut told: BTreeMap<u64, u64> = BTreeMap::new();
+    let (mut index, mut position, mut since) = (0, 0, Instant::now());
+    loop {
+        // Either is a reason to look.
+        let _timeout_or_digest = tokio::time::timeout(POLL_INTERVAL, own.news.notified()).await;
+        let Progress { index: applied, next_log_index, .. } = *core.applier.progress.borrow();
+        if std::mem::replace(&mut position, next_log_index) == next_log_index {
+            own.reached(next_log_index, applied);
+        }
+        if applied != index {
+            (index, since) = (applied, Instant::now());
+        } else if own.is_due_in_quiet(index, since.elapsed()) {
+            core.applier.queue.push(Work::Digest);
+        }
+        let membership = || raft.server_metrics().borrow_watched().membership_config.clone();
+        tell(&core, &membership(), &mut told).await;
+        // New members may have sent their digests meanwhile, and do not repeat them.
+        evaluate(&core, &membership());
+    }
+}
+
+/// Sends this node's digests to the members that do not have them yet.
+async fn tell(core: &Arc<Core>, membership: &StoredMembership, told: &mut BTreeMap<u64, u64>) {
+    let me = core.identity.read().node;
+    let (digests, version) = core.applier.divergence.own.taken();
+    core.applier.divergence.table.lock().tell(me, &digests, Instant::now());
+    let positions = core.applier.divergence.own.positions();
+    core.applier.divergence.positions.lock().tell(me, &positions, Instant::now());
+    if version == 0 {
+        return;
+    }
+    let Ok(body) = encode(&(digests, positions)) else { return };
+    let behind = membership.nodes().filter(|(id, _)| **id != me && told.get(id) != Some(&version));
+    let calls = behind.map(|(id, member)| {
+        let (address, body) = (core.config.reach(&member.name, &member.address).to_string(), body.clone());
+        let before = core.applier.divergence.table.lock().spoke(*id);
+        async move { (*id, before, exchange(core, *id, &address, body).await) }
+    });
+    for (id, before, heard) in join_all(calls).await {
+        match heard {
+            Ok((digests, positions)) => {
+                told.insert(id, version);
+                core.applier.divergence.table.lock().answer(id, before, &digests, Instant::now());
+                core.applier.divergence.positions.lock().answer(id, before, &positions, Instant::now());
+            }
+            // The next check sends them again.
+            Err(failure) => tracing::debug!("Cannot send digests to {id:x}: {failure}"),
+        }
+    }
+}
+
+/// Sends this node's digests to one member and returns that member's.
+async fn exchange(core: &Core, id: u64, address: &str, body: Bytes) -> Result<Report, Failure> {
+    if peer_version(core, id, address).await? < REQUIRED_VERSION {
+        return Err(Failure::new(Code::Unavailable, "Its release does not compare states."));
+    }
+    decode_report(&core.network.peers.call(address, Some(id), DIGESTS, body, TIMEOUT).await?)
+}
+
+/// The level of the release of a member, which is called if its level is unknown.
+pub async fn peer_version(core: &Core, id: u64, address: &str) -> Result<u16, Failure> {
+    let known = || core.network.peers.stats_of(address, id)?.life;
+    if known().is_none() {
+        core.network.peers.call(address, Some(id), ABOUT, Bytes::new(), TIMEOUT).await?;
+    }
+    Ok(known().map_or(0, |life| life.level))
+}
+
+/// Accepts the digests of another member and returns this node's. Fails with `Unavailable` if this node does not know it as a
+/// member yet; the other one then sends them again.
+pub fn hear(core: &Core, from: u64, body: &[u8]) -> Result<Bytes, Failure> {
+    let (digests, positions) = decode_report(body)?;
+    if core.raft()?.server_metrics().borrow_watched().membership_config.get_node(&from).is_none() {
+        return Err(Failure::new(Code::Unavailable, format!("This node does not know {from:x} as a member.")));
+    }
+    core.applier.divergence.table.lock().tell(from, &digests, Instant::now());
+    core.applier.divergence.positions.lock().tell(from, &positions, Instant::now());
+    let own = &core.applier.divergence.own;
+    encode(&(own.taken().0, own.positions()))
+}
+
+fn evaluate(core: &Core, membership: &StoredMembership) {
+    let voters: BTreeSet<u64> = membership.voter_ids().collect();
+    let names: BTreeMap<u64, &str> = membership.nodes().map(|(id, member)| (*id, member.name.as_str())).collect();
+    let members: BTreeSet<u64> = names.keys().copied().collect();
+    let mut evaluated = core.applier.divergence.table.lock().evaluate(&voters, &members, Instant::now());
+    evaluated.extend(misnumbered(core, &voters, &members));
+    let name = |(node, Range { from, to, certain }): (u64, Range)| {
+        let server = names.get(&node).copied().unwrap_or_default().to_string();
+        Diverged { node, server, from, to, certain }
+    };
+    let diverged: Vec<Diverged> = evaluated.into_iter().map(name).collect();
+    let former = std::mem::replace(&mut *core.applier.divergence.diverged.lock(), diverged.clone());
+    if former != diverged {
+        report(core, &former, &diverged);
+    }
+}
+
+/// The members that reached another index than the others at the same log entry, each with a range of its own indexes.
+fn misnumbered(core: &Core, voters: &BTreeSet<u64>, members: &BTreeSet<u64>) -> Vec<(u64, Range)> {
+    let known = core.applier.divergence.diverged();
+    let mut positions = core.applier.divergence.positions.lock();
+    let evaluated = positions.evaluate(voters, members, Instant::now());
+    let in_indexes = |(node, entries): (u64, Range)| {
+        let index = |entry| positions.hash(node, entry).unwrap_or(0);
+        // Old positions are dropped, so a range stays as it was first reported.
+        let known = known.iter().find(|one| one.node == node).map(|one| (one.from, one.to));
+        let (from, to) = known.unwrap_or_else(|| (index(entries.from), index(entries.to)));
+        (node, Range { from, to, ..entries })
+    };
+    evaluated.into_iter().map(in_indexes).collect()
+}
+
+fn report(core: &Core, former: &[Diverged], diverged: &[Diverged]) {
+    for one in diverged.iter().filter(|one| !former.contains(one)) {
+        tracing::error!("{}", sentence(one));
+    }
+    for one in former.iter().filter(|one| !diverged.iter().any(|still| still.node == one.node)) {
+        tracing::info!("The state of the server {:?} matches the other members' again.", one.server);
+    }
+    let me = core.identity.read().node;
+    match diverged.iter().find(|one| one.node == me) {
+        Some(mine) => core.problems.set(Problem::Diverged, Failure::new(Code::StateMachine, sentence(mine))),
+        None => core.problems.clear(Problem::Diverged),
+    }
+}
+
+fn sentence(one: &Diverged) -> String {
+    let Diverged { server, from, to, certain, .. } = one;
+    let range = match from {
+        0 => format!("it differed at index {to}"),
+        from => format!("it matched at index {from} and differed at {to}"),
+    };
+    let (whose, which) = match certain {
+        true => ("the majority's", ""),
+        false => ("another member's", ", and no majority shows which is right"),
+    };
+    format!(
+        "The state of the server {server:?} differs from {whose}: {range}{which}. To replace a wrong state by another \
+         member's, call (quorate.raft/rebuild! node) on its server."
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reports_are_compatible_with_release_0_3_0_in_both_directions() {
+        let digests = vec![Digest { index: 3, hash: 9 }];
+        let report = (digests.clone(), vec![Digest { index: 5, hash: 3 }]);
+        let (old, new) = (encode(&digests).unwrap(), encode(&report).unwrap());
+        assert_eq!(decode(&new), Ok(digests.clone()));
+        assert_eq!(decode_report(&old), Ok((digests, Vec::new())));
+        assert_eq!(decode_report(&new), Ok(report));
+        let allowance = quorate_fuzz::Allowance { fixed: 4 << 20, per_byte: 64 };
+        quorate_fuzz::fuzz("digests", &[old.to_vec(), new.to_vec()], &[], allowance, |body| drop(decode_report(&body)));
+    }
+
+    #[test]
+    fn the_sentence_says_who_since_when_and_what_to_do() {
+        let one = Diverged { node: 1, server: "c".into(), from: 10, to: 30, certain: true };
+        let said = sentence(&one);
+        let start =
+            "The state of the server \"c\" differs from the majority's: it matched at index 10 and differed at 30.";
+        assert!(said.starts_with(start), "{said}");
+        let said = sentence(&Diverged { from: 0, certain: false, ..one });
+        assert!(said.contains("another member's: it differed at index 30, and no majority"), "{said}");
+    }
+}

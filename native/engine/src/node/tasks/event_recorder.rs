@@ -1,0 +1,146 @@
+//! Watches a node for what people want explained later, and writes it into its [`EventLog`](crate::node::state::event_log::EventLog).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::async_runtime::WatchReceiver;
+use tokio::time::Instant;
+
+use crate::node::apply::adapter::RaftNode;
+use crate::node::core::Core;
+use crate::node::state::event_log::Kind;
+use crate::node::state::observer::{LeaderEvent, Role};
+
+/// How often to look.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// A sync of the log, or a pause of this node, that takes so long is an event.
+const SLOW: Duration = Duration::from_millis(250);
+
+/// What was seen at the last look.
+#[derive(Default)]
+struct Seen {
+    /// Whether there is a connection, by server.
+    connected: BTreeMap<String, bool>,
+    problems: BTreeSet<String>,
+    members: String,
+}
+
+/// Watches until dropped.
+pub async fn run(core: &Arc<Core>, raft: &RaftNode) {
+    let mut seen = Seen::default();
+    loop {
+        let before = Instant::now();
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let term = core.leadership.borrow().term;
+        let late = before.elapsed().saturating_sub(POLL_INTERVAL);
+        if late >= SLOW {
+            core.diagnostics.events.note_slow(Kind::Pause, term, late);
+        }
+        let sync = core.applier.log.lock().as_ref().map_or(0, |log| log.take_longest_sync_us());
+        if Duration::from_micros(sync) >= SLOW {
+            core.diagnostics.events.note_slow(Kind::Disk, term, Duration::from_micros(sync));
+        }
+        match core.diagnostics.events.take_late() {
+            0 => {}
+            1 => core.diagnostics.events.note(Kind::Refused, term, "A request ran out of time.".into()),
+            many => core.diagnostics.events.note(Kind::Refused, term, format!("{many} requests ran out of time.")),
+        }
+        seen.look(core, raft, term);
+    }
+}
+
+impl Seen {
+    fn poll(&mut self, core: &Core, raft: &RaftNode, term: u64) {
+        for peer in core.network.peers.stats() {
+            let who = peer.name.unwrap_or(peer.address);
+            let before = self.connected.insert(who.clone(), peer.connected);
+            match (before, peer.connected) {
+                (Some(true), false) => {
+                    let why = peer.last_error.map_or(".".into(), |why| format!(": {why}"));
+                    core.diagnostics.events.note(Kind::Connection, term, format!("The connection to {who} broke{why}"));
+                }
+                (Some(false), true) => {
+                    core.diagnostics.events.note(Kind::Connection, term, format!("{who} answers again."))
+                }
+                _ => {}
+            }
+        }
+        let problems: BTreeSet<String> = core.problems.present().into_iter().collect();
+        for new in problems.difference(&self.problems) {
+            core.diagnostics.events.note(Kind::Problem, term, new.clone());
+        }
+        self.problems = problems;
+        let members = members(raft);
+        if !members.is_empty() && members != self.members {
+            core.diagnostics.events.note(Kind::Members, term, format!("The members are {members}."));
+            self.members = members;
+        }
+    }
+}
+
+fn members(raft: &RaftNode) -> String {
+    let metrics = raft.server_metrics();
+    let metrics = metrics.borrow_watched();
+    let members = &metrics.membership_config;
+    let voters: BTreeSet<u64> = members.voter_ids().collect();
+    let mut names: Vec<String> = members
+        .nodes()
+        .map(
+            |(id, member)| {
+                if voters.contains(id) { member.name.clone() } else { format!("{} (no vote yet)", member.name) }
+            },
+        )
+        .collect();
+    names.sort();
+    names.join(", ")
+}
+
+/// The follower `who` lacks entries that it has acknowledged to this leader.
+pub fn forgot(core: &Core, who: &str) {
+    let text = format!(
+        "{who} lost entries that it had on its disk, and gets them again. Check that disk: if most lose what was synced, \
+         acknowledged writes are gone."
+    );
+    if let Some(text) = core.problems.said.line("forgot", text) {
+        tracing::warn!("{}{text}", core.config.of_group());
+        core.diagnostics.events.note_loss(core.leadership.borrow().term, text);
+    }
+}
+
+/// Why the leader or this node's role changed, in words.
+pub fn tell(core: &Core, event: &LeaderEvent) {
+    let (me, term) = (&core.config.name, event.term);
+    let timeout = Duration::from_millis(core.config.election_timeout_ms);
+    let heard = core.diagnostics.arrivals.last().map(|at| match at.elapsed() {
+        quiet if quiet >= timeout => format!("nothing was heard from it for {} ms", quiet.as_millis()),
+        _ => "it handed the lead over, or another server stood for election".into(),
+    });
+    let silent = match &event.old_leader {
+        Some(old) if old != me => {
+            format!("{old} is not followed any more: {}.", heard.unwrap_or_else(|| "it is silent".into()))
+        }
+        _ => String::new(),
+    };
+    let text = match (event.old_role, event.new_role, &event.new_leader) {
+        (_, Role::Closed, _) => format!("{me} was closed."),
+        (_, Role::Leader, _) => format!("{me} was elected leader of term {term}."),
+        (_, Role::Candidate, _) => format!("{silent} {me} stands for election.").trim_start().to_string(),
+        (_, _, Some(leader)) => format!("{leader} leads in term {term}."),
+        (Role::Leader, ..) => format!("{me} leads no longer: no majority answered it, or there is a newer term."),
+        _ if silent.is_empty() => return,
+        _ => silent,
+    };
+    core.diagnostics.events.note(Kind::Election, term, text + &core.diagnostics.events.around() + &slowest_link(core));
+}
+
+/// The slowest connection, if its round trip takes a notable part of an election timeout; begins with a space, or is empty.
+fn slowest_link(core: &Core) -> String {
+    let peers = core.network.peers.stats();
+    let slowest = peers.iter().filter(|peer| peer.connected).max_by_key(|peer| peer.round_trip_us);
+    let Some((peer, us)) = slowest.and_then(|peer| Some((peer, peer.round_trip_us?))) else { return String::new() };
+    if us / 1_000 * 4 < core.config.election_timeout_ms {
+        return String::new();
+    }
+    format!(" A round trip to {} takes {} ms.", peer.name.as_ref().unwrap_or(&peer.address), us / 1_000)
+}

@@ -1,0 +1,190 @@
+//! Keeps time and this node's session in the key-value store, while something there ends by itself (`kv::expiry`).
+
+use std::sync::mpsc;
+use std::time::Duration;
+
+use bytes::{Buf, Bytes};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep};
+
+use crate::base::error::{Code, Failure};
+use crate::base::machine::Outcome;
+use crate::kv::Lives;
+use crate::kv::op::{Life, Txn, Upkeep, Write};
+use crate::node::core::Core;
+use crate::node::state::pending::{Pending, Reply};
+use crate::node::state::view::{Leader, View};
+use crate::runtime::chance::Moment;
+use crate::runtime::watch;
+
+/// The pause between two ticks.
+const TICK: Duration = Duration::from_millis(500);
+/// The longest time between two ticks that counts.
+const TICK_MAX: Duration = Duration::from_secs(1);
+/// How long one command of this module may take.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// The pause after a renewal that failed, or while there must be none.
+const RETRY: Duration = Duration::from_millis(500);
+/// How long closing waits until the session is over.
+const END_TIMEOUT: Duration = Duration::from_secs(1);
+/// The level of the first release that knows these commands.
+const REQUIRED_VERSION: u16 = 1;
+
+/// Runs until dropped.
+pub async fn run(core: &Core) {
+    if let Some(reader) = &core.reader {
+        tokio::join!(run_ticks(core, reader.lives()), renew_session(core, reader.lives()));
+    }
+    std::future::pending().await
+}
+
+/// Tells the machine how much time has passed, while this node leads.
+async fn run_ticks(core: &Core, mut lives: watch::Receiver<Lives>) {
+    let mut leadership = core.leadership.subscribe();
+    loop {
+        if lives.wait_for(Lives::need_time).await.is_err() {
+            return;
+        }
+        let led = leadership.wait_for(|view| view.leader == Some(Leader::Me)).await.map(|view| view.term);
+        let Ok(term) = led else { return };
+        // Time from before the first tick may have been counted by the leader before.
+        let mut since: Option<Instant> = None;
+        while is_led(&core.leadership.borrow(), term) && lives.borrow().need_time() {
+            let elapsed = since.map_or(Duration::ZERO, |since| since.elapsed().min(TICK_MAX));
+            let told = submit(core, Upkeep::Tick { term, elapsed_ms: elapsed.as_millis() as u64 }, TIMEOUT).await;
+            if let Err(failure) = told {
+                tracing::debug!("A tick of the store's clock failed; time stands still meanwhile: {failure}");
+            }
+            // Even a tick that failed may still count. What comes after it counts with the next one.
+            since = Some(Instant::now());
+            sleep(TICK).await;
+        }
+    }
+}
+
+fn is_led(view: &View, term: u64) -> bool {
+    view.leader == Some(Leader::Me) && view.term == term
+}
+
+/// Renews this node's session while it has entries and the host is there, and ends those of its earlier starts.
+async fn renew_session(core: &Core, mut lives: watch::Receiver<Lives>) {
+    let mut leadership = core.leadership.subscribe();
+    let last = session_lasts(core);
+    loop {
+        if lives.wait_for(|lives| has_session(core, lives)).await.is_err() {
+            return;
+        }
+        let abandoned = core.own_session.is_abandoned(Duration::from_millis(core.config.pause_ms));
+        if abandoned || core.own_session.is_given_up(last) {
+            sleep(RETRY).await;
+            continue;
+        }
+        let (sent, term) = (Moment::now(), leadership.borrow_and_update().term);
+        match submit(core, Upkeep::Renew { last_ms: core.config.session_ms }, TIMEOUT).await {
+            Ok(began) => core.own_session.renewed(sent, (&began[..]).try_get_u64_le().unwrap_or(0)),
+            Err(failure) => {
+                tracing::debug!("The session of this node was not renewed: {failure}");
+                sleep(RETRY).await;
+                continue;
+            }
+        }
+        // A new leader soon ends what was not renewed.
+        let other = leadership.wait_for(|view| view.leader.is_some() && view.term != term);
+        let rest = (last * 3 / 10).saturating_sub(sent.elapsed());
+        drop(tokio::time::timeout(rest, other).await.map(|view| view.map(drop)));
+    }
+}
+
+fn session_lasts(core: &Core) -> Duration {
+    Duration::from_millis(core.config.session_ms)
+}
+
+/// Whether this node has a session, of this start or an earlier one.
+fn has_session(core: &Core, lives: &Lives) -> bool {
+    let me = core.pending.identity().map(|(node, _)| node);
+    lives.sessions.iter().any(|session| Some(session.node) == me)
+}
+
+/// Refuses a `command` that writes entries that end with this node's session if there can be none: with `Invalid` on a node that does
+/// not forward, and thus cannot renew it unless it leads; with `Unavailable` on one that is being removed.
+pub fn check_session(core: &Core, command: &Bytes) -> Result<(), Failure> {
+    if core.reader.is_none() {
+        return Ok(());
+    }
+    let leaves = core.own_session.is_given_up(session_lasts(core));
+    if core.config.forward && !leaves {
+        return Ok(());
+    }
+    let with_session = |write: &Write| matches!(write, Write::PutFor { life: Life::Session, .. });
+    match Txn::decode(command.clone()) {
+        Ok(txn) if !txn.writes.iter().chain(&txn.else_writes).any(with_session) => Ok(()),
+        // What cannot be decoded is refused by every member.
+        Err(_) => Ok(()),
+        Ok(_) if leaves => Err(Failure::new(
+            Code::Unavailable,
+            "This server is being removed from the cluster, so it gets no locks, and nothing else that lives as long as it.",
+        )),
+        Ok(_) => Err(Failure::invalid(
+            "Locks, and all else that lives as long as its server, need one that forwards: leave out :forward? false.",
+        )),
+    }
+}
+
+/// The leader is about to remove this server, which gives up its session before: so others get its rights at once, and not while it
+/// believes to have them.
+pub async fn leave(core: &Core) {
+    let Some(reader) = &core.reader else { return };
+    core.own_session.give_up();
+    let owns = has_session(core, &reader.lives().borrow());
+    if owns && let Err(failure) = submit(core, Upkeep::End, TIMEOUT).await {
+        tracing::debug!("The session of this node did not end before it leaves: {failure}");
+    }
+}
+
+async fn submit(core: &Core, upkeep: Upkeep, time_limit: Duration) -> Outcome {
+    submit_to(&core.pending, upkeep, time_limit).await
+}
+
+/// Submits `keepalive` through the window `pending`, and waits for its outcome.
+pub async fn submit_to(pending: &Pending, upkeep: Upkeep, time_limit: Duration) -> Outcome {
+    let (reply, answer) = oneshot::channel();
+    // The receiver is dropped when the consensus core stops.
+    let reply = Reply::Call(Box::new(move |outcome| drop(reply.send(outcome))));
+    pending.submit(upkeep.encode(), REQUIRED_VERSION, time_limit, reply)?;
+    answer.await.map_err(|_| Failure::closed())?
+}
+
+/// Where this node has a session that must end before it closes, and there is a leader to tell.
+fn sessions(core: &Core) -> Vec<&Pending> {
+    let owns = core.reader.as_ref().is_some_and(|reader| has_session(core, &reader.lives().borrow()));
+    let own = (owns && core.leadership.borrow().leader.is_some()).then_some(&*core.pending);
+    let links = core.all_links().filter(|link| *link.session_writes.borrow() > 0 && link.leader.borrow().is_some());
+    own.into_iter().chain(links.map(|link| &link.pending)).collect()
+}
+
+/// [`end_session`] for a node without threads.
+pub async fn end_session_inline(core: &Core) -> Outcome {
+    for pending in sessions(core) {
+        submit_to(pending, Upkeep::End, END_TIMEOUT).await?;
+    }
+    Ok(Bytes::new())
+}
+
+/// Ends this node's session, if there is one, so that others need not wait for its rights. Blocks for a second at most.
+pub fn end_session(core: &Core) {
+    let end = |pending: &Pending| {
+        let (done, ended) = mpsc::sync_channel(1);
+        let reply = Reply::Call(Box::new(move |outcome: Outcome| drop(done.try_send(outcome))));
+        pending.submit(Upkeep::End.encode(), REQUIRED_VERSION, END_TIMEOUT, reply).map(|_| ended)
+    };
+    let ending: Vec<_> = sessions(core).into_iter().map(end).collect();
+    let begun = std::time::Instant::now();
+    let wait = |ended: mpsc::Receiver<Outcome>| {
+        ended.recv_timeout(END_TIMEOUT.saturating_sub(begun.elapsed())).unwrap_or_else(|_| Err(Failure::closed()))
+    };
+    if let Err(failure) = ending.into_iter().try_for_each(|ended| wait(ended?).map(drop)) {
+        tracing::info!(
+            "Others get the rights of this node a little later, because its session did not end yet: {failure}"
+        );
+    }
+}

@@ -1,0 +1,241 @@
+//! What a server does for the users of its partitions, and what the cluster's leader does for the map.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use openraft::async_runtime::WatchReceiver;
+use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+use crate::base::command::{Batch, Command, CommandId};
+use crate::base::error::{Code, Failure};
+use crate::base::limits::BATCH_COMMANDS_MAX;
+use crate::base::machine::Outcome;
+use crate::base::planted::{self, Defect};
+use crate::kv::remote_watch::Wanted;
+use crate::node::apply::placed::other_layout;
+use crate::node::core::Core;
+use crate::node::state::links::{Links, Report};
+use crate::node::state::messages::{PARTITIONS, decode, encode};
+use crate::node::state::pending::Reply;
+use crate::node::state::read_queue::Then;
+use crate::node::state::requests::Effect;
+use crate::node::state::result_cache;
+use crate::node::tasks::{reads, snapshot_export};
+use crate::partitions::map::{CONTROL_NODE, Control};
+use crate::partitions::{EVERYWHERE, Layout, group_name};
+use crate::runtime::chance::wall_ms;
+use crate::session::Consistency;
+
+/// A replica is ready while it has to apply at most so many entries.
+pub const READY_ENTRIES: u64 = 64;
+
+/// The body of the call [`PARTITIONS`]. Numbers are those of partitions.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Request {
+    /// → a [`Report`] of each replica, by number.
+    Reports,
+    /// → the layout that the server is configured with, if any.
+    Layout,
+    /// To the cluster's leader → nothing, once it is committed.
+    Control(Control),
+    /// To the partition's leader, as all below → its revision.
+    Leads(u16),
+    /// → an [`Executed`] for each command, once they are applied.
+    Execute(u16, Batch),
+    /// → [`Changes`](crate::kv::remote_watch::Changes), as soon as there are any, or after a heartbeat.
+    Changes(u16, Wanted),
+    /// → the replica's run and the answer. A local read may go to any replica.
+    Read(u16, Reading),
+    /// → see [`snapshot_export::begin`]. Any server lends its state of the nodes' own group.
+    Export(u16),
+    /// To the server that lent → see [`snapshot_export::piece`].
+    Piece { id: u64, offset: u64 },
+}
+
+/// Sequence number, index, and the result or the code and message of the failure.
+pub type Executed = (u64, u64, Result<Bytes, (u8, String)>);
+
+/// A read of a partition.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Reading {
+    pub consistency: u8,
+    pub operation: Bytes,
+    /// The replica must have this revision.
+    pub least: u64,
+    /// For a walk: the run of the replica that began it.
+    pub run: Option<u64>,
+    pub within_ms: u32,
+}
+
+/// Answers `request`. Fails with `NotLeader` when another server should be asked.
+pub async fn answer(core: &Arc<Core>, request: Request) -> Outcome {
+    match request {
+        Request::Layout => encode(&core.config.partitions),
+        Request::Reports => encode(&reports(core)?),
+        Request::Control(control) => {
+            let written = timeout(core.call_timeout(), write(core, &control)).await;
+            written.map_err(|_| Failure::not_leader())?.map(|()| Bytes::new())
+        }
+        Request::Leads(number) => encode(&leading(core, number)?.applier.progress.borrow().index),
+        Request::Execute(number, batch) => {
+            let replica = leading(core, number)?;
+            encode(&while_leading(&replica, execute(&replica, batch)).await?)
+        }
+        Request::Changes(number, wanted) => changes(leading(core, number)?, wanted).await,
+        Request::Read(number, reading) if reading.consistency == Consistency::Local as u8 => {
+            read(&replica(core, number)?, reading).await
+        }
+        Request::Read(number, reading) => {
+            let replica = leading(core, number)?;
+            while_leading(&replica, read(&replica, reading)).await
+        }
+        Request::Export(EVERYWHERE) => snapshot_export::begin(&links(core)?.exports, core.clone()).await,
+        Request::Export(number) => snapshot_export::begin(&links(core)?.exports, leading(core, number)?).await,
+        Request::Piece { id, offset } => snapshot_export::piece(&links(core)?.exports, id, offset).await,
+    }
+}
+
+fn links(core: &Core) -> Result<&Links, Failure> {
+    core.links.as_deref().ok_or_else(|| Failure::invalid("This server has no partitions."))
+}
+
+/// The replica of partition `number` on this server, if it belongs to the group that the map names.
+fn replica(core: &Core, number: u16) -> Result<Arc<Core>, Failure> {
+    let bootstrapped = core.map().and_then(|map| map.partition(number)?.cluster);
+    let replica = core.groups.get(&group_name(number));
+    replica
+        .filter(|one| bootstrapped.is_some() && one.identity.read().cluster == bootstrapped)
+        .ok_or_else(Failure::not_leader)
+}
+
+fn leading(core: &Core, number: u16) -> Result<Arc<Core>, Failure> {
+    Some(replica(core, number)?).filter(|replica| replica.leads()).ok_or_else(Failure::not_leader)
+}
+
+async fn while_leading<T>(replica: &Core, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    let mut leadership = replica.leadership.subscribe();
+    tokio::select! {
+        biased;
+        done = work => done,
+        _ = leadership.changed() => Err(Failure::not_leader()),
+    }
+}
+
+/// Commits `control` in the group that `core` leads. Fails with `NotLeader`, `Unavailable`.
+pub async fn write(core: &Core, control: &Control) -> Result<(), Failure> {
+    core.require(1, "A store with partitions")?;
+    let id = CommandId { node: CONTROL_NODE, incarnation: 0, sequence: 0 };
+    let batch = Batch::encode(wall_ms(), 0, &[Command { id, low_water: 0, body: encode(control)? }]);
+    core.raft()?.client_write(batch).await.map(drop).map_err(|_| Failure::not_leader())
+}
+
+async fn execute(replica: &Core, batch: Batch) -> Result<Vec<Executed>, Failure> {
+    let commands = batch.decode()?.commands;
+    let ids: Vec<CommandId> = commands.iter().map(|command| command.id).collect();
+    let users = replica.applier.placed.borrow().users.clone();
+    if ids.len() > BATCH_COMMANDS_MAX || !ids.iter().all(|id| users.ids.contains(&id.node)) {
+        return Err(Failure::new(Code::Unavailable, "The partition does not know this server as a member yet."));
+    }
+    let mut decided = replica.applier.kept.answers(&ids);
+    if planted::is(Defect::OutcomesNotKept) {
+        decided.iter_mut().for_each(|all| all.fill(result_cache::unknown()));
+    }
+    if decided.is_none() || planted::is(Defect::ExecutedTwice) {
+        let committed = replica.forwarded.push(commands)?;
+        replica.pending.wake.notify_one();
+        committed.await.map_err(|_| Failure::not_leader())??;
+    }
+    let mut progress = replica.applier.progress.subscribe();
+    let applied = progress.wait_for(|_| {
+        decided = decided.take().or_else(|| replica.applier.kept.answers(&ids));
+        decided.is_some()
+    });
+    drop(timeout(replica.call_timeout(), applied).await);
+    let decided = decided.ok_or_else(|| Failure::new(Code::Timeout, "The partition has yet to apply the commands."))?;
+    let executed = ids.iter().zip(decided).map(|(id, (index, outcome))| {
+        (id.sequence, index, outcome.map_err(|failure| (failure.code as u8, failure.message)))
+    });
+    Ok(executed.collect())
+}
+
+async fn changes(replica: Arc<Core>, wanted: Wanted) -> Outcome {
+    let mut progress = replica.applier.progress.subscribe();
+    let time_limit = Duration::from_millis(replica.config.heartbeat_ms);
+    drop(timeout(time_limit, progress.wait_for(|progress| progress.index >= wanted.from)).await);
+    encode(&replica.reader.as_ref().ok_or_else(Failure::not_leader)?.changes(&wanted))
+}
+
+/// Reads the store of `replica`: its run and the answer, encoded. Fails as the read does.
+pub async fn read(replica: &Arc<Core>, reading: Reading) -> Outcome {
+    let (consistency, run) = (Consistency::try_from(reading.consistency)?, replica.identity.read().run);
+    if reading.run.is_some_and(|wanted| wanted != run) {
+        return Err(walk_lost());
+    }
+    if consistency == Consistency::Local && replica.applier.progress.borrow().index < reading.least {
+        return Err(Failure::not_leader());
+    }
+    let (reply, answer) = oneshot::channel();
+    // The receiver is dropped with the caller's connection.
+    let reply = Reply::Call(Box::new(move |outcome| drop(reply.send(outcome))));
+    let ticket = replica.requests.open(Duration::from_millis(reading.within_ms.into()), reply, Effect::None)?;
+    reads::submit(replica, ticket, consistency, Then::Read(reading.operation));
+    encode(&(run, answer.await.map_err(|_| Failure::closed())??))
+}
+
+/// The failure of a walk whose replica is gone.
+pub fn walk_lost() -> Failure {
+    let message =
+        "This walk over entries was closed, or its partition has left the server that it was on. Begin a new one.";
+    Failure::new(Code::Compacted, message)
+}
+
+fn reports(core: &Core) -> Result<BTreeMap<u16, Report>, Failure> {
+    core.check_layout()?;
+    let links = links(core)?;
+    let of = |number| match core.groups.get(&group_name(number)) {
+        Some(replica) => Some(report(&replica, leading(core, number).is_ok())),
+        None => {
+            let problem = Some(links.unstarted.lock().get(&number)?.clone());
+            Some(Report { id: 0, term: 0, leads: false, ready: false, revision: 0, keys: 0, problem })
+        }
+    };
+    Ok(links.all.iter().filter_map(|link| Some((link.number, of(link.number)?))).collect())
+}
+
+fn report(replica: &Core, leads: bool) -> Report {
+    let (view, progress) = (replica.leadership.borrow().clone(), *replica.applier.progress.borrow());
+    let committed = replica.raft().ok().and_then(|raft| raft.data_metrics().borrow_watched().cluster_committed);
+    let applied = committed.is_some_and(|committed| committed.index < progress.next_log_index + READY_ENTRIES);
+    let problems = replica.problems.present();
+    Report {
+        id: replica.identity.read().node,
+        term: view.term,
+        leads,
+        ready: view.leader.is_some() && applied && progress.next_log_index > 0 && problems.is_empty(),
+        revision: progress.index,
+        keys: replica.reader.as_ref().map_or(0, |reader| reader.entries()),
+        problem: (!problems.is_empty()).then(|| problems.join(" ")),
+    }
+}
+
+/// Fails with `Membership` unless the newcomer at `address` divides the store as the map does, and as the call does.
+pub async fn check_newcomer(core: &Core, name: &str, address: &str) -> Result<(), Failure> {
+    let Some(map) = core.applier.placed.borrow().map.clone() else { return Ok(()) };
+    let answer =
+        core.network.peers.call(address, None, PARTITIONS, encode(&Request::Layout)?, core.call_timeout()).await;
+    // The connection may be from before it knew its cluster.
+    let answer = answer.map_err(|failure| Failure::new(Code::Unavailable, failure.message))?;
+    if decode::<Option<Layout>>(&answer)?.as_ref() == Some(&map.layout) {
+        return Ok(());
+    }
+    Err(Failure::new(Code::Membership, format!("{name:?} cannot join. {}", other_layout())))
+}
+
+/// [`answer`] for a request as it came over the wire.
+pub async fn receive(core: &Arc<Core>, body: &[u8]) -> Outcome {
+    answer(core, decode(body)?).await
+}

@@ -1,0 +1,138 @@
+//! Whether this node is still a member: the others send nothing to one that was taken out, not even that it was.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use openraft::async_runtime::WatchReceiver;
+use openraft::{Instant as _, ServerState};
+
+use crate::base::error::{Code, Failure};
+use crate::node::apply::adapter::RaftNode;
+use crate::node::core::Core;
+use crate::node::state::messages::{ABOUT, About, Stage, decode};
+use crate::node::state::problems::Problem;
+use crate::node::tasks::leadership;
+
+/// How often to check.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How long another server is given to say who the members are.
+const TIMEOUT: Duration = Duration::from_secs(1);
+/// A report that a server appears twice ends when it is not repeated for this long.
+const TWICE_LASTS: Duration = Duration::from_secs(15);
+
+/// Reports when this node was removed, and when it is a member again, until dropped.
+pub async fn watch(core: &Arc<Core>, raft: &RaftNode) {
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        core.problems.settle(Problem::Twice, TWICE_LASTS);
+        let Some(forgotten) = hears_nobody(core, raft).await else { return std::future::pending().await };
+        let members = if forgotten { members_without(core, raft).await } else { None };
+        match members {
+            Some(members) => {
+                let failure = removed_error(core, &members);
+                if !core.problems.has(Problem::TakenOut) {
+                    tracing::warn!("{failure}");
+                }
+                core.problems.set(Problem::TakenOut, failure);
+                leadership::refresh(core, raft);
+            }
+            // Without answers, nothing changes.
+            None if forgotten => {}
+            None if core.problems.has(Problem::TakenOut) => {
+                core.problems.clear(Problem::TakenOut);
+                leadership::refresh(core, raft);
+            }
+            None => {}
+        }
+    }
+}
+
+/// The error of a server that was removed, with the way out. `members` are the names of those that are.
+pub fn removed_error(core: &Core, members: &str) -> Failure {
+    let (name, directory) = (&core.config.name, core.config.data_dir.display());
+    let replaced = members.split(", ").any(|member| member == name);
+    let cause = match replaced {
+        true => format!("This server was removed from the cluster when another data directory joined as {name:?}."),
+        false => format!("This server was removed from the cluster, whose members are {members}."),
+    };
+    let message = match (&core.config.partitions, replaced) {
+        (Some(_), true) => format!(
+            "{cause} Keep {directory}: it may hold the only up-to-date replica of a partition. If a partition has \
+             been unavailable ever since, stop both servers, run `cp -a {directory} NEW` and `quorate confirm-copy NEW \
+             --force`, and start this server on NEW. Otherwise stop this server."
+        ),
+        (Some(_), false) => format!(
+            "{cause} Stop it, or move its data directory {directory} aside and restart it to join again. Do not delete \
+             the directory: it may hold the only up-to-date replica of a partition."
+        ),
+        (None, _) => {
+            format!("{cause} Stop it, or move its data directory {directory} aside and restart it to join again.")
+        }
+    };
+    Failure::new(Code::Unavailable, message)
+}
+
+/// True when a member should have heard of a leader by now; `None` when the core has stopped.
+async fn hears_nobody(core: &Core, raft: &RaftNode) -> Option<bool> {
+    let time_limit = Duration::from_millis(core.config.election_timeout_ms) * 2;
+    let quiet = raft.with_raft_state(move |state| {
+        let heard = state.vote_last_modified().is_some_and(|at| at.elapsed() < time_limit);
+        state.server_state != ServerState::Leader && !heard && state.membership_state.effective().log_id().is_some()
+    });
+    quiet.await.ok()
+}
+
+/// The members, if a majority of them says that this node is not one. A list of before it was let in may be among the answers, but
+/// a majority of that list knows better.
+async fn members_without(core: &Arc<Core>, raft: &RaftNode) -> Option<String> {
+    let me = *raft.node_id();
+    let mut whom: BTreeSet<String> = core.config.peers().map(|(_, address)| address.clone()).collect();
+    {
+        let metrics = raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        let others = metrics.membership_config.nodes().filter(|(id, _)| **id != me);
+        whom.extend(others.map(|(_, member)| core.config.reach(&member.name, &member.address).to_owned()));
+    }
+    let cluster = core.identity.read().cluster;
+    let asked = whom.iter().map(|address| async move {
+        let answer = core.network.peers.call(address, None, ABOUT, Bytes::new(), TIMEOUT).await.ok()?;
+        decode::<About>(&answer).ok().filter(|about| about.stage == Stage::Member && about.cluster == cluster)
+    });
+    let answers: Vec<About> = join_all(asked).await.into_iter().flatten().collect();
+    excluding(me, &answers)
+}
+
+fn excluding(me: u64, answers: &[About]) -> Option<String> {
+    let lacks = |about: &&About| about.members.iter().all(|(id, _)| *id != me);
+    let without: BTreeSet<u64> = answers.iter().filter(lacks).map(|about| about.node).collect();
+    let agreed = answers.iter().filter(lacks).find(|about| {
+        let said = about.members.iter().filter(|(id, _)| without.contains(id)).count();
+        said * 2 > about.members.len()
+    })?;
+    Some(agreed.members.iter().map(|(_, member)| member.name.as_str()).collect::<Vec<_>>().join(", "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft_types::Member;
+
+    fn said(node: u64, members: &[u64]) -> About {
+        let member = |id: &u64| (*id, Member { name: format!("s{id}"), address: String::new() });
+        let members = members.iter().map(member).collect();
+        About { name: String::new(), node, cluster: None, stage: Stage::Member, servers: Vec::new(), members }
+    }
+
+    #[test]
+    fn a_majority_of_the_members_decides_who_is_one() {
+        assert_eq!(excluding(3, &[said(1, &[1, 2]), said(2, &[1, 2])]).as_deref(), Some("s1, s2"));
+        assert_eq!(excluding(3, &[said(1, &[1, 2])]), None, "one of two");
+        assert_eq!(excluding(3, &[said(1, &[1, 2]), said(2, &[1, 2, 3])]), None, "1 has not heard of it yet");
+        assert_eq!(excluding(3, &[said(1, &[1])]).as_deref(), Some("s1"));
+        assert_eq!(excluding(3, &[said(1, &[1, 2, 3]), said(2, &[1, 2, 3])]), None);
+        assert_eq!(excluding(3, &[]), None);
+    }
+}

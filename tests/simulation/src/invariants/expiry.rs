@@ -1,0 +1,277 @@
+//! Nothing in the key-value store ends before its time, and everything that is overdue ends while there is a leader.
+//!
+//! A life begins when the first node has applied its write. It must last for its time on the fastest clock of the cluster, by the
+//! time of the simulation. It must be over as soon as the leaders' ticks say that its time, and the second that the engine adds, has
+//! passed; and soon in any case once the faults have ended.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use quorate_engine::kv::SessionId;
+use quorate_engine::kv::op::{Event, Life, Upkeep, Write};
+use quorate_engine::limits::SESSION_MS;
+
+use super::{Holds, Stored, Violation, What};
+
+const NAME: &str = "lives";
+/// How long after its time an entry may still be there, in ms: the engine adds a second to each time, and the first ticks of a
+/// leader end nothing.
+const LATE_MS: u64 = 4_500;
+
+/// The engine adds this to each time, in ms, and no tick counts more.
+const TICK_MAX_MS: u64 = 1_000;
+/// These ticks of a leader end nothing.
+const TICKS_OF_GRACE: u64 = 2;
+
+/// When something ends.
+#[derive(Clone, Copy, Debug)]
+struct End {
+    /// Not before this time.
+    earliest: u64,
+    /// With the first tick after which the leaders have counted so much.
+    due: u64,
+}
+
+/// How long an entry lasts.
+#[derive(Clone, Copy, Debug)]
+enum Term {
+    /// Until then. It was written at this time, for so many ms.
+    Lasts(End, u64, u64),
+    With(SessionId),
+}
+
+/// Entries that end by themselves.
+#[derive(Debug, Default)]
+pub struct Expiry {
+    /// How far the fastest clock advances in one ms, in thousandths of a ms.
+    fastest: u64,
+    /// How inexact times are, in ms.
+    step_ms: u64,
+    terms: BTreeMap<Bytes, Term>,
+    sessions: BTreeMap<SessionId, End>,
+    /// What the leaders' ticks have counted, in ms.
+    counted: u64,
+    /// The last leader's term, and how often it has ticked.
+    ticks: (u64, u64),
+    /// Entries that have ended by themselves.
+    pub ended: u64,
+}
+
+impl Expiry {
+    /// For clocks of which the fastest advances by `fastest` thousandths of a ms in one ms, and steps of up to `step_ms`.
+    pub fn new(fastest: u64, step_ms: u64) -> Expiry {
+        // Both ends of a life are only known to a step.
+        Expiry { fastest, step_ms: 2 * step_ms + 1, ..Expiry::default() }
+    }
+
+    /// The end of what lasts for `ms` from `at` on.
+    fn end(&self, at: u64, ms: u64) -> End {
+        let earliest = (at + ms * 1_000 / self.fastest.max(1)).saturating_sub(self.step_ms);
+        End { earliest, due: self.counted + ms + TICK_MAX_MS }
+    }
+
+    /// Checks a command.
+    pub fn stored(&mut self, stored: &Stored) -> Holds {
+        match &stored.what {
+            What::Nothing => Ok(()),
+            What::Written { writes, .. } => {
+                self.forget(stored);
+                writes.iter().for_each(|write| self.wrote(write, stored));
+                Ok(())
+            }
+            What::Upkeep { upkeep, began } => {
+                let holds = self.ended(*upkeep, stored);
+                if let Upkeep::Renew { last_ms } = upkeep
+                    && *began > 0
+                {
+                    self.sessions.insert(stored.by, self.end(stored.at, *last_ms));
+                }
+                self.forget(stored);
+                match upkeep {
+                    Upkeep::Tick { term, elapsed_ms } if *term == stored.term => {
+                        holds.and_then(|()| self.ticked(*term, *elapsed_ms, stored.index))
+                    }
+                    _ => holds,
+                }
+            }
+        }
+    }
+
+    /// Checks that a tick has ended everything that was due.
+    fn ticked(&mut self, term: u64, elapsed_ms: u64, index: u64) -> Holds {
+        self.ticks = (term, if self.ticks.0 == term { self.ticks.1 + 1 } else { 1 });
+        self.counted += elapsed_ms.min(TICK_MAX_MS);
+        if self.ticks.1 <= TICKS_OF_GRACE {
+            return Ok(());
+        }
+        for (key, lasts) in &self.terms {
+            let end = match lasts {
+                Term::Lasts(end, ..) => Some(*end),
+                Term::With(session) => self.sessions.get(session).copied(),
+            };
+            if end.is_none_or(|end| end.due <= self.counted) {
+                let what =
+                    format!("{key:?} outlives the tick at {index}: {lasts:?}, {end:?}, {} counted", self.counted);
+                return Err(Violation::new(NAME, what));
+            }
+        }
+        Ok(())
+    }
+
+    fn forget(&mut self, stored: &Stored) {
+        for change in stored.changes {
+            if let Event::Delete { key, .. } = change {
+                self.terms.remove(key);
+            }
+        }
+    }
+
+    fn wrote(&mut self, write: &Write, stored: &Stored) {
+        match write {
+            Write::PutFor { key, life: Life::Ttl(ms), .. } => {
+                self.terms.insert(key.clone(), Term::Lasts(self.end(stored.at, *ms), stored.at, *ms));
+            }
+            Write::PutFor { key, life: Life::Session, .. } => self.of_session(key, stored),
+            Write::Take { aside, .. } => {
+                for change in stored.changes {
+                    if let Event::Put { key, .. } = change
+                        && key.starts_with(aside)
+                    {
+                        self.of_session(key, stored);
+                    }
+                }
+            }
+            Write::Put { key, .. } | Write::Add { key, .. } => drop(self.terms.remove(key)),
+            // Nothing that lasts.
+            _ => {}
+        }
+    }
+
+    /// The entry `key` lasts as long as the session that wrote it.
+    fn of_session(&mut self, key: &Bytes, stored: &Stored) {
+        let end = self.end(stored.at, SESSION_MS);
+        let session = self.sessions.entry(stored.by).or_insert(end);
+        *session = End { earliest: end.earliest.max(session.earliest), due: end.due.max(session.due) };
+        self.terms.insert(key.clone(), Term::With(stored.by));
+    }
+
+    /// Checks that all entries that `upkeep` has ended were due.
+    fn ended(&mut self, upkeep: Upkeep, stored: &Stored) -> Holds {
+        for change in stored.changes {
+            let Event::Delete { key, .. } = change else { continue };
+            self.ended += 1;
+            let term = self.terms.get(key);
+            let due = match (upkeep, term) {
+                (_, None) => None,
+                (Upkeep::Tick { .. }, Some(Term::Lasts(end, ..))) => Some(end.earliest),
+                (Upkeep::Tick { .. }, Some(Term::With(session))) => self.sessions.get(session).map(|end| end.earliest),
+                (Upkeep::Renew { .. }, Some(Term::With(session))) => {
+                    (session.node == stored.by.node && session.incarnation < stored.by.incarnation).then_some(0)
+                }
+                (Upkeep::End, Some(Term::With(session))) => {
+                    (session.node == stored.by.node && session.incarnation <= stored.by.incarnation).then_some(0)
+                }
+                (Upkeep::Renew { .. } | Upkeep::End, Some(Term::Lasts(..))) => None,
+            };
+            if due.is_none_or(|due| stored.at < due) {
+                let (index, at) = (stored.index, stored.at);
+                let what =
+                    format!("{key:?} ended early, at {at} ms by {upkeep:?} at {index}: {term:?}, due at {due:?}");
+                return Err(Violation::new(NAME, what));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether nothing is left that must end by itself while the sessions `running` go on.
+    pub fn are_over(&self, running: &BTreeSet<SessionId>) -> bool {
+        self.terms.values().all(|term| matches!(term, Term::With(session) if running.contains(session)))
+    }
+
+    /// Checks at `now` that nothing is left that should have ended, if the cluster has had the same leader since `calm`.
+    pub fn overdue(&self, calm: u64, now: u64, running: &BTreeSet<SessionId>) -> Holds {
+        for (key, term) in &self.terms {
+            let (since, ms) = match term {
+                Term::Lasts(_, since, ms) => (*since, *ms),
+                Term::With(session) if running.contains(session) => continue,
+                Term::With(_) => (0, SESSION_MS),
+            };
+            // The leader's clock may be slow, and does not count how long a tick takes.
+            if now > since.max(calm) + ms * 3 / 2 + LATE_MS {
+                let what = format!("{key:?} is still there at {now} ms: {term:?}, with a leader since {calm}");
+                return Err(Violation::new(NAME, what));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ME: SessionId = SessionId { node: 1, incarnation: 2 };
+    const TICK: Upkeep = Upkeep::Tick { term: 1, elapsed_ms: 500 };
+
+    fn stored(at: u64, by: SessionId, what: What, changes: &[Event]) -> Stored<'_> {
+        Stored { at, index: 1, term: 1, by, body: 0, what, changes }
+    }
+
+    fn with(life: Life) -> Expiry {
+        let mut expiry = Expiry::new(1_000, 0);
+        let writes = vec![Write::PutFor { key: "k".into(), value: "v".into(), life }];
+        expiry.stored(&stored(1_000, ME, What::Written { guards: Vec::new(), writes }, &[])).unwrap();
+        expiry
+    }
+
+    fn ends(mut expiry: Expiry, at: u64, by: SessionId, upkeep: Upkeep) -> bool {
+        let ended = [Event::Delete { revision: 1, key: "k".into() }];
+        expiry.stored(&stored(at, by, What::Upkeep { upkeep, began: 0 }, &ended)).is_ok()
+    }
+
+    #[test]
+    fn an_entry_that_ends_before_its_time_is_found() {
+        assert!(ends(with(Life::Ttl(500)), 1_500, ME, TICK));
+        assert!(!ends(with(Life::Ttl(500)), 1_498, ME, TICK));
+        assert!(!ends(with(Life::Ttl(500)), 1_500, ME, Upkeep::End));
+        assert!(!ends(Expiry::new(1_000, 0), 9_999, ME, TICK), "it had no time");
+    }
+
+    #[test]
+    fn an_entry_of_a_session_that_goes_on_is_found() {
+        let later = SessionId { incarnation: 3, ..ME };
+        let renew = Upkeep::Renew { last_ms: 2_000 };
+        assert!(ends(with(Life::Session), 1_000, ME, Upkeep::End));
+        assert!(ends(with(Life::Session), 1_000, later, renew) && !ends(with(Life::Session), 1_000, ME, renew));
+        assert!(ends(with(Life::Session), 1_000 + SESSION_MS, ME, TICK));
+        assert!(!ends(with(Life::Session), SESSION_MS, ME, TICK));
+        let mut renewed = with(Life::Session);
+        renewed.stored(&stored(5_000, ME, What::Upkeep { upkeep: renew, began: 1 }, &[])).unwrap();
+        assert!(ends(renewed, 7_000, ME, TICK));
+    }
+
+    #[test]
+    fn what_outlives_its_tick_is_found_and_ticks_of_an_old_term_count_nothing() {
+        let mut expiry = with(Life::Ttl(500));
+        let mut tick = |term, elapsed_ms| {
+            let what = What::Upkeep { upkeep: Upkeep::Tick { term, elapsed_ms }, began: 0 };
+            expiry.stored(&stored(2_000, ME, what, &[])).is_ok()
+        };
+        assert!(tick(0, 1_000) && tick(0, 1_000) && tick(0, 1_000));
+        assert!(tick(1, 0) && tick(1, 1_000) && tick(1, 499));
+        assert!(!tick(1, 1));
+    }
+
+    #[test]
+    fn what_stays_for_too_long_is_found_unless_its_session_runs() {
+        let running = BTreeSet::from([ME]);
+        let expiry = with(Life::Ttl(1_000));
+        assert!(!expiry.are_over(&running));
+        assert_eq!(expiry.overdue(2_000, 2_000 + LATE_MS, &running), Ok(()));
+        assert!(expiry.overdue(2_000, 9_999, &running).is_err());
+        let expiry = with(Life::Session);
+        assert!(expiry.are_over(&running) && !expiry.are_over(&BTreeSet::new()));
+        assert_eq!(expiry.overdue(0, 99_999, &running), Ok(()));
+        assert!(expiry.overdue(0, 99_999, &BTreeSet::new()).is_err());
+    }
+}

@@ -1,0 +1,46 @@
+//! A key-value store in partitions.
+//!
+//! The keys of the ordinary clients and owners stay in the nodes' own group, under all the usual invariants. The partitions have
+//! [`users`] on every node, whose results a `ledger` judges. `replicas` looks at the groups, and `settling` is the end of a run.
+
+mod ledger;
+mod operations;
+mod replicas;
+mod settling;
+pub mod users;
+
+use std::path::{Path, PathBuf};
+
+use quorate_engine::datadir::group_dir;
+use quorate_engine::partitions::{Layout, group_name};
+
+pub(crate) use replicas::Replicas;
+
+/// The most partitions of a run.
+pub const PARTITIONS_MAX: u16 = 4;
+
+/// Where the node with the data directory `data` has its replica of `partition`.
+pub fn directory(data: &Path, partition: u16) -> PathBuf {
+    group_dir(data, &group_name(partition))
+}
+
+/// The settings of a run with partitions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Partitioning {
+    /// How many there are.
+    pub partitions: u16,
+    /// How many servers have each.
+    pub replicas: usize,
+    /// After how long without an answer a server loses its replicas, in ms.
+    pub replace_after_ms: u64,
+    /// Mean pause between two operations on a node, in ms.
+    pub think_ms: u64,
+}
+
+impl Partitioning {
+    /// Keys begin with the number of their partition; those that begin with a letter are in none.
+    pub fn layout(&self) -> Layout {
+        let borders = (2..=self.partitions).map(|number| number.to_string().into()).collect();
+        Layout { replicas: self.replicas, borders, everywhere: (b'a'..=b'z').map(|letter| vec![letter]).collect() }
+    }
+}
