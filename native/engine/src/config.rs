@@ -207,13 +207,13 @@ impl NodeConfig {
     /// snapshots, log and history the group's own. If it names servers, it runs on those only. Fails with `Invalid`.
     pub fn within(self, node: &NodeConfig) -> Result<NodeConfig, Failure> {
         if node.group.is_some() {
-            return Err(Failure::invalid("A group has no groups. Start this one on the node."));
+            return Err(Failure::invalid("Groups cannot be nested. Start this one on the node."));
         }
         let name = self.group.as_deref().ok_or_else(|| Failure::invalid("The configuration names no group."))?;
         check_group(name)?;
         if self.is_partition() {
             return Err(Failure::invalid(format!(
-                "Names that begin with {GROUP_PREFIX:?} are those of partitions; choose another."
+                "Names that begin with {GROUP_PREFIX:?} are reserved for partitions; choose another."
             )));
         }
         let node = NodeConfig { servers: self.servers_among(node)?, ..node.clone() };
@@ -565,7 +565,7 @@ mod tests {
         assert_eq!(orders.validate(), Ok(()));
         assert_eq!((orders.name.as_str(), &orders.servers, orders.election_timeout_ms), ("a", &node.servers, 900));
         assert_eq!((orders.data_dir.clone(), orders.log_bytes), (PathBuf::from("data/group-orders-2"), LOG_BYTES));
-        assert!(orders.clone().within(&orders).unwrap_err().message.contains("no groups"));
+        assert!(orders.clone().within(&orders).unwrap_err().message.contains("cannot be nested"));
         for name in ["", "0", "2nd", "Orders", "a/b", "..", "a.b", "ä", "-a", "a b", &"a".repeat(65)] {
             assert!(group(name).unwrap_err().message.contains("a letter first"), "{name}");
         }

@@ -111,7 +111,7 @@ impl DataDir {
     /// [`DataDir::open`] on `disk`; only the lock is the operating system's.
     pub fn open_on(disk: Arc<dyn Disk>, path: &Path, name: &str) -> Result<DataDir, Failure> {
         make_dir(disk.as_ref(), path)
-            .map_err(|error| Failure::io(format!("Making the data directory {}", path.display()), &error))?;
+            .map_err(|error| Failure::io(format!("Creating the data directory {}", path.display()), &error))?;
         let lock = lock(path)?;
         let place = FileId::of(&lock).map_err(|error| Failure::io(format!("Looking at {}", path.display()), &error))?;
         let (identity, noted) = stored_in(path)?.unzip();

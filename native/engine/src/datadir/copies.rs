@@ -11,7 +11,7 @@ use crate::runtime::disk::OsDisk;
 /// is not a member's data directory, `Locked` while a server uses it, `Corrupt` and `Io`.
 pub fn confirm_copy(dir: &Path) -> Result<bool, Failure> {
     if stored_in(dir)?.is_none() {
-        let message = format!("{} has no data of a cluster. Name the data directory of a server.", dir.display());
+        let message = format!("{} contains no cluster data. Name the data directory of a server.", dir.display());
         return Err(Failure::invalid(message));
     }
     let mut confirmed = false;

@@ -110,7 +110,7 @@ fn perform(
             let bytes = found.as_ref().map_or(0, |stored| stored.len());
             if bytes > budget.found_bytes {
                 let message = format!(
-                    "The entries that one transaction reads have more than {ENTRY_BYTES_MAX} bytes. Read them one by one."
+                    "The entries read by one transaction exceed {ENTRY_BYTES_MAX} bytes. Read them one by one."
                 );
                 return Ok(Err(Failure::new(Code::TooLarge, message)));
             }
@@ -125,7 +125,7 @@ fn add(overlay: &mut Overlay, key: &[u8], number: i64, revision: u64) -> Refusab
     let stored = overlay.get(key)?;
     let record = stored.as_deref().map(Record::parse).transpose()?;
     let Some(former) = record.map_or(Some(0), |record| number::parse(record.value)) else {
-        return refused("The key has a value that is no integer of 64 bits, so nothing can be added to it.");
+        return refused("The key's value is not a 64-bit integer, so nothing can be added to it.");
     };
     let Some(sum) = former.checked_add(number) else {
         return refused("The sum would need more than 64 bits.");

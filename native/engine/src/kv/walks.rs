@@ -33,7 +33,7 @@ impl Walks {
             let idle = open.iter().min_by_key(|(_, open)| open.asked).filter(|(_, open)| open.asked.elapsed() >= IDLE);
             let Some(idle) = idle.map(|(id, _)| *id) else {
                 let message =
-                    format!("{WALKS_MAX} walks over entries are open. Close those that are not needed, or try again.");
+                    format!("{WALKS_MAX} cursors are open. Close those that are not needed, or try again.");
                 return Err(Failure::new(Code::Overloaded, message));
             };
             open.remove(&idle);
@@ -49,7 +49,7 @@ impl Walks {
         let open = self.0.lock().1.remove(&id).ok_or_else(|| {
             Failure::new(
                 Code::Compacted,
-                "This walk over entries was closed, or not used for too long. Begin a new one.",
+                "This cursor was closed, or was idle for too long. Open a new one.",
             )
         })?;
         self.read(id, open)

@@ -63,7 +63,7 @@ pub fn check_restored(books: &Books, config: &NodeConfig) -> Result<(), Failure>
     }
     Err(Failure::invalid(match layout {
         Some(_) => "This backup has partitions: give the :replicas and :split-at that verifying the backup shows.",
-        None => "This backup has no partitions, and cannot be divided: leave out :replicas and :split-at.",
+        None => "This backup has no partitions and cannot be partitioned: leave out :replicas and :split-at.",
     }))
 }
 

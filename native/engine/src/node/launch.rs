@@ -122,7 +122,7 @@ pub fn open(
     within: Within,
 ) -> Result<(Arc<Core>, Applier, SnapshotDir), Failure> {
     if config.group.is_some() && !matches!(within, Within::Node(_)) {
-        return Err(Failure::invalid("A group starts beside a running node. Start the node first."));
+        return Err(Failure::invalid("A group needs a running node. Start the node first."));
     }
     config.validate()?;
     let config = config.normalized();

@@ -186,18 +186,18 @@ fn duties<'a>(core: &'a Arc<Core>, raft: &'a RaftNode) -> FuturesUnordered<BoxFu
     let ends = |duty: BoxFuture<'a, ()>, message: &'static str| duty.map(move |()| Failure::internal(message)).boxed();
     FuturesUnordered::from_iter([
         ends(elections::run(core.clone(), raft.clone()).boxed(), "Elections ended."),
-        ends(elections::watch_round_trips(core, raft.clone()).boxed(), "The watch over round trips ended."),
+        ends(elections::watch_round_trips(core, raft.clone()).boxed(), "The round-trip monitor ended."),
         ends(leadership::run(core.clone(), raft.clone()).boxed(), "The consensus core went away."),
         ends(digest_exchange::run(core.clone(), raft.clone()).boxed(), "Comparing states ended."),
         ends(core.snapshots.run(raft.clone(), &core.config).boxed(), "Snapshots ended."),
         settle_in(core, raft.clone()).boxed(),
         ends(membership::finish_changes(core.clone(), raft.clone()).boxed(), "Membership work ended."),
-        ends(cluster_version::run(core, raft.clone()).boxed(), "The watch over levels ended."),
+        ends(cluster_version::run(core, raft.clone()).boxed(), "The cluster version monitor ended."),
         ends(addresses::route(core, raft).boxed(), "Locating the members ended."),
         ends(single_voter::watch(core, raft).boxed(), "The check of the voters ended."),
         ends(event_recorder::run(core, raft).boxed(), "The journal ended."),
         ends(keepalive::run(core).boxed(), "Time and sessions ended."),
-        ends(hand_over_when_stuck(core, raft.clone()).boxed(), "The watch over the host ended."),
+        ends(hand_over_when_stuck(core, raft.clone()).boxed(), "The host monitor ended."),
     ])
 }
 

@@ -59,7 +59,7 @@ impl Events {
         if records < EVENTS_MAX && bytes < EVENTS_BYTES_MAX {
             return Ok(());
         }
-        let message = format!("Too many events wait to be polled ({records}, {bytes} bytes). Poll them, then retry.");
+        let message = format!("Too many events are waiting to be polled ({records}, {bytes} bytes). Poll them, then retry.");
         Err(Failure::new(Code::Overloaded, message))
     }
 
@@ -70,7 +70,7 @@ impl Events {
             return;
         }
         if late.len() >= LEADER_EVENTS_MAX {
-            tracing::warn!("{LEADER_EVENTS_MAX} leader events wait to be polled; dropping the oldest.");
+            tracing::warn!("{LEADER_EVENTS_MAX} leader events are waiting to be polled; dropping the oldest.");
             late.pop_front();
         }
         late.push_back(encoded);

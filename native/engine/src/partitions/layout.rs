@@ -35,10 +35,10 @@ impl Layout {
         }
         if self.borders.len() >= PARTITIONS_MAX {
             let (given, most) = (self.borders.len(), PARTITIONS_MAX - 1);
-            return Err(Failure::invalid(format!(":split-at has {given} borders; give {most} at most.")));
+            return Err(Failure::invalid(format!(":split-at has {given} split keys; the limit is {most}.")));
         }
         if !self.borders.is_sorted_by(|one, next| one < next) {
-            return Err(Failure::invalid("The borders of :split-at must be in the order of the keys, each once."));
+            return Err(Failure::invalid("The split keys in :split-at must be distinct and in ascending order."));
         }
         self.borders.iter().chain(&self.everywhere).try_for_each(|key| check_key(key))
     }
@@ -123,7 +123,7 @@ impl Routes {
         let Some(next) = self.between(from, to).get(1) else { return Ok(self.owner(from)) };
         let (from, split_key) = (hex(from), hex(&next.from));
         let message = format!(
-            "The keys from #x{from} on reach over the border #x{split_key} of their partition, so nothing was done: use one partition at a time."
+            "The keys from #x{from} onward cross the split key #x{split_key} of their partition, so nothing was done: use one partition at a time."
         );
         Err(Failure::new(Code::CrossPartition, message))
     }
@@ -180,8 +180,7 @@ impl<'a> Route<'a> {
         let (low, high) = (first.min(key), first.max(key));
         let (low, split_key, high) = (hex(low), hex(&self.routes.0[self.routes.position(high)].from), hex(high));
         let message = format!(
-            "The keys #x{low} and #x{high} are in different partitions, with the border #x{split_key} between them, so nothing was done: \
-             use one transaction for each partition."
+            "The keys #x{low} and #x{high} are in different partitions, with the split key #x{split_key} between them, so nothing was done: use one transaction for each partition."
         );
         Err(Failure::new(Code::CrossPartition, message))
     }
@@ -235,7 +234,7 @@ mod tests {
         assert_eq!(with(Write::Get { key: "bc".into() }), Ok(2));
         assert_eq!(with(Write::DeleteRange { from: "bc".into(), to: "ca".into(), limit: 0 }), Ok(2));
         let refusal = with(Write::Delete { key: "a".into() }).unwrap_err().message;
-        assert!(refusal.contains("#x61 and #x6261") && refusal.contains("border #x62 "), "{refusal}");
+        assert!(refusal.contains("#x61 and #x6261") && refusal.contains("split key #x62 "), "{refusal}");
         for write in [
             Write::Get { key: "bb".into() },
             Write::Declare { prefix: "c".into() },

@@ -88,7 +88,7 @@ pub fn read_exact_at(file: &dyn DiskFile, mut offset: u64, mut into: &mut [u8]) 
 pub fn write_all_at(file: &dyn DiskFile, mut offset: u64, mut bytes: &[u8]) -> io::Result<()> {
     while !bytes.is_empty() {
         match file.write_at(offset, bytes) {
-            Ok(0) => return Err(io::Error::new(io::ErrorKind::WriteZero, "the disk takes nothing more")),
+            Ok(0) => return Err(io::Error::new(io::ErrorKind::WriteZero, "the disk accepted no bytes")),
             Ok(written) => {
                 offset += written as u64;
                 bytes = &bytes[written..];

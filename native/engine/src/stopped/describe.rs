@@ -26,7 +26,7 @@ pub fn entry(entry: &Entry, store: bool) -> Result<String, Failure> {
             let decoded = batch.decode()?;
             let (commands, bytes, time) = (decoded.commands.len(), batch.0.len(), decoded.time_ms);
             if decoded.level > 0 {
-                return Ok(out + &format!("level {} of the cluster\n", decoded.level));
+                return Ok(out + &format!("cluster version {}\n", decoded.level));
             }
             // Writing to a String cannot fail.
             let _ = writeln!(out, "batch of {commands} commands, {bytes} bytes, time {time} ms");

@@ -49,7 +49,7 @@ impl Prospect {
     fn of(dir: &Path, offline: &Offline, log: &OfflineLog) -> Result<Prospect, Failure> {
         let identity = offline.identity()?;
         let identity = identity.ok_or_else(|| {
-            Failure::invalid(format!("{} has no data of a cluster, so there is nothing to recover.", dir.display()))
+            Failure::invalid(format!("{} contains no cluster data, so there is nothing to recover.", dir.display()))
         })?;
         let index = |log_id: Option<crate::raft_types::LogId>| log_id.map_or(0, |log_id| log_id.index);
         let (first, end) = log.range();

@@ -212,7 +212,7 @@ fn a_server_with_other_borders_or_none_neither_reads_nor_writes() {
     let start = |cluster: &mut Cluster, name: &str, partitions| {
         let config = NodeConfig { partitions, ..cluster.config(name) };
         cluster.nodes.insert(name.into(), Node::start(config, Arc::new(Events::default())).unwrap());
-        eventually("the problem", || cluster.node(name).status().contains("is divided otherwise"));
+        eventually("the problem", || cluster.node(name).status().contains("partition layout differs"));
     };
     let mut cluster = partitioned(&["a"]);
     cluster.put("a", "h", "right").unwrap();
@@ -300,7 +300,7 @@ fn a_restore_that_was_cut_short_or_is_divided_otherwise_serves_nothing() {
         std::fs::remove_dir_all(other.data_dir("x").join(late)).unwrap();
     }
     other.start("x");
-    eventually("the problem", || other.node("x").status().contains("no snapshot to go on from"));
+    eventually("the problem", || other.node("x").status().contains("no snapshot to recover from"));
     assert!(other.get_within("x", "z", Consistency::Local, Duration::from_millis(300)).is_err());
     other.stop("x");
 

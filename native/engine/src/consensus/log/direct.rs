@@ -87,7 +87,7 @@ fn around_a_large_page() -> io::Result<MmapMut> {
     let map = MmapMut::map_anon(2 * LARGE_BYTES)?;
     #[cfg(target_os = "linux")]
     if let Err(error) = map.advise(memmap2::Advice::HugePage) {
-        tracing::debug!(target: "quorate::log", "The log is written from small pages: {error}");
+        tracing::debug!(target: "quorate::log", "Huge pages are unavailable for the log buffer: {error}");
     }
     Ok(map)
 }

@@ -251,7 +251,7 @@ impl Drop for Inner {
 /// Checks and opens the log in `dir`; runs on its own thread, because raft-engine has a cache for each thread.
 fn prepare(dir: &Path, options: &LogOptions, disk: &Arc<dyn Disk>, threads: usize) -> Result<Opened, Failure> {
     make_dir(disk.as_ref(), dir)
-        .map_err(|error| Failure::io(format!("Making the log directory {}", dir.display()), &error))?;
+        .map_err(|error| Failure::io(format!("Creating the log directory {}", dir.display()), &error))?;
     check_unlocked(dir)?;
     let mut files = scan::list(dir)?;
     let (mut examined, bounds) = scan::verify(disk.as_ref(), &files.live, options.group, options.verify_bytes)?;

@@ -78,7 +78,7 @@ pub(super) fn begin(overlay: &mut Overlay, life: Life, writer: &Committed) -> Re
                 return Ok(Ok(Mark::with(session)));
             }
             let message =
-                "This server's session was over, and its entries are still being removed. Try again in a second.";
+                "This server's session expired, and its ephemeral keys are still being removed. Try again in a second.";
             Ok(Err(Failure::new(Code::Unavailable, message)))
         }
     }

@@ -373,7 +373,7 @@ impl Life {
         match reader.u8()? {
             1 => Ok(Life::Session),
             2 => Ok(Life::Ttl(reader.u64()?)),
-            other => Err(Failure::invalid(format!("there is no life {other}."))),
+            other => Err(Failure::invalid(format!("unknown expiry kind {other}."))),
         }
     }
 }

@@ -410,7 +410,7 @@ impl Applier {
         let Some(window) = own else { return Vec::new() };
         let failure = Failure::new(
             Code::Timeout,
-            "The cluster processed the command, but this node does not know the result: it caught up by a snapshot.",
+            "The cluster processed the command, but this node does not know the result: it caught up from a snapshot.",
         );
         self.shared.pending.skip(window.low, |sequence| window.contains(sequence), &failure)
     }

@@ -109,7 +109,7 @@ impl Page {
             let entries =
                 if next < source.begins() { Vec::new() } else { source.entries(next, ends.min(next + ENTRIES))? };
             if entries.first().map(|entry| entry.log_id.index) != Some(next) {
-                let message = "The log was purged while its history was being read. Begin again, or set :keep-history.";
+                let message = "The log was purged while its history was being read. Retry, or set :keep-history.";
                 return Err(Failure::new(Code::Compacted, message));
             }
             for entry in entries {

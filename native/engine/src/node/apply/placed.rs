@@ -66,7 +66,7 @@ impl Placed {
 /// The refusal of a server whose configuration divides the store otherwise than the map.
 pub fn other_layout() -> Failure {
     Failure::invalid(
-        "The store of this cluster is divided otherwise than this server was told: start it with the :replicas and :split-at that the store began with.",
+        "This server's partition layout differs from the cluster's: start it with the :replicas and :split-at that the store was created with.",
     )
 }
 

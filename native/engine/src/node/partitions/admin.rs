@@ -38,17 +38,17 @@ async fn remove(core: &Arc<Core>, links: &Links, server: &str, deadline: Instant
         return leaving::remove(core, server, deadline).await;
     }
     if survey::servers(core, links).keys().all(|other| other == server || map.draining.contains(other)) {
-        return Err(refused(format!("{server:?} is the only voter that stays; the last one cannot be removed.")));
+        return Err(refused(format!("{server:?} is the only voter remaining; the last one cannot be removed.")));
     }
     order(core, Control::Drain { server: server.into(), drains: true }, deadline).await?;
     while calls::address(core, server).is_ok() && !(server == core.config.name && core.problems.has(Problem::TakenOut))
     {
         let map = core.map().unwrap_or_else(|| map.clone());
         if !map.draining.contains(server) && calls::address(core, server).is_ok() {
-            return Err(refused(format!("{server:?} was added again while it gave up its partitions, so it stays.")));
+            return Err(refused(format!("{server:?} was added again while it was being drained, so it stays.")));
         }
         let left = map.held_by(server);
-        let late = format!("{server:?} still has {left} partitions. It goes on giving them up, and is removed then.");
+        let late = format!("{server:?} still has {left} partitions. Draining continues, and the server is removed when it completes.");
         pause(deadline).await.ok_or(Failure::new(Code::Timeout, late))?;
     }
     leaving::leave_groups(core, server, deadline).await.map(drop)
@@ -56,7 +56,7 @@ async fn remove(core: &Arc<Core>, links: &Links, server: &str, deadline: Instant
 
 /// See [`crate::node::Node::move_partition`].
 pub async fn pin(core: &Arc<Core>, number: u16, servers: Vec<String>, deadline: Instant) -> Result<(), Failure> {
-    let none = || Failure::invalid("This store has no partitions. Begin a new one with :replicas or :split-at.");
+    let none = || Failure::invalid("This store has no partitions. Create a new store with :replicas or :split-at.");
     let links = core.links.as_ref().ok_or_else(none)?;
     let count = links.all.len();
     links.to(number).ok_or_else(|| Failure::invalid(format!("There is no partition {number}, only 1 to {count}.")))?;
@@ -77,22 +77,22 @@ pub async fn pin(core: &Arc<Core>, number: u16, servers: Vec<String>, deadline: 
                 "Partition {number} goes to {now} instead: a server failed, or it was moved again."
             )));
         }
-        let late = format!("Partition {number} has not arrived yet. It goes on moving, as the status shows.");
+        let late = format!("Partition {number} has not finished moving. The move continues; see the status.");
         pause(deadline).await.ok_or(Failure::new(Code::Timeout, late))?;
     }
 }
 
 fn check(core: &Core, links: &Links, map: &Map, partition: &Partition, wanted: &[String]) -> Result<(), Failure> {
     if partition.cluster.is_none() {
-        return Err(Failure::new(Code::Unavailable, "The partition is still being founded; try again."));
+        return Err(Failure::new(Code::Unavailable, "The partition is still bootstrapping; try again."));
     }
     let servers = survey::servers(core, links);
     let count = placement::replicas(map, &servers);
     if wanted.len() != count || wanted.iter().collect::<BTreeSet<_>>().len() != count {
-        return Err(Failure::invalid(format!("A partition has {count} replicas: name so many servers, each once.")));
+        return Err(Failure::invalid(format!("A partition has {count} replicas: name that many distinct servers.")));
     }
     let unfit = |server: &String| match servers.get(server) {
-        None => Some("is no voter of the cluster"),
+        None => Some("is not a voter of the cluster"),
         Some(_) if map.draining.contains(server) => Some("is being removed"),
         Some(Health::Down | Health::Gone) if !partition.is_on(server) => Some("does not answer"),
         Some(_) => None,

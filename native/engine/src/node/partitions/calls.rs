@@ -114,7 +114,7 @@ pub async fn catch_up(core: &Arc<Core>) -> Result<(), Failure> {
 pub async fn confirmed_map(core: &Arc<Core>) -> Result<Arc<Map>, Failure> {
     catch_up(core).await?;
     core.check_layout()?;
-    core.map().ok_or_else(|| Failure::new(Code::Unavailable, "The partitions have not been founded yet."))
+    core.map().ok_or_else(|| Failure::new(Code::Unavailable, "The partitions have not been bootstrapped yet."))
 }
 
 /// Has the cluster's leader commit `control`, and returns the map after it. After a failure it may still take effect.

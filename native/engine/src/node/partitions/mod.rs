@@ -36,7 +36,7 @@ pub fn start(core: &Arc<Core>, handle: &Handle) {
             biased;
             _ = released.wait_for(|released| *released) => {}
             _ = std::panic::AssertUnwindSafe(run(&core, &links)).catch_unwind() => {
-                let failure = Failure::internal("The work for partitions has ended unexpectedly; restart the node.");
+                let failure = Failure::internal("The partition tasks ended unexpectedly; restart the node.");
                 tracing::error!("{failure}");
                 core.problems.set(Problem::Partitions, failure);
             }

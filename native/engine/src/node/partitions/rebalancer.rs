@@ -32,7 +32,7 @@ pub async fn run(core: &Arc<Core>, links: &Links) {
             None => bootstrap(core, &servers).await,
         };
         if let Err(failure) = done {
-            tracing::debug!("The map of partitions could not be updated: {failure}");
+            tracing::debug!("The partition map could not be updated: {failure}");
         }
     }
 }

@@ -35,7 +35,7 @@ pub async fn run(core: &Arc<Core>, links: &Links, number: u16) {
         sleep(core.partition_poll_interval()).await;
         let Some(replica) = core.groups.get(&name).filter(|replica| replica.leads()) else { continue };
         if let Err(failure) = reconcile(core, links, number, &replica).await {
-            tracing::debug!("Partition {number} is not as the map says yet: {failure}");
+            tracing::debug!("Partition {number} does not match the partition map yet: {failure}");
         }
     }
 }

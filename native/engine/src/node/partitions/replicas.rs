@@ -88,7 +88,7 @@ impl ReplicaManager<'_> {
         };
         match running {
             Err(failure) if failure.code == Code::Corrupt && self.is_replaceable(partition).await => {
-                tracing::warn!("The replica of partition {} is damaged, and is copied anew: {failure}", self.number);
+                tracing::warn!("The replica of partition {} is damaged and will be rebuilt from its leader: {failure}", self.number);
                 self.delete().await
             }
             other => other,

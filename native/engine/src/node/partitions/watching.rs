@@ -90,7 +90,7 @@ pub async fn run(core: &Arc<Core>, link: &Link) {
             continue;
         };
         if let Err(failure) = fetch(core, link, &leader, wanted, covered).await {
-            tracing::debug!("Changes of partition {} are asked for again: {failure}", link.number);
+            tracing::debug!("Retrying the watch on partition {}: {failure}", link.number);
             sleep(calls::RETRY).await;
         }
         // A leader on this server answers without a pause.

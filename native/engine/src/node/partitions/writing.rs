@@ -63,7 +63,7 @@ pub async fn run(core: &Arc<Core>, link: &Link) {
         if link.pending.take(BATCH_COMMANDS_MAX, BATCH_BYTES_MAX, Instant::now(), &mut batch).is_none() {
             link.pending.wake.notified().await;
         } else if let Err(failure) = send(core, link, &leader, batch.finish(0, 0)).await {
-            tracing::debug!("Commands for partition {} are sent again: {failure}", link.number);
+            tracing::debug!("Resending commands to partition {}: {failure}", link.number);
             link.pending.rewind(0);
             sleep(calls::RETRY).await;
         }

@@ -28,7 +28,7 @@ fn own(core: &Core) -> String {
     let led = u64::from(view.leader.is_some()) as f64;
     gauge(&mut out, "quorate_quorum", "1 if this node knows a leader with a majority.", led);
     gauge(&mut out, "quorate_term", "Current Raft term.", view.term as f64);
-    gauge(&mut out, "quorate_level", "The cluster's level, which all members support.", progress.level as f64);
+    gauge(&mut out, "quorate_level", "The cluster version, which all members support.", progress.level as f64);
     gauge(&mut out, "quorate_applied_index", "Index of the last applied command.", progress.index as f64);
     gauge(&mut out, "quorate_snapshot_index", "Index of the newest snapshot.", progress.snapshot_index as f64);
     gauge(&mut out, "quorate_in_flight", "Commands in flight: submitted, and without an outcome.", in_flight as f64);
@@ -83,7 +83,7 @@ fn shared(core: &Core, out: &mut String) {
         counter(
             out,
             "quorate_groups_syncs_total",
-            "Syncs for the logs of all groups together.",
+            "Syncs of the WAL shared by all groups.",
             core.shared_wal.syncs() as f64,
         );
     }
@@ -92,8 +92,8 @@ fn shared(core: &Core, out: &mut String) {
         let unled = all.iter().filter(|one| one.leader.is_none()).count();
         let moving = all.iter().filter(|one| one.joining.len() + one.leaving.len() > 0).count();
         gauge(out, "quorate_partitions", "Partitions of the store.", all.len() as f64);
-        gauge(out, "quorate_partitions_without_leader", "Partitions that take no writes.", unled as f64);
-        gauge(out, "quorate_partitions_moving", "Partitions that move between servers.", moving as f64);
+        gauge(out, "quorate_partitions_without_leader", "Partitions that cannot accept writes.", unled as f64);
+        gauge(out, "quorate_partitions_moving", "Partitions that are moving between servers.", moving as f64);
     }
 }
 

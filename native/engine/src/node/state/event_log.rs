@@ -89,7 +89,7 @@ impl EventLog {
             Kind::Disk => (0, format!("A sync of the log took {} ms: the disk is slow.", took.as_millis())),
             _ => {
                 let why = "it was suspended, or the processors were busy";
-                (1, format!("This server stood still for {} ms: {why}.", took.as_millis()))
+                (1, format!("This server was paused for {} ms: {why}.", took.as_millis()))
             }
         };
         self.slow.lock()[place] = Some((Instant::now(), took));
@@ -114,7 +114,7 @@ impl EventLog {
             slow.filter(|(at, _)| at.elapsed() < AROUND).map(|(_, took)| took.as_millis())
         };
         let sync = recent(sync).map(|ms| format!(" Shortly before, a sync of its log took {ms} ms."));
-        let pause = recent(pause).map(|ms| format!(" Shortly before, it stood still for {ms} ms."));
+        let pause = recent(pause).map(|ms| format!(" Shortly before, it was paused for {ms} ms."));
         [pause, sync].into_iter().flatten().collect()
     }
 

@@ -29,7 +29,7 @@ impl Exports {
     pub fn keep(&self, id: u64, offset: u64, state: Payload) -> Result<(), Failure> {
         let mut exports = self.0.lock();
         if exports.len() >= LOANS_MAX {
-            let message = format!("{LOANS_MAX} backups read from one server already; try again in a minute.");
+            let message = format!("{LOANS_MAX} backups are already reading from this server; try again in a minute.");
             return Err(Failure::new(Code::Overloaded, message));
         }
         exports.insert(id, Export { state, offset, used: Instant::now() });

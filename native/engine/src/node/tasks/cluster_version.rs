@@ -56,7 +56,7 @@ impl Core {
         self.leadership.borrow().leader.as_ref()?;
         if version == MAPPED {
             let unfounded =
-                Failure::new(Code::Unavailable, "The partitions have not been founded yet; the command was not sent.");
+                Failure::new(Code::Unavailable, "The partitions have not been bootstrapped yet; the command was not sent.");
             return self.applier.placed.borrow().map.is_none().then_some(unfounded);
         }
         self.require(version, "This operation").err()
@@ -72,7 +72,7 @@ impl Core {
         let behind = self.diagnostics.behind.lock().join(", ");
         let who = if behind.is_empty() { "the leader has yet to check".into() } else { format!("not yet {behind}") };
         let message = format!(
-            "{what} needs level {version}, but the cluster stays at level {active} until every member runs a release with it ({who})."
+            "{what} needs cluster version {version}, but the cluster stays at version {active} until every member is upgraded ({who})."
         );
         Err(Failure::new(Code::Unavailable, message))
     }
@@ -89,7 +89,7 @@ pub async fn run(core: &Arc<Core>, raft: RaftNode) {
             match blocking(move || owner.data.lock().raise(active)).await {
                 Ok(()) => noted = active,
                 Err(failure) if !std::mem::replace(&mut complained, true) => {
-                    tracing::warn!("Cannot save the cluster's level in the data directory yet: {failure}");
+                    tracing::warn!("Cannot save the cluster version in the data directory yet: {failure}");
                 }
                 Err(_) => {}
             }
@@ -152,7 +152,7 @@ async fn raise(core: &Core, raft: &RaftNode, version: u16) {
         // After a failure, the next check tries again.
         if raft.client_write(Batch::raise(wall_ms(), version)).await.is_ok() {
             drop(progress.wait_for(|progress| progress.level >= version).await);
-            tracing::info!("All members support level {version}; the cluster uses it from here on.");
+            tracing::info!("All members support cluster version {version}; it is now active.");
         }
     };
     drop(tokio::time::timeout(RAISE, raised).await);

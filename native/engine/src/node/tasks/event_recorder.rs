@@ -43,8 +43,8 @@ pub async fn run(core: &Arc<Core>, raft: &RaftNode) {
         }
         match core.diagnostics.events.take_late() {
             0 => {}
-            1 => core.diagnostics.events.note(Kind::Refused, term, "A request ran out of time.".into()),
-            many => core.diagnostics.events.note(Kind::Refused, term, format!("{many} requests ran out of time.")),
+            1 => core.diagnostics.events.note(Kind::Refused, term, "A request timed out.".into()),
+            many => core.diagnostics.events.note(Kind::Refused, term, format!("{many} requests timed out.")),
         }
         seen.look(core, raft, term);
     }
@@ -99,8 +99,7 @@ fn members(raft: &RaftNode) -> String {
 /// The follower `who` lacks entries that it has acknowledged to this leader.
 pub fn forgot(core: &Core, who: &str) {
     let text = format!(
-        "{who} lost entries that it had on its disk, and gets them again. Check that disk: if most lose what was synced, \
-         acknowledged writes are gone."
+        "{who} lost entries that it had on its disk, so they are being resent. Check that disk: if a majority loses synced data, acknowledged writes are lost."
     );
     if let Some(text) = core.problems.said.line("forgot", text) {
         tracing::warn!("{}{text}", core.config.of_group());
@@ -114,20 +113,20 @@ pub fn tell(core: &Core, event: &LeaderEvent) {
     let timeout = Duration::from_millis(core.config.election_timeout_ms);
     let heard = core.diagnostics.arrivals.last().map(|at| match at.elapsed() {
         quiet if quiet >= timeout => format!("nothing was heard from it for {} ms", quiet.as_millis()),
-        _ => "it handed the lead over, or another server stood for election".into(),
+        _ => "it transferred leadership, or another server started an election".into(),
     });
     let silent = match &event.old_leader {
         Some(old) if old != me => {
-            format!("{old} is not followed any more: {}.", heard.unwrap_or_else(|| "it is silent".into()))
+            format!("{old} is no longer the leader: {}.", heard.unwrap_or_else(|| "it is silent".into()))
         }
         _ => String::new(),
     };
     let text = match (event.old_role, event.new_role, &event.new_leader) {
         (_, Role::Closed, _) => format!("{me} was closed."),
         (_, Role::Leader, _) => format!("{me} was elected leader of term {term}."),
-        (_, Role::Candidate, _) => format!("{silent} {me} stands for election.").trim_start().to_string(),
+        (_, Role::Candidate, _) => format!("{silent} {me} started an election.").trim_start().to_string(),
         (_, _, Some(leader)) => format!("{leader} leads in term {term}."),
-        (Role::Leader, ..) => format!("{me} leads no longer: no majority answered it, or there is a newer term."),
+        (Role::Leader, ..) => format!("{me} stepped down: no majority answered it, or there is a newer term."),
         _ if silent.is_empty() => return,
         _ => silent,
     };

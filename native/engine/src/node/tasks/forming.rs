@@ -179,7 +179,7 @@ fn remember_round(core: &Core, seen: Ballot) {
     let higher = Ballot { round: seen.round, proposer: 0 };
     let raised = Acceptor::step(&core.data, &servers(core), |acceptor| acceptor.promise(higher));
     if let Err(failure) = raised {
-        tracing::warn!("Cannot save the round of the agreement on a new cluster: {failure}");
+        tracing::warn!("Cannot save the bootstrap ballot: {failure}");
     }
 }
 

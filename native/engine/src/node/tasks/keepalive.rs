@@ -53,7 +53,7 @@ async fn run_ticks(core: &Core, mut lives: watch::Receiver<Lives>) {
             let elapsed = since.map_or(Duration::ZERO, |since| since.elapsed().min(TICK_MAX));
             let told = submit(core, Upkeep::Tick { term, elapsed_ms: elapsed.as_millis() as u64 }, TIMEOUT).await;
             if let Err(failure) = told {
-                tracing::debug!("A tick of the store's clock failed; time stands still meanwhile: {failure}");
+                tracing::debug!("A tick of the store's clock failed; TTL expiry is delayed: {failure}");
             }
             // Even a tick that failed may still count. What comes after it counts with the next one.
             since = Some(Instant::now());
@@ -122,10 +122,10 @@ pub fn check_session(core: &Core, command: &Bytes) -> Result<(), Failure> {
         Err(_) => Ok(()),
         Ok(_) if leaves => Err(Failure::new(
             Code::Unavailable,
-            "This server is being removed from the cluster, so it gets no locks, and nothing else that lives as long as it.",
+            "This server is being removed from the cluster, so it cannot acquire locks or create ephemeral keys.",
         )),
         Ok(_) => Err(Failure::invalid(
-            "Locks, and all else that lives as long as its server, need one that forwards: leave out :forward? false.",
+            "Locks and ephemeral keys need a server that forwards writes: leave out :forward? false.",
         )),
     }
 }
@@ -137,7 +137,7 @@ pub async fn leave(core: &Core) {
     core.own_session.give_up();
     let owns = has_session(core, &reader.lives().borrow());
     if owns && let Err(failure) = submit(core, Upkeep::End, TIMEOUT).await {
-        tracing::debug!("The session of this node did not end before it leaves: {failure}");
+        tracing::debug!("The session of this node could not be ended before its removal: {failure}");
     }
 }
 
@@ -184,7 +184,7 @@ pub fn end_session(core: &Core) {
     };
     if let Err(failure) = ending.into_iter().try_for_each(|ended| wait(ended?).map(drop)) {
         tracing::info!(
-            "Others get the rights of this node a little later, because its session did not end yet: {failure}"
+            "Cannot end this node's session; its locks and ephemeral keys remain until it expires: {failure}"
         );
     }
 }

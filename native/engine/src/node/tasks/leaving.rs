@@ -47,6 +47,6 @@ async fn remove_from(core: &Arc<Core>, name: &str, deadline: Instant) -> Result<
 fn still_in(group: &Core, name: &str, failure: &Failure) -> Failure {
     let (group, why) = (group.config.of_group(), &failure.message);
     let message =
-        format!("{name:?} is no member of the cluster now, but may be one of a group: remove it again. {group}{why}");
+        format!("{name:?} has left the cluster, but may still belong to a group: remove it again. {group}{why}");
     Failure::new(failure.code, message)
 }

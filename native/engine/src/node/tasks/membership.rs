@@ -363,7 +363,7 @@ async fn remove(core: &Core, raft: &RaftNode, name: &str) -> Result<(), Failure>
     let present = membership(raft);
     let (id, member) = by_name(&present, name).ok_or_else(|| no_such_member(name))?;
     if core.applier.placed.borrow().map.as_ref().is_some_and(|map| map.held_by(name) > 0) {
-        let message = format!("{name:?} has partitions: remove it through a server that knows the store's borders.");
+        let message = format!("{name:?} has partitions: remove it through a server that knows the store's split keys.");
         return Err(Failure::new(Code::Membership, message));
     }
     let voters: Vec<u64> = present.voter_ids().collect();

@@ -189,7 +189,7 @@ pub async fn read(replica: &Arc<Core>, reading: Reading) -> Outcome {
 /// The failure of a walk whose replica is gone.
 pub fn walk_lost() -> Failure {
     let message =
-        "This walk over entries was closed, or its partition has left the server that it was on. Begin a new one.";
+        "This cursor was closed, or its partition moved to another server. Open a new one.";
     Failure::new(Code::Compacted, message)
 }
 

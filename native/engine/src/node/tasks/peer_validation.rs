@@ -64,8 +64,8 @@ async fn validate(core: Arc<Core>, peer: Peer) -> Result<(), Failure> {
     match tokio::time::timeout(SAVE_TIMEOUT, writing).await {
         Ok(Ok(())) => {}
         // A full disk must not disconnect the members.
-        Ok(Err(failure)) => tracing::warn!("Cannot save the latest start of {}: {failure}", peer.name),
-        Err(_) => tracing::warn!("Saving the latest start of {} takes too long.", peer.name),
+        Ok(Err(failure)) => tracing::warn!("Cannot save the latest incarnation of {}: {failure}", peer.name),
+        Err(_) => tracing::warn!("Saving the latest incarnation of {} takes too long.", peer.name),
     }
     Ok(())
 }
@@ -95,9 +95,7 @@ fn report(core: &Core, failure: &Failure) {
 fn twice(known: Option<&Incarnation>, other: &Incarnation) -> Failure {
     let (start, address) = known.map_or((0, ""), |known| (known.incarnation, known.address.as_str()));
     let message = format!(
-        "The server {:?} appears twice: as start {start} of its data directory at {address}, and as start {} at {}, which is \
-         rejected. The directory was copied, or restored from an old copy. Stop the server that should not run; if there is \
-         only one, move its data directory aside and restart it to join again.",
+        "The server {:?} appears twice: as incarnation {start} of its data directory at {address}, and as incarnation {} at {}, which is rejected. The directory was copied, or restored from an old copy. Stop the server that should not run; if there is only one, move its data directory aside and restart it to join again.",
         other.name, other.incarnation, other.address
     );
     Failure::new(Code::Locked, message)

@@ -33,7 +33,7 @@ pub async fn run(core: &Arc<Core>) -> Result<(), Failure> {
         let last = survivor::force_single_voter(core, node, BTreeMap::new()).await?;
         bump_revision(core, last).await?;
         tracing::warn!(
-            "Founding cluster {} with the data in {}, up to entry {} of term {}.",
+            "Bootstrapping cluster {} with the data in {}, up to entry {} of term {}.",
             bootstrap::short(&cluster),
             core.config.data_dir.display(),
             last.index,

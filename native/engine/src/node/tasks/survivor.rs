@@ -32,7 +32,7 @@ async fn write(core: &Arc<Core>, log: &mut LogStore, me: u64, others: BTreeMap<u
     }
     let extent = log.extent();
     let nothing = || {
-        let message = "There are no log entries and no snapshot to go on from: restore a backup into a new directory.";
+        let message = "There are no log entries and no snapshot to recover from: restore a backup into a new directory.";
         Failure::new(Code::Corrupt, message)
     };
     let last = extent.last.max(extent.purged).ok_or_else(nothing)?;

@@ -131,7 +131,7 @@ impl Drop for WalBackedFile {
     fn drop(&mut self) {
         if let Err(error) = self.shared_wal.release(&self.log.path) {
             let path = self.log.path.display();
-            tracing::warn!(target: "quorate::log", "The end of {path} stays in the node's journal: {error}");
+            tracing::warn!(target: "quorate::log", "The end of {path} stays in the node's shared WAL: {error}");
         }
     }
 }

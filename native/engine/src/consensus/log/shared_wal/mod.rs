@@ -192,7 +192,7 @@ impl SharedWal {
 impl WalFile {
     fn write(&mut self, at: u64, bytes: &[u8]) -> io::Result<()> {
         let file =
-            self.file.as_deref().ok_or_else(|| io::Error::other("the journal of the node's groups has failed"))?;
+            self.file.as_deref().ok_or_else(|| io::Error::other("the shared WAL of the node's groups has failed"))?;
         write_all_at(file, at, bytes)?;
         self.end = at + bytes.len() as u64;
         file.sync()
@@ -229,7 +229,7 @@ pub fn check_complete(dir: &Path, within: &Path) -> Result<(), Failure> {
         if !parts.iter().all(|(at, bytes)| data.get(*at as usize..).is_some_and(|there| there.starts_with(bytes))) {
             let (path, dir) = (path.display(), dir.display());
             let message =
-                format!("The end of {path} is still in the node's journal: start and stop the node of {dir} once.");
+                format!("The end of {path} is still in the node's shared WAL: start and stop the node of {dir} once.");
             return Err(Failure::new(crate::base::error::Code::Unavailable, message));
         }
     }

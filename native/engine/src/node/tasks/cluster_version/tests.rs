@@ -95,7 +95,7 @@ fn a_cluster_uses_a_level_when_its_last_member_knows_it_and_keeps_it() {
         cluster.eventually(&listed, |nodes| says(&nodes[name], &listed));
         let refused = cluster.nodes[name].core().require(CLUSTER_VERSION, "Counting backwards").unwrap_err();
         assert_eq!(refused.code, Code::Unavailable);
-        assert!(refused.message.starts_with("Counting backwards needs level 1"), "{refused}");
+        assert!(refused.message.starts_with("Counting backwards needs cluster version 1"), "{refused}");
         assert!(refused.message.contains(&format!("(not yet {behind})")), "{refused}");
         // Members of the old release would refuse it, and end with another state.
         cluster.eventually("the refusal to count", |_| {
@@ -136,7 +136,7 @@ fn an_older_release_is_refused_by_name_as_newcomer_and_as_member() {
     cluster.servers.insert("d".into(), address.clone());
     cluster.run("d", 0);
     let sentence =
-        "Node \\\"d\\\" runs an older release than its cluster: it has level 0, and the cluster uses level 1.";
+        "Node \\\"d\\\" runs an older release than its cluster: it supports cluster version 0, and the cluster uses version 1.";
     cluster.eventually("the refusal of d", |nodes| says(&nodes["d"], sentence));
     let added = cluster.runtime.block_on(cluster.nodes["a"].add_member("d", &address, true, TIMEOUT)).unwrap_err();
     assert!(added.message.contains("runs an older release than its cluster"), "{added}");
