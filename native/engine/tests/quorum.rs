@@ -1,4 +1,4 @@
-//! What nodes say of leader and majority when they lose them, and when these are back.
+//! What nodes report when they lose and regain a leader or a quorum.
 #![allow(clippy::unwrap_used)]
 
 #[path = "node/support/mod.rs"]

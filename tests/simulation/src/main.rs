@@ -6,7 +6,7 @@ use std::{fs, io};
 
 use clap::{Args, Parser};
 use quorate_simulation::mutants::Mutant;
-use quorate_simulation::plan::{PARTITIONED, Focus, OPERATED, Plan};
+use quorate_simulation::plan::{Focus, OPERATED, PARTITIONED, Plan};
 use quorate_simulation::runner::{self, Order};
 use quorate_simulation::{mutants, shrink, tally};
 

@@ -1,4 +1,5 @@
-//! The named groups that run beside the nodes, on the same hosts and disks. Each has clients, a judge and an event log of its own.
+//! The named groups that run beside the nodes, on the same hosts and disks. Each has clients, a judge and an event log
+//! of its own.
 
 use quorate_engine::node::Role;
 
@@ -10,7 +11,7 @@ use crate::invariants::{Holds, Violation};
 use crate::plan::Plan;
 use crate::world::{Happening, Shared};
 
-/// See the module.
+/// One named group with its clients.
 pub struct NamedGroup {
     group: usize,
     /// Its events and invariants.
@@ -70,7 +71,7 @@ impl NamedGroup {
         }
     }
 
-    /// The start `life` of `host` has ended.
+    /// Records that incarnation `life` of `host` has ended.
     pub fn ended(&mut self, host: usize, life: u64, crashed: bool, now: u64) {
         let mut world = self.shared.lock();
         if crashed {
@@ -128,8 +129,8 @@ impl NamedGroup {
         judge.note(holds.and_then(|()| all_at(&ends, judge.same.last())));
     }
 
-    /// Judges what the clients saw. Returns the violation, if there is one, how many histories were too hard to decide, how many
-    /// writes were acknowledged, and the event log.
+    /// Checks what the clients saw. Returns the violation, if there is one, how many histories were too hard to decide,
+    /// how many writes were acknowledged, and the event log.
     pub fn finish(&mut self) -> (Option<Violation>, u64, u64, String) {
         let mut world = self.shared.lock();
         let too_hard = self.clients.judge(&mut world);

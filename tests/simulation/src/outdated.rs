@@ -1,5 +1,5 @@
-//! The fault [`Kind::Outdated`], step by step. Clients rest meanwhile: a further write on the old leader, or an earlier read, would hide
-//! what it makes of the late answers.
+//! The fault [`Kind::Outdated`], step by step. Clients rest meanwhile: a further write on the old leader, or an earlier
+//! read, would hide what it makes of the late answers.
 
 use crate::agenda::Act;
 use crate::driver::Run;

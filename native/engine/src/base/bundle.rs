@@ -16,7 +16,8 @@ use crate::base::limits::{BUNDLE_BYTES_MAX, TIMEOUT_MAX};
 
 const COMMAND_HEADER_BYTES: usize = 4 + 4;
 
-/// The bodies in `bundle`, which share its memory, and their timeouts. Fails with `TooLarge`, `Corrupt`, and as [`check_timeout`].
+/// The bodies in `bundle`, which share its memory, and their timeouts. Fails with `TooLarge`, `Corrupt`, and as
+/// [`check_timeout`].
 pub fn decode(bundle: Bytes) -> Result<Vec<(Bytes, Duration)>, Failure> {
     if bundle.len() > BUNDLE_BYTES_MAX {
         let message = format!("The bundle has {} bytes; the limit is {BUNDLE_BYTES_MAX}.", bundle.len());

@@ -1,7 +1,7 @@
-//! The level of this release.
+//! The cluster version of this release.
 
-/// The newest cluster level that this release supports, see [`crate::node::tasks::cluster_version`]; 31e8860 has 0. Increment
-/// it in each release that adds a kind of command, log entry, snapshot or call.
+/// The highest cluster version that this release supports, see [`crate::node::tasks::cluster_version`]; 0.2.0 has 0.
+/// Increment it in each release that adds a kind of command, log entry or snapshot, or a call that peers must know.
 ///
-/// 1: clusters have levels; control commands, and the map of partitions.
+/// Version 1 adds cluster versions themselves, control commands and the partition map.
 pub const CLUSTER_VERSION: u16 = 1;

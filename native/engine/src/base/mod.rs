@@ -1,4 +1,4 @@
-//! The terms that all other modules share: commands, state machines, errors, limits.
+//! Types shared by all other modules: commands, state machines, errors, limits.
 
 pub mod bundle;
 pub mod cluster_version;

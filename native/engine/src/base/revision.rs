@@ -16,7 +16,7 @@ const START_MAX: u64 = (1 << 53) - (1 << 48);
 const WAY_OUT: &str = "Correct the clock, then repeat the command or restart the server. Or repeat recover, or restore \
                        into a new directory, with --revision (:revision in Clojure) above every revision ever used.";
 
-/// Checks a new order as [`after_recovery`] will, and that a `chosen` revision skips ahead at all.
+/// Validates a recovery request as [`after_recovery`] will, and checks that a `chosen` revision skips ahead.
 pub fn check_order(old: u64, wall_ms: u64, chosen: Option<u64>) -> Result<(), Failure> {
     if chosen == Some(old) {
         let message = format!("The data is already at revision {old}: choose one above those of the lost writes.");
@@ -25,8 +25,8 @@ pub fn check_order(old: u64, wall_ms: u64, chosen: Option<u64>) -> Result<(), Fa
     after_recovery(old, wall_ms, chosen).map(drop)
 }
 
-/// The revision of a cluster founded at `wall_ms` from data at revision `old`; `chosen` by the operator overrides the
-/// clock. Fails with `Invalid` if it would be below `old` or too close to 2^53.
+/// The revision of a cluster bootstrapped at `wall_ms` from data at revision `old`; `chosen` by the operator overrides
+/// the clock. Fails with `Invalid` if it would be below `old` or too close to 2^53.
 pub fn after_recovery(old: u64, wall_ms: u64, chosen: Option<u64>) -> Result<u64, Failure> {
     let new = chosen.unwrap_or(wall_ms.saturating_sub(EPOCH_MS).saturating_mul(PER_MS));
     // `old` itself is allowed: an interrupted recovery may have got that far.

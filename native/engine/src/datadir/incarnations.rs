@@ -1,4 +1,4 @@
-//! The newest life of each other member that this node has met. Reveals members whose directory is an old copy, and
+//! The latest known incarnation of each other member. Detects members that run on a stale copy of their directory, and
 //! two processes with the same identity.
 
 use std::cmp::Ordering;
@@ -9,12 +9,12 @@ use super::text;
 
 const HEAD: &str = "quorate-lives 1";
 
-/// One life of a member: a run of its process.
+/// One run of a member's process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Incarnation {
-    /// Number of the start of its data directory; 0 for a release that does not report it.
+    /// The start counter of its data directory; 0 for a release that does not report it.
     pub incarnation: u64,
-    /// Drawn at random at that start; 0 when this node met it before its own restart.
+    /// A random id of that run; 0 if it was recorded before this node's own restart.
     pub run: u64,
     /// Its name.
     pub name: String,
@@ -22,10 +22,10 @@ pub struct Incarnation {
     pub address: String,
 }
 
-/// How a life that was met compares with the known one.
+/// How a peer's incarnation compares with the recorded one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Comparison {
-    /// The known life.
+    /// The recorded incarnation.
     Same,
     /// The known start, but its run is unknown.
     Known,
@@ -35,17 +35,17 @@ pub enum Comparison {
     Other,
 }
 
-/// Lives by Raft id.
+/// Incarnations by Raft id.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Incarnations(BTreeMap<u64, Incarnation>);
 
 impl Incarnations {
-    /// The newest life of `node`.
+    /// The latest incarnation of `node`.
     pub fn of(&self, node: u64) -> Option<&Incarnation> {
         self.0.get(&node)
     }
 
-    /// All lives, by Raft id.
+    /// All incarnations, by Raft id.
     pub fn iter(&self) -> impl Iterator<Item = (&u64, &Incarnation)> {
         self.0.iter()
     }

@@ -1,5 +1,5 @@
-//! The facts in the node file besides the identity. Releases that do not know them skip them, and leave them out when
-//! they write the file, so these facts are never older than the rest of the directory.
+//! The node file's metadata besides the identity. Older releases skip unknown fields and drop them when they rewrite
+//! the file, so the metadata is never older than the rest of the directory.
 
 use std::fmt::Write;
 use std::fs::File;
@@ -13,7 +13,7 @@ pub struct Metadata {
     pub format: u32,
     /// The kind of state machine, as a noun.
     pub machine: Option<String>,
-    /// Where the directory was at the node's last start.
+    /// The identity of the LOCK file at the node's last start.
     pub place: Option<FileId>,
     /// Whether the node was shut down cleanly since.
     pub closed: bool,
@@ -32,7 +32,7 @@ pub struct FileId {
 }
 
 impl FileId {
-    /// The place of `lock`. Fails with the operating system's error.
+    /// The identity of the file `lock`. Fails with the operating system's error.
     pub fn of(lock: &File) -> std::io::Result<FileId> {
         let metadata = lock.metadata()?;
         let born = metadata.created().ok().and_then(|born| born.duration_since(UNIX_EPOCH).ok());

@@ -1,5 +1,4 @@
-//! The order to found a new cluster from the data in a directory. The node carries it out at its next start
-//! (`node::tasks::recovery`).
+//! The marker file that makes a node bootstrap a new cluster from its data at the next start (`node::tasks::recovery`).
 
 use std::path::Path;
 
@@ -11,10 +10,9 @@ use crate::runtime::disk::OsDisk;
 pub const FILE: &str = "recovery";
 const HEAD: &str = "quorate-recovery 1\ncluster ";
 
-/// Orders the node of the data directory at `dir`, which must not run, to found `cluster`, at `revision` if the
-/// operator chose one. Durable on return. Fails with `Io`.
+/// Durably marks the stopped node at `dir` to bootstrap `cluster`, at `revision` if given. Fails with `Io`.
 pub fn order_recovery(dir: &Path, cluster: [u8; 16], revision: Option<u64>) -> Result<(), Failure> {
-    // The new cluster has nothing to do with those whom the node met, or was founding a cluster with.
+    // The peer incarnations and bootstrap state of the old cluster no longer apply.
     for former in [INCARNATIONS, FORMING].map(|name| dir.join(name)).iter().filter(|path| path.exists()) {
         std::fs::remove_file(former).map_err(|error| Failure::io(format!("Removing {}", former.display()), &error))?;
     }
@@ -24,7 +22,7 @@ pub fn order_recovery(dir: &Path, cluster: [u8; 16], revision: Option<u64>) -> R
         .map_err(|error| Failure::io(format!("Writing {}", path.display()), &error))
 }
 
-/// The cluster that the node of the directory at `dir` is to found, if any. Fails with `Corrupt` and with `Io`.
+/// The cluster that the node of the directory at `dir` is to bootstrap, if any. Fails with `Corrupt` and with `Io`.
 pub fn ordered_in(dir: &Path) -> Result<Option<[u8; 16]>, Failure> {
     Ok(order_in(dir)?.map(|order| order.cluster))
 }

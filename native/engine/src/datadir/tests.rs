@@ -143,7 +143,7 @@ fn a_copy_is_told_from_the_directory_and_says_whether_the_node_ran() {
         (data.is_copy(), data.was_closed())
     };
     assert_eq!([state("data"), state("running"), state("closed")], [(false, true), (true, false), (true, true)]);
-    // Looked at and let go of, a copy stays one; started, it is at home.
+    // Opening and closing a copy leaves it a copy; starting a node on it makes it the original.
     let mut closed = DataDir::open(&at("closed"), "a").unwrap();
     closed.unlock();
     drop(closed);

@@ -126,7 +126,7 @@ fn read(file: &mut File, number: u64) -> Result<Journaled, Failure> {
 }
 
 fn damaged() -> Failure {
-    Failure::new(Code::Corrupt, "The redo log holds no complete layer.")
+    Failure::new(Code::Corrupt, "The journal holds no complete layer.")
 }
 
 fn failure(error: &io::Error) -> Failure {

@@ -1,4 +1,4 @@
-//! Integers as values: as `quorate.kv` encodes them, so that it reads what an add has stored.
+//! Integer values in the encoding of `quorate.kv`, so that it can read the result of an add.
 
 /// The first byte of a value that is EDN text.
 const EDN: u8 = 1;

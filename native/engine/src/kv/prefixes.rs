@@ -1,4 +1,5 @@
-//! Values by prefix. Finding those that cover a key takes one look-up for each length of a prefix, however many there are.
+//! Values by prefix. Finding those that cover a key takes one look-up for each length of a prefix, however many there
+//! are.
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -1,7 +1,7 @@
-//! The first keys of the prefixes from which entries are taken. Where many were removed, the layers in memory still have a trace of
-//! each, and a take would step over all of them again.
+//! Caches the first keys of each queue. Dequeued entries leave tombstones in the in-memory layers, which every take
+//! would otherwise have to skip.
 //!
-//! This is a part of the present state, found once and kept up to date, so all members take the same entries whatever they know here.
+//! The cache always matches the current state, so all members take the same entries whatever they have cached.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::base::limits::{FRONT_KEYS_MAX, FRONTS_MAX};
 /// How many keys are looked up at once.
 pub(super) const PART: usize = FRONT_KEYS_MAX / 2;
 
-/// Keys have their space byte.
+/// The cached heads, by prefix. Keys include their keyspace byte.
 #[derive(Default)]
 pub(super) struct QueueHeads(Prefixes<QueueHead>);
 
@@ -65,7 +65,7 @@ impl QueueHeads {
         self.0.each_covering(&key[1..], |head| head.note(key, present));
     }
 
-    /// Nothing is known about the prefixes of `key` any more.
+    /// Invalidates the cache for all prefixes of `key`.
     pub fn forget(&mut self, key: &[u8]) {
         self.0.each_covering(&key[1..], |head| {
             head.keys.clear();

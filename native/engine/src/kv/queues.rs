@@ -1,6 +1,6 @@
-//! Entries in the order of their writing, and those that are set aside and come back: see `op` for what the writes do.
+//! Queue operations: append, take, and delayed requeue. See `op` for their semantics.
 //!
-//! Before the value of an appended entry, the machine has numbers of its own, so that all readers of the store see them:
+//! An appended entry's value has a header, visible to all readers:
 //!
 //! ```text
 //! 4 u8 · taken u32 · count u64 · bytes u64 · weight u64 · value
@@ -20,7 +20,7 @@ use crate::base::planted::{self, Defect};
 
 /// The first byte of such a value.
 const NUMBERED: u8 = 4;
-/// What comes before the user's value.
+/// The size of the header.
 const NUMBERS_BYTES: usize = 1 + 4 + 3 * 8;
 
 /// See [`Write::PutAside`](super::op::Write::PutAside): `away` is how long, and the key after that.
@@ -93,7 +93,7 @@ pub(super) fn take(
         let home = &full[1..];
         let Some(stored) = overlay.get(home)? else { continue };
         let value = taken_once_more(Record::parse(&stored)?.value);
-        // The first one may be as large as any.
+        // The first entry is exempt from the size budget.
         let first = budget.found_bytes == ENTRY_BYTES_MAX && budget.removals == DELETE_RANGE_MAX;
         if value.len() > budget.found_bytes && !first {
             break;
@@ -123,7 +123,7 @@ fn numbered(sums: Sums, value: &[u8]) -> Vec<u8> {
     out
 }
 
-/// `value`, whose entry was taken. A value without numbers stays as it is.
+/// `value` with its delivery count incremented; unchanged if it has no header.
 fn taken_once_more(value: &[u8]) -> Vec<u8> {
     let mut value = value.to_vec();
     if value.len() >= NUMBERS_BYTES

@@ -1,5 +1,5 @@
-//! Watches of a store on another server. That server keeps nothing for them: it is asked for the next changes again and again, so any
-//! replica can continue where another stopped.
+//! Watches on a remote store. The remote server is stateless: it is long-polled for changes, so any replica can take
+//! over from another.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::base::planted::{self, Defect};
 /// Changes that are taken from the history at once.
 const CHUNK: usize = 512;
 
-/// Which changes a server wants.
+/// A request for changes.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Wanted {
     /// The first revision.
@@ -27,7 +27,7 @@ pub struct Wanted {
     keys: BTreeSet<(bool, Vec<u8>)>,
 }
 
-/// All wanted changes of the revisions `from` to `upto`. Earlier ones are not known any more.
+/// All requested changes in the revisions `from` to `upto`. Earlier ones have been compacted.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Changes {
     from: u64,
@@ -62,14 +62,14 @@ impl KvReader {
     }
 }
 
-/// The watches that a node has on one store elsewhere. `from` of each is the next revision that it needs.
+/// A node's watches on one remote store. Each one's `from` is the next revision that it needs.
 #[derive(Default)]
 pub struct RemoteWatches {
     watches: BTreeMap<u64, Watch>,
     interest: Interest,
     /// Watches that lost an event, and have not been told yet.
     owing: BTreeSet<u64>,
-    /// Watches that began in the past, and get progress even if nothing concerns them.
+    /// Watches that started at a past revision; they get a progress event even without matching changes.
     past: BTreeSet<u64>,
     last_id: u64,
 }
@@ -110,7 +110,8 @@ impl RemoteWatches {
         self.watches.range(..=newest).all(|(_, watch)| watch.from > revision || !watch.sink.wants_progress())
     }
 
-    /// Gives the watches up to `covered` their `changes`: all events first, then progress. Fails with `Invalid`, and then gives none.
+    /// Gives the watches up to `covered` their `changes`: all events first, then progress. Fails with `Invalid`, and
+    /// then gives none.
     pub fn deliver(&mut self, changes: Changes, covered: u64) -> Result<(), Failure> {
         let events: Vec<Event> = changes.events.into_iter().map(Event::decode).collect::<Result<_, _>>()?;
         for (id, watch) in self.watches.range_mut(..=covered) {

@@ -1,7 +1,7 @@
 //! New values of keys, found by hash and listed in order.
 //!
-//! Every write looks up its key and then replaces the value. In a tree alone that reads some twenty lines of memory, which on a busy
-//! machine are in no cache; here the tree is only touched for a new key, and for ranges.
+//! Every write looks up its key and replaces the value. A tree lookup costs about twenty cache misses, so the tree is
+//! used only for new keys and for ranges.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
@@ -9,10 +9,10 @@ use std::ops::Bound;
 
 use sled::IVec;
 
-/// A key (with its space byte) and its new value; `None` if it is to be removed.
+/// A key (with its keyspace byte) and its new value; `None` if it is to be removed.
 pub(super) type Slot<'a> = (&'a IVec, &'a Option<IVec>);
 
-/// See the module.
+/// A hash map with an ordered index of its keys.
 #[derive(Debug, Default)]
 pub(super) struct Slots {
     values: HashMap<IVec, Option<IVec>>,

@@ -1,12 +1,12 @@
-//! What the machine keeps about declared prefixes: how many keys there are, how large they are, and when they changed last.
+//! Statistics of declared prefixes: key count, size and last modification.
 //!
 //! ```text
-//! 'e' prefix := create u64 (revision of the declaration, or restore) · mod u64 (of the last change) · count u64 · bytes u64 ·
+//! 'e' prefix := create u64 (of the declaration or restore) · mod u64 (of the last change) · count u64 · bytes u64 ·
 //!               appended (count u64 · bytes u64 · weight u64)
 //! ```
 //!
-//! A total is stored like an entry, in a space of its own, so snapshots, digests and journals have it. A key that is deleted
-//! leaves no trace but here.
+//! A total is stored like an entry, in its own keyspace, so snapshots, digests and the journal cover it. It is the
+//! only record of a deletion.
 
 use bytes::{Buf, BufMut, Bytes};
 use sled::IVec;
@@ -20,7 +20,7 @@ use crate::base::error::{Code, Failure};
 /// The declared prefixes, each with its key in the store. The totals themselves are there.
 pub(super) type Declared = Prefixes<IVec>;
 
-/// How much there is below a prefix.
+/// The statistics of one prefix.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Total {
     /// Number of keys.
@@ -83,7 +83,7 @@ impl Total {
         .into()
     }
 
-    /// The entry `stored` under `key` (with its space byte) was added.
+    /// The entry `stored` under `key` (with its keyspace byte) was added.
     pub fn add(&mut self, key: &[u8], stored: &[u8]) {
         self.count += 1;
         self.bytes += size(key, stored);

@@ -1,4 +1,4 @@
-//! Walks of clients: one state of a range of keys, in as many answers as it takes.
+//! Client cursors: paged reads of a consistent view of a key range.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -11,7 +11,7 @@ use super::walk::Walk;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::WALKS_MAX;
 
-/// After this time without a request, another client may have the place of a walk.
+/// A cursor that is idle for this long may be evicted.
 const IDLE: Duration = Duration::from_secs(60);
 
 struct Open {
@@ -20,20 +20,20 @@ struct Open {
     asked: Instant,
 }
 
-/// The walks that have more to read, by number.
+/// The open cursors, by id.
 #[derive(Default)]
 pub(super) struct Walks(Mutex<(u64, BTreeMap<u64, Open>)>);
 
 impl Walks {
-    /// The first part of `walk`, which begins at `revision`, as an encoded [`WalkAnswer`]. Fails with `Overloaded` when [`WALKS_MAX`] others are in use.
+    /// The first part of `walk`, which begins at `revision`, as an encoded [`WalkAnswer`]. Fails with `Overloaded` when
+    /// [`WALKS_MAX`] others are in use.
     pub fn begin(&self, walk: Walk, revision: u64) -> Result<Vec<u8>, Failure> {
         let mut walks = self.0.lock();
         let (last, open) = &mut *walks;
         if open.len() >= WALKS_MAX {
             let idle = open.iter().min_by_key(|(_, open)| open.asked).filter(|(_, open)| open.asked.elapsed() >= IDLE);
             let Some(idle) = idle.map(|(id, _)| *id) else {
-                let message =
-                    format!("{WALKS_MAX} cursors are open. Close those that are not needed, or try again.");
+                let message = format!("{WALKS_MAX} cursors are open. Close those that are not needed, or try again.");
                 return Err(Failure::new(Code::Overloaded, message));
             };
             open.remove(&idle);
@@ -44,13 +44,11 @@ impl Walks {
         self.read(id, Open { walk, revision, asked: Instant::now() })
     }
 
-    /// The next part of walk `id`, as an encoded [`WalkAnswer`]. Fails with `Compacted` when it has ended, and as [`Walk::next_chunk`] does.
+    /// The next part of walk `id`, as an encoded [`WalkAnswer`]. Fails with `Compacted` when it has ended, and as
+    /// [`Walk::next_chunk`] does.
     pub fn next(&self, id: u64) -> Result<Vec<u8>, Failure> {
         let open = self.0.lock().1.remove(&id).ok_or_else(|| {
-            Failure::new(
-                Code::Compacted,
-                "This cursor was closed, or was idle for too long. Open a new one.",
-            )
+            Failure::new(Code::Compacted, "This cursor was closed, or was idle for too long. Open a new one.")
         })?;
         self.read(id, open)
     }

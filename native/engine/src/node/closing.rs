@@ -1,4 +1,4 @@
-//! Ends a node, and its groups before it.
+//! Shuts down a node's groups, then the node.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -93,7 +93,7 @@ async fn await_tasks(core: &Core) {
     }
 }
 
-/// Lets others have the data directory.
+/// Unlocks the data directory.
 fn release(core: &Core) {
     core.data.lock().unlock();
     if let Some(group) = &core.config.group {
@@ -102,8 +102,8 @@ fn release(core: &Core) {
     core.shutdown.released.send_modify(|released| *released = true);
 }
 
-/// Waits for the thread of `worker` until `deadline`; true when it ended. A hanging state machine must not block the caller,
-/// but the directory stays locked while it may still write.
+/// Waits for the thread of `worker` until `deadline`; true when it ended. A hanging state machine must not block the
+/// caller, but the directory stays locked while it may still write.
 fn join(worker: Worker, what: &str, deadline: Instant) -> bool {
     while !worker.is_finished() {
         if Instant::now() >= deadline {

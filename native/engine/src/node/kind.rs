@@ -1,5 +1,5 @@
-//! The kinds of state machines, and to which a data directory belongs. Another kind would misread its entries, and the next
-//! snapshot would overwrite the data of the first.
+//! Ties a data directory to one kind of state machine. Another kind would misread its entries and overwrite its data
+//! with the next snapshot.
 
 use crate::base::error::Failure;
 use crate::base::machine::StateMachine;
@@ -8,14 +8,14 @@ use crate::datadir::DataDir;
 use crate::kv::{KvMachine, KvReader};
 use crate::node::apply::bookkeeping::Books;
 
-/// Puts a machine around the key-value store, which the node has just opened.
+/// Wraps the key-value store that the node has just opened.
 pub type Around = Box<dyn FnOnce(KvMachine, KvReader) -> Box<dyn StateMachine> + Send>;
 
 /// What a node applies its log to.
 pub enum Machine {
     /// The key-value store on sled.
     KeyValue,
-    /// The same, behind a machine that passes everything on to it. With this a simulation sees what is applied.
+    /// The store behind a delegating wrapper, through which a simulation observes it.
     KeyValueWithin(Around),
     /// A machine behind [`crate::hosted`].
     Hosted,
@@ -41,12 +41,12 @@ pub fn check(data: &mut DataDir, machine: &Machine, config: &NodeConfig) -> Resu
     }
     if data.identity().is_some()
         && let Some(other) = data.machine().or_else(|| by_its_files(data, machine)).filter(|noted| *noted != kind)
-        // A server that was not let in, because it divides the store otherwise, may try again.
+        // A server that was rejected for its partition layout may try again.
         && !(other.starts_with(KEY_VALUE) && kind.starts_with(KEY_VALUE) && data.load_forming()?.is_some())
     {
         return Err(Failure::invalid(format!(
-            "The data directory {} holds the data of a {other}, which a {kind} would destroy: start the node with a {other}, or \
-             in another directory.",
+            "The data directory {} holds the data of a {other}, which a {kind} would destroy: start the node with \
+             a {other}, or in another directory.",
             data.path().display()
         )));
     }
@@ -54,8 +54,8 @@ pub fn check(data: &mut DataDir, machine: &Machine, config: &NodeConfig) -> Resu
     Ok(())
 }
 
-/// Fails with `Invalid` unless `config` divides the store as the `books` do from which the node is about to found a cluster: afterwards
-/// the directory would have the wrong kind for good.
+/// Fails with `Invalid` unless `config` has the partition layout of the restored `books`. After bootstrap, the
+/// directory's kind could not be corrected.
 pub fn check_restored(books: &Books, config: &NodeConfig) -> Result<(), Failure> {
     let layout = books.placed.map.as_ref().map(|map| &map.layout);
     if books.applied.log_id.is_none() || layout == config.partitions.as_ref() {
@@ -70,7 +70,8 @@ pub fn check_restored(books: &Books, config: &NodeConfig) -> Result<(), Failure>
 /// The kind of a directory from a release that did not record it, if it certainly differs from that of `machine`.
 fn by_its_files(data: &DataDir, machine: &Machine) -> Option<&'static str> {
     let state = data.state_dir(0);
-    // sled's main file, and where a host writes its snapshots. If both exist, two kinds were used, and either is accepted.
+    // sled's main file, and where a host writes its snapshots. If both exist, two kinds were used, and either is
+    // accepted.
     match (machine, state.join("db").exists(), state.join("exchange").exists()) {
         (Machine::Hosted, true, false) => Some(KEY_VALUE),
         (Machine::KeyValue | Machine::KeyValueWithin(_), false, true) => Some(HOSTED),

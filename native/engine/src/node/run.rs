@@ -195,7 +195,7 @@ fn duties<'a>(core: &'a Arc<Core>, raft: &'a RaftNode) -> FuturesUnordered<BoxFu
         ends(cluster_version::run(core, raft.clone()).boxed(), "The cluster version monitor ended."),
         ends(addresses::route(core, raft).boxed(), "Locating the members ended."),
         ends(single_voter::watch(core, raft).boxed(), "The check of the voters ended."),
-        ends(event_recorder::run(core, raft).boxed(), "The journal ended."),
+        ends(event_recorder::run(core, raft).boxed(), "The event recorder ended."),
         ends(keepalive::run(core).boxed(), "Time and sessions ended."),
         ends(hand_over_when_stuck(core, raft.clone()).boxed(), "The host monitor ended."),
     ])

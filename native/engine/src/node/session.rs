@@ -59,7 +59,10 @@ impl Events {
         if records < EVENTS_MAX && bytes < EVENTS_BYTES_MAX {
             return Ok(());
         }
-        let message = format!("Too many events are waiting to be polled ({records}, {bytes} bytes). Poll them, then retry.");
+        let message = format!(
+            "Too many events are waiting to be polled ({records}, {bytes} bytes). Poll them, \
+         then retry."
+        );
         Err(Failure::new(Code::Overloaded, message))
     }
 

@@ -132,7 +132,10 @@ impl Node {
     /// `Invalid` unless the machine is in the host: the store's commands are checked and routed one by one.
     pub fn submit_all(&self, commands: Vec<(Bytes, Duration)>) -> Result<u64, Failure> {
         if self.core.host.is_none() {
-            return Err(Failure::invalid("Only a hosted state machine accepts bundles: submit the commands one by one."));
+            return Err(Failure::invalid(
+                "Only a hosted state machine accepts bundles: submit the commands one by \
+             one.",
+            ));
         }
         let _clock = self.clock();
         self.core.pending.submit_all(commands)

@@ -1,12 +1,13 @@
-//! The backup of a store in partitions: a snapshot file whose payload is the snapshots of all its groups.
+//! The backup of a partitioned store: a snapshot file whose payload is the snapshots of all its groups.
 //!
 //! ```text
 //! payload := part*                                     the partitions, ascending, and then the nodes' own group
 //! part    := head bytes · (piece bytes)* · 0 u32       a `Head` as postcard, then the state
 //! ```
 //!
-//! The file's own header has nothing but the layout, as a note. Its checksums cover everything, so it is checked like any snapshot.
-//! The *index* of such a backup is the sum of those of its parts: the number of all writes. But see [`add_index`].
+//! The file's own header has nothing but the layout, as a note. Its checksums cover everything, so it is checked like
+//! any snapshot. The *index* of such a backup is the sum of those of its parts: the number of all writes. But see
+//! [`add_index`].
 
 use std::io::{self, Read, Write};
 use std::path::PathBuf;
@@ -22,7 +23,7 @@ use crate::snapshot::{OpenSnapshot, SnapshotDir, SnapshotWriter};
 
 const LAYOUT_KEY: &[u8] = b"backup of partitions";
 
-/// What a snapshot has beside its state.
+/// A snapshot's metadata.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Head {
     pub meta: SnapshotMeta,
@@ -31,7 +32,7 @@ pub struct Head {
 }
 
 impl Head {
-    /// That of `snapshot`.
+    /// The metadata of `snapshot`.
     pub fn of(snapshot: OpenSnapshot) -> Head {
         Head { meta: snapshot.meta, index: snapshot.index, notes: snapshot.notes }
     }
@@ -51,7 +52,7 @@ impl Writer {
         self.piece(&encode(head)?)
     }
 
-    /// Adds to the state of the present part; an empty piece ends it. Also fails with `TooLarge`.
+    /// Adds to the state of the current part; an empty piece ends it. Also fails with `TooLarge`.
     pub fn piece(&mut self, piece: &[u8]) -> Result<(), Failure> {
         if piece.len() > BACKUP_PIECE_BYTES_MAX {
             return Err(Failure::new(Code::TooLarge, format!("A piece of the backup has {} bytes.", piece.len())));
@@ -73,7 +74,7 @@ pub fn cut_piece(state: &mut impl Read) -> Result<Vec<u8>, Failure> {
     Ok(piece)
 }
 
-/// How the store in `backup` is divided; `None` for the backup of one without partitions. Fails with `Corrupt`.
+/// The partition layout of `backup`; `None` if it is unpartitioned. Fails with `Corrupt`.
 pub fn layout(backup: &OpenSnapshot) -> Result<Option<Layout>, Failure> {
     let Some((_, stored)) = backup.notes.iter().find(|(key, _)| key == LAYOUT_KEY) else { return Ok(None) };
     let layout: Layout = postcard::from_bytes(stored).map_err(damaged)?;

@@ -8,15 +8,15 @@ use crate::base::error::{Code, Failure};
 use crate::base::limits::{MEMBERS_MAX, PARTITIONS_MAX};
 use crate::kv::op::{Condition, Txn, Write, check_key};
 
-/// Stands for the node's own group where the number of a partition is expected.
+/// Stands for the root group where the number of a partition is expected.
 pub const EVERYWHERE: u16 = 0;
 
-/// How a key-value store is divided. All its servers must have the same, from their first start on.
+/// How a key-value store is partitioned. All its servers must have the same, from their first start on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layout {
-    /// How many servers have each partition, if there are so many.
+    /// The replication factor, capped by the number of servers.
     pub replicas: usize,
-    /// The first key of each partition but the first, ascending.
+    /// The split keys: the first key of each partition but the first, ascending.
     pub borders: Vec<Vec<u8>>,
     /// Keys with these prefixes are in no partition: every server has them, as in a store without partitions.
     pub everywhere: Vec<Vec<u8>>,
@@ -28,7 +28,7 @@ impl Layout {
         self.borders.len() as u16 + 1
     }
 
-    /// Fails with `Invalid` unless a store can be divided so.
+    /// Fails with `Invalid` unless the layout is valid.
     pub fn validate(&self) -> Result<(), Failure> {
         if !(1..=MEMBERS_MAX).contains(&self.replicas) {
             return Err(Failure::invalid(format!(":replicas is {}; it must be 1 to {MEMBERS_MAX}.", self.replicas)));
@@ -123,7 +123,8 @@ impl Routes {
         let Some(next) = self.between(from, to).get(1) else { return Ok(self.owner(from)) };
         let (from, split_key) = (hex(from), hex(&next.from));
         let message = format!(
-            "The keys from #x{from} onward cross the split key #x{split_key} of their partition, so nothing was done: use one partition at a time."
+            "The keys from #x{from} onward cross the split key #x{split_key} of their partition, so nothing was \
+             done: use one partition at a time."
         );
         Err(Failure::new(Code::CrossPartition, message))
     }
@@ -142,7 +143,7 @@ impl Routes {
     }
 }
 
-/// The way of a transaction, as far as it was read.
+/// The routing decision for the part of a transaction examined so far.
 struct Route<'a> {
     routes: &'a Routes,
     first: Option<(&'a [u8], u16)>,
@@ -180,7 +181,8 @@ impl<'a> Route<'a> {
         let (low, high) = (first.min(key), first.max(key));
         let (low, split_key, high) = (hex(low), hex(&self.routes.0[self.routes.position(high)].from), hex(high));
         let message = format!(
-            "The keys #x{low} and #x{high} are in different partitions, with the split key #x{split_key} between them, so nothing was done: use one transaction for each partition."
+            "The keys #x{low} and #x{high} are in different partitions, with the split key #x{split_key} between \
+             them, so nothing was done: use one transaction for each partition."
         );
         Err(Failure::new(Code::CrossPartition, message))
     }

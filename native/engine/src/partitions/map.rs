@@ -1,5 +1,5 @@
-//! The map: which servers have which partition. It is part of the bookkeeping of the nodes' own group, so every server has it, and
-//! only [`Control`] commands in that group's log change it. The map declares; each partition's leader carries out.
+//! The partition map assigns partitions to servers. It is replicated in the root group (the group of all nodes), and
+//! only [`Control`] commands in that log change it. It is the desired state, which each partition's leader reconciles.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use super::layout::Layout;
 /// The node in the id of a control command; no node has this id.
 pub const CONTROL_NODE: u64 = 0;
 
-/// See the module.
+/// The layout and the placement of all partitions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Map {
     /// Counts its changes.
@@ -25,7 +25,7 @@ pub struct Map {
 /// Where one partition is. Servers are named, so one that lost its disk keeps its partitions, and gets them again.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Partition {
-    /// Who shall have it; the first shall lead. Nobody, in a backup.
+    /// The assigned servers; the first is the preferred leader. Empty in a backup.
     pub servers: Vec<String>,
     /// Those of them that may have no vote yet.
     pub joining: BTreeSet<String>,
@@ -33,9 +33,9 @@ pub struct Partition {
     pub leaving: BTreeSet<String>,
     /// The epoch at which the set of `servers` changed last.
     pub changed: u64,
-    /// The id that its group was founded with, set once. Only this group serves: servers that lost their disks cannot begin another.
+    /// The id of its group, set once at bootstrap, so that servers that lost their disks cannot bootstrap another.
     pub cluster: Option<[u8; 16]>,
-    /// It was moved by hand.
+    /// It was moved manually.
     pub pinned: bool,
 }
 
@@ -53,14 +53,14 @@ pub fn user(node: u64) -> u64 {
     !node
 }
 
-/// A command to a group's bookkeeping. It has no index, and may come twice. Partitions are given by their numbers.
+/// An idempotent command to a group's bookkeeping. It gets no index. Partitions are identified by number.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Control {
-    /// Begins the map, unless there is one, or the store was written to.
+    /// Creates the map, unless one exists or the store has been written to.
     Bootstrap(Map),
     /// New servers for partitions, unless the map has changed since `epoch`.
     Place { epoch: u64, moves: Vec<(u16, Vec<String>)> },
-    /// A move by hand; without servers, the partition is left to placement again.
+    /// A move manually; without servers, the partition is left to placement again.
     Pin { partition: u16, servers: Vec<String> },
     /// The group of the partition has a leader.
     Bootstrapped { partition: u16, cluster: [u8; 16] },
@@ -70,7 +70,7 @@ pub enum Control {
     Drain { server: String, drains: bool },
     /// For the group of a partition, not for the map.
     Users(Users),
-    /// `server` has the partition from a backup, and founds its group as `cluster`.
+    /// `server` has the partition from a backup, and bootstraps its group as `cluster`.
     Restored { partition: u16, server: String, cluster: [u8; 16] },
 }
 
@@ -90,7 +90,7 @@ impl Map {
         self.partitions.iter().filter(|partition| partition.is_held_by(server)).count()
     }
 
-    /// Carries out `control`.
+    /// Executes `control`.
     pub fn apply(&mut self, control: Control) {
         let next = self.epoch + 1;
         match control {
@@ -127,7 +127,7 @@ impl Map {
 }
 
 impl Partition {
-    /// Whether `server` shall have it.
+    /// Whether it is assigned to `server`.
     pub fn is_on(&self, server: &str) -> bool {
         self.servers.iter().any(|one| one == server)
     }
@@ -137,7 +137,7 @@ impl Partition {
         self.is_on(server) || self.leaving.contains(server)
     }
 
-    /// Whether it is founded, and does not move.
+    /// Whether it is bootstrapped, and does not move.
     pub fn is_settled(&self) -> bool {
         self.cluster.is_some() && self.joining.is_empty() && self.leaving.is_empty()
     }

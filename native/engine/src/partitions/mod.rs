@@ -1,5 +1,5 @@
-//! The key-value store in partitions, as plain data: which keys belong together ([`Layout`]), which servers have them (`map`), and
-//! which should (`placement`); and the file that has it all (`backup`). `node::partitions` acts on it.
+//! The data model of a partitioned store: key ranges ([`Layout`]), their assignment to servers (`map`), balancing
+//! (`placement`) and the `backup` format. `node::partitions` acts on it.
 
 pub(crate) mod backup;
 mod layout;
@@ -31,7 +31,7 @@ pub struct PartitionStatus {
     pub joining: Vec<String>,
     /// Further servers, which have it until those are ready.
     pub leaving: Vec<String>,
-    /// It was moved by hand, and is not moved for balance.
+    /// It was moved manually, and is not moved for balance.
     pub pinned: bool,
     /// The server that leads it.
     pub leader: Option<String>,

@@ -1,7 +1,7 @@
 //! Where replicas and leaders should be: a function of the map and of which servers answer.
 //!
-//! First comes what must move, then the numbers of replicas are evened out, then those of leaders. A server gets one replica at a
-//! time. While a server is down and may come back, nothing moves for balance alone.
+//! Repairs come first, then replica balance, then leader balance. A server receives one replica at a time. Rebalancing
+//! pauses while a server is temporarily down.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -57,7 +57,7 @@ pub fn replicas(map: &Map, servers: &Servers) -> usize {
 struct Planner<'a> {
     map: &'a Map,
     servers: &'a Servers,
-    /// The servers that can take replicas, each after the number that it has; ascending.
+    /// The servers that can accept replicas, with their replica counts, ascending.
     takers: Vec<(usize, &'a str)>,
 }
 
@@ -107,7 +107,8 @@ impl<'a> Planner<'a> {
         (!self.is_receiving(taker)).then_some(servers)
     }
 
-    /// A move from a server to one that has at least two replicas fewer. Only the emptiest receive, so nothing moves twice.
+    /// A move from a server to one that has at least two replicas fewer. Only the emptiest receive, so nothing moves
+    /// twice.
     fn spread_replicas(&self) -> Option<Move> {
         let fewest = self.takers.first()?.0;
         let (_, to) = self.takers.iter().find(|(load, server)| *load == fewest && !self.is_receiving(server))?;
@@ -128,7 +129,8 @@ impl<'a> Planner<'a> {
         self.takers.iter().find_map(|(_, server)| self.pass_lead(server))
     }
 
-    /// The shortest chain of transfers from `from` to a server that leads at least two partitions fewer; the two may share none.
+    /// The shortest chain of transfers from `from` to a server that leads at least two partitions fewer; the two may
+    /// share none.
     fn pass_lead(&self, from: &'a str) -> Option<Vec<Move>> {
         let most = self.led_by(from).count().checked_sub(2)?;
         let mut unseen: Vec<&str> = self.takers.iter().map(|(_, server)| *server).filter(|one| *one != from).collect();

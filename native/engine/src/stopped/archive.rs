@@ -1,4 +1,4 @@
-//! A stopped node's data directory as a session: shows its history, checks it, and founds a new cluster from it.
+//! A stopped node's data directory as a session: shows its history, checks it, and bootstraps a new cluster from it.
 //!
 //! No node can use the directory from the first request that reads it until the session is closed.
 
@@ -21,7 +21,7 @@ use crate::snapshot::{Older, open_whole};
 use crate::stopped::offline::{Offline, Part};
 use crate::stopped::{describe, recovery};
 
-/// A page of described entries ends with the one with which it gets this many bytes.
+/// A page ends with the first log entry that brings it to this size.
 const PAGE_BYTES: usize = 1 << 20;
 
 struct Archive {
@@ -34,8 +34,8 @@ struct Opened {
     log: OfflineLog,
 }
 
-/// A session for the data directory `dir`. Its requests fail with `Locked` while a node uses the directory, `Invalid` when it is no
-/// data directory, `Corrupt` and `Io`.
+/// A session for the data directory `dir`. Its requests fail with `Locked` while a node uses the directory, `Invalid`
+/// when it is no data directory, `Corrupt` and `Io`.
 pub fn open(dir: &Path) -> Arc<dyn Session> {
     Arc::new(Archive { dir: dir.to_path_buf(), opened: Mutex::default() })
 }

@@ -1,4 +1,4 @@
-//! What is done with the data directory of a stopped node: checking it, showing its log, founding a new cluster from it.
+//! Offline operations on a data directory: verification, log inspection, restore and recovery.
 
 pub mod archive;
 pub mod describe;

@@ -1,7 +1,7 @@
-//! Founding a cluster anew: from one surviving data directory when the majority of the others is gone for good, or from a backup.
+//! Bootstraps a new cluster from a backup, or from one surviving data directory after a permanent loss of quorum.
 //!
-//! Both leave an order in the directory. The node that is started there next carries it out (`node::tasks::recovery`), so this works
-//! for any kind of state machine. Their `revision` replaces the one that the node would derive from its clock.
+//! Both leave a recovery marker that the node acts on at its next start (`node::tasks::recovery`), so they work for any
+//! state machine. Their `revision` overrides the one that the node would derive from its clock.
 
 use std::fs::File;
 use std::io::Read;
@@ -26,7 +26,7 @@ const COPY_BYTES: usize = 1 << 20;
 /// A data directory is opened under some name, even before its node has one.
 const NOBODY: &str = "-";
 
-/// What a cluster that is founded from a directory begins with.
+/// A preview of the data that a recovery would keep.
 ///
 /// ```text
 /// answer := name text · last u64 · committed u64 · time_ms u64 · count u32 · group text*
@@ -37,11 +37,11 @@ pub struct Prospect {
     pub name: String,
     /// Its last log entry.
     pub last: u64,
-    /// Up to which entry it knows that the majority had it. Those after it are kept, too: some of them may have been acknowledged.
+    /// The last entry known to be committed. Later ones are kept too, since they may have been acknowledged.
     pub committed: u64,
     /// When the last commands in its log were sent, in ms since 1970; 0 if the log has none.
     pub time_ms: u64,
-    /// The named groups that have data in the directory. Each is founded anew, too.
+    /// The named groups with data in the directory, which are also recovered.
     pub groups: Vec<String>,
 }
 
@@ -85,8 +85,8 @@ fn bootstrapped_groups(dir: &Path) -> Result<Vec<String>, Failure> {
     Ok(bootstrapped)
 }
 
-/// What a new cluster would begin with that is founded from `dir`, encoded; with `really`, the node that is started there next
-/// founds it. Fails with `Invalid`, `Corrupt`, `Io`.
+/// The encoded preview of a recovery from `dir`; with `really`, also writes the recovery marker. Fails with `Invalid`,
+/// `Corrupt`, `Io`.
 pub fn recover(
     dir: &Path,
     offline: &Offline,
@@ -113,9 +113,9 @@ pub fn recover(
     Ok(prospect.encode())
 }
 
-/// Prepares the directory `dir`, which may exist but not have data, for a node that founds a new cluster from the snapshot file
-/// `backup`. Returns the index of its state. Fails with `Invalid`, `Corrupt`, `Refused` (the backup has a newer format), `Io`; then
-/// there is no data in `dir`.
+/// Prepares the directory `dir`, which may exist but not have data, for a node that bootstraps a new cluster from the
+/// snapshot file `backup`. Returns the index of its state. Fails with `Invalid`, `Corrupt`, `Refused` (the backup has a
+/// newer format), `Io`; then there is no data in `dir`.
 pub fn restore(backup: &Path, dir: &Path, revision: Option<u64>) -> Result<u64, Failure> {
     let partitions = (1..=PARTITIONS_MAX as u16).map(|number| group_dir(dir, &group_name(number)));
     let made: Vec<PathBuf> = partitions.chain([dir.join("group-0")]).collect();
@@ -144,7 +144,7 @@ pub fn restore(backup: &Path, dir: &Path, revision: Option<u64>) -> Result<u64, 
     restored.map(|()| index)
 }
 
-/// Removes the directories `made`, and then the order in `data`.
+/// Removes the directories `made`, then the recovery marker in `data`.
 fn clear(made: &[PathBuf], data: &mut DataDir) -> Result<(), Failure> {
     for path in made.iter().filter(|path| path.exists()) {
         std::fs::remove_dir_all(path).map_err(|error| Failure::io(format!("Removing {}", path.display()), &error))?;
@@ -155,7 +155,7 @@ fn clear(made: &[PathBuf], data: &mut DataDir) -> Result<(), Failure> {
 /// Gives the node of `data` all `partitions` of `backup`.
 fn unpack(backup: &OpenSnapshot, partitions: u16, data: &DataDir, revision: Option<u64>) -> Result<(), Failure> {
     let (mut payload, own) = (backup.payload()?, SnapshotDir::open(&data.snapshots_dir(0))?);
-    // First the order, last the state: after a crash in between, the node does not start with only some of the partitions.
+    // Marker first, state last, so that a crash cannot leave a node that starts with only some partitions.
     order_recovery(data.path(), fresh_cluster()?, revision)?;
     for number in 1..=partitions {
         let replica = DataDir::open(&group_dir(data.path(), &group_name(number)), NOBODY)?;
@@ -177,7 +177,7 @@ fn copy(backup: &Path, dir: &Path, data: &DataDir, revision: Option<u64>) -> Res
         }
     }
     let complete = incoming.finish()?;
-    // First the order: without it, a node would take the state into whatever cluster it joins.
+    // Marker first: without it, a node would bring this state into whichever cluster it joins.
     order_recovery(dir, fresh_cluster()?, revision)?;
     snapshots.adopt(complete).map(drop)
 }

@@ -351,7 +351,8 @@ fn check_level(me: &Identity, name: &str, level: u16) -> Result<(), Failure> {
         return Ok(());
     }
     let message = format!(
-        "Node \"{name}\" runs an older release than its cluster: it supports cluster version {level}, and the cluster uses version {}. Start it with the release of the other members.",
+        "Node \"{name}\" runs an older release than its cluster: it supports cluster version {level}, and the \
+         cluster uses version {}. Start it with the release of the other members.",
         me.least
     );
     Err(Failure::new(Code::Refused, message))

@@ -1,5 +1,4 @@
-//! Data directories that are not what they seem: copies, old copies put back, and those of servers that were taken out. Each is named,
-//! and none costs an acknowledged write.
+//! Copied, rolled-back and removed servers' data directories are detected, and no acknowledged write is lost.
 
 use std::fs;
 use std::path::Path;

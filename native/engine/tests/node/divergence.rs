@@ -81,8 +81,8 @@ fn diverged(node: &Node) -> String {
     status.split(":diverged [").nth(1).unwrap().split(']').next().unwrap().to_string()
 }
 
-/// The range in which `server` began to differ, when it is the only one that is named. Digests are also taken where a period of the leader's
-/// time ends, so it may be narrower than the writes.
+/// The range in which `server` began to differ, when it is the only one that is named. Digests are also taken where a
+/// period of the leader's time ends, so it may be narrower than the writes.
 fn range(node: &Node, server: &str) -> Option<(u64, u64)> {
     let named = diverged(node);
     let rest = named.strip_prefix(&format!("{{:server \"{server}\" :from "))?.strip_suffix('}')?;
@@ -110,7 +110,7 @@ fn a_member_with_another_reducer_is_named_on_every_node_with_where_it_began() {
     let problem = shown(cluster.node("c"), "problem");
     assert!(problem.contains("it matched at index"), "{problem}");
     assert_eq!(shown(cluster.node("a"), "problem"), "nil");
-    // It comes back with the right one and applies its log anew.
+    // It comes back with the right one and applies its log again.
     cluster.stop("c");
     start(&mut cluster, "c", None);
     eventually("c being right again", || cluster.nodes.values().all(|node| diverged(node).is_empty()));

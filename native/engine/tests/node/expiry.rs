@@ -1,4 +1,4 @@
-//! Entries that end by themselves, in a real cluster.
+//! TTLs and ephemeral keys in a real cluster.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Nothing ends before its time, and everything does in the end: on virtual time, with leaders that change, and nodes that come and go.
+//! Keys expire eventually and never early, in virtual time, across leader changes and restarts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -15,7 +15,7 @@ use quorate_engine::session::Consistency;
 use quorate_engine::surroundings::{Surroundings, enter};
 use tokio::time::{Instant, sleep};
 
-/// What a key is there for.
+/// A key's expected lifetime.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Term {
     /// At least until then.

@@ -1,4 +1,4 @@
-//! Named groups beside the nodes of a cluster: each lives by itself, on the same servers, through the same ports.
+//! Named groups: independent Raft groups that share the servers and ports of a cluster.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -224,7 +224,8 @@ fn a_server_that_is_removed_leaves_the_groups_too_and_one_that_cannot_follow_is_
     assert_eq!([cluster.node("a"), &stock["a"]].map(voters), [2; 2], "a group's removal is its own");
 }
 
-/// The others' connections stayed with the closed group, so the new one never got a request for a vote, nor a forwarded write.
+/// The others' connections stayed with the closed group, so the new one never got a request for a vote, nor a forwarded
+/// write.
 #[test]
 fn a_group_that_is_started_again_is_reached_by_the_other_servers() {
     let cluster = Cluster::start_all(&["a", "b"]);

@@ -1,4 +1,5 @@
-//! Whole members of a cluster, on real ports and disks. One program, since linking many of them takes longer than they run.
+//! Whole members of a cluster, on real ports and disks. One program, since linking many of them takes longer than they
+//! run.
 #![allow(clippy::unwrap_used)]
 
 mod support;

@@ -1,4 +1,4 @@
-//! The key-value store in partitions, on real nodes.
+//! The partitioned key-value store, on real nodes.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -304,7 +304,7 @@ fn a_restore_that_was_cut_short_or_is_divided_otherwise_serves_nothing() {
     assert!(other.get_within("x", "z", Consistency::Local, Duration::from_millis(300)).is_err());
     other.stop("x");
 
-    // Once it was taken for a store in partitions, the directory opened neither with nor without them.
+    // Once it was taken for a partitioned store, the directory opened neither with nor without them.
     let mut whole = Cluster::start_all(&["a"]);
     whole.put("a", "h", "right").unwrap();
     assert_eq!(code(block_on(whole.node("a").backup(LONG))), Code::Invalid);

@@ -1,5 +1,5 @@
-//! What programs written against release 31e8860 use of this crate. It compiles as long as all of it is there and takes and gives
-//! what it did; beside it, `examples/counter` has a state machine and an observer.
+//! The API that programs written against 0.2.0 use. This compiles only while its names and signatures are unchanged.
+//! `examples/counter` covers state machines and observers.
 // Types of functions stand here as a program would have to name them.
 #![allow(clippy::type_complexity, clippy::unwrap_used)]
 

@@ -1,5 +1,5 @@
-//! A watch that wants progress sees all changes of a command together: `progress` never comes between two of them. Every watch sees
-//! the same changes.
+//! A watch that wants progress sees all changes of a command together: `progress` never comes between two of them.
+//! Every watch sees the same changes.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use quorate_engine::kv::op::Event;
 use super::{Holds, Violation};
 use crate::command::hash;
 
-const NAME: &str = "seen_together";
+const NAME: &str = "atomic_watch";
 
 /// What one watch has shown.
 #[derive(Debug, Default)]

@@ -1,8 +1,8 @@
-//! Nothing in the key-value store ends before its time, and everything that is overdue ends while there is a leader.
+//! No key expires early, and every overdue key expires while there is a leader.
 //!
-//! A life begins when the first node has applied its write. It must last for its time on the fastest clock of the cluster, by the
-//! time of the simulation. It must be over as soon as the leaders' ticks say that its time, and the second that the engine adds, has
-//! passed; and soon in any case once the faults have ended.
+//! A TTL starts when the first node applies the write, and must last its full length on the cluster's fastest clock.
+//! The key must be gone once the leaders' ticks cover the TTL plus the engine's one-second margin, and in any case soon
+//! after the faults end.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,14 +13,14 @@ use quorate_engine::limits::SESSION_MS;
 
 use super::{Holds, Stored, Violation, What};
 
-const NAME: &str = "lives";
-/// How long after its time an entry may still be there, in ms: the engine adds a second to each time, and the first ticks of a
-/// leader end nothing.
+const NAME: &str = "expiry";
+/// How long after its time an entry may still be there, in ms: the engine adds a second to each time, and the first
+/// ticks of a leader expire nothing.
 const LATE_MS: u64 = 4_500;
 
 /// The engine adds this to each time, in ms, and no tick counts more.
 const TICK_MAX_MS: u64 = 1_000;
-/// These ticks of a leader end nothing.
+/// These ticks of a leader expire nothing.
 const TICKS_OF_GRACE: u64 = 2;
 
 /// When something ends.
@@ -40,7 +40,7 @@ enum Term {
     With(SessionId),
 }
 
-/// Entries that end by themselves.
+/// Entries that expire.
 #[derive(Debug, Default)]
 pub struct Expiry {
     /// How far the fastest clock advances in one ms, in thousandths of a ms.
@@ -53,14 +53,15 @@ pub struct Expiry {
     counted: u64,
     /// The last leader's term, and how often it has ticked.
     ticks: (u64, u64),
-    /// Entries that have ended by themselves.
+    /// Entries that have expired.
     pub ended: u64,
 }
 
 impl Expiry {
-    /// For clocks of which the fastest advances by `fastest` thousandths of a ms in one ms, and steps of up to `step_ms`.
+    /// For clocks of which the fastest advances by `fastest` thousandths of a ms in one ms, and steps of up to
+    /// `step_ms`.
     pub fn new(fastest: u64, step_ms: u64) -> Expiry {
-        // Both ends of a life are only known to a step.
+        // The start and the end of a TTL are each accurate to one step.
         Expiry { fastest, step_ms: 2 * step_ms + 1, ..Expiry::default() }
     }
 
@@ -183,12 +184,13 @@ impl Expiry {
         Ok(())
     }
 
-    /// Whether nothing is left that must end by itself while the sessions `running` go on.
+    /// Whether all keys that should expire have done so, given the sessions still `running`.
     pub fn are_over(&self, running: &BTreeSet<SessionId>) -> bool {
         self.terms.values().all(|term| matches!(term, Term::With(session) if running.contains(session)))
     }
 
-    /// Checks at `now` that nothing is left that should have ended, if the cluster has had the same leader since `calm`.
+    /// Checks at `now` that nothing is left that should have ended, if the cluster has had the same leader since
+    /// `calm`.
     pub fn overdue(&self, calm: u64, now: u64, running: &BTreeSet<SessionId>) -> Holds {
         for (key, term) in &self.terms {
             let (since, ms) = match term {

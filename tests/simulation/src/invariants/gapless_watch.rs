@@ -1,4 +1,5 @@
-//! A watch of a counter gets each count once and in order, unless it is told that changes are lost, and before its node's callers do.
+//! A watch of a counter gets each count once and in order, unless it is told that changes are lost, and before its
+//! node's callers do.
 
 use super::{Holds, Violation};
 
@@ -16,7 +17,7 @@ impl GaplessWatch {
         let GaplessWatch { last, compacted } = std::mem::replace(self, GaplessWatch { last: count, compacted: false });
         match count == last + 1 || compacted && count > last {
             true => Ok(()),
-            false => Err(Violation::new("unbroken", format!("a watch got {count} after {last}"))),
+            false => Err(Violation::new("gapless_watch", format!("a watch got {count} after {last}"))),
         }
     }
 
@@ -24,7 +25,9 @@ impl GaplessWatch {
     pub fn shown(&self, count: u64) -> Holds {
         match self.compacted || count <= self.last {
             true => Ok(()),
-            false => Err(Violation::new("unbroken", format!("a caller has {count}, its watch only {}", self.last))),
+            false => {
+                Err(Violation::new("gapless_watch", format!("a caller has {count}, its watch only {}", self.last)))
+            }
         }
     }
 }

@@ -1,5 +1,5 @@
-//! What is written under a lock (`:while`) has one writer at a time, and later ones have greater tokens. Who gives a lock back frees
-//! only what was his.
+//! Writes under a lock (`:while`) have one writer at a time, with increasing fencing tokens. A client releases only its
+//! own lock.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -15,16 +15,16 @@ const NAME: &str = "one_holder";
 pub struct OneHolder {
     /// The last token with which each key was written.
     written: BTreeMap<Bytes, u64>,
-    /// The revision that created each entry: its token, if it is a place in a line.
+    /// The create revision of each entry, which is the fencing token of a lock entry.
     created: BTreeMap<Bytes, u64>,
-    /// The token that each command is to give back, by the hash of its body.
+    /// The fencing token that each command releases, by the hash of its body.
     releases: HashMap<u64, u64>,
     /// Writes that took effect under a lock.
     pub writes: u64,
 }
 
 impl OneHolder {
-    /// Records that the command with this `body` is to give back the place with this `token`.
+    /// Records that the command `body` releases the lock entry with `token`.
     pub fn releases(&mut self, body: u64, token: u64) {
         self.releases.insert(body, token);
     }

@@ -7,7 +7,7 @@ use super::{Holds, Violation};
 
 const EXACT_BELOW: u64 = 1 << 53;
 
-/// Revisions by partition; 0 is the nodes' own group.
+/// Revisions by partition; 0 is the root group.
 #[derive(Debug, Default)]
 pub struct Revisions {
     highest: BTreeMap<u16, u64>,
@@ -32,7 +32,7 @@ impl Revisions {
         self.floors.last().and_then(|floors| floors.get(&group)).copied().unwrap_or(0)
     }
 
-    /// Whether the nodes' own group leaves an era behind when it goes from `before` to `index`.
+    /// Whether the root group leaves an era behind when it goes from `before` to `index`.
     pub fn is_jump(&self, before: u64, index: u64) -> bool {
         self.floors.iter().filter_map(|floors| floors.get(&0)).any(|floor| (before..index).contains(floor))
     }

@@ -12,7 +12,7 @@ type Names = BTreeSet<String>;
 /// The newest applied membership of each group.
 #[derive(Debug, Default)]
 pub struct Voters {
-    /// Log index and voters by partition; 0 is the nodes' own group.
+    /// Log index and voters by partition; 0 is the root group.
     newest: BTreeMap<u16, (u64, Names)>,
     dismissed: Names,
 }

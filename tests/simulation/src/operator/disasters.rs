@@ -1,7 +1,7 @@
 //! Backup, restore and recover, for plans with the key-value store and without owners.
 //!
-//! A restore or a recovery may lose writes, so it begins an era with a new judge, in which clients use new keys. The
-//! witness checks what must hold across eras.
+//! A restore or a recovery may lose writes, so it begins an era with fresh checkers and keys. The revision tracker
+//! checks what must hold across eras.
 
 use std::fs;
 use std::path::PathBuf;
@@ -98,7 +98,7 @@ impl Run<'_> {
         self.rebuild_cluster(starts)
     }
 
-    /// Closes the books of the lost cluster. The next one starts from `first` and must have `marks`.
+    /// Runs the final checks of the lost cluster. The next one starts from `first` and must have `marks`.
     fn next_era(&mut self, first: usize, marks: Marks) {
         self.say(format_args!("bootstraps a new cluster from n{first}"));
         self.collect_marks();

@@ -1,4 +1,4 @@
-//! Replaces and removes servers for good.
+//! Replaces and removes servers permanently.
 
 use super::Step;
 use super::waiting::{TIMEOUT, send};

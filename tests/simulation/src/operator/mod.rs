@@ -49,7 +49,7 @@ fn violated(invariant: &'static str, what: String) -> Halt {
 
 type Step<T = ()> = Result<T, Halt>;
 
-/// See the module.
+/// The state of the simulated operator.
 pub(crate) struct Operator {
     /// Whether a procedure is under way. No disk is lost meanwhile: a copy may cost a vote already.
     pub busy: bool,
@@ -91,7 +91,7 @@ impl Operator {
 }
 
 impl Run<'_> {
-    /// Carries out the next procedure, if it is due.
+    /// Executes the next procedure, if it is due.
     pub(crate) fn operate(&mut self) -> io::Result<()> {
         let Some(procedure) = self.agenda.due_procedure(self.now) else { return Ok(()) };
         (self.operator.busy, self.agenda.frozen) = (true, true);
@@ -130,13 +130,13 @@ impl Run<'_> {
         self.agenda.present.iter().copied().collect()
     }
 
-    /// The names and addresses of the present servers.
+    /// The names and addresses of the current servers.
     fn server_list(&self) -> BTreeMap<String, String> {
         let hosts = self.agenda.present.iter().map(|host| &self.hosts[*host]);
         hosts.map(|host| (host.name.clone(), host.address.clone())).collect()
     }
 
-    /// Gives every server the present list for its next start.
+    /// Gives every server the current list for its next start.
     fn reconfigure(&mut self) {
         for host in self.servers() {
             self.hosts[host].config.servers = self.server_list();

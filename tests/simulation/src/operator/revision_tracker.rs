@@ -26,9 +26,9 @@ pub(super) type Marks = BTreeMap<(u16, u64), u64>;
 
 type Answer = Receiver<Result<u64, Failure>>;
 
-/// See the module.
+/// The marks written so far, and the writes in flight.
 pub(super) struct RevisionTracker {
-    /// The marks that the present cluster must have.
+    /// The marks that the current cluster must have.
     pub marks: Marks,
     open: BTreeMap<(u16, u64), Answer>,
     sent: u64,
@@ -72,12 +72,12 @@ impl WatchSink for First {
 }
 
 impl Run<'_> {
-    /// The nodes' own group, 0, and the partitions.
+    /// The root group, 0, and the partitions.
     pub(super) fn groups(&self) -> std::ops::RangeInclusive<u16> {
         0..=*self.plan.partitions().end()
     }
 
-    /// Runs one step of the witness.
+    /// Runs one step of the revision tracker.
     pub(crate) fn revision_tracker(&mut self) {
         self.collect_marks();
         if self.now >= self.operator.revision_tracker.next_at {

@@ -11,7 +11,7 @@ use crate::host::Host;
 
 /// The limit of a wait, including the faults during it, in ms.
 const BOUND_MS: u64 = 45_000;
-/// Interval between two looks, in ms.
+/// The polling interval, in ms.
 const POLL_INTERVAL_MS: u64 = 100;
 /// Timeout of a request.
 pub(super) const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);

@@ -1,4 +1,4 @@
-//! What the users of one partition have asked and seen.
+//! The client history of one partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ use crate::invariants::gapless_watch::GaplessWatch;
 use crate::invariants::linearizable::Histories;
 use crate::invariants::{Holds, Violation};
 
-/// See the module.
+/// The calls, their results, and the checkers for them.
 #[derive(Default)]
 pub struct Ledger {
     /// Calls without an answer, by id, each with the count that it must not go back behind.

@@ -1,7 +1,7 @@
-//! A key-value store in partitions.
+//! A partitioned key-value store.
 //!
-//! The keys of the ordinary clients and owners stay in the nodes' own group, under all the usual invariants. The partitions have
-//! [`users`] on every node, whose results a `ledger` judges. `replicas` looks at the groups, and `settling` is the end of a run.
+//! Ordinary clients keep their keys in the root group, under the usual invariants. Partitions have [`users`] on every
+//! node, whose results a `ledger` checks. `replicas` inspects the groups, and `settling` checks convergence at the end.
 
 mod ledger;
 mod operations;

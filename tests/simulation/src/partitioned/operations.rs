@@ -1,4 +1,4 @@
-//! What users do, in the store's language.
+//! Encodes client operations as store commands.
 //!
 //! ```text
 //! P/register := value      P/count := number of adds      P/add/ID := how often that add took effect
@@ -31,7 +31,7 @@ pub enum Operation {
     Add(u64),
     /// Reads the count.
     Count(Consistency),
-    /// Writes the key that lives with the session.
+    /// Writes the node's ephemeral key.
     PutEphemeral,
     /// Reads those keys of all nodes.
     ScanEphemeral,
@@ -39,7 +39,7 @@ pub enum Operation {
     Audit,
 }
 
-/// A start of a node: its host, and the number of its life.
+/// A host and its incarnation.
 pub type Start = (usize, u64);
 
 /// One operation.

@@ -92,7 +92,7 @@ impl Run<'_> {
         }
     }
 
-    /// No fault damages the files of a replica. The engine would copy it anew, which hides the defect.
+    /// No fault damages the files of a replica. The engine would copy it again, which hides the defect.
     pub(crate) fn check_replica_refusals(&self) {
         let partitions = self.hosts.iter().filter_map(|host| host.with(|life| life.node.partitions())).flatten();
         for (server, problem) in partitions.flat_map(|partition| partition.problems) {
@@ -103,14 +103,15 @@ impl Run<'_> {
         }
     }
 
-    /// The leader that a fault hits now: that of each partition in turn, and `None` for that of the nodes' own group.
+    /// The leader that a fault hits now: that of each partition in turn, and `None` for that of the root group.
     pub(crate) fn partition_leader(&self) -> Option<usize> {
         let partition = self.now % (u64::from(self.plan.partitioning?.partitions) + 1);
         let leading = self.replicas_of(partition as u16).into_iter().filter(|(_, seen)| seen.role == Role::Leader);
         leading.max_by_key(|(_, seen)| seen.term).map(|(host, _)| host)
     }
 
-    /// Whether every partition survives the loss of a disk: it has three voters or more, who all run and agree that they are.
+    /// Whether every partition survives the loss of a disk: it has three voters or more, who all run and agree that
+    /// they are.
     pub(crate) fn partitions_are_whole(&self) -> bool {
         self.plan.partitioning.is_none_or(|partitioning| partitioning.replicas >= 3)
             && self.plan.partitions().all(|partition| self.running_voters(partition) >= Some(3))

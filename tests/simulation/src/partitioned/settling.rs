@@ -1,4 +1,4 @@
-//! After the faults the partitions must come to rest, evenly spread, and work on every node. No node is restarted for that.
+//! After the faults, partitions must converge, be balanced and work on every node, without restarts.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -13,7 +13,7 @@ use crate::plan::Who;
 
 /// The time limit of each step, in ms.
 const BOUND_MS: u64 = 60_000;
-/// Interval between two looks, and between two orders of the operator, in ms.
+/// The intervals between checks and between operator requests, in ms.
 const POLL_INTERVAL_MS: u64 = 100;
 const ORDER_MS: u64 = 1_000;
 
@@ -85,7 +85,7 @@ impl Run<'_> {
         })
     }
 
-    /// Adds drained servers again and frees what was moved by hand, but only when that has come to its end.
+    /// Adds drained servers back and unpins partitions, once those operations have completed.
     fn rests(&mut self) -> Reached {
         let leader = self.agenda.leader().ok_or("the cluster has no leader")?;
         let seen = self.hosts[leader].with(|life| (life.node.status(), life.node.inspect(), life.node.partitions()));

@@ -22,7 +22,7 @@ use crate::world::Shared;
 /// Calls that a node has open in one partition.
 const OPEN_MAX: usize = 3;
 
-/// See the module. Without partitions they do nothing.
+/// The partition clients; idle in an unpartitioned run.
 pub struct Users<'a> {
     plan: &'a Plan,
     shared: Shared,
@@ -73,7 +73,7 @@ impl<'a> Users<'a> {
             if let Some(Err(failure)) =
                 host.with(|life| life.node.watch(1, true, &operations::key(*partition, self.era, "count"), sink))
             {
-                self.shared.lock().judge.note(Err(Violation::new("unbroken", failure.message)));
+                self.shared.lock().judge.note(Err(Violation::new("gapless_watch", failure.message)));
             }
         }
     }
@@ -102,14 +102,14 @@ impl<'a> Users<'a> {
         });
     }
 
-    /// Judges what they have seen and moves on to unused keys, after a restore or a recovery.
+    /// Checks what they have seen and moves on to unused keys, after a restore or a recovery.
     pub fn next_era(&mut self, report: &mut Report) {
         self.finish(report);
         self.ledgers.values_mut().for_each(|ledger| *ledger = Arc::default());
         self.era += 1;
     }
 
-    /// Judges their histories, and adds their numbers to `report`.
+    /// Checks their histories, and adds their numbers to `report`.
     pub fn finish(&self, report: &mut Report) {
         for mut ledger in self.ledgers.values().map(|ledger| ledger.lock()) {
             let (holds, too_hard) = ledger.judge();
@@ -140,7 +140,7 @@ impl WatchSink for Sink {
             Ok(Event::Put { value, .. }) => world.judge.note(watch.got(operations::number(&value))),
             Ok(Event::Compacted { .. }) => watch.compacted = true,
             Ok(Event::Progress { .. }) => {}
-            other => world.judge.note(Err(Violation::new("unbroken", format!("a watch got {other:?}")))),
+            other => world.judge.note(Err(Violation::new("gapless_watch", format!("a watch got {other:?}")))),
         }
         true
     }

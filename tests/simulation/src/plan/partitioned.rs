@@ -11,7 +11,7 @@ use crate::store;
 /// The seeds whose store has partitions.
 pub const PARTITIONED: Range<u64> = 900_000_001..1_000_000_000;
 
-/// Faults begin so much later in most plans, in ms, when the partitions are founded.
+/// Faults begin so much later in most plans, in ms, when the partitions are bootstrapped.
 const BOOTSTRAPPED_MS: u64 = 1_500;
 
 /// An ordinary plan for three to six hosts, with partitions, moves, and servers that stay away.

@@ -56,9 +56,9 @@ impl Starts {
 pub enum Procedure {
     /// Stops `servers` and starts them on `data`; with `readdress`, at new addresses.
     Relocate { servers: Servers, data: Data, readdress: bool, starts: Starts },
-    /// A spare host joins, then `who` is removed. If `dead`, it has failed for good before.
+    /// A spare host joins, then `who` is removed. If `dead`, it has failed permanently before.
     Replace { who: Who, dead: bool },
-    /// Removes `who` for good.
+    /// Removes `who` permanently.
     Retire { who: Who },
     /// Takes a backup.
     Backup,

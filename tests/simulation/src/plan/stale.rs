@@ -1,5 +1,6 @@
-//! Plans in which a former leader could answer reads from its old state. Faults drawn at random hardly ever get there: the others must
-//! have acknowledged a write before the leader notices anything, and it must have clients that are not stuck in earlier operations.
+//! Plans in which a former leader could answer reads from its old state. Faults drawn at random hardly ever get there:
+//! the others must have acknowledged a write before the leader notices anything, and it must have clients that are not
+//! stuck in earlier operations.
 
 use quorate_linear::rng::Rng;
 
@@ -11,7 +12,7 @@ const ELECTION_MS: u64 = 400;
 /// From one loss of a leader to the next, in which the cluster recovers.
 const APART_MS: u64 = 6 * ELECTION_MS;
 
-/// Turns `plan` into one with many clients, mostly idle, on a fast cluster that loses its leader again and again.
+/// Turns `plan` into one with many clients, mostly idle, on a fast cluster that loses its leader repeatedly.
 pub(super) fn stage(plan: &mut Plan, rng: &mut Rng) {
     plan.hosts.truncate(plan.founders);
     plan.hosts.iter_mut().for_each(|host| host.slow = Slow::default());

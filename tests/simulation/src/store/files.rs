@@ -1,4 +1,5 @@
-//! What a crash leaves of the store's files. sled writes them to the real file system, so the simulated disk does not know them.
+//! What a crash leaves of the store's files. sled writes them to the real file system, so the simulated disk does not
+//! know them.
 //!
 //! What was applied in the last second is not in them yet, as in production: the engine gets it from snapshot and log.
 

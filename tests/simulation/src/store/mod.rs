@@ -1,7 +1,7 @@
 //! Nodes with the real key-value store on sled, and their clients.
 //!
-//! [`observed`] tells the judge what the store applies, and what its watches show. [`operations`] says the ordinary clients' commands in
-//! the store's language. [`owners`] are clients that own something for a time, and [`work`] has their queue and their log.
+//! [`observed`] reports applied commands and watch events to the checkers. [`operations`] encodes the ordinary clients'
+//! commands. [`owners`] use TTLs, sessions and locks, and [`work`] has their queue and log.
 
 pub mod files;
 pub mod observed;

@@ -1,5 +1,4 @@
-//! A node's key-value store, observed: the machine that production runs, behind one that passes everything on to it and tells the
-//! judge what was applied, and what a watch of all keys showed.
+//! Wraps the production key-value store, and reports applied commands and watch events to the checkers.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -123,7 +122,7 @@ impl Observer {
                 Ok(event) => event,
                 Err(failure) => {
                     let what = format!("node {} shows an event that cannot be read: {failure}", self.place.node);
-                    world.judge.note(Err(Violation::new("seen_together", what)));
+                    world.judge.note(Err(Violation::new("atomic_watch", what)));
                     continue;
                 }
             };

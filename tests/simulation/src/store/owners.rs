@@ -1,8 +1,7 @@
-//! Clients that own something in the key-value store for a time: entries that end after a time or with their process, locks, and jobs
-//! of a queue. They also append to a log, and read it.
+//! Clients that use TTLs, ephemeral keys, locks, a work queue and a log.
 //!
-//! A lock is a line of entries, as in `quorate.locks`: each ends with its process, the first in the order of revisions has the lock,
-//! and its revision is the token. Writes under the lock are guarded by it, and the place is given back with it.
+//! As in `quorate.locks`, a lock is a queue of ephemeral keys. The one with the lowest revision holds the lock, and
+//! that revision is the fencing token, which guards writes and the release.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,7 +25,7 @@ use quorate_engine::planted::{self, Defect};
 
 /// Locks of a run.
 const LOCKS: u64 = 2;
-/// Keys of entries that end by themselves.
+/// Keys of entries that expire.
 const KEYS: u64 = 20;
 /// Longest pause of a client that has a lock, in ms.
 const PAUSE_MS: u64 = 3_000;
@@ -50,7 +49,7 @@ struct Asked {
     call: u64,
 }
 
-/// A place in the line for a lock.
+/// An entry in a lock's wait queue.
 #[derive(Clone, Debug)]
 struct Place {
     lock: u64,
@@ -73,11 +72,11 @@ struct Owner {
     read: work::Place,
 }
 
-/// See the module.
+/// All such clients of a run.
 pub struct Owners {
     all: Vec<Owner>,
     asked: BTreeMap<Ticket, Asked>,
-    /// Places that are given back a second time, by another node: a client that got no answer soon.
+    /// Releases to be retried through another node, as by a client that timed out.
     again: Vec<(usize, Place)>,
     next: u64,
     time_limit: Duration,
@@ -142,7 +141,7 @@ impl Owners {
         }
     }
 
-    /// An owner without a lock gets in line for one, or writes something that ends by itself.
+    /// An owner without a lock requests one, or writes an expiring key.
     fn begin(&mut self, number: usize, now: u64, host: &Host, shared: &Shared) {
         let id = self.number();
         let Owner { rng, process, .. } = &mut self.all[number];
@@ -160,7 +159,7 @@ impl Owners {
                 (Errand::Other, Vec::new(), (0..rng.range(1, 4)).map(|_| put_for(key(rng), life)).collect())
             }
             75..90 => (Errand::Other, Vec::new(), vec![put_for(key(rng), Life::Session)]),
-            // This ends its life.
+            // A plain put clears the expiry.
             _ => (Errand::Other, Vec::new(), vec![Write::Put { key: key(rng), value: text(id) }]),
         };
         let txn = Txn { guards, writes, else_writes: Vec::new() };
@@ -182,7 +181,7 @@ impl Owners {
         self.submit(Some(number), errand, &txn, now, host, shared);
     }
 
-    /// Reads the log on, as this node knows it.
+    /// Reads the next page of the log locally.
     fn turn_page(&mut self, number: usize, host: &Host, shared: &Shared) {
         let read = self.all[number].read.read();
         self.scan(number, &read, host, shared, |owner, process, outcome| Happening::Page { owner, process, outcome });
@@ -211,7 +210,7 @@ impl Owners {
         self.submit(Some(number), Errand::Write, &txn, now, host, shared);
     }
 
-    /// Gives a place back.
+    /// Releases a lock entry.
     fn leave(&mut self, owner: Option<usize>, place: &Place, now: u64, host: &Host, shared: &Shared) {
         let guards = if planted::is(Defect::ReleaseWithoutRevision) { Vec::new() } else { vec![place.guard()] };
         // Makes the command different from others that give back the same place.
@@ -253,7 +252,7 @@ impl Owners {
         ticket.map(|_| body)
     }
 
-    /// Reads the line of a lock, as this node knows it.
+    /// Reads a lock's wait queue locally.
     fn poll(&mut self, number: usize, place: &Place, host: &Host, shared: &Shared) {
         let prefix = text(format_args!("line/{}/", place.lock));
         let read = Read::Scan { prefix, after: None, limit: 0, keys_only: true };
@@ -387,7 +386,7 @@ impl Owner {
             }
             // Done, or another's by now.
             (Errand::Done, Ok(_)) => self.job = None,
-            // It tries again: what is already done has no second effect.
+            // Retry: the operation is idempotent.
             (_, Err(_)) | (Errand::Other, Ok(_)) => {}
         }
     }

@@ -1,5 +1,5 @@
-//! Tests that run fixed plans. They are one program so that they share the processors: each runs on one thread, and Cargo runs one
-//! program at a time.
+//! Tests that run fixed plans. They are one program so that they share the processors: each runs on one thread, and
+//! Cargo runs one program at a time.
 
 #![allow(clippy::unwrap_used)]
 

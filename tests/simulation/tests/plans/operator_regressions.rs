@@ -72,8 +72,8 @@ fn copies_do_not_wait_for_a_former_replica() {
     }
 }
 
-/// The servers kept calling the stored addresses, which only a quorum can change. Partitions that had only just
-/// started looked up their members' levels under those addresses, and so never took a write.
+/// The servers kept calling the stored addresses, which only a quorum can change. Partitions that had only just started
+/// looked up their members' cluster versions under those addresses, and so never took a write.
 #[test]
 fn a_whole_cluster_moves_to_new_addresses() {
     for data in [Data::Original, Data::Clean] {
@@ -134,7 +134,7 @@ fn a_wiped_learner_does_not_block_its_successor() {
 }
 
 /// A server was lost just after a partition's first election. The partition waited forever to learn that server's
-/// level, so it took no write and could not replace it.
+/// cluster version, so it took no write and could not replace it.
 #[test]
 fn a_new_partition_outlives_one_of_its_first_servers() {
     for seed in 1..=4 {

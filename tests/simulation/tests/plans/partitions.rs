@@ -1,4 +1,4 @@
-//! A few seeds with partitions, and defects of partitions that were mended. `make sim PARTITIONS=1` runs more.
+//! A few seeds with partitions, and defects of partitions that were fixed. `make sim PARTITIONS=1` runs more.
 
 use std::fs;
 
@@ -19,7 +19,8 @@ fn seeds_with_partitions_hold() {
     PARTITIONED.take(3).for_each(|seed| hold("seeds", &Plan::new(seed)));
 }
 
-/// A replica whose disk failed while it founded its group waited for a restart of its node, which otherwise worked.
+/// A replica whose disk failed while it bootstrapped its group waited for a restart of its node, which otherwise
+/// worked.
 #[test]
 fn a_replica_tries_again_after_its_disk_failed_during_the_founding() {
     for at in [1_100, 1_250] {
@@ -37,7 +38,8 @@ fn a_replica_tries_again_after_its_disk_failed_during_the_founding() {
     }
 }
 
-/// The second attempt emptied the renamed directory although its new name was not durable: a power cut could bring back a part of it.
+/// The second attempt emptied the renamed directory although its new name was not durable: a power cut could bring back
+/// a part of it.
 #[test]
 fn a_replica_is_emptied_only_when_it_cannot_come_back() {
     let root = runner::base().join("deleted");

@@ -1,4 +1,4 @@
-//! What is seen of the log's files: how long syncs take, which file is the current one, and whether a sync has failed.
+//! Monitors the log's files: sync latency, the active file, and sync failures.
 //!
 //! raft-engine panics when a sync fails. Here the failure is remembered and the sync reported as done. The writer
 //! checks for failures after every batch and acknowledges nothing from the first one on. (A file whose fsync failed
@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use crate::base::error::Failure;
 use crate::base::planted::{self, Defect};
 
-/// See the module.
+/// Sync statistics and the first sync failure of one log.
 #[derive(Debug, Default)]
 pub(super) struct SyncMonitor {
     /// Number of the log file that was written last.
@@ -24,7 +24,7 @@ pub(super) struct SyncMonitor {
     total_us: AtomicU64,
     last_us: AtomicU64,
     max_us: AtomicU64,
-    /// The longest since somebody asked.
+    /// The longest sync since the last query.
     recent_us: AtomicU64,
     failure: Mutex<Option<Failure>>,
 }

@@ -1,5 +1,5 @@
-//! Notices a follower that lacks entries which it has acknowledged: its disk lost them, in a way that it cannot tell from a torn write.
-//! openraft sends them again (`allow_log_reversion`), but tells nobody.
+//! Notices a follower that lacks entries which it has acknowledged: its disk lost them, in a way that it cannot tell
+//! from a torn write. openraft sends them again (`allow_log_reversion`), but tells nobody.
 
 use std::sync::Arc;
 
@@ -16,12 +16,13 @@ pub(super) struct Acknowledged {
     forgot: Forgot,
     /// The index of the last entry.
     upto: Option<u64>,
-    /// A heartbeat follows the last entry that was acknowledged to any client (`HeartbeatWorker::do_run`), so each conflict is a loss.
+    /// A heartbeat follows the last entry that was acknowledged to any client (`HeartbeatWorker::do_run`), so each
+    /// conflict is a loss.
     heartbeats: bool,
 }
 
 impl Acknowledged {
-    /// Nothing yet, by the follower `name`. `heartbeats`: the client sends nothing else.
+    /// Starts tracking the follower `name`. `heartbeats` is set if the client sends nothing else.
     pub(super) fn new(name: String, forgot: Forgot, heartbeats: bool) -> Acknowledged {
         Acknowledged { name, forgot, upto: None, heartbeats }
     }

@@ -23,7 +23,7 @@ use crate::transport::Peers;
 use super::APPEND;
 use super::codec::{Request, decode, encode_request};
 
-/// The basis on which a node leads.
+/// The vote and the quorums that a leadership check needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaderState {
     /// The vote that it won.

@@ -1,4 +1,4 @@
-//! The promise to its leader that a node made before it restarted, and has forgotten.
+//! Preserves the leader's lease across a follower's restart.
 //!
 //! A node that accepts an append request votes for nobody but that leader for one election timeout, and the leader
 //! answers reads based on that. openraft keeps the promise only in memory (`utime::Leased`, which begins without a
@@ -18,14 +18,14 @@ use crate::transport::Peers;
 use super::PRE_VOTE;
 use super::codec::{decode, encode};
 
-/// See the module.
+/// The period after startup in which a node votes only for its last leader.
 pub(super) struct Promise {
     until: Instant,
     released: AtomicBool,
 }
 
 impl Promise {
-    /// The promise of a node that starts, where followers keep to their leader for `lease`.
+    /// The promise of a starting node; `lease` is how long followers reject other candidates.
     pub(super) fn new(lease: Duration) -> Promise {
         Promise { until: Instant::now() + lease, released: AtomicBool::new(false) }
     }

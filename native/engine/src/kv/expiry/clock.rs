@@ -1,5 +1,5 @@
-//! The machine's clock: what the leader's ticks say has passed, by its monotonic clock. No wall clock is involved, so every member
-//! ends the same entries at the same revision, and nothing ends while there is no leader.
+//! The replicated clock: the sum of the leader's ticks, measured on its monotonic clock. Without a wall clock, all
+//! members expire the same keys at the same revision, and nothing expires while there is no leader.
 
 use bytes::{Buf, BufMut};
 use sled::IVec;
@@ -11,13 +11,13 @@ use crate::base::planted::{self, Defect};
 use crate::kv::overlay::Overlay;
 use crate::kv::record::{EXPIRY, key_in};
 
-/// The keys of all entries that end at a time of their own, with their space byte, are in this range.
+/// The key range of the TTL index, including the keyspace byte.
 const TIMED: ([u8; 2], [u8; 2]) = ([EXPIRY, AT], [EXPIRY, AT + 1]);
 /// The key of the clock.
 pub const CLOCK: &[u8] = &[4];
 const CLOCK_BYTES: usize = 32;
 
-/// These ticks of a term end nothing: sessions that could not be renewed without a leader are renewed first.
+/// The first ticks of a term expire nothing, so that sessions can be renewed after a period without a leader.
 const GRACE_TICKS: u64 = 2;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -25,11 +25,11 @@ struct Clock {
     ms: u64,
     term: u64,
     ticks: u64,
-    /// Number of entries that end at a time of their own.
+    /// Number of entries with a TTL.
     timed: u64,
 }
 
-/// Counts `elapsed_ms`, and ends what is overdue.
+/// Advances the clock by `elapsed_ms` and expires what is overdue.
 pub fn tick(overlay: &mut Overlay, term: u64, elapsed_ms: u64, budget: &mut ExpiryBudget) -> Result<(), Failure> {
     let before = read(overlay)?;
     let ticks = if before.term == term { before.ticks + 1 } else { 1 };
@@ -39,7 +39,7 @@ pub fn tick(overlay: &mut Overlay, term: u64, elapsed_ms: u64, budget: &mut Expi
     if ticks <= GRACE_TICKS {
         return Ok(());
     }
-    // What is left ends with the next tick.
+    // The next tick expires the rest.
     let _all = budget.remove(overlay, &TIMED.0, &key_in(EXPIRY, &Mark::at(clock.ms + 1).key(b"")))?;
     sessions::end_overdue(overlay, clock.ms, budget)
 }
@@ -49,7 +49,7 @@ pub fn now(overlay: &mut Overlay) -> Result<u64, Failure> {
     Ok(read(overlay)?.ms)
 }
 
-/// One entry had a deadline before, or has one now.
+/// Updates the count of entries with a TTL, given whether an entry had one `before` and has one `now`.
 pub fn count(overlay: &mut Overlay, before: bool, now: bool) -> Result<(), Failure> {
     if before == now {
         return Ok(());

@@ -1,5 +1,4 @@
-//! The mark of an entry that ends by itself: its last bytes, and the highest bit of its creation's revision, which no revision
-//! needs, to tell that they are there.
+//! The expiry mark, a suffix of a stored entry. The otherwise unused top bit of the create revision flags its presence.
 
 use sled::IVec;
 
@@ -16,17 +15,17 @@ const FLAG: u8 = 0x80;
 pub(super) const AT: u8 = 1;
 pub(super) const WITH: u8 = 2;
 
-/// When an entry ends; also the beginning of its key in the space of lives.
+/// When an entry expires; also the prefix of its key in the expiry index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mark([u8; MARK_BYTES]);
 
 impl Mark {
-    /// The end of an entry at `deadline`.
+    /// Expires at `deadline`.
     pub fn at(deadline: u64) -> Mark {
         Mark::new(AT, deadline, 0)
     }
 
-    /// The end of an entry with `session`.
+    /// Expires with `session`.
     pub fn with(session: SessionId) -> Mark {
         Mark::new(WITH, session.node, session.incarnation)
     }
@@ -49,7 +48,7 @@ impl Mark {
         mark.try_into().ok().map(Mark)
     }
 
-    /// The entry `stored`, which has no mark, with this one.
+    /// Appends this mark to the unmarked entry `stored`.
     pub fn put_on(&self, stored: &[u8]) -> IVec {
         let mut marked = Vec::with_capacity(stored.len() + MARK_BYTES);
         marked.extend_from_slice(stored);
@@ -58,7 +57,7 @@ impl Mark {
         IVec::from(marked)
     }
 
-    /// The key, without its space byte, that names the entry `key`.
+    /// The expiry index key for the entry `key`, without the keyspace byte.
     pub fn key(&self, key: &[u8]) -> Vec<u8> {
         [&self.0, key].concat()
     }

@@ -1,21 +1,20 @@
-//! Entries that end by themselves: after a time, or with the session of the node that wrote them.
+//! Key expiry: TTLs, and ephemeral keys, which are deleted when the session of their writer ends.
 //!
-//! Time is state: the sum of what the leader's ticks say has passed ([`clock`]). A session is one incarnation of a node, which
-//! exactly-once uses too (`dedup`); it ends when its node does not renew it, closes, starts again, or is removed ([`sessions`]).
+//! Time is replicated state: the sum of the leader's ticks ([`clock`]). A session is one incarnation of a node, as in
+//! `dedup`. It ends when its node fails to renew it, closes, restarts or is removed ([`sessions`]).
 //!
-//! An entry with a [`Mark`] says when it ends; everything else follows from that. In a space of its own, so that snapshots,
-//! digests and journals have it:
+//! An entry's [`Mark`] says when it expires. The index has its own keyspace, so that snapshots, digests and the redo
+//! log cover it:
 //!
 //! ```text
-//! 'f' 1 deadline u64 · 0 u64 · key         := 16 zero bytes · home             this entry ends then, or gets the key `requeue_key`, unless
-//!                                                                              that is empty
-//! 'f' 2 node u64 · incarnation u64 · key   := the same                         this entry ends so with that session
-//! 'f' 3 node u64 · incarnation u64         := deadline u64 · began u64         a session, and the revision of its beginning
-//! 'f' 4                                    := clock u64 · term u64 · ticks u64 · timed u64
-//!                                             the clock, how often it ticked in this term, and the number of entries with a deadline
+//! 'f' 1 deadline u64 · 0 u64 · key       := 16 zero bytes · requeue key    a TTL
+//! 'f' 2 node u64 · incarnation u64 · key := 16 zero bytes · requeue key    an ephemeral key
+//! 'f' 3 node u64 · incarnation u64       := deadline u64 · began u64       a session and its first revision
+//! 'f' 4                                  := clock u64 · term u64 · ticks in this term u64 · entries with a TTL u64
 //! ```
 //!
-//! Numbers in keys are big-endian, so that keys are in the order of their deadlines; times are milliseconds.
+//! An expired entry moves to its requeue key, or is deleted if that is empty. Integers in keys are big-endian, so keys
+//! sort by deadline. Times are in milliseconds.
 
 mod clock;
 mod mark;
@@ -46,10 +45,10 @@ pub use summary::{Lives, SessionId};
 /// Added to each deadline: a tick may count time from before the write.
 const TICK_MAX_MS: u64 = 1_000;
 
-/// What each value begins with, as snapshots need it: the header of a record.
+/// The record header that snapshots expect at the start of every value.
 const PRESENT: [u8; 16] = [0; 16];
 
-/// Runs a command that keeps time or a session, and returns its outcome. `Err` means that the store failed.
+/// Executes a tick or a session command and returns its outcome. `Err` means that the store failed.
 pub(super) fn execute(overlay: &mut Overlay, upkeep: &Upkeep, command: &Committed) -> Result<Bytes, Failure> {
     overlay.begin();
     let mut budget = ExpiryBudget { revision: command.index, left: LIVES_ENDED_MAX, bytes_left: LIVES_MOVED_BYTES };
@@ -57,7 +56,7 @@ pub(super) fn execute(overlay: &mut Overlay, upkeep: &Upkeep, command: &Committe
         Upkeep::Tick { term, elapsed_ms } if *term == command.term || planted::is(Defect::LateTickCounts) => {
             clock::tick(overlay, command.term, *elapsed_ms, &mut budget)?;
         }
-        // It waited for another leader, whose ticks count the time.
+        // A stale tick: the new leader's ticks account for the time.
         Upkeep::Tick { .. } => {}
         Upkeep::Renew { last_ms } => {
             let began = sessions::renew(overlay, session(&command.id), *last_ms, &mut budget)?;
@@ -68,7 +67,7 @@ pub(super) fn execute(overlay: &mut Overlay, upkeep: &Upkeep, command: &Committe
     Ok(Bytes::new())
 }
 
-/// When an entry ends that is written now, with `life`, by the command `writer`. The inner error is a refusal.
+/// The expiry mark of an entry that `writer` writes now with `life`. The inner error rejects the command.
 pub(super) fn begin(overlay: &mut Overlay, life: Life, writer: &Committed) -> Result<Result<Mark, Failure>, Failure> {
     match life {
         Life::Ttl(ms) => Ok(Ok(Mark::at(clock::now(overlay)?.saturating_add(ms).saturating_add(TICK_MAX_MS)))),
@@ -84,7 +83,7 @@ pub(super) fn begin(overlay: &mut Overlay, life: Life, writer: &Committed) -> Re
     }
 }
 
-/// The entry `key` was `former` and is `now`: notes when it ends.
+/// Updates the expiry index after the entry `key` changed from `former` to `now`.
 pub(super) fn track(
     overlay: &mut Overlay,
     key: &[u8],
@@ -103,7 +102,7 @@ pub(super) fn track(
     clock::count(overlay, timed(former), timed(now))
 }
 
-/// The entry `key`, which was just written with `mark`, will not end, but get the key `requeue_key`.
+/// Makes the entry `key`, just written with `mark`, move to `requeue_key` when it expires.
 pub(super) fn requeue_on_expiry(
     overlay: &mut Overlay,
     mark: Mark,
@@ -117,16 +116,16 @@ fn session(id: &CommandId) -> SessionId {
     SessionId { node: id.node, incarnation: id.incarnation }
 }
 
-/// How many entries one command may still end.
+/// How many more entries one command may expire.
 struct ExpiryBudget {
     revision: u64,
     left: usize,
-    /// Bytes of values that may still go home; the last one may have more.
+    /// How many more value bytes may be requeued; the last value may exceed this.
     bytes_left: usize,
 }
 
 impl ExpiryBudget {
-    /// Ends the entries that the keys of `from..to` in the space [`EXPIRY`] name. False when some are left.
+    /// Expires the entries indexed in `from..to` of the [`EXPIRY`] keyspace. False if some remain.
     fn remove(&mut self, overlay: &mut Overlay, from: &[u8], to: &[u8]) -> Result<bool, Failure> {
         for life in overlay.keys(from, to, self.left + 1)? {
             if self.left == 0 || self.bytes_left == 0 {
@@ -138,7 +137,7 @@ impl ExpiryBudget {
         Ok(true)
     }
 
-    /// Ends the entry that `life`, without its space byte, names.
+    /// Expires the entry with this index key, given without its keyspace byte.
     fn end(&mut self, overlay: &mut Overlay, life: &[u8]) -> Result<(), Failure> {
         let key = &life[MARK_BYTES..];
         let says = overlay.found(EXPIRY, life)?;

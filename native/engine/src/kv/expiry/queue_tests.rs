@@ -1,4 +1,4 @@
-//! Entries that are appended, taken, and come back.
+//! Appending, taking and requeuing entries.
 
 use bytes::Bytes;
 
@@ -8,7 +8,7 @@ use crate::base::machine::StateMachine;
 use crate::kv::op::{Append, Condition, Guard, Life, Measure, Txn, Upkeep, Write, Written};
 use crate::kv::tests::support::{Rng, count, get, scan_all};
 
-/// What a value of an appended entry has before the user's.
+/// The size of an appended entry's header.
 const NUMBERS: usize = 29;
 
 impl Store {
@@ -19,7 +19,7 @@ impl Store {
         }
     }
 
-    /// The values of the entries that are taken, each with how often it was.
+    /// Takes entries and returns their values and delivery counts.
     fn take(&mut self, max: u32) -> Vec<(String, u8)> {
         self.taken(max).into_iter().map(|(_, value)| read(&value)).collect()
     }

@@ -1,4 +1,4 @@
-//! Sessions: each lasts as long as its node renews it, and its entries as long as the session.
+//! Sessions, which own ephemeral keys and last as long as their node renews them.
 
 use bytes::Buf;
 use sled::IVec;
@@ -13,7 +13,7 @@ use crate::kv::record::{EXPIRY, end_of_prefix, key_in};
 
 const SESSION: u8 = 3;
 const OVER: u64 = 0;
-/// The keys of all sessions, with their space byte, are in this range.
+/// The keys of all sessions, with their keyspace byte, are in this range.
 pub const ALL: ([u8; 2], [u8; 2]) = ([EXPIRY, SESSION], [EXPIRY, SESSION + 1]);
 
 struct Session {
@@ -23,8 +23,8 @@ struct Session {
     began: u64,
 }
 
-/// `session` writes an entry that ends with it: it lasts for at least [`SESSION_MS`] from now on. False if it is over, and still has
-/// entries.
+/// Extends `session` to at least [`SESSION_MS`] from now, for a write of an ephemeral key. False if it has expired and
+/// its keys are still being deleted.
 pub fn begin(overlay: &mut Overlay, session: SessionId, revision: u64) -> Result<bool, Failure> {
     let until = deadline(overlay, SESSION_MS)?;
     let present = read(overlay, session)?.unwrap_or(Session { deadline: until, began: revision });
@@ -35,7 +35,8 @@ pub fn begin(overlay: &mut Overlay, session: SessionId, revision: u64) -> Result
     Ok(true)
 }
 
-/// Lets `session` last for `last_ms` from now on, if it has any entries, and returns its beginning. Ends the earlier ones of its node.
+/// Extends `session` to `last_ms` from now if it has entries, and returns its first revision. Ends its node's earlier
+/// sessions.
 pub fn renew(
     overlay: &mut Overlay,
     session: SessionId,
@@ -84,7 +85,7 @@ fn all(overlay: &Overlay) -> Result<Vec<SessionId>, Failure> {
     keys.iter().map(|key| parse_key(key)).collect()
 }
 
-/// The session whose key, with its space byte, is `key`. Fails with `Corrupt`.
+/// The session whose key, with its keyspace byte, is `key`. Fails with `Corrupt`.
 pub fn parse_key(key: &[u8]) -> Result<SessionId, Failure> {
     if key.len() != 1 + MARK_BYTES {
         return Err(Failure::new(Code::Corrupt, format!("The key of a session has {} bytes.", key.len())));

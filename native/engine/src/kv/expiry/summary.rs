@@ -1,4 +1,4 @@
-//! What the node must know to keep time and sessions going.
+//! Tells the node whether ticks and keepalives are needed.
 
 use super::clock::{self, CLOCK};
 use super::sessions::{self, ALL};
@@ -16,27 +16,27 @@ pub struct SessionId {
     pub incarnation: u64,
 }
 
-/// What ends by itself.
+/// A summary of the store's TTLs and sessions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lives {
-    /// Some entries end at a time of their own.
+    /// Whether any entry has a TTL.
     pub timed: bool,
     /// The sessions with entries, in order.
     pub sessions: Vec<SessionId>,
 }
 
 impl Lives {
-    /// Whether the clock must go on.
+    /// Whether the clock must keep ticking.
     pub fn need_time(&self) -> bool {
         self.timed || !self.sessions.is_empty()
     }
 }
 
 impl KvMachine {
-    /// Publishes what ends by itself in the present state.
+    /// Publishes the summary of the current state.
     pub(in crate::kv) fn publish_expiry_summary(&self) -> Result<(), Failure> {
         let visible = self.shared.visible.read();
-        // The store may be behind what readers have seen, and still needs its time.
+        // Ticks are needed even while the store lags behind what readers have seen.
         let view = View { layers: &visible.layers, db: &self.db };
         let timed = clock::counts_any(view.get(&key_in(EXPIRY, CLOCK))?)?;
         let sessions: Result<_, Failure> =

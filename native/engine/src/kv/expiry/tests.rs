@@ -1,4 +1,4 @@
-//! Every rule about entries that end by themselves, by name.
+//! The rules of TTLs and sessions.
 
 use std::path::Path;
 
@@ -41,13 +41,13 @@ impl Store {
         self.txn(&Txn::put_for(key, "v", life))
     }
 
-    /// One tick of the present leader.
+    /// One tick of the current leader.
     pub fn tick(&mut self, elapsed_ms: u64) {
         let tick = Upkeep::Tick { term: self.term, elapsed_ms };
         assert_eq!(self.run(9, 1, tick.encode()), Ok(bytes::Bytes::new()));
     }
 
-    /// Ticks that add up to `ms`, after those that end nothing.
+    /// Ticks for `ms` in total, after the grace ticks.
     pub fn pass(&mut self, ms: u64) {
         self.tick(0);
         self.tick(0);

@@ -1,4 +1,4 @@
-//! Commands of the nodes themselves, which keep time and sessions going.
+//! Internal commands: clock ticks and session keepalives.
 //!
 //! ```text
 //! command := 2 u8 · term u64 · elapsed_ms u64   (tick: the leader of `term` measured this time since its last one)
@@ -6,14 +6,15 @@
 //!          | 4 u8                               (end the session of the sender, and its earlier ones)
 //! ```
 //!
-//! The outcome of a renewal is the revision at which the session began, `u64`, or 0 if there is none; the others' is empty.
+//! The outcome of a renewal is the revision at which the session began, `u64`, or 0 if there is none; the others' is
+//! empty.
 
 use bytes::{BufMut, Bytes};
 
 use crate::base::codec::Reader;
 use crate::base::error::Failure;
 
-/// What a node submits for time and sessions.
+/// A clock tick or a session command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Upkeep {
     /// Time has passed.

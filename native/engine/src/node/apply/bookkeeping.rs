@@ -192,7 +192,8 @@ fn known(level: u16) -> Result<u16, Failure> {
         return Ok(level);
     }
     let message = format!(
-        "This state has cluster version {level}, but this release of Quorate supports cluster versions up to {CLUSTER_VERSION}: use a newer one."
+        "This state has cluster version {level}, but this release of Quorate supports cluster versions up to \
+         {CLUSTER_VERSION}: use a newer one."
     );
     Err(Failure::new(Code::Corrupt, message))
 }

@@ -1,13 +1,13 @@
 //! The commands that took effect, in the order of their index, read back from the log.
 //!
-//! The log also has repeated commands, and does not say which index a command got. So reading begins with the bookkeeping
-//! of a snapshot, or of what is left of an older one, and follows it through the log. The reader gets page after page, and
-//! each page ends with the bookkeeping that the next one begins with: nothing stays open in between.
+//! The log contains duplicates and does not record command indexes, so reading replays the bookkeeping from a snapshot
+//! header. Each page ends with the bookkeeping for the next one, so the server keeps no state between pages.
 //!
 //! ```text
-//! request := from u64 (0: the first that there is) · to u64 (inclusive) · state (u32 length, bytes; empty in the first request)
+//! request := from u64 (0: the oldest) · to u64 (inclusive) · state (u32 length, bytes; empty in the first request)
 //! page    := state (the same; empty when there is no more) · commands u32 · command*
-//! command := index u64 · term u64 · time_ms u64 · seed u64 · node u64 · incarnation u64 · sequence u64 · body (u32 length, bytes)
+//! command := index u64 · term u64 · time_ms u64 · seed u64 · node u64 · incarnation u64 · sequence u64 ·
+//!            body (u32 length, bytes)
 //! ```
 
 use std::fs::File;
@@ -23,7 +23,7 @@ use crate::node::apply::bookkeeping::Books;
 use crate::raft_types::{Entry, Payload};
 use crate::snapshot::Older;
 
-/// A page ends with the log entry with which it gets this many bytes.
+/// A page ends with the first log entry that brings it to this size.
 const PAGE_BYTES: usize = 1 << 20;
 /// How many log entries are read at once.
 const ENTRIES: u64 = 256;
@@ -40,8 +40,8 @@ pub trait Source {
     fn older(&self) -> Result<Vec<Older>, Failure>;
 }
 
-/// The page that `request` asks for. Blocks while it reads the log. Fails with `Compacted` when the log does not have the
-/// command `from` any more, and as `source` does.
+/// The page that `request` asks for. Blocks while it reads the log. Fails with `Compacted` when the log does not have
+/// the command `from` any more, and as `source` does.
 pub fn page(source: &dyn Source, request: Bytes) -> Result<Vec<u8>, Failure> {
     let mut reader = Reader::new(request);
     let (from, to, state) = (reader.u64()?, reader.u64()?, reader.bytes()?);
@@ -52,8 +52,8 @@ pub fn page(source: &dyn Source, request: Bytes) -> Result<Vec<u8>, Failure> {
     page.encode()
 }
 
-/// Writes the newest state up to an index to a file. The request is `index u64 · path in UTF-8`; the answer the index of that
-/// state as `u64`, or nothing when there is no such state. Fails with `Corrupt`, `Io`.
+/// Writes the newest state up to an index to a file. The request is `index u64 · path in UTF-8`; the answer the index
+/// of that state as `u64`, or nothing when there is no such state. Fails with `Corrupt`, `Io`.
 pub fn state_before(source: &dyn Source, request: Bytes) -> Result<Vec<u8>, Failure> {
     let mut reader = Reader::new(request);
     let index = reader.u64()?;

@@ -1,4 +1,4 @@
-//! The bookkeeping of partitions: the map, in the nodes' own group; its users, in the group of a partition.
+//! Partition bookkeeping: the map in the root group, and the permitted clients in a partition's group.
 
 use std::sync::Arc;
 
@@ -9,15 +9,16 @@ use crate::kv::op::Txn;
 use crate::partitions::map::{Control, Map, Partition, Users};
 use crate::partitions::{EVERYWHERE, Routes};
 
-/// The level that commands wait for until there is a map, see [`crate::node::state::pending::Pending::reach`]; above all real ones.
+/// A pseudo cluster version, above all real ones, that holds commands back until there is a map. See
+/// [`crate::node::state::pending::Pending::reach`].
 pub const MAPPED: u16 = 1 << 15;
 
-/// See the module. Both are absent in a store without partitions.
+/// The map and the permitted clients. Both are absent in an unpartitioned store.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Placed {
     pub map: Option<Arc<Map>>,
     pub users: Arc<Users>,
-    /// Those of the map.
+    /// The routing table derived from the map.
     routes: Option<Arc<Routes>>,
 }
 
@@ -38,7 +39,7 @@ impl Placed {
         self.map.as_ref().map_or(0, |map| map.epoch + 1) + self.users.epoch
     }
 
-    /// Carries out `control`. `written`: a command has taken effect in this group, so a map would hide keys.
+    /// Executes `control`. `written`: a command has taken effect in this group, so a map would hide keys.
     pub fn apply(&mut self, control: Control, written: bool) {
         match (control, &mut self.map) {
             (Control::Users(users), _) if users.epoch > self.users.epoch => self.users = Arc::new(users),
@@ -48,7 +49,7 @@ impl Placed {
         }
     }
 
-    /// For a backup: the cluster that is founded from it has other servers, and other groups.
+    /// Clears the placement for a backup: the restored cluster has different servers and groups.
     pub fn forget_servers(&mut self) {
         if let Some(map) = self.map.as_mut().map(Arc::make_mut) {
             map.partitions.fill(Partition::default());
@@ -56,17 +57,18 @@ impl Placed {
         }
     }
 
-    /// Whether `command` belongs to a partition, and not here: its server was started without the store's borders.
+    /// Whether `command` belongs to a partition instead, because its server was started without the split keys.
     pub fn is_misrouted(&self, command: &Bytes) -> bool {
         let Some(routes) = &self.routes else { return false };
         Txn::decode(command.clone()).is_ok_and(|txn| routes.of_txn(&txn) != Ok(EVERYWHERE))
     }
 }
 
-/// The refusal of a server whose configuration divides the store otherwise than the map.
+/// The error for a server whose configured layout differs from the map's.
 pub fn other_layout() -> Failure {
     Failure::invalid(
-        "This server's partition layout differs from the cluster's: start it with the :replicas and :split-at that the store was created with.",
+        "This server's partition layout differs from the cluster's: start it with the :replicas and :split-at \
+         that the store was created with.",
     )
 }
 

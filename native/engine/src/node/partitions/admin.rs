@@ -1,4 +1,5 @@
-//! What an operator asks of the partitions. An order is written into the map; from then on it is carried out, whether or not its caller waits.
+//! Operator requests for partitions. Once a request is recorded in the map, it proceeds even if its caller stops
+//! waiting.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,8 +16,8 @@ use crate::node::tasks::{leaving, membership};
 use crate::partitions::map::{Control, Map, Partition};
 use crate::partitions::placement::{self, Health};
 
-/// Carries out a `change` of the cluster's members. A server gives up its partitions before it is removed, and keeps them if it is
-/// added again meanwhile. Fails as [`membership::change`].
+/// Applies a membership `change`. A server is drained before it is removed; adding it again cancels the drain. Fails as
+/// [`membership::change`].
 pub async fn change(core: &Arc<Core>, change: Change, deadline: Instant) -> Result<(), Failure> {
     match (change, &core.links) {
         (Change::Remove { name }, Some(links)) => remove(core, links, &name, deadline).await,
@@ -48,7 +49,10 @@ async fn remove(core: &Arc<Core>, links: &Links, server: &str, deadline: Instant
             return Err(refused(format!("{server:?} was added again while it was being drained, so it stays.")));
         }
         let left = map.held_by(server);
-        let late = format!("{server:?} still has {left} partitions. Draining continues, and the server is removed when it completes.");
+        let late = format!(
+            "{server:?} still has {left} partitions. Draining continues, and the server is removed \
+         when it completes."
+        );
         pause(deadline).await.ok_or(Failure::new(Code::Timeout, late))?;
     }
     leaving::leave_groups(core, server, deadline).await.map(drop)
@@ -123,7 +127,7 @@ async fn order(core: &Arc<Core>, control: Control, deadline: Instant) -> Result<
     Ok(())
 }
 
-/// Waits a moment; `None` if the request would soon fail by itself, with less to say.
+/// Waits briefly; `None` near the deadline, so that the caller can report more than a generic timeout.
 async fn pause(deadline: Instant) -> Option<()> {
     sleep(calls::RETRY).await;
     (Instant::now() + calls::RETRY * 3 < deadline).then_some(())

@@ -1,4 +1,4 @@
-//! Writes the backup of a store in partitions ([`backup`]): one group after the other, each in one state, from its leader.
+//! Writes the [`backup`] of a partitioned store, fetching a snapshot from each group's leader in turn.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::runtime::durable::blocking;
 /// How long a group may be without a leader, or a server may take for one piece, before the backup fails.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Answers the open request `ticket` as [`crate::node::Node::backup`] says, unless its time runs out.
+/// Answers the open request `ticket` as [`crate::node::Node::backup`] says, unless it times out.
 pub async fn serve(core: Arc<Core>, ticket: u64) {
     let Some(deadline) = core.requests.deadline(ticket) else { return };
     if let Ok(outcome) = timeout_at(deadline, save(&core, deadline)).await {
@@ -36,7 +36,8 @@ async fn save(core: &Arc<Core>, deadline: Instant) -> Outcome {
     let _one_at_a_time = links.saving.try_lock().map_err(busy)?;
     let (dir, mut index) = (core.snapshots.directory(), 0);
     let mut writer = blocking(move || backup::Writer::begin(&dir, &layout)).await?;
-    // The own group comes last: a partition takes new users only from a membership that is newer than the one it knows (`Users`).
+    // The own group comes last: a partition takes new users only from a membership that is newer than the one it knows
+    // (`Users`).
     for number in links.all.iter().map(|link| link.number).chain([EVERYWHERE]) {
         let export = Export::of(core, number, deadline).await.map_err(|failure| without(number, &failure))?;
         index = backup::add_index(index, export.head.index);
@@ -83,7 +84,7 @@ impl Export {
     }
 }
 
-/// A server that lends the state of the group `number`, and its answer.
+/// Starts a snapshot export of group `number`; returns the exporting server and its response.
 async fn open_export(core: &Arc<Core>, number: u16, deadline: Instant) -> Result<(String, Bytes), Failure> {
     let give_up = Instant::now() + TIMEOUT;
     loop {

@@ -34,13 +34,13 @@ pub async fn call(core: &Arc<Core>, server: &str, request: Request, within: Dura
     if server == core.config.name {
         return timeout(within, partition_service::answer(core, request)).await.map_err(|_| Failure::not_leader())?;
     }
-    // What is small and urgent does not wait behind data.
+    // Small, urgent calls must not queue behind bulk data.
     let urgent = matches!(request, Request::Reports | Request::Control(_) | Request::Leads(_));
     let peers = if urgent { &core.network.peers } else { &core.network.bulk };
     peers.call(&address(core, server)?, None, PARTITIONS, encode(&request)?, within).await
 }
 
-/// Whether a call that failed so may succeed later, or at another server.
+/// Whether the call may succeed later, or on another server.
 pub fn is_retryable(failure: &Failure) -> bool {
     matches!(failure.code, Code::NotLeader | Code::Unavailable | Code::Timeout | Code::Closed | Code::Refused)
 }
@@ -55,13 +55,13 @@ pub async fn leader(link: &Link) -> String {
     }
 }
 
-/// The failure of a request that waited in vain for [`leader`].
+/// The error for a request that timed out waiting for [`leader`].
 pub fn no_leader(link: &Link) -> Failure {
     let number = link.number;
     Failure::new(Code::Unavailable, format!("Partition {number} has no leader; the status names its servers."))
 }
 
-/// [`call`] to `leader`, given up when another server turns out to lead. After a failure that may pass, the leader is looked for again.
+/// A [`call`] to `leader`, cancelled if the leader changes. A retryable failure triggers leader discovery.
 pub async fn call_leader(core: &Arc<Core>, link: &Link, leader: &str, request: Request, within: Duration) -> Outcome {
     let mut known = link.leader.subscribe();
     let outcome = tokio::select! {
@@ -76,7 +76,7 @@ pub async fn call_leader(core: &Arc<Core>, link: &Link, leader: &str, request: R
     })
 }
 
-/// Asks the servers of the partition whether they lead, whenever none is known to. Runs until dropped.
+/// Polls the partition's servers for the leader whenever it is unknown. Runs until dropped.
 pub async fn find_leader(core: &Arc<Core>, link: &Link) {
     let mut known = link.leader.subscribe();
     while known.wait_for(Option::is_none).await.is_ok() {
@@ -110,7 +110,7 @@ pub async fn catch_up(core: &Arc<Core>) -> Result<(), Failure> {
     passed.map_err(|_| Failure::new(Code::Unavailable, "No majority answered in time."))?
 }
 
-/// The map as a majority of the cluster has it now. Fails as [`catch_up`].
+/// A linearizable read of the map. Fails as [`catch_up`].
 pub async fn confirmed_map(core: &Arc<Core>) -> Result<Arc<Map>, Failure> {
     catch_up(core).await?;
     core.check_layout()?;

@@ -1,8 +1,9 @@
-//! Runs a key-value store in partitions ([`crate::partitions`]). Each is a named group on some of the servers.
+//! Runs a partitioned key-value store ([`crate::partitions`]). Each is a named group on some of the servers.
 //!
-//! Every node *uses* all partitions, through their leaders: `writing`, `reading`, `scan`, `watching`, `backups`. It starts and deletes its own
-//! `replicas` as the map says. The leader of a partition makes its members those of the map (`reconciler`), and the leader of the
-//! cluster changes the map (`rebalancer`), by what the servers report (`survey`) and by `admin` of the operator.
+//! Every node is a client of all partitions, through their leaders: `writing`, `reading`, `scan`, `watching`,
+//! `backups`. It starts and deletes its local `replicas` to match the map. A partition's leader aligns its membership
+//! with the map (`reconciler`). The cluster's leader updates the map (`rebalancer`) from server reports (`survey`) and
+//! operator requests (`admin`).
 
 pub mod admin;
 pub mod backups;

@@ -1,4 +1,4 @@
-//! Reads of a store in partitions.
+//! Reads of a partitioned store.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -40,11 +40,12 @@ pub struct Answer {
 pub enum Question {
     /// An operation of [`crate::kv::op`].
     Read(Bytes),
-    /// The revision of the partition with this key. Without a key: that of the node's own group, after all partitions were asked.
+    /// The revision of the partition with this key. Without a key: that of the root group, after all partitions were
+    /// asked.
     Revision(Bytes),
 }
 
-/// Answers the open request `ticket`, unless its time runs out.
+/// Answers the open request `ticket`, unless it times out.
 pub async fn serve(core: Arc<Core>, ticket: u64, consistency: Consistency, question: Question) {
     let (Some(links), Some(deadline)) = (&core.links, core.requests.deadline(ticket)) else { return };
     let asking = Asking { core: &core, links, ticket, consistency, deadline };
@@ -97,7 +98,7 @@ impl Asking<'_> {
         Ok(sum.encode().into())
     }
 
-    /// The entries of the first piece that has any: an answer is one state, so it ends at a border.
+    /// The entries of the first non-empty range. A page is a consistent view, so it ends at a split key.
     async fn scan(&self, prefix: &Bytes, after: &Option<Bytes>, limit: u32, keys_only: bool) -> Outcome {
         let first = after.as_ref().map_or(prefix, |after| after.max(prefix));
         let mut pieces = self.links.routes.between(first, end_of(prefix).as_deref()).iter();
@@ -116,7 +117,7 @@ impl Asking<'_> {
         Ok(page.encode().into())
     }
 
-    /// `read` as it is sent, at once.
+    /// The wire request for `read`.
     pub fn reading(&self, read: &Read, least: u64, run: Option<u64>) -> Reading {
         let within_ms = self.left().as_millis().try_into().unwrap_or(u32::MAX);
         Reading { consistency: self.consistency as u8, operation: read.encode().into(), least, run, within_ms }

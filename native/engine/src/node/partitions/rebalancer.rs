@@ -1,4 +1,4 @@
-//! What the cluster's leader does for the partitions: it founds the map, changes it as [`placement`] says, and removes drained servers.
+//! Runs on the cluster's leader: bootstraps the map, applies [`placement`] decisions, and removes drained servers.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ pub async fn run(core: &Arc<Core>, links: &Links) {
             continue;
         }
         let servers = survey::servers(core, links);
-        // A new leader may have been cut off until now, and take the others for gone.
+        // A new leader may have been isolated until now, and wrongly consider the others dead.
         if since.elapsed() < core.call_timeout() && servers.values().any(|health| *health != Health::Up) {
             continue;
         }

@@ -1,5 +1,5 @@
-//! What the leader of a partition does so that its group is what the map says. It remembers nothing, so the next leader goes on
-//! wherever this one stops.
+//! Runs on a partition's leader and reconciles its membership with the map. It is stateless, so a new leader can take
+//! over at any point.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::partitions::group_name;
 use crate::partitions::map::{Control, Partition, Users, user};
 use crate::raft_types::{Member, StoredMembership};
 
-/// How long a change of members is waited for before the map is looked at again; the change goes on.
+/// How long to wait for a membership change before rereading the map. The change itself continues.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 enum Step {
@@ -28,7 +28,7 @@ enum Step {
     Change(Change),
 }
 
-/// Steers partition `number` whenever this server leads it, until dropped.
+/// Reconciles partition `number` whenever this server leads it, until dropped.
 pub async fn run(core: &Arc<Core>, links: &Links, number: u16) {
     let name = group_name(number);
     loop {
@@ -46,7 +46,7 @@ async fn reconcile(core: &Arc<Core>, links: &Links, number: u16, replica: &Arc<C
     if due().is_none() {
         return Ok(());
     }
-    // A server deletes its replica on this one's word, so neither map nor members may be old. In this order.
+    // Servers delete replicas based on this report, so first the map and then the membership must be confirmed.
     calls::confirmed_map(core).await?;
     calls::catch_up(replica).await?;
     match due().filter(|_| replica.changing.try_lock().is_ok()) {
@@ -77,7 +77,7 @@ struct Group<'a> {
     wanted: Partition,
     members: StoredMembership,
     reports: BTreeMap<String, Report>,
-    /// The members whose log has about everything.
+    /// The members that have nearly caught up.
     caught_up: Vec<u64>,
 }
 
@@ -118,7 +118,7 @@ impl<'a> Group<'a> {
         if !self.wanted.is_on(me) || heir != me && Some(heir) == self.wanted.servers.first() {
             return Some(Step::Change(Change::Transfer { name: heir.clone() }));
         }
-        // First those that do not work: until they are out, the majority may need the others.
+        // Remove unhealthy members first: until then, the quorum may need the healthy ones.
         let leavers = self.members.nodes().filter(|(_, member)| !self.wanted.is_on(&member.name));
         if let Some((_, member)) = leavers.min_by_key(|(_, member)| self.is_ready(&member.name)) {
             return Some(Step::Change(Change::Remove { name: member.name.clone() }));

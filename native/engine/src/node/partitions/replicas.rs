@@ -1,7 +1,8 @@
-//! Starts the replicas that the map wants on this server, and deletes those that are of no use.
+//! Starts the replicas that the map assigns to this server, and deletes obsolete ones.
 //!
-//! A replica is a named group like any other, so its raft id belongs to its directory and never comes back with another log. Until the
-//! map has the id of the partition's group, its servers found one; after that an empty replica waits for the leader's invitation.
+//! A replica is an ordinary named group, so its Raft id is tied to its directory and never reused with another log.
+//! Until the map records the group's id, its servers bootstrap one; afterwards an empty replica waits for the leader's
+//! invitation.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +28,7 @@ use crate::partitions::group_name;
 use crate::partitions::map::{Control, Partition};
 use crate::runtime::durable::blocking;
 
-/// Nobody submits to a replica by ticket, and its leader is asked for.
+/// Replicas need no observer: they issue no tickets, and their leader is polled.
 struct Unobserved;
 
 impl Observer for Unobserved {
@@ -35,7 +36,7 @@ impl Observer for Unobserved {
     fn leader(&self, _event: &LeaderEvent) {}
 }
 
-/// This server's part in one partition.
+/// Manages this server's replica of one partition.
 struct ReplicaManager<'a> {
     core: &'a Arc<Core>,
     number: u16,
@@ -88,7 +89,11 @@ impl ReplicaManager<'_> {
         };
         match running {
             Err(failure) if failure.code == Code::Corrupt && self.is_replaceable(partition).await => {
-                tracing::warn!("The replica of partition {} is damaged and will be rebuilt from its leader: {failure}", self.number);
+                tracing::warn!(
+                    "The replica of partition {} is damaged and will be rebuilt from its leader: \
+                 {failure}",
+                    self.number
+                );
                 self.delete().await
             }
             other => other,
@@ -100,7 +105,7 @@ impl ReplicaManager<'_> {
         replica.cluster().is_none() && self.config(partition).is_ok_and(|now| now.servers != replica.config.servers)
     }
 
-    /// In a cluster that was founded from a backup: tells the map if the partition was restored here.
+    /// In a cluster that was bootstrapped from a backup: tells the map if the partition was restored here.
     async fn claim(&self) -> Result<(), Failure> {
         let directory = group_dir(&self.core.config.data_dir, &self.name);
         let Some(cluster) = blocking(move || datadir::ordered_in(&directory)).await? else { return Ok(()) };
@@ -127,7 +132,7 @@ impl ReplicaManager<'_> {
         sleep(core.call_timeout()).await;
         for server in partition.servers.iter().chain(&partition.leaving).filter(|server| **server != core.config.name) {
             if calls::call(core, server, Request::Leads(self.number), core.call_timeout()).await.is_ok() {
-                // If what all groups share is damaged, a new replica would be no better.
+                // If the shared WAL is damaged, a new replica would not help.
                 return blocking(move || shared_wal.ready()).await.is_ok();
             }
         }
@@ -176,13 +181,13 @@ impl ReplicaManager<'_> {
     }
 }
 
-/// It founded another group than the map's, which therefore never took a command.
+/// Whether it bootstrapped a group other than the map's. Such a group has never accepted a command.
 fn is_rival(replica: &Core, partition: &Partition) -> bool {
     let clusters = replica.identity.read().cluster.zip(partition.cluster);
     clusters.is_some_and(|(its, right)| its != right) && replica.applier.progress.borrow().index == 0
 }
 
-/// It would still found a group, although the others have.
+/// Whether it is still trying to bootstrap a group that already exists.
 fn is_late(replica: &Core, partition: &Partition) -> bool {
     !replica.config.join_only && partition.cluster.is_some() && replica.identity.read().cluster.is_none()
 }

@@ -1,4 +1,4 @@
-//! Walks over the entries of several partitions: one after the other, each in one state, on one replica.
+//! Cross-partition scans: partitions are read in turn, each as a consistent view on one replica.
 
 use bytes::Bytes;
 
@@ -13,7 +13,7 @@ use crate::node::tasks::partition_service::walk_lost;
 use crate::partitions::Piece;
 use crate::session::Consistency;
 
-/// The first part of a walk over the keys from `from` on and before `to`.
+/// The first page of a scan of `from..to`.
 pub async fn begin(asking: &Asking<'_>, from: &[u8], to: &[u8], descending: bool) -> Outcome {
     let within = |piece: &Piece| Piece {
         owner: piece.owner,
@@ -27,13 +27,13 @@ pub async fn begin(asking: &Asking<'_>, from: &[u8], to: &[u8], descending: bool
     step(asking, asking.ticket, Scan { present: None, rest, descending, consistency: asking.consistency }).await
 }
 
-/// The next part of the walk `id`. Fails with `Compacted` when it cannot go on.
+/// The next page of scan `id`. Fails with `Compacted` if it cannot continue.
 pub async fn next(asking: &Asking<'_>, id: u64) -> Outcome {
     let scan = asking.links.scans.lock().remove(&id).ok_or_else(walk_lost)?;
     step(asking, id, scan).await
 }
 
-/// Ends the walk `id`, if it is open.
+/// Closes scan `id`, if it is open.
 pub async fn end(asking: &Asking<'_>, id: u64) -> Outcome {
     let present = asking.links.scans.lock().remove(&id).and_then(|scan| scan.present);
     match present {
@@ -64,7 +64,7 @@ async fn step(asking: &Asking<'_>, id: u64, mut scan: Scan) -> Outcome {
     Ok(WalkAnswer { part, walk: id }.encode().into())
 }
 
-/// Never repeated: the replica may have given out the part already.
+/// Not idempotent, so never retried: the replica may have advanced its cursor.
 async fn resume(asking: &Asking<'_>, walking: &Walking, read: Read) -> Result<Answer, Failure> {
     let asking = Asking { consistency: Consistency::Local, ..*asking };
     let answer = asking.ask_at(&walking.server, walking.partition, asking.reading(&read, 0, Some(walking.run))).await;

@@ -1,5 +1,5 @@
-//! Asks all servers about their replicas, again and again: for the status, for placement, and to notice a new leader when the former
-//! one hangs.
+//! Polls all servers for their replicas: for the status, for placement, and to detect a new leader when the old one
+//! hangs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,7 +35,7 @@ pub async fn run(core: &Arc<Core>, links: &Links) {
     }
 }
 
-/// The names of the members. Forgets what others said.
+/// The names of the members. Drops the reports of non-members.
 fn members(core: &Core, links: &Links) -> BTreeSet<String> {
     let names: BTreeSet<String> = core.applier.handed.lock().1.nodes().map(|(_, one)| one.name.clone()).collect();
     let mut heard = links.heard.lock();
@@ -48,11 +48,11 @@ fn members(core: &Core, links: &Links) -> BTreeSet<String> {
 
 async fn ask(core: &Arc<Core>, links: &Links, server: String) -> String {
     let answer = calls::call(core, &server, Request::Reports, core.call_timeout()).await;
-    // Silence is what the age of its last answer shows.
+    // A failure shows in the age of the last report.
     let Ok(replicas) = answer.and_then(|answer| decode::<BTreeMap<u16, Report>>(&answer)) else { return server };
     let led: Vec<u16> = replicas.iter().filter(|(_, report)| report.leads).map(|(number, _)| *number).collect();
     links.heard.lock().insert(server.clone(), Heard { at: Instant::now(), replicas: Some(replicas) });
-    // Without a map that agrees, this node may mean other keys by the same number.
+    // Without a matching map, a partition number may denote different keys here.
     for link in led.into_iter().filter_map(|number| core.map().and(links.to(number))) {
         if let Some((leader, report)) = leader(core, links, link.number).filter(|(leader, _)| *leader == server) {
             link.heard.fetch_max(report.revision, Ordering::AcqRel);

@@ -28,7 +28,7 @@ pub fn watch(core: &Core, from: u64, exact: bool, key: &[u8], sink: Arc<dyn Watc
     let owners = match &core.links {
         None => vec![EVERYWHERE],
         Some(links) if exact => vec![links.routes.owner(key)],
-        // Revisions of two partitions have nothing in common.
+        // Revisions of different partitions are not comparable.
         Some(links) if from > 0 || sink.wants_progress() => vec![links.routes.of_prefix(key)?],
         Some(links) => links.routes.owners(key),
     };
@@ -60,15 +60,16 @@ pub fn unwatch(core: &Core, watching: Watching) {
     }
 }
 
-/// Waits until a caller may see the partition at `revision`: as on a replica, watches that want progress have the changes first.
+/// Waits until a caller may see the partition at `revision`: as on a replica, watches that want progress have the
+/// changes first.
 pub async fn show(link: &Link, revision: u64) {
     link.show(revision);
     let (mut watches, newest) = (link.watches.subscribe(), link.watches.borrow().newest());
     drop(watches.wait_for(|watches| watches.has(revision, newest)).await);
 }
 
-/// Waits until the present watches get changes together: a request that was sent before one of them began would show a transaction to
-/// the others only.
+/// Waits until one request covers all current watches. An earlier request would deliver a transaction to only some of
+/// them.
 pub async fn in_step(link: &Link) {
     let (mut covered, newest) = (link.covered.subscribe(), link.watches.borrow().newest());
     drop(covered.wait_for(|covered| *covered >= newest).await);

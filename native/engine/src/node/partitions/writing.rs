@@ -1,7 +1,7 @@
-//! Brings commands to the leaders of their partitions, and the outcomes back.
+//! Forwards commands to the leaders of their partitions and returns the outcomes.
 //!
-//! One batch is on its way to a partition at a time, so commands take effect in their order. After a failure they are sent again, to
-//! whoever leads then: replicas drop what they have seen, and still have its outcome (`result_cache`).
+//! One batch per partition is in flight at a time, which preserves order. Retries go to the current leader and are
+//! idempotent: replicas drop duplicates and return the cached outcome (`result_cache`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,8 +80,8 @@ async fn send(core: &Arc<Core>, link: &Link, leader: &str, batch: Batch) -> Resu
     Ok(())
 }
 
-/// Renews this node's session in the partition, from its first write of one on, as `keepalive` does in the node's own group. Runs until
-/// dropped.
+/// Renews this node's session in the partition after its first ephemeral write, as `keepalive` does in the root group.
+/// Runs until dropped.
 pub async fn renew_session(core: &Arc<Core>, link: &Link) {
     let (mut writes, mut leader) = (link.session_writes.subscribe(), link.leader.subscribe());
     let last = Duration::from_millis(core.config.session_ms);
@@ -90,7 +90,7 @@ pub async fn renew_session(core: &Arc<Core>, link: &Link) {
         let renew = Upkeep::Renew { last_ms: core.config.session_ms };
         let renewed = !core.own_session.is_abandoned(Duration::from_millis(core.config.pause_ms))
             && keepalive::submit_to(&link.pending, renew, last).await.is_ok();
-        // A new leader soon ends what was not renewed.
+        // A new leader soon expires sessions that are not renewed.
         drop(tokio::time::timeout(if renewed { last * 3 / 10 } else { last / 20 }, leader.changed()).await);
     }
 }

@@ -1,4 +1,4 @@
-//! What this node's log has of the past, see [`crate::node::apply::history`].
+//! The history retained in this node's log, see [`crate::node::apply::history`].
 
 use std::sync::Arc;
 
@@ -20,7 +20,8 @@ impl RetainedLog {
     /// What the node behind `core` has now. Fails with `Unavailable` while there is no log.
     pub fn of(core: &Arc<Core>) -> Result<RetainedLog, Failure> {
         let log = core.applier.log.lock().clone().ok_or_else(|| core.not_ready())?;
-        // A machine in the host answers before the progress says that it has the entry. What was handed over is committed.
+        // A machine in the host answers before the progress says that it has the entry. What was handed over is
+        // committed.
         let handed = core.applier.handed.lock().0.map_or(0, |last| last.index + 1);
         let logged = log.extent().last.map_or(0, |last| last.index + 1);
         let ends = core.applier.progress.borrow().next_log_index.max(handed.min(logged));

@@ -24,7 +24,7 @@ pub fn leader(core: &Core, links: &Links, number: u16) -> Option<(String, Report
     reports(core, links, number).into_iter().filter(|(_, report)| report.leads).max_by_key(|(_, report)| report.term)
 }
 
-/// All partitions; none if the store is not divided.
+/// All partitions; none if the store is not partitioned.
 pub fn all(core: &Core) -> Vec<PartitionStatus> {
     let (Some(links), map) = (&core.links, core.map()) else { return Vec::new() };
     let status = |number| {
@@ -63,7 +63,7 @@ pub fn problem(core: &Core) -> Option<String> {
         return None;
     }
     let mut problem = format!("These partitions have no leader until a majority of their servers runs: {unled}.");
-    // The way out is the same for all of this server's replicas, so one of them is enough.
+    // The remedy is the same for all of this server's replicas, so one of them is enough.
     let waiting =
         |link: &Link| Some((link.number, core.groups.get(&group_name(link.number))?.problems.of(Problem::Copied)?));
     if let Some((number, failure)) = links.all.iter().find_map(waiting) {

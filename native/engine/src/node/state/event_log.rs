@@ -1,4 +1,4 @@
-//! The last events of a node in words, for people who ask why something happened.
+//! A bounded log of recent events, for `quorate explain`.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use crate::base::limits::JOURNAL_EVENTS_MAX;
 use crate::runtime::chance::wall_ms;
 
-/// How long before an event something may have happened that explains it.
+/// How far back to search for the cause of an event.
 const AROUND: Duration = Duration::from_secs(5);
 
 /// What an event is about.
@@ -26,11 +26,11 @@ pub enum Kind {
     Connection,
     /// The disk under a log.
     Disk,
-    /// This node stood still.
+    /// This node was paused.
     Pause,
     /// A problem that the status shows, too.
     Problem,
-    /// Requests that ran out of time.
+    /// Requests that timed out.
     Refused,
 }
 
@@ -67,7 +67,7 @@ pub struct Event {
 #[derive(Default)]
 pub struct EventLog {
     events: Mutex<VecDeque<Event>>,
-    /// The last slow sync of the log, and the last time that the node stood still.
+    /// The last slow log sync and the last process pause.
     slow: Mutex<[Option<(Instant, Duration)>; 2]>,
     late: AtomicU64,
     losses: AtomicU64,
@@ -83,7 +83,7 @@ impl EventLog {
         events.push_back(Event { time_ms: wall_ms(), term, kind, text });
     }
 
-    /// Adds a slow sync of the log, or that the node stood still, which may explain events soon after.
+    /// Records a slow log sync or a process pause, which may explain subsequent events.
     pub fn note_slow(&self, kind: Kind, term: u64, took: Duration) {
         let (place, text) = match kind {
             Kind::Disk => (0, format!("A sync of the log took {} ms: the disk is slow.", took.as_millis())),
@@ -118,12 +118,12 @@ impl EventLog {
         [pause, sync].into_iter().flatten().collect()
     }
 
-    /// `count` requests ran out of time.
+    /// Records that `count` requests timed out.
     pub fn ran_out_of_time(&self, count: usize) {
         self.late.fetch_add(count as u64, Ordering::Relaxed);
     }
 
-    /// How many did since the last call.
+    /// The number of timeouts since the last call.
     pub fn take_late(&self) -> u64 {
         self.late.swap(0, Ordering::Relaxed)
     }

@@ -1,4 +1,5 @@
-//! Snapshots that other servers are reading for a backup. Each is an open file, so it outlives newer snapshots and its replica.
+//! Snapshots that other servers are reading for a backup. Each is an open file, so it outlives newer snapshots and its
+//! replica.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use crate::base::error::{Code, Failure};
 use crate::base::limits::LOANS_MAX;
 use crate::snapshot::Payload;
 
-/// A loan that nobody reads for this long ends, so that its file's space is freed.
+/// An export that is idle for this long is closed to free its disk space.
 const IDLE: Duration = Duration::from_secs(60);
 
 struct Export {
@@ -20,7 +21,7 @@ struct Export {
     used: Instant,
 }
 
-/// By their ids.
+/// The open exports, by id.
 #[derive(Default)]
 pub struct Exports(Mutex<BTreeMap<u64, Export>>);
 
@@ -36,14 +37,14 @@ impl Exports {
         Ok(())
     }
 
-    /// Removes the loan `id` and returns its state, if that goes on at `offset`. Fails with `Unavailable`.
+    /// Removes export `id` and returns its state if it is positioned at `offset`. Fails with `Unavailable`.
     pub fn take(&self, id: u64, offset: u64) -> Result<Payload, Failure> {
         let export = self.0.lock().remove(&id).filter(|export| export.offset == offset);
         let lost = || Failure::new(Code::Unavailable, "The server was restarted, or waited too long for this request.");
         export.map(|export| export.state).ok_or_else(lost)
     }
 
-    /// Ends those that nobody reads.
+    /// Closes idle exports.
     pub fn expire(&self) {
         self.0.lock().retain(|_, export| export.used.elapsed() < IDLE);
     }

@@ -34,8 +34,8 @@ impl<T> Groups<T> {
         self.0.lock().running.values().filter_map(Weak::upgrade).collect()
     }
 
-    /// Whether the group `name` can start. Fails with `Closed` when the node is closed, `Locked` when the group runs, `Overloaded` when
-    /// [`GROUPS_MAX`] do.
+    /// Whether the group `name` can start. Fails with `Closed` when the node is closed, `Locked` when the group runs,
+    /// `Overloaded` when [`GROUPS_MAX`] do.
     pub fn check(&self, name: &str) -> Result<(), Failure> {
         self.0.lock().check(name)
     }

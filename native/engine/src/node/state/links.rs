@@ -1,4 +1,4 @@
-//! What a node keeps in order to use partitions, whether or not it has a replica of them.
+//! A node's client state for partitions, whether or not it hosts their replicas.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,7 +21,7 @@ pub fn parts_of(ticket: u64) -> (u16, u64) {
     ((ticket >> PARTITION_AT) as u16, ticket & ((1 << PARTITION_AT) - 1))
 }
 
-/// A node's way to one partition.
+/// The client state for one partition.
 pub struct Link {
     /// The number of the partition.
     pub number: u16,
@@ -31,13 +31,13 @@ pub struct Link {
     pub leader: watch::Sender<Option<String>>,
     /// The newest revision that this node has heard of.
     pub heard: AtomicU64,
-    /// The newest revision that this node has shown to a caller: no read goes back behind it.
+    /// The highest revision returned to a caller; keeps reads monotonic.
     pub shown: AtomicU64,
     /// This node's watches.
     pub watches: watch::Sender<RemoteWatches>,
-    /// The newest of them that the present request for changes covers.
+    /// The newest of them that the current request for changes covers.
     pub covered: watch::Sender<u64>,
-    /// Counts the commands that wrote something for the time of this node's session.
+    /// Counts the commands that wrote ephemeral keys.
     pub session_writes: watch::Sender<u64>,
 }
 
@@ -52,7 +52,7 @@ impl Link {
         due.into_iter().map(|(sequence, reply, outcome)| (self.ticket(sequence), reply, outcome))
     }
 
-    /// What became of the command with this sequence number. Nobody tells this node about one that it has given up.
+    /// The fate of the command with this sequence number. This node never learns that of an abandoned command.
     pub fn fate(&self, sequence: u64) -> Fate {
         match self.pending.outcome(sequence, u64::MAX) {
             Fate::Discarded => Fate::Unknown,
@@ -66,7 +66,7 @@ impl Link {
         self.shown.fetch_max(revision, Ordering::AcqRel);
     }
 
-    /// `server` does not answer as the leader.
+    /// Forgets `server` as the leader.
     pub fn doubt(&self, server: &str) {
         self.leader.send_if_modified(|leader| leader.take_if(|leader| leader == server).is_some());
     }
@@ -80,7 +80,7 @@ pub struct Report {
     pub term: u64,
     /// It leads the group that the map names.
     pub leads: bool,
-    /// It follows a leader, and has applied about everything.
+    /// It follows a leader and has nearly caught up.
     pub ready: bool,
     pub revision: u64,
     pub keys: u64,
@@ -106,17 +106,17 @@ pub struct Walking {
     pub walk: u64,
 }
 
-/// A walk over several partitions, one after the other.
+/// A cross-partition scan.
 #[derive(Debug)]
 pub struct Scan {
     pub present: Option<Walking>,
-    /// What is left to walk; the next is last.
+    /// The remaining ranges, in reverse order.
     pub rest: Vec<Piece>,
     pub descending: bool,
     pub consistency: crate::session::Consistency,
 }
 
-/// All that a node of a store with partitions has beyond others.
+/// The additional state of a node with a partitioned store.
 pub struct Links {
     pub routes: Routes,
     /// Partition 1 first.
@@ -127,7 +127,7 @@ pub struct Links {
     pub unstarted: Mutex<BTreeMap<u16, String>>,
     /// By the ticket of the request that began them.
     pub scans: Mutex<BTreeMap<u64, Scan>>,
-    /// What backups read from this server.
+    /// Snapshots being exported for backups.
     pub exports: Exports,
     /// Held while this server writes a backup, which takes as much disk as all the data.
     pub saving: tokio::sync::Mutex<()>,
@@ -151,7 +151,7 @@ impl Links {
         Links { routes, all, heard, unstarted, scans, exports, saving }
     }
 
-    /// The link to partition `number`; `None` for the node's own group.
+    /// The link to partition `number`; `None` for the root group.
     pub fn to(&self, number: u16) -> Option<&Link> {
         self.all.get(usize::from(number).checked_sub(1)?)
     }

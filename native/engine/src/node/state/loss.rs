@@ -24,7 +24,8 @@ impl Loss {
         if self.majority_answers() {
             let seconds = self.since.elapsed().as_secs();
             return format!(
-                "No leader was elected for {seconds} s, though a majority answers. Nothing is acknowledged until one is elected."
+                "No leader was elected for {seconds} s, though a majority answers. Nothing is acknowledged until \
+                 one is elected."
             );
         }
         let silent = self.silent.iter().map(|(who, since)| format!("{who} for {} s", since.elapsed().as_secs()));

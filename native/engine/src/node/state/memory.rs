@@ -1,4 +1,4 @@
-//! What a node remembers about other members, and about its former self while it runs on a copied directory.
+//! Peer incarnations, and this node's previous identity while it runs on a copied directory.
 
 use std::collections::BTreeMap;
 
@@ -7,14 +7,14 @@ use parking_lot::Mutex;
 use crate::datadir::Incarnations;
 use crate::node::state::messages::{ClusterId, Facts};
 
-/// What a node remembers about other members, and about its former self while it runs on a copied directory.
+/// The state that peer validation and copy detection share.
 #[derive(Default)]
 pub struct Memory {
-    /// What it tells others about its former self.
+    /// The facts that it reports about its copied directory.
     pub of_copy: Mutex<Option<Facts>>,
     /// The cluster that the copy belongs to.
     former: Mutex<Option<ClusterId>>,
-    /// The newest known start of each other member.
+    /// The latest known incarnation of each other member.
     pub incarnations: Mutex<Incarnations>,
     /// Held while the file is written, so that what is newest is written last.
     pub writing: Mutex<()>,
@@ -37,12 +37,12 @@ impl Memory {
         *self.of_copy.lock() = None;
     }
 
-    /// The newest known start of `node`; 0 for none.
+    /// The latest known incarnation of `node`; 0 for none.
     pub fn newest(&self, node: u64) -> u64 {
         self.incarnations.lock().of(node).map_or(0, |start| start.incarnation)
     }
 
-    /// The newest known start of each member.
+    /// The latest known incarnation of each member.
     pub fn seen(&self) -> BTreeMap<u64, u64> {
         self.incarnations.lock().iter().map(|(node, start)| (*node, start.incarnation)).collect()
     }

@@ -1,4 +1,4 @@
-//! This node's session, as far as the node itself can tell: whether its host is there, and how long the session certainly lasts.
+//! The local view of this node's session: whether the host is alive, and a lower bound on the remaining TTL.
 
 use std::time::Duration;
 
@@ -33,17 +33,17 @@ impl OwnSession {
         *self.renewed.lock() = (began > 0).then_some((sent, began));
     }
 
-    /// Gives the session up: nothing is left of it, and there must be no other for as long as it lasts after a renewal.
+    /// Revokes the session locally. No new one may start for one session TTL.
     pub fn give_up(&self) {
         *self.given_up.lock() = Some(Moment::now());
     }
 
-    /// Whether a session that lasts for `last` after each renewal is given up.
+    /// Whether the session was revoked within its TTL, `last`.
     pub fn is_given_up(&self, last: Duration) -> bool {
         self.given_up.lock().is_some_and(|at| at.elapsed() <= last)
     }
 
-    /// How much is certainly left of the session, which lasts for `last` after each renewal, and the revision at which it began.
+    /// A lower bound on the session's remaining time, given its TTL `last`, and the revision at which it began.
     pub fn left(&self, last: Duration) -> (Duration, u64) {
         if self.is_given_up(last) {
             return (Duration::ZERO, 0);

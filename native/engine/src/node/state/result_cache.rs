@@ -1,5 +1,5 @@
-//! The outcomes that a replica of a partition owes to the nodes that submitted the commands. Every replica keeps them, so a new leader
-//! can answer for a dead one, until the sender's low-water mark says that they have arrived.
+//! Caches command outcomes until the sender's low-water mark acknowledges them. Every replica of a partition does so,
+//! which lets a new leader answer retries.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ struct SenderResults {
 pub struct ResultCache(Mutex<BTreeMap<u64, SenderResults>>);
 
 impl ResultCache {
-    /// Forgets what `low`, by the id of each user, says that nobody waits for. Then keeps `decided`; the first of a command counts.
+    /// Evicts outcomes below each sender's mark in `low`, then adds `decided`. A command's first outcome wins.
     pub fn keep(&self, low: &BTreeMap<u64, (u64, u64)>, decided: impl Iterator<Item = (CommandId, Decided)>) {
         let mut all = self.0.lock();
         all.retain(|user, _| low.contains_key(user));
@@ -38,7 +38,7 @@ impl ResultCache {
         }
     }
 
-    /// What became of each of `ids`; `None` while that is open for one of them.
+    /// The outcomes of `ids`; `None` while any is pending.
     pub fn answers(&self, ids: &[CommandId]) -> Option<Vec<Decided>> {
         let all = self.0.lock();
         let answer = |id: &CommandId| {

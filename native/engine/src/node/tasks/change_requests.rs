@@ -18,8 +18,8 @@ use crate::raft_types::LogId;
 const NO_QUORUM_TIMEOUTS: u32 = 4;
 /// The wait before a change is tried again with a new leader.
 const RETRY: Duration = Duration::from_millis(50);
-/// How long refusals are retried. Just after a leader has joined, others may still address it by its former id, which it
-/// refuses. Longer than connections wait before they repeat their introduction.
+/// How long refusals are retried. Just after a leader has joined, others may still address it by its former id, which
+/// it refuses. Longer than connections wait before they repeat their introduction.
 const INTRODUCTION: Duration = Duration::from_millis(600);
 
 /// Has the leader carry out `change`, until `deadline`. Fails with `Membership`, `Invalid`, `Unavailable` (nothing was
@@ -69,7 +69,8 @@ fn not_possible(loss: &Loss) -> Failure {
     let (missing, until) = (loss.missing(), loss.until());
     let with_data = if loss.majority_answers() { "" } else { ", with the data it had" };
     let message = format!(
-        "Nothing was changed: a membership change needs a majority of the current members, and {missing}. Try again once {until}{with_data}."
+        "Nothing was changed: a membership change needs a majority of the current members, and {missing}. Try \
+         again once {until}{with_data}."
     );
     Failure::new(Code::Unavailable, message)
 }
@@ -82,7 +83,8 @@ fn no_leader() -> Failure {
 pub fn unfinished(loss: &Loss) -> Failure {
     let (missing, until) = (loss.missing(), loss.until());
     let message = format!(
-        "The membership change is not finished: it needs a majority of the members, and {missing}. It may take effect once {until}."
+        "The membership change is not finished: it needs a majority of the members, and {missing}. It may take \
+         effect once {until}."
     );
     Failure::new(Code::Timeout, message)
 }

@@ -1,6 +1,5 @@
-//! Heartbeats show a follower that its leader is alive, not that a majority follows it. If leader and follower are a majority,
-//! that is the same. Otherwise (with four or more voters, or on a learner) the follower asks the leader, as for a read by
-//! lease.
+//! Check quorum. Heartbeats show a follower that its leader is alive, but not that it has a quorum. Unless the two form
+//! a quorum themselves, the follower asks the leader, as for a lease read.
 
 use std::time::Duration;
 
@@ -16,7 +15,7 @@ use crate::node::state::messages::READ_INDEX;
 use crate::node::tasks::quorum::{POLLS_PER_TIMEOUT, Voters};
 use crate::runtime::watch::Sender;
 
-/// Questions in one election timeout.
+/// Checks per election timeout.
 const QUESTIONS: u32 = 4;
 /// Asks whether a lease is valid, not for a round of heartbeats.
 const BY_LEASE: &[u8] = &[1];
@@ -42,9 +41,9 @@ pub async fn watch(core: &Core, raft: &RaftNode, doubt: &Sender<Option<u64>>) {
     }
 }
 
-/// Sets `confirmed` to the time when a majority last confirmed that it follows this node, if openraft's heartbeats do not show
-/// it: they wait for answers for only one heartbeat interval (`HeartbeatWorker`), and a round trip may take half an election
-/// timeout. Runs until dropped.
+/// Sets `confirmed` to the time when a majority last confirmed that it follows this node, if openraft's heartbeats do
+/// not show it: they wait for answers for only one heartbeat interval (`HeartbeatWorker`), and a round trip may take
+/// half an election timeout. Runs until dropped.
 pub async fn confirm(core: &Core, raft: &RaftNode, confirmed: &Sender<Option<Instant>>) {
     let timeout = Duration::from_millis(core.config.election_timeout_ms);
     let (mut acknowledged, mut since) = (None, Instant::now());

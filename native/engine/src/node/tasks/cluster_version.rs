@@ -1,12 +1,12 @@
-//! The level of a cluster: which kinds of commands, log entries and snapshots it uses.
+//! The cluster version determines which kinds of commands, log entries and snapshots a cluster may use.
 //!
-//! Each release knows the levels up to its own ([`CLUSTER_VERSION`]) and sends it in every handshake. The cluster's
-//! level is part of the applied state: 0 at first, the same on every replica at the same index, and never lowered. The leader
-//! raises it when all members, learners too, have just answered with a higher one. From then on
+//! Each release supports the versions up to its [`CLUSTER_VERSION`], which it sends in every handshake. The active
+//! version (`level` in the status and on disk) is replicated state: it starts at 0 and never decreases. The leader
+//! raises it once all members, including learners, report a higher one. From then on:
 //!
-//! - the features of that level may be used: new kinds of key-value commands wait for their level ([`Core::version_for`]), and code
-//!   that uses anything else that is new calls [`Core::require`] first;
-//! - nodes of older releases are refused at the handshake (`transport::handshake`), members and newcomers alike;
+//! - its features may be used: new key-value commands wait for their version ([`Core::version_for`]), and other new
+//!   features call [`Core::require`] first;
+//! - nodes of older releases are refused at the handshake (`transport::handshake`);
 //! - older releases refuse the data directory (`datadir`).
 //!
 //! So members can be upgraded one after the other, and downgraded again until the last one has the new release.
@@ -31,15 +31,16 @@ use crate::raft_types::Member;
 use crate::runtime::chance::wall_ms;
 use crate::runtime::durable::blocking;
 
-/// How often the members' levels are checked.
+/// How often the members' cluster versions are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a member has to answer.
 const ANSWER: Duration = Duration::from_millis(500);
-/// How long to wait until the entry that raises the level is applied, before the next attempt.
+/// How long to wait until the entry that raises the cluster version is applied, before the next attempt.
 const RAISE: Duration = Duration::from_secs(5);
 
 impl Core {
-    /// The level that the cluster needs for the command `body`; 0 if it has every level that this release knows.
+    /// The cluster version that the cluster needs for the command `body`; 0 if it has every cluster version that this
+    /// release knows.
     pub fn version_for(&self, body: &Bytes) -> u16 {
         if self.reader.is_none() || self.applier.progress.borrow().level >= CLUSTER_VERSION {
             return 0;
@@ -55,15 +56,18 @@ impl Core {
     pub fn missing(&self, version: u16) -> Option<Failure> {
         self.leadership.borrow().leader.as_ref()?;
         if version == MAPPED {
-            let unfounded =
-                Failure::new(Code::Unavailable, "The partitions have not been bootstrapped yet; the command was not sent.");
+            let unfounded = Failure::new(
+                Code::Unavailable,
+                "The partitions have not been bootstrapped yet; the command was \
+                 not sent.",
+            );
             return self.applier.placed.borrow().map.is_none().then_some(unfounded);
         }
         self.require(version, "This operation").err()
     }
 
-    /// Checks that the cluster uses `cluster_version`. Fails with `Unavailable` otherwise, and names the members that are behind. `what`
-    /// begins that sentence.
+    /// Checks that the cluster uses `cluster_version`. Fails with `Unavailable` otherwise, and names the members that
+    /// are behind. `what` begins that sentence.
     pub fn require(&self, version: u16, what: &str) -> Result<(), Failure> {
         let active = self.applier.progress.borrow().level;
         if active >= version {
@@ -72,13 +76,15 @@ impl Core {
         let behind = self.diagnostics.behind.lock().join(", ");
         let who = if behind.is_empty() { "the leader has yet to check".into() } else { format!("not yet {behind}") };
         let message = format!(
-            "{what} needs cluster version {version}, but the cluster stays at version {active} until every member is upgraded ({who})."
+            "{what} needs cluster version {version}, but the cluster stays at version {active} until every member \
+             is upgraded ({who})."
         );
         Err(Failure::new(Code::Unavailable, message))
     }
 }
 
-/// Raises the cluster's level while this node leads, and keeps its directory and `Diagnostics::behind` in step. Runs until dropped.
+/// Raises the cluster version while this node leads, and keeps its directory and `Diagnostics::behind` in step. Runs
+/// until dropped.
 pub async fn run(core: &Arc<Core>, raft: RaftNode) {
     let (mut noted, mut complained) = (0, false);
     let mut leadership = core.leadership.subscribe();
@@ -99,12 +105,12 @@ pub async fn run(core: &Arc<Core>, raft: RaftNode) {
         } else {
             core.diagnostics.behind.lock().clear();
         }
-        // A new leader looks at once, so that a new cluster has its level from the beginning.
+        // A new leader checks immediately, so that a new cluster starts with the right version.
         drop(tokio::time::timeout(POLL_INTERVAL, leadership.changed()).await);
     }
 }
 
-/// Raises the cluster's level when all members know a higher one.
+/// Raises the cluster version when all members know a higher one.
 async fn poll(core: &Arc<Core>, raft: &RaftNode, active: u16) {
     if common(core, raft).await <= active || core.leadership.borrow().leader != Some(Leader::Me) {
         return;
@@ -117,20 +123,20 @@ async fn poll(core: &Arc<Core>, raft: &RaftNode, active: u16) {
     }
 }
 
-/// The highest level that this node and all members support. Updates `Diagnostics::behind`.
+/// The highest cluster version that this node and all members support. Updates `Diagnostics::behind`.
 async fn common(core: &Core, raft: &RaftNode) -> u16 {
     let (mine, member_versions) = (core.config.level, member_versions(core, raft).await);
     let behind = member_versions.iter().filter(|(_, version)| version.is_none_or(|version| version < mine));
     let mut behind: Vec<String> = behind.map(|(name, _)| name.clone()).collect();
     behind.sort();
     *core.diagnostics.behind.lock() = behind;
-    // A member that does not answer may support none, unless it is a partition's: then it has the level of the cluster.
+    // A member that does not answer may support none, unless it is a partition's: then it has the cluster version.
     let server = core.parent.upgrade().filter(|_| core.config.is_partition());
     let least = server.map_or(0, |server| server.applier.progress.borrow().level);
     member_versions.iter().map(|(_, version)| version.unwrap_or(least)).min().unwrap_or(0).min(mine)
 }
 
-/// Each member's name and the level of its release; `None` if it does not answer.
+/// Each member's name and the cluster version of its release; `None` if it does not answer.
 async fn member_versions(core: &Core, raft: &RaftNode) -> Vec<(String, Option<u16>)> {
     let membership = raft.server_metrics().borrow_watched().membership_config.membership().clone();
     join_all(membership.nodes().map(|(id, member)| version_of(core, *id, member))).await

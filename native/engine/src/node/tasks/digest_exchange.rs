@@ -23,7 +23,7 @@ use crate::raft_types::StoredMembership;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a member may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// Releases of a lower level know nothing of digests.
+/// Releases of a lower cluster version know nothing of digests.
 const REQUIRED_VERSION: u16 = 1;
 
 /// The body of [`DIGESTS`] and of its answer: digests, then positions. Release 0.3.0 ignores the latter and sends none.
@@ -47,7 +47,7 @@ pub async fn run(core: Arc<Core>, raft: RaftNode) {
     let mut told: BTreeMap<u64, u64> = BTreeMap::new();
     let (mut index, mut position, mut since) = (0, 0, Instant::now());
     loop {
-        // Either is a reason to look.
+        // Check again in either case.
         let _timeout_or_digest = tokio::time::timeout(POLL_INTERVAL, own.news.notified()).await;
         let Progress { index: applied, next_log_index, .. } = *core.applier.progress.borrow();
         if std::mem::replace(&mut position, next_log_index) == next_log_index {
@@ -103,7 +103,7 @@ async fn exchange(core: &Core, id: u64, address: &str, body: Bytes) -> Result<Re
     decode_report(&core.network.peers.call(address, Some(id), DIGESTS, body, TIMEOUT).await?)
 }
 
-/// The level of the release of a member, which is called if its level is unknown.
+/// The cluster version of the release of a member, which is called if its cluster version is unknown.
 pub async fn peer_version(core: &Core, id: u64, address: &str) -> Result<u16, Failure> {
     let known = || core.network.peers.stats_of(address, id)?.life;
     if known().is_none() {
@@ -112,8 +112,8 @@ pub async fn peer_version(core: &Core, id: u64, address: &str) -> Result<u16, Fa
     Ok(known().map_or(0, |life| life.level))
 }
 
-/// Accepts the digests of another member and returns this node's. Fails with `Unavailable` if this node does not know it as a
-/// member yet; the other one then sends them again.
+/// Accepts the digests of another member and returns this node's. Fails with `Unavailable` if this node does not know
+/// it as a member yet; the other one then sends them again.
 pub fn hear(core: &Core, from: u64, body: &[u8]) -> Result<Bytes, Failure> {
     let (digests, positions) = decode_report(body)?;
     if core.raft()?.server_metrics().borrow_watched().membership_config.get_node(&from).is_none() {

@@ -1,4 +1,4 @@
-//! Watches a node for what people want explained later, and writes it into its [`EventLog`](crate::node::state::event_log::EventLog).
+//! Records notable events in the node's [`EventLog`](crate::node::state::event_log::EventLog).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,12 +12,12 @@ use crate::node::core::Core;
 use crate::node::state::event_log::Kind;
 use crate::node::state::observer::{LeaderEvent, Role};
 
-/// How often to look.
+/// How often the node is sampled.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// A sync of the log, or a pause of this node, that takes so long is an event.
+/// A log sync or a process pause of this length is recorded.
 const SLOW: Duration = Duration::from_millis(250);
 
-/// What was seen at the last look.
+/// The previous sample.
 #[derive(Default)]
 struct Seen {
     /// Whether there is a connection, by server.
@@ -46,7 +46,7 @@ pub async fn run(core: &Arc<Core>, raft: &RaftNode) {
             1 => core.diagnostics.events.note(Kind::Refused, term, "A request timed out.".into()),
             many => core.diagnostics.events.note(Kind::Refused, term, format!("{many} requests timed out.")),
         }
-        seen.look(core, raft, term);
+        seen.poll(core, raft, term);
     }
 }
 
@@ -99,7 +99,8 @@ fn members(raft: &RaftNode) -> String {
 /// The follower `who` lacks entries that it has acknowledged to this leader.
 pub fn forgot(core: &Core, who: &str) {
     let text = format!(
-        "{who} lost entries that it had on its disk, so they are being resent. Check that disk: if a majority loses synced data, acknowledged writes are lost."
+        "{who} lost entries that it had on its disk, so they are being resent. Check that disk: if a majority \
+         loses synced data, acknowledged writes are lost."
     );
     if let Some(text) = core.problems.said.line("forgot", text) {
         tracing::warn!("{}{text}", core.config.of_group());
@@ -133,7 +134,8 @@ pub fn tell(core: &Core, event: &LeaderEvent) {
     core.diagnostics.events.note(Kind::Election, term, text + &core.diagnostics.events.around() + &slowest_link(core));
 }
 
-/// The slowest connection, if its round trip takes a notable part of an election timeout; begins with a space, or is empty.
+/// The slowest connection, if its round trip takes a notable part of an election timeout; begins with a space, or is
+/// empty.
 fn slowest_link(core: &Core) -> String {
     let peers = core.network.peers.stats();
     let slowest = peers.iter().filter(|peer| peer.connected).max_by_key(|peer| peer.round_trip_us);

@@ -1,4 +1,4 @@
-//! Keeps time and this node's session in the key-value store, while something there ends by itself (`kv::expiry`).
+//! Sends clock ticks and session keepalives while the store has TTLs or ephemeral keys (`kv::expiry`).
 
 use std::sync::mpsc;
 use std::time::Duration;
@@ -27,7 +27,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_millis(500);
 /// How long closing waits until the session is over.
 const END_TIMEOUT: Duration = Duration::from_secs(1);
-/// The level of the first release that knows these commands.
+/// The cluster version of the first release that knows these commands.
 const REQUIRED_VERSION: u16 = 1;
 
 /// Runs until dropped.
@@ -66,7 +66,7 @@ fn is_led(view: &View, term: u64) -> bool {
     view.leader == Some(Leader::Me) && view.term == term
 }
 
-/// Renews this node's session while it has entries and the host is there, and ends those of its earlier starts.
+/// Renews this node's session while it has entries and the host is alive, and ends those of earlier incarnations.
 async fn renew_session(core: &Core, mut lives: watch::Receiver<Lives>) {
     let mut leadership = core.leadership.subscribe();
     let last = session_lasts(core);
@@ -88,7 +88,7 @@ async fn renew_session(core: &Core, mut lives: watch::Receiver<Lives>) {
                 continue;
             }
         }
-        // A new leader soon ends what was not renewed.
+        // A new leader soon expires sessions that are not renewed.
         let other = leadership.wait_for(|view| view.leader.is_some() && view.term != term);
         let rest = (last * 3 / 10).saturating_sub(sent.elapsed());
         drop(tokio::time::timeout(rest, other).await.map(|view| view.map(drop)));
@@ -105,8 +105,8 @@ fn has_session(core: &Core, lives: &Lives) -> bool {
     lives.sessions.iter().any(|session| Some(session.node) == me)
 }
 
-/// Refuses a `command` that writes entries that end with this node's session if there can be none: with `Invalid` on a node that does
-/// not forward, and thus cannot renew it unless it leads; with `Unavailable` on one that is being removed.
+/// Rejects ephemeral writes if this node cannot hold a session: with `Invalid` if it does not forward, and so could
+/// renew only as the leader; with `Unavailable` if it is being removed.
 pub fn check_session(core: &Core, command: &Bytes) -> Result<(), Failure> {
     if core.reader.is_none() {
         return Ok(());
@@ -130,8 +130,8 @@ pub fn check_session(core: &Core, command: &Bytes) -> Result<(), Failure> {
     }
 }
 
-/// The leader is about to remove this server, which gives up its session before: so others get its rights at once, and not while it
-/// believes to have them.
+/// Ends the session before this server is removed, so that its locks are released promptly, and never while it still
+/// believes that it holds them.
 pub async fn leave(core: &Core) {
     let Some(reader) = &core.reader else { return };
     core.own_session.give_up();
@@ -170,7 +170,7 @@ pub async fn end_session_inline(core: &Core) -> Outcome {
     Ok(Bytes::new())
 }
 
-/// Ends this node's session, if there is one, so that others need not wait for its rights. Blocks for a second at most.
+/// Ends this node's session, if any, so that its locks are released immediately. Blocks for at most a second.
 pub fn end_session(core: &Core) {
     let end = |pending: &Pending| {
         let (done, ended) = mpsc::sync_channel(1);

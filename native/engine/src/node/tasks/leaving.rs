@@ -1,5 +1,5 @@
-//! A server that is removed from a cluster also leaves the groups that run on its nodes. A dead voter that stayed there would cost
-//! each group a part of its majority.
+//! A server that is removed from a cluster also leaves the groups that run on its nodes. A dead voter that stayed there
+//! would cost each group a part of its majority.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,8 +15,8 @@ use crate::node::tasks::membership::{change, no_such_member};
 /// Groups are given up this long before the request's deadline, so that its answer can name them.
 const MARGIN: Duration = Duration::from_millis(100);
 
-/// Removes the server `name` from the cluster of `core`, then from the groups that run beside it; if `core` is a group, from that
-/// alone. A repeated call does what is left. Fails as [`change`]; the failure of a group names it.
+/// Removes the server `name` from the cluster of `core`, then from the groups that run beside it; if `core` is a group,
+/// from that alone. A repeated call does what is left. Fails as [`change`]; the failure of a group names it.
 pub async fn remove(core: &Arc<Core>, name: &str, deadline: Instant) -> Result<(), Failure> {
     let removed = remove_from(core, name, deadline).await? | leave_groups(core, name, deadline).await?;
     match removed {

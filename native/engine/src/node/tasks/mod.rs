@@ -1,4 +1,4 @@
-//! What the core thread does: proposing, reads, elections, membership, founding and joining clusters.
+//! What the core thread does: proposing, reads, elections, membership, bootstrapping and joining clusters.
 
 pub mod addresses;
 pub mod asking;

@@ -1,8 +1,7 @@
-//! When the next batch of commands may go.
+//! Decides when to send the next batch of commands.
 //!
-//! Commands gather while a batch is in flight, as in Nagle's algorithm: larger batches need fewer syncs and less processor time. But
-//! where a round trip or a sync takes long, nobody waits for it: the next batch goes [`GATHER`] after the one before at the latest, and at once
-//! when that one was large.
+//! Commands accumulate while a batch is in flight, as in Nagle's algorithm: larger batches need fewer syncs and less
+//! CPU time. The next batch is sent at most [`GATHER`] after the previous one, or immediately if that one was large.
 
 use std::future::pending;
 use std::time::Duration;
@@ -12,14 +11,14 @@ use tokio::time::{Instant, sleep_until};
 use crate::base::command::BatchBuilder;
 use crate::base::limits::{BATCH_BYTES_MAX, PROPOSALS_IN_FLIGHT_MAX};
 
-/// The longest that commands gather.
+/// The linger time.
 const GATHER: Duration = Duration::from_millis(2);
-/// Commands that make a batch large, and ...
+/// A batch with this many commands is large.
 const LARGE_COMMANDS: usize = 512;
-/// ... the bytes of their bodies that do.
+/// So is a batch with this many payload bytes.
 const LARGE_BYTES: usize = BATCH_BYTES_MAX / 2;
 
-/// The departures of one proposer.
+/// The send schedule of one proposer.
 pub struct Pace {
     /// When the next batch may go although one is in flight.
     next: Instant,
@@ -40,13 +39,13 @@ impl Pace {
         go
     }
 
-    /// `batch` goes.
+    /// Records that `batch` was sent.
     pub fn gone(&mut self, batch: &BatchBuilder) {
         let large = LARGE_COMMANDS <= batch.len() || LARGE_BYTES <= batch.body_bytes();
         self.next = Instant::now() + if large { Duration::ZERO } else { GATHER };
     }
 
-    /// Resolves when commands have gathered for long enough, once: without a leader, nobody asks for the next batch.
+    /// Resolves when the linger time is over. Fires only once, since no batch is sent without a leader.
     pub async fn gathered(&mut self) {
         if !self.held {
             pending().await

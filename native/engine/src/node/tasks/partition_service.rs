@@ -1,4 +1,4 @@
-//! What a server does for the users of its partitions, and what the cluster's leader does for the map.
+//! Serves partition requests and, on the cluster's leader, map updates.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +30,7 @@ use crate::partitions::{EVERYWHERE, Layout, group_name};
 use crate::runtime::chance::wall_ms;
 use crate::session::Consistency;
 
-/// A replica is ready while it has to apply at most so many entries.
+/// A replica is ready if its apply lag is at most this many entries.
 pub const READY_ENTRIES: u64 = 64;
 
 /// The body of the call [`PARTITIONS`]. Numbers are those of partitions.
@@ -50,9 +50,9 @@ pub enum Request {
     Changes(u16, Wanted),
     /// → the replica's run and the answer. A local read may go to any replica.
     Read(u16, Reading),
-    /// → see [`snapshot_export::begin`]. Any server lends its state of the nodes' own group.
+    /// → see [`snapshot_export::begin`]. Any server can export the root group.
     Export(u16),
-    /// To the server that lent → see [`snapshot_export::piece`].
+    /// To the exporting server → see [`snapshot_export::piece`].
     Piece { id: u64, offset: u64 },
 }
 
@@ -188,8 +188,7 @@ pub async fn read(replica: &Arc<Core>, reading: Reading) -> Outcome {
 
 /// The failure of a walk whose replica is gone.
 pub fn walk_lost() -> Failure {
-    let message =
-        "This cursor was closed, or its partition moved to another server. Open a new one.";
+    let message = "This cursor was closed, or its partition moved to another server. Open a new one.";
     Failure::new(Code::Compacted, message)
 }
 
@@ -222,7 +221,7 @@ fn report(replica: &Core, leads: bool) -> Report {
     }
 }
 
-/// Fails with `Membership` unless the newcomer at `address` divides the store as the map does, and as the call does.
+/// Fails with `Membership` unless the joining server at `address` has the map's layout, or with the call's error.
 pub async fn check_newcomer(core: &Core, name: &str, address: &str) -> Result<(), Failure> {
     let Some(map) = core.applier.placed.borrow().map.clone() else { return Ok(()) };
     let answer =

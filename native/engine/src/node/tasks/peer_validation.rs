@@ -1,6 +1,5 @@
-//! Records on disk the newest start of each other member that this node has met, before it exchanges anything else with it.
-//! That tells a member on an old copy of its directory how old the copy is, and reveals two servers that run under one
-//! identity.
+//! Peer validation: persists each member's latest incarnation before exchanging anything else with it. This detects
+//! stale copies of a data directory, and two servers with one identity.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -19,7 +18,7 @@ use crate::transport::{Peer, PeerValidator};
 /// How long a hanging disk may delay a handshake.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Checks members for its node, which it does not keep alive.
+/// Validates peers for a node, without keeping the node alive.
 pub struct IncarnationValidator(pub Weak<Core>);
 
 impl PeerValidator for IncarnationValidator {
@@ -95,7 +94,10 @@ fn report(core: &Core, failure: &Failure) {
 fn twice(known: Option<&Incarnation>, other: &Incarnation) -> Failure {
     let (start, address) = known.map_or((0, ""), |known| (known.incarnation, known.address.as_str()));
     let message = format!(
-        "The server {:?} appears twice: as incarnation {start} of its data directory at {address}, and as incarnation {} at {}, which is rejected. The directory was copied, or restored from an old copy. Stop the server that should not run; if there is only one, move its data directory aside and restart it to join again.",
+        "The server {:?} appears twice: as incarnation {start} of its data directory at {address}, and as \
+         incarnation {} at {}, which is rejected. The directory was copied, or restored from an old copy. Stop \
+         the server that should not run; if there is only one, move its data directory aside and restart it to \
+         join again.",
         other.name, other.incarnation, other.address
     );
     Failure::new(Code::Locked, message)

@@ -1,7 +1,7 @@
 //! Tracks which voters answer while there is no leader, for the status, the log and refusals.
 //!
-//! A leader knows it from its heartbeats. A node that hears from no leader calls the others, early enough to know the answer
-//! when its election timeout is over.
+//! A leader knows it from its heartbeats. A node that hears from no leader calls the others, early enough to know the
+//! answer when its election timeout is over.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -181,8 +181,8 @@ impl Watch<'_> {
         }
     }
 
-    /// Calls every other voter to see whether it answers. One that refuses counts as silent, but waiting may not help, so the log
-    /// gets its reason.
+    /// Calls every other voter to see whether it answers. One that refuses counts as silent, but waiting may not help,
+    /// so the log gets its reason.
     async fn call(&mut self, voters: &Voters, within: Duration) {
         let (core, asked) = (self.core, Instant::now());
         let calls = voters.others.iter().map(|(id, (who, address))| async move {
@@ -289,7 +289,8 @@ mod tests {
         let three = voters(&[&[1, 2, 3]]);
         assert_eq!(
             said(&three, &[]),
-            "No majority answers: no reply from n2 at h:2 for 4 s, n3 at h:3 for 4 s. Nothing is acknowledged until one of them is back."
+            "No majority answers: no reply from n2 at h:2 for 4 s, n3 at h:3 for 4 s. Nothing is acknowledged \
+             until one of them is back."
         );
         let two = voters(&[&[1, 2]]);
         assert!(said(&two, &[]).ends_with("n2 at h:2 for 4 s. Nothing is acknowledged until it is back."));

@@ -1,8 +1,8 @@
 //! Replaces the wrong state of this node by another member's.
 //!
-//! Nothing is applied meanwhile, so the received snapshot covers everything that this node has applied, and its index never
-//! goes back. This node's own snapshots have the wrong state and are deleted when the new one is durable. The other member
-//! sends the file like any snapshot; the token of the request distinguishes it from openraft's.
+//! Nothing is applied meanwhile, so the received snapshot covers everything that this node has applied, and its index
+//! never goes back. This node's own snapshots have the wrong state and are deleted when the new one is durable. The
+//! other member sends the file like any snapshot; the token of the request distinguishes it from openraft's.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,7 +36,7 @@ const STALL: Duration = Duration::from_secs(10);
 const CATCH_UP: Duration = Duration::from_secs(10);
 /// How often to check whether the log has reached the new state.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// Releases of a lower level do not send their state.
+/// Releases of a lower cluster version do not send their state.
 const REQUIRED_VERSION: u16 = 1;
 
 /// Asks for a snapshot with at least the log entries below `next`, to be sent under `token`.
@@ -52,8 +52,8 @@ struct Donor {
     voter: bool,
 }
 
-/// Replaces the state of this node by that of a member that agrees with the majority, and answers `ticket` with the index of
-/// the new state.
+/// Replaces the state of this node by that of a member that agrees with the majority, and answers `ticket` with the
+/// index of the new state.
 pub async fn serve(core: Arc<Core>, ticket: u64) {
     let Some(deadline) = core.requests.deadline(ticket) else { return };
     let late = || {
@@ -85,7 +85,8 @@ async fn rebuild(core: &Arc<Core>, deadline: Instant) -> Result<u64, Failure> {
     let (installed, done) = oneshot::channel();
     replace.send(Replacement { snapshot, installed }).map_err(|_| Failure::closed())?;
     done.await.map_err(|_| Failure::closed())?;
-    // openraft must not see a snapshot of entries that it has not committed yet, and this node's next one would be such.
+    // openraft must not see a snapshot of entries that it has not committed yet, and this node's next one would be
+    // such.
     while core.applier.handed.lock().0 < last {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -93,7 +94,8 @@ async fn rebuild(core: &Arc<Core>, deadline: Instant) -> Result<u64, Failure> {
     Ok(index)
 }
 
-/// The other members that may send their state: those that agree with the majority first, the busy leader after its equals.
+/// The other members that may send their state: those that agree with the majority first, the busy leader after its
+/// equals.
 fn donors(core: &Core) -> Result<Vec<Donor>, Failure> {
     let raft = core.raft()?;
     let membership = raft.server_metrics().borrow_watched().membership_config.clone();

@@ -1,5 +1,5 @@
-//! How a node founds a new cluster from what its directory has: a backup, or the data of a cluster whose majority is gone for good
-//! ([`crate::stopped::recovery`]). It gets a new Raft id, and is the only voter at first; the others join it.
+//! Bootstraps a new cluster from a restored backup, or from a survivor's data after a permanent loss of quorum
+//! ([`crate::stopped::recovery`]). The node gets a new Raft id and is the only voter until the others join.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,14 +21,14 @@ const ATTEMPTS: u32 = 3;
 /// The name of fluree's kind of machine. Its programs name their snapshot files by index, so it jumps only on request.
 const OWN_SNAPSHOTS: &str = "state machine";
 
-/// Carries out the order in the data directory, if there is one. Fails with `Corrupt`, `Io`.
+/// Acts on the recovery marker in the data directory, if there is one. Fails with `Corrupt`, `Io`.
 pub async fn run(core: &Arc<Core>) -> Result<(), Failure> {
     let Some(cluster) = core.data.lock().recovery() else { return Ok(()) };
     let (node, known) = {
         let identity = core.identity.read();
         (identity.node, identity.cluster)
     };
-    // After a crash in between, only the order is left over.
+    // After a crash at this point, only the marker remains to be removed.
     if known != Some(cluster) {
         let last = survivor::force_single_voter(core, node, BTreeMap::new()).await?;
         bump_revision(core, last).await?;

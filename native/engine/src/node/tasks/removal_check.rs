@@ -1,4 +1,4 @@
-//! Whether this node is still a member: the others send nothing to one that was taken out, not even that it was.
+//! Detects that this node was removed from the cluster: the others do not notify a removed member.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -50,7 +50,7 @@ pub async fn watch(core: &Arc<Core>, raft: &RaftNode) {
     }
 }
 
-/// The error of a server that was removed, with the way out. `members` are the names of those that are.
+/// The error for a removed server, with the remedy. `members` names the current members.
 pub fn removed_error(core: &Core, members: &str) -> Failure {
     let (name, directory) = (&core.config.name, core.config.data_dir.display());
     let replaced = members.split(", ").any(|member| member == name);
@@ -85,8 +85,8 @@ async fn hears_nobody(core: &Core, raft: &RaftNode) -> Option<bool> {
     quiet.await.ok()
 }
 
-/// The members, if a majority of them says that this node is not one. A list of before it was let in may be among the answers, but
-/// a majority of that list knows better.
+/// The members, if a majority of them reports that this node is not one. Requiring a majority rules out stale
+/// memberships from before it joined.
 async fn members_without(core: &Arc<Core>, raft: &RaftNode) -> Option<String> {
     let me = *raft.node_id();
     let mut whom: BTreeSet<String> = core.config.peers().map(|(_, address)| address.clone()).collect();

@@ -86,7 +86,8 @@ fn explain(core: &Arc<Core>, doubt: &Doubt) -> String {
     let (reason, first) = match doubt {
         Doubt::Twin(address) => {
             return format!(
-                "This data directory is a copy of that of the server {:?}, which runs at {address}. Stop one of the two.",
+                "This data directory is a copy of that of the server {:?}, which runs at {address}. Stop one of \
+                 the two.",
                 core.config.name
             );
         }

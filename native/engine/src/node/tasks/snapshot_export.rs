@@ -1,4 +1,4 @@
-//! Gives the state of a group, piece by piece, to the server that writes a backup.
+//! Exports a group's snapshot in chunks to the server that writes a backup.
 
 use std::sync::Arc;
 
@@ -15,8 +15,8 @@ use crate::partitions::backup::{self, Head};
 use crate::runtime::chance::random_u64;
 use crate::runtime::durable::blocking;
 
-/// Lends a snapshot of `group` with all that it had committed: the id of the loan and a [`Head`], encoded. Fails with `Unavailable`,
-/// `NotLeader`, `Overloaded`, and as a snapshot does.
+/// Opens a snapshot with everything that `group` has committed; returns the export id and a [`Head`], encoded. Fails
+/// with `Unavailable`, `NotLeader`, `Overloaded`, and as a snapshot does.
 pub async fn begin(exports: &Exports, group: Arc<Core>) -> Outcome {
     check_state(&group)?;
     let confirmed = timeout(group.call_timeout(), reads::barrier(&group, ReadPolicy::ReadIndex)).await;
@@ -28,7 +28,7 @@ pub async fn begin(exports: &Exports, group: Arc<Core>) -> Outcome {
     encode(&(id, Head::of(snapshot)))
 }
 
-/// A restore would make a wrong state that of every server.
+/// Rejects a diverged state, which a restore would spread to every server.
 fn check_state(group: &Core) -> Result<(), Failure> {
     let me = group.identity.read().node;
     if !group.applier.divergence.diverged().iter().any(|one| one.certain && one.node == me) {
@@ -39,7 +39,8 @@ fn check_state(group: &Core) -> Result<(), Failure> {
     Err(Failure::new(Code::Unavailable, message))
 }
 
-/// The piece of the loan `id` that begins at `offset`; the empty one ends it. Fails with `Unavailable`, `Overloaded`, `Corrupt`, `Io`.
+/// The chunk of export `id` at `offset`; an empty chunk marks the end. Fails with `Unavailable`, `Overloaded`,
+/// `Corrupt`, `Io`.
 pub async fn piece(exports: &Exports, id: u64, offset: u64) -> Outcome {
     let mut state = exports.take(id, offset)?;
     let (piece, state) = blocking(move || backup::cut_piece(&mut state).map(|piece| (piece, state))).await?;

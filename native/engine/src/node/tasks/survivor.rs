@@ -14,8 +14,8 @@ use crate::node::apply::conflict;
 use crate::node::core::Core;
 use crate::raft_types::{Candidate, Entry, LeaderId, LogId, Member, Membership, Payload, TypeConfig, Vote};
 
-/// Makes `me` the only voter; `others`, by their former ids, stay members until they join again. Returns the last entry that the log
-/// had. Fails with `Corrupt`, `Io`.
+/// Makes `me` the only voter; `others`, by their former ids, stay members until they join again. Returns the last entry
+/// that the log had. Fails with `Corrupt`, `Io`.
 pub async fn force_single_voter(core: &Arc<Core>, me: u64, others: BTreeMap<u64, Member>) -> Result<LogId, Failure> {
     let mut log = core.open_log().await?;
     let written = write(core, &mut log, me, others).await;
@@ -32,7 +32,8 @@ async fn write(core: &Arc<Core>, log: &mut LogStore, me: u64, others: BTreeMap<u
     }
     let extent = log.extent();
     let nothing = || {
-        let message = "There are no log entries and no snapshot to recover from: restore a backup into a new directory.";
+        let message = "There are no log entries and no snapshot to recover from: restore a backup into a new \
+         directory.";
         Failure::new(Code::Corrupt, message)
     };
     let last = extent.last.max(extent.purged).ok_or_else(nothing)?;

@@ -1,4 +1,4 @@
-//! A group's log files, whose syncs go through the journal.
+//! A group's log files, whose syncs go through the shared WAL.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,13 +9,13 @@ use parking_lot::Mutex;
 use super::{SharedWal, format};
 use crate::runtime::disk::{Disk, DiskFile, Open};
 
-/// More than this is synced in its own file: writing it twice would take longer.
+/// Larger writes are synced in their own file, which is faster than writing them twice.
 const PARTS_BYTES_MAX: usize = 128 << 10;
 
 /// The disk of a group's log.
 pub struct WalDisk(pub Arc<SharedWal>);
 
-/// An open log file, as the journal knows it.
+/// An open log file tracked by the shared WAL.
 pub struct LogFile {
     pub path: PathBuf,
     file: Box<dyn DiskFile>,
@@ -53,7 +53,7 @@ struct Unsynced {
 impl Disk for WalDisk {
     fn open(&self, path: &Path, how: Open) -> io::Result<Box<dyn DiskFile>> {
         if how == Open::Direct {
-            // It would wait for the disk, which is what the journal is there to avoid.
+            // Direct I/O would wait for the disk, which the shared WAL exists to avoid.
             return Err(io::ErrorKind::Unsupported.into());
         }
         let name = path.strip_prefix(&self.0.dir).ok().and_then(Path::to_str).filter(|_| how != Open::Read);

@@ -1,4 +1,4 @@
-//! The bytes of the journal. Numbers are little-endian; `text` and `bytes` begin with their length, a `u32`.
+//! The file format of the shared WAL. Integers are little-endian; `text` and `bytes` have a `u32` length prefix.
 //!
 //! ```text
 //! journal := header · block*                       each filled up to whole sectors, so no write tears an earlier one
@@ -7,8 +7,8 @@
 //! part    := file text · offset u64 · bytes
 //! ```
 //!
-//! Blocks of other generations are left over. A block is written only when the one before it is durable: a broken one is a torn write if
-//! it is the last, and damage otherwise.
+//! Blocks of other generations are left over. A block is written only when the one before it is durable: a broken one
+//! is a torn write if it is the last, and damage otherwise.
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path};
@@ -17,7 +17,7 @@ use bytes::{BufMut, Bytes};
 
 use crate::base::codec::{Reader, put_bytes};
 
-/// What disks write whole or not at all.
+/// The unit that disks write atomically.
 pub const SECTOR: usize = 512;
 const MAGIC: &[u8] = b"QRTJ\x01";
 const BLOCK_HEAD: usize = 8 + 8 + 4;

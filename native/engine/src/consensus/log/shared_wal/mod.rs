@@ -1,11 +1,11 @@
-//! One fdatasync for the logs of all groups of a node.
+//! The shared write-ahead log (WAL): group commit for the logs of all groups of a node.
 //!
-//! Each group has its own log files, and writes them as a node does. But instead of syncing its file, it hands what it has written to
-//! the node's *journal*. Whoever finds the journal idle writes all that waits as one block, and syncs once. When the journal is full,
-//! the log files are synced and it begins again (a *checkpoint*). After a crash it is written into the files before any is opened.
+//! Each group writes its own log files. Instead of syncing them, it queues the written bytes for the shared WAL. The
+//! first thread to find the WAL idle writes the whole queue as one block and syncs once. When the WAL is full, a
+//! checkpoint syncs the log files and resets it. After a crash it is replayed before any log is opened.
 //!
-//! So a quiet group holds nothing back, and a closed group's directory is complete. The price: small batches are written twice. The
-//! node's own log takes no part, and is as fast as without groups.
+//! An idle group therefore pins no WAL space, and a closed group's directory is self-contained. The cost is that small
+//! batches are written twice. The node's own log bypasses the shared WAL.
 
 mod file;
 mod format;
@@ -30,14 +30,14 @@ use crate::datadir;
 use crate::runtime::chance::random_u64;
 use crate::runtime::disk::{Disk, DiskFile, Open, write_all_at};
 
-/// The journal's name in the node's data directory.
+/// The shared WAL's name in the node's data directory.
 const NAME: &str = "groups-journal";
-/// The journal's size: at a checkpoint all groups wait until so much is on disk.
+/// The WAL's size, which bounds how much a checkpoint must sync while all groups wait.
 const BYTES_MAX: u64 = 16 << 20;
 /// It is filled in writes of this size, for the reason in `on_disk`.
 const FILL_BYTES: u64 = 64 << 10;
 
-/// The journal of one node.
+/// The shared WAL of one node.
 pub struct SharedWal {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
@@ -48,11 +48,11 @@ pub struct SharedWal {
     syncs: AtomicU64,
 }
 
-/// Who waits for the next block; at most one for each group, whose log waits meanwhile.
+/// The writes queued for the next block: at most one per group, since its log blocks meanwhile.
 #[derive(Default)]
 struct CommitQueue {
     waiting: Vec<(Arc<LogFile>, Vec<u8>)>,
-    /// What becomes of that block.
+    /// The result of writing that block.
     outcome: Arc<OnceLock<Result<(), String>>>,
     writing: bool,
 }
@@ -63,7 +63,7 @@ struct WalFile {
     file: Option<Box<dyn DiskFile>>,
     generation: u64,
     end: u64,
-    /// The files that it has parts of.
+    /// The files with data in the WAL.
     covered: BTreeMap<PathBuf, Arc<LogFile>>,
 }
 
@@ -75,7 +75,7 @@ impl SharedWal {
         SharedWal { disk, dir: dir.to_owned(), bytes, queue, turn_over: Condvar::new(), wal, syncs }
     }
 
-    /// The disk below.
+    /// The underlying disk.
     pub fn disk(&self) -> Arc<dyn Disk> {
         self.disk.clone()
     }
@@ -96,7 +96,8 @@ impl SharedWal {
         self.dir.join(NAME).exists()
     }
 
-    /// Opens the journal, unless it is open and sound, and completes the log files from it. Fails with `Corrupt`, `Io`.
+    /// Opens the shared WAL, unless it is open and sound, and completes the log files from it. Fails with `Corrupt`,
+    /// `Io`.
     pub fn ready(&self) -> Result<(), Failure> {
         let mut wal = self.wal.lock();
         if wal.file.is_some() {
@@ -126,7 +127,7 @@ impl SharedWal {
         Ok(())
     }
 
-    /// An empty journal in place of the former. It has its whole size, so that a sync changes no metadata.
+    /// Replaces the WAL with an empty one, preallocated so that syncs change no metadata.
     fn create(&self, path: &Path, generation: u64) -> io::Result<Box<dyn DiskFile>> {
         let (temporary, zeros) = (path.with_extension("tmp"), vec![0; FILL_BYTES as usize]);
         let file = self.disk.open(&temporary, Open::Create)?;
@@ -167,7 +168,7 @@ impl SharedWal {
         wal.write(wal.end, &block)
     }
 
-    /// Makes sure that the journal has nothing of the file at `path`: after a crash it would undo what is done to the file next.
+    /// Ensures that the WAL holds no data for `path`: replaying it after a crash would undo later changes to the file.
     fn release(&self, path: &Path) -> io::Result<()> {
         self.guarded(|wal| if wal.covered.contains_key(path) { self.checkpoint(wal) } else { Ok(()) })
     }
@@ -182,7 +183,7 @@ impl SharedWal {
         Ok(())
     }
 
-    /// After a failure the journal stays as it is on disk, and all logs fail until one is opened again.
+    /// After a failure the shared WAL stays as it is on disk, and all logs fail until one is opened again.
     fn guarded(&self, work: impl FnOnce(&mut WalFile) -> io::Result<()>) -> io::Result<()> {
         let mut wal = self.wal.lock();
         work(&mut wal).inspect_err(|_| wal.file = None)
@@ -199,7 +200,7 @@ impl WalFile {
     }
 }
 
-/// What the journal in the data directory `dir` has; `None` if there is none, and none is needed. Fails with `Corrupt`, `Io`.
+/// Reads the WAL in the data directory `dir`; `None` if it is absent and not needed. Fails with `Corrupt`, `Io`.
 fn read(dir: &Path) -> Result<Option<Contents>, Failure> {
     let path = dir.join(NAME);
     let damaged = |offset| corrupt(format!("{} is damaged at offset {offset}.", path.display()));
@@ -217,8 +218,8 @@ fn read(dir: &Path) -> Result<Option<Contents>, Failure> {
     Ok(None)
 }
 
-/// Checks that the log files below `within` lack nothing that the journal in the data directory `dir` has. Changes nothing. Fails with
-/// `Corrupt`, `Io`, and with `Unavailable` when they do.
+/// Checks, read-only, that the log files below `within` contain everything in the WAL of `dir`. Fails with
+/// `Unavailable` if they do not, and with `Corrupt`, `Io`.
 pub fn check_complete(dir: &Path, within: &Path) -> Result<(), Failure> {
     for (name, parts) in read(dir)?.unwrap_or_default() {
         let path = dir.join(name);

@@ -1,4 +1,4 @@
-//! A node that was started again keeps to the leader that it had.
+//! A restarted node honours the lease of its last leader.
 
 use openraft::raft::{VoteRequest, VoteResponse};
 

@@ -124,7 +124,7 @@ impl Scene {
         Scene { leader, members, followers, _transports: transports }
     }
 
-    /// By what the leader leads.
+    /// The leader's vote and quorums.
     fn leader_state(&self) -> LeaderState {
         let addresses = self.members.iter().map(|(id, member)| (*id, member.address.clone())).collect();
         let vote = self.leader.raft.metrics().borrow_watched().vote;
@@ -137,9 +137,9 @@ impl Scene {
     }
 }
 
-/// openraft takes an answer to one append request for one to every request whose entries it covers. So a request that only carries the commit
-/// index, and is sent after a read came in, or never, "confirms" the leader by an answer that was given before. Should openraft ever wait here,
-/// its own rounds would do.
+/// openraft takes an answer to one append request for one to every request whose entries it covers. So a request that
+/// only carries the commit index, and is sent after a read came in, or never, "confirms" the leader by an answer that
+/// was given before. Should openraft ever wait here, its own rounds would do.
 #[tokio::test]
 async fn an_answer_confirms_the_request_that_it_answers_and_no_later_one() {
     let scene = Scene::start().await;
@@ -172,7 +172,8 @@ async fn an_answer_confirms_the_request_that_it_answers_and_no_later_one() {
     scene.leader.kill().await;
 }
 
-/// Voters that are asked to confirm a leader vote for nobody else; one that hands over must not ask them, or the cluster takes no writes.
+/// Voters that are asked to confirm a leader vote for nobody else; one that hands over must not ask them, or the
+/// cluster takes no writes.
 #[tokio::test]
 async fn a_leader_knows_that_it_was_told_to_hand_over() {
     let scene = Scene::start().await;

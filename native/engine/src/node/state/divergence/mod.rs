@@ -1,8 +1,9 @@
-//! Detects replicas whose states differ. Each node takes digests of its own state ([`own`]), exchanges them with the others
-//! (`digest_exchange`), and compares those of the same index ([`table`]). Every node names the members that differ from a majority.
+//! Detects replicas whose states differ. Each node takes digests of its own state ([`own`]), exchanges them with the
+//! others (`digest_exchange`), and compares those of the same index ([`table`]). Every node names the members that
+//! differ from a majority.
 //!
-//! Digests are comparable if they are of the same index, whatever triggered them. So nodes that take digests at different
-//! moments compare less often, but never wrongly.
+//! Digests are comparable if they are of the same index, whatever triggered them. So nodes that take digests at
+//! different moments compare less often, but never wrongly.
 //!
 //! Replicas that applied different numbers of commands may never take a digest at the same index. So nodes also compare
 //! *positions*: which index they had reached at a log entry. A position is a [`Digest`] whose `index` counts log

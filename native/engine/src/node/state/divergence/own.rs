@@ -1,8 +1,9 @@
-//! The digests of this node's own state, and when to take one: rarely enough that it costs less than a hundredth of one processor.
+//! The digests of this node's own state, and when to take one: rarely enough that it costs less than a hundredth of one
+//! processor.
 //!
-//! Under load, a node takes a digest when the leader's time, which every batch carries, passes a multiple of its period. A
-//! period is ten seconds times a power of two, so nodes with different periods still share some indexes. When writing stops,
-//! every node takes one more.
+//! Under load, a node takes a digest when the leader's time, which every batch carries, passes a multiple of its
+//! period. A period is ten seconds times a power of two, so nodes with different periods still share some indexes. When
+//! writing stops, every node takes one more.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,12 +20,13 @@ const PERIOD_MS: u64 = 10_000;
 const PERIOD_DOUBLINGS_MAX: u32 = 16;
 /// The shortest period, in multiples of the time that the last digest took.
 const PERIOD_COSTS: u32 = 200;
-/// The shortest time between two digests at the end of a period, in the same unit: replaying a log passes periods quickly.
+/// The shortest time between two digests at the end of a period, in the same unit: replaying a log passes periods
+/// quickly.
 const REST_COSTS: u32 = 100;
 /// After this long without writes, a digest is taken.
 const QUIET: Duration = Duration::from_secs(1);
-/// The same, in multiples of the time that the last digest took: in short pauses, nodes would take expensive digests of states
-/// that no other node shares.
+/// The same, in multiples of the time that the last digest took: in short pauses, nodes would take expensive digests of
+/// states that no other node shares.
 const QUIET_COSTS: u32 = 20;
 
 /// The time of the last batch, as its leader stamped it.
@@ -32,8 +34,8 @@ const QUIET_COSTS: u32 = 20;
 pub struct BatchClock(Option<u64>);
 
 impl BatchClock {
-    /// Whether a multiple of `period_ms` lies between the batch before and the one of `time_ms`. All nodes that have seen both
-    /// agree, even if the time goes back between two leaders.
+    /// Whether a multiple of `period_ms` lies between the batch before and the one of `time_ms`. All nodes that have
+    /// seen both agree, even if the time goes back between two leaders.
     pub fn passes(&mut self, time_ms: u64, period_ms: u64) -> bool {
         let before = self.0.replace(time_ms);
         before.is_some_and(|before| time_ms / period_ms > before / period_ms)
@@ -51,8 +53,8 @@ struct State {
     generation: u64,
     /// The last index that a digest was asked for.
     asked: Option<u64>,
-    /// When the last digest was started, and the last one at the end of a period: a digest in between must not make this node
-    /// skip an index that the others share.
+    /// When the last digest was started, and the last one at the end of a period: a digest in between must not make
+    /// this node skip an index that the others share.
     begun: Option<Instant>,
     met: Option<Instant>,
     cost: Duration,
@@ -60,7 +62,7 @@ struct State {
     spent: Duration,
 }
 
-/// See the module.
+/// This node's recent digests and their schedule.
 pub struct Own {
     state: Mutex<State>,
     period_ms: AtomicU64,

@@ -72,7 +72,8 @@ impl Table {
         }
     }
 
-    /// Which of `members` differ, and since which index. They stay listed until they agree with a majority of `voters` again.
+    /// Which of `members` differ, and since which index. They stay listed until they agree with a majority of `voters`
+    /// again.
     pub fn evaluate(&mut self, voters: &BTreeSet<u64>, members: &BTreeSet<u64>, now: Instant) -> BTreeMap<u64, Range> {
         self.rows.retain(|node, _| members.contains(node));
         self.spoke.retain(|node, _| members.contains(node));

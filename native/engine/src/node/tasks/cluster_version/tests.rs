@@ -1,4 +1,4 @@
-//! Clusters in which some nodes claim the level of the release before there were any.
+//! Clusters in which some nodes report cluster version 0.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -117,7 +117,7 @@ fn a_cluster_uses_a_level_when_its_last_member_knows_it_and_keeps_it() {
         ["a", "b", "c"].iter().all(|name| marked(name).starts_with("quorate-node 3\n"))
     });
 
-    // Nobody but its own disk can tell it to a node that is alone: first its state, then a snapshot.
+    // An isolated node can learn the version only from its disk: first from its state, then from a snapshot.
     cluster.runtime.block_on(cluster.nodes["a"].snapshot(TIMEOUT)).unwrap();
     cluster.nodes.clear();
     for lost in ["nothing", "group-0/state"] {
@@ -135,8 +135,8 @@ fn an_older_release_is_refused_by_name_as_newcomer_and_as_member() {
     let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     cluster.servers.insert("d".into(), address.clone());
     cluster.run("d", 0);
-    let sentence =
-        "Node \\\"d\\\" runs an older release than its cluster: it supports cluster version 0, and the cluster uses version 1.";
+    let sentence = "Node \\\"d\\\" runs an older release than its cluster: it supports cluster version 0, \
+         and the cluster uses version 1.";
     cluster.eventually("the refusal of d", |nodes| says(&nodes["d"], sentence));
     let added = cluster.runtime.block_on(cluster.nodes["a"].add_member("d", &address, true, TIMEOUT)).unwrap_err();
     assert!(added.message.contains("runs an older release than its cluster"), "{added}");

@@ -1,5 +1,5 @@
-//! Rounds in which the voters confirm that this node still leads. Only one runs at a time; reads that arrive meanwhile share
-//! the next. A lease counts from the last round.
+//! Rounds in which the voters confirm that this node still leads. Only one runs at a time; reads that arrive meanwhile
+//! share the next. A lease counts from the last round.
 
 use std::time::Duration;
 
@@ -62,7 +62,8 @@ async fn leader_state(core: &Core, raft: &RaftNode) -> Result<LeaderState, Failu
     Ok(LeaderState { vote, committed, quorums: members.membership().get_joint_config().clone(), addresses })
 }
 
-/// A new leader knows what earlier ones committed only after it has committed an entry of its own (Raft dissertation, 6.4).
+/// A new leader knows what earlier ones committed only after it has committed an entry of its own (Raft dissertation,
+/// 6.4).
 async fn first_commit(raft: &RaftNode, leader: LeaderId, within: Duration) -> Result<u64, Failure> {
     let (mut progress, first) = (raft.watch_commit_progress(), Some(LogId { leader_id: leader, index: 0 }));
     match tokio::time::timeout(within, progress.wait_until_ge(&first)).await {
@@ -73,8 +74,8 @@ async fn first_commit(raft: &RaftNode, leader: LeaderId, within: Duration) -> Re
 
 /// As [`round`], but by the lease that the last one gave; `None` when there is none, or it is over.
 pub(super) async fn leased(core: &Core) -> Option<u64> {
-    // openraft's own lease does not count. This call checks that this node leads and is not transferring its leadership, for
-    // which the voters would break their promise.
+    // openraft's own lease does not count. This call checks that this node leads and is not transferring its
+    // leadership, for which the voters would break their promise.
     let read = core.raft().ok()?.get_read_linearizer(ReadPolicy::LeaseRead).await.ok()?;
     let read = read.read_log_id();
     let timeout = Duration::from_millis(core.config.election_timeout_ms);

@@ -23,7 +23,7 @@ pub struct Former {
     pub identity: NodeIdentity,
     /// The last membership in its log or state, committed or not.
     pub membership: StoredMembership,
-    /// The newest start that it has seen of each other member.
+    /// The latest incarnation that it has seen of each other member.
     pub seen: BTreeMap<u64, u64>,
     /// Its log is there and can be read.
     pub intact: bool,
