@@ -304,7 +304,7 @@ impl<'a> Run<'a> {
             report.elections += world.judge.leaders.count();
             report.installed = world.installed;
             report.applied = world.applied;
-            (report.turns, report.ended) = (self.owners.turns, world.judge.lives.ended);
+            (report.turns, report.ended) = (self.owners.turns, world.judge.expiry.ended);
             if let Some(violation) = &report.violation {
                 world.note("VIOLATION", violation);
             }

@@ -240,7 +240,7 @@ impl Owners {
         let call = shared.lock().stamp();
         let encoded = txn.encode().map(Bytes::from);
         let body = encoded.as_ref().map_or(0, |body| hash(body));
-        let ticket = hand_over((host, None), encoded, self.patience, &errand, now, shared);
+        let ticket = hand_over((host, None), encoded, self.time_limit, &errand, now, shared);
         match (ticket, owner) {
             (Some(ticket), _) => drop(self.asked.insert(ticket, Asked { owner, errand, body, call })),
             (None, Some(owner)) => self.all[owner].idle_from = now + self.think_ms + 1,
@@ -267,7 +267,7 @@ impl Owners {
         shared: &Shared,
         happening: fn(usize, u64, Result<ScanAnswer, Failure>) -> Happening,
     ) {
-        let asked = host.with(|life| life.node.read(Consistency::Local, read.encode().into(), self.patience));
+        let asked = host.with(|life| life.node.read(Consistency::Local, read.encode().into(), self.time_limit));
         let Some(asked) = asked else { return };
         let owner = &mut self.all[number];
         owner.busy = true;

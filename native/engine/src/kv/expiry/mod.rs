@@ -3,8 +3,8 @@
 //! Time is replicated state: the sum of the leader's ticks ([`clock`]). A session is one incarnation of a node, as in
 //! `dedup`. It ends when its node fails to renew it, closes, restarts or is removed ([`sessions`]).
 //!
-//! An entry's [`Mark`] says when it expires. The index has its own keyspace, so that snapshots, digests and the redo
-//! log cover it:
+//! An entry's [`Mark`] says when it expires. The index has its own keyspace, so that snapshots, digests and the
+//! journal cover it:
 //!
 //! ```text
 //! 'f' 1 deadline u64 · 0 u64 · key       := 16 zero bytes · requeue key    a TTL
