@@ -207,6 +207,8 @@ done
 if [ "$skipped" -ne 0 ]; then
     printf '\n=== Skipped\n'
     cat "$skips"
+    # CI installs every tool. Only what the kernel or a container forbids, such as loop devices, may be skipped there.
+    if [ -n "${VERIFY:-}" ] && grep 'not installed' "$skips" >>"$failures"; then failed=$((failed + 1)); fi
 fi
 if [ "$failed" -ne 0 ]; then
     printf '\n=== Failures\n'
