@@ -22,10 +22,12 @@
 
 (defn- start! ^Process [^File folder]
   (let [property #(System/getProperty %)
-        command  [(str (property "java.home") "/bin/java") (str "-Dquorate.library=" (property "quorate.library")) "-Xmx1g"
+        command  [(str (property "java.home") "/bin/java")
+                  (str "-Dquorate.library=" (property "quorate.library")) "-Xmx1g"
                   "-cp" (property "java.class.path") "clojure.main" "-m" "quorate.ring.main" "server"]
         builder  (ProcessBuilder. ^List command)]
-    (.putAll ^Map (.environment builder) {"PORT" (str port), "DATA_DIR" (str (io/file folder "data")), "HTTP_CONNECTIONS" "20000", "HTTP_IDLE_MS" "600000"})
+    (.putAll ^Map (.environment builder) {"PORT" (str port), "DATA_DIR" (str (io/file folder "data"))
+                                          "HTTP_CONNECTIONS" "20000", "HTTP_IDLE_MS" "600000"})
     (-> builder
         (.redirectErrorStream true)
         (.redirectOutput (ProcessBuilder$Redirect/to (io/file folder "log")))
@@ -42,7 +44,8 @@
   [^Process process]
   (shell/sh "jcmd" (str (.pid process)) "GC.run")
   (Thread/sleep 1000)
-  (quot (long (parse-long (second (re-find #"VmRSS:\s+(\d+)" (:out (shell/sh "cat" (str "/proc/" (.pid process) "/status"))))))) 1024))
+  (quot (long (parse-long (second (re-find #"VmRSS:\s+(\d+)"
+                                           (:out (shell/sh "cat" (str "/proc/" (.pid process) "/status"))))))) 1024))
 
 (defn- connect
   "Open connections to the server, each with a request in it unless `request` is nil."
@@ -79,7 +82,8 @@
     (println (str (memory-mib process) " MiB with " idle " idle connections"))
     (run! #(.close ^SocketChannel %) connections))
   (let [revision (second (re-find #"\"next\":(\d+)" (curl (url "/_changes"))))
-        clients  (connect watchers (fn [i] (str "GET /_changes?prefix=watched&wait=20&after=" revision " HTTP/1.1\r\nHost: localhost\r\nX-Client: " i "\r\n\r\n")))]
+        clients  (connect watchers (fn [i] (str "GET /_changes?prefix=watched&wait=20&after=" revision
+                                                " HTTP/1.1\r\nHost: localhost\r\nX-Client: " i "\r\n\r\n")))]
     (Thread/sleep 3000)
     (println (str (memory-mib process) " MiB with " watchers " clients that wait for changes"))
     (curl "-X" "PUT" "-d" "v" (url "/watched"))

@@ -1,114 +1,148 @@
 package quorate.http;
 
 import java.util.Comparator;
-import java.util.Set;
+import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.TimeUnit;
-import org.apache.hc.core5.reactor.IOEventHandler;
-import org.apache.hc.core5.reactor.ProtocolIOSession;
+import org.eclipse.jetty.io.Connection;
+import org.eclipse.jetty.io.EndPoint;
 
 /**
- * The open connections of a server. Closes those of slow clients, so that they do not affect others.
+ * Enforces deadlines and the connection limit. Jetty's idle timeout lets a client trickle bytes forever, and its
+ * connection limit stops accepting, which lets idle clients lock everyone else out.
  *
- * <p>The reactor closes connections without any traffic. Here they are closed when headers, body or answer are not complete in time, although some bytes still
- * pass. Beyond the limit of connections, those end that have waited longest for complete headers, idle ones included: a moment later, so that clients that
- * come all at once can send their requests, and at once beyond twice the limit. If there are so many requests at work, new connections are closed.
+ * <p>At the limit, the connections that have waited longest for a request are evicted. At twice the limit, new
+ * connections are rejected.
  */
-public final class Connections {
-    /** A client may take the time for an answer again for each so many bytes. */
-    public static final long PART_BYTES = 8 * 1024 * 1024;
-    /** At the limit of connections, one in so many is closed. */
-    private static final int MADE_ROOM = 16;
-    /** How long what a client sends after its answer is dropped, before the connection is closed. */
+final class Connections implements Connection.Listener {
+    /** DRAINING: the response is sent, and the rest of the request body is being discarded. */
+    enum Phase { IDLE, HEADERS, HANDLING, SENDING, DRAINING }
+
+    private static final int EVICT_ONE_IN = 16;
     private static final long DRAIN_MS = 2000;
 
-    private final Service service;
     private final Limits limits;
-    private final Set<Connection> open = ConcurrentHashMap.newKeySet();
-    private volatile boolean stopping;
+    private final Map<Connection, Client> open = new ConcurrentHashMap<>();
 
-    /** Without connections. */
-    public Connections(Service service, Limits limits) {
-        this.service = service;
+    Connections(Limits limits) {
         this.limits = limits;
     }
 
-    Limits limits() {
-        return limits;
-    }
+    /** The state of one connection. */
+    final class Client {
+        private final Connection connection;
+        private Phase phase;
+        private long since;
+        private long bytesWhenIdle;
+        /** Run by every sweep during a long poll. */
+        volatile Runnable probe;
 
-    boolean stopping() {
-        return stopping;
-    }
-
-    /** The handler for the events of a new session; called on its I/O thread. */
-    public IOEventHandler add(ProtocolIOSession session) {
-        if (full()) {
-            look();
+        private Client(Connection connection) {
+            this.connection = connection;
+            // A TLS handshake counts towards the first request's headers.
+            enter(connection.getEndPoint() instanceof EndPoint.Wrapper ? Phase.HEADERS : Phase.IDLE);
         }
-        Connection connection = new Connection(this, service, session);
+
+        synchronized void enter(Phase next) {
+            phase = next;
+            since = System.nanoTime();
+            if (next == Phase.IDLE) {
+                bytesWhenIdle = connection.getBytesIn();
+            }
+        }
+
+        private synchronized boolean awaitsRequest() {
+            return phase == Phase.IDLE || phase == Phase.HEADERS;
+        }
+
+        private synchronized long since() {
+            return since;
+        }
+
+        private synchronized boolean overdue() {
+            if (phase == Phase.IDLE && connection.getBytesIn() != bytesWhenIdle) {
+                enter(Phase.HEADERS);
+            }
+            return TimeUnit.NANOSECONDS.toMillis(System.nanoTime() - since) > switch (phase) {
+                case IDLE -> limits.idleMs();
+                case HEADERS -> limits.headerMs();
+                case HANDLING -> Long.MAX_VALUE; // the handler times out bodies and commands
+                case SENDING -> limits.sendMs();
+                case DRAINING -> DRAIN_MS;
+            };
+        }
+
+        private void close() {
+            open.remove(connection);
+            EndPoint end = connection.getEndPoint();
+            // A TLS shutdown would wait for the client.
+            (end instanceof EndPoint.Wrapper tls ? tls.unwrap() : end).close();
+        }
+    }
+
+    /** Null if the connection has been closed. */
+    Client of(Connection connection) {
+        return open.get(connection);
+    }
+
+    @Override
+    public synchronized void onOpened(Connection connection) {
         if (full()) {
-            connection.abort();
+            evict();
+        }
+        Client client = new Client(connection);
+        if (full()) {
+            client.close();
         } else {
-            open.add(connection);
+            open.put(connection, client);
         }
-        return connection;
     }
 
-    private boolean full() {
-        return 2 * limits.connections() <= open.size();
-    }
-
-    void remove(Connection connection) {
+    @Override
+    public void onClosed(Connection connection) {
         open.remove(connection);
     }
 
-    private static boolean idle(Connection connection) {
-        return connection.phase() == Connection.Phase.IDLE || connection.phase() == Connection.Phase.HEAD;
+    private boolean full() {
+        return open.size() >= 2 * limits.connections();
     }
 
-    /** Closes the connections whose clients are too slow, and those beyond the limit. Called several times a second. */
-    public synchronized void look() {
-        long now = System.nanoTime();
-        for (Connection connection : open) {
-            int step = connection.step();
-            if (step != connection.seenStep) {
-                connection.seenStep = step;
-                connection.seenSince = now;
-            } else if (patience(connection) < TimeUnit.NANOSECONDS.toMillis(now - connection.seenSince)) {
-                connection.abort();
+    /** Closes overdue and surplus connections. Called several times a second. */
+    void sweep() {
+        for (Client client : open.values()) {
+            Runnable probe = client.probe;
+            if (client.overdue()) {
+                client.close();
+            } else if (probe != null) {
+                probe.run();
             }
         }
-        int over = open.size() - limits.connections();
-        if (0 <= over) {
-            open.stream()
-                .filter(Connections::idle)
-                .sorted(Comparator.comparingLong(connection -> connection.seenSince))
-                .limit(Math.max(over, Math.max(1, limits.connections() / MADE_ROOM)))
-                .toList()
-                .forEach(Connection::abort);
+        evict();
+    }
+
+    private void evict() {
+        record Candidate(Client client, long since) { }
+        int surplus = open.size() - limits.connections();
+        if (surplus >= 0) {
+            open.values().stream()
+                .filter(Client::awaitsRequest)
+                .map(client -> new Candidate(client, client.since()))
+                .sorted(Comparator.comparingLong(Candidate::since))
+                .limit(Math.max(surplus, Math.max(1, limits.connections() / EVICT_ONE_IN)))
+                .forEach(candidate -> candidate.client().close());
         }
     }
 
-    /** How long a connection may stay as it is, in milliseconds. */
-    private long patience(Connection connection) {
-        return switch (connection.phase()) {
-            case IDLE -> limits.idleMs();
-            case HEAD -> limits.headerMs();
-            case EXCHANGE -> connection.bodyMissing() ? limits.bodyMs() : Long.MAX_VALUE;
-            case SEND -> limits.sendMs();
-            case DRAIN, CLOSED -> DRAIN_MS;
-        };
-    }
-
-    /** Ends the connections that wait for a request now, and the others after their answer, or after {@code ms}. */
-    public void stop(long ms) throws InterruptedException {
-        stopping = true;
-        long deadline = System.nanoTime() + TimeUnit.MILLISECONDS.toNanos(ms);
-        open.stream().filter(Connections::idle).forEach(Connection::abort);
-        while (!open.isEmpty() && System.nanoTime() < deadline) {
-            Thread.sleep(10);
+    /** Closes each connection once it has no request in progress, or after {@code graceMs}. */
+    void close(long graceMs) throws InterruptedException {
+        long deadline = System.nanoTime() + TimeUnit.MILLISECONDS.toNanos(graceMs);
+        try {
+            while (!open.isEmpty() && System.nanoTime() < deadline) {
+                open.values().stream().filter(Client::awaitsRequest).forEach(Client::close);
+                Thread.sleep(10);
+            }
+        } finally {
+            open.values().forEach(Client::close);
         }
-        open.forEach(Connection::abort);
     }
 }

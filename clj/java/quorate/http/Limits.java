@@ -1,13 +1,12 @@
 package quorate.http;
 
 /**
- * Limits for the clients of a server; times in milliseconds.
+ * Limits on a server's clients; times are in milliseconds.
  *
  * @param connections open connections
- * @param headerBytes bytes of the request line and headers
- * @param idleMs      without traffic, while the server waits for the client
- * @param headerMs    from the first byte of a request to the end of its headers
- * @param bodyMs      from there to the end of its body
- * @param sendMs      for each {@link Connections#PART_BYTES} of an answer
+ * @param headerBytes size of the request line and headers
+ * @param idleMs      time without traffic while the server waits for the client
+ * @param headerMs    time from the first byte of a request to the end of its headers
+ * @param sendMs      time to receive each 8 MiB of a response
  */
-public record Limits(int connections, int headerBytes, long idleMs, long headerMs, long bodyMs, long sendMs) { }
+public record Limits(int connections, int headerBytes, long idleMs, long headerMs, long sendMs) { }

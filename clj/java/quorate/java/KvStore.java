@@ -116,7 +116,7 @@ public final class KvStore implements AutoCloseable {
         }
     }
 
-    private final Object store;
+    final Object store;
 
     private KvStore(Object store) {
         this.store = store;

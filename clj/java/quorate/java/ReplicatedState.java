@@ -203,7 +203,7 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
         }
     }
 
-    private final Object node;
+    final Object node;
     private final Codec<C> commands;
 
     private ReplicatedState(Object node, Codec<C> commands) {

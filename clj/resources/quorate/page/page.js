@@ -57,19 +57,20 @@ const tokenKey = 'quorate-token';
 /** The response; throws an Error with the server's sentence when it refuses. */
 async function ask(method, path, { headers = {}, body, signal = AbortSignal.timeout(answerWithin) } = {}) {
   const token = sessionStorage.getItem(tokenKey);
-  const response = await fetch(path, {
+  // Relative to the page, which may be served under a prefix.
+  const response = await fetch(`.${path}`, {
     method, body, signal, cache: 'no-store',
     headers: { ...(token ? { Authorization: `Bearer ${token}` } : {}), Accept: 'application/json', ...headers },
   }).catch(() => {
-    throw new Error(method === 'GET' ? 'This server does not answer; try the page of another one.'
-      : 'This server does not answer, but the change may have been made; look before you repeat it.');
+    throw new Error(method === 'GET' ? 'This server does not answer; try another member.'
+      : 'This server does not answer, but the change may have been made; check before you retry.');
   });
   if (response.ok) return response;
   if (response.status === 401 && token === sessionStorage.getItem(tokenKey)) at('access').hidden = false;
   const text = await response.text();
   let sentence = text;
   try { sentence = JSON.parse(text).error ?? text; } catch { /* it is plain text */ }
-  throw Object.assign(new Error(sentence.trim() || `The server answered ${response.status}.`), { status: response.status });
+  throw Object.assign(new Error(sentence.trim() || `The server responded ${response.status}.`), { status: response.status });
 }
 
 const read = async (path, options) => (await ask('GET', path, options)).json();
@@ -111,12 +112,12 @@ function sure(question, choices = []) {
 let placement = {};
 
 function partitionRow({ partition, from, to, servers, leader, keys, joining, leaving, pinned }) {
-  const border = (key, none) => key === null ? make('span', { className: 'quiet' }, none) : make('code', {}, visible(key));
+  const bound = (key, none) => key === null ? make('span', { className: 'quiet' }, none) : make('code', {}, typeof key === 'string' ? visible(key) : JSON.stringify(key));
   const moves = [...joining.map(name => `${name} joins`), ...leaving.map(name => `${name} leaves`), ...pinned ? ['pinned'] : []];
   return make('tr', { 'data-id': partition },
     make('th', { scope: 'row' }, partition),
-    make('td', { 'data-label': 'From' }, border(from, 'the start')),
-    make('td', { 'data-label': 'Before' }, border(to, 'the end')),
+    make('td', { 'data-label': 'From' }, bound(from, 'the start')),
+    make('td', { 'data-label': 'Before' }, bound(to, 'the end')),
     make('td', { 'data-label': 'Servers' }, servers.join(', ')),
     make('td', { 'data-label': 'Leader', className: leader ? '' : 'bad' }, leader ?? 'none'),
     make('td', { 'data-label': 'Keys' }, leader ? number(keys) : '–'),
@@ -138,7 +139,7 @@ function partitionProblems() {
 
 function showPartitions() {
   const { partitions } = placement;
-  at('divided').hidden = at('shares').hidden = !partitions;
+  at('partitioned').hidden = at('shares').hidden = !partitions;
   fill(at('partitions'), (partitions ?? []).map(partitionRow));
 }
 
@@ -157,8 +158,8 @@ async function change(question, method, path) {
       await ask(method, path);
     } catch (error) {
       if (error.status !== 409 || !error.message.includes('force=true')) throw error;
-      error.message = error.message.replace(/; add \?force=true.*/, '; start the silent servers first.')
-        .replace('or add ?force=true if', 'or go on if');
+      error.message = error.message.replace(/; add \?force=true.*/, '; start the unreachable servers first.')
+        .replace('or add ?force=true if', 'or continue if');
       if (!await sure(`${error.message} Do it anyway?`)) throw error;
       await ask(method, path + (path.includes('?') ? '&' : '?') + 'force=true');
     }
@@ -168,7 +169,7 @@ async function change(question, method, path) {
 
 async function replacement(dead) {
   const others = members.filter(({ name, reachable }) => reachable && name !== dead).map(({ name }) => name);
-  const by = await sure(`Which server takes the place of ${dead}? It must have joined; ${dead} is removed.`, others);
+  const by = await sure(`Which server replaces ${dead}? It must have joined already; ${dead} will be removed.`, others);
   if (by) await change(null, 'POST', `/_members/${encodeURIComponent(dead)}/replace?by=${encodeURIComponent(by)}`);
 }
 
@@ -178,13 +179,13 @@ function actions({ name, reachable, status }, leader) {
   const all = [];
   if (reachable && name !== leader && status?.role === 'follower') all.push(button('Lead', () => change(`Make ${name} the leader?`, 'POST', `${path}/lead`)));
   if (!reachable) all.push(button('Replace', () => replacement(name)));
-  if (members.length > 1) all.push(button('Remove', () => change(`Take ${name} out of the cluster?`, 'DELETE', path)));
+  if (members.length > 1) all.push(button('Remove', () => change(`Remove ${name} from the cluster?`, 'DELETE', path)));
   return all;
 }
 
 function row(member, leader, last) {
   const { name, url, reachable, status, outside } = member;
-  const role = !reachable ? 'no answer' : outside ? 'no member' : status?.role ?? 'starting';
+  const role = !reachable ? 'no answer' : outside ? 'not a member' : status?.role ?? (url ? 'starting' : 'running');
   const behind = status && last !== undefined ? Math.max(0, last - (status.applied_log_index ?? 0)) : undefined;
   const trips = (status?.peers ?? []).map(peer => peer.round_trip_us).filter(us => us !== null && us !== undefined);
   return make('tr', { 'data-id': name },
@@ -206,7 +207,8 @@ function problemsOf({ name, status }) {
 }
 
 function joinCommand() {
-  const known = members.filter(({ url }) => url);
+  const known = members.filter(({ url }) => /^https?:..[^/]+$/.test(url));
+  if (placement.operations_only || !known.length) return 'Start another instance of the application with :join? true.';
   const local = known.every(({ url }) => /^https?:..(localhost:|127\.|\[::1\])/.test(url));
   const trust = known[0]?.url.startsWith('https:') ? ' --https --tls-cert FILE --tls-key FILE --tls-ca FILE' : local ? '' : ' --insecure';
   const layout = (placement.replicas ? ` --replicas ${placement.replicas}` : '') + (placement.split_at ? ` --split-at ${placement.split_at}` : '');
@@ -226,7 +228,7 @@ async function showCluster() {
   const { name, leader, members: servers, foreign = [], error, ...rest } = await news('/_cluster').catch(error => ({ error }));
   if (!current()) return;
   document.body.classList.toggle('stale', !!error);
-  if (error) return summarize(error.message + (heard ? ` What you see is from ${time(heard.at)}.` : ''), false);
+  if (error) return summarize(error.message + (heard ? ` Last updated at ${time(heard.at)}.` : ''), false);
   placement = rest;
   heard = { name, at: Date.now() };
   const statusOf = wanted => servers.find(server => server.name === wanted)?.status;
@@ -237,15 +239,16 @@ async function showCluster() {
   const strays = foreign.map(({ name, url, cluster_id }) =>
     `The server ${name}${url ? ` at ${url}` : ''} belongs to another cluster, ${cluster_id}.`);
   const problems = [...strays, ...new Set(servers.flatMap(problemsOf)), ...partitionProblems()];
-  const unled = `none leads, so ${placement.partitions ? 'members, tokens and queues cannot change' : 'nothing can be written here'}`;
-  summarize(`${name}: ${answering} of ${members.length} servers answer, ${leader ? `${leader} leads` : unled}.`
+  const unled = `there is no leader, so ${placement.partitions ? 'members, tokens and queues cannot change' : 'nothing can be written here'}`;
+  summarize(`${name}: ${answering} of ${members.length} servers reachable, ${leader ? `${leader} leads` : unled}.`
     + (statusOf(name)?.writes_refused ? ' This server refuses writes.' : '')
     + (problems.length ? ` Problems: ${problems.length}.` : ''), leader && answering === members.length && !problems.length);
   fill(at('members'), servers.map(server => row(server, leader, statusOf(leader)?.last_log_index)));
   fill(at('problems'), problems.map(problem => make('li', {}, problem)));
   showPartitions();
   say('join', joinCommand());
-  if (listDue) find();
+  at('store').hidden = !!rest.operations_only;
+  if (listDue && !rest.operations_only) find();
 }
 
 // --- plots
@@ -304,7 +307,7 @@ function timeLine(events, now) {
   const from = Math.min(...times), to = Math.max(...times);
   return make('figure', {},
     make('figcaption', {}, make('strong', {}, `Elections: ${elections.length}`)),
-    svg('svg', { viewBox: `0 0 ${width} ${height}`, preserveAspectRatio: 'none', role: 'img', 'aria-label': 'The elections of the list below on a time line' },
+    svg('svg', { viewBox: `0 0 ${width} ${height}`, preserveAspectRatio: 'none', role: 'img', 'aria-label': 'Timeline of the elections listed below' },
       svg('line', { x1: 0, x2: width, y1: height / 2, y2: height / 2, class: 'grid', 'vector-effect': 'non-scaling-stroke' }),
       ...elections.map(({ time_ms, text }) => mark(scale(from, to)(time_ms), `${time(time_ms)}: ${text}`))),
     axis(time(from), time(to)));
@@ -317,8 +320,8 @@ async function showTrends() {
   if (!trends.time_ms?.length) return;
   const draw = (title, unit, series) => plot(title, unit, series, trends.term, trends.time_ms);
   fill(at('plots'), [
-    draw('Requests a second', '', [['writes', trends.writes], ['reads', trends.reads]]),
-    draw('Time to answer', 'ms', [['writes', trends.write_ms], ['reads', trends.read_ms]]),
+    draw('Requests per second', '', [['writes', trends.writes], ['reads', trends.reads]]),
+    draw('Response time', 'ms', [['writes', trends.write_ms], ['reads', trends.read_ms]]),
     draw('Log sync', 'ms', [['time', trends.sync_ms]])]);
   fill(at('elections'), [timeLine(events, trends.time_ms.at(-1))]);
 }
@@ -332,14 +335,14 @@ function fromBase64(text) {
   try {
     return Uint8Array.from(atob(text), letter => letter.charCodeAt(0));
   } catch {
-    throw new Error('This value is no base64; correct it, or open the key again.');
+    throw new Error('This value is not valid base64; correct it, or open the key again.');
   }
 }
 
 const forms = {
   text: { label: 'Value', bytes: utf8 },
-  crlf: { label: 'Value, with CR LF at the ends of its lines', bytes: text => utf8(text.replaceAll('\n', '\r\n')) },
-  base64: { label: 'Value, in base64 because it is no plain text', bytes: fromBase64 },
+  crlf: { label: 'Value (CR LF line endings)', bytes: text => utf8(text.replaceAll('\n', '\r\n')) },
+  base64: { label: 'Value (binary, shown as base64)', bytes: fromBase64 },
 };
 
 /** [form, text] that give these bytes back after a stay in a text area, which knows only LF. */
@@ -390,7 +393,7 @@ async function write({ key, revision }, bytes) {
     });
     if (outcome.succeeded) return outcome.revision;
   }
-  throw new Error(revision ? 'Somebody has changed or deleted this key meanwhile, so nothing was written; copy your text and open it again.'
+  throw new Error(revision ? 'Another client has changed or deleted this key, so nothing was written; copy your text and open it again.'
     : 'This key exists already, so nothing was written; open it from the list, or choose another name.');
 }
 
@@ -401,7 +404,7 @@ const visible = key => !/[\p{Cc}\p{Cf}]|^["\s]|\s$/u.test(key) ? key
 let prefix = '', next, listDue = true;
 let opened, form = forms.text, saving = false;
 
-/** A page of keys. An answer ends at a border between partitions, so it may take several. */
+/** A page of keys. A response ends at a split key, so it may take several. */
 async function keyPage(start, cursor, limit = keysPerPage) {
   const page = await read(`/_keys?limit=${limit}&prefix=${encodeURIComponent(start)}${cursor ? `&cursor=${cursor}` : ''}`)
     .catch(error => ({ keys: [], error }));
@@ -420,7 +423,7 @@ async function find(cursor) {
   const { keys, error } = page;
   const items = keys.map(({ key, key_base64 }) =>
     make('li', {}, key === undefined
-      ? make('span', { className: 'quiet' }, `base64 ${key_base64} (no UTF-8, so only a program can open it)`)
+      ? make('span', { className: 'quiet' }, `base64 ${key_base64} (not UTF-8, so it cannot be opened here)`)
       : make('button', { type: 'button', onclick: () => attempt(() => open(key)) }, visible(key))));
   if (error) {
     listDue = !error.status || error.status >= 500;
@@ -430,7 +433,7 @@ async function find(cursor) {
   if (!cursor) at('found').replaceChildren();
   at('found').append(...items);
   next = page.next;
-  if (!at('found').children.length && !next) at('found').append(make('li', { className: 'quiet' }, 'There are none.'));
+  if (!at('found').children.length && !next) at('found').append(make('li', { className: 'quiet' }, 'No keys found.'));
   if (document.activeElement === at('more')) items[0]?.firstChild.focus();
   at('more').hidden = !next;
   markOpened();
@@ -443,7 +446,7 @@ function markOpened() {
 /** The form is about this `{ key, revision }` now, or about a new key. */
 function editing(entry, note = '') {
   opened = entry;
-  say('revision', note + (entry ? `Revision ${entry.revision}. Saving works only if nobody has changed it since, and takes away a time to live.` : 'A new key'));
+  say('revision', note + (entry ? `Revision ${entry.revision}. Saving fails if the key has changed since, and clears its TTL.` : 'A new key'));
   say('form', form.label);
   at('delete').disabled = !entry;
   markOpened();

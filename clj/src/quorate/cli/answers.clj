@@ -1,5 +1,5 @@
 (ns quorate.cli.answers
-  "What servers answer to the program `quorate`, and how a command ends without it."
+  "Server responses, output and exit statuses of the `quorate` command."
   (:require [clojure.edn :as edn]
             [clojure.string :as str]
             [quorate.cli.http :as http]
@@ -24,7 +24,7 @@
   []
   (flush)
   (when (.checkError System/out)
-    (stop 1 "The output is incomplete: its disk is full, or its reader has gone.")))
+    (stop 1 "The output is incomplete: the disk is full or the pipe was closed.")))
 
 (defn say
   "Prints `data` as JSON with `--json`, and otherwise the `lines`."
@@ -32,13 +32,17 @@
   (run! println (if json? [(json/write data)] lines)))
 
 (defn- sentence
-  "The server's sentence, with this program's options. The JDK drops the body of a 401 after a request with a body (`HttpURLConnection.setFixedLengthStreamingMode`)."
+  "The server's sentence, with this program's options. The JDK drops the body of a 401 after a request with a body
+  (`HttpURLConnection.setFixedLengthStreamingMode`)."
   [{:keys [status] :as answer}]
   (or (not-empty (str/replace (str/trim (http/text answer)) "?force=true" "--force"))
-      (if (= 401 status) "This needs a valid token in QUORATE_TOKEN." (str "The server answered with status " status "."))))
+      (if (= 401 status)
+        "Authentication required: set QUORATE_TOKEN to a valid token."
+        (str "The server responded with status " status "."))))
 
 (defn ask
-  "The answer of the server if its status is below 300, or `:also` of the `options`; otherwise ends the command with the server's sentence."
+  "The answer of the server if its status is below 300, or `:also` of the `options`; otherwise ends the command with the
+  server's sentence."
   [{:keys [server]} method path & [options]]
   (let [{:keys [status] :as answer} (http/ask server method path options)]
     (cond (nil? status)  (stop 3 "No server answers at " server ": " (:error answer) ".")
@@ -48,19 +52,19 @@
           :else          answer)))
 
 (defn whole
-  "The body of `answer`, as bytes. The JDK takes a connection that breaks for its end."
+  "The body of `answer`, as bytes. The JDK reports a broken connection as the end of the body."
   ^bytes [{:keys [^InputStream body length]}]
   (let [octets (.readAllBytes body)]
     (when (and length (not= length (alength octets)))
-      (stop 3 "The connection broke before the answer was complete; try again."))
+      (stop 3 "The connection closed before the response was complete; try again."))
     octets))
 
 (defn data
-  "What the server knows, as Clojure data."
+  "Fetches `path` as Clojure data."
   [context path]
   (let [answer (ask context "GET" path {:headers {"Accept" "application/edn"}})]
     (when-not (= "application/edn" (:type answer))
-      (stop 1 "What answers at " (:server context) " is no Quorate server of this release; check --server."))
+      (stop 1 "The server at " (:server context) " is not a compatible Quorate server; check --server."))
     (edn/read-string {:default (fn [_ x] x)} (String. (whole answer) StandardCharsets/UTF_8))))
 
 (defn show

@@ -1,6 +1,7 @@
 (ns quorate.cli.arguments
   "Reads the command line of the program `quorate`."
   (:require [clojure.string :as str]
+            [clojure.tools.cli :as cli]
             [quorate.cli.answers :refer [stop]])
   (:import (java.net URI URISyntaxException)))
 
@@ -12,38 +13,48 @@
 (defn- url [server]
   (let [url      (if (str/includes? server "://") server (str "http://" server))
         ^URI uri (try (URI. url) (catch URISyntaxException _ nil))]
-    (when-not (and uri (#{"http" "https"} (.getScheme uri)) (.getAuthority uri) (<= (.getPort uri) 65535) (not (re-find #"[,?#]" url)))
-      (stop 2 (pr-str server) " is not the address of a server; write it like http://localhost:3000."))
+    (when-not (and uri (#{"http" "https"} (.getScheme uri)) (.getAuthority uri) (<= (.getPort uri) 65535)
+                   (not (re-find #"[,?#]" url)))
+      (stop 2 (pr-str server) " is not a server URL; write it like http://localhost:3000."))
     url))
 
 (defn- check-decoded
-  "The JVM decodes arguments by the locale, and makes U+FFFD of what it cannot: another key would be written."
+  "The JVM decodes arguments by the locale, and substitutes U+FFFD on failure, which would change a key."
   [argument]
   (when (str/includes? argument "\uFFFD")
-    (stop 2 "An argument has bytes that this locale cannot decode; set LC_ALL=C.UTF-8, and give binary values on the standard input.")))
+    (stop 2 "An argument is invalid in this locale; set LC_ALL=C.UTF-8, or pass binary values on standard input.")))
 
-(defn- with-option [options option value]
-  (cond (nil? value)               (stop 2 option " needs a value.")
-        (repeatable option)        (update options option (fnil conj []) value)
-        (contains? options option) (stop 2 option " may be given only once.")
-        :else                      (assoc options option value)))
+(defn- option-spec [option]
+  (if (switches option)
+    [nil option :id option]
+    [nil (str option " VALUE") :id option, :multi true, :update-fn (fnil conj [])]))
+
+;; There are no short options: `quorate put balance -5` stores -5. A NUL, which no real argument can contain, hides
+;; such words from tools.cli.
+(defn- protect [word] (str/replace word #"^(?=-[^-])" "\u0000"))
+(defn- unprotect [word] (str/replace word #"^\x00" ""))
+
+(defn- option-value [[option values]]
+  [option (cond (switches option)   true
+                (repeatable option) (mapv unprotect values)
+                (next values)       (stop 2 option " may be given only once.")
+                :else               (unprotect (first values)))])
 
 (defn- split
-  "`[options arguments]`; `--from=1` is `--from 1`, and all after `--` are arguments."
+  "Returns `[options arguments]`."
   [command known words]
-  (loop [[word & more] words, options {}, found []]
-    (let [[option value] (some-> word (str/split #"=" 2))]
-      (cond (contains? #{nil "--"} word)       [options (into found more)]
-            (not (str/starts-with? word "--")) (recur more options (conj found word))
-            (not (known option))               (stop 2 "quorate " command " has no option " option "; see quorate " command " --help, or put -- before such an argument.")
-            (and value (switches option))      (stop 2 option " takes no value.")
-            (switches option)                  (recur more (assoc options option true) found)
-            value                              (recur more (with-option options option value) found)
-            :else                              (recur (next more) (with-option options option (first more)) found)))))
+  (let [{:keys [options arguments errors]} (cli/parse-opts (map protect words) (map option-spec known))]
+    (when errors
+      (stop 2 (first errors) "; see quorate " command " --help. Arguments after -- are never options."))
+    ;; tools.cli would read --force=false as --force.
+    (when-let [switch (some #(switches (re-find #"^[^=]+(?==)" %)) (take-while #(not= "--" %) words))]
+      (stop 2 switch " takes no value."))
+    [(into {} (map option-value) options) (mapv unprotect arguments)]))
 
 (defn parsed
-  "`[context arguments]` of the `words` after `command`, which takes `--server` and the options in its `usage`. The context has the `:server`, a URL, `:json?`,
-  `:force?`, and all `:options` by their names. Ends the command with status 2 for anything else."
+  "`[context arguments]` of the `words` after `command`, which takes `--server` and the options in its `usage`. The
+  context has the `:server`, a URL, `:json?`, `:force?`, and all `:options` by their names. Ends the command with status
+  2 for anything else."
   [command usage words]
   (run! check-decoded words)
   (let [[options arguments] (split command (into #{"--server"} (re-seq #"--[a-z-]+" usage)) words)]

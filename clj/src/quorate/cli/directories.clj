@@ -1,5 +1,6 @@
 (ns quorate.cli.directories
-  "Commands for backups, and for the data directory of a stopped server. They need the native library, so they start more slowly than the others."
+  "Commands for backups, and for the data directory of a stopped server. They need the native library, so they start
+  more slowly than the others."
   (:require [clojure.edn :as edn]
             [clojure.string :as str]
             [quorate.backup :as backup]
@@ -10,7 +11,9 @@
             [quorate.raft :as raft]
             [quorate.replay :as replay]
             [quorate.ring.json :as json]
-            [quorate.ring.text :as text])
+            [quorate.ring.split-keys :as split-keys]
+            [quorate.ring.text :as text]
+            [quorate.spi :as spi])
   (:import (clojure.lang ExceptionInfo)
            (java.io File)
            (java.time Instant)))
@@ -18,7 +21,7 @@
 (set! *warn-on-reflection* true)
 
 (defmacro ^:private refusing
-  "`body`; what the engine refuses ends the command."
+  "Runs `body`; an engine error ends the command."
   [& body]
   `(try ~@body
         (catch ExceptionInfo e#
@@ -33,7 +36,7 @@
       (doseq [{:keys [part ok? found]} parts]
         (println (text/fmt "%-6s %-9s %s" (if ok? "ok" "WRONG") part found))))
     (when-not (every? :ok? parts)
-      (stop 1 "There is damage."))))
+      (stop 1 "Corruption was found."))))
 
 (defn- index [option value default]
   (cond (nil? value)                       default
@@ -41,40 +44,63 @@
         :else                              (stop 2 option " must be an index, not " value ".")))
 
 (defn log [{:keys [options]} [directory]]
-  (refusing (archive/log-text! directory (index "--from" (options "--from") 0) (index "--to" (options "--to") Long/MAX_VALUE) print)))
+  (refusing (archive/log-text! directory (index "--from" (options "--from") 0)
+                               (index "--to" (options "--to") Long/MAX_VALUE) print)))
 
 (def ^:private backup-ms "Longer than a server waits for its snapshot." 1260000)
 
 (defn backup [context [file]]
   (refusing (backup-files/write! (:body (ask context "GET" "/_backup" {:wait-ms backup-ms})) file))
   (let [size (.length (File. ^String file))]
-    (say context {:file file, :bytes size} (str "The cluster is saved in " file ", " size " bytes."))))
+    (say context {:file file, :bytes size} (str "Saved the backup to " file ", " size " bytes."))))
 
-(def ^:private founding "Start a server there: it founds a new cluster, alone. Then start the others with empty directories and JOIN=true.")
+(def ^:private bootstrap-advice
+  (str "Start a server on this directory to bootstrap a new cluster. "
+       "Then start the others with empty directories and JOIN=true."))
+
+(defn- token-warning [since]
+  (str "Tokens revoked since " since " are valid again, and tokens created since are gone; "
+       "check quorate tokens before you admit clients."))
+
+(defn- layout-advice
+  "Flags can express only the split keys of the HTTP server; an application may have others."
+  [{:keys [replicas split-at raw-split-at] :as layout}]
+  (if (and (empty? split-at) (every? string? raw-split-at))
+    (str "The store is partitioned. Start every server with: --replicas " replicas
+         (some->> (not-empty raw-split-at) split-keys/text (str " --split-at ")))
+    (str "The store is partitioned. Open every node with: "
+         (pr-str (update layout :raw-split-at (partial mapv #(if (bytes? %) (list 'byte-array (vec %)) %)))))))
 
 (defn- chosen-revision [{:keys [options]}]
   (when-let [revision (index "--revision" (get options "--revision") nil)]
     {:revision revision}))
 
 (defn restore [context [file directory]]
-  (let [restored (refusing (backup/restore! file directory (chosen-revision context)))]
-    (say context restored (str directory " has the state of the backup, index " (:index restored) ".") founding)))
+  (let [restored (refusing (backup/restore! file directory (chosen-revision context)))
+        notes    (remove nil? [bootstrap-advice
+                               (some-> (refusing (spi/backup-layout file)) layout-advice)
+                               (token-warning "the backup")])]
+    (apply say context (assoc restored :notes notes)
+           (str "Restored the backup into " directory ", at index " (:index restored) ".") notes)))
 
 (defn- findings [directory {:keys [server last-entry committed-entry time-ms groups]}]
   (cond-> [(str directory " has the data of the server " server ", up to log entry " last-entry
                 (when (pos? (long time-ms)) (str ", written " (Instant/ofEpochMilli time-ms))) ".")
-           "What only the lost servers had is missing: everything written after that."]
+           "Any later writes existed only on the lost servers and are missing."]
     (< (long committed-entry) (long last-entry))
-    (conj (str "The entries after " committed-entry " may never have been acknowledged; they stay."))
+    (conj (str "The entries after " committed-entry " may never have been acknowledged; they are kept."))
     (seq groups)
-    (conj (str "So it is with its groups, which are founded anew, too: " (str/join ", " groups) "."))))
+    (conj (str "These groups are also recovered: " (str/join ", " groups) "."))))
 
 (defn recover [{:keys [force?] :as context} [directory]]
   (let [opts  (chosen-revision context)
-        found (refusing (if force? (backup/recover! directory opts) (backup/survey directory)))]
-    (apply say context (assoc found :recovered (boolean force?))
-           (conj (findings directory found)
-                 (if force? founding "If the majority is gone for good, and no other survivor has a later entry, repeat this with --force.")))))
+        found (refusing (if force? (backup/recover! directory opts) (backup/survey directory)))
+        notes [(token-warning "this server's last entry")
+               (if force?
+                 bootstrap-advice
+                 "If the majority is lost for good and no other survivor has a later entry, rerun with --force.")]]
+    (apply say context (assoc found :recovered (boolean force?), :notes notes)
+           (into (findings directory found) notes))))
 
 (defn confirm-copy [{:keys [force?] :as context} [directory]]
   (cond
@@ -93,22 +119,24 @@
 
 (defn- initial-state [options]
   (try (edn/read-string (get options "--initial-state" "{}"))
-       (catch RuntimeException e (stop 2 "--initial-state is no EDN: " (ex-message e) "."))))
+       (catch RuntimeException e (stop 2 "--initial-state is not valid EDN: " (ex-message e) "."))))
 
 (defn- last-index [directory]
   (history/last-state (history/source directory nil)))
 
 (defn replay
-  "For a recording, whether the reducer does the same as when it was recorded; for a directory, the state that it makes of the entries."
+  "For a recording, whether the reducer does the same as when it was recorded; for a directory, the state that it makes
+  of the entries."
   [{:keys [options]} [path reducer]]
   (let [f (or (when (qualified-symbol? (symbol reducer))
                 (try (requiring-resolve (symbol reducer)) (catch java.io.FileNotFoundException _ nil)))
-              (stop 2 "There is no function " reducer "; write it like my.ns/reducer, and set CLASSPATH to where it is."))]
+              (stop 2 "Function " reducer " not found; name it like my.ns/reducer and add its code to CLASSPATH."))]
     (when (and (.isFile (File. ^String path)) (some options ["--to" "--initial-state"]))
-      (stop 2 "A recording is replayed as a whole, from its own state; --to and --initial-state are for directories."))
+      (stop 2 "--to and --initial-state apply only to data directories; a recording is replayed in full."))
     (if (.isDirectory (File. ^String path))
-      (refusing (prn (raft/state-at path (or (index "--to" (options "--to") nil) (last-index path)) {:reducer f, :initial-state (initial-state options)})))
+      (refusing (prn (raft/state-at path (or (index "--to" (options "--to") nil) (last-index path))
+                                    {:reducer f, :initial-state (initial-state options)})))
       (let [{:keys [ok?] :as result} (refusing (replay/run path f))]
         (prn result)
         (when-not ok?
-          (stop 1 "The reducer does not do what it did."))))))
+          (stop 1 "The reducer's results differ from the recording."))))))

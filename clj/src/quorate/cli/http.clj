@@ -1,10 +1,11 @@
 (ns quorate.cli.http
-  "Requests of the program `quorate`. With the JDK's old client, since it loads in a tenth of the time of the new one."
-  (:require [clojure.string :as str])
+  "HTTP requests of the `quorate` command, using HttpURLConnection because it loads quickly."
+  (:require [clojure.string :as str]
+            [quorate.ring.certificates :as certificates])
   (:import (java.io ByteArrayInputStream IOException InputStream)
            (java.net HttpURLConnection URI URLEncoder)
            (java.nio.charset StandardCharsets)
-           (javax.net.ssl HttpsURLConnection SSLContext)))
+           (javax.net.ssl HttpsURLConnection)))
 
 (set! *warn-on-reflection* true)
 
@@ -12,7 +13,7 @@
 (def ^:private ^:const read-ms "Longer than a request waits at the server, but for a backup." 90000)
 
 (defn escaped
-  "`s` for a place in a URL."
+  "Percent-encodes `s`."
   [^String s]
   (str/replace (URLEncoder/encode s StandardCharsets/UTF_8) "+" "%20"))
 
@@ -22,11 +23,11 @@
   (when-let [ca (System/getenv "QUORATE_CA")]
     (when (instance? HttpsURLConnection connection)
       (.setSSLSocketFactory ^HttpsURLConnection connection
-                            (.getSocketFactory ^SSLContext ((requiring-resolve 'quorate.ring.certificates/trusting) ca))))))
+                            (.getSocketFactory (certificates/trusting ca))))))
 
 (defn ask
-  "Sends a request to `server`, a URL. `options`: `:headers`, `:body`, bytes, `:wait-ms`. Returns `{:status :length :type :revision :body}`, with a stream,
-  or `{:error why}` without an answer."
+  "Sends a request to `server`, a URL. `options`: `:headers`, `:body`, bytes, `:wait-ms`. Returns `{:status :length
+  :type :revision :body}`, with a stream, or `{:error why}` without an answer."
   [server method path {:keys [headers ^bytes body wait-ms]}]
   (try
     (let [^HttpURLConnection connection (.openConnection (.toURL (URI. (str (str/replace server #"/$" "") path))))]
@@ -40,6 +41,8 @@
       (doseq [[k v] headers]
         (.setRequestProperty connection k v))
       (when body
+        ;; By default the JDK labels the body as a form, which an application's middleware would consume.
+        (.setRequestProperty connection "Content-Type" "application/octet-stream")
         (.setDoOutput connection true)
         (.setFixedLengthStreamingMode connection (alength body))
         (with-open [out (.getOutputStream connection)]

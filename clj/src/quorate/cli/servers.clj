@@ -13,14 +13,15 @@
 
 (defn- key-path [k]
   (when (or (contains? #{"" "metrics"} k) (str/starts-with? k "_"))
-    (stop 1 "There can be no key " (pr-str k) ": the empty one, metrics and those that start with _ are the server's."))
+    (stop 1 "Invalid key " (pr-str k) ": the empty key, metrics and keys that start with _ are reserved."))
   (str "/" (http/escaped k)))
 
 (defn list-keys
   "Prints all keys; with `--json` one answer of the server in each line."
   [context [prefix]]
   (loop [cursor nil]
-    (let [page (data context (str "/_keys?limit=1000&prefix=" (http/escaped (or prefix "")) (when cursor (str "&cursor=" cursor))))]
+    (let [page (data context (str "/_keys?limit=1000&prefix=" (http/escaped (or prefix ""))
+                                  (when cursor (str "&cursor=" cursor))))]
       (apply say context page (map #(tables/stored (:key %) (:key-base64 %)) (:keys page)))
       (flush!)
       (when-let [next (:next page)]
@@ -30,11 +31,12 @@
   (let [answer (ask context "GET" (key-path k))
         value  (whole answer)]
     (if json?
-      ;; Loaded late: it brings the log, which `quorate.ring.logging` must set up first in a server.
-      (say context (merge {:key k, :revision (:revision answer)} ((requiring-resolve 'quorate.ring.values/as-json) value)))
+      ;; Loaded on demand: it requires tools.logging, which a server must configure first.
+      (say context
+           (merge {:key k, :revision (:revision answer)} ((requiring-resolve 'quorate.ring.values/as-json) value)))
       (.writeBytes System/out value))))
 
-(def ^:private value-bytes-max "No server takes more." (* 8 1024 1024))
+(def ^:private value-bytes-max "The largest value that any server accepts." (* 8 1024 1024))
 
 (defn- standard-input ^bytes []
   (let [octets (.readNBytes System/in (inc (int value-bytes-max)))]
@@ -43,7 +45,8 @@
     octets))
 
 (defn put-key [context [k value]]
-  (let [answer (ask context "PUT" (key-path k) {:body (if (contains? #{nil "-"} value) (standard-input) (.getBytes ^String value "UTF-8"))})]
+  (let [answer (ask context "PUT" (key-path k)
+                    {:body (if (contains? #{nil "-"} value) (standard-input) (.getBytes ^String value "UTF-8"))})]
     (say context {:key k, :revision (:revision answer)})))
 
 (defn delete-key [context [k]]
@@ -60,19 +63,21 @@
         (when compacted
           (say context {:type "compacted"} "... some changes were missed"))
         (doseq [{:keys [type key key-base64 value base64 revision] :as change} changes]
-          (say context change (str revision " " type " " (tables/stored key key-base64) " " (tables/stored value base64))))
+          (say context change
+               (str revision " " type " " (tables/stored key key-base64) " " (tables/stored value base64))))
         (flush!)
         (recur next)))))
 
 ;; --- members
 
-(def ^:private look-ms "The pause between two questions while a command waits." 200)
+(def ^:private poll-ms "The polling interval." 200)
 
 (defn health
   "Prints ok and any warnings, after up to `--wait` seconds; otherwise ends with the reason."
   [{:keys [options] :as context} []]
   (let [seconds  (if-let [wait (options "--wait")]
-                   (or (some-> (re-matches #"[0-9]{1,9}" wait) parse-long) (stop 2 "--wait must be a number of seconds, not " wait "."))
+                   (or (some-> (re-matches #"[0-9]{1,9}" wait) parse-long)
+                       (stop 2 "--wait must be a number of seconds, not " wait "."))
                    0)
         deadline (+ (System/nanoTime) (* 1000000000 (long seconds)))]
     (loop []
@@ -82,7 +87,7 @@
             result         (cond-> {:healthy true} warnings (assoc :warnings warnings))]
         (cond (nil? failed)                      (apply say context result "ok" warnings)
               (< deadline (System/nanoTime))     (throw failed)
-              :else                              (do (Thread/sleep (long look-ms))
+              :else                              (do (Thread/sleep (long poll-ms))
                                                      (recur)))))))
 
 (defn status [context []]
@@ -100,31 +105,35 @@
 (defn add-member
   "Servers join by themselves: prints how."
   [context [server]]
-  (let [{:keys [members replicas split-at]} (data context "/_cluster")
-        members (filter :url members)
+  (let [{:keys [members replicas split-at operations-only?]} (data context "/_cluster")
+        ;; CLUSTER accepts no path prefix.
+        members (filter #(re-matches #"https?://[^/]+" (str (:url %))) members)
+        _       (when (or operations-only? (empty? members))
+                  (stop 1 "This cluster is embedded in an application; start another instance of it with :join? true."))
         command (str "quorate serve --name " (shell-word server) " --join true --cluster "
-                     (shell-word (str/join "," (map #(str (:name %) "=" (:url %)) (remove #(= server (:name %)) members))))
+                     (shell-word (str/join ","
+                                           (map #(str (:name %) "=" (:url %)) (remove #(= server (:name %)) members))))
                      (some->> replicas (str " --replicas "))
                      (some->> (not-empty split-at) shell-word (str " --split-at ")))]
     (say context {:command command} "Run this on the new machine, with an empty directory:" (str "  " command))))
 
-(defn- see-through
-  "Asks for a change, and again as long as it goes on. By then a member that is removed may be unknown."
+(defn- await-change
+  "Repeats a request while its change is in progress. A removed member ends with 404."
   [context method path]
   (let [answer (ask context method path)]
     (when (= 202 (:status answer))
       (binding [*out* *err*]
         (println (str/trim (http/text answer))))
       (while (= 202 (:status (doto (ask context method path {:also 404}) whole)))
-        (Thread/sleep (long look-ms))))))
+        (Thread/sleep (long poll-ms))))))
 
 (defn remove-member [{:keys [force?] :as context} [server]]
-  (see-through context "DELETE" (member-path server (when force? "?force=true")))
+  (await-change context "DELETE" (member-path server (when force? "?force=true")))
   (say context {:removed server} (str server " is no longer a member.")))
 
 (defn replace-member [{:keys [force?] :as context} [server by]]
-  (see-through context "POST" (member-path server "/replace?by=" (http/escaped by) (when force? "&force=true")))
-  (say context {:removed server, :by by} (str by " took the place of " server ".")))
+  (await-change context "POST" (member-path server "/replace?by=" (http/escaped by) (when force? "&force=true")))
+  (say context {:removed server, :by by} (str by " replaced " server ".")))
 
 (defn lead [context [server]]
   (ask context "POST" (member-path server "/lead"))
@@ -133,18 +142,19 @@
 ;; --- partitions
 
 (defn- partition-number [text]
-  (or (parse-long text) (stop 2 "A partition has a number, not " text "; see quorate status.")))
+  (or (parse-long text) (stop 2 "Expected a partition number, not " text "; see quorate status.")))
 
 (defn move [context [number & servers]]
   (let [number  (partition-number number)
         servers (mapcat #(str/split % #",") servers)]
-    (see-through context "POST" (str "/_partitions/" number "/move?to=" (http/escaped (str/join "," servers))))
-    (say context {:partition number, :servers servers} (str "Partition " number " is pinned to " (str/join ", " servers) "."))))
+    (await-change context "POST" (str "/_partitions/" number "/move?to=" (http/escaped (str/join "," servers))))
+    (say context {:partition number, :servers servers}
+         (str "Partition " number " is pinned to " (str/join ", " servers) "."))))
 
 (defn unpin [context [number]]
   (let [number (partition-number number)]
     (ask context "POST" (str "/_partitions/" number "/unpin"))
-    (say context {:unpinned number} (str "The cluster places partition " number " again."))))
+    (say context {:unpinned number} (str "Partition " number " is unpinned."))))
 
 ;; --- tokens
 
@@ -152,11 +162,13 @@
   (show context "/_tokens" tables/tokens))
 
 (defn make-token
-  "Prints the new token, which nobody can read again."
+  "Prints the new token, which cannot be retrieved later."
   [{:keys [options] :as context} [token-name]]
   (let [rights  (fn [option] (get-in options [option] []))
-        content {:name token-name, :read (rights "--read"), :write (rights "--write"), :admin (contains? options "--admin")}
-        answer  (ask context "POST" "/_tokens" {:headers {"Accept" "application/edn"}, :body (.getBytes (json/write content) "UTF-8")})
+        content {:name token-name, :read (rights "--read"), :write (rights "--write")
+                 :admin (contains? options "--admin")}
+        answer  (ask context "POST" "/_tokens"
+                     {:headers {"Accept" "application/edn"}, :body (.getBytes (json/write content) "UTF-8")})
         made    (edn/read-string (http/text answer))]
     (say context made (:token made))))
 

@@ -1,5 +1,5 @@
 (ns quorate.cli.tables
-  "What servers say, as lines for people."
+  "Formats server responses for a terminal."
   (:require [clojure.string :as str]
             [quorate.ring.json :as json]
             [quorate.ring.text :as text])
@@ -13,10 +13,12 @@
   [rows]
   (let [widths (apply map (fn [& column] (apply max (map count column))) rows)]
     (for [row rows]
-      (str/trimr (str/join "  " (map (fn [width cell] (text/fmt (str "%-" (max 1 (long width)) "s") cell)) widths row))))))
+      (str/trimr (str/join "  "
+                           (map (fn [width cell] (text/fmt (str "%-" (max 1 (long width)) "s") cell)) widths row))))))
 
 (defn stored
-  "A key or value, given as `text` or `base64`, for one line. It is quoted as in JSON if it could steer a terminal, or be taken for another."
+  "A key or value, given as `text` or `base64`, for one line. It is quoted as in JSON if it could control a terminal or
+  is ambiguous."
   [text base64]
   (cond base64                                                  (str "base64:" base64)
         (some->> text (re-find #"^\"|^base64:|[\p{Cc}\p{Zl}\p{Zp}]")) (json/write text)
@@ -31,7 +33,7 @@
   (let [{:keys [role term index peers disk fsync applied-log-index]} status
         voter? (:voter (first (filter #(= name (:name %)) known)))
         trips  (keep :round-trip-us peers)]
-    [name (str url)
+    [name (or url "-")
      (cond (not reachable) "no answer", (= name leader) "leader", role (clojure.core/name role) :else "-")
      (case voter? true "yes", false "no", "-") (str (or term "-")) (str (or index "-"))
      (if (and last-entry applied-log-index) (str (max 0 (- (long last-entry) (long applied-log-index)))) "-")
@@ -41,21 +43,24 @@
 (defn members
   "The content of `/_cluster` as a table, and the problems below it."
   [{:keys [leader members foreign]}]
-  (concat (table (into [["SERVER" "URL" "ROLE" "VOTES" "TERM" "INDEX" "BEHIND" "DISK FREE" "LOG SYNC" "ROUND TRIP" "VERSION"]]
-                       (let [last-entry (some #(when (= leader (:name %)) (:last-log-index (:status %))) members)]
-                         (map #(row leader last-entry (:members (:status (first members))) %)))
-                       members))
-          (for [{:keys [name url cluster-id]} foreign]
-            (str "\nThe server " name (some->> url (str " at ")) " belongs to another cluster, " cluster-id "."))
-          (for [{:keys [name status]} members
-                problem (remove str/blank? [(:problem status) (:waiting-for status)])]
-            (str "\n" name ": " problem))))
+  (concat
+   (table (into [["SERVER" "URL" "ROLE" "VOTES" "TERM" "INDEX" "BEHIND" "DISK FREE" "LOG SYNC" "ROUND TRIP" "VERSION"]]
+                (let [last-entry (some #(when (= leader (:name %)) (:last-log-index (:status %))) members)]
+                  (map #(row leader last-entry (:members (:status (first members))) %)))
+                members))
+   (for [{:keys [name url cluster-id]} foreign]
+     (str "\nThe server " name (some->> url (str " at ")) " belongs to another cluster, " cluster-id "."))
+   (for [{:keys [name status]} members
+         problem [(text/distinct-sentences [(:problem status) (:waiting-for status)])]
+         :when (seq problem)]
+     (str "\n" name ": " problem))))
 
 (defn- moves [{:keys [joining leaving pinned?]}]
   (concat (map #(str % " joins") joining) (map #(str % " leaves") leaving) (when pinned? ["pinned"])))
 
 (defn- partition-row [{:keys [from to servers leader] :as one}]
-  [(str (:partition one)) (if from (json/write from) "-") (if to (json/write to) "-") (str/join "," servers) (or leader "none")
+  [(str (:partition one)) (if from (json/write from) "-") (if to (json/write to) "-") (str/join "," servers)
+   (or leader "none")
    (if leader (str (:keys one)) "-") (str/join ", " (moves one))])
 
 (defn- share-row [{:keys [partitions draining]} server]
@@ -67,7 +72,8 @@
 (defn- partition-problems
   "One line for each problem of a server, however many partitions have it."
   [partitions]
-  (for [[[server problem] all] (->> (for [one partitions, found (:problems one)] (assoc found :partition (:partition one)))
+  (for [[[server problem] all] (->> (for [one partitions, found (:problems one)]
+                                      (assoc found :partition (:partition one)))
                                     (group-by (juxt :server :problem))
                                     (sort-by key))]
     (str "\n" server ", partition " (str/join ", " (map :partition all)) ": " problem)))
@@ -76,8 +82,10 @@
   "[[members]], and the partitions if there are any."
   [{:keys [partitions] :as content}]
   (cond-> (members content)
-    partitions (concat [""] (table (into [["SERVER" "REPLICAS" "LEADS" "DRAINING"]] (map #(share-row content (:name %))) (:members content)))
-                       [""] (table (into [["PARTITION" "FROM" "BEFORE" "SERVERS" "LEADER" "KEYS" "MOVES"]] (map partition-row) partitions))
+    partitions (concat [""] (table (into [["SERVER" "REPLICAS" "LEADS" "DRAINING"]] (map #(share-row content (:name %)))
+                                         (:members content)))
+                       [""] (table (into [["PARTITION" "FROM" "BEFORE" "SERVERS" "LEADER" "KEYS" "MOVES"]]
+                                         (map partition-row) partitions))
                        (partition-problems partitions))))
 
 (defn events

@@ -1,7 +1,8 @@
 (ns quorate.ring.access
-  "Who may do what. Tokens are stored in the cluster, as hashes; while there are none, everybody on this machine may do everything.
+  "Authorization. The cluster stores hashed tokens; while there are none, local clients have full access.
 
-  A *grant* is what a token allows: `{:name :read [prefix ..] :write [prefix ..] :admin? bool}`; nil stands for everything."
+  A *grant* is what a token allows: `{:name :read [prefix ..] :write [prefix ..] :admin? bool}`; nil stands for
+  everything."
   (:require [clojure.edn :as edn]
             [clojure.string :as str]
             [quorate.ring.address :as address]
@@ -14,7 +15,7 @@
 
 (set! *warn-on-reflection* true)
 
-(def prefix "Of the keys under which tokens are stored." "_tokens/")
+(def prefix "The key prefix of stored tokens." "_tokens/")
 
 (defn hashed
   "The SHA-256 of a token, which is random, so that it needs no salt."
@@ -52,10 +53,10 @@
   "Rejects a request that `grant` does not allow."
   [grant right k]
   (when-not (may? grant right k)
-    (request/refuse 403 "The token " (:name grant) " does not allow to " (name right) " \"" k "\".")))
+    (request/refuse 403 "The token " (:name grant) " is not allowed to " (name right) " \"" k "\".")))
 
 (def ^:private open-to-all
-  "What load balancers, supervisors, other servers and browsers ask without a token."
+  "Routes that need no token: for load balancers, supervisors, other servers and browsers."
   #{"_alive" "_health" "_node" "" "_openapi.json" "_page/page.js" "_page/page.css"})
 
 (defn- reads? [method]
@@ -79,10 +80,12 @@
   (and (reads? request-method) (not (or (open-to-all k) (diagnostics k)))))
 
 (defn- need
-  "What the request for the decoded path `k` needs: nil, `:any`, `:admin`, `:later` if that is in its body, or `[right prefix]`."
+  "What the request for the decoded path `k` needs: nil, `:any`, `:admin`, `:later` if that is in its body, or `[right
+  prefix]`."
   [k {:keys [request-method query-string uri]}]
   (let [place   (fn [] (str/join "/" (take 2 (request/segments uri)))) ; a queue or log, whatever is done with it
-        listing (fn [] (get (request/parameters query-string ["prefix" "cursor" "limit" "values" "consistency" "after" "wait"]) "prefix" ""))
+        known   ["prefix" "cursor" "limit" "values" "consistency" "after" "wait"]
+        listing (fn [] (get (request/parameters query-string known) "prefix" ""))
         reads?  (reads? request-method)]
     (cond (open-to-all k)                                     nil
           (diagnostics k)                                     :any
@@ -100,23 +103,27 @@
   (response/header (response/sentence 401 sentence) "WWW-Authenticate" "Bearer realm=\"quorate\""))
 
 (def token-missing "The response to an anonymous request."
-  (unauthorized "This needs a token: Authorization: Bearer TOKEN."))
-(def token-unknown "The response to a wrong or revoked token." (unauthorized "There is no such token."))
+  (unauthorized "Authentication required: send Authorization: Bearer TOKEN."))
+(def token-unknown
+  "The response to a wrong or revoked token."
+  (unauthorized "The token is invalid or has been revoked."))
 
 (defn- without-token
   "The refusal of a request without a token while there are none, or nil."
-  [{:keys [anybody? sites]} {:keys [remote-addr] :as request}]
+  [{:keys [anybody? sites operations-only?]} {:keys [remote-addr] :as request}]
   (if (or anybody? (nil? remote-addr) (address/loopback? (str/replace remote-addr #"^::ffff:" "")))
     (sites/host-refusal sites request)
-    (response/sentence 403 (str "There are no tokens yet, so only this server's own machine is served: "
-                                "make the first one there, with quorate token NAME --admin."))))
+    (response/sentence 403 (str "There are no tokens yet, so only clients on this server's own machine are served; "
+                                (if operations-only?
+                                  "start the server with an admin token."
+                                  "create the first one there with quorate token NAME --admin.")))))
 
 (defn- with-token [grant k request]
   (let [needed (need k request)]
     (when (vector? needed)
       (check grant (first needed) (second needed)))
     (if (and (= :admin needed) (not (:admin? grant)))
-      {:refusal (response/sentence 403 (str "The token " (:name grant) " is not for administration."))}
+      {:refusal (response/sentence 403 (str "The token " (:name grant) " is not an admin token."))}
       {:grant grant})))
 
 (defn entered

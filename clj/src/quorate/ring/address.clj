@@ -1,7 +1,9 @@
 (ns quorate.ring.address
-  "Hosts, ports and URLs of servers. Pure. Loopback addresses are distinct: 127.0.0.1 (the same as localhost), 127.0.0.2 and ::1."
+  "Hosts, ports and URLs of servers. Pure. Loopback addresses are distinct: 127.0.0.1 (the same as localhost), 127.0.0.2
+  and ::1."
   (:require [clojure.string :as str]
-            [quorate.ring.text :refer [lower]]))
+            [quorate.ring.text :refer [lower]])
+  (:import (java.net URI URISyntaxException)))
 
 (set! *warn-on-reflection* true)
 
@@ -50,8 +52,22 @@
   (let [host (bare-host host)]
     (host-port (if (= "localhost" host) "127.0.0.1" host) raft-port)))
 
+(defn port-of
+  "The port of `host:port`; nil for anything else."
+  [address]
+  (some-> (re-find #":(\d{1,5})$" (str address)) second parse-long))
+
+(defn base-url
+  "`url` without trailing slashes if it is an HTTP or HTTPS URL that a path can be appended to; otherwise nil."
+  [url]
+  (when (and (string? url) (re-matches #"https?://[^?#@]{1,2000}" url))
+    (when-let [^URI uri (try (URI. url) (catch URISyntaxException _ nil))]
+      (when (and (.getHost uri) (<= (.getPort uri) 65535))
+        (str/replace url #"/+$" "")))))
+
 (defn url-of-raft
-  "The URL of the server with the raft `address`, assuming that it has no RAFT_PORT of its own; nil if there is no such HTTP port."
+  "The URL of the server with the raft `address`, assuming that it has no RAFT_PORT of its own; nil if there is no such
+  HTTP port."
   [scheme address]
   (when-let [[_ host port] (re-matches #"(.+):(\d{1,5})" (str address))]
     (let [port (- (long (parse-long port)) (long raft-port-offset))]

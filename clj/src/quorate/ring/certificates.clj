@@ -16,7 +16,7 @@
   (throw (ex-info (apply str sentence) {:error :ring/config})))
 
 (defn- blocks
-  "What the PEM file has, `[kind bytes]` each."
+  "The blocks of a PEM file, as `[kind bytes]`."
   [file]
   (for [[_ kind content] (re-seq #"-----BEGIN ([A-Z0-9 ]+)-----([^-]+)-----END" (slurp file))]
     [kind (.decode (Base64/getMimeDecoder) ^String content)]))
@@ -32,9 +32,11 @@
 (defn- private-key [file ^Certificate certificate]
   (let [[kind ^bytes content] (first (filter #(re-find #"PRIVATE KEY" (first %)) (blocks file)))]
     (case kind
-      "PRIVATE KEY" (.generatePrivate (KeyFactory/getInstance (.getAlgorithm (.getPublicKey certificate))) (PKCS8EncodedKeySpec. content))
+      "PRIVATE KEY" (.generatePrivate (KeyFactory/getInstance (.getAlgorithm (.getPublicKey certificate)))
+                                      (PKCS8EncodedKeySpec. content))
       nil           (refuse file " has no private key.")
-      (refuse file " has an \"" kind "\", which HTTPS cannot use; convert it: openssl pkcs8 -topk8 -nodes -in " file " -out NEW."))))
+      (refuse file " has an \"" kind "\", which HTTPS cannot use; convert it: openssl pkcs8 -topk8 -nodes -in " file
+              " -out NEW."))))
 
 (defn- belongs?
   "Whether `secret` is the key of `certificate`. A KeyStore takes any, and then every handshake fails."
@@ -54,7 +56,8 @@
     (.load nil nil)))
 
 (defn own
-  "An SSLContext for a server with the certificate and the key of `:cert` and `:key`. Throws an ex-info with a message of one sentence if they cannot be used."
+  "An SSLContext for a server with the certificate and the key of `:cert` and `:key`. Throws an ex-info with a message
+  of one sentence if they cannot be used."
   ^SSLContext [{:keys [cert key]}]
   (let [[certificate :as chain] (certificates cert)
         secret  (private-key key certificate)
@@ -79,7 +82,7 @@
       (.init nil (.getTrustManagers trust) nil))))
 
 (defn trusting-nobody
-  "An SSLContext for clients that only use http. Java's own one reads all the authorities that it knows, a fifth of a second's work."
+  "An SSLContext for clients that only use http. Avoids loading the JDK's trust store."
   ^SSLContext []
   (doto (SSLContext/getInstance "TLS")
     (.init nil (make-array TrustManager 0) nil)))

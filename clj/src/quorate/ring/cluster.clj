@@ -5,15 +5,16 @@
   (:require [clojure.edn :as edn]
             [quorate.impl.version :as version]
             [quorate.ring.address :as address]
-            [quorate.ring.borders :as borders]
-            [quorate.ring.certificates :as certificates])
+            [quorate.ring.certificates :as certificates]
+            [quorate.ring.futures :refer [then then-compose]]
+            [quorate.ring.split-keys :as split-keys])
   (:import (java.io InputStream)
            (java.net URI)
            (java.net.http HttpClient HttpClient$Redirect HttpClient$Version HttpRequest HttpResponse HttpResponse$BodyHandlers)
            (java.nio.charset StandardCharsets)
            (java.time Duration)
            (java.util UUID)
-           (java.util.concurrent CompletableFuture)
+           (java.util.concurrent CompletableFuture TimeUnit)
            (java.util.function Function)))
 
 (set! *warn-on-reflection* true)
@@ -54,7 +55,9 @@
                     (.build))]
     (-> (.sendAsync ^HttpClient @client request (HttpResponse$BodyHandlers/ofInputStream))
         (.thenApply (reify Function (apply [_ response] (parse-report response))))
-        (.exceptionally (reify Function (apply [_ _] nil))))))
+        (.exceptionally (reify Function (apply [_ _] nil)))
+        ;; The request's timeout does not cover the body.
+        (.completeOnTimeout nil (* 2 (long timeout-ms)) TimeUnit/MILLISECONDS))))
 
 (defn reachable
   "The first of the `peers`, in their order, that answers with a report; nil if none does."
@@ -88,13 +91,13 @@
   "A number that servers with the same partitions have in common, in every release; nil without partitions."
   [{{:keys [replicas raw-split-at]} :layout}]
   (when replicas
-    (.hashCode (str replicas " " (borders/text (sort raw-split-at))))))
+    (.hashCode (str replicas " " (split-keys/text (sort (filter string? raw-split-at)))))))
 
 (defn- check-layout
   "Throws if all running peers have other partitions. The engine would only wait, and say so in its status."
   [config reports]
   (when (and (seq reports) (not-any? #(= (layout-hash config) (:layout %)) (vals reports)))
-    (throw (ex-info (str "The server at " (ffirst reports) " differs in REPLICAS or SPLIT_AT; give all servers the same, as quorate add NAME prints them.")
+    (throw (ex-info (str "The server at " (ffirst reports) " differs in REPLICAS or SPLIT_AT; all servers need the same values, which quorate add NAME prints.")
                     {:error :ring/config}))))
 
 (defn learn
@@ -121,27 +124,35 @@
     layout (assoc :layout (layout-hash config))))
 
 (defn- places
-  "Possible URLs of a member: from CLUSTER, from its name, and from its raft address."
-  [{:keys [peers scheme]} {:keys [name address]}]
-  (distinct (remove nil? [(some #(when (= name (:name %)) (:url %)) peers)
-                          (address/url-of-name scheme name)
-                          (address/url-of-raft scheme address)])))
+  "The URLs at which to query a member. They are guessed only for releases that do not advertise one."
+  [{:keys [peers scheme]} {:keys [name address reachable status url]}]
+  (->> (if status
+         [url]
+         [(some #(when (= name (:name %)) (:url %)) peers)
+          ;; Embedded members are often named after their Raft address.
+          (when (not= (address/port-of name) (address/port-of address)) (address/url-of-name scheme name))
+          (when reachable (address/url-of-raft scheme address))])
+       (keep address/base-url)
+       distinct))
 
 (defn- entry
-  "A server's entry in `/_cluster`: the report from the first of `urls` that answers with its name."
-  [reports server urls]
+  "A server's entry in `/_cluster`: its HTTP report, which includes disk space, or else what it reported over Raft."
+  [reports {server :name, :keys [urls reachable status]}]
   (if-let [{:keys [url raft-port version status]} (first (filter #(= server (:name %)) (map reports urls)))]
     {:name server, :url url, :raft-port raft-port, :reachable true, :version version, :status status}
-    {:name server, :url (first urls), :reachable false}))
+    (cond status    {:name server, :url (first urls), :reachable true, :version (:version status)
+                     :status (dissoc status :partitions :draining)}
+          reachable {:name server, :url nil, :reachable true}
+          :else     {:name server, :url (first urls), :reachable false})))
 
 (defn- strangers
-  "The peers that are not members, `[name urls]` each, with the name that they report. Those that do not answer were taken out, unless this server has yet to
+  "The peers that are not members, `{:name :urls}` each, with the name that they report. Those that do not answer were taken out, unless this server has yet to
   join them."
   [{:keys [peers]} reports known joined?]
   (for [{:keys [name url]} peers
         :let  [server (:name (reports url) name)]
         :when (and (not (contains? known server)) (or (reports url) (not joined?)))]
-    [server [url]]))
+    {:name server, :urls [url]}))
 
 (defn- foreign
   "The servers of other clusters, `{:name :url :cluster-id}` each, by their `reports` and by this node's status."
@@ -159,27 +170,37 @@
   "What `/_cluster` says about partitions, if there are any."
   [{:keys [layout]} {:keys [partitions draining]}]
   (when partitions
-    {:replicas (:replicas layout), :split-at (borders/text (keep :from partitions)), :partitions partitions, :draining draining}))
+    {:replicas (:replicas layout), :split-at (split-keys/text (filter (set (:raw-split-at layout)) (keep :from partitions))), :partitions partitions, :draining draining}))
+
+(defn- overview [config status others reports]
+  (let [own     (own-report config status)
+        strays  (foreign config status reports)
+        reports (apply dissoc reports (map :url strays))
+        known   (into #{(:name own)} (map :name) others)
+        all     (sort-by :name (concat others (strangers config reports known (seq (:members status)))))]
+    (merge {:name    (:name own)
+            :leader  (:leader status)
+            :version version/current
+            :foreign strays
+            :members (into [(entry {::own own} {:name (:name own), :urls [::own]})] (map #(entry reports %)) all)}
+           (when (:operations-only? config) {:operations-only? true})
+           (placement config status))))
 
 (defn members
-  "A CompletableFuture of the content of `/_cluster`: this server's view, and the report of every server."
-  ^CompletableFuture [client config status]
-  (let [own     (:name status (:name config))
-        others  (into (sorted-map) (map (juxt :name #(places config %))) (remove #(= own (:name %)) (:members status)))
-        asked   (into {} (map (juxt identity #(ask client % report-timeout-ms))) (distinct (concat (mapcat val others) (map :url (:peers config)))))]
-    (-> (CompletableFuture/allOf (into-array CompletableFuture (vals asked)))
-        (.thenApply
-         (reify Function
-           (apply [_ _]
-             (let [reports (update-vals asked #(.join ^CompletableFuture %))
-                   strays  (foreign config status reports)
-                   reports (apply dissoc reports (map :url strays))
-                   all     (into others (strangers config reports (conj (set (keys others)) own) (seq (:members status))))]
-               (merge {:name    own
-                       :leader  (:leader status)
-                       :version version/current
-                       :foreign strays
-                       :members (into [(entry {(:url config) (own-report config status)} own [(:url config)])]
-                                      (map (fn [[server urls]] (entry reports server urls)))
-                                      all)}
-                      (placement config status)))))))))
+  "A CompletableFuture of the content of `/_cluster`: this server's view, and the report of every server. `over-raft` is
+  the future of `quorate.spi/member-reports!`."
+  ^CompletableFuture [client config status over-raft]
+  (let [ask-all (partial reduce #(cond-> %1 (not (%1 %2)) (assoc %2 (ask client %2 report-timeout-ms))))
+        listed  (ask-all {} (keep (comp address/base-url :url) (:peers config)))]
+    (then-compose
+     over-raft
+     (fn [heard]
+       (let [heard  (into {} (map (juxt :name identity)) heard)
+             others (for [{:keys [name] :as member} (:members status)
+                          :when (not= name (:name status))
+                          :let  [member (merge member (heard name))]]
+                      [name (assoc member :urls (places config member))])
+             others (vals (into {} others)) ; a server that is being replaced is listed twice
+             asked  (ask-all listed (mapcat :urls others))]
+         (then (CompletableFuture/allOf (into-array CompletableFuture (vals asked)))
+               (fn [_] (overview config status others (update-vals asked deref)))))))))

@@ -1,6 +1,7 @@
 (ns quorate.ring.conditions
-  "If-Match and If-None-Match (RFC 9110, section 13.1), as a map of the two. Each is absent, `:any` for `*`, or the set of revisions of its
-  ETags. The other conditional headers compare times, which keys do not have; they are ignored, as 13.1.3 and 13.1.4 require."
+  "If-Match and If-None-Match (RFC 9110, section 13.1), as a map of the two. Each is absent, `:any` for `*`, or the set
+  of revisions of its ETags. The other conditional headers compare times, which keys do not have; they are ignored, as
+  13.1.3 and 13.1.4 require."
   (:require [clojure.string :as str]
             [quorate.ring.request :as request]))
 
@@ -15,7 +16,8 @@
 ;; --- headers
 
 (def ^:private element
-  "An element of a list of entity tags with the comma behind it. Elements may be empty (5.6.1.2), tags may have commas inside (8.8.3)."
+  "An element of a list of entity tags with the comma behind it. Elements may be empty (5.6.1.2), tags may have commas
+  inside (8.8.3)."
   #"[ \t]*(?:(W/)?\"([^\"]*)\")?[ \t]*(?:,|\z)")
 
 (defn- tags
@@ -49,9 +51,11 @@
         (into #{} (keep (fn [[weak? text]] (when (or weak-too? (not weak?)) (revision text)))) found)))))
 
 (defn of-headers
-  "The condition in the headers of a request: `{:match x :none-match x}`, or nil. Repeated headers are one list, joined by ring (5.3)."
+  "The condition in the headers of a request: `{:match x :none-match x}`, or nil. Repeated headers are one list, joined
+  by ring (5.3)."
   [headers]
-  ;; If-Match uses strong comparison, in which a weak tag never matches; If-None-Match weak comparison (13.1.1, 13.1.2, 8.8.3.2).
+  ;; If-Match uses strong comparison, in which a weak tag never matches; If-None-Match weak comparison (13.1.1, 13.1.2,
+  ;; 8.8.3.2).
   (let [match      (demand (get headers "if-match") "If-Match" false)
         none-match (demand (get headers "if-none-match") "If-None-Match" true)]
     (when (or match none-match)
@@ -64,8 +68,8 @@
        (or (= :any demanded) (contains? demanded revision))))
 
 (defn failed
-  "The header whose condition fails for a key at `revision` (nil if the key does not exist): `:match`, which is checked first (13.2.2), or
-  `:none-match`; nil if the condition holds."
+  "The header whose condition fails for a key at `revision` (nil if the key does not exist): `:match`, which is checked
+  first (13.2.2), or `:none-match`; nil if the condition holds."
   [{:keys [match none-match]} revision]
   (cond (and match (not (named? match revision)))          :match
         (and none-match (named? none-match revision))      :none-match))

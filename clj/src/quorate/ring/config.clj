@@ -20,15 +20,15 @@
     INSECURE                true allows addresses other than localhost without HTTPS, and requests without a token from there (false)
     HTTP_CONNECTIONS (1024) HTTP_HEADER_BYTES (16384) HTTP_BODY_BYTES (8388608) HTTP_IDLE_MS (30000) HTTP_HEADER_MS (10000)
     HTTP_BODY_MS (30000) HTTP_SEND_MS (60000)
-                            limits for clients, see `quorate.ring.server/defaults`
+                            limits for clients, see `quorate.ring.limits/defaults`
 
   Every error is an ex-info with `:error :ring/config` and a message of one sentence for users."
   (:require [clojure.java.io :as io]
             [clojure.string :as str]
             [quorate.ring.address :as address]
-            [quorate.ring.borders :as borders]
+            [quorate.ring.split-keys :as split-keys]
             [quorate.ring.files :as files]
-            [quorate.ring.server :as server]
+            [quorate.ring.limits :as limits]
             [quorate.ring.sites :as sites]
             [quorate.ring.text :refer [lower]])
   (:import (java.net URI URISyntaxException)))
@@ -69,7 +69,7 @@
     (let [number (when (re-matches #"[0-9]{1,9}" text) (parse-long text))]
       (if (and number (<= (long low) (long number) (long high)))
         number
-        (refuse variable " is \"" text "\"; it must be a whole number from " low " to " high ".")))
+        (refuse variable " is \"" text "\"; it must be an integer from " low " to " high ".")))
     default))
 
 (defn- truth [env variable]
@@ -188,29 +188,21 @@
       (refuse "ALLOWED_HOSTS has the entry \"" bad "\"; write it like kv.example or kv.example:8443."))
     entries))
 
-(def ^:private http-limits
-  "Limits for clients: limit, variable, smallest and largest value."
-  [[:connections-max  "HTTP_CONNECTIONS"  8    100000]
-   [:header-bytes-max "HTTP_HEADER_BYTES" 1024 1048576]
-   [:body-bytes-max   "HTTP_BODY_BYTES"   1    (:body-bytes-max server/defaults)]
-   [:idle-ms          "HTTP_IDLE_MS"      100  3600000]
-   [:header-ms        "HTTP_HEADER_MS"    100  600000]
-   [:body-ms          "HTTP_BODY_MS"      100  600000]
-   [:send-ms          "HTTP_SEND_MS"      100  600000]])
+(def ^:private http-limits limits/ranges)
 
 (defn- limits [env]
   (into {}
-        (map (fn [[limit variable low high]] [limit (whole-number env variable (limit server/defaults) low high)]))
+        (map (fn [[limit variable low high]] [limit (whole-number env variable (limit limits/defaults) low high)]))
         http-limits))
 
 (defn- layout
   "The partitions, as `quorate.kv/open` takes them; nil without any."
   [env]
-  (let [split-at (some-> (setting env "SPLIT_AT") borders/parsed)
+  (let [split-at (some-> (setting env "SPLIT_AT") split-keys/parse)
         replicas (whole-number env "REPLICAS" (when split-at 3) 1 64)
         after-ms (whole-number env "REPLACE_AFTER_MS" nil 1000 999999999)]
     (cond replicas {:replicas replicas, :raw-split-at split-at, :replace-after-ms after-ms}
-          after-ms (refuse "REPLACE_AFTER_MS concerns partitions; set REPLICAS or SPLIT_AT, too, or leave it out."))))
+          after-ms (refuse "REPLACE_AFTER_MS applies only to partitions; set REPLICAS or SPLIT_AT, or remove it."))))
 
 (defn- former-name
   "The name under which older releases stored the data of this address: they treated all loopback addresses as localhost. nil if it is
@@ -227,7 +219,7 @@
     :admin-token  a text, or nil
     :allowed-hosts  the entries of ALLOWED_HOSTS
     :layout {:replicas :raw-split-at :replace-after-ms}, or nil without partitions
-    :http   limits for clients, see `quorate.ring.server/defaults`
+    :http   limits for clients, see `quorate.ring.limits/defaults`
     :peers  [{:name :url :host :raft-port} ...], in the order of CLUSTER
 
   Throws an ex-info with a message of one sentence if a variable is wrong."

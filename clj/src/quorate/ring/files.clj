@@ -1,6 +1,6 @@
 (ns quorate.ring.files
-  "Checks file names from the environment. A JVM without a locale decodes non-ASCII names wrongly and would open another file, or an
-  empty directory."
+  "Checks file names from the environment. A JVM without a locale decodes non-ASCII names wrongly and would open another
+  file, or an empty directory."
   (:require [clojure.string :as str])
   (:import (java.nio.charset Charset)))
 

@@ -1,6 +1,7 @@
 (ns quorate.ring.futures
-  "CompletableFutures with Clojure's functions."
-  (:import (java.util.concurrent CompletableFuture)
+  "Helpers for CompletableFutures and their threads."
+  (:import (java.util.concurrent CompletableFuture ThreadFactory)
+           (java.util.concurrent.atomic AtomicLong)
            (java.util.function Function)))
 
 (set! *warn-on-reflection* true)
@@ -21,6 +22,15 @@
   (.exceptionally future (reify Function (apply [_ thrown] (f thrown)))))
 
 (defn done
-  "A future that has `value` already."
+  "A completed future."
   ^CompletableFuture [value]
   (CompletableFuture/completedFuture value))
+
+(defn daemon-threads
+  "A factory of daemon threads named `quorate-NAME-1` and so on."
+  ^ThreadFactory [thread-name]
+  (let [number (AtomicLong.)]
+    (reify ThreadFactory
+      (newThread [_ task]
+        (doto (Thread. task (str "quorate-" thread-name "-" (.incrementAndGet number)))
+          (.setDaemon true))))))

@@ -9,10 +9,12 @@
             [quorate.ring.conditions :as conditions]
             [quorate.ring.futures :refer [done otherwise then then-compose]]
             [quorate.ring.keys :as keys]
+            [quorate.ring.limits :as limits]
             [quorate.ring.members :as members]
             [quorate.ring.metrics :as metrics]
             [quorate.ring.pages :as pages]
             [quorate.ring.partitions :as partitions]
+            [quorate.ring.queues :as queues]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
             [quorate.ring.store :as store]
@@ -22,15 +24,14 @@
             [quorate.ring.writes :as writes])
   (:import (java.io Closeable)
            (java.util.concurrent CompletableFuture Executor Semaphore TimeUnit)
-           (java.util.concurrent.atomic AtomicBoolean AtomicInteger)
-           (java.util.function BiConsumer Function)
-           (quorate.ring.store Plain)))
+           (java.util.concurrent.atomic AtomicBoolean)
+           (java.util.function BiConsumer Function)))
 
 (set! *warn-on-reflection* true)
 
 (def body-budget-bytes
   "How many bytes of PUT bodies a server holds at a time, besides small ones."
-  (* 128 1024 1024))
+  (limits/body-budget (.maxMemory (Runtime/getRuntime))))
 
 (def ^:private grace-ms
   "The store should answer within the command timeout; a request fails if there is still no answer this much later."
@@ -114,6 +115,7 @@
                     :match      (response/sentence 412 (conditions/sentence :match))
                     :none-match (response/empty-body 304)
                     nil         (response/answer 200 "application/octet-stream" value))
+                  (response/header "Cache-Control" "no-cache")
                   (response/header "ETag" (conditions/etag revision))))))))
 
 (defn- written
@@ -130,22 +132,21 @@
   (response/header created "ETag" (conditions/etag revision)))
 
 (defn- put-value [{:keys [store] :as context} k condition life value]
-  (if (and (nil? condition) (nil? life) (instance? Plain store))
-    (then (store/put-plainly store k value) created-at)
-    (within context (written (writes/write! store [:put k value life] condition) created-at))))
+  (within context (written (writes/write! store [:put k value life] condition) created-at)))
 
 (defn- room
   "One request's share of the budget for bodies, which grows with the bytes received, not with the announced length. Functions:
   `:taken?` takes n more bytes if there is room, `:give-back` returns all, `:refused?` is true if there was no room."
   [^Semaphore budget]
-  (let [mine    (AtomicInteger.)
+  (let [mine    (atom 0) ; nil once given back: a read may still be running when the request times out
         refused (AtomicBoolean.)]
     {:taken?    (fn [n]
-                  (if (.tryAcquire budget (int n))
-                    (do (.addAndGet mine (int n)) true)
-                    (do (.set refused true) false)))
+                  (locking mine
+                    (if (and @mine (.tryAcquire budget (int n)))
+                      (do (swap! mine + n) true)
+                      (do (.set refused true) false))))
      :refused?  #(.get refused)
-     :give-back #(.release budget (.getAndSet mine 0))}))
+     :give-back #(locking mine (.release budget (int (first (reset-vals! mine nil)))))}))
 
 (defn- with-read-body
   "Reads the body and gives it to `use`, which returns a future of an answer. Its bytes count against the budget until the request is done."
@@ -171,6 +172,7 @@
   "Checks everything that does not need the body before asking the client to send it (RFC 9110, 10.1.1)."
   [{:keys [store body-bytes-max] :as context} k {:keys [headers query-string] :as request}]
   (request/no-part headers)
+  (request/no-encoding headers)
   (request/check-length headers body-bytes-max)
   (let [k         (request/key-bytes k)
         condition (conditions/of-headers headers)
@@ -210,17 +212,14 @@
           (nil? found)    (response/sentence 404 "There is no such path.")
           (vector? found) (response/not-allowed found)
           answer          (answer)
-          :else           (do (request/check-length headers body-bytes-max)
+          :else           (do (request/no-encoding headers)
+                              (request/check-length headers body-bytes-max)
                               (with-body context request body)))))
 
-(def ^:private queues
-  "`quorate.ring.queues/route`. It loads half as many classes as all the rest, so a server starts without them; see [[load-late]]."
-  (delay (requiring-resolve 'quorate.ring.queues/route)))
-
 (defn load-late
-  "Loads what a server needs only for some requests. The first of these would wait for it."
-  []
-  (force queues))
+  "Does nothing. Kept because release 0.3.0 exported it."
+  {:deprecated "0.4.0"}
+  [])
 
 (defn- queue-or-log? [k]
   (or (str/starts-with? k "_queues/") (str/starts-with? k "_logs/")))
@@ -258,16 +257,23 @@
         (pages/page k request)          (serve-page context (pages/page k request) request)
         (members/mine? k)               (serve-service members/route context request)
         (partitions/mine? k)            (serve-service partitions/route context request)
-        (queue-or-log? k)               (serve-service @queues (assoc context :readmit #(readmit context request %))
-                                                       request)
+        (queue-or-log? k)               (serve-service queues/route
+                                                       (assoc context :readmit #(readmit context request %)) request)
         (tokens/mine? k)                (serve-service tokens/route context request)
         (transactions/mine? k request)  (serve-service transactions/route context request)
         (= "_keys" k)                   (serve-list context keys/listing ["POST"] request)
         (= "_changes" k)                (serve-list context keys/changes [] request)
         :else                           (serve-key context k request)))
 
+(defn- serve-operations
+  "[[serve]] for a node without a key-value store."
+  [context k request]
+  (if (or (pages/page k request) (members/mine? k))
+    (serve context k request)
+    (response/sentence 404 "This node runs its own state machine, so it has no keys, queues, logs or stored tokens.")))
+
 (defn- serve-admitted [context k request]
-  (let [answer (serve context k request)]
+  (let [answer ((if (:operations-only? context) serve-operations serve) context k request)]
     (if (and (instance? CompletableFuture answer) (access/reveals-data? k request))
       (then-compose answer #(release context request %))
       answer)))
@@ -275,12 +281,13 @@
 (defn- route
   "A response, or a future of one, unless the client may not do that."
   [context {:keys [uri] :as request}]
+  (request/check-path uri)
   (admit (assoc context :tokens (tokens-now context)) (request/path-key uri) request serve-admitted))
 
 (defn- keep-streaming
-  "An EventSource never reconnects after a 503, so it gets the reason as an event."
+  "An EventSource never reconnects after an error status, so it gets the reason as an event."
   [{:keys [status sentence] :as answer} {:keys [request-method uri headers]}]
-  (if (and (= 503 status) (= :get request-method) (values/event-stream? headers)
+  (if (and (<= 500 (long status)) (= :get request-method) (values/event-stream? headers)
            (or (= "/_changes" uri) (str/starts-with? uri "/_logs/")))
     (values/events [{:event "unavailable", :data sentence}] (* 1000 (long response/retry-after-seconds)))
     answer))
@@ -288,7 +295,7 @@
 (defn- quick?
   "Whether a request is for a key, so that it may be handled on a thread that must not block."
   [^String uri]
-  (not (or (str/starts-with? uri "/_") (= "/" uri) (= "/metrics" uri))))
+  (not (or (str/starts-with? uri "/_") (.regionMatches uri true 0 "/%5f" 0 4) (= "/" uri) (= "/metrics" uri))))
 
 (defn- data?
   "Whether a request reads or writes keys, and does not wait for news."
@@ -338,6 +345,7 @@
     :sites               optional: `quorate.ring.sites/allowed`. Without it, any `Host` is served
     :waiting-for         optional, a function: why the store is not open yet, or nil
     :anybody?            whether clients on other machines need no token while there are none
+    :operations-only?    optional: the node has no key-value store
     :members             a function: a CompletableFuture of the content of `/_cluster`
     :report              a function: the content of `/_node` for other servers, EDN
     :registry            counters of `quorate.ring.metrics`

@@ -5,50 +5,60 @@
   (:require [clojure.string :as str]
             [quorate.ring.request :as request]
             [quorate.ring.text :refer [fmt]])
-  (:import (com.fasterxml.jackson.core JsonFactory JsonFactoryBuilder JsonParser JsonProcessingException JsonToken StreamReadConstraints StreamReadFeature)
+  (:import (com.fasterxml.jackson.core JsonFactory JsonFactoryBuilder JsonGenerator JsonParser JsonProcessingException
+                                       JsonToken StreamReadConstraints StreamReadFeature)
+           (com.fasterxml.jackson.core.io CharacterEscapes SerializedString)
+           (com.fasterxml.jackson.core.json JsonWriteFeature)
+           (java.io StringWriter)
            (java.nio.charset StandardCharsets)))
 
 (set! *warn-on-reflection* true)
 
-(defn- escape [^Character c]
-  (case c
-    \" "\\\""
-    \\ "\\\\"
-    \newline "\\n"
-    \return "\\r"
-    \tab "\\t"
-    (when (or (Character/isISOControl (char c)) (Character/isSurrogate (char c)) (contains? #{\u2028 \u2029} c))
-      (fmt "\\u%04x" (int (char c))))))
+(def ^:private escapes
+  "Also escapes what could control a terminal, break a line, or be lost in UTF-8."
+  (let [ascii (doto (CharacterEscapes/standardAsciiEscapesForJSON) (aset-int 127 CharacterEscapes/ESCAPE_STANDARD))]
+    (proxy [CharacterEscapes] []
+      (getEscapeCodesForAscii [] ascii)
+      (getEscapeSequence [code]
+        (let [c (char code)]
+          (when (or (Character/isISOControl c) (Character/isSurrogate c) (= \u2028 c) (= \u2029 c))
+            (SerializedString. (fmt "\\u%04x" code))))))))
 
-(defn- quoted [s]
-  (str \" (str/escape s escape) \"))
+(def ^:private ^JsonFactory generators
+  (let [builder (JsonFactoryBuilder.)]
+    (.disable builder JsonWriteFeature/WRITE_HEX_UPPER_CASE)
+    (.characterEscapes builder escapes)
+    (JsonFactory. builder)))
 
-(defn- key-text [k]
+(defn- key-text ^String [k]
   (if (keyword? k)
     (-> (subs (str k) 1) (str/replace "-" "_") (str/replace "?" ""))
     (str k)))
 
-(defn- number-text [x]
-  (cond (ratio? x)                             (str (double x))
-        (and (float? x)
-             (not (Double/isFinite (double x)))) "null"
-        :else                                  (str x)))
-
-(declare write)
-
-(defn- pair [[k v]]
-  (str (quoted (key-text k)) ":" (write v)))
+(defn- generate [^JsonGenerator out x]
+  (cond (nil? x)     (.writeNull out)
+        (boolean? x) (.writeBoolean out (boolean x))
+        (ratio? x)   (recur out (double x))
+        (number? x)  (if (and (float? x) (not (Double/isFinite (double x))))
+                       (.writeNull out)
+                       (.writeNumber out (str x)))
+        (map? x)     (do (.writeStartObject out)
+                         (doseq [[k v] x]
+                           (.writeFieldName out (key-text k))
+                           (generate out v))
+                         (.writeEndObject out))
+        (coll? x)    (do (.writeStartArray out)
+                         (run! #(generate out %) x)
+                         (.writeEndArray out))
+        :else        (.writeString out (str (cond-> x (keyword? x) symbol)))))
 
 (defn write
   "`x` as JSON text. Values without a JSON form are written as strings."
   ^String [x]
-  (cond (nil? x)     "null"
-        (boolean? x) (str x)
-        (number? x)  (number-text x)
-        (map? x)     (str "{" (str/join "," (map pair x)) "}")
-        (coll? x)    (str "[" (str/join "," (map write x)) "]")
-        (keyword? x) (quoted (subs (str x) 1))
-        :else        (quoted (str x))))
+  (let [text (StringWriter.)]
+    (with-open [out (.createGenerator generators text)]
+      (generate out x))
+    (str text)))
 
 ;; --- reading
 
@@ -72,7 +82,7 @@
   [^String text]
   (if (.canEncode (.newEncoder StandardCharsets/UTF_8) text)
     text
-    (request/refuse 400 "The text " (shown text) " has half of a surrogate pair; send bytes as base64.")))
+    (request/refuse 400 "The string " (shown text) " has an unpaired surrogate; send bytes as base64.")))
 
 (defn- value
   "The value that begins with the parser's present token."
@@ -91,7 +101,7 @@
     JsonToken/VALUE_TRUE   true
     JsonToken/VALUE_FALSE  false
     JsonToken/VALUE_NULL   nil
-    nil                    (request/refuse 400 "This is no JSON: it is empty.")
+    nil                    (request/refuse 400 "Invalid JSON: the body is empty.")
     (.getNumberValue in)))
 
 (defn- reason
@@ -110,18 +120,18 @@
       (.nextToken in)
       (let [found (value in)]
         (when (.nextToken in)
-          (request/refuse 400 "There is more after " (shown found) "; send one value."))
+          (request/refuse 400 "Unexpected content after " (shown found) "; send one value."))
         found))
     (catch JsonProcessingException e
-      (request/refuse 400 "This is no JSON: " (reason e) "."))))
+      (request/refuse 400 "Invalid JSON: " (reason e) "."))))
 
 (defn only
   "`item` if it is an object without other keys than `known`. Throws like [[read]]."
   [known item]
   (when-not (map? item)
-    (request/refuse 400 "This must be an object: " (shown item) "."))
+    (request/refuse 400 "Expected an object, but got " (shown item) "."))
   (when-let [other (first (remove known (keys item)))]
-    (request/refuse 400 "There can be no " (shown other) " in " (shown item) ", only " (str/join ", " (sort known)) "."))
+    (request/refuse 400 "Unknown field " (shown other) " in " (shown item) "; expected " (str/join ", " (sort known)) "."))
   item)
 
 (defn read-object

@@ -10,16 +10,16 @@
 
 (set! *warn-on-reflection* true)
 
-(def ^:private keys-default "Keys of one answer." 100)
+(def ^:private keys-default "Keys per response." 100)
 (def ^:private keys-max 1000)
 
 (defn- cursor-of
-  "The key after which a list goes on, from the text of `next`."
+  "Decodes a cursor to the key after which a listing continues."
   ^bytes [^String text]
   (try
     (.decode (Base64/getUrlDecoder) text)
     (catch IllegalArgumentException _
-      (request/refuse 400 "There is no cursor \"" text "\"; take it from \"next\" of the last answer."))))
+      (request/refuse 400 "Invalid cursor \"" text "\"; use \"next\" from the previous response."))))
 
 (defn- cursor ^String [^bytes k]
   (.encodeToString (.withoutPadding (Base64/getUrlEncoder)) k))
@@ -30,7 +30,7 @@
   (let [[[kind text]] (seq (values/as-json k))]
     {(if (= :value kind) :key :key-base64) text}))
 
-(def ^:private after-internal "After the server's own keys, which are UTF-8, and before the next others." (byte-array [(int \_) -1]))
+(def ^:private after-internal "Sorts just after all reserved keys." (byte-array [(int \_) -1]))
 
 (defn- internal?
   "Whether the server itself has stored the entry, such as a token."
@@ -38,12 +38,12 @@
   (= (int \_) (first k)))
 
 (defn- past-internal
-  "The key after which a list goes on, instead of `k`, if that is one of the server's own: the cursor would name a token."
+  "Moves `k` past the reserved keys, so that a cursor never reveals a token's name."
   ^bytes [^bytes k]
   (if (and (internal? {:key k}) (neg? (Arrays/compareUnsigned k ^bytes after-internal))) after-internal k))
 
 (defn- scan
-  "`store/scan`. Among partitions the server's own keys make pages of their own, which are passed over."
+  "`store/scan`. In a partitioned store, reserved keys form their own pages, which are skipped."
   [store prefix opts]
   (then-compose (store/scan store prefix opts)
                 (fn [{:keys [entries next] :as page}]
@@ -54,16 +54,19 @@
 (defn listing
   "The answer to `GET /_keys`, a future."
   [store {:keys [query-string]}]
-  (let [{:strs [prefix cursor limit values consistency]} (request/parameters query-string ["prefix" "cursor" "limit" "values" "consistency"])
+  (let [{:strs [prefix cursor limit values consistency]}
+        (request/parameters query-string ["prefix" "cursor" "limit" "values" "consistency"])
         values?     (case values (nil "false") false, "true" true, (request/refuse 400 "values must be true or false."))
         consistency (request/consistency (when consistency (str "consistency=" consistency)))]
     (then (scan store (request/key-bytes (or prefix ""))
-                (cond-> {:limit (request/whole "limit" limit 1 keys-max keys-default), :keys-only? (not values?), :consistency consistency}
+                (cond-> {:limit (request/whole "limit" limit 1 keys-max keys-default), :keys-only? (not values?)
+                         :consistency consistency}
                   cursor (assoc :after (cursor-of cursor))))
           (fn [{:keys [revision entries next]}]
             (response/json 200 (cond-> {:revision revision
                                         :keys     (mapv (fn [{:keys [mod-revision value] k :key}]
-                                                          (merge (named k) {:revision mod-revision} (when values? (values/as-json value))))
+                                                          (merge (named k) {:revision mod-revision}
+                                                                 (when values? (values/as-json value))))
                                                         (remove internal? entries))}
                                  next (assoc :next (quorate.ring.keys/cursor (past-internal next)))))))))
 
@@ -73,7 +76,8 @@
   (merge (named k) {:type (name type), :revision revision} (when (= :put type) (values/as-json value))))
 
 (defn- as-events
-  "Changes as server-sent events: the name of an event is the type of the change, its data are JSON, its id is the revision up to which the client has seen all."
+  "Changes as server-sent events: the name of an event is the type of the change, its data are JSON, its id is the
+  revision up to which the client has seen all."
   [{:keys [changes compacted? next]}]
   (values/events (cond
                    compacted?       [{:id next, :event "compacted", :data ""}]
@@ -98,4 +102,5 @@
           (fn [{:keys [compacted? next] :as found}]
             (if sse?
               (as-events (update found :changes (partial remove internal?)))
-              (response/json 200 {:changes (mapv change (remove internal? (:changes found))), :compacted (boolean compacted?), :next next}))))))
+              (response/json 200 {:changes (mapv change (remove internal? (:changes found)))
+                                  :compacted (boolean compacted?), :next next}))))))

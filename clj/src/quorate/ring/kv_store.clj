@@ -1,23 +1,16 @@
 (ns quorate.ring.kv-store
   "The ring server's store on `quorate.kv`: a node of this process, replicated and durable."
-  (:require [quorate.impl.codec.kv-op :as kv-op]
-            [quorate.impl.node :as runtime]
-            [quorate.impl.node.backups :as backups]
-            [quorate.impl.node.kv-changes :as changes]
-            [quorate.impl.node.partitions :as partitions]
-            [quorate.impl.node.answers :as answers]
-            [quorate.impl.threads.task-queues :as task-queues]
-            [quorate.kv :as kv]
+  (:require [quorate.kv :as kv]
+            [quorate.queues :as queues]
             [quorate.raft :as raft]
             [quorate.ring.access :as access]
             [quorate.ring.address :as address]
             [quorate.ring.futures :refer [then]]
             [quorate.ring.store :as store]
-            [quorate.ring.token-cache :as token-cache])
+            [quorate.ring.token-cache :as token-cache]
+            [quorate.spi :as spi])
   (:import (java.nio.charset StandardCharsets)
-           (java.util.concurrent CompletableFuture)
-           (java.util.function Consumer Supplier)
-           (quorate.http Gathering)))
+           (java.util.concurrent CompletableFuture)))
 
 (set! *warn-on-reflection* true)
 
@@ -37,29 +30,18 @@
   "The key that [[store/confirm]] reads. Keys of clients never begin with an underscore."
   (.getBytes "_health" StandardCharsets/UTF_8))
 
-(defn- opened
-  "A CompletableFuture of `(open!)`, which waits for the cluster."
-  ^CompletableFuture [kv open!]
-  (let [out  (CompletableFuture.)
-        lane (task-queues/lane (:pool (:quorate.raft/runtime kv)))]
-    (task-queues/offer! lane (fn []
-                               (try
-                                 (.complete out (open!))
-                                 (catch Throwable t
-                                   (.completeExceptionally out t)))))
-    out))
-
+(def ^:private reports-ms "Longer than the engine waits for a member's report." 2000)
 (def ^:private backup-ms "How long the snapshot of a backup may take." 600000)
 
-(defrecord KvStore [kv timeout-ms token-cache ^Gathering gathering]
+(defrecord KvStore [kv timeout-ms token-cache]
   store/Store
   (fetch [_ k consistency]
     (then (kv/raw-get kv k {:consistency consistency, :timeout-ms timeout-ms}) found))
   (transact [_ txn]
     (then (kv/raw-txn! kv txn {:timeout-ms timeout-ms}) outcome))
-  (confirm [this timeout-ms]
-    (if (store/divided? this)
-      (runtime/barrier! (:quorate.raft/runtime kv) {:timeout-ms timeout-ms})
+  (confirm [_ timeout-ms]
+    (if (or (nil? token-cache) (spi/partitioned? kv))
+      (spi/barrier! kv timeout-ms)
       ;; Any linearizable read needs exactly this confirmation.
       (kv/raw-get kv no-key {:consistency :linearizable, :timeout-ms timeout-ms})))
   (remove-member [_ server]
@@ -67,44 +49,47 @@
   (transfer-lead [_ server]
     (raft/transfer-leader! kv server {:timeout-ms timeout-ms}))
   (backup [_]
-    (backups/open! (:quorate.raft/runtime kv) backup-ms))
+    (spi/open-backup! kv backup-ms))
   (events [_]
     (raft/explain kv))
   (scan [_ prefix opts]
     (kv/raw-scan kv prefix (assoc opts :timeout-ms timeout-ms)))
   (changes [_ prefix after wait-ms]
-    (changes/check-prefix (:quorate.raft/runtime kv) prefix)
+    (spi/check-prefix kv prefix)
     (if after
-      (changes/since! (:quorate.raft/runtime kv) prefix after wait-ms timeout-ms)
+      (spi/changes! kv prefix after wait-ms timeout-ms)
       (then (kv/raw-scan kv prefix {:limit 1, :keys-only? true, :timeout-ms timeout-ms}) (fn [{:keys [revision]}] {:changes [], :next revision}))))
   (queue [_ queue-name]
-    (opened kv #((requiring-resolve 'quorate.queues/queue) kv queue-name {:timeout-ms timeout-ms})))
+    (spi/run-blocking! kv #(queues/queue kv queue-name {:timeout-ms timeout-ms})))
   (log [_ log-name]
-    (opened kv #((requiring-resolve 'quorate.queues/log) kv log-name {:timeout-ms timeout-ms})))
+    (spi/run-blocking! kv #(queues/log kv log-name {:timeout-ms timeout-ms})))
   (status [_]
-    (raft/status kv))
+    (spi/status kv))
   (metrics [_]
     (raft/metrics kv))
 
-  store/Plain
-  (put-plainly [_ k v]
-    (let [command (kv-op/plain-put kv-op/raw k v)]
-      (.write gathering (reify Supplier
-                          (get [_] (runtime/command-at-once! (:quorate.raft/runtime kv) :put command timeout-ms kv-op/revision))))))
-
   store/Partitioned
   (divided? [_]
-    (partitions/divided? (:quorate.raft/runtime kv)))
+    (spi/partitioned? kv))
   (partition-of [_ k]
-    (partitions/owner (:quorate.raft/runtime kv) (kv-op/key-bytes kv-op/raw k)))
+    (spi/partition-of kv k))
   (move [_ number servers]
     (kv/move! kv number servers {:timeout-ms timeout-ms})))
 
 (defn attach
-  "The store on `kv`, an open store of `quorate.kv`."
-  [kv {:keys [command-timeout-ms] :as config}]
-  (->KvStore kv command-timeout-ms (token-cache/open kv config)
-             (Gathering. (reify Consumer (accept [_ writes] (answers/together! (:quorate.raft/runtime kv) writes))))))
+  "The store on `kv`, an open store of `quorate.kv`; with `:operations-only?`, any node."
+  [kv {:keys [command-timeout-ms operations-only?] :as config}]
+  (->KvStore kv command-timeout-ms (when-not operations-only? (token-cache/open kv config))))
+
+(defn detach
+  "Undoes [[attach]] and leaves the node running."
+  [store]
+  (some-> (:token-cache store) token-cache/close))
+
+(defn member-reports
+  "See `quorate.spi/member-reports!`."
+  [store]
+  (spi/member-reports! (:kv store) reports-ms))
 
 (defn open
   "Opens the node of the configuration; `:servers` maps names to raft addresses. Throws an ex-info with `:error` and a message of
@@ -132,8 +117,8 @@
 
 (defn access-options
   "The options of `quorate.ring.handler/handler` that concern tokens, for the store that `(store-now)` returns."
-  [store-now {:keys [admin-token assume-no-tokens?]}]
-  {:tokens         #(tokens (store-now))
+  [store-now {:keys [admin-token assume-no-tokens? operations-only?]}]
+  {:tokens         (if operations-only? (constantly (access/administrator admin-token)) #(tokens (store-now)))
    :tokens-known   (if assume-no-tokens?
                      #(token-cache/best-effort (:token-cache (store-now)) nil)
                      #(tokens-known (store-now)))

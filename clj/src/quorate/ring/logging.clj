@@ -44,6 +44,9 @@
 (defn configure
   "Sets all logging properties that are not set yet."
   []
+  ;; Jetty brings SLF4J's API, which tools.logging prefers even if it has no provider and discards every line.
+  (when-not (System/getProperty "clojure.tools.logging.factory")
+    (System/setProperty "clojure.tools.logging.factory" "clojure.tools.logging.impl/jul-factory"))
   (when-not (configured?)
     (with-open [settings (io/input-stream (io/resource "quorate/logging.properties"))]
       (.readConfiguration (LogManager/getLogManager) settings))

@@ -4,25 +4,18 @@
             [clojure.string :as str]
             [quorate.impl.version :as version]
             [quorate.ring.address :as address]
+            [quorate.ring.app :as app]
             [quorate.ring.cluster :as cluster]
             [quorate.ring.config :as config]
             [quorate.ring.flags :as flags]
-            [quorate.ring.handler :as handler]
             [quorate.ring.kv-store :as kv-store]
-            [quorate.ring.metrics :as metrics]
             [quorate.ring.server :as server]
-            [quorate.ring.sites :as sites]
-            [quorate.ring.store :as store]
             [quorate.ring.text :as text]
-            [quorate.ring.trends :as trends])
+            [quorate.spi :as spi])
   (:import (clojure.lang ExceptionInfo)
-           (java.io File)
-           (java.util.concurrent ArrayBlockingQueue ThreadFactory ThreadPoolExecutor TimeUnit)
-           (java.util.concurrent.atomic AtomicLong)))
+           (java.io File)))
 
 (set! *warn-on-reflection* true)
-
-(def ^:private answer-threads "Threads for requests that may take a while, such as lists and pages." 16)
 
 (def ^:private join-ms "How long [[start]] waits for a server to join, in milliseconds." 10000)
 (def ^:private join-pause-ms 200)
@@ -33,19 +26,6 @@
 
 (defn- refuse [error & sentence]
   (throw (ex-info (apply str sentence) {:error error})))
-
-(defn- answer-executor
-  "The executor for those requests. Its queue has room for one per connection, of which `quorate.http.Connections`
-  allows twice the limit for a moment."
-  ^ThreadPoolExecutor [connections-max]
-  (let [number  (AtomicLong.)
-        factory (reify ThreadFactory
-                  (newThread [_ task]
-                    (doto (Thread. task (str "quorate-answers-" (.incrementAndGet number)))
-                      (.setDaemon true))))]
-    (doto (ThreadPoolExecutor. (int answer-threads) (int answer-threads) 30 TimeUnit/SECONDS
-                               (ArrayBlockingQueue. (* 2 (int connections-max))) ^ThreadFactory factory)
-      (.allowCoreThreadTimeOut true))))
 
 (defn- has-data?
   "Whether the data directory has a member's identity or a pending restore, see the engine's `datadir.rs`."
@@ -69,34 +49,10 @@
             (Thread/sleep (long join-pause-ms))
             (recur))))))
 
-(defn- disk
-  "The space on the disk of the data directory; nil if the system does not tell it."
-  [{:keys [^String data-dir]}]
-  (let [directory (File. data-dir)
-        total     (.getTotalSpace directory)]
-    (when (pos? total)
-      {:free-bytes (.getUsableSpace directory), :total-bytes total})))
-
-(defn- ring-handler [config client opened waiting registry trends]
-  (let [status #(some-> @opened store/status (assoc :disk (disk config)))]
-    (handler/handler
-     (merge (kv-store/access-options #(deref opened) config)
-            {:store-now          #(deref opened)
-             :members            #(cluster/members client config (status))
-             :report             #(cluster/own-report config (status))
-             :registry           registry
-             :trends             trends
-             :sites              (sites/allowed config)
-             :waiting-for        #(deref waiting)
-             :anybody?           (or (:insecure? config) (address/loopback? (:listen config)))
-             :command-timeout-ms (:command-timeout-ms config)
-             :body-bytes-max     (:body-bytes-max (:http config))
-             :body-ms            (:body-ms (:http config))
-             :executor           (answer-executor (:connections-max (:http config)))}))))
-
 (defn- open-named [config server]
   (let [config (assoc config :name server)]
-    (kv-store/open (assoc config :servers (cluster/servers config)))))
+    (doto (kv-store/open (assoc config :servers (cluster/servers config)))
+      (-> :kv (spi/register! (:url config) (fn []))))))
 
 (defn- owner-named-in
   "The name of the server that owns a data directory, parsed from the engine's error message (`DataDir::open_on`); nil for other errors."
@@ -125,25 +81,27 @@
   (let [client   (cluster/client config)
         opened   (atom nil)
         waiting  (atom nil)
-        registry (metrics/registry)
-        samples  (trends/start registry #(deref opened))]
+        api      (app/start (assoc config
+                                   :waiting-for #(deref waiting)
+                                   :anybody?    (or (:insecure? config) (address/loopback? (:listen config))))
+                            client #(deref opened))]
     (try
-      (let [http (server/start (ring-handler config client opened waiting registry (:trends samples)) config)]
+      (let [http (server/start (:handler api) config)]
         (try
           (reset! opened (open-store client config waiting))
-          {:http http, :store opened, :stop-trends (:stop samples)}
+          {:http http, :store opened, :stop-api (:stop api)}
           (catch Throwable thrown
             (server/stop http)
             (throw thrown))))
       (catch Throwable thrown
-        ((:stop samples))
+        ((:stop api))
         (throw thrown)))))
 
 (defn stop
   "Stops what `start` returned: HTTP first, then the node."
-  [{:keys [http store stop-trends]}]
-  (stop-trends)
+  [{:keys [http store stop-api]}]
   (server/stop http)
+  (stop-api)
   (kv-store/close @store))
 
 (defn- stop-in-time
@@ -173,12 +131,22 @@
         _       (println (str "Quorate " version/current " is starting."))
         running (start (assoc config :keep-trying? true))]
     (.addShutdownHook (Runtime/getRuntime) (Thread. ^Runnable #(stop-in-time running) "quorate-shutdown"))
-    (doto (Thread. ^Runnable handler/load-late "quorate-loading")
-      (.setDaemon true)
-      (.start))
     (println (str "Quorate serves " (:url config) " (raft on port " (:raft-port config) ", data in " (:data-dir config) ")."))
     (flush)
     running))
+
+(defn- supervise
+  "Waits until the server is stopped. If it can no longer serve, exits with status 1 so that a supervisor restarts it."
+  [{:keys [http]}]
+  ;; A thread that dies of such an error may leave requests hanging for good.
+  (Thread/setDefaultUncaughtExceptionHandler
+   (reify Thread$UncaughtExceptionHandler
+     (uncaughtException [_ _ thrown]
+       (try (.printStackTrace thrown)
+            (finally (when (or (instance? OutOfMemoryError thrown) (instance? LinkageError thrown))
+                       (.complete (server/ended http) thrown)))))))
+  (when-let [failure (server/join http)]
+    (give-up (str "The server can no longer serve requests and must be restarted: " failure))))
 
 (defn- run
   "Runs the server until the process is stopped. `(env)` returns its variables, or throws."
@@ -189,7 +157,7 @@
                        (give-up (if (:error (ex-data thrown))
                                   (ex-message thrown)
                                   (str "The server could not start: " thrown)))))]
-    (server/join (:http running))))
+    (supervise running)))
 
 (defn -main
   "Runs the server that the environment describes until the process is stopped."

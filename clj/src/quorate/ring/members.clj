@@ -1,5 +1,5 @@
 (ns quorate.ring.members
-  "Changes of the members, below `/_members/`."
+  "Membership changes, under `/_members/`."
   (:require [clojure.string :as str]
             [quorate.ring.futures :refer [done then then-compose]]
             [quorate.ring.removal :as removal]
@@ -12,7 +12,7 @@
 
 (set! *warn-on-reflection* true)
 
-(def ^:private look-ms "How often to look whether a new server has its vote." 200)
+(def ^:private poll-ms "How often to check whether a new server is a voter." 200)
 (def ^:private join-ms "How long a new server may take to join and catch up while a request waits for it." 60000)
 
 (defn- unknown [store server]
@@ -20,7 +20,7 @@
 
 (defn- draining [store server]
   (when (some #{server} (:draining (store/status store)))
-    (str server " gives up its partitions and is removed then; do not stop it before.")))
+    (str server " is draining its partitions; keep it running until it has been removed.")))
 
 (defn- drained?
   "Whether `server` has left a store with partitions for good: it counts as draining until its removal is committed."
@@ -29,15 +29,17 @@
     (and draining (seq members) (not-any? #{server} (concat draining (map :name members))))))
 
 (defn- take-out
-  "A future of the response to the removal of a member. An earlier request may have removed it meanwhile, so that the cluster refuses this one; or it
-  ends just as the time runs out. Both are successes."
+  "A future of the response to the removal of a member. An earlier request may have removed it meanwhile, so that the
+  cluster refuses this one; or it ends just as the time runs out. Both are successes."
   [store server]
   (then (response/of-change (store/remove-member store server) #(draining store server))
-        #(if (or (and (= 409 (:status %)) (unknown store server)) (drained? store server)) (response/empty-body 204) %)))
+        #(if (or (and (= 409 (:status %)) (unknown store server)) (drained? store server))
+           (response/empty-body 204)
+           %)))
 
 (defn- remove!
-  "Removes a member. Without `force?`, refuses if the remaining members that answer are no majority, or else with `doubt`, a sentence or nil. The graver
-  reason comes first, since `force?` overrides both. A removal that is under way is not refused: it would go on."
+  "Removes a member. Unless `force?`, refuses if no quorum would remain, or else with the message `doubt`. A removal
+  that is already in progress is never refused."
   [{:keys [store members]} server force? doubt]
   (let [known (:members (store/status store))
         out   #(take-out store server)]
@@ -70,7 +72,8 @@
   (cond (votes? store server)              (done true)
         (< (long deadline) (System/nanoTime)) (done false)
         :else (then-compose (CompletableFuture/supplyAsync (reify Supplier (get [_] nil))
-                                                           (CompletableFuture/delayedExecutor look-ms TimeUnit/MILLISECONDS))
+                                                           (CompletableFuture/delayedExecutor poll-ms
+                                                                                              TimeUnit/MILLISECONDS))
                             (fn [_] (voting store server deadline)))))
 
 (defn replace!
@@ -81,13 +84,15 @@
                   (if votes?
                     (remove! context server force? (removal/shrinking (:members (store/status store)) server by))
                     (done (response/sentence 409 (str "The server " by " has not joined, so " server " stays. Start " by
-                                                      " with an empty directory, JOIN=true and a member in CLUSTER, then repeat this.")))))))
+                                                      " with an empty directory, JOIN=true and a member in CLUSTER, "
+                                                      "then retry.")))))))
 
 (defn- replace-member [{:keys [store] :as context} server {:keys [query-string]}]
   (let [{:strs [by force]} (request/parameters query-string ["by" "force"])
         force? (request/force? (when force (str "force=" force)))]
-    (cond (str/blank? by)        (request/refuse 400 "Say which server takes the place, by by=NAME.")
-          (= by server)          (request/refuse 400 "A server that keeps its name needs no replacement: start it with an empty directory and JOIN=true.")
+    (cond (str/blank? by)        (request/refuse 400 "Specify the replacement server with by=NAME.")
+          (= by server)
+          (request/refuse 400 "To replace a server under the same name, start it empty with JOIN=true.")
           (unknown store server) (done (response/sentence 404 (unknown store server)))
           :else                  (replace! context server by force?))))
 
@@ -97,7 +102,7 @@
   (str/starts-with? k "_members/"))
 
 (defn route
-  "What to do with a request, as `quorate.ring.queues/route` has it."
+  "The route for a request; see `quorate.ring.queues/route`."
   [context {:keys [uri request-method] :as request}]
   (let [[_ server what & more] (request/segments uri)]
     (when-not (or more (str/blank? server))

@@ -1,12 +1,13 @@
 (ns quorate.ring.pages
-  "What a server says about itself and its cluster."
+  "Health, status, metrics, backups and the status page."
   (:require [clojure.java.io :as io]
-            [clojure.string :as str]
             [quorate.ring.futures :refer [then]]
             [quorate.ring.metrics :as metrics]
             [quorate.ring.openapi :as openapi]
+            [quorate.ring.request :as request]
             [quorate.ring.response :as response]
-            [quorate.ring.store :as store])
+            [quorate.ring.store :as store]
+            [quorate.ring.text :as text])
   (:import (java.nio.channels FileChannel)
            (java.nio.charset StandardCharsets)
            (java.util.concurrent CompletableFuture TimeUnit)
@@ -15,15 +16,15 @@
 (set! *warn-on-reflection* true)
 
 (def ^:private health-ms
-  "How long a majority may take to confirm a leader. This covers an election; if it takes longer, writes are not possible."
+  "How long a quorum may take to confirm a leader; long enough for an election."
   700)
 
 (defn- unhealthy
   "503 with the problems that the node reports, if any."
   [store ms]
   (let [{:keys [problem waiting-for]} (store/status store)]
-    (response/unavailable (str/join " " (remove str/blank? [(str "This server could not confirm a leader within " ms " ms.")
-                                                            problem waiting-for])))))
+    (response/unavailable
+     (text/distinct-sentences [(str "This server could not confirm a leader within " ms " ms.") problem waiting-for]))))
 
 (defn- with-quorum
   "The health of a server that has a quorum. That may be a quorum of one, in the wrong cluster."
@@ -36,7 +37,7 @@
                                                   "another cluster; see quorate status.\n")))))))
 
 (defn- confirm
-  "As `store/confirm`; a store of somebody else's may lack that, then a linearizable read shows the same."
+  "As `store/confirm`; falls back on a linearizable read for custom stores that lack it."
   ^CompletableFuture [store ms]
   (try (store/confirm store ms)
        (catch AbstractMethodError _ (store/fetch store (.getBytes "_health") :linearizable))))
@@ -82,13 +83,19 @@
 
 ;; --- the page for browsers
 
+(defn- class-loader
+  "The loader of this code. The context class loader of an application server's thread may not see the page."
+  []
+  (.getClassLoader (class class-loader)))
+
 (defn- resource ^bytes [file]
-  (with-open [in (io/input-stream (io/resource (str "quorate/page/" file)))]
+  (with-open [in (io/input-stream (io/resource (str "quorate/page/" file) (class-loader)))]
     (.readAllBytes in)))
 
 (def ^:private policy
   "The browser runs no script but ours, and sends nothing elsewhere, whatever users have stored."
-  "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'")
+  (str "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; "
+       "base-uri 'none'; form-action 'none'; frame-ancestors 'none'"))
 
 (defn- file-page
   "A page with the bytes that `(read-it)` returns."
@@ -103,7 +110,8 @@
 (def ^:private home (file-page "text/html; charset=utf-8" #(resource "index.html")))
 
 (def ^:private pages
-  "Path without its slash → the function, whether it needs an open store, and whether it may take longer than other requests."
+  "Path without its slash → the function, whether it needs an open store, and whether it may take longer than other
+  requests."
   {"_health"        {:page health :store? true}
    "_alive"         {:page alive}
    "_cluster"       {:page cluster :store? true}
@@ -117,9 +125,9 @@
    "metrics"        {:page metrics-page}})
 
 (defn page
-  "The page at the decoded path `k`, or nil. Browsers get one at the root, where other clients have forgotten their key."
+  "The page at the decoded path `k`, or nil. The root serves the status page to browsers only."
   [k {:keys [request-method headers]}]
   (if (= "" k)
-    (when (and (contains? #{:get :head} request-method) (str/includes? (get headers "accept" "") "text/html"))
+    (when (and (contains? #{:get :head} request-method) (request/accepts? headers "text/html"))
       home)
     (pages k)))

@@ -1,5 +1,5 @@
 (ns quorate.ring.partitions
-  "Moves of partitions, below `/_partitions/`."
+  "Partition moves, under `/_partitions/`."
   (:require [clojure.string :as str]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
@@ -15,18 +15,18 @@
     (or (first (filter #(= number (str (:partition %))) all))
         (request/refuse 404 (if all
                               (str "There is no partition \"" number "\", only 1 to " (count all) ".")
-                              "This cluster has no partitions; a new one gets them by REPLICAS and SPLIT_AT.")))))
+                              "This cluster has no partitions; set REPLICAS and SPLIT_AT when creating one.")))))
 
 (defn- place! [store number wanted]
   (response/of-change (store/move store (:partition (described store number)) wanted)
                       #(let [{:keys [servers pinned?]} (described store number)]
                          (when (and pinned? (= wanted servers))
-                           (str "Partition " number " is on its way to " (str/join ", " wanted) ".")))))
+                           (str "Partition " number " is moving to " (str/join ", " wanted) ".")))))
 
 (defn- move [store number query]
   (let [wanted (str/split (get (request/parameters query ["to"]) "to" "") #"," -1)]
     (when (some str/blank? wanted)
-      (request/refuse 400 "Say which servers get the partition, its leader first, like to=a,b,c."))
+      (request/refuse 400 "Specify the partition's servers, leader first, as in to=a,b,c."))
     (place! store number wanted)))
 
 (defn- unpin [store number query]
@@ -39,7 +39,7 @@
   (str/starts-with? k "_partitions/"))
 
 (defn route
-  "What to do with a request, as `quorate.ring.queues/route` has it."
+  "The route for a request; see `quorate.ring.queues/route`."
   [{:keys [store]} {:keys [uri request-method query-string]}]
   (let [[_ number & what] (request/segments uri)]
     (when-let [f (case what ["move"] move, ["unpin"] unpin, nil)]

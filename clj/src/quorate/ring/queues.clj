@@ -1,7 +1,7 @@
 (ns quorate.ring.queues
   "Queues and logs of `quorate.queues` by HTTP, below `/_queues/` and `/_logs/`.
 
-  A client of HTTP is no process of the cluster: it has a job for a time, and keeps its own place in a log."
+  HTTP clients have no session: they hold jobs under a visibility timeout and track their own position in a log."
   (:require [clojure.string :as str]
             [quorate.impl.queues.job :as job]
             [quorate.impl.queues.leases :as leases]
@@ -17,10 +17,10 @@
 
 (set! *warn-on-reflection* true)
 
-(def ^:private lease-seconds "How long a client has a job unless it says otherwise." 60)
+(def ^:private lease-seconds "The default visibility timeout." 60)
 (def ^:private lease-seconds-max 86400)
 (def ^:private delay-seconds-max 31536000)
-(def ^:private limit-default "Entries of one answer." 100)
+(def ^:private limit-default "Entries per response." 100)
 (def ^:private limit-max 1000)
 
 (def ^:private done (response/empty-body 204))
@@ -45,7 +45,7 @@
           #(response/text 201 (str %)))))
 
 (defn- handed-over
-  "The job, if there is one, for a client that has it for `seconds`."
+  "The response for `job`, if any, with a visibility timeout of `seconds`."
   [queue-path seconds job]
   (if job
     (then (leases/lease! job (* 1000 (long seconds)))
@@ -65,18 +65,23 @@
                         (CompletableFuture/completedFuture refusal))
                     (hand-over)))))
 
-(defn- take! [{:keys [store readmit]} queue queue-path {:keys [query-string when-gone]}]
+(defn- abandon [taken]
+  (some-> taken job/give-back-unseen!)
+  (request/refuse 400 "No job was taken because the client closed the connection; keep it open while waiting."))
+
+(defn- take! [{:keys [store readmit]} queue queue-path {:keys [query-string when-gone gone?]}]
   (let [{:strs [wait for]} (request/parameters query-string ["wait" "for"])
         wait    (request/whole "wait" wait 0 values/wait-seconds-max 0)
         seconds (request/whole "for" for 1 lease-seconds-max lease-seconds)
         ^CompletableFuture taking (queues/take! queue {:timeout-ms (max 1 (* 1000 (long wait)))})]
-    ;; A job that went to a worker that has ended would lie idle for its whole time, and lose an attempt.
+    ;; A job handed to a disconnected worker would wait out its visibility timeout and lose an attempt.
     (when (and when-gone (pos? (long wait)))
       (when-gone #(.complete taking ::gone)))
     (then-compose (unless-cut-off store nil? taking)
-                  #(if (= ::gone %)
-                     (request/refuse 400 "No job was taken, since the client closed its side of the connection; keep it open while you wait.")
-                     (if-still-admitted readmit % (partial handed-over queue-path seconds %))))))
+                  (fn [taken]
+                    (cond (= ::gone taken)                              (abandon nil)
+                          (and taken gone? (pos? (long wait)) (gone?)) (abandon taken)
+                          :else (if-still-admitted readmit taken #(handed-over queue-path seconds taken)))))))
 
 (defn- end!
   "Ends a job by its ticket: `how` is nil, \"retry\" or \"dead\"."
@@ -100,12 +105,19 @@
   (let [numbers (when (re-matches #"[0-9]{1,18}-[0-9]{1,18}-[0-9]{1,5}" text)
                   (mapv parse-long (str/split text #"-")))]
     (or numbers
-        (request/refuse 400 "There is no place \"" text "\"; take one from \"next\" or \"id\" of an answer, or \"last\"."))))
+        (request/refuse 400 "Invalid position \"" text "\"; use \"next\" or \"id\" from a response, or \"last\"."))))
 
 (defn- append! [log {:keys [query-string] :as request} octets]
   (request/no-query query-string)
   (then (queues/append! log (values/sent request octets))
         #(response/text 201 (str %))))
+
+(defn- event-data
+  "`[kind text]`. An event stream cannot carry a carriage return."
+  [value]
+  (if (and (bytes? value) (some #{13} value))
+    [:base64 (values/base64 value)]
+    (first (values/as-json value))))
 
 (defn- events
   "The page as server-sent events."
@@ -114,7 +126,7 @@
                          (when restored? [{:event "restored", :data "true"}])
                          (when (pos? (long missed)) [{:event "missed", :data (str missed)}])
                          (for [{:keys [place value]} entries
-                               :let [[[kind text]] (seq (values/as-json value))]]
+                               :let [[kind text] (event-data value)]]
                            (cond-> {:id (place-text place), :data text}
                              (not= :value kind) (assoc :event (name kind)))))))
 
@@ -142,7 +154,7 @@
 (defn- trim! [log {:keys [query-string]}]
   (let [{:strs [upto]} (request/parameters query-string ["upto"])]
     (when-not upto
-      (request/refuse 400 "Say up to which entry to remove, by upto=ID."))
+      (request/refuse 400 "Specify the last entry to remove with upto=ID."))
     (then (pages/remove! log (place-of upto)) (constantly done))))
 
 ;; --- routes
@@ -151,10 +163,10 @@
   (response/json 200 @what))
 
 (defn- queue-route [{:keys [store] :as context}
-                    [queue-name what ticket how :as segments] method {:keys [uri] :as request}]
+                    [queue-name what ticket how :as segments] method {:keys [uri prefix] :as request}]
   (let [queue! (fn [f] (then-compose (store/queue store queue-name) f))
         ;; As the client wrote it.
-        path   (str/join "/" (take 3 (str/split uri #"/" -1)))]
+        path   (str prefix (str/join "/" (take 3 (str/split uri #"/" -1))))]
     (some-> (condp = [(count segments) what]
               [1 nil]    {:get  {:answer #(then (store/queue store queue-name) state)}
                           :post {:body #(queue! (fn [queue] (put! queue request %)))}}
@@ -174,8 +186,8 @@
                  method))))
 
 (defn route
-  "What to do with a request: `{:answer f}`, where `(f)` returns a future of the response; `{:body f}`, where f gets the body; a vector of the allowed methods; or nil
-  if there is no such path."
+  "What to do with a request: `{:answer f}`, where `(f)` returns a future of the response; `{:body f}`, where f gets the
+  body; a vector of the allowed methods; or nil if there is no such path."
   [context {:keys [uri request-method] :as request}]
   (let [[kind & segments] (request/segments uri)]
     ;; An escaped slash is a part of a name, so the kind may be none of these.

@@ -15,8 +15,8 @@
     (str "There is no member \"" server "\"; the members are " (str/join ", " (sort (named members))) ".")))
 
 (defn objection
-  "An error message if the voters that remain without `server` and are reachable according to `seen`, `[{:name :reachable} ...]`, are no
-  majority; nil if `server` can be removed."
+  "An error message if the voters that remain without `server` and are reachable according to `seen`, `[{:name
+  :reachable} ...]`, are no majority; nil if `server` can be removed."
   [members seen server]
   (let [left     (disj (named (filter :voter members)) server)
         here     (named (filter :reachable seen))
@@ -24,14 +24,17 @@
         answer   (- (count left) (count silent))
         votes?   (contains? (named (filter :voter members)) server)]
     (when (and votes? (seq left) (<= (* 2 answer) (count left)))
-      (str "Without " server " only " answer " of " (count left) " servers would answer (no answer from " (str/join ", " silent)
-           "). That is no majority, so writes would stop; add ?force=true to remove it anyway."))))
+      (str "Without " server " only " answer " of " (count left) " servers would be reachable (no answer from "
+           (str/join ", " silent)
+           "). That is not a quorum, so writes would stop; add ?force=true to remove it anyway."))))
 
 (defn shrinking
-  "An error message if an even number of voters would be left when `by` takes the place of `server`; otherwise nil. A new server is a member before
-  it replaces one, and clusters have an odd size, so only the number tells that `by` is probably an old one."
+  "An error message if an even number of voters would be left when `by` takes the place of `server`; otherwise nil. A
+  new server is a member before it replaces one, and clusters have an odd size, so only the number tells that `by` is
+  probably an old one."
   [members server by]
   (let [voters (named (filter :voter members))]
     (when (and (odd? (count voters)) (contains? voters server))
-      (str "Only " (dec (count voters)) " of " (count voters) " servers would be left, and one fewer could fail: name a new server that has joined, "
+      (str "Only " (dec (count voters)) " of " (count voters)
+           " servers would remain, tolerating one failure fewer: name a new server that has joined, "
            "or add ?force=true if " by " is one."))))

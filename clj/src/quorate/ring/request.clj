@@ -82,7 +82,7 @@
        (reductions (fn [depth segment] (case segment ".." (dec (long depth)), "." depth, (inc (long depth)))) 0)
        (some neg?)))
 
-(defn bad-path
+(defn- bad-path
   "The error message for a path that no client should send, or nil."
   [path]
   (cond (re-find #"%(?![0-9a-fA-F]{2})|%00|\uFFFD" path)
@@ -96,6 +96,12 @@
 
         (above-root? path)
         "A key must not lead above the root by .., escaped or not, because clients and proxies would change the path; use another key."))
+
+(defn check-path
+  "Rejects a path that no client should send."
+  [path]
+  (when (or (not (re-matches #"/[!\"$&-~]*+" path)) (str/includes? path ".."))
+    (some->> (bad-path path) (refuse 400))))
 
 (defn key-bytes
   "The bytes under which the key is stored."
@@ -132,7 +138,7 @@
     (let [[_ seconds] (re-matches #"ttl=([0-9]{1,10})" query)]
       (if (and seconds (pos? (long (parse-long seconds))))
         (* 1000 (long (parse-long seconds)))
-        (refuse 400 "The only parameter of a PUT is ttl, a positive number of seconds; write a question mark in a key as %3F.")))))
+        (refuse 400 "PUT accepts only the parameter ttl, a positive number of seconds; write a question mark in a key as %3F.")))))
 
 (defn force?
   "True if the query string of a removal is `force=true`."
@@ -140,7 +146,7 @@
   (case (or query "")
     ("" "force=false") false
     "force=true"       true
-    (refuse 400 "The only parameter of this request is force=true.")))
+    (refuse 400 "This request accepts only the parameter force=true.")))
 
 (defn parameters
   "The parameters in `query`, as a map from names to decoded texts; a plus is a space, as forms and most clients write it. Rejects those that are not in
@@ -164,7 +170,7 @@
   (let [n (if value (parse-long value) default)]
     (if (and n (<= (long least) (long n) (long most)))
       n
-      (refuse 400 parameter " must be a whole number from " least " to " most "."))))
+      (refuse 400 parameter " must be an integer from " least " to " most "."))))
 
 (defn no-query
   "Rejects any query string."
@@ -172,7 +178,25 @@
   (when-not (str/blank? query)
     (refuse 400 "This request takes no parameters; write a question mark in a key as %3F.")))
 
+;; --- content negotiation
+
+(defn accepts?
+  "Whether the Accept header names `media-type` with a weight above zero."
+  [headers ^String media-type]
+  (some (fn [choice]
+          (let [[named & parameters] (map str/trim (str/split choice #";"))]
+            (and (.equalsIgnoreCase media-type named)
+                 (not-any? #(re-matches #"(?i)q=0(\.0*)?" %) parameters))))
+        (some-> (get headers "accept") (str/split #","))))
+
 ;; --- the body
+
+(defn no-encoding
+  "Rejects a compressed body, which would be stored as it is and served without its Content-Encoding."
+  [headers]
+  (when-let [encoding (get headers "content-encoding")]
+    (when-not (re-matches #"(?i)\s*(identity)?\s*" encoding)
+      (refuse 415 "Content-Encoding is not supported; send the body uncompressed, or omit the header."))))
 
 (defn- declared-length
   "The Content-Length, or nil when there is none."
@@ -200,45 +224,66 @@
 (defn- broken-off
   "Rejects a body that the client did not finish, which is not an error of the server."
   []
-  (refuse 400 "The body is incomplete: the connection was closed early."))
+  (refuse 400 "The body is incomplete or its chunks are malformed."))
 
 (defn- copy
-  "The bytes of `from`, as long as `(taken? n)` accepts n more bytes."
-  ^bytes [^InputStream from taken?]
-  (let [buffer (byte-array 16384)
-        octets (ByteArrayOutputStream.)]
+  "The bytes of `from`; nil once `(taken? n)` refuses n more bytes."
+  ^bytes [^InputStream from taken? body-ms]
+  (let [buffer   (byte-array 16384)
+        octets   (ByteArrayOutputStream.)
+        deadline (+ (System/nanoTime) (* 1000000 (long body-ms)))]
     (loop []
       (let [got (.read from buffer)]
-        (when (and (not (neg? got)) (taken? got))
-          (.write octets buffer 0 got)
-          (recur))))
-    (.toByteArray octets)))
+        (cond (neg? got)                     (.toByteArray octets)
+              (< deadline (System/nanoTime)) (throw (TimeoutException.))
+              (taken? got)                   (do (.write octets buffer 0 got)
+                                                 (recur)))))))
+
+(defn- consumed
+  "Rejects a request whose body middleware has read: storing what is left would silently corrupt the value."
+  []
+  (refuse 415 "Middleware has already consumed the body; send it with Content-Type: application/octet-stream, "
+          "or add quorate.ring/wrap-raw-body to the application."))
+
+(defn- truncated?
+  "Without a Content-Length, an empty body is trusted only if it has a type that no middleware parses."
+  [{:keys [headers protocol]} ^bytes octets]
+  (if-let [length (declared-length headers)]
+    (< (alength octets) (long length))
+    (and (zero? (alength octets))
+         (or (contains? headers "transfer-encoding") (not (str/starts-with? (or protocol "HTTP/1") "HTTP/1")))
+         (re-find #"(?i)form|json|edn|xml|yaml|transit|msgpack" (get headers "content-type" "")))))
 
 (defn- stream-body
   "The body from a stream, as in requests of other ring adapters."
-  [^InputStream body taken?]
-  (CompletableFuture/completedFuture
-   (if (nil? body)
-     (byte-array 0)
-     (try (copy body taken?)
-          (catch IOException _ (broken-off))))))
+  [{:keys [body] :as request} taken? body-ms]
+  (try
+    (let [octets (cond (nil? body)                  (byte-array 0)
+                       (instance? InputStream body) (copy body taken? body-ms)
+                       :else                        (consumed))]
+      (when (and octets (truncated? request octets))
+        (consumed))
+      (CompletableFuture/completedFuture octets))
+    (catch TimeoutException e (CompletableFuture/failedFuture e))
+    (catch IOException _ (broken-off))))
 
 (defn- late
   "Rejects a request whose body could not be read."
   [thrown body-ms]
   (let [cause (if (instance? CompletionException thrown) (ex-cause thrown) thrown)]
-    (if (instance? TimeoutException cause)
-      (refuse 408 "The body took longer than " (/ (long body-ms) 1000.0) " seconds.")
+    (condp instance? cause
+      TimeoutException (refuse 408 "The body took longer than " (/ (long body-ms) 1000.0) " seconds.")
+      Error            (throw cause)
       (broken-off))))
 
 (defn body
   "A future of the whole body, a byte array of at most `most` bytes. `(taken? n)` decides whether there is room for n more bytes; reading
   stops when it returns false. The future fails if the body is not complete after `body-ms`."
-  ^CompletableFuture [{:keys [read-body body]} most body-ms taken?]
+  ^CompletableFuture [{:keys [read-body] :as request} most body-ms taken?]
   (let [room    (AtomicLong. (long most))
         within? (fn [n] (and (not (neg? (.addAndGet room (- (long n)))))
                              (taken? n)))
-        read    (if read-body (read-body within?) (stream-body body within?))]
+        read    (if read-body (read-body within?) (stream-body request within? body-ms))]
     (-> (.orTimeout ^CompletableFuture read (long body-ms) TimeUnit/MILLISECONDS)
         (.handle (reify BiFunction
                    (apply [_ octets thrown]

@@ -3,8 +3,9 @@
   (:require [clojure.string :as str]
             [clojure.tools.logging :as log]
             [quorate.ring.futures :refer [otherwise then]]
-            [quorate.ring.json :as json])
-  (:import (java.nio.channels FileChannel)
+            [quorate.ring.json :as json]
+            [quorate.ring.request :as request])
+  (:import (java.nio.channels Channels FileChannel)
            (java.nio.charset StandardCharsets)
            (java.util.concurrent CompletionException ExecutionException TimeoutException)))
 
@@ -25,8 +26,8 @@
   "A response with the next `length` bytes of `channel`, which is closed afterwards."
   [status content-type ^FileChannel channel length]
   {:status  status
-   :headers {"Content-Type" content-type, "Content-Length" (str length)}
-   :body    channel})
+   :headers {"Content-Type" content-type, "Content-Length" (str length), "Cache-Control" "no-store"}
+   :body    (Channels/newInputStream channel)})
 
 (defn text
   "A response with plain text."
@@ -47,15 +48,15 @@
   "`response` in the form that the client with these request `headers` asks for: data as EDN instead of JSON, and sentences as JSON instead of text."
   [{:keys [status sentence data] :as response} headers]
   (if (or sentence data)
-    (let [accept (get headers "accept" "")
-          other  (cond (and data (str/includes? accept "application/edn"))
+    (let [other  (cond (and data (request/accepts? headers "application/edn"))
                        (answer status "application/edn" (.getBytes (pr-str data) StandardCharsets/UTF_8))
 
-                       (and sentence (str/includes? accept "application/json"))
+                       (and sentence (request/accepts? headers "application/json"))
                        (json status {:error sentence}))]
       (-> (cond-> response
             other (-> (assoc :body (:body other))
                       (update :headers merge (:headers other))))
+          (update :headers assoc "Vary" "Accept", "Cache-Control" "no-cache")
           (dissoc :sentence :data)))
     response))
 
@@ -103,6 +104,7 @@
               (instance? TimeoutException cause)) (unavailable out-of-time)
           (contains? waiting-errors error) (unavailable (or reason (ex-message cause)))
           (= :raft/membership error)       (sentence 409 (ex-message cause))
+          (= :raft/no-snapshots error)     (sentence 409 (ex-message cause))
           (= :queues/lost error)           (sentence 410 (ex-message cause))
           (= :queues/full error)           (unavailable (ex-message cause))
           (= :raft/too-large error)        (sentence 413 (ex-message cause))

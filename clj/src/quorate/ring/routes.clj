@@ -1,5 +1,5 @@
 (ns quorate.ring.routes
-  "What a path has for a method.")
+  "Dispatches on the request method.")
 
 (set! *warn-on-reflection* true)
 

@@ -32,7 +32,7 @@
   (when (and sites host (not (usual host)) (not any-host?))
     (let [named (host-name host)]
       (when-not (and named (or (names named) (re-matches fixed named)))
-        (response/sentence 403 (str "This server does not answer to the Host " (pr-str host) " without a token; "
+        (response/sentence 403 (str "This server does not accept the Host " (pr-str host) " without a token; "
                                     "if that is its name or its proxy's, add it to ALLOWED_HOSTS."))))))
 
 (defn- own-origin? [{:keys [origins]} origin host]
@@ -48,8 +48,8 @@
         (= "same-origin" sec-fetch-site) nil
 
         (and origin (not (own-origin? sites origin host)))
-        (response/sentence 403 (str "Pages of other sites may not change anything here; if the Origin " (pr-str origin)
+        (response/sentence 403 (str "Cross-site requests may not make changes; if the Origin " (pr-str origin)
                                     " is this server's proxy, add its host and port to ALLOWED_HOSTS."))
 
         (contains? #{"cross-site" "same-site"} sec-fetch-site)
-        (response/sentence 403 "Pages of other sites may not change anything here.")))
+        (response/sentence 403 "Cross-site requests may not make changes.")))

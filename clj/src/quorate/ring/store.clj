@@ -40,12 +40,6 @@
   (metrics [store]
     "The node's own metrics in Prometheus' text format; nil if it has none."))
 
-(defprotocol Plain
-  "For a store that has a shorter way for the commonest write."
-  (put-plainly [store k v]
-    "Sets the key `k` to `v`. Returns a CompletableFuture of the revision, which fails by itself when the time is over. It completes on a thread
-    that must not block."))
-
 (defprotocol Partitioned
   "For a store whose keys may be in partitions. Then its status has `:partitions`, and each has revisions of its own."
   (divided? [store]

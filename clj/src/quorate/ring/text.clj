@@ -1,6 +1,7 @@
 (ns quorate.ring.text
-  "Text functions that do not depend on the locale and charset of the JVM: in a Turkish locale, `If-Match` in lower case is not `if-match`,
-  and a service without LANG writes question marks for non-ASCII characters."
+  "Text functions that do not depend on the locale and charset of the JVM: in a Turkish locale, `If-Match` in lower case
+  is not `if-match`, and a service without LANG writes question marks for non-ASCII characters."
+  (:require [clojure.string :as str])
   (:import (java.io FileDescriptor FileOutputStream OutputStreamWriter PrintStream PrintWriter)
            (java.nio.charset StandardCharsets)
            (java.util Locale)))
@@ -21,6 +22,13 @@
   "`pattern` of java.util.Formatter with the values."
   ^String [pattern & values]
   (String/format Locale/ROOT pattern (to-array values)))
+
+(defn distinct-sentences
+  "Joins `messages`, which may be nil. A node's problems often quote each other, so repeated sentences are dropped."
+  [messages]
+  (let [sentences (distinct (mapcat #(str/split (str/trim %) #"(?<=\.)\s+") (remove str/blank? messages)))
+        quoted?   (fn [sentence] (some #(str/ends-with? % (str ": " sentence)) sentences))]
+    (str/join " " (remove quoted? sentences))))
 
 (defn- stream ^PrintStream [descriptor]
   (PrintStream. (FileOutputStream. ^FileDescriptor descriptor) true StandardCharsets/UTF_8))

@@ -4,21 +4,19 @@
   The local state may be empty or stale, so only a linearizable read confirms the copy, for `tokens/lease-ms` from the
   read's start. A change that takes access away waits that long before it is acknowledged. No request that begins
   afterwards is admitted by an older copy, yet a busy server pays for only two reads per lease."
-  (:require [clojure.string :as str]
-            [quorate.impl.codec.kv-op :as kv-op]
-            [quorate.impl.node :as node]
-            [quorate.impl.node.kv-watches :as kv-watches]
-            [quorate.impl.node.partitions :as partitions]
-            [quorate.kv :as kv]
+  (:require [quorate.kv :as kv]
             [quorate.ring.access :as access]
             [quorate.ring.futures :refer [done otherwise then then-compose]]
             [quorate.ring.request :as request]
-            [quorate.ring.tokens :as tokens])
+            [quorate.ring.text :as text]
+            [quorate.ring.tokens :as tokens]
+            [quorate.spi :as spi])
   (:import (java.util.concurrent CompletableFuture TimeUnit)))
 
 (set! *warn-on-reflection* true)
 
 (def ^:private patience-ms "How long a request that can do without a quorum waits for one." 700)
+(def ^:private outage-ms "How long later requests skip that wait, unless a quorum responds first." 30000)
 
 (defn- now []
   {:nanos (System/nanoTime), :wall-ms (System/currentTimeMillis)})
@@ -31,7 +29,7 @@
        (< (- (System/currentTimeMillis) (long wall-ms)) (long ms))))
 
 (defn- status [{:keys [store]}]
-  (node/status (:quorate.raft/runtime store)))
+  (spi/status store))
 
 (defn- read!
   "A future of the grants after a read with `opts`. A read that finishes late never replaces a newer one."
@@ -49,20 +47,18 @@
 
 (defn- unconfirmed [cache reason]
   (let [{:keys [problem waiting-for]} (status cache)]
-    (ex-info (->> ["This server cannot check access without a majority of its cluster, so the request has no effect;"
-                   "try again, or ask another server." (or problem reason) waiting-for
-                   (when (and (empty? (:grants @(:state cache))) (not (:assume-no-tokens? cache)))
-                     "A cluster that never uses tokens can skip this check with ASSUME_NO_TOKENS=true.")]
-                  (remove str/blank?)
-                  distinct
-                  (str/join " "))
+    (ex-info (text/distinct-sentences
+              ["This server cannot check access without a majority of its cluster, so the request has no effect;"
+               "try again, or use another server." (or problem reason) waiting-for
+               (when (and (empty? (:grants @(:state cache))) (not (:assume-no-tokens? cache)))
+                 "A cluster that never uses tokens can skip this check with ASSUME_NO_TOKENS=true.")])
              {:error :raft/unavailable})))
 
 (defn- confirm! [{:keys [state timeout-ms] :as cache}]
   (let [began (now)]
     (assoc began :grants
            (-> (read! cache {:timeout-ms timeout-ms})
-               (then (fn [_] (:grants (swap! state assoc :confirmed began, :tried? true))))
+               (then (fn [_] (:grants (swap! state assoc :confirmed began, :tried? true, :outage nil))))
                (otherwise (fn [thrown]
                             (swap! state assoc :tried? true)
                             (let [cause (or (ex-cause thrown) thrown)]
@@ -111,7 +107,7 @@
                       (and (or diagnosis? assume-no-tokens?) (empty? grants) (not (joining? cache status)))
                       ;; The data must be no newer than the tokens, but partitions have logs of their own.
                       (and (= :local-read purpose) (voter? status) (zero? (long (or apply-lag 0)))
-                           (not (partitions/divided? (:quorate.raft/runtime store)))))
+                           (not (spi/partitioned? store))))
               grants)))))
 
 (defn best-effort
@@ -122,11 +118,15 @@
         {:keys [leader cluster-id]} (status cache)
         ;; A member that has just started first gets the chance to hear what it missed.
         wait-ms (cond (and cluster-id (not (:tried? @state))) timeout-ms
+                      (younger? (:outage @state) outage-ms)   0
                       leader                                  patience-ms
                       :else                                   0)]
     (-> (otherwise asked (constantly nil))
         (.completeOnTimeout nil (long wait-ms) TimeUnit/MILLISECONDS)
-        (then-compose #(if % (done %) (local-grants cache purpose)))
+        (then-compose (fn [grants]
+                        (when (and (nil? grants) (pos? (long wait-ms)))
+                          (swap! state assoc :outage (now)))
+                        (if grants (done grants) (local-grants cache purpose))))
         (then-compose #(if % (done %) asked)))))
 
 (defn open
@@ -135,8 +135,12 @@
   (let [cache {:store store, :own (access/administrator admin-token), :timeout-ms command-timeout-ms
                :join? join?, :had-data? had-data?, :assume-no-tokens? assume-no-tokens?
                :state (atom {}), :attempt (atom nil)}]
-    ;; Makes a new token usable before the lease is renewed. Safety does not depend on it.
-    (kv-watches/watch! (:quorate.raft/runtime store) kv-op/raw (request/key-bytes access/prefix) true 0
-                       (fn [_] (read-locally! cache nil)))
     (confirmed cache)
-    cache))
+    ;; Makes a new token usable before the lease is renewed. Safety does not depend on it.
+    (assoc cache :unwatch
+           (spi/watch-prefix! store (request/key-bytes access/prefix) (fn [_] (read-locally! cache nil))))))
+
+(defn close
+  "Stops following changes of the tokens."
+  [cache]
+  ((:unwatch cache)))

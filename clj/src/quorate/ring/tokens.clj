@@ -52,7 +52,7 @@
 (defn- prefixes [content part]
   (let [found (get content part [])]
     (when-not (and (vector? found) (every? string? found))
-      (request/refuse 400 "\"" part "\" must be an array of texts, the beginnings of keys."))
+      (request/refuse 400 "\"" part "\" must be an array of key prefixes."))
     found))
 
 (defn- wanted [octets]
@@ -109,13 +109,13 @@
 
 (defn- creation [caller {token-name :name :as grant} {:keys [grants]}]
   (cond (not (or caller (:admin? grant)))
-        (request/refuse 409 "The first token must be for administration, or nobody could make another.")
+        (request/refuse 409 "The first token must be an admin token, so that it can create others.")
 
         (named grants token-name)
-        (request/refuse 409 "There is a token " token-name " already.")
+        (request/refuse 409 "A token named " token-name " already exists.")
 
         (<= (long tokens-max) (count grants))
-        (request/refuse 409 "There are " tokens-max " tokens already; remove some."))
+        (request/refuse 409 "The limit of " tokens-max " tokens is reached; revoke some."))
   (let [token  (fresh-token)
         value  (pr-str (assoc (dissoc grant :name) :hash (access/hashed token)))
         answer (response/json 201 {:name token-name, :token token})]
@@ -133,10 +133,10 @@
         safe?  (and (access/revision caller) (not= token-name (:name caller)))]
     (cond (and (empty? others) (not force?))
           (request/refuse 409 "This is the last token, and without one the cluster serves anonymous clients; "
-                          "make another one first, or add ?force=true.")
+                          "create another one first, or add ?force=true.")
 
           (and (seq others) (:admin? target) (nil? admin))
-          (request/refuse 409 "This is the last token for administration; make another one first."))
+          (request/refuse 409 "This is the last admin token; create another one first."))
     {:guards (cond-> [(still-there target)]
                (not safe?)            (conj unchanged)
                (and heir (not safe?)) (conj (still-there heir)))
@@ -159,7 +159,7 @@
   (or (= "_tokens" k) (str/starts-with? k access/prefix)))
 
 (defn route
-  "What to do with a request, as `quorate.ring.queues/route` has it."
+  "The route for a request; see `quorate.ring.queues/route`."
   [{:keys [tokens grant] :as context} {:keys [uri request-method query-string]}]
   (let [[_ token-name & more] (request/segments uri)
         create #(change! context (partial creation grant (wanted %)) attempts-max)

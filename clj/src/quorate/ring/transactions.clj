@@ -1,5 +1,5 @@
 (ns quorate.ring.transactions
-  "Several keys in one request: `POST /_txn`, all or nothing, and `POST /_keys`, which writes many, a part after the other."
+  "Several keys in one request: `POST /_txn`, which is atomic, and `POST /_keys`, a bulk load in batches."
   (:require [clojure.string :as str]
             [quorate.ring.access :as access]
             [quorate.ring.futures :refer [done otherwise then-compose]]
@@ -24,19 +24,20 @@
 (defn- key-of
   "The bytes of a key that clients may use."
   ^bytes [k]
-  (cond (not (string? k))               (request/refuse 400 "A key must be a text, not " (json/shown k) ".")
-        (contains? #{"" "metrics"} k)   (request/refuse 400 "There can be no key \"" k "\".")
+  (cond (not (string? k))               (request/refuse 400 "A key must be a string, not " (json/shown k) ".")
+        (contains? #{"" "metrics"} k)   (request/refuse 400 "The key \"" k "\" is reserved.")
         (str/starts-with? k "_")        (request/refuse 400 "Keys that start with _ are reserved.")
         :else                           (request/key-bytes k)))
 
 (defn- value-of
   "The bytes in `value`, a text, or `base64`; nil if there is neither."
   ^bytes [{:strs [value base64] :as item}]
-  (cond (and value base64)      (request/refuse 400 "There can be a value or base64, not both: " (json/shown item) ".")
+  (cond (and value base64)      (request/refuse 400 "Specify value or base64, not both: " (json/shown item) ".")
         (string? value)         (.getBytes ^String value StandardCharsets/UTF_8)
         (string? base64)        (try (.decode (Base64/getDecoder) ^String base64)
-                                     (catch IllegalArgumentException _ (request/refuse 400 "This is no base64: " (json/shown item) ".")))
-        (or value base64)       (request/refuse 400 "A value must be a text: " (json/shown item) ".")))
+                                     (catch IllegalArgumentException _
+                                       (request/refuse 400 "Invalid base64: " (json/shown item) ".")))
+        (or value base64)       (request/refuse 400 "A value must be a string: " (json/shown item) ".")))
 
 (defn- guard [{:strs [revision exists] k "key" :as item}]
   (json/only #{"key" "revision" "exists" "value" "base64"} item)
@@ -44,23 +45,25 @@
     (cond (and (nat-int? revision) (nil? exists) (nil? value)) [:mod-revision k revision]
           (and (boolean? exists) (nil? revision) (nil? value)) [(if exists :exists :absent) k]
           (and value (nil? revision) (nil? exists))            [:value k value]
-          :else (request/refuse 400 "A condition has a key, and one of revision, exists, value and base64: " (json/shown item) "."))))
+          :else (request/refuse 400 "A condition needs a key and one of revision, exists, value or base64: "
+                                (json/shown item) "."))))
 
-(defn- life [{:strs [ttl] :as item}]
+(defn- expiry [{:strs [ttl] :as item}]
   (when (some? ttl)
     (if (and (pos-int? ttl) (<= (long ttl) (long ttl-max)))
       {:ttl-ms (* 1000 (long ttl))}
       (request/refuse 400 "ttl must be a number of seconds from 1 to " ttl-max ": " (json/shown item) "."))))
 
 (defn- put [k item]
-  [:put (key-of k) (or (value-of item) (request/refuse 400 "There is no value: " (json/shown item) ".")) (life item)])
+  [:put (key-of k) (or (value-of item) (request/refuse 400 "Missing value: " (json/shown item) ".")) (expiry item)])
 
 (defn- write [{:strs [delete get] :as item}]
   (json/only #{"put" "delete" "get" "value" "base64" "ttl"} item)
   (cond (contains? item "put")  (put (item "put") (json/only #{"put" "value" "base64" "ttl"} item))
         delete                  [:delete (key-of ((json/only #{"delete"} item) "delete"))]
         get                     [:get (key-of ((json/only #{"get"} item) "get"))]
-        :else                   (request/refuse 400 "A write has put, delete or get, with a key: " (json/shown item) ".")))
+        :else                   (request/refuse 400 "An operation needs put, delete or get, with a key: "
+                                                (json/shown item) ".")))
 
 (defn- items [f part content]
   (let [found (get content part)]
@@ -94,8 +97,10 @@
                                          :else (check grant (items write "else" content))})
                   (fn [{:keys [succeeded? revision results failed-guard current]}]
                     (done
-                     (response/json 200 (cond-> {:succeeded succeeded?, :revision revision, :results (mapv result results)}
-                                          failed-guard (assoc :failed-condition failed-guard, :current (some-> current entry)))))))))
+                     (response/json 200
+                                    (cond-> {:succeeded succeeded?, :revision revision, :results (mapv result results)}
+                                      failed-guard (assoc :failed-condition failed-guard
+                                                          :current (some-> current entry)))))))))
 
 ;; --- many keys
 
@@ -122,23 +127,27 @@
       (then-compose (store/transact store {:if [], :then part, :else []})
                     (fn [{:keys [revision]}]
                       (-> (then-compose (done more) #(write-parts store % written revision))
-                          (otherwise #(failed-after (str "The first " written " keys are written; send the others again.") %))))))))
+                          (otherwise #(failed-after (str "The first " written " keys were written; resend the rest.")
+                                                    %))))))))
 
 (defn- write-groups
-  "Writes the keys of `part` with one transaction for each partition, all at once. A future that completes when all have ended."
+  "Writes the keys of `part` with one transaction for each partition, all at once. A future that completes when all have
+  ended."
   [store part]
   (CompletableFuture/allOf
    (into-array CompletableFuture (for [group (vals (group-by #(store/partition-of store (second %)) part))]
                                    (then-compose (done group) #(store/transact store {:if [], :then %, :else []}))))))
 
-(defn- write-divided
+(defn- write-partitioned
   "[[write-parts]] for keys of several partitions, which have no common revision."
   ^CompletableFuture [store [part & more] written]
   (if (nil? part)
     (done (response/json 200 {:written written, :revision nil}))
     (-> (write-groups store part)
-        (then-compose (fn [_] (write-divided store more (+ (long written) (count part)))))
-        (otherwise #(failed-after (str "The first " written " keys are written, and perhaps some others; send all others again. One partition failed:") %)))))
+        (then-compose (fn [_] (write-partitioned store more (+ (long written) (count part)))))
+        (otherwise #(failed-after (str "The first " written " keys were written, and possibly others; "
+                                       "resend the rest. One partition failed:")
+                                  %)))))
 
 (defn- load-keys
   "All lines are read before the first one is written, so that a mistake in one changes nothing."
@@ -147,7 +156,7 @@
         puts  (check grant (mapv (fn [[n text]] (line n text)) lines))
         parts (partition-all part-lines puts)]
     (if (and (store/partitioned? store) (next (distinct (map #(store/partition-of store (second %)) puts))))
-      (write-divided store parts 0)
+      (write-partitioned store parts 0)
       (write-parts store parts 0 nil))))
 
 ;; --- routes
@@ -158,7 +167,8 @@
   (or (= "_txn" k) (and (= "_keys" k) (= :post request-method))))
 
 (defn route
-  "What to do with a request, as `quorate.ring.queues/route` has it."
+  "The route for a request; see `quorate.ring.queues/route`."
   [context {:keys [uri request-method query-string]}]
   (request/no-query query-string)
-  (routes/by-method {:post {:body (if (= "_txn" (request/path-key uri)) #(transact context %) #(load-keys context %))}} request-method))
+  (routes/by-method {:post {:body (if (= "_txn" (request/path-key uri)) #(transact context %) #(load-keys context %))}}
+                    request-method))

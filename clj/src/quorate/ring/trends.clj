@@ -1,13 +1,14 @@
 (ns quorate.ring.trends
   "Rates and latencies of the last minutes, for the page."
   (:require [clojure.tools.logging :as log]
+            [quorate.ring.futures :refer [daemon-threads]]
             [quorate.ring.metrics :as metrics]
             [quorate.ring.store :as store])
-  (:import (java.util.concurrent Executors ScheduledExecutorService ThreadFactory TimeUnit)))
+  (:import (java.util.concurrent Executors TimeUnit)))
 
 (set! *warn-on-reflection* true)
 
-(def ^:private ^:const every-ms "The distance between two samples." 2000)
+(def ^:private ^:const every-ms "The sampling interval." 2000)
 (def ^:private ^:const samples-max "Ten minutes." 300)
 
 (def ^:private ^:const sync-error-us "How far off the mean of the syncs in a sample may be." 100)
@@ -40,8 +41,8 @@
      :applied  (rate (reduce + (more :index) (map growth (:revisions before) (:revisions now))))
      :read-ms  (mean-ms (more :read-nanos) (more :reads) 1e6)
      :write-ms (mean-ms (more :write-nanos) (more :writes) 1e6)
-     ;; The total comes from a mean in whole microseconds, so it is off by up to one for every sync since the start. Where that
-     ;; would drown the new syncs, the last one stands for them.
+     ;; The total comes from a mean in whole microseconds, so it is off by up to one for every sync since the start.
+     ;; If that error would dominate, use the last sync instead.
      :sync-ms  (if (< 0 (* sync-error-us (long (more :syncs))) (long (:syncs now)))
                  (mean-ms (:last-sync-us now) 1 1e3)
                  (mean-ms (more :sync-us) (more :syncs) 1e3))
@@ -54,28 +55,22 @@
         (map (fn [k] [k (mapv k samples)]))
         [:time-ms :reads :writes :applied :read-ms :write-ms :sync-ms :term]))
 
-(defn- scheduler ^ScheduledExecutorService []
-  (Executors/newSingleThreadScheduledExecutor
-   (reify ThreadFactory
-     (newThread [_ task]
-       (doto (Thread. task "quorate-trends")
-         (.setDaemon true))))))
+(defn- sample! [state registry store-now]
+  (try
+    (let [now (totals registry (store-now))]
+      (swap! state (fn [{:keys [before samples]}]
+                     {:before now, :samples (vec (take-last samples-max (conj samples (sample before now))))})))
+    (catch Exception thrown
+      ;; An exception would end the schedule.
+      (log/debug "No sample was taken:" (str thrown)))))
 
 (defn start
-  "Begins to sample the counters `registry` and the store that `(store-now)` returns. Returns `:trends`, a function that returns the samples, and `:stop`."
+  "Begins to sample the counters `registry` and the store that `(store-now)` returns. Returns `:trends`, a function that
+  returns the samples, and `:stop`."
   [registry store-now]
-  (let [scheduler (scheduler)
+  (let [scheduler (Executors/newSingleThreadScheduledExecutor (daemon-threads "trends"))
         state     (atom {:before (totals registry nil), :samples []})]
-    (.scheduleWithFixedDelay scheduler
-                             ^Runnable (fn []
-                                         (try
-                                           (let [now (totals registry (store-now))]
-                                             (swap! state (fn [{:keys [before samples]}]
-                                                            {:before  now
-                                                             :samples (vec (take-last samples-max (conj samples (sample before now))))})))
-                                           (catch Exception thrown
-                                             ;; An exception would end the schedule.
-                                             (log/debug "No sample was taken:" (str thrown)))))
+    (.scheduleWithFixedDelay scheduler ^Runnable #(sample! state registry store-now)
                              (long every-ms) (long every-ms) TimeUnit/MILLISECONDS)
     {:trends #(columns (:samples @state))
      :stop   #(.shutdownNow scheduler)}))

@@ -1,7 +1,7 @@
 (ns quorate.ring.values
-  "Values in requests and answers, and answers that clients wait for.
+  "Values in requests and responses, and server-sent events.
 
-  A body is a value, a byte array; with the type `application/edn` it is the value that it denotes, and so it comes back."
+  A body is stored as bytes, or as the value it denotes if its type is `application/edn`."
   (:require [clojure.edn :as edn]
             [clojure.string :as str]
             [quorate.ring.json :as json]
@@ -15,13 +15,13 @@
 
 (set! *warn-on-reflection* true)
 
-(def wait-seconds-max "How long a request may wait for news: less than a connection may be idle." 20)
+(def wait-seconds-max "The longest long poll; below the default idle timeout." 20)
 (def ^:private reconnect-ms "The pause of an EventSource between two requests." 100)
 
 (def ^:private edn-type "application/edn")
 
 (defn text-of
-  "The bytes as a string, or nil if they are no UTF-8."
+  "The bytes as a string, or nil if they are not UTF-8."
   [^bytes octets]
   (try
     (str (.decode (.newDecoder StandardCharsets/UTF_8) (ByteBuffer/wrap octets)))
@@ -37,7 +37,7 @@
   (try
     (edn/read {:default tagged-literal, :eof in} in)
     (catch RuntimeException e
-      (request/refuse 400 "The body is no EDN: " (ex-message e) "."))
+      (request/refuse 400 "Invalid EDN in the body: " (ex-message e) "."))
     (catch StackOverflowError _
       (request/refuse 400 "The body is nested too deeply."))))
 
@@ -48,9 +48,14 @@
     (let [in    (PushbackReader. (StringReader. (body-text octets)))
           value (next-edn in)]
       (when (or (identical? in value) (not (identical? in (next-edn in))))
-        (request/refuse 400 "The body must be exactly one value of EDN."))
+        (request/refuse 400 "The body must be exactly one EDN value."))
       value)
     octets))
+
+(defn base64
+  "`octets` in base64."
+  [^bytes octets]
+  (.encodeToString (Base64/getEncoder) octets))
 
 (defn as-json
   "A value as a JSON object with one key."
@@ -58,7 +63,7 @@
   (if (bytes? x)
     (if-let [text (text-of x)]
       {:value text}
-      {:base64 (.encodeToString (Base64/getEncoder) ^bytes x)})
+      {:base64 (base64 x)})
     {:edn (pr-str x)}))
 
 (defn answer
@@ -76,16 +81,18 @@
 (defn event-stream?
   "Whether the client wants server-sent events."
   [headers]
-  (str/includes? (get headers "accept" "") "text/event-stream"))
+  (request/accepts? headers "text/event-stream"))
 
 (defn events
-  "An answer with server-sent events, `{:id :event :data}`. It ends with them, and an EventSource asks again, with `Last-Event-ID`. One without `:data` only
-  tells it that id: so it misses nothing before its first event."
+  "A finite event stream of `{:id :event :data}`; an EventSource then reconnects with `Last-Event-ID`. An event without
+  `:data` only sets that id, so that nothing is missed before the first real event."
   [all & [retry-ms]]
   (let [event (fn [{:keys [id event data]}]
                 (str (when id (str "id: " id "\n"))
                      (when event (str "event: " event "\n"))
                      (when data (str/join (map #(str "data: " % "\n") (str/split data #"\r\n|\r|\n" -1))))
                      "\n"))]
-    (-> (response/answer 200 "text/event-stream" (.getBytes (str "retry: " (or retry-ms reconnect-ms) "\n\n" (str/join (map event all))) StandardCharsets/UTF_8))
+    (-> (response/answer 200 "text/event-stream"
+                         (.getBytes (str "retry: " (or retry-ms reconnect-ms) "\n\n" (str/join (map event all)))
+                                    StandardCharsets/UTF_8))
         (response/header "Cache-Control" "no-store"))))

@@ -1,5 +1,6 @@
 (ns quorate.ring.writes
-  "Atomic PUT and DELETE with conditions: each transaction is guarded by the state of the key for which the condition was checked."
+  "Atomic PUT and DELETE with conditions: each transaction is guarded by the state of the key for which the condition
+  was checked."
   (:require [quorate.ring.conditions :as conditions]
             [quorate.ring.futures :refer [done then-compose]]
             [quorate.ring.store :as store])
@@ -49,12 +50,14 @@
                   (let [again #(go-on store write condition (:revision %) (dec (long attempts)))]
                     (cond succeeded?                   (done {:revision revision})
                           (contains? outcome :current) (again current)
-                          ;; A store of somebody else's may leave it out.
-                          :else                        (then-compose (store/fetch store (second write) :linearizable) again))))))
+                          ;; A custom store may omit it.
+                          :else                        (then-compose (store/fetch store (second write) :linearizable)
+                                                                     again))))))
 
 (defn write!
-  "Carries out `write`, `[:put k v life]` or `[:delete k]`, if the `condition` from `conditions/of-headers` holds. Returns a future of
-  `{:revision n}`, of `{:failed header}`, see `conditions/failed`, or of `{:absent? true}` if there was nothing to delete."
+  "Carries out `write`, `[:put k v expiry]` or `[:delete k]`, if the `condition` from `conditions/of-headers` holds.
+  Returns a future of `{:revision n}`, of `{:failed header}`, see `conditions/failed`, or of `{:absent? true}` if there
+  was nothing to delete."
   ^CompletableFuture [store [kind k :as write] condition]
   (if-let [guards (opening (= :delete kind) k condition)]
     (attempt store write condition guards attempts-max)

@@ -8,15 +8,17 @@
 
 (def ^:private tokens
   (merge (access/administrator "admin-token")
-         (access/grants [{:key (.getBytes "_tokens/shop"), :value (.getBytes (pr-str {:hash (access/hashed "shop-token"), :read ["prices/"]
-                                                                                       :write ["orders/" "_queues/mail" "_logs/a/"]}))}])))
+         (access/grants [{:key (.getBytes "_tokens/shop")
+                          :value (.getBytes (pr-str {:hash (access/hashed "shop-token"), :read ["prices/"]
+                                                      :write ["orders/" "_queues/mail" "_logs/a/"]}))}])))
 
 (defn- status
   "The status with which a request is refused, or nil."
   [token method target]
   (try
     (get-in (access/entered {:tokens tokens, :anybody? true} (request/path-key target)
-                            {:uri target, :request-method method, :headers (if token {"authorization" (str "Bearer " token)} {})})
+                            {:uri target, :request-method method
+                             :headers (if token {"authorization" (str "Bearer " token)} {})})
             [:refusal :status])
     (catch ExceptionInfo e (:status (ex-data e)))))
 

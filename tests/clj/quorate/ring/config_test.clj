@@ -32,14 +32,14 @@
 
 (deftest nonsense-is-refused-with-a-sentence
   (are [env pattern] (re-find pattern (str (refusal env)))
-    {"PORT" "seventy"}                                    #"PORT is \"seventy\"; it must be a whole number from 1 to 65535\."
+    {"PORT" "seventy"}                                    #"PORT is \"seventy\"; it must be an integer from 1 to 65535\."
     {"REPLICAS" "0"}                                      #"REPLICAS"
     {"REPLACE_AFTER_MS" "5000"}                           #"set REPLICAS or SPLIT_AT"
     {"SPLIT_AT" "a,"}                                     #"empty entry"
     {"SPLIT_AT" "100%"}                                   #"%25"
     {"SPLIT_AT" "gr\uFFFDn"}                              #"cannot be decoded"
     {"SPLIT_AT" "_tokens"}                                #"in no partition"
-    {"SPLIT_AT" (str/join "," (range 64))}                #"63 at most"
+    {"SPLIT_AT" (str/join "," (range 64))}                #"the limit is 63"
     {"PORT" "0"}                                          #"PORT"
     {"PORT" "65536"}                                      #"PORT"
     {"PORT" "60000"}                                      #"use an HTTP port up to 55535"
@@ -72,7 +72,7 @@
     {"TLS_CERT" "project.clj"}                            #"TLS_KEY is not set; set TLS_CERT, TLS_KEY and TLS_CA together"
     {"TLS_CERT" "project.clj" "TLS_KEY" "nowhere" "TLS_CA" "project.clj"} #"TLS_KEY is \"nowhere\", which is not a file"
     {"HOST" "10.0.0.1" "TLS_CERT" "project.clj" "TLS_KEY" "project.clj" "TLS_CA" "project.clj"} #"HTTP is unencrypted"
-    {"HTTP_CONNECTIONS" "0"}                              #"HTTP_CONNECTIONS is \"0\"; it must be a whole number from 8"
+    {"HTTP_CONNECTIONS" "0"}                              #"HTTP_CONNECTIONS is \"0\"; it must be an integer from 8"
     {"HTTP_HEADER_MS" "soon"}                             #"HTTP_HEADER_MS"
     {"HTTP_BODY_BYTES" "8388609"}                         #"HTTP_BODY_BYTES"
     {"HOST" "a host"}                                     #"not a host name or address"))

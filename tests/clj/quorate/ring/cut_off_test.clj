@@ -5,6 +5,8 @@
             [quorate.kv :as kv]
             [quorate.raft :as raft]
             [quorate.ring.servers :refer [answer ask send! server status]]
+            [quorate.ring.token-cache :as token-cache]
+            [quorate.spi :as spi]
             [quorate.test :as qt])
   (:import (java.util.function Consumer Function)
            (quorate.java KvStore Prefix Quorate QuorateException QuorateException$Reason TestCluster)))
@@ -35,6 +37,20 @@
             (is (= 200 status))
             (is (re-matches #"retry: 1000\n\nevent: unavailable\ndata: .+\n\n" text) "and the last id stays")))))))
 
+(deftest local-reads-wait-for-a-quorum-only-once-per-outage
+  (with-open [cluster (qt/cluster 3)]
+    (let [node-status spi/status
+          c           (server (qt/node cluster "c") :command-timeout-ms 600000)
+          read!       #(status c :get "/k?consistency=local")]
+      (is (= 201 (status c :put "/k")))
+      (qt/partition! cluster "c")
+      (Thread/sleep 1100) ; until the tokens' lease has expired
+      ;; Only a member that still believes in a leader waits at all.
+      (with-redefs [spi/status #(assoc (node-status %) :leader "a")]
+        (is (= 200 (read!)))
+        (with-redefs [token-cache/patience-ms 600000]
+          (is (= 200 (read!))))))))
+
 (deftest an-event-stream-survives-a-starting-server
   (is (= {:status 200, :text "retry: 1000\n\nevent: unavailable\ndata: This server is starting.\n\n"}
          (ask (server nil) :get "/_changes" :headers {"accept" "text/event-stream"}))))
@@ -42,7 +58,8 @@
 (deftest a-watch-reports-outages-and-resumes
   (doseq [layout layouts
           :let [reports (atom []), seen (atom [])]]
-    (with-open [cluster (qt/cluster 3 (cond-> (assoc layout :error-fn #(swap! reports conj %), :default-command-timeout 4000)
+    (with-open [cluster (qt/cluster 3 (cond-> (assoc layout :error-fn #(swap! reports conj %)
+                                                     :default-command-timeout 4000)
                                         (seq layout) (assoc :replicas 3)))]
       (let [[a c]  (map #(qt/node cluster %) ["a" "c"])
             _      (raft/sync c {:timeout-ms 30000})

@@ -27,8 +27,8 @@
     ["--data-dir" ""]                 #"--data-dir needs a value"
     ["--join="]                       #"--join needs a value"
     ["--cluster" "a" "--cluster" "b"] #"twice.*commas"
-    ["--cluster" "a," "b"]            #"\"b\" belongs to no option"
-    ["--token=secret"]                #"no option --token; .*--admin-token"
+    ["--cluster" "a," "b"]            #"Unexpected argument \"b\""
+    ["--token=secret"]                #"Unknown option: \"--token\"; .*--admin-token"
     ["--config" "missing.edn"]        #"cannot be read"))
 
 (deftest a-file-means-what-it-says
@@ -38,15 +38,15 @@
     "{:name :a, :cluster [\"b\" \"c\"]}" {"NAME" "a", "CLUSTER" "b,c"})
   (is (= {"PORT" "2"} (from-file "{:port 1}" :arguments ["--port" "2"]))))
 
-(deftest borders-in-a-file-are-taken-literally
-  (let [borders ["--a,b" " c+*/" "%2F" "\u00fc"]]
-    (is (= {:replicas 3, :raw-split-at borders, :replace-after-ms 5000}
-           (:layout (config/from-env (from-file (pr-str {:split-at borders, :replace-after-ms 5000}))))))))
+(deftest split-keys-in-a-file-are-taken-literally
+  (let [split-keys ["--a,b" " c+*/" "%2F" "\u00fc"]]
+    (is (= {:replicas 3, :raw-split-at split-keys, :replace-after-ms 5000}
+           (:layout (config/from-env (from-file (pr-str {:split-at split-keys, :replace-after-ms 5000}))))))))
 
 (deftest doubtful-files-are-refused
   (are [content sentence] (thrown-with-msg? ExceptionInfo sentence (from-file content))
     ""                     #"must be a map"
-    "{:port 1} :join true" #"goes on after its map"
+    "{:port 1} :join true" #"has content after its map"
     "{\n:host 10.0.0.1 }"  #"line 2"
     "{:mine/port 1}"       #"unknown key :mine/port"
     "{\"port\" 1}"         #"unknown key \"port\""

@@ -56,19 +56,29 @@
       (is (= 201 (:status (ask server :put "/empty"))))
       (is (= [200 ""] ((juxt :status body-text) (ask server :get "/empty")))))))
 
-(deftest only-a-put-without-condition-or-time-goes-the-plain-way
-  (let [plain  (reify
-                 store/Store
-                 (transact [_ _] (CompletableFuture/completedFuture {:succeeded? true, :revision 1}))
-                 store/Plain
-                 (put-plainly [_ _ v] (CompletableFuture/completedFuture (+ 100 (count v)))))
-        server (server :store-now (constantly plain) :body-bytes-max 5)
-        small  (fn [n] ((:ask server) {:request-method :put, :uri "/k", :headers {"content-length" (str n)}, :small-body (byte-array n)}))]
-    (is (= "\"102\"" (etag (ask server :put "/k" :body "ab"))))
-    (is (= "\"1\"" (etag (ask server :put "/k?ttl=5" :body "ab"))))
-    (is (= "\"1\"" (etag (ask server :put "/k" :body "ab" :headers {"if-none-match" "*"}))))
-    (is (= "\"105\"" (etag (small 5))))
-    (is (= 413 (:status (small 6))))))
+(deftest small-bodies-obey-the-limit-too
+  (let [{:keys [ask]} (server :body-bytes-max 5)
+        put #(ask {:request-method :put, :uri "/k", :headers {"content-length" (str %)}, :small-body (byte-array %)})]
+    (is (= [201 413] (map (comp :status put) [5 6])))))
+
+(deftest encodings-and-caching-follow-rfc-9110
+  (let [server  (server)
+        headers #(:headers (ask server :get %1 :headers {"accept" %2}))]
+    (is (= [415 415 201] (for [[method path coding] [[:put "/k" "gzip"] [:post "/_txn" "br"] [:put "/k" "identity"]]]
+                           (:status (ask server method path :body "{}" :headers {"content-encoding" coding})))))
+    (is (= "no-cache" (get (headers "/k" "*/*") "Cache-Control")))
+    (is (= "Accept" (get (headers "/_cluster" "*/*") "Vary")))
+    (doseq [[accept type] {"application/json, application/edn;q=0" "application/json"
+                           ";, application/edn; q=0.00"            "application/json"
+                           "text/plain, Application/EDN;q=0.5"     "application/edn"}]
+      (is (= type (get (headers "/_cluster" accept) "Content-Type")) accept))))
+
+(deftest health-states-each-problem-once
+  (let [broken (reify store/Store
+                 (confirm [_ _] (CompletableFuture/failedFuture (Exception.)))
+                 (status [_] {:problem "Disk full. Cannot start: Disk full.", :waiting-for "Disk full. Free space."}))]
+    (is (= "This server could not confirm a leader within 200 ms. Cannot start: Disk full. Free space.\n"
+           (body-text (ask (server :store-now (constantly broken)) :get "/_health"))))))
 
 (deftest a-deleted-key-is-gone
   (let [server (server)]
@@ -235,7 +245,7 @@
       (is (= 201 (:status (quorate.ring.handler-test/ask server :put "/k" :body "v")))))))
 
 (deftest a-body-is-held-as-it-comes-and-not-as-it-was-announced
-  (let [{:keys [ask] :as server} (server :body-ms 3000)
+  (let [{:keys [ask] :as server} (with-redefs [handler/body-budget-bytes (* 16 body-bytes-max)] (server :body-ms 3000))
         slow  (fn [body] {:request-method :put, :uri "/k", :headers {"content-length" (str body-bytes-max)}, :read-body body})
         never (fn [taken?] (taken? 1) (CompletableFuture.))
         ;; Far more requests than the budget allows, if it reserved their claimed lengths.
@@ -320,7 +330,7 @@
     (is (= [404 "There is no member \"x\"; the members are a, b, c, d.\n"] ((juxt :status body-text) (out "x"))))
     (is (= 400 (:status (out "c?force=perhaps"))))
     (reset! seen #{"a" "c"})
-    (is (= [409 "Without c only 1 of 2 servers would answer (no answer from b). That is no majority, so writes would stop; add ?force=true to remove it anyway.\n"]
+    (is (= [409 "Without c only 1 of 2 servers would be reachable (no answer from b). That is not a quorum, so writes would stop; add ?force=true to remove it anyway.\n"]
            ((juxt :status body-text) (out "c"))))
     (is (= ["a" "b" "c" "d"] (left)))
     (is (= 204 (:status (out "d"))) "who does not vote is no loss")
@@ -358,10 +368,10 @@
         server  (server :members #(CompletableFuture/completedFuture {:members (for [m five] {:name m, :reachable (contains? @seen m)})}))
         replace #((juxt :status body-text) (ask server :post (str "/_members/e/replace?by=a" %)))]
     (swap! (get-in server [:store :state]) assoc :members (for [m five] {:name m, :voter true}))
-    (is (= [409 "Only 4 of 5 servers would be left, and one fewer could fail: name a new server that has joined, or add ?force=true if a is one.\n"]
+    (is (= [409 "Only 4 of 5 servers would remain, tolerating one failure fewer: name a new server that has joined, or add ?force=true if a is one.\n"]
            (replace "")))
     (reset! seen #{"a" "b" "e"})
-    (is (re-find #"no majority" (second (replace ""))))
+    (is (re-find #"not a quorum" (second (replace ""))))
     (is (= [204 nil] (replace "&force=true")))))
 
 (deftest a-server-that-starts-says-so

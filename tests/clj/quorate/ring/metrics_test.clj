@@ -12,17 +12,22 @@
     registry))
 
 (deftest only-requests-for-keys-are-work
-  (let [work (metrics/work (answered [:get 200 true] [:head 404 true] [:get 200 false] [:put 201 true] [:post 200 true] [:delete 204 true] [:post 201 false]))]
+  (let [work (metrics/work (answered [:get 200 true] [:head 404 true] [:get 200 false] [:put 201 true] [:post 200 true]
+                                     [:delete 204 true] [:post 201 false]))]
     (is (= [2 3] [(:reads work) (:writes work)]))
     (is (<= 2e9 (:read-nanos work)))
     (is (<= 3e9 (:write-nanos work))))
   (is (= {:reads 0, :writes 0, :read-nanos 0, :write-nanos 0} (metrics/work (answered)))))
 
 (deftest each-method-and-status-is-one-series
-  (let [lines (str/split-lines (metrics/exposition (answered [:get 200 true] [:get 200 false] [:get 503 true] [:head 200 true] [:put 201 true]
-                                                             [:post 200 false] [:delete 204 true] [:brew 405 true] [:patch 405 false])))]
-    (is (= ["{method=\"DELETE\",status=\"204\"} 1" "{method=\"GET\",status=\"200\"} 2" "{method=\"GET\",status=\"503\"} 1" "{method=\"HEAD\",status=\"200\"} 1"
-            "{method=\"POST\",status=\"200\"} 1" "{method=\"PUT\",status=\"201\"} 1" "{method=\"other\",status=\"405\"} 2"]
+  (let [lines (str/split-lines (metrics/exposition (answered [:get 200 true] [:get 200 false] [:get 503 true]
+                                                             [:head 200 true] [:put 201 true]
+                                                             [:post 200 false] [:delete 204 true] [:brew 405 true]
+                                                             [:patch 405 false])))]
+    (is (= ["{method=\"DELETE\",status=\"204\"} 1" "{method=\"GET\",status=\"200\"} 2"
+            "{method=\"GET\",status=\"503\"} 1" "{method=\"HEAD\",status=\"200\"} 1"
+            "{method=\"POST\",status=\"200\"} 1" "{method=\"PUT\",status=\"201\"} 1"
+            "{method=\"other\",status=\"405\"} 2"]
            (keep #(second (re-matches #"quorate_http_requests_total(.*)" %)) lines)))
     (is (some #{"quorate_http_request_seconds_count{method=\"GET\"} 3"} lines))
     (is (some #{"quorate_http_requests_in_flight 0"} lines))))

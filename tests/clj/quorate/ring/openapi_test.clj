@@ -18,15 +18,19 @@
   [f]
   (clusters/with-directory
    (fn [directory]
-     (let [store  (kv-store/open {:name "a", :servers {"a" (first (clusters/free-addresses 1))}, :data-dir directory, :command-timeout-ms 5000})
-           handle (handler/handler {:store-now (constantly store), :members #(CompletableFuture/completedFuture {:members []}), :report (constantly {})
-                                    :trends (constantly {}), :tokens (constantly {}), :anybody? true, :registry (metrics/registry), :command-timeout-ms 5000, :body-bytes-max 100000
+     (let [store  (kv-store/open {:name "a", :servers {"a" (first (clusters/free-addresses 1))}, :data-dir directory
+                                  :command-timeout-ms 5000})
+           handle (handler/handler {:store-now (constantly store)
+                                    :members #(CompletableFuture/completedFuture {:members []}), :report (constantly {})
+                                    :trends (constantly {}), :tokens (constantly {}), :anybody? true
+                                    :registry (metrics/registry), :command-timeout-ms 5000, :body-bytes-max 100000
                                     :body-ms 5000, :executor (ForkJoinPool/commonPool)})]
        (try
          (raft/sync (:kv store) {:timeout-ms 20000})
          (f (fn [method path]
               (let [answer (promise)]
-                (handle {:request-method method, :uri path, :headers {}, :body nil} #(deliver answer %) #(deliver answer {:raised %}))
+                (handle {:request-method method, :uri path, :headers {}, :body nil} #(deliver answer %)
+                        #(deliver answer {:raised %}))
                 (deref answer 20000 :late))))
          (finally
            (kv-store/close store)))))))
@@ -48,7 +52,9 @@
                   :let [{:keys [status headers] :as answer} (ask :get target)
                         known (get responses (str status))]]
             (is known (str path " answers " (pr-str answer)))
-            (is (contains? (set (keys (:content known))) (some-> (get headers "Content-Type") (str/split #";") first)) path)))))
-    (is (= #{} (set/difference (into #{} (map #(str "/" %)) (keys @#'pages/pages)) (set (keys paths)) #{"/_page/page.js" "/_page/page.css"}))
+            (is (contains? (set (keys (:content known))) (some-> (get headers "Content-Type") (str/split #";") first))
+                path)))))
+    (is (= #{} (set/difference (into #{} (map #(str "/" %)) (keys @#'pages/pages)) (set (keys paths))
+                               #{"/_page/page.js" "/_page/page.css"}))
         "every page is described")
     (is (= "3.1.0" (get (json/read (String. (openapi/document) "UTF-8")) "openapi")))))

@@ -11,17 +11,21 @@
   (reify store/Store
     (fetch [_ _ _] (CompletableFuture/completedFuture {:value (.getBytes "v"), :revision 7}))
     (transact [_ {guards :if}]
-      (CompletableFuture/completedFuture {:succeeded? (every? #(= [:mod-revision 7] [(first %) (last %)]) guards), :revision 8}))
+      (CompletableFuture/completedFuture {:succeeded? (every? #(= [:mod-revision 7] [(first %) (last %)]) guards)
+                                          :revision 8}))
     (status [_] {})
     (metrics [_] nil)))
 
 (deftest a-store-with-the-first-functions-suffices
-  (let [handle (handler/handler {:store-now (constantly stored), :members #(CompletableFuture/completedFuture {}), :report (constantly {})
-                                 :registry (metrics/registry), :command-timeout-ms 5000, :body-bytes-max 1000, :body-ms 5000
+  (let [handle (handler/handler {:store-now (constantly stored), :members #(CompletableFuture/completedFuture {})
+                                 :report (constantly {})
+                                 :registry (metrics/registry), :command-timeout-ms 5000
+                                 :body-bytes-max 1000, :body-ms 5000
                                  :executor (ForkJoinPool/commonPool)})
         status (fn [method uri headers]
                  (let [answer (promise)]
-                   (handle {:uri uri, :request-method method, :headers headers, :remote-addr "10.0.0.1"} #(deliver answer %) #(deliver answer %))
+                   (handle {:uri uri, :request-method method, :headers headers, :remote-addr "10.0.0.1"}
+                           #(deliver answer %) #(deliver answer %))
                    (:status (deref answer 5000 nil))))]
     (is (= 200 (status :get "/_health" {})))
     (is (= 200 (status :get "/k" {})))

@@ -24,7 +24,8 @@
   (fn [tests]
     (clusters/with-directory
      (fn [directory]
-       (let [store (kv-store/open {:name "a", :servers {"a" (first (clusters/free-addresses 1))}, :data-dir directory, :command-timeout-ms 5000})]
+       (let [store (kv-store/open {:name "a", :servers {"a" (first (clusters/free-addresses 1))}, :data-dir directory
+                                   :command-timeout-ms 5000})]
          (try
            (raft/sync (:kv store) {:timeout-ms 20000})
            (binding [*store*   store
@@ -77,7 +78,8 @@
         calls   (atom 0)]
     ;; The first command is the take, the second one the hold.
     (with-redefs [entries/submit! (fn [& arguments]
-                                    (if (= [:take 2] [(second arguments) (if (= :take (second arguments)) (swap! calls inc) 0)])
+                                    (if (= [:take 2]
+                                           [(second arguments) (if (= :take (second arguments)) (swap! calls inc) 0)])
                                       (throw (ex-info "No room." {:error :raft/overloaded}))
                                       (apply submit! arguments)))]
       (is (= 503 (first (ask :post "/_queues/unheld/take"))))))
@@ -146,12 +148,16 @@
     (is (= [200 "text/event-stream"] [status (get headers "Content-Type")]))
     (is (str/includes? text "\ndata: two\ndata: lines\n\n"))
     (ask :post "/_logs/feed" "next")
-    (is (str/includes? (second (ask :get "/_logs/feed" nil {"accept" "text/event-stream", "last-event-id" id})) "\ndata: next\n\n"))))
+    (is (str/includes? (second (ask :get "/_logs/feed" nil {"accept" "text/event-stream", "last-event-id" id}))
+                       "\ndata: next\n\n"))))
 
 (deftest wrong-requests-are-refused-by-name
-  (doseq [[status method target] [[405 :put "/_queues/mail"] [405 :get "/_queues/mail/take"] [405 :post "/_queues/mail/jobs/x"]
-                                  [404 :post "/_queues/mail/else"] [404 :get "/_queues/"] [404 :get "/_logs/a/b"] [405 :put "/_logs/a"]
-                                  [400 :post "/_queues/mail/take?wait=21"] [400 :post "/_queues/mail/take?until=3"] [410 :delete "/_queues/mail/jobs/x"]
+  (doseq [[status method target] [[405 :put "/_queues/mail"] [405 :get "/_queues/mail/take"]
+                                  [405 :post "/_queues/mail/jobs/x"]
+                                  [404 :post "/_queues/mail/else"] [404 :get "/_queues/"] [404 :get "/_logs/a/b"]
+                                  [405 :put "/_logs/a"]
+                                  [400 :post "/_queues/mail/take?wait=21"] [400 :post "/_queues/mail/take?until=3"]
+                                  [410 :delete "/_queues/mail/jobs/x"]
                                   [410 :delete "/_queues/mail/jobs/AAAA.5"]
                                   [400 :get "/_logs/a?after=1-2"] [400 :delete "/_logs/a"]]]
     (let [[found text] (ask method target)]
@@ -168,7 +174,8 @@
   (let [[status one] (ask :get "/_keys?prefix=list/&limit=2&values=true")
         [_ two]      (ask :get (str "/_keys?prefix=list/&limit=2&cursor=" (next-place one)))]
     (is (= 200 status))
-    (is (= [["list/a" "list/b"] ["list/ü"]] (map (fn [page] (map second (re-seq #"\"key\":\"([^\"]*)\"" page))) [one two])))
+    (is (= [["list/a" "list/b"] ["list/ü"]]
+           (map (fn [page] (map second (re-seq #"\"key\":\"([^\"]*)\"" page))) [one two])))
     (is (= ["value of list/a" "value of list/b"] (values one)))
     (is (= [] (values two)))
     (is (nil? (next-place two)))))
@@ -176,7 +183,8 @@
 (deftest no-cursor-names-a-key-of-the-server
   (doseq [k ["_own/1" "_own/2" "_own/3"]]
     @(kv/raw-txn! (:kv *store*) {:then [[:put (.getBytes ^String k) (byte-array 1)]]}))
-  (let [pages (iteration #(second (ask :get (str "/_keys?prefix=_own&limit=1" (some->> % (str "&cursor="))))) :kf next-place)]
+  (let [pages (iteration #(second (ask :get (str "/_keys?prefix=_own&limit=1" (some->> % (str "&cursor=")))))
+                         :kf next-place)]
     (is (= ["X_8" nil] (map next-place pages)) "the bytes _ and 255")
     (is (not-any? #(re-find #"own" %) pages))))
 
@@ -189,14 +197,19 @@
     (ask :put "/other" "x")
     (ask :delete "/c/1")
     (let [[_ found] (after begin)]
-      (is (= [["put" "c/1"] ["delete" "c/1"]] (map (comp vec rest) (re-seq #"\"type\":\"(\w+)\"[^}]*?\"key\":\"([^\"]*)\"" (str/replace found #"\{\"key\":(\"[^\"]*\"),\"type\":(\"\w+\")" "{\"type\":$2,\"key\":$1")))))
+      (is (= [["put" "c/1"] ["delete" "c/1"]]
+             (map (comp vec rest)
+                  (re-seq #"\"type\":\"(\w+)\"[^}]*?\"key\":\"([^\"]*)\""
+                          (str/replace found #"\{\"key\":(\"[^\"]*\"),\"type\":(\"\w+\")" "{\"type\":$2,\"key\":$1")))))
       (testing "waiting, with a transaction"
         (let [waiting (future (after found "&wait=15"))]
           (Thread/sleep 300)
-          @(quorate.kv/raw-txn! (:kv *store*) {:then [[:put (.getBytes "c/2") (.getBytes "x")] [:put (.getBytes "c/3") (.getBytes "y")]]})
+          @(quorate.kv/raw-txn! (:kv *store*) {:then [[:put (.getBytes "c/2") (.getBytes "x")]
+                                                      [:put (.getBytes "c/3") (.getBytes "y")]]})
           (is (= ["x" "y"] (values (second (deref waiting 10000 [nil ""])))))))
       (testing "for an EventSource"
-        (let [[_ text headers] (ask :get "/_changes?prefix=c/" nil {"accept" "text/event-stream", "last-event-id" (place begin)})]
+        (let [[_ text headers] (ask :get "/_changes?prefix=c/" nil
+                                    {"accept" "text/event-stream", "last-event-id" (place begin)})]
           (is (= "text/event-stream" (get headers "Content-Type")))
           (is (= ["put" "delete" "put" "put"] (map second (re-seq #"event: (\w+)" text))))
           (is (= 3 (count (re-seq #"\nid: " text))) "one for each transaction"))))))
@@ -212,25 +225,28 @@
 
 (deftest parameters-are-read-as-forms-write-them
   (run! #(ask :put % %) ["/p%20q" "/p+q"])
-  (is (= [["/p%20q"] ["/p+q"]] (map #(values (second (ask :get (str "/_keys?values=true&prefix=" %)))) ["p+q" "p%2Bq"])))
+  (is (= [["/p%20q"] ["/p+q"]]
+         (map #(values (second (ask :get (str "/_keys?values=true&prefix=" %)))) ["p+q" "p%2Bq"])))
   (is (= 400 (first (ask :get "/_keys?prefix=a&prefix=b")))))
 
 (deftest a-body-that-could-be-misread-is-refused-and-writes-nothing
-  (are [path body said] (let [[status text] (ask :post path (str/replace body \' \") {"content-type" "application/edn"})]
-                          (and (= 400 status) (str/includes? text said)))
+  (are [path body
+        said] (let [[status text] (ask :post path (str/replace body \' \") {"content-type" "application/edn"})]
+                (and (= 400 status) (str/includes? text said)))
     "/_txn"    ""                                                                            "empty"
-    "/_txn"    "{'then':"                                                                    "no JSON"
+    "/_txn"    "{'then':"                                                                    "Invalid JSON"
     "/_txn"    (str/join (repeat 50000 "["))                                                 "depth"
-    "/_txn"    "{'then':['bad']}"                                                            "must be an object"
+    "/_txn"    "{'then':['bad']}"                                                            "Expected an object"
     "/_txn"    "{'if':[{'key':'bad','exists':true}],'if':[],'then':[{'put':'bad','value':''}]}" "Duplicate"
-    "/_keys"   "{'key':'bad','value':''}\n{'key':'bad','value':''} {'key':'b','value':''}"   "Line 2: There is more"
+    "/_keys"   "{'key':'bad','value':''}\n{'key':'bad','value':''} {'key':'b','value':''}"   "Line 2: Unexpected content"
     "/_keys"   "{'key':'bad\\ud800','value':''}"                                             "surrogate"
     "/_keys"   "{'key':'bad','value':'1','base64':'Mg=='}"                                   "not both"
     "/_keys"   "{'key':'bad','value':'','ttl':99999999999999999}"                            "ttl"
     "/_logs/x" "1 2"                                                                         "exactly one"
     "/_logs/x" ""                                                                            "exactly one")
   (is (str/includes? (second (ask :get "/_keys?prefix=bad")) "\"keys\":[]"))
-  (is (= 200 (first (ask :post "/_keys" "\uFEFF{\"key\":\"saved\",\"value\":\"\\ud83d\\ude00\"}\r\n"))) "as Windows saves it")
+  (is (= 200 (first (ask :post "/_keys" "\uFEFF{\"key\":\"saved\",\"value\":\"\\ud83d\\ude00\"}\r\n")))
+      "as Windows saves it")
   (is (= "\ud83d\ude00" (second (ask :get "/saved")))))
 
 (deftest a-load-that-fails-half-way-says-what-is-written
@@ -240,12 +256,14 @@
                                 (if (= 3 (swap! calls inc))
                                   (throw (ex-info "No leader." {:error :raft/unavailable}))
                                   (apply txn! arguments)))]
-      (is (= [503 "The first 2000 keys are written; send the others again. No leader.\n"]
-             (take 2 (ask :post "/_keys" (str/join (for [n (range 2001)] (str "{\"key\":\"half/" n "\",\"value\":\"\"}\n"))))))))
+      (is (= [503 "The first 2000 keys were written; resend the rest. No leader.\n"]
+             (take 2 (ask :post "/_keys"
+                          (str/join (for [n (range 2001)] (str "{\"key\":\"half/" n "\",\"value\":\"\"}\n"))))))))
     (is (= [200 404] (map #(first (ask :get (str "/half/" %))) [1999 2000])))))
 
 (deftest tokens-are-known-however-large-those-before-them-are
-  (let [token (fn [n] [:put (.getBytes (str "_tokens/" n)) (.getBytes (pr-str {:hash n, :read [(.repeat "x" 600000)]}))])]
+  (let [token (fn [n]
+                [:put (.getBytes (str "_tokens/" n)) (.getBytes (pr-str {:hash n, :read [(.repeat "x" 600000)]}))])]
     @(kv/raw-txn! (:kv *store*) {:then (map token (range 3))})
     (is (true? (clusters/eventually #(= 3 (count @(kv-store/tokens-known *store*))))))))
 

@@ -2,21 +2,18 @@
   "The protocol of the HTTP server, with raw requests."
   (:require [clojure.string :as str]
             [clojure.test :refer [are deftest is use-fixtures]]
+            [quorate.ring.request :as request]
             [quorate.ring.server :as server])
   (:import (java.io File)
            (java.net InetAddress ServerSocket Socket)
-           (java.nio.channels FileChannel)
+           (java.nio.channels Channels FileChannel)
            (java.nio.charset StandardCharsets)
            (java.nio.file OpenOption StandardOpenOption)
            (java.time ZonedDateTime)
            (java.time.format DateTimeFormatter)
            (java.util Random)
            (java.util.concurrent CompletableFuture)
-           (java.util.function BiConsumer)
-           (org.apache.hc.core5.http ParseException)
-           (org.apache.hc.core5.http.message LazyLineParser LineParser)
-           (org.apache.hc.core5.util CharArrayBuffer)
-           (quorate.http Lines ReplyHead)))
+           (java.util.function BiConsumer)))
 
 (set! *warn-on-reflection* true)
 
@@ -28,11 +25,12 @@
 
 (def ^:private file "What /file answers with, late." (atom nil))
 
-(defn- open-file! []
+(defn- open-file! ^FileChannel []
   (reset! file (FileChannel/open (.toPath (File. "LICENSE")) (into-array OpenOption [StandardOpenOption/READ]))))
 
 (defn- answer [{:keys [request-method uri query-string]} ^bytes body]
-  (let [text (str (name request-method) " " uri (when query-string (str "?" query-string)) " " (String. body StandardCharsets/ISO_8859_1) ";")]
+  (let [text (str (name request-method) " " uri (when query-string (str "?" query-string)) " "
+                  (String. body StandardCharsets/ISO_8859_1) ";")]
     {:status 200, :headers {"X-Stored" "a\r\nSet-Cookie: b"}, :body (.getBytes text StandardCharsets/ISO_8859_1)}))
 
 (defn- letters ^String [n]
@@ -43,19 +41,21 @@
     {:status 200, :headers {"X" (str/join (repeat head "h"))}, :body (.getBytes (letters body))}))
 
 (defn- handler
-  "Repeats the request; /later and odd numbers answer on another thread, /unread does without the body, /small tells the length of a
-  small one, /sized?HEAD,BODY has so many bytes in a header and in the body, /fail throws."
+  "Repeats the request; /later and odd numbers answer on another thread, /unread does without the body, /small tells the
+  length of a small one, /sized?HEAD,BODY has so many bytes in a header and in the body, /fail throws."
   [{:keys [uri read-body small-body] :as request} respond _]
   (case uri
     "/unread" (respond {:status 403, :headers {}, :body (.getBytes "no;")})
     "/small"  (respond {:status 200, :headers {}, :body (.getBytes (str "put " (some-> small-body count) ";"))})
-    "/file"   (future (Thread/sleep 200) (respond {:status 200, :headers {"Content-Length" "10"}, :body (open-file!)}))
+    "/file"   (future (Thread/sleep 200)
+                      (respond {:status 200, :headers {}, :body (Channels/newInputStream (open-file!))}))
     "/sized"  (respond (sized request))
     "/fail"   (throw (ex-info "defect" {}))
     (.whenComplete ^CompletableFuture (read-body (constantly true))
                    (reify BiConsumer
                      (accept [_ body thrown]
-                       (let [answer! #(respond (if thrown {:status 400, :headers {}, :body (.getBytes "broken")} (answer request body)))]
+                       (let [answer! #(respond (if thrown {:status 400, :headers {}
+                                                           :body (.getBytes "broken")} (answer request body)))]
                          (cond (= "/later" uri)                   (future (Thread/sleep 200) (answer!))
                                (re-matches #"/\d*[13579]" uri) (future (answer!))
                                :else                              (answer!))))))))
@@ -90,15 +90,19 @@
 (defn- bodies [text] (re-seq #"(?:get|put|post) [^;]*;|no;" text))
 
 (deftest requests-in-a-row-are-answered-in-their-order
-  (let [text (talk (str "GET /later HTTP/1.1\r\nHost: x\r\n\r\n" "PUT /b?c HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n\r\nabc" "GET /d HTTP/1.1\r\nHost: x\r\n\r\n"))]
+  (let [text (talk (str "GET /later HTTP/1.1\r\nHost: x\r\n\r\n"
+                        "PUT /b?c HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n\r\nabc"
+                        "GET /d HTTP/1.1\r\nHost: x\r\n\r\n"))]
     (is (= ["get /later ;" "put /b?c abc;" "get /d ;"] (bodies text)) "the client has ended its side meanwhile")))
 
 (deftest bodies-come-in-pieces
   (let [large (str/join (repeat 300000 "x"))]
     (is (= [(str "put /a " large ";") "get /b ;"]
-           (bodies (talk "PUT /a HT" "TP/1.1\r\nHost: x\r\nContent-Length: 300000\r\n" "\r\nx" (subs large 1 70000) (subs large 70000) "GET /b HTTP/1.1\r\nHost: x\r\n\r\n")))))
+           (bodies (talk "PUT /a HT" "TP/1.1\r\nHost: x\r\nContent-Length: 300000\r\n" "\r\nx" (subs large 1 70000)
+                         (subs large 70000) "GET /b HTTP/1.1\r\nHost: x\r\n\r\n")))))
   (is (= ["put /a abcdef;" "get /b ;"]
-         (bodies (talk "PUT /a HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nab" "c\r\n3;e=1\r\ndef\r\n0\r" "\nTrailer: 1\r\n\r\nGET /b HTTP/1.1\r\nHost: x\r\n\r\n"))))
+         (bodies (talk "PUT /a HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nab"
+                       "c\r\n3;e=1\r\ndef\r\n0\r" "\nTrailer: 1\r\n\r\nGET /b HTTP/1.1\r\nHost: x\r\n\r\n"))))
   (is (= [400] (statuses (talk "PUT /a HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\nab"))))
   (is (= [400] (statuses (talk "PUT /a HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\nabc")))))
 
@@ -110,20 +114,27 @@
     (is (= ["put ;"] (bodies (talk (str (put "Transfer-Encoding: chunked" 0) "1\r\nx\r\n0\r\n\r\n")))))))
 
 (deftest the-connection-stays-usable-if-the-body-was-read
-  (is (= ["no;" "get /b ;"] (bodies (talk "PUT /unread HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n\r\nabcGET /b HTTP/1.1\r\nHost: x\r\n\r\n"))))
+  (is (= ["no;" "get /b ;"]
+         (bodies
+          (talk "PUT /unread HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n\r\nabcGET /b HTTP/1.1\r\nHost: x\r\n\r\n"))))
   (let [text (talk "PUT /unread HTTP/1.1\r\nHost: x\r\nContent-Length: 3\r\n\r\n" "GET /b HTTP/1.1\r\nHost: x\r\n\r\n")]
     (is (= ["no;"] (bodies text)) "what follows is not taken for a request")
     (is (str/includes? text "Connection: close")))
   (is (= [200] (statuses (talk "GET /a HTTP/1.0\r\n\r\nGET /b HTTP/1.0\r\n\r\n"))))
   (is (= [200 200] (statuses (talk "GET /a HTTP/1.0\r\nConnection: keep-alive\r\n\r\nGET /b HTTP/1.0\r\n\r\n"))))
-  (is (= [200] (statuses (talk "GET /a HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\nGET /b HTTP/1.1\r\nHost: x\r\n\r\n")))))
+  (is (= [200]
+         (statuses
+          (talk "GET /a HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\nGET /b HTTP/1.1\r\nHost: x\r\n\r\n")))))
 
 (deftest the-client-is-asked-for-a-body-that-is-wanted
-  (is (= [100 200] (statuses (talk "PUT /a HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: 3\r\n\r\n" "abc"))))
-  (is (= [403] (statuses (talk "PUT /unread HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: 3\r\n\r\n")))))
+  (is (= [100 200]
+         (statuses (talk "PUT /a HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: 3\r\n\r\n" "abc"))))
+  (is (= [403]
+         (statuses (talk "PUT /unread HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: 3\r\n\r\n")))))
 
 (deftest ambiguous-requests-are-refused
-  (are [status lines] (= [status] (statuses (talk (str (str/join "\r\n" lines) "\r\n\r\n" "0\r\n\r\nGET /smuggled HTTP/1.1\r\nHost: x\r\n\r\n"))))
+  (are [status lines] (= [status] (statuses (talk (str (str/join "\r\n" lines) "\r\n\r\n"
+                                                       "0\r\n\r\nGET /smuggled HTTP/1.1\r\nHost: x\r\n\r\n"))))
     400 ["GET /a HTTP/1.1"]
     400 ["GET /a HTTP/1.1" "Host: x" "Host: y"]
     400 ["GET /a HTTP/1.1" "Host: x" "X : y"]
@@ -147,12 +158,13 @@
 (deftest answers-tell-the-present-time
   (dotimes [_ 2]
     (Thread/sleep 1000)
-    (is (<= (quot (System/currentTimeMillis) 1000) (seconds-of-date) (quot (System/currentTimeMillis) 1000))))
-  (is (= "Sun, 06 Nov 1994 08:49:37 GMT" (ReplyHead/date 784111777)) "the example of RFC 9110"))
+    (is (<= (quot (System/currentTimeMillis) 1000) (seconds-of-date) (quot (System/currentTimeMillis) 1000)))))
 
 (deftest answers-of-all-sizes-come-whole
   (doseq [head [0 1 100 200 70000], body [0 1 150 65000 65536 200000]
-          :let [[_ header content] (re-find #"(?s)\r\nX: (h*)\r\n.*?\r\n\r\n(.*)" (talk-with-pauses 0 [(str "GET /sized?" head "," body " HTTP/1.1\r\nHost: x\r\n\r\n")]))]]
+          :let [[_ header content]
+                (re-find #"(?s)\r\nX: (h*)\r\n.*?\r\n\r\n(.*)"
+                         (talk-with-pauses 0 [(str "GET /sized?" head "," body " HTTP/1.1\r\nHost: x\r\n\r\n")]))]]
     (is (true? (and (= head (count header)) (= (letters body) content))) (str head " and " body))))
 
 (deftest clients-of-http-1-0-are-told-that-the-connection-stays
@@ -216,24 +228,56 @@
             pieces   (in-pieces random (str/join (map first requests)))]
         (is (= (map second requests) (bodies (talk-with-pauses 0 pieces))) (str "seed " seed ": " (pr-str pieces)))))))
 
-(defn- request-line [^LineParser parser ^String text]
-  (try (let [line (.parseRequestLine parser (doto (CharArrayBuffer. 16) (.append text)))]
-         [(.getMethod line) (.getUri line) (.getProtocolVersion line)])
-       (catch ParseException _ :refused)))
+(defn- valid-path? [path]
+  (try (request/check-path path)
+       (request/path-key path)
+       (catch clojure.lang.ExceptionInfo _ false)))
 
-(deftest first-lines-are-read-as-httpcore-reads-them
-  (let [seed (System/nanoTime), random (Random. seed)]
-    (dotimes [_ 20000]
-      (let [usual ["PUT" " " "/a" " " "HTTP/1.1" ""]
-            other ["" " " "\t" "\r" "\u0000" "\u00e4" "\"a b\"" "(c)" "HTTP/1.0" "HTTP/1.10" " HTTP/1.1" "x"]
-            text  (str/join (map #(case (.nextInt random 10) 0 (any-of random other), 1 (str % (any-of random other)), %) usual))]
-        (is (= (request-line LazyLineParser/INSTANCE text) (request-line (Lines.) text)) (str "seed " seed ": " (pr-str text)))))))
+(deftest every-valid-path-reaches-the-handler-unchanged
+  (let [random (Random. 1)
+        parts  ["/" "/" "/" "." ".." ";" "a" "%2F" "%2e" "%25" "%5C" "%01" "%3B" "%C3%A9" "\\" ":" "@" "["
+                "|" "\"" "*"]]
+    (doseq [path  (repeatedly 1500 #(apply str "/" (repeatedly (.nextInt random 8) (partial any-of random parts))))
+            :when (valid-path? path)]
+      (is (str/ends-with? (talk-with-pauses 0 [(str "GET " path " HTTP/1.1\r\nHost: x\r\n\r\n")])
+                          (str "get " path " ;"))))))
+
+(deftest framing-is-strict
+  (doseq [chunks ["+2\r\nab\r\n-0\r\n\r\n" "2\nab\n0\n\n" "zz\r\n0\r\n\r\n"]
+          :let   [text (talk (str "PUT /a HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n" chunks
+                                  "GET /smuggled HTTP/1.1\r\nHost: x\r\n\r\n"))]]
+    (is (= [400] (statuses text)) chunks)
+    (is (str/includes? text "Connection: close")))
+  (is (= [400] (statuses (talk "GET /a HTTP/1.1\r\nHost: x\r\nIf Match: x\r\n\r\n"))))
+  (is (= [400] (statuses (talk "DELETE /a#b HTTP/1.1\r\nHost: x\r\n\r\n"))))
+  (is (= [501] (statuses (talk "delete /a HTTP/1.1\r\nHost: x\r\n\r\n")))))
+
+(deftest a-rejected-upload-is-drained-so-that-its-client-sees-the-response
+  (is (= [403] (statuses (talk "POST /unread HTTP/1.1\r\nHost: x\r\nContent-Length: 12000000\r\n\r\n"
+                               (.repeat "x" 12000000))))))
+
+(deftest waiting-for-the-handler-is-not-idleness
+  (let [slow   (fn [request respond _] (future (Thread/sleep 2500) (respond (answer request (byte-array 0)))))
+        server (server/start slow {:listen "127.0.0.1", :port 0, :http (assoc server/defaults :idle-ms 1000)})]
+    (try (binding [*port* (:port server)]
+           (is (= [200] (statuses (talk "GET /a HTTP/1.1\r\nHost: x\r\n\r\n")))))
+         (finally (server/stop server)))))
+
+(deftest a-stop-sends-no-error-that-would-end-an-event-source
+  (let [waiting (promise)
+        server  (server/start (fn [_ _ _] (waiting true)) {:listen "127.0.0.1", :port 0, :http server/defaults})
+        poll    (future (binding [*port* (:port server)] (talk "GET /a HTTP/1.1\r\nHost: x\r\n\r\n")))]
+    (is (deref waiting 10000 false))
+    (server/stop server)
+    (is (= "" @poll))
+    (is (nil? (server/join server)))))
 
 (deftest nothing-that-is-sent-harms-the-server
   (let [seed (System/nanoTime), random (Random. seed)]
     (dotimes [_ 300]
       (let [text    (StringBuilder. (str/join (repeatedly 2 #(first (any-request random)))))
-            damage! #(.setCharAt text (.nextInt random (.length text)) (char (any-of random [0 10 13 32 44 45 57 58 127 200 (.nextInt random 256)])))
+            damage! #(.setCharAt text (.nextInt random (.length text))
+                                 (char (any-of random [0 10 13 32 44 45 57 58 127 200 (.nextInt random 256)])))
             _       (dotimes [_ (inc (.nextInt random 3))] (damage!))
             answers (statuses (talk-with-pauses 0 [(str text)]))]
         (is (every? #{200 400 414 417 431 501 505} answers) (str "seed " seed ": " (pr-str (str text))))))
@@ -241,7 +285,8 @@
 
 (deftest connections-are-bounded-even-if-all-have-requests
   (let [port   (free-port)
-        server (server/start handler {:listen "127.0.0.1", :port port, :http (assoc server/defaults :connections-max 2)})
+        server (server/start handler
+                             {:listen "127.0.0.1", :port port, :http (assoc server/defaults :connections-max 2)})
         ask    #(future (binding [*port* port]
                           (try (bodies (talk "GET /later HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"))
                                (catch java.io.IOException _ nil))))]

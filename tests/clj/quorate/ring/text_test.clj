@@ -10,7 +10,8 @@
   (:import (java.util Locale)))
 
 (def ^:private languages
-  "Turkish and Azerbaijani have two letters I, Lithuanian keeps dots under accents, and the others have their own digits."
+  "Turkish and Azerbaijani have two letters I, Lithuanian keeps dots under accents, and the others have their own
+  digits."
   ["tr-TR" "az-AZ" "lt-LT" "ar-EG" "hi-IN-u-nu-deva" "th-TH-u-ca-buddhist-nu-thai"])
 
 (defn in-language

@@ -11,13 +11,15 @@
 (set! *warn-on-reflection* true)
 
 (defn with-process
-  "Starts the process, whose main namespace gets the servers as an EDN map, its own name and its folder, and waits until it has printed a line that begins with `ready`. Calls
-  `(f store process said)` with a store here, the process, and a function that returns what it has printed."
+  "Starts the process, whose main namespace gets the servers as an EDN map, its own name and its folder, and waits until
+  it has printed a line that begins with `ready`. Calls `(f store process said)` with a store here, the process, and a
+  function that returns what it has printed."
   [namespace-name ready f]
   (let [folder  (process/temporary-folder)
         out     (File/createTempFile "quorate-beside" ".out")
         servers (zipmap ["a" "b" "c"] (map #(str "127.0.0.1:" %) (process/free-ports 3)))
-        open    (fn [server] (kv/open {:this-server server, :servers servers, :log-directory (str folder "/" server), :log-level :error}))
+        open    (fn [server] (kv/open {:this-server server, :servers servers, :log-directory (str folder "/" server)
+                                       :log-level :error}))
         stores  (mapv open ["a" "b"])
         beside  (process/program (symbol namespace-name) [(pr-str servers) "c" (str folder "/c")] out)
         said    #(slurp out)]

@@ -14,7 +14,8 @@
 
 (defn- ask [base method path body]
   (let [request  (-> (HttpRequest/newBuilder (URI/create (str base path)))
-                     (.method method (if body (HttpRequest$BodyPublishers/ofString (json/write body)) (HttpRequest$BodyPublishers/noBody)))
+                     (.method method (if body (HttpRequest$BodyPublishers/ofString (json/write body))
+                                       (HttpRequest$BodyPublishers/noBody)))
                      (.build))
         answer   (.send client request (HttpResponse$BodyHandlers/ofString))
         {:strs [value]} (json/read (.body answer))]
@@ -35,8 +36,11 @@
         driver (driver port)]
     (try
       (process/eventually 20 #(try (get (ask base "GET" "/status" nil) "ready") (catch java.io.IOException _ false)))
-      (let [options {"args" ["--headless=new" "--no-sandbox" "--disable-dev-shm-usage" "--hide-scrollbars" (str "--window-size=" width "," height)]}
-            session (get (ask base "POST" "/session" {"capabilities" {"alwaysMatch" {"browserName" "chrome", "goog:chromeOptions" options}}}) "sessionId")
+      (let [options {"args" ["--headless=new" "--no-sandbox" "--disable-dev-shm-usage" "--hide-scrollbars"
+                             (str "--window-size=" width "," height)]}
+            session (get (ask base "POST" "/session"
+                              {"capabilities" {"alwaysMatch" {"browserName" "chrome", "goog:chromeOptions" options}}})
+                         "sessionId")
             browser (str base "/session/" session)]
         (try
           (f browser)
@@ -62,12 +66,15 @@
 (defn style!
   "Shows the page as somebody sees it who prefers `scheme`, \"dark\" or \"light\"."
   [browser scheme]
-  (ask browser "POST" "/goog/cdp/execute" {"cmd" "Emulation.setEmulatedMedia", "params" {"features" [{"name" "prefers-color-scheme", "value" scheme}]}}))
+  (ask browser "POST" "/goog/cdp/execute"
+       {"cmd" "Emulation.setEmulatedMedia", "params" {"features" [{"name" "prefers-color-scheme", "value" scheme}]}}))
 
 (defn screen!
   "Shows the page on a phone's screen of that size."
   [browser width height]
-  (ask browser "POST" "/goog/cdp/execute" {"cmd" "Emulation.setDeviceMetricsOverride", "params" {"width" width, "height" height, "deviceScaleFactor" 1, "mobile" true}}))
+  (ask browser "POST" "/goog/cdp/execute"
+       {"cmd" "Emulation.setDeviceMetricsOverride"
+        "params" {"width" width, "height" height, "deviceScaleFactor" 1, "mobile" true}}))
 
 (defn picture!
   "Writes what the window shows to `file`."

@@ -1,9 +1,11 @@
 (ns quorate.cluster.changer
-  "A process that changes a shared atom again and again, for `quorate.cluster.data-test`. Arguments: the servers as an EDN map, its own name, its
-  folder, and a name for this start, under which the atom's value, a map, has the number of its changes.
+  "A process that changes a shared atom again and again, for `quorate.cluster.data-test`. Arguments: the servers as an
+  EDN map, its own name, its folder, and a name for this start, under which the atom's value, a map, has the number of
+  its changes.
 
-  Prints `opened TOTAL` with the sum of all numbers, `changed` after each change, and `heard FROM TO` for each call of its watch. At the first line of
-  its input it stops changing and prints `stopped`, at the second it prints the cluster's value, and at the third it closes its store."
+  Prints `opened TOTAL` with the sum of all numbers, `changed` after each change, and `heard FROM TO` for each call of
+  its watch. At the first line of its input it stops changing and prints `stopped`, at the second it prints the
+  cluster's value, and at the third it closes its store."
   (:require [clojure.edn :as edn]
             [quorate.data :as d]
             [quorate.kv :as kv]))
@@ -18,7 +20,8 @@
   (reduce + (vals counts)))
 
 (defn -main [servers server folder start]
-  (let [store    (kv/open {:this-server server, :servers (edn/read-string servers), :log-directory folder, :log-level :error})
+  (let [store    (kv/open {:this-server server, :servers (edn/read-string servers), :log-directory folder
+                           :log-level :error})
         counts   (d/atom store :counts {} {:timeout-ms 60000})
         stopped? (promise)]
     (say! "opened" (total @counts))

@@ -21,11 +21,14 @@
 
 (defn- for-scripts [server run]
   (let [objects (fn [& words] (map json/read (str/split-lines (second (apply run words)))))]
-    (http/ask server "POST" "/_keys" :body (str/join "\n" (for [n (range 1001)] (json/write {:key (str "many/" n), :value "v"}))))
+    (http/ask server "POST" "/_keys"
+              :body (str/join "\n" (for [n (range 1001)] (json/write {:key (str "many/" n), :value "v"}))))
     (is (= 1001 (count (mapcat #(get % "keys") (objects "keys" "many/" "--json")))))
     (let [[written] (objects "put" "--json" "--" "--odd" "--help")]
       (is (pos-int? (get written "revision")))
       (is (= [(assoc written "value" "--help")] (objects "get" "--json" "--" "--odd"))))
+    (run "put" "-k" "-5")
+    (is (= [0 "-5" ""] (run "get" "-k")) "there are no short options")
     (run "put" "x\u001b[2J\ny" "v")
     (is (= "\"x\\u001b[2J\\ny\"\n" (second (run "keys" "x"))) "a key steers no terminal")
     (is (= [1 ""] (take 2 (run "get" "metrics"))) "the server's pages are no values")))
@@ -46,21 +49,24 @@
     (is (= 0 (first (run "backup" (str file)))))
     (let [whole (content)]
       (doseq [broken [[] (pop whole) (update whole 5000 bit-xor 1)]]
-        (is (thrown-with-msg? clojure.lang.ExceptionInfo #"incomplete or damaged" (backup-files/write! (ByteArrayInputStream. (byte-array broken)) file))))
+        (is (thrown-with-msg? clojure.lang.ExceptionInfo #"incomplete or damaged"
+                              (backup-files/write! (ByteArrayInputStream. (byte-array broken)) file))))
       (is (true? (= whole (content))) "a damaged backup replaces no good one")
       (is (= ["monday"] (seq (.list (.getParentFile file))))))))
 
 (deftest wrong-usage-is-refused-before-any-server-is-asked
   (let [[port] (process/free-ports 1)]
-    (are [words said] (let [[status _ sentence] (apply quorate port words)] (and (= 2 status) (str/includes? sentence said)))
-      ["delete" "k" "--from" "1"]     "has no option --from"
-      ["log" "d" "--json"]            "has no option --json"
+    (are [words said] (let [[status _ sentence] (apply quorate port words)]
+                        (and (= 2 status) (str/includes? sentence said)))
+      ["delete" "k" "--from" "1"]     "Unknown option: \"--from\""
+      ["log" "d" "--json"]            "Unknown option: \"--json\""
       ["log" "d" "--to=1" "--to" "2"] "only once"
       ["remove" "a" "--force=false"]  "takes no value"
-      ["health" "--wait"]             "needs a value"
+      ["health" "--wait"]             "Missing required argument"
       ["put" "gr\uFFFDn" "v"]         "LC_ALL=C.UTF-8"
       ["replay" "." "reducer"]        "my.ns/reducer")
-    (is (= 2 (first (quorate "1 2" "status")) (first (quorate 70000 "status")) (first (quorate "1,localhost:2" "status"))))
+    (is (= 2 (first (quorate "1 2" "status")) (first (quorate 70000 "status"))
+           (first (quorate "1,localhost:2" "status"))))
     (is (str/includes? (second (quorate port "token" "--help")) "--read PREFIX"))))
 
 (defn total [state n _ctx]
@@ -70,7 +76,8 @@
   (nodes/with-folder
     (fn [folder]
       (let [[one other file] (map #(str folder "/" %) ["one" "other" "backup"])
-            start  #(raft/start {:this-server "s", :servers ["s"], :log-directory %, :log-level :error, :reducer total, :initial-state {}
+            start  #(raft/start {:this-server "s", :servers ["s"], :log-directory %, :log-level :error, :reducer total
+                                 :initial-state {}
                                  :default-command-timeout 30000})
             replay #(apply quorate 0 "replay" %1 (str `total) %&)]
         (with-open [^java.io.Closeable node (start one)]
@@ -85,7 +92,8 @@
 
 (deftest the-table-says-who-has-no-vote
   (let [status {:members [{:name "a", :voter true} {:name "b", :voter false}]}
-        lines  (tables/members {:members (for [server ["a" "b" "c"]] {:name server, :url "u", :reachable true, :status status})})]
+        lines  (tables/members {:members (for [server ["a" "b" "c"]]
+                                           {:name server, :url "u", :reachable true, :status status})})]
     (is (= ["VOTES" "yes" "no" "-"] (map #(nth (str/split % #" +") 3) lines)))))
 
 (deftest commands-do-what-the-help-says-and-their-status-tells-how-it-went

@@ -1,5 +1,6 @@
 (ns quorate.cluster.conditions-test
-  "Conditional requests to real servers, one with a Turkish locale, in which `If-Match` in lower case is not `if-match`."
+  "Conditional requests to real servers, one with a Turkish locale, in which `If-Match` in lower case is not
+  `if-match`."
   (:require [clojure.string :as str]
             [clojure.test :refer [deftest is testing use-fixtures]]
             [quorate.cluster.http :as http]
@@ -17,7 +18,8 @@
     (nodes/with-folder
       (fn [folder]
         (let [environment (fn [language port]
-                            (assoc (nodes/variables folder [port] port) "JAVA_TOOL_OPTIONS" (str "-Duser.language=" language)))
+                            (assoc (nodes/variables folder [port] port) "JAVA_TOOL_OPTIONS"
+                                   (str "-Duser.language=" language)))
               servers     (apply nodes/start (map environment languages (process/free-ports (count languages))))]
           (binding [*servers* (zipmap languages servers)]
             (tests)))))))
@@ -73,7 +75,9 @@
   (on-each
    (fn [server]
      (let [head (fn [& lines]
-                  (http/raw server (.getBytes (str (str/join "\r\n" (into ["PUT /e HTTP/1.1" "Host: localhost" "Expect: 100-continue"] lines)) "\r\n\r\n"))))]
+                  (http/raw server
+                            (.getBytes (str (str/join "\r\n" (into ["PUT /e HTTP/1.1" "Host: localhost"
+                                                                    "Expect: 100-continue"] lines)) "\r\n\r\n"))))]
        (is (= 201 (:status (http/put server "/e" "v" :wait-for-word? true))))
        (is (str/starts-with? (head "Content-Length: 99999999") "HTTP/1.1 413 "))
        (is (str/starts-with? (head "Content-Length: 9" "If-None-Match: *") "HTTP/1.1 412 "))

@@ -1,6 +1,7 @@
 (ns quorate.cluster.consumer
-  "A process that takes two jobs of the queue `:jobs` and reads the log `:events` as `:billing`, for `quorate.cluster.queues-test`. Arguments: the servers as an
-  EDN map, its own name, its folder. It puts the jobs and entries itself, and prints `ready` when it has two of each."
+  "A process that takes two jobs of the queue `:jobs` and reads the log `:events` as `:billing`, for
+  `quorate.cluster.queues-test`. Arguments: the servers as an EDN map, its own name, its folder. It puts the jobs and
+  entries itself, and prints `ready` when it has two of each."
   (:require [clojure.edn :as edn]
             [quorate.kv :as kv]
             [quorate.queues :as q]))
@@ -8,7 +9,8 @@
 (set! *warn-on-reflection* true)
 
 (defn -main [servers server folder]
-  (let [store  (kv/open {:this-server server, :servers (edn/read-string servers), :log-directory folder, :session-ms 3000})
+  (let [store  (kv/open {:this-server server, :servers (edn/read-string servers), :log-directory folder
+                         :session-ms 3000})
         queue  (q/queue store :jobs {:timeout-ms 60000})
         log    (q/log store :events {:timeout-ms 60000})
         reader (q/reader log :billing)]

@@ -36,7 +36,8 @@
   "Waits until each has made `n` more changes."
   [changers n]
   (let [before (mapv changes changers)]
-    (process/eventually start-seconds (fn [] (every? true? (map #(<= (+ (long %2) (long n)) (changes %1)) changers before))))))
+    (process/eventually start-seconds
+                        (fn [] (every? true? (map #(<= (+ (long %2) (long n)) (changes %1)) changers before))))))
 
 (defn- tell!
   "Sends one line to each, and waits until each has printed `word`."

@@ -20,13 +20,15 @@
       (let [ports (zipmap ["a" "b" "c" "d"] (process/free-ports 4))
             three (dissoc ports "d")
             [a b c] (apply nodes/start (map #(nodes/named folder three %) ["a" "b" "c"]))
-            gone  (first (filter #(str/includes? (:text (http/fetch a "/_cluster")) (str "\"leader\":\"" (get (:variables %) "NAME") "\"")) [a b c]))
+            gone  (first (filter #(str/includes? (:text (http/fetch a "/_cluster"))
+                                                 (str "\"leader\":\"" (get (:variables %) "NAME") "\"")) [a b c]))
             dead  (get (:variables gone) "NAME")
             port  (ports (first (remove #{dead} ["a" "b" "c"])))]
         (http/put a "/k" "v")
         (process/kill-9 gone)
         (is (process/eventually 20 #(= 0 (first (quorate port "put" "k" "w")))))
-        (is (str/includes? (second (quorate port "explain")) (str dead " is not followed any more: nothing was heard from it for ")))
+        (is (str/includes? (second (quorate port "explain"))
+                           (str dead " is not followed any more: nothing was heard from it for ")))
         (is (str/includes? (second (quorate port "add" "d")) "quorate serve --name d --join true --cluster "))
         (testing "an old member replaces nobody"
           (let [[status _ said] (quorate port "replace" dead (first (remove #{dead} ["a" "b" "c"])))]
@@ -34,10 +36,11 @@
             (is (re-find #"^Only 2 of 3 servers would be left.* --force " said) said)
             (is (= ["a" "b" "c"] (sort (names port))))))
         (nodes/start (nodes/named folder ports "d" "JOIN" "true"))
-        (is (= [0 (str "d took the place of " dead ".\n") ""] (quorate port "replace" dead "d")))
+        (is (= [0 (str "d replaced " dead ".\n") ""] (quorate port "replace" dead "d")))
         (is (= (sort (conj (remove #{dead} ["a" "b" "c"]) "d")) (sort (names port))))
         (testing "who never joined replaces nobody"
-          (is (= [1 "" (str "There is no member \"" dead "\"; the members are " (str/join ", " (sort (names port))) ".\n")]
+          (is (= [1 ""
+                  (str "There is no member \"" dead "\"; the members are " (str/join ", " (sort (names port))) ".\n")]
                  (quorate port "replace" dead "e"))))))))
 
 (deftest a-backup-founds-a-new-cluster-elsewhere
@@ -55,7 +58,8 @@
         (is (= 0 (first (quorate 0 "restore" file (str folder "/x")))))
         (is (= 1 (first (quorate 0 "restore" file (str folder "/x")))) "there is data already")
         (let [others  (dissoc ports "a")
-              servers [(process/launch (nodes/named folder others "x")) (process/launch (nodes/named folder others "y" "JOIN" "true"))]]
+              servers [(process/launch (nodes/named folder others "x"))
+                       (process/launch (nodes/named folder others "y" "JOIN" "true"))]]
           (nodes/wait-ready servers)
           (is (nodes/everywhere? servers "/k" "v"))
           (is (= 404 (:status (http/fetch (first servers) "/later"))))
@@ -73,12 +77,16 @@
         (run! process/kill-9 servers)
         (run! #(process/delete-folder (str folder "/" %)) ["a" "b"])
         (let [[status text] (quorate 0 "recover" left)]
+          (is (re-find #"Tokens revoked since .* are valid again" text))
           (is (= 0 status))
           (is (str/includes? text (str left " has the data of the server c, up to log entry ")))
           (is (str/includes? text "repeat this with --force")))
         (is (= 0 (first (quorate 0 "verify" left))))
         (is (str/includes? (second (quorate 0 "log" left)) "put 0x026b \"v\""))
         (is (= 0 (first (quorate 0 "recover" left "--force"))))
-        (let [servers (nodes/wait-ready (mapv process/launch [(nodes/named folder ports "c") (nodes/named folder ports "a" "JOIN" "true") (nodes/named folder ports "b" "JOIN" "true")]))]
+        (let [servers (nodes/wait-ready (mapv process/launch
+                                              [(nodes/named folder ports "c")
+                                               (nodes/named folder ports "a" "JOIN" "true")
+                                               (nodes/named folder ports "b" "JOIN" "true")]))]
           (is (nodes/everywhere? servers "/k" "v"))
           (is (= 201 (:status (http/put (second servers) "/new" "v")))))))))

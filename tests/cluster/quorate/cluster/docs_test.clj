@@ -1,6 +1,6 @@
 (ns quorate.cluster.docs-test
-  "Runs the commands in `docs/http-api.md` in order on one server. The comment after a command is the expected result: the status,
-  then the output, in which `...` stands for any rest. A command without a comment only has to succeed."
+  "Runs the commands in `docs/http-api.md` in order on one server. The comment after a command is the expected result:
+  the status, then the output, in which `...` stands for any rest. A command without a comment only has to succeed."
   (:require [clojure.java.io :as io]
             [clojure.java.shell :as shell]
             [clojure.string :as str]

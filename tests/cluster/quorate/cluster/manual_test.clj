@@ -1,5 +1,6 @@
 (ns quorate.cluster.manual-test
-  "Carries out the commands of docs/operations.md, in order, with the archive that `make dist` builds. What follows two spaces and # is the output."
+  "Carries out the commands of docs/operations.md, in order, with the archive that `make dist` builds. What follows two
+  spaces and # is the output."
   (:require [clojure.java.io :as io]
             [clojure.java.shell :as shell]
             [clojure.string :as str]
@@ -39,7 +40,8 @@ expect() { # expected command...
 
 (defn- unpack! [folder]
   (let [{:keys [exit out err]} (shell/sh "dev/dist.sh" :env (assoc (into {} (System/getenv))
-                                                                   "QUORATE_LIBRARY" (System/getProperty "quorate.library")
+                                                                   "QUORATE_LIBRARY"
+                                                                   (System/getProperty "quorate.library")
                                                                    "JAVA_TOOL_OPTIONS" process/options))
         archive (last (str/split-lines out))]
     (is (= 0 exit) err)
@@ -60,5 +62,7 @@ expect() { # expected command...
                                   "QUORATE_SERVER" (str "localhost:" (first ports))
                                   "JAVA_OPTS" (str "-Xmx512m " process/options)))]
         (is (= 0 exit) (str out "\n" (str/join "\n" (take-last 30 (str/split-lines err)))
-                            (str/join (for [log ["a.log" "b.log" "c.log" "d.log"] :let [log (io/file work log)] :when (.exists log)]
-                                        (str "\n--- " log "\n" (str/join "\n" (take-last 12 (str/split-lines (slurp log)))))))))))))
+                            (str/join (for [log ["a.log" "b.log" "c.log" "d.log"] :let [log (io/file work log)]
+                                            :when (.exists log)]
+                                        (str "\n--- " log "\n"
+                                             (str/join "\n" (take-last 12 (str/split-lines (slurp log)))))))))))))

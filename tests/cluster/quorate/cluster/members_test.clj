@@ -11,12 +11,16 @@
 (defn- members
   "Name → URL of the servers that `/_cluster` shows; nil for the URL of one that does not answer."
   [server]
-  (into {} (for [[_ member url reachable] (re-seq #"\"name\":\"([^\"]+)\",\"url\":\"([^\"]+)\"(?:,\"raft_port\":\d+)?,\"reachable\":(true|false)"
-                                                  (str (:text (http/fetch server "/_cluster"))))]
-             [member (when (= "true" reachable) url)])))
+  (into {}
+        (for [[_ member url
+               reachable]
+              (re-seq #"\"name\":\"([^\"]+)\",\"url\":\"([^\"]+)\"(?:,\"raft_port\":\d+)?,\"reachable\":(true|false)"
+                      (str (:text (http/fetch server "/_cluster"))))]
+          [member (when (= "true" reachable) url)])))
 
 (defn- seen?
-  "Waits until the server shows exactly these members. Returns true, or the members that it shows at the end of the time."
+  "Waits until the server shows exactly these members. Returns true, or the members that it shows at the end of the
+  time."
   [server expected]
   (or (process/eventually 30 #(= expected (members server)))
       (members server)))
@@ -30,9 +34,12 @@
             [a b c]       (apply nodes/start (map #(nodes/variables folder [pa pb pc] %) [pa pb pc]))
             gone          (str "localhost:" pc)]
         (process/kill-9 c)
-        (is (= 409 (:status (http/delete a (str "/_members/localhost:" pb)))) "two would be left, and one of them is gone")
-        (let [[d] (nodes/start {"PORT" pd, "DATA_DIR" (str folder "/d"), "JOIN" "true", "CLUSTER" (str (url pa) "," (url pb))})]
-          (is (true? (seen? a {(str "localhost:" pa) (url pa), (str "localhost:" pb) (url pb), gone nil, (str "localhost:" pd) (url pd)})))
+        (is (= 409 (:status (http/delete a (str "/_members/localhost:" pb))))
+            "two would be left, and one of them is gone")
+        (let [[d] (nodes/start {"PORT" pd, "DATA_DIR" (str folder "/d"), "JOIN" "true"
+                                "CLUSTER" (str (url pa) "," (url pb))})]
+          (is (true? (seen? a {(str "localhost:" pa) (url pa), (str "localhost:" pb) (url pb), gone nil
+                               (str "localhost:" pd) (url pd)})))
           (is (= 404 (:status (http/delete a "/_members/localhost:1"))))
           (is (= 204 (:status (http/delete d (str "/_members/" gone)))))
           (is (= 404 (:status (http/delete a (str "/_members/" gone)))))
@@ -47,14 +54,17 @@
             ports     {"a" pa, "b" pb, "c" pc}
             variables (fn [server port]
                         {"NAME" server, "PORT" port, "DATA_DIR" (str folder "/" server)
-                         "CLUSTER" (str/join "," (for [[other port] ports :when (not= server other)] (str other "=" (url port))))})
+                         "CLUSTER" (str/join "," (for [[other port] ports :when (not= server other)]
+                                                   (str other "=" (url port))))})
             [a b c]   (apply nodes/start (map #(variables % (ports %)) ["a" "b" "c"]))]
         (is (= 201 (:status (http/put c "/k" "v"))))
         (is (true? (seen? a {"a" (url pa), "b" (url pb), "c" (url pc)})))
         (testing "nobody takes the name of one that runs"
-          (let [twin (process/launch (assoc (variables "c" pd) "DATA_DIR" (str folder "/twin"), "CLUSTER" (url pa), "JOIN" "true"))]
+          (let [twin (process/launch (assoc (variables "c" pd) "DATA_DIR" (str folder "/twin"), "CLUSTER" (url pa)
+                                            "JOIN" "true"))]
             (is (= 1 (process/wait-exit twin 60)) (process/report twin))
-            (is (str/includes? (process/err-text twin) (str "The server at " (url pc) " is also named c")) (process/report twin))))
+            (is (str/includes? (process/err-text twin) (str "The server at " (url pc) " is also named c"))
+                (process/report twin))))
         (process/terminate c)
         (testing "without its name it is told which"
           (let [nameless (process/launch (dissoc (assoc (:variables c) "PORT" pd) "NAME"))]
@@ -77,7 +87,8 @@
             ports   {"a" pa, "b" pb, "c" pc}
             [a b c] (apply nodes/start (for [[server port] ports]
                                          {"NAME" server, "PORT" port, "DATA_DIR" (str folder "/" server)
-                                          "CLUSTER" (str/join "," (for [[other port] (dissoc ports server)] (str other "=" (url port))))}))]
+                                          "CLUSTER" (str/join "," (for [[other port] (dissoc ports server)]
+                                                                    (str other "=" (url port))))}))]
         (is (= 201 (:status (http/put a "/k" "v"))))
         (process/kill-9 c)
         (let [new-one (nodes/restart c "PORT" pd "DATA_DIR" (str folder "/new") "JOIN" "true")]

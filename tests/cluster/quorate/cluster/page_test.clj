@@ -1,5 +1,6 @@
 (ns quorate.cluster.page-test
-  "The page for browsers in Chromium. With QUORATE_PICTURES in the environment, a folder, the pictures of the manual are taken."
+  "The page for browsers in Chromium. With QUORATE_PICTURES in the environment, a folder, the pictures of the manual are
+  taken."
   (:require [clojure.string :as str]
             [clojure.test :refer [deftest is testing]]
             [quorate.cli.http :as http-client]
@@ -28,8 +29,10 @@
 (defn- press!
   "Clicks the first button with this text or label in the element `id`, once it is there."
   [browser id label]
-  (is (process/eventually 60 #(browser/js browser "const button = [...document.getElementById(arguments[0]).querySelectorAll('button')]
-                                                     .find(b => [b.textContent, b.ariaLabel].includes(arguments[1]) && b.checkVisibility());
+  (is (process/eventually 60 #(browser/js browser "const button = [...document.getElementById(arguments[0])
+                                                     .querySelectorAll('button')]
+                                                     .find(b => [b.textContent, b.ariaLabel].includes(arguments[1])
+                                                           && b.checkVisibility());
                                                    button?.click();
                                                    return !!button" id label))
       label))
@@ -37,7 +40,8 @@
 (defn- holds?
   "Waits until the JavaScript expression is true."
   [b expression & args]
-  (process/eventually 60 #(apply browser/js b (str "const at = id => document.getElementById(id); return !!(" expression ")") args)))
+  (process/eventually 60 #(apply browser/js b
+                                 (str "const at = id => document.getElementById(id); return !!(" expression ")") args)))
 
 (defn- answer!
   "Answers the question, and waits until the browser has told the page."
@@ -47,7 +51,9 @@
   (holds? b "answered"))
 
 (defn- enter! [b id value]
-  (browser/js b "const field = document.getElementById(arguments[0]); field.value = arguments[1]; field.dispatchEvent(new Event('input'))" id value))
+  (browser/js b
+              "const field = document.getElementById(arguments[0]); field.value = arguments[1];
+               field.dispatchEvent(new Event('input'))" id value))
 
 (defn- idle? [b]
   (holds? b "!document.querySelector('[data-busy]')"))
@@ -66,7 +72,8 @@
 (defn- opening-and-saving-changes-nothing
   "Form fields drop line breaks and CRs, decoders the BOM, and URLs their dots."
   [b server]
-  (doseq [[k value] {"crlf" {"value" "a\r\nb"}, "mixed" {"value" "a\rb\nc"}, "bom" {"value" "\uFEFFa"}, "binary" {"base64" "/wAB"}
+  (doseq [[k value] {"crlf" {"value" "a\r\nb"}, "mixed" {"value" "a\rb\nc"}, "bom" {"value" "\uFEFFa"}
+                     "binary" {"base64" "/wAB"}
                      ".." {"value" "dots"}, "two\nlines" {"value" "v"}}]
     (testing (pr-str k)
       (transact server (assoc value "put" k))
@@ -94,8 +101,10 @@
 
 (defn- late-answers-are-dropped [b]
   (find! b "colours/s")
-  (browser/js b "const real = fetch, held = new Promise(resolve => window.release = () => { window.fetch = real; resolve(); });
-                 window.fetch = (path, options) => path.endsWith('sea') ? held.then(() => real(path, options)) : real(path, options)")
+  (browser/js b "const real = fetch,
+                   held = new Promise(resolve => window.release = () => { window.fetch = real; resolve(); });
+                 window.fetch = (path, options) => path.endsWith('sea')
+                   ? held.then(() => real(path, options)) : real(path, options)")
   (press! b "found" "colours/sea")
   (press! b "found" "colours/sky")
   (is (holds? b "at('key').value === 'colours/sky'"))
@@ -105,7 +114,8 @@
   (is (holds? b "at('found').textContent === 'colours/sky'"))
   (browser/js b "release()")
   (idle? b)
-  (is (= ["colours/sky" "colours/sky"] [(text b "found") (browser/js b "return document.getElementById('key').value")])))
+  (is (= ["colours/sky" "colours/sky"]
+         [(text b "found") (browser/js b "return document.getElementById('key').value")])))
 
 (defn- more-continues-the-list [b server]
   (apply transact server (for [i (range 100 201)] {"put" (str "stock/" i), "value" "v"}))
@@ -121,14 +131,15 @@
   (browser/js b "(window.focused = document.querySelector('[aria-label=\"Remove c\"]')).focus();
                  window.real = fetch;
                  window.fetch = async (path, options) => {
-                   if (path !== '/_cluster') return real(path, options);
+                   if (path !== './_cluster') return real(path, options);
                    const cluster = await (await real(path, options)).json();
-                   Object.assign(cluster.members[0].status, {diverged: [{server: 'c'}], disk: {free_bytes: 1, total_bytes: 100}});
+                   Object.assign(cluster.members[0].status,
+                                 {diverged: [{server: 'c'}], disk: {free_bytes: 1, total_bytes: 100}});
                    cluster.members.splice(1, 0, {name: 'former', reachable: true, status: {role: 'learner'}});
                    cluster.foreign = [{name: 'stray', url: null, cluster_id: '0a'}];
                    return Response.json(cluster);
                  }")
-  (is (shows? b "members" "no member"))
+  (is (shows? b "members" "not a member"))
   (is (shows? b "problems" "c: Its state differs"))
   (is (shows? b "problems" "stray belongs to another cluster"))
   (is (shows? b "problems" "99 % full"))
@@ -138,22 +149,26 @@
 (defn- partitions-show-only-if-there-are-any
   "`quorate.cluster.partitions-test` holds a real answer to this form."
   [b]
-  (is (holds? b "at('divided').hidden && at('shares').hidden"))
-  (browser/js b "window.fetch = async (path, options) => path !== '/_cluster' ? real(path, options) : Response.json({
+  (is (holds? b "at('partitioned').hidden && at('shares').hidden"))
+  (browser/js b "window.fetch = async (path, options) => path !== './_cluster' ? real(path, options) : Response.json({
                    ...await (await real(path, options)).json(), replicas: 1, split_at: 'g', draining: ['c'],
-                   partitions: [{partition: 2, from: '<b>g', to: null, servers: ['a'], leader: null, joining: ['a'], leaving: ['c'], pinned: true, keys: 0,
+                   partitions: [{partition: 2, from: '<b>g', to: null, servers: ['a'], leader: null,
+                                 joining: ['a'], leaving: ['c'], pinned: true, keys: 0,
                                  problems: [{server: 'a', problem: 'Full.'}]}]})")
-  (doseq [[id part] {"partitions" "<b>g", "divided" "a joins, c leaves, pinned", "members" "1, leads 0, draining", "problems" "a, partition 2: Full."
+  (doseq [[id part] {"partitions" "<b>g", "partitioned" "a joins, c leaves, pinned", "members" "1, leads 0, draining"
+                     "problems" "a, partition 2: Full."
                      "join" "--replicas 1 --split-at g"}]
     (is (shows? b id part)))
-  (is (holds? b "!at('divided').hidden && !at('backup').hidden"))
+  (is (holds? b "!at('partitioned').hidden && !at('backup').hidden"))
   (browser/js b "window.fetch = real"))
 
 (defn- a-token-with-few-rights [b server]
   (let [admin (get (post server "/_tokens" {"name" "ops", "admin" true}) "token")
         _     (is (holds? b "!at('access').hidden"))
-        shop  (get (post server "/_tokens" {"name" "shop", "write" ["orders/"]} :headers {"Authorization" (str "Bearer " admin)}) "token")]
-    (is (process/eventually 60 #(= 200 (:status (http/fetch server "/_trends" :headers {"Authorization" (str "Bearer " shop)})))))
+        shop  (get (post server "/_tokens" {"name" "shop", "write" ["orders/"]}
+                         :headers {"Authorization" (str "Bearer " admin)}) "token")]
+    (is (process/eventually 60 #(= 200 (:status (http/fetch server "/_trends"
+                                                            :headers {"Authorization" (str "Bearer " shop)})))))
     (enter! b "token" "wrong\u2026")
     (press! b "access" "Use it")
     (is (shows? b "message" "copy it again"))
@@ -176,7 +191,8 @@
       (let [ports   (zipmap ["a" "b" "c"] (process/free-ports 3))
             servers (apply nodes/start (map #(nodes/named folder ports %) ["a" "b" "c"]))
             server  (first servers)]
-        (doseq [[k v] {"/colours/sky" "blue", "/colours/sea" "green", (str "/colours/" (http-client/escaped evil)) evil}]
+        (doseq [[k v] {"/colours/sky" "blue", "/colours/sea" "green"
+                       (str "/colours/" (http-client/escaped evil)) evil}]
           (is (= 201 (:status (http/put server k v)))))
         (browser/with-browser 1100 1750
           (fn [b]
@@ -216,14 +232,21 @@
                 (press! b "members" "Lead")
                 (answer! b "Yes")
                 (is (process/eventually 60 #(not (contains? #{nil before} (nodes/leader server)))))
-                (is (holds? b (str "/" (nodes/leader server) " (leads in|was elected leader of) term/.test(document.getElementById('events').textContent)")))
+                (is (holds? b
+                            (str "/" (nodes/leader server)
+                                 " (leads in|was elected leader of) term/
+                                  .test(document.getElementById('events').textContent)")))
                 (is (holds? b "document.querySelector('#elections .election')"))))
             (http/delete server (str "/colours/" (http-client/escaped evil)))
             (dotimes [i 40]
               (http/put server (str "/prices/" i) "v"))
             (browser/js b "document.getElementById('prefix').value = ''; document.getElementById('clear').click()")
             (press! b "find" "Find")
-            (is (process/eventually 60 #(<= 3 (long (browser/js b "return document.querySelectorAll('#plots path[d*=L]').length")))))
+            (is (process/eventually 60
+                                    #(<= 3
+                                         (long (browser/js b
+                                                           "return document
+                                                              .querySelectorAll('#plots path[d*=L]').length")))))
             (picture! b "page")
             (testing "a server dies"
               (process/kill-9 (last servers))
@@ -234,7 +257,9 @@
             (testing "on a phone"
               (browser/style! b "light")
               (browser/screen! b 360 800)
-              (is (holds? b "[...document.querySelectorAll('#members td, #members button, figure')].every(e => e.checkVisibility() && e.getBoundingClientRect().right <= 360)"))
+              (is (holds? b
+                          "[...document.querySelectorAll('#members td, #members button, figure')]
+                             .every(e => e.checkVisibility() && e.getBoundingClientRect().right <= 360)"))
               (picture! b "page-narrow"))
             (testing "no old member is proposed as the replacement"
               (press! b "members" "Replace c")
@@ -255,22 +280,30 @@
             (testing "a server that hangs is not shown as well"
               (browser/js b "const timeout = AbortSignal.timeout;
                              AbortSignal.timeout = () => timeout.call(AbortSignal, 1);
-                             window.fetch = (_, {signal}) => new Promise((_, reject) => signal?.addEventListener('abort', () => reject(signal.reason)))")
-              (is (shows? b "summary" "What you see is from"))
+                             window.fetch = (_, {signal}) =>
+                               new Promise((_, reject) => signal?.addEventListener('abort',
+                                 () => reject(signal.reason)))")
+              (is (shows? b "summary" "Last updated at"))
               (is (holds? b "document.title.startsWith('(!)') && document.body.matches('.stale')"))
               (enter! b "key" "late")
               (press! b "edit" "Save")
               (is (shows? b "message" "may have been made"))
               (picture! b "page-gone"))
-            (is (= [] (browser/js b "return performance.getEntriesByType('resource').map(r => r.name).filter(n => !n.startsWith(location.origin) && !n.startsWith('data:'))"))
+            (is (= []
+                   (browser/js b
+                               "return performance.getEntriesByType('resource').map(r => r.name)
+                                  .filter(n => !n.startsWith(location.origin) && !n.startsWith('data:'))"))
                 "nothing comes from elsewhere")))))))
 
 (deftest samples-are-true-to-what-happened
   (let [before {:at 0, :reads 0, :writes 0, :index 0, :read-nanos 0, :write-nanos 0, :syncs 0, :sync-us 0}
         now    (assoc before :at 2001000000)]
     (is (= 0.5 (:writes (#'trends/sample before (assoc now :writes 1)))) "a single write is not rounded away")
-    (is (zero? (double (:applied (#'trends/sample (assoc before :index nil) (assoc now :index 1000000))))) "old writes are no burst at the start")
-    (is (= 5.0 (:applied (#'trends/sample (assoc before :revisions [1 2 nil]) (assoc now :revisions [5 8 1000])))) "partitions count while they have a leader")
+    (is (zero? (double (:applied (#'trends/sample (assoc before :index nil) (assoc now :index 1000000)))))
+        "old writes are no burst at the start")
+    (is (= 5.0 (:applied (#'trends/sample (assoc before :revisions [1 2 nil]) (assoc now :revisions [5 8 1000]))))
+        "partitions count while they have a leader")
     (is (= 80.0 (:sync-ms (#'trends/sample (assoc before :syncs 10000000, :sync-us (* 500 10000000))
-                                           (assoc now :syncs 10000010, :sync-us (* 500 10000010), :last-sync-us 80000))))
+                                           (assoc now :syncs 10000010, :sync-us (* 500 10000010)
+                                                  :last-sync-us 80000))))
         "a disk that turns slow shows, although the mean since the start stays")))

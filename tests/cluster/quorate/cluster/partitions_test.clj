@@ -28,24 +28,29 @@
   (is (= [0 expected] [status output]) errors))
 
 (defn- pages [server & options]
-  (vec (iteration #(apply data server (str "/_keys?limit=400" (some->> % (str "&cursor="))) options) :kf #(get % "next"))))
+  (vec (iteration #(apply data server (str "/_keys?limit=400" (some->> % (str "&cursor="))) options)
+                  :kf #(get % "next"))))
 
 (defn- keys-in [pages]
   (for [page pages, entry (get page "keys")] (get entry "key")))
 
 (defn- single-keys-as-ever [server]
   (binding [table/*server* server, conditions/*servers* {"partitions" server}]
-    (doseq [check [#'table/a-value-comes-back-byte-for-byte #'table/revisions-grow #'table/a-missing-key-is-404 #'table/a-deleted-key-is-gone
+    (doseq [check [#'table/a-value-comes-back-byte-for-byte #'table/revisions-grow #'table/a-missing-key-is-404
+                   #'table/a-deleted-key-is-gone
                    #'table/keys-have-slashes-and-any-letters #'conditions/preconditions-hold-or-answer-412]]
       ((:test (meta check))))))
 
 (defn- several-keys [a b]
   (let [all (into ["g" "n/5"] (for [n (range 300), prefix ["A/" "b/" "n/" "z/"]] (str prefix n "x")))]
-    (is (= "200 {\"written\":1202,\"revision\":null}\n" (said (apply post a "/_keys" (for [k all] {:key k, :value k})))))
+    (is (= "200 {\"written\":1202,\"revision\":null}\n"
+           (said (apply post a "/_keys" (for [k all] {:key k, :value k})))))
     (is (= (sort all) (keys-in (pages b)))))
   (is (re-find #"^200 .*\"revision\":\d" (said (post a "/_keys" {:key "g", :value "1"} {:key "h", :value "1"}))))
-  (is (re-find #"^200 \{\"succeeded\":true" (said (post a "/_txn" {:if [{:key "g", :value "1"}], :then [{:delete "h"}]}))))
-  (is (re-find #"^400 .*\"f\" and \"h\".* border \"g\"" (said (post a "/_txn" {:then [{:put "f", :value "1"} {:put "h", :value "1"}]}))))
+  (is (re-find #"^200 \{\"succeeded\":true"
+               (said (post a "/_txn" {:if [{:key "g", :value "1"}], :then [{:delete "h"}]}))))
+  (is (re-find #"^400 .*\"f\" and \"h\".* border \"g\""
+               (said (post a "/_txn" {:then [{:put "f", :value "1"} {:put "h", :value "1"}]}))))
   (is (= 404 (:status (http/fetch b "/f")) (:status (http/fetch b "/h")))))
 
 (defn- changes [[a b :as servers]]
@@ -59,7 +64,8 @@
       (is (= ["h/1" "h/2"] (changed (data server (str path "&wait=15&after=" start))))))
     (http/put a "/i" "beside the prefix")
     (is (= {"changes" [], "compacted" false} (dissoc (data b (str path "&after=" (get @waiting "next"))) "next")))
-    (is (re-find #"event: put" (:text (http/fetch a path :headers {"Accept" "text/event-stream", "Last-Event-ID" (str start)}))))
+    (is (re-find #"event: put"
+                 (:text (http/fetch a path :headers {"Accept" "text/event-stream", "Last-Event-ID" (str start)}))))
     (is (get (data a (str path "&after=999999")) "compacted")))
   (is (re-find #"^400 .* border \"n/5\"" (said (http/fetch a "/_changes?prefix=n/"))))
   (is (re-find #"need a prefix" (last (quorate (:port a) "watch")))))
@@ -88,8 +94,10 @@
     (prints (str "Partition " number " is pinned to " to ".\n") (run "move" number to)))
   (are [status path] (= status (:status (post server (str "/_partitions/" path))))
     404 "5/move?to=a", 400 "1/move", 400 "1/move?to=a,b", 409 "1/move?to=nobody")
-  (is (process/eventually 30 #(re-find #"(?s)\nc +2 +2 +no\n.*\n2 +\"g\" +\"n/5\" +c +c +\d+ +pinned\n" (second (run "status")))))
-  (is (= {"partition" 4, "from" "t,u", "to" nil, "servers" ["c"], "leader" "c", "joining" [], "leaving" [], "pinned" true, "problems" []}
+  (is (process/eventually 30 #(re-find #"(?s)\nc +2 +2 +no\n.*\n2 +\"g\" +\"n/5\" +c +c +\d+ +pinned\n"
+                                       (second (run "status")))))
+  (is (= {"partition" 4, "from" "t,u", "to" nil, "servers" ["c"], "leader" "c", "joining" [], "leaving" []
+          "pinned" true, "problems" []}
          (dissoc (get-in (data server "/_cluster") ["partitions" 3]) "keys" "revision")))
   (is (str/includes? (second (run "add" "d")) " --replicas 1 --split-at g,n/5,t%2Cu"))
   (is (not (str/includes? (:text (http/fetch server "/_node")) "n/5")) "borders need a token")
@@ -99,7 +107,8 @@
   (let [env (nodes/named folder (assoc ports "d" (first (process/free-ports 1))) "d")]
     (doseq [other [{} {"REPLICAS" 1, "SPLIT_AT" "g"}]
             :let [config (config/from-env (update-vals (merge env other) str))]]
-      (is (thrown-with-msg? clojure.lang.ExceptionInfo #"differs in REPLICAS or SPLIT_AT" (cluster/learn (cluster/client config) config))))))
+      (is (thrown-with-msg? clojure.lang.ExceptionInfo #"differs in REPLICAS or SPLIT_AT"
+                            (cluster/learn (cluster/client config) config))))))
 
 (defn- without-c [a run]
   (let [loading (future (post a "/_keys" {:key "b/0x", :value "v"} {:key "g", :value "v"}))]
@@ -113,7 +122,9 @@
 (defn- tokens [a b]
   (let [before (pages b)
         make   (fn [content headers]
-                 {"Authorization" (str "Bearer " (get (json/read (:text (http/ask a "POST" "/_tokens" :body (json/write content) :headers headers))) "token"))})
+                 {"Authorization" (str "Bearer "
+                                       (get (json/read (:text (http/ask a "POST" "/_tokens" :body (json/write content)
+                                                                        :headers headers))) "token"))})
         admin  (make {:name "ops", :admin true} {})
         _      (is (process/eventually 30 #(= 401 (:status (http/fetch a "/g")))))
         user   (make {:name "user", :read [""], :write [""]} admin)]

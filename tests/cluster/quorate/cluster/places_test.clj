@@ -27,8 +27,8 @@
         (is (= "v" (:text (http/fetch (nodes/restart server) "/k"))))))))
 
 (defn- load-from-jar
-  "The output of a JVM that loads the native library from its class path with `directory` as the temporary directory. `before` is an optional
-  command that runs the JVM."
+  "The output of a JVM that loads the native library from its class path with `directory` as the temporary directory.
+  `before` is an optional command that runs the JVM."
   [folder directory before]
   (let [inside  (File. (str folder "/native/linux-x86_64/libquorate.so"))
         _       (.mkdirs (.getParentFile inside))
@@ -38,7 +38,8 @@
                         process/java
                         ["-Djava.library.path=/nowhere" (str "-Djava.io.tmpdir=" directory)
                          "-cp" (str (process/classpath) ":" folder) "clojure.main" "-e"
-                         "(print (try (quorate.jni.NativeLibrary/load) (catch quorate.jni.QuorateException e (ex-message e))))"])
+                         "(print (try (quorate.jni.NativeLibrary/load)
+                                      (catch quorate.jni.QuorateException e (ex-message e))))"])
         builder (doto (ProcessBuilder. ^List (vec command))
                   (.redirectErrorStream true))]
     (.remove ^Map (.environment builder) "JAVA_TOOL_OPTIONS")
@@ -48,11 +49,13 @@
   (nodes/with-folder
     (fn [folder]
       (let [work  (str folder "/tmp")
-            mount (fn [options] ["unshare" "-m" "sh" "-c" (str "mount -t tmpfs -o " options " tmpfs \"$0\" 2>&1 && exec \"$@\"") work])]
+            mount (fn [options] ["unshare" "-m" "sh" "-c"
+                                 (str "mount -t tmpfs -o " options " tmpfs \"$0\" 2>&1 && exec \"$@\"") work])]
         (.mkdirs (File. work))
         (is (= "jar:native/linux-x86_64/libquorate.so" (load-from-jar folder work [])))
         (is (empty? (.list (File. work))) "no copy is left")
-        (is (re-find #"no such directory; name another directory with -Djava.io.tmpdir" (load-from-jar folder "/nowhere" [])))
+        (is (re-find #"no such directory; name another directory with -Djava.io.tmpdir"
+                     (load-from-jar folder "/nowhere" [])))
         (if (zero? (.waitFor (.start (ProcessBuilder. ^List (conj (mount "noexec") "true")))))
           (doseq [[options sentence] [["noexec" #"mounted noexec.*-Djava\.io\.tmpdir=PATH"]
                                       ["size=64k" #"No space left on device.*-Djava\.io\.tmpdir=PATH"]
@@ -67,7 +70,8 @@
         (let [[port]  (process/free-ports 1)
               hosts   ["127.0.0.1" "127.0.0.2" "127.0.0.3"]
               start   (fn [host] {"HOST" host, "PORT" port, "DATA_DIR" (str folder "/" host)
-                                  "CLUSTER" (str/join "," (for [other hosts :when (not= other host)] (str "http://" other ":" port)))})
+                                  "CLUSTER" (str/join "," (for [other hosts :when (not= other host)]
+                                                            (str "http://" other ":" port)))})
               servers (apply nodes/start (map start hosts))]
           (is (= 201 (:status (http/put (first servers) "/k" "v"))))
           (is (nodes/everywhere? servers "/k" "v"))

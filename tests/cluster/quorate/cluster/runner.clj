@@ -8,6 +8,7 @@
             [quorate.cluster.disaster-test]
             [quorate.cluster.docs-test]
             [quorate.cluster.durability-test]
+            [quorate.cluster.exhaustion-test]
             [quorate.cluster.foreign-test]
             [quorate.cluster.join-test]
             [quorate.cluster.load-test]
@@ -34,7 +35,7 @@
     quorate.cluster.members-test quorate.cluster.locks-test quorate.cluster.data-test quorate.cluster.queues-test quorate.cluster.load-test
     quorate.cluster.cli-test quorate.cluster.shipped-test quorate.cluster.disaster-test quorate.cluster.page-test
     quorate.cluster.access-test quorate.cluster.partitions-test quorate.cluster.manual-test
-    quorate.cluster.join-test quorate.cluster.foreign-test])
+    quorate.cluster.join-test quorate.cluster.foreign-test quorate.cluster.exhaustion-test])
 
 (def ^:private totals (atom {:ran 0, :failed #{}}))
 

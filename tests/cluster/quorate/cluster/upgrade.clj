@@ -1,8 +1,9 @@
 (ns quorate.cluster.upgrade
   "Upgrades three servers of an earlier release one by one while clients write. `make upgrade` runs it.
 
-  Every write has its own key and is sent once. An acknowledged write is lost if its key is missing. A write is doubled if its key has
-  another revision than the acknowledgement, or if the store's revision grew by more than the number of keys."
+  Every write has its own key and is sent once. An acknowledged write is lost if its key is missing. A write is doubled
+  if its key has another revision than the acknowledgement, or if the store's revision grew by more than the number of
+  keys."
   (:require [clojure.edn :as edn]
             [clojure.java.io :as io]
             [clojure.string :as str]
@@ -14,7 +15,8 @@
 (set! *warn-on-reflection* true)
 
 (def ^:private writers "Clients that write at the same time." 8)
-(def ^:private pause-ms "Pause between two writes of a client. It limits their number, since each is read again on every server." 20)
+(def ^:private pause-ms
+  "Pause between two writes of a client. It limits their number, since each is read again on every server." 20)
 (def ^:private calm-ms "Time between two replacements, under load." 3000)
 (def ^:private ready-seconds "Time limit for a server to see a quorum; generous, since the processors may be busy." 400)
 (def ^:private settle-seconds "Time limit for the cluster to reach the new release's level." 60)
@@ -39,7 +41,8 @@
 
 (defn- wait-ready [server]
   (when-not (process/eventually ready-seconds #(and (process/alive? server) (http/ready? server)))
-    (throw (ex-info (str "The server on port " (:port server) " was not ready within " ready-seconds " s.\n" (process/report server)) {})))
+    (throw (ex-info (str "The server on port " (:port server) " was not ready within " ready-seconds " s.\n"
+                         (process/report server)) {})))
   server)
 
 (defn- figure
@@ -62,7 +65,8 @@
 ;; ------------------------------------------------------------------------------------------------------ load
 
 (defn- write-until
-  "Writes through the servers in turn until `stop?`. Returns path → the acknowledgement's ETag, nil where there was none."
+  "Writes through the servers in turn until `stop?`. Returns path → the acknowledgement's ETag, nil where there was
+  none."
   [servers stop? writer]
   (loop [n 0, written {}]
     (if @stop?
@@ -83,8 +87,10 @@
 (defn- mark!
   "Writes `path` and returns the store's revision."
   [server path]
-  (or (process/eventually 30 #(let [answer (http/put server path "mark")] (when (= 201 (:status answer)) (revision (:etag answer)))))
-      (throw (ex-info (str "The server on port " (:port server) " accepted no write within 30 s.\n" (process/report server)) {}))))
+  (or (process/eventually 30 #(let [answer (http/put server path "mark")]
+                                (when (= 201 (:status answer)) (revision (:etag answer)))))
+      (throw (ex-info (str "The server on port " (:port server) " accepted no write within 30 s.\n"
+                           (process/report server)) {}))))
 
 ;; ----------------------------------------------------------------------------------------------------- checks
 
@@ -93,17 +99,21 @@
   [pool servers written grown]
   (let [acknowledged (filter val written)]
     (check (< 100 (count acknowledged)) "writes acknowledged" (count acknowledged))
-    (println (format "        %-62s %d" "writes refused or not answered; they may have taken effect" (- (count written) (count acknowledged))))
+    (println (format "        %-62s %d" "writes refused or not answered; they may have taken effect"
+                     (- (count written) (count acknowledged))))
     (doseq [server servers]
       (http/fetch server "/last")               ; a linearizable read: after it the server has everything
       (let [found   (in-parallel pool (fn [[path etag]] [path etag (http/local server path)]) written)
             there   (filter (fn [[_ _ answer]] (= 200 (:status answer))) found)
             lost    (remove (fn [[path etag answer]] (or (nil? etag) (= path (:text answer)))) found)
-            doubled (filter (fn [[_ etag answer]] (and etag (= 200 (:status answer)) (not= etag (:etag answer)))) found)]
-        (check (empty? lost) (str "lost writes, on port " (:port server)) (str (count lost) (when (seq lost) (str ", " (ffirst lost)))))
+            doubled (filter (fn [[_ etag answer]] (and etag (= 200 (:status answer)) (not= etag (:etag answer))))
+                            found)]
+        (check (empty? lost) (str "lost writes, on port " (:port server))
+               (str (count lost) (when (seq lost) (str ", " (ffirst lost)))))
         (check (and (empty? doubled) (= grown (count there)))
                (str "doubled writes, on port " (:port server))
-               (str (max (count doubled) (- (long grown) (count there))) " (" (count there) " keys, " grown " revisions)"))))))
+               (str (max (count doubled) (- (long grown) (count there))) " (" (count there) " keys, " grown
+                    " revisions)"))))))
 
 (defn- check-downgrade
   "The earlier release must refuse the directory if the level has risen, and otherwise serve from it."
@@ -128,7 +138,8 @@
           took   (process/terminate server)]
       (swap! servers assoc i (wait-ready (launch new (:variables server))))
       (let [elections (- (long (term @servers)) (long before))]
-        (check (and took (<= elections 1)) (str "elections while the server on port " (:port server) " was replaced") elections)))))
+        (check (and took (<= elections 1)) (str "elections while the server on port " (:port server) " was replaced")
+               elections)))))
 
 (defn- check-voters [servers stage]
   ;; Release 0.2.0 has no metric for this.

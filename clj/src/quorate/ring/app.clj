@@ -1,0 +1,56 @@
+(ns quorate.ring.app
+  "Assembles the handler with its threads, metrics and access control, for standalone and embedded servers alike."
+  (:require [quorate.ring.cluster :as cluster]
+            [quorate.ring.futures :refer [daemon-threads]]
+            [quorate.ring.handler :as handler]
+            [quorate.ring.kv-store :as kv-store]
+            [quorate.ring.metrics :as metrics]
+            [quorate.ring.sites :as sites]
+            [quorate.ring.store :as store]
+            [quorate.ring.trends :as trends])
+  (:import (java.io File)
+           (java.util.concurrent ArrayBlockingQueue RejectedExecutionHandler ThreadPoolExecutor TimeUnit)))
+
+(set! *warn-on-reflection* true)
+
+(def ^:private threads "For requests that may take a while, such as listings and pages." 16)
+
+(defn- executor
+  "Queues one task per connection. When it is full or shut down, the caller runs the task, so every request ends."
+  ^ThreadPoolExecutor [connections-max]
+  (doto (ThreadPoolExecutor. (int threads) (int threads) 30 TimeUnit/SECONDS
+                             (ArrayBlockingQueue. (* 2 (int connections-max)))
+                             (daemon-threads "answers")
+                             (reify RejectedExecutionHandler (rejectedExecution [_ task _] (.run task))))
+    (.allowCoreThreadTimeOut true)))
+
+(defn- disk
+  "The space on the data directory's disk; nil if it is unknown."
+  [^String data-dir]
+  (let [directory (File. data-dir)
+        total     (.getTotalSpace directory)]
+    (when (pos? total)
+      {:free-bytes (.getUsableSpace directory), :total-bytes total})))
+
+(defn start
+  "Returns the asynchronous `:handler` and a `:stop` function. `config` is like that of `quorate.ring.config/from-env`,
+  plus the handler's `:anybody?`, `:operations-only?` and `:waiting-for`. `(store-now)` is nil until the store opens."
+  [{:keys [http data-dir] :as config} client store-now]
+  (let [registry (metrics/registry)
+        samples  (trends/start registry store-now)
+        pool     (executor (:connections-max http))
+        status   #(some-> (store-now) store/status (assoc :disk (disk data-dir)))]
+    {:handler (handler/handler
+               (merge (kv-store/access-options store-now config)
+                      (select-keys config [:anybody? :operations-only? :waiting-for :command-timeout-ms])
+                      (select-keys http [:body-bytes-max :body-ms])
+                      {:store-now store-now
+                       :members   #(cluster/members client config (status) (kv-store/member-reports (store-now)))
+                       :report    #(cluster/own-report config (status))
+                       :registry  registry
+                       :trends    (:trends samples)
+                       :sites     (sites/allowed config)
+                       :executor  pool}))
+     :stop    (fn []
+                ((:stop samples))
+                (.shutdown pool))}))

@@ -1,0 +1,52 @@
+(ns quorate.ring.embedded
+  "Attaches the API to a node that an application owns."
+  (:require [quorate.kv :as kv]
+            [quorate.ring.address :as address]
+            [quorate.ring.app :as app]
+            [quorate.ring.cluster :as cluster]
+            [quorate.ring.kv-store :as kv-store]
+            [quorate.ring.mount :as mount]
+            [quorate.spi :as spi]))
+
+(set! *warn-on-reflection* true)
+
+(defn- configuration [node opts]
+  (let [{:keys [address kv? timeout-ms] :as settings} (spi/settings node)]
+    (merge {:scheme "http"} settings opts
+           {:raft-port          (address/port-of address)
+            :operations-only?   (not kv?)
+            :anybody?           (:insecure? opts)
+            :http               (:limits opts)
+            :command-timeout-ms (:timeout-ms opts timeout-ms)})))
+
+(defn attach
+  "Returns the asynchronous `:handler` for `node` and an idempotent `:detach` function, which first calls `on-detach`.
+  Closing the node detaches too."
+  [node opts on-detach]
+  (let [config (configuration node opts)
+        client (cluster/client config)
+        store  (kv-store/attach (cond-> node (:kv? config) kv/attach) config)
+        api    (app/start config client (constantly store))
+        stop   (delay (try (on-detach)
+                           (finally ((:stop api))
+                                    (kv-store/detach store))))]
+    (try
+      (let [deregister (spi/register! node (:url config) #(force stop))]
+        {:handler (mount/wrap (:handler api) (:prefix config))
+         :detach  (fn [] (deregister) (force stop))})
+      (catch Throwable thrown
+        (force stop)
+        (throw thrown)))))
+
+(defn handler
+  "See `quorate.ring/handler`."
+  [node opts]
+  (let [handle (:handler (attach node opts (fn [])))]
+    (fn
+      ([request]
+       (let [outcome (promise)]
+         (handle request outcome outcome)
+         (if (instance? Throwable @outcome) (throw @outcome) @outcome)))
+      ([request respond raise]
+       (handle request respond raise)
+       nil))))

@@ -1,0 +1,52 @@
+(ns quorate.ring.embedded-server
+  "Runs Jetty for a node that an application owns."
+  (:require [clojure.tools.logging :as log]
+            [quorate.ring.address :as address]
+            [quorate.ring.embedded :as embedded]
+            [quorate.ring.futures :refer [then]]
+            [quorate.ring.server :as server])
+  (:import (clojure.lang ExceptionInfo)
+           (java.io Closeable)
+           (java.util.concurrent CompletableFuture)
+           (java.util.function Consumer)))
+
+(set! *warn-on-reflection* true)
+
+(defrecord Server [url port]
+  Closeable
+  (close [this] ((::detach (meta this)))))
+
+(defn- listen
+  "The handler needs the port, which is known only after binding, so early requests wait for it."
+  [^CompletableFuture handler opts]
+  (try
+    (server/start (fn [request respond raise] (then handler #(% request respond raise)))
+                  (assoc opts :http (:limits opts)))
+    (catch ExceptionInfo e
+      (throw (ex-info (ex-message e) {:error :raft/config} e)))))
+
+(defn- detach-on-failure
+  "A library must not exit the JVM. Closing the port makes the failure visible to a liveness probe."
+  [http detach]
+  (.thenAcceptAsync (server/ended http)
+                    (reify Consumer
+                      (accept [_ failure]
+                        (when failure
+                          (log/error failure "The HTTP server failed and is stopping; call serve again or restart.")
+                          (detach))))))
+
+(defn start
+  "See `quorate.ring/serve`."
+  [node {:keys [scheme host prefix] :as opts}]
+  (let [ready (CompletableFuture.)
+        http  (listen ready opts)
+        port  (:port http)
+        url   (or (:url opts) (str (address/url scheme host port) prefix))]
+    (try
+      (let [{:keys [handler detach]} (embedded/attach node (assoc opts :port port, :url url) #(server/stop http))]
+        (.complete ready handler)
+        (detach-on-failure http detach)
+        (with-meta (->Server url port) {::detach detach}))
+      (catch Throwable thrown
+        (server/stop http)
+        (throw thrown)))))

@@ -1,0 +1,43 @@
+(ns quorate.ring.mount
+  "Adapts the API to an application's surroundings: a path prefix, proxies and other middleware."
+  (:require [clojure.string :as str]
+            [quorate.ring.response :as response])
+  (:import (java.io InputStream)))
+
+(set! *warn-on-reflection* true)
+
+(defn- under? [prefix uri]
+  (str/starts-with? uri (str prefix "/")))
+
+(defn hide-body
+  "`request` with its body set aside, if it is under `prefix`."
+  [{:keys [uri body] :as request} prefix]
+  (cond-> request
+    (and body (under? prefix uri) (not (::body request))) (assoc ::body body, :body (InputStream/nullInputStream))))
+
+(defn- client-address
+  "A reverse proxy on this machine makes every client look local, and middleware may have copied a forged header."
+  [{:keys [remote-addr headers]}]
+  (if (or (nil? remote-addr) (some #(contains? headers %) ["forwarded" "x-forwarded-for" "x-real-ip" "via"]))
+    "unknown"
+    remote-addr))
+
+(defn wrap
+  "Mounts the asynchronous `handler` at `prefix`, or at each request's `:context` if that is nil."
+  [handler prefix]
+  (fn [{:keys [uri headers context] :as request} respond raise]
+    (let [prefix (or prefix (when (string? context) context) "")]
+      (cond (under? prefix uri)
+            (handler (assoc request
+                            :uri         (subs uri (count prefix))
+                            :prefix      prefix
+                            :remote-addr (client-address request)
+                            :body        (::body request (:body request)))
+                     respond raise)
+
+            ;; The page's relative links need the trailing slash.
+            (= prefix uri)
+            (respond (response/header (response/empty-body 308) "Location" (str "./" (re-find #"[^/]*$" uri) "/")))
+
+            :else
+            (respond (response/as-asked (response/sentence 404 "There is no such path.") headers))))))

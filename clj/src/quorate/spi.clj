@@ -1,0 +1,142 @@
+(ns quorate.spi
+  "What a front end, such as the HTTP server, needs from a node beyond `quorate.raft` and `quorate.kv`.
+
+  `node` is a node or a store. Keys are raw byte arrays, and server names are always strings."
+  (:require [quorate.impl.codec :as codec]
+            [quorate.impl.codec.split-keys :as split-keys]
+            [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.codec.wire :as wire]
+            [quorate.impl.config :as config]
+            [quorate.impl.machine.archive :as archive]
+            [quorate.impl.node :as node]
+            [quorate.impl.node.backups :as backups]
+            [quorate.impl.node.kv-changes :as changes]
+            [quorate.impl.node.kv-watches :as watches]
+            [quorate.impl.node.partitions :as partitions]
+            [quorate.impl.threads.task-queues :as task-queues])
+  (:import (clojure.lang ExceptionInfo)
+           (java.util.concurrent CompletableFuture)))
+
+(set! *warn-on-reflection* true)
+
+;; `Kind::MemberReports` and `Op::Advertise` in the engine's session.rs.
+(def ^:private member-reports 10)
+(def ^:private op-advertise 24)
+
+(defn- runtime [node]
+  (or (:quorate.raft/runtime node)
+      (throw (errors/error :raft/invalid (str "Expected a store from kv/open or a node from raft/start, but got "
+                                              (pr-str (class node)) ".")))))
+
+;; --- any node
+
+(defn partitioned?
+  "Whether `node` belongs to a partitioned store."
+  [node]
+  (boolean (partitions/partitioned? (runtime node))))
+
+(defn settings
+  "How `node` was started: `:name :address :data-dir :kv? :join? :timeout-ms`, and `:layout` if it is partitioned.
+  Throws `:raft/invalid` if it is not a node."
+  [node]
+  (let [{:keys [this-server] :as config} (:config (runtime node))]
+    {:name       (config/server-text this-server)
+     :address    (config/address :servers (or (config/stated-address config this-server) this-server))
+     :data-dir   (str (:log-directory config))
+     :kv?        (= :kv (:machine config))
+     :join?      (:join? config)
+     :timeout-ms (:default-command-timeout config)
+     :layout     (when (partitioned? node)
+                   {:replicas     (or (:replicas config) 3)
+                    :raw-split-at (distinct (map (comp split-keys/readable split-keys/raw) (:raw-split-at config)))})}))
+
+(defn status
+  "`quorate.raft/status` without `:last-error`, which may contain application data."
+  [node]
+  (-> (update (runtime node) :servers #(zipmap (keys %) (keys %)))
+      node/status
+      (dissoc :last-error)))
+
+(defn barrier!
+  "A future that completes once `node` has applied everything committed before the call."
+  ^CompletableFuture [node timeout-ms]
+  (node/barrier! (runtime node) {:timeout-ms timeout-ms}))
+
+(defn member-reports!
+  "A future of `[{:name :reachable :url :status} ..]` for the other members, queried over the Raft transport. Needs no
+  quorum. Releases before 0.4.0 report neither `:url` nor `:status`."
+  ^CompletableFuture [node timeout-ms]
+  (node/request! (runtime node) member-reports :member-reports (byte-array 0) timeout-ms
+                 (fn [payload]
+                   (mapv (fn [report] (update report :status #(some-> % wire/utf-8 codec/read-text)))
+                         (codec/read-text (let [in (wire/buffer payload)]
+                                            (wire/utf-8 (wire/take-text in (.remaining in)))))))))
+
+(defn- change-front-ends! [{:keys [at-close] :as rt} change]
+  (locking at-close
+    (let [url (last (keep (comp ::url meta) (swap! at-close change)))]
+      (node/control rt op-advertise (wire/utf-8 (or url ""))))))
+
+(defn register!
+  "Advertises `url`, which may be nil, to the other members, and calls `on-close` when `node` closes. The most recent
+  URL wins. Returns a function that undoes both. Throws `:raft/shutdown` if `node` is closed."
+  [node url on-close]
+  (let [rt   (runtime node)
+        hook (with-meta (fn [] (on-close)) {::url url})]
+    (change-front-ends! rt #(conj % hook))
+    (fn []
+      (try (change-front-ends! rt #(filterv (complement #{hook}) %))
+           (catch ExceptionInfo e
+             (when-not (node/closed? rt)
+               (throw e)))))))
+
+(defn run-blocking!
+  "A future of `(f)`, which runs on one of the node's threads and may block."
+  ^CompletableFuture [node f]
+  (let [result (CompletableFuture.)]
+    (task-queues/offer! (task-queues/lane (:pool (runtime node)))
+                        #(try (.complete result (f))
+                              (catch Throwable thrown (.completeExceptionally result thrown))))
+    result))
+
+;; --- backups
+
+(defn open-backup!
+  "A future of `{:index :channel}`; the caller closes the channel. Fails like `quorate.backup/save!`."
+  ^CompletableFuture [node timeout-ms]
+  (backups/open! (runtime node) timeout-ms))
+
+(defn backup-layout
+  "The `:replicas`, `:split-at` and `:raw-split-at` of the store in a backup file; nil if it is not partitioned."
+  [file]
+  (when-let [[_ replicas listed] (some #(re-find #"replicas (\d+), split at \[(.*)\]" (:found %))
+                                       (archive/verify file))]
+    (let [of-kind (fn [pattern] (mapv (comp split-keys/readable second) (re-seq pattern listed)))]
+      {:replicas (parse-long replicas), :split-at (of-kind #"#x(01\w*)"), :raw-split-at (of-kind #"#x(02\w*)")})))
+
+;; --- key-value stores
+
+(defn partition-of
+  "The number of the partition that owns the key `k`."
+  [node k]
+  (partitions/owner (runtime node) (kv-op/key-bytes kv-op/raw k)))
+
+(defn check-prefix
+  "Throws `:raft/cross-partition` if `prefix` spans several partitions."
+  [node prefix]
+  (changes/check-prefix (runtime node) prefix))
+
+(defn changes!
+  "A future of `{:changes :next :compacted?}` for the keys under `prefix` since the revision `after`. Waits up to
+  `wait-ms` for the first change. An empty result needs a quorum within `timeout-ms`."
+  ^CompletableFuture [node prefix after wait-ms timeout-ms]
+  (changes/since! (runtime node) prefix after wait-ms timeout-ms))
+
+(defn watch-prefix!
+  "Calls `f` with each change under `prefix`. Returns a function that ends the watch."
+  [node prefix f]
+  (let [rt    (runtime node)
+        watch (watches/watch! rt kv-op/raw prefix true 0 f)]
+    #(when-not (node/closed? rt)
+       (watches/unwatch! rt watch))))
