@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
-# Runs three ring servers on ports 3000, 4000 and 5000 until Ctrl-C. Their data stays in data/PORT.
+# Runs three ring servers on ports 3000, 4000 and 5000, or on PORTS="A B C", until Ctrl-C. Their data stays in data/PORT.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # shellcheck source=dev/servers.sh
 source dev/servers.sh
 
-ports=(3000 4000 5000)
+read -ra ports <<<"${PORTS:-3000 4000 5000}"
+[ ${#ports[@]} -eq 3 ] || fail "PORTS must name three ports, separated by spaces."
 trap stop_servers EXIT
 trap 'exit 130' INT
 trap 'exit 143' TERM HUP
@@ -13,12 +14,12 @@ trap 'exit 143' TERM HUP
 need_free_ports "${ports[@]}"
 for port in "${ports[@]}"; do start_server "$port" "data/$port"; done
 wait_ready "${ports[@]}"
-cat <<'TEXT'
+cat <<TEXT
 
 Three servers are running. Try in another terminal:
-  curl -XPUT localhost:4000/mykey -d mydata
-  curl -XGET localhost:3000/mykey
-  curl localhost:3000/_cluster
+  curl -XPUT localhost:${ports[1]}/mykey -d mydata
+  curl -XGET localhost:${ports[0]}/mykey
+  curl localhost:${ports[0]}/_cluster
 Ctrl-C stops them.
 TEXT
 tail -q -n +1 -F "$logs"/* &

@@ -5,7 +5,9 @@ cd "$(dirname "$0")/.."
 # shellcheck source=dev/servers.sh
 source dev/servers.sh
 
-ports=(3000 4000 5000)
+# macOS uses port 5000 for AirPlay.
+a=$(free_port 3000) b=$(free_port 4000) c=$(free_port 5000)
+ports=("$a" "$b" "$c")
 data=$(mktemp -d)
 answer_seconds=20    # ample time for an election, and for a node to catch up
 
@@ -25,7 +27,7 @@ say() { printf '\n== %s\n' "$*"; }
 shown() {
     local line='$ curl' argument
     for argument in "$@"; do
-        case $argument in *[!A-Za-z0-9:/._=-]*) argument=${argument@Q} ;; esac
+        case $argument in *[!A-Za-z0-9:/._=-]*) argument="'$argument'" ;; esac
         line+=" $argument"
     done
     printf '%s\n' "$line"
@@ -62,48 +64,46 @@ refused() {
     printf '%s\n' "${headers##*$'\n'} 503"
 }
 
-need_free_ports "${ports[@]}"
-
 say "Start three servers with empty disks"
 for port in "${ports[@]}"; do start_server "$port" "$data/$port"; done
 wait_ready "${ports[@]}"
 
 say "Write to one node, read from all"
-see 201 created -XPUT localhost:4000/mykey -d mydata
+see 201 created -XPUT "localhost:$b/mykey" -d mydata
 for port in "${ports[@]}"; do see 200 mydata -XGET "localhost:$port/mykey"; done
 
 say "Kill one server: the other two still accept writes"
-kill_server 5000
-see 201 created -XPUT localhost:3000/mykey -d 'written by two'
-see 200 'written by two' -XGET localhost:4000/mykey
+kill_server "$c"
+see 201 created -XPUT "localhost:$a/mykey" -d 'written by two'
+see 200 'written by two' -XGET "localhost:$b/mykey"
 
 say "Kill a second one: without a majority, writes and reads are refused"
-kill_server 4000
-refused -XPUT localhost:3000/mykey -d 'written by one'
-refused -XGET localhost:3000/mykey
-see 200 'written by two' -XGET 'localhost:3000/mykey?consistency=local'
+kill_server "$b"
+refused -XPUT "localhost:$a/mykey" -d 'written by one'
+refused -XGET "localhost:$a/mykey"
+see 200 'written by two' -XGET "localhost:$a/mykey?consistency=local"
 
 say "Restart both: they catch up"
-start_server 4000 "$data/4000"
-start_server 5000 "$data/5000"
-wait_ready 3000 4000 5000
+start_server "$b" "$data/$b"
+start_server "$c" "$data/$c"
+wait_ready "$a" "$b" "$c"
 # The refused write may still be in the remaining server's log and take effect, but then on every node.
-see 200 'written by *' -XGET localhost:3000/mykey
+see 200 'written by *' -XGET "localhost:$a/mykey"
 settled=${answer% *}
-for port in 4000 5000; do see 200 "$settled" -XGET "localhost:$port/mykey?consistency=local"; done
-see 201 created -XPUT localhost:5000/mykey -d 'written by three'
+for port in "$b" "$c"; do see 200 "$settled" -XGET "localhost:$port/mykey?consistency=local"; done
+see 201 created -XPUT "localhost:$c/mykey" -d 'written by three'
 for port in "${ports[@]}"; do see 200 'written by three' -XGET "localhost:$port/mykey"; done
 
 say "Delete one server's data: it joins again as a new member"
-kill_server 5000
-printf '$ rm -r the data directory of the server on port 5000\n'
-rm -r "${data:?}/5000"
-see 201 created -XPUT localhost:4000/meanwhile -d 'while it was away'
-start_server 5000 "$data/5000" JOIN=true
-wait_ready 5000
-see 200 'while it was away' -XGET 'localhost:5000/meanwhile?consistency=local'
-see 200 'written by three' -XGET 'localhost:5000/mykey?consistency=local'
-see 201 created -XPUT localhost:5000/mykey -d 'written by the one that was wiped'
+kill_server "$c"
+printf '$ rm -r the data directory of the server on port %s\n' "$c"
+rm -r "${data:?}/$c"
+see 201 created -XPUT "localhost:$b/meanwhile" -d 'while it was away'
+start_server "$c" "$data/$c" JOIN=true
+wait_ready "$c"
+see 200 'while it was away' -XGET "localhost:$c/meanwhile?consistency=local"
+see 200 'written by three' -XGET "localhost:$c/mykey?consistency=local"
+see 201 created -XPUT "localhost:$c/mykey" -d 'written by the one that was wiped'
 for port in "${ports[@]}"; do see 200 'written by the one that was wiped' -XGET "localhost:$port/mykey"; done
 
 say "Every step held."

@@ -10,9 +10,6 @@ maven_repo=/usr/share/maven-repo
 
 fail() { printf '%s\n' "$*" >&2; exit 1; }
 
-# Whether a jar of ring is there, from a Debian package or in Maven's local repository.
-have_ring() { [ -d "$maven_repo/ring/$1/1.8.2" ] || [ -f "$HOME/.m2/repository/ring/$1/1.8.2/$1-1.8.2.jar" ]; }
-
 check_toolchains() {
     command -v cargo >/dev/null || fail "Rust is missing: install cargo and rustc 1.$rust_min or newer."
     local minor
@@ -26,8 +23,6 @@ check_toolchains() {
 
 missing_packages() {
     command -v lein >/dev/null || echo leiningen
-    have_ring ring-core || echo libring-core-clojure
-    have_ring ring-jetty-adapter || echo libring-jetty-adapter-clojure
     command -v cc >/dev/null || echo gcc libc6-dev
     command -v curl >/dev/null || echo curl
     if [ "$purpose" = packages ]; then
@@ -35,6 +30,12 @@ missing_packages() {
         command -v gradle >/dev/null || echo gradle
     fi
     [ "$purpose" = tests ] || return 0
+    # For tests/stock-ring on Debian machines that cannot reach Clojars. Elsewhere Leiningen downloads Ring.
+    if command -v apt-get >/dev/null; then
+        [ -d $maven_repo/ring/ring-core ] || echo libring-core-clojure
+        [ -d $maven_repo/ring/ring-jetty-adapter ] || echo libring-jetty-adapter-clojure
+    fi
+    [ -z "${VERIFY:-}" ] || command -v gofmt >/dev/null || echo golang-go
     command -v openssl >/dev/null || echo openssl
     command -v shellcheck >/dev/null || echo shellcheck
     command -v mypy >/dev/null || echo mypy
@@ -48,14 +49,14 @@ missing_packages() {
 }
 
 install() {
-    local as_root=()
+    command -v apt-get >/dev/null || fail "Packages are missing. Install the equivalents of these Debian packages: $*"
+    local as_root=(env)
     if [ "$(id -u)" -ne 0 ]; then
         if ! command -v sudo >/dev/null || ! { sudo -n true 2>/dev/null || [ -t 0 ]; }; then
             fail "Packages are missing. Install them as root: apt-get install $*"
         fi
         as_root=(sudo)
     fi
-    command -v apt-get >/dev/null || fail "Packages are missing. Install the equivalents of these Debian packages: $*"
     echo "Installing $*"
     local log
     log=$(mktemp)
@@ -68,11 +69,16 @@ install() {
     rm -f "$log"
 }
 
-# The linter of the page, which Debian lacks. Without it, its check says that it was skipped.
+# The page's linter, which Debian lacks. CI requires it; clj-kondo is optional.
 install_biome() {
-    if ! PATH=$PATH:target/biome/bin command -v biome >/dev/null && command -v micromamba >/dev/null; then
-        timeout 120 micromamba create --quiet --yes --prefix "$PWD/target/biome" --channel conda-forge biome=2.4.10 || echo "biome could not be installed."
+    if PATH=$PATH:target/biome/bin command -v biome >/dev/null; then return; fi
+    local version=2.4.10
+    if command -v micromamba >/dev/null; then
+        micromamba create --quiet --yes --prefix "$PWD/target/biome" --channel conda-forge biome=$version && return
+    elif command -v npm >/dev/null; then
+        npm install --silent --global --prefix "$PWD/target/biome" @biomejs/biome@$version && return
     fi
+    fail "Could not install biome $version with micromamba or npm. Put it on the PATH."
 }
 
 # Tests the alert rules. It is extracted, because installing Debian 12's package would start a Prometheus server.

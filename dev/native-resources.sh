@@ -11,7 +11,7 @@ mkdir -p $inside
 
 if [ -n "${PLATFORMS:-}" ]; then
     read -ra platforms <<<"${PLATFORMS/#all/}"
-    dev/platforms/build.sh "${platforms[@]}" >&2
+    dev/platforms/build.sh ${platforms[@]+"${platforms[@]}"} >&2
     [ ${#platforms[@]} -gt 0 ] || platforms=({linux,macos}-{x86_64,aarch64})
     (cd target/natives && cp -r "${platforms[@]}" "../../$inside/")
     exit
@@ -26,11 +26,11 @@ library=${QUORATE_LIBRARY:-}
 if [ -z "$library" ]; then
     # shellcheck source=dev/profiled.sh
     . dev/profiled.sh
-    options=() library=${CARGO_TARGET_DIR:-target}/release/$file
+    options=(--release) library=${CARGO_TARGET_DIR:-target}/release/$file
     if [ -f "$profdata" ]; then
-        options=(--target "$host" "${alike[@]}" "${by_profile[@]}") library=${CARGO_TARGET_DIR:-target}/$host/release/$file
+        options+=(--target "$host" "${alike[@]}" "${by_profile[@]}") library=${CARGO_TARGET_DIR:-target}/$host/release/$file
     fi
-    cargo build --locked --release -p quorate-bridge "${options[@]}"
+    cargo build --locked -p quorate-bridge "${options[@]}"
 fi
 mkdir -p "$inside/$os-$arch"
 cp "$library" "$inside/$os-$arch/$file"

@@ -1,8 +1,8 @@
-# Functions that run ring servers; other scripts source this file.
+# Functions that run ring servers; other scripts source this file. It must work with macOS's bash 3.2 and BSD tools.
 # shellcheck shell=bash
 
 ready_seconds=180          # three Leiningens and three servers may start on few cores
-declare -gA server_group   # port → process group of `lein ring server` and its JVMs
+server_group=()            # port → process group of `lein ring server` and its JVMs
 logs=$(mktemp -d)
 
 fail() { printf '\n%s\n' "$*" >&2; exit 1; }
@@ -21,7 +21,7 @@ need_free_ports() {
     local port each
     for port in "$@"; do
         for each in "$port" $((port + 10000)); do
-            if port_used "$each"; then fail "Port $each is in use. Stop the program that listens there and try again."; fi
+            if port_used "$each"; then fail "Port $each is in use. Stop the program that listens there, or set PORTS."; fi
         done
     done
 }
@@ -35,9 +35,11 @@ start_server() {
     shift 2
     cluster=$(others "$port")
     printf '$ CLUSTER=%s PORT=%s%s lein ring server\n' "$cluster" "$port" "${*:+ $*}"
+    set -m
     env "CLUSTER=$cluster" "PORT=$port" "DATA_DIR=$data" "$@" \
-        setsid lein ring server >"$logs/$port" 2>&1 </dev/null &
-    server_group[$port]=$!
+        lein ring server >"$logs/$port" 2>&1 </dev/null &
+    server_group[port]=$!
+    set +m
 }
 
 server_runs() { kill -0 -- "-${server_group[$1]}" 2>/dev/null; }

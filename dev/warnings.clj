@@ -1,19 +1,25 @@
 ;; Compiles every Clojure file under the given folders, once, and fails on warnings: about reflection in all files, about boxed
 ;; arithmetic only under clj/, whose folders must come first. Warnings from libraries are ignored.
+;; Also reports unused aliases and private vars, except in the files of dev/legacy-files.txt.
 (require '[clojure.java.io :as io] '[clojure.string :as str])
 (import '(java.io File PrintWriter StringWriter))
 
 (defn- clojure-files [folder]
   (->> (file-seq (io/file folder))
        (filter #(and (.isFile ^File %) (re-find #"\.cljc?$" (.getName ^File %))))
+       ;; These need another class path, so tests/compiled/run.sh checks them separately.
+       (remove #(and (= "tests" folder) (str/starts-with? (str %) "tests/stock-ring/")))
        (sort-by str)))
 
 (def ^:private loaded-before (loaded-libs))
 
+(defn- lib-of [file]
+  (some-> (re-find #"\A\(ns (?:\^\S+ )*([\w.-]+)" (slurp file)) second symbol))
+
 (defn- compiled?
   "Whether `file` was compiled because another one requires it."
   [file]
-  (let [lib (some-> (re-find #"\A\(ns ([\w.-]+)" (slurp file)) second symbol)]
+  (let [lib (lib-of file)]
     (and (contains? (loaded-libs) lib) (not (contains? loaded-before lib)))))
 
 (defn- about?
@@ -37,8 +43,34 @@
       (catch Throwable e
         [(str file " does not compile: " (or (some-> e ex-cause ex-message) (ex-message e)))]))))
 
+(defn- identifiers
+  "All symbols and keywords in `file`, including its metadata, as read in the namespace `space`."
+  [file space]
+  (->> (binding [*ns* space, *default-data-reader-fn* (fn [_ form] form)]
+         (read-string {:read-cond :allow} (str "[" (slurp file) "\n]")))
+       (tree-seq any? #(concat (meta %) (when (coll? %) %)))
+       (filter ident?)))
+
+(defn- unused
+  "Warnings about the unused aliases and private vars of `file`, which has been loaded."
+  [file]
+  (when-let [space (some-> (lib-of file) find-ns)]
+    (let [found    (identifiers file space)
+          prefixes (set (keep namespace found))
+          mentions (frequencies (for [x found :when (and (symbol? x) (contains? #{nil (str space)} (namespace x)))]
+                                  (name x)))]
+      (concat (for [[alias target] (ns-aliases space)
+                    ;; The reader expands aliases in syntax quotes and ::keywords.
+                    :when (not-any? prefixes [(str alias) (str target)])]
+                (str file ": unused alias " alias))
+              (for [[sym var] (ns-interns space)
+                    :when (and (:private (meta var)) (= 1 (mentions (name sym))))]
+                (str file ": unused private var " sym))))))
+
 (let [files    (mapcat clojure-files *command-line-args*)
-      warnings (into [] (comp (remove compiled?) (mapcat #(warnings-of files %))) files)]
+      legacy?  (comp (set (str/split-lines (slurp "dev/legacy-files.txt"))) str)
+      warnings (-> (into [] (comp (remove compiled?) (mapcat #(warnings-of files %))) files)
+                   (into (comp (remove legacy?) (mapcat unused)) files))]
   (run! println warnings)
   (println (count files) "files," (count warnings) "warnings")
   (shutdown-agents)
