@@ -5,13 +5,15 @@
 ;; What the ring server and the loader need; programs that use the library do not get it.
 (def programs
   '[[com.fasterxml.jackson.core/jackson-core "2.21.9"] ; reads JSON strictly
-    ;; Sockets, TLS and parsers of the server, and quorate.load's connections. java.net.http takes ten times the processor time for a request.
-    [org.apache.httpcomponents.core5/httpcore5 "5.3.4"]
+    ;; quorate.load's connections. java.net.http needs too much CPU for a load generator.
+    [org.apache.httpcomponents.core5/httpcore5 "5.4.4"]
     ;; quorate.load's: text as bytes, latencies, command line, Zipf's distribution.
-    [commons-io "2.11.0"]
+    [commons-io "2.22.0"]
     [org.hdrhistogram/HdrHistogram "2.2.2"]
     [org.clojure/tools.cli "1.1.230"]
     [org.apache.commons/commons-rng-sampling "1.6"]])
+
+(def core-async '[org.clojure/core.async "1.6.681"])
 
 (def jetty '[[org.eclipse.jetty/jetty-server "12.1.15"]])
 
@@ -37,8 +39,7 @@
   :target-path "target/lein"
   ;; What `lein uberjar` builds on its way. The task `published` makes the library's jar.
   :jar-name "with-everything-%s.jar"
-  ;; Strings are joined by StringBuilder: for invokedynamic, a starting server would generate some twenty classes.
-  :javac-options ["--release" "17" "-Xlint:all,-path" "-XDstringConcat=inline"]
+  :javac-options ["--release" "17" "-Xlint:all,-path"]
   :prep-tasks ["native-library" "javac" "compile"]
   ;; Replaces Leiningen's own options: those would stop the compiler at its first tier.
   :jvm-opts ^:replace ~(leiningen.native-library/jvm-options (.getParent (clojure.java.io/file *file*)))
@@ -50,46 +51,42 @@
             ;; Jars have the native library.
             "published" ["with-profile" "+with-library" "published"]
             "install"   ["with-profile" "+with-library" "published" "install"]
-            "uberjar"   ["do" ["native-resources"] ["with-profile" "+server" "uberjar"]]}
+            "uberjar"   ["with-profile" "+server" "uberjar"]}
   :repl-options {:init-ns user}
 
   :profiles {:default [:leiningen/default :programs :standalone]
              :programs {:dependencies ~(into programs jetty)}
+             ;; fluree/raft brings core.async along, so the artifact quorate-fluree does too.
+             :fluree {:dependencies [~core-async]}
              :standalone {:dependencies ~standalone}
-             ;; Ring's own adapter, for the chat example and tests/ring. It runs on Jetty 9, so use this profile
+             ;; Ring's own adapter, for the chat example and tests/stock-ring. It runs on Jetty 9, so use this profile
              ;; instead of the default ones: `lein with-profile stock-ring test`.
              :stock-ring [:compiled
                           {:source-paths ["examples/chat/src" "tests/clj"]
-                           :test-paths   ^:replace ["tests/ring"]
+                           :test-paths   ^:replace ["tests/stock-ring"]
                            :dependencies ~(into programs '[[ring/ring-core "1.8.2"] [ring/ring-jetty-adapter "1.8.2"]])
                            ;; Debian's poms call every version "debian".
                            :managed-dependencies [[org.clojure/clojure "1.11.4"]
-                                                  [commons-fileupload "1.4"]
-                                                  [commons-io "2.11.0"]
+                                                  [commons-fileupload "1.6.0"]
+                                                  [commons-io "2.22.0"]
                                                   [crypto-random "1.2.1"]
                                                   [crypto-equality "1.0.0"]
                                                   [ring/ring-core "1.8.2"]
                                                   [ring/ring-codec "1.2.0"]
                                                   [ring/ring-servlet "1.8.2"]]}]
-             :dev {:source-paths ["examples/orders/src" "examples/kv-fluree/src" "examples/kv-reducer/src"]
-                   :dependencies [[org.clojure/test.check "1.1.1"]
-                                  [org.clojure/core.async "1.6.681"]]}
+             :dev {:source-paths ["clj/fluree" "examples/orders/src" "examples/kv-fluree/src" "examples/kv-reducer/src"]
+                   :dependencies [[org.clojure/test.check "1.1.1"] ~core-async]}
              ;; For the JUnit extension; programs that use the library do not get JUnit.
              :provided {:java-source-paths ["clj/junit"]
                         :dependencies [[org.junit.jupiter/junit-jupiter-api "5.11.4"]]}
              ;; `lein run`, `lein ring` and `lein repl` start from compiled classes.
-             :compiled {;; The JVM's second compiler begins with code that runs often, not with what only starts a program: a fifth less processor time.
-                        :jvm-opts ["-XX:Tier4InvocationThreshold=100000" "-XX:Tier4MinInvocationThreshold=50000"
-                                   "-XX:Tier4CompileThreshold=200000" "-XX:Tier4BackEdgeThreshold=1000000"]
-                        :aot [quorate.cli quorate.cli.directories quorate.ring.main quorate.ring.queues quorate.load quorate.data quorate.locks quorate.queues quorate.replay quorate.test
-                              quorate.raft.configuration quorate.raft.leader quorate.raft.log]
-                        :compile-path ~(leiningen.compiled-classes/path (.getParent (clojure.java.io/file *file*)))
-                        ;; The classes are the same for all tasks, so they are compiled without further profiles, such as :repl. Then javac,
-                        ;; for the Java classes of those, such as :bench.
-                        :prep-tasks ^:replace ["native-library" ["with-profile" "default,compiled" "compiled-classes"] "javac"]}
+             :compiled {:compile-path ~(leiningen.compiled-classes/path (.getParent (clojure.java.io/file *file*)))
+                        ;; The classes are the same for all tasks, so they are compiled without further profiles, such as :repl.
+                        :prep-tasks ^:replace ["native-library" ["with-profile" "default,compiled" "compiled-classes"]]}
              ;; Only a REPL loads user.clj; a server and the tests start without it.
              :repl {:source-paths ["clj/dev"]}
-             :test {:jvm-opts ["-Xcheck:jni"
+             :test {:cargo-features ["echo"]
+                    :jvm-opts ["-Xcheck:jni"
                                ;; Half of the processor time: most of the code runs only a few times.
                                "-XX:TieredStopAtLevel=1" "-XX:+UseSerialGC" "-XX:MetaspaceSize=256m"
                                ;; As on most machines. With less, CompletableFuture starts a thread for each task instead.
@@ -97,15 +94,15 @@
                     :dependencies [[org.junit.jupiter/junit-jupiter-engine "5.11.4"]
                                    [org.junit.platform/junit-platform-launcher "1.11.4"]]}
              ;; `make bench-drop-in`.
-             :bench {:source-paths ["benches/clojure"]
-                     :java-source-paths ["benches/clojure/java"]}
+             :bench {:source-paths ["benches/clojure"]}
              ;; For `make dist`: one jar with everything, all of it compiled.
              ;; An uberjar leaves out what comes from the profile :default.
-             :server [:compiled {:dependencies   ~(vec (concat programs jetty standalone))
-                                 :resource-paths ["target/jar-resources"]
-                                 :auto-clean     false
-                                 :main           ^:skip-aot quorate.cli.JarMain
-                                 :uberjar-name   "quorate-server.jar"}]
+             :server [:with-library {:dependencies       ~(vec (concat programs jetty standalone))
+                                     :auto-clean         false
+                                     :main               ^:skip-aot quorate.cli.Main
+                                     :manifest           {"Enable-Native-Access" "ALL-UNNAMED"}
+                                     :uberjar-exclusions [#"module-info\.class$"]
+                                     :uberjar-name       "quorate-server.jar"}]
              ;; For the task `published`. `native-resources` puts the native library there.
              :with-library [:compiled {:resource-paths ["target/jar-resources"]
                                        :prep-tasks     ^:replace ["native-resources" ["with-profile" "default,compiled" "compiled-classes"]]}]})

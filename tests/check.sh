@@ -1,5 +1,6 @@
 # shellcheck shell=bash
 # For scripts that test a thing after the other: `check`, and `summary` at the end. They set $work, a folder that is deleted at the end.
+# ONLY_CHECKS=REGEX selects checks by their description.
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 passed=0
@@ -8,6 +9,7 @@ failed=0
 check() { # what holds, command...
     local what=$1 began=$SECONDS status
     shift
+    [[ $what =~ ${ONLY_CHECKS:-.} ]] || return 0
     # Not as a condition: within one, functions go on after a command that fails.
     set +e
     (set -e && "$@") >"$work/out" 2>&1 </dev/null

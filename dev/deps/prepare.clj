@@ -13,7 +13,7 @@
   (System/exit 2))
 
 (defn compile-java!
-  "Compiles the library's Java classes into `folder`. Those of the HTTP server need libraries that deps.edn does not bring."
+  "Compiles the library's Java classes into `folder`, without the HTTP server, whose dependencies deps.edn omits."
   [folder]
   (let [sources (filter #(re-matches #"clj/java/quorate/(?!http/).*\.java" (str %)) (file-seq (io/file "clj/java")))
         options ["--release" "17" "-nowarn" "-cp" (System/getProperty "java.class.path") "-d" (str folder)]
@@ -26,11 +26,11 @@
 
 (defn- native-library! []
   (when (str/blank? (System/getenv "QUORATE_LIBRARY"))
-    (println "Building Quorate's native library if it has changed: 10 to 20 minutes the first time, with Rust 1.88 or newer."
-             "QUORATE_LIBRARY=FILE takes one that is there."))
+    (println "Building Quorate's native library with Rust 1.88 or newer. The first build takes 10 to 20 minutes;"
+             "set QUORATE_LIBRARY=FILE to use a prebuilt one."))
   (when-not (zero? (-> (ProcessBuilder. ["dev/native-resources.sh"]) .inheritIO .start .waitFor))
-    (fail! (str "Quorate's native library could not be built; see above. Install Rust (https://rustup.rs), or name a library, such as the one in"
-                " Quorate's jar, with QUORATE_LIBRARY=FILE."))))
+    (fail! (str "Quorate's native library could not be built; see above. Install Rust (https://rustup.rs), or set"
+                " QUORATE_LIBRARY=FILE to a prebuilt library, such as the one in Quorate's jar."))))
 
 (defn- copy-tree! [from to]
   (doseq [^File file (file-seq (io/file from)) :when (.isFile file)]
@@ -39,7 +39,7 @@
       (io/copy file target))))
 
 (defn prepare
-  "Makes target/deps, which is there only when it is complete."
+  "Creates target/deps atomically."
   [_]
   (let [part (io/file "target/deps.part")
         done (io/file "target/deps")]

@@ -9,6 +9,8 @@ COPY bin /opt/quorate/bin
 COPY lib /opt/quorate/lib
 USER quorate
 ENV DATA_DIR=/data LANG=C.UTF-8 PATH=/opt/quorate/bin:$PATH
+# Creates the class data sharing archive.
+RUN quorate version
 VOLUME /data
 EXPOSE 3000 13000
 ENTRYPOINT ["quorate"]

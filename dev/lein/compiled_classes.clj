@@ -1,53 +1,56 @@
 (ns leiningen.compiled-classes
-  "The Leiningen task `compiled-classes`: compiles the project's Java and Clojure sources, once for each state of the sources.
+  "The Leiningen task `compiled-classes`: compiles the Java and Clojure sources whenever they have changed.
 
-  Each state has a folder of its own (`path`). A running server loads classes late, so nobody may replace them; and classes of
-  unchanged namespaces do not fit a protocol or record that was compiled again. Servers that start at the same time take turns. Folders that
-  nobody uses any more are deleted."
-  (:require [clojure.java.io :as io]
+  Each version of the sources gets its own directory, because a running server loads classes lazily and old classes do
+  not match a recompiled protocol or record. Concurrent builds take turns. Unused directories are deleted."
+  (:require [bultitude.core :as bultitude]
+            [clojure.java.io :as io]
             [leiningen.core.eval :as eval]
             [leiningen.core.main :as main])
   (:import (java.io File RandomAccessFile)))
 
 (defn path
-  "The folder for classes of the present sources of the project in the folder `root`, named after the latest change."
+  "The class directory for the current sources in `root`, named after their latest change."
   [root]
   (let [files   (mapcat #(file-seq (io/file root %)) ["clj" "examples" "project.clj" "dev/lein"])
         changed (transduce (map #(.lastModified ^File %)) max 0 files)]
     (str "target/compiled/" (Long/toHexString changed))))
 
-;; Clojure compiles the call of a protocol's function to a call of the protocol's interface, and that class exists only where the namespace
-;; of the protocol is compiled, too. The jar has no classes of other libraries, so tools.logging's functions must be called like any others.
+;; A compiled protocol call refers to the protocol's interface. tools.logging ships as source, so its interfaces are in
+;; no jar, and ours must not bundle them. Compile these calls as ordinary function calls instead.
 (def ^:private plain-calls
   '(do (compile 'clojure.tools.logging.impl)
        (doseq [function (vals (ns-publics 'clojure.tools.logging.impl))]
          (alter-meta! function dissoc :protocol))))
 
-;; Each namespace begins by referring to all names of clojure.core, and a server loads some ninety namespaces. Only code that is compiled in it
-;; later, as in a REPL, needs them. So Quorate's compiled namespaces leave that out in programs that are not in Clojure.
-(def ^:private refer-in-clojure-only
-  '(alter-meta! #'refer assoc :inline
-                (fn [& arguments]
-                  (let [call (list 'clojure.core/apply 'clojure.core/refer (vec arguments))]
-                    (if (.startsWith (str *ns*) "quorate.")
-                      (list 'if '(quorate.impl.Program/isInJava) nil call)
-                      call)))))
+;; Logging macros embed their namespace as a printed constant, which is read when the function first runs. By default
+;; it includes the docstring, as a map whose class the reader seeks in that thread's context class loader, where Clojure
+;; may not be visible. The name alone finds the same namespace.
+(def ^:private namespaces-by-name
+  '(defmethod print-dup clojure.lang.Namespace [space out]
+     (.write out (str "#=(find-ns " space ")"))))
 
 (defn- delete-tree! [^File file]
   (run! delete-tree! (.listFiles file))
   (.delete file))
 
-(defn- compiling
-  "The project for the tasks that compile: without tasks before them, of which this is one, and with a JVM that does not optimise its code,
-  as all of it runs once."
-  [project]
-  (-> (dissoc project :prep-tasks)
-      (update :injections concat [plain-calls refer-in-clojure-only])
-      (update :jvm-opts concat ["-XX:TieredStopAtLevel=1" "-XX:MetaspaceSize=256m"])))
+(defn- compile! [project]
+  (let [project    (-> (dissoc project :prep-tasks) ; this task is one of them
+                       (update :jvm-opts concat ["-XX:TieredStopAtLevel=1"]))
+        namespaces (sort (bultitude/namespaces-on-classpath :classpath [(io/file (:root project) "clj/src")]
+                                                            :ignore-unreadable? false))]
+    (main/apply-task "javac" project [])
+    ;; Unlike `compile`, this loads each namespace only once.
+    (eval/eval-in-project project `(do ~plain-calls
+                                       ~namespaces-by-name
+                                       (binding [*compile-files* true] (run! require '~namespaces))
+                                       (shutdown-agents)))))
 
-(def ^:private unused-ms "A folder stays so long after it was last asked for: scripts use a class path after Leiningen has ended." 3600000)
+(def ^:private unused-ms
+  "How long a directory is kept after its last use. Scripts use a class path after Leiningen has exited."
+  3600000)
 
-;; The open files FOLDER.used by their paths. Their locks last as long as this process, and so as the program that it starts.
+;; The open FOLDER.used files by path. Their locks last as long as this process, and hence the program it starts.
 (defonce ^:private used (atom {}))
 
 (defn- mark-of ^File [folder]
@@ -79,7 +82,7 @@
     (delete-tree! file)))
 
 (defn once!
-  "Calls `f` to fill `folder`, unless that was done. Of several processes, one does it and the others wait. Then deletes the unused folders beside it."
+  "Calls `f` to fill `folder` unless it is complete, while other processes wait. Then deletes its unused siblings."
   [folder f]
   (let [done (io/file folder "done")]
     (io/make-parents folder)
@@ -96,5 +99,4 @@
 (defn compiled-classes
   "Compile all Java and Clojure sources, unless that was done since they changed."
   [{:keys [compile-path] :as project} & _]
-  (once! compile-path #(doseq [task ["javac" "compile"]]
-                         (main/apply-task task (compiling project) []))))
+  (once! compile-path #(compile! project)))

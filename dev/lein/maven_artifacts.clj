@@ -1,10 +1,8 @@
 (ns leiningen.maven-artifacts
-  "For the Leiningen task `published`: writes what other projects depend on as a Maven repository, target/lein/maven. `quorate` is the library;
-  `quorate-server` has the HTTP server, its page, the program `quorate` and the load generator. With each come its sources and documentation."
+  "Implements the Leiningen task `published`: writes each artifact with its pom, sources and documentation."
   (:require [cemerick.pomegranate.aether :as aether]
             [clojure.data.xml :as xml]
             [clojure.java.io :as io]
-            [clojure.java.shell :as shell]
             [clojure.string :as str]
             [leiningen.core.classpath :as classpath]
             [leiningen.core.eval :as eval]
@@ -16,29 +14,52 @@
 
 (xml/alias-uri 'maven pom/pom-uri)
 
-(defn- of-the-server? [path]
-  (re-find #"^quorate/(ring|http|load|cli|page|logging)(?![a-z])" path))
-
-(defn- of-the-library?
-  "Whether a file belongs to `quorate`. Classes of other libraries, compiled along, belong to nobody."
+(defn- server-file?
+  "The Java package `quorate` stays whole in the library, including the classes of quorate.ring, quorate.cli and
+  quorate.load: two modules cannot share a package."
   [path]
-  (not (or (of-the-server? path)
-           (re-find #"^(?!quorate/).*\.class$|^done$" path))))
+  (re-find #"^quorate/((ring|http|load|cli|page)/|logging\.)" path))
+
+(defn- library-file?
+  "Excludes the classes of dependencies, which AOT compilation writes too."
+  [path]
+  (not (or (server-file? path) (re-find #"^(?!quorate/).*\.class$|^done$" path))))
 
 (defn- artifacts
-  "Name, description, dependencies, and which files of this project belong to it."
-  [{:keys [group version description] :as project}]
-  [{:name         "quorate"
-    :description  description
-    :dependencies (:dependencies (:without-profiles (meta project)))
-    :has?         of-the-library?}
-   {:name         "quorate-server"
-    :description  "Quorate's HTTP server, its page, the program quorate and the load generator."
-    :dependencies (into [[(symbol group "quorate") version]] (get-in (meta project) [:profiles :programs :dependencies]))
-    :has?         of-the-server?}])
+  "Describes each artifact. `:include?` selects its files from the directories in `:contents` and `:sources`."
+  [{:keys [root group version target-path] :as project}]
+  (let [library-and (fn [profile]
+                      (into [[(symbol group "quorate") version]]
+                            (get-in (meta project) [:profiles profile :dependencies])))
+        ;; No sources beside the classes: Clojure would recompile them wherever a repackaged jar loses its
+        ;; timestamps, as in a Spring Boot fat jar.
+        compiled    (cons (:compile-path project) (:resource-paths project))
+        sources     (cons (io/file root "clj/src") (:java-source-paths project))]
+    [{:name         "quorate"
+      :description  (:description project)
+      :dependencies (:dependencies (:without-profiles (meta project)))
+      :contents     compiled
+      :extra        {"module-info.class" (io/file target-path "module/module-info.class")}
+      :sources      sources
+      :docs         (io/file target-path "javadoc")
+      :include?     library-file?}
+     {:name         "quorate-server"
+      :description  "Quorate's HTTP API, web page, command line and load generator."
+      :dependencies (library-and :programs)
+      :contents     compiled
+      :sources      sources
+      :docs         (io/file root "docs")
+      :include?     server-file?}
+     {:name         "quorate-fluree"
+      :description  "The namespaces of fluree/raft, implemented by Quorate."
+      :dependencies (library-and :fluree)
+      :contents     [(io/file root "clj/fluree")]
+      :sources      [(io/file root "clj/fluree")]
+      :docs         (io/file root "docs")
+      :include?     any?}]))
 
 (defn- pom-xml
-  "Less than Leiningen's own pom, which names this machine's repositories and folders."
+  "A minimal pom. Leiningen's own would name this machine's repositories and directories."
   [{:keys [group version license url]} {:keys [name description dependencies]}]
   (xml/indent-str
    (xml/sexp-as-element
@@ -53,68 +74,62 @@
      [::maven/licenses [::maven/license [::maven/name (:name license)] [::maven/url (:url license)]]]
      (#'pom/xml-tags :dependencies dependencies)])))
 
-(defn- entry
-  "Clojure takes a class only if it is newer than its source, and a jar's times are even seconds."
-  ^JarEntry [path]
-  (doto (JarEntry. ^String path)
-    (.setTimeLocal (java.time.LocalDateTime/of 2020 1 1 0 (if (str/ends-with? path ".class") 1 0)))))
+(defn- manifest [name version]
+  (str "Manifest-Version: 1.0\n"
+       "Implementation-Title: " name "\n"
+       "Implementation-Version: " version "\n"
+       "Automatic-Module-Name: " (str/replace name "-" ".") "\n"))
 
 (defn- write-jar!
-  "Writes the files below `folders` for which `has?` holds, and `more`, a map of paths and contents. The same files give the same jar."
-  [jar folders has? more]
+  "Writes a reproducible jar: `extra`, a map from path to content, and the files in `folders` that pass `include?`."
+  [jar folders include? extra]
   (io/make-parents jar)
-  (let [files (into (into (sorted-map) more)
+  (let [files (into extra
                     (for [folder folders
-                          :let   [from (.toPath (io/file folder))]
                           file   (file-seq (io/file folder))
-                          :when  (.isFile ^File file)
-                          :let   [path (str/replace (str (.relativize from (.toPath ^File file))) File/separator "/")]
-                          :when  (has? path)]
+                          :let   [path (str (.relativize (.toPath (io/file folder)) (.toPath ^File file)))]
+                          :when  (and (.isFile ^File file) (include? path))]
                       [path file]))]
     (with-open [out (JarOutputStream. (io/output-stream jar))]
-      (doseq [[path content] files]
-        (.putNextEntry out (entry path))
+      ;; JarInputStream finds the manifest only at the start.
+      (doseq [[path content] (sort-by (fn [[path]] [(not= "META-INF/MANIFEST.MF" path) path]) files)]
+        (.putNextEntry out (doto (JarEntry. ^String path) (.setTimeLocal (java.time.LocalDateTime/of 2020 1 1 0 0))))
         (io/copy content out)))))
 
-(defn- javadoc! [project folder]
-  (let [said    (ByteArrayOutputStream.)
-        out     (PrintStream. said true)
-        sources (for [source (:java-source-paths project)
-                      file   (file-seq (io/file source))
-                      :when  (re-find #"quorate/(java|jni)/.*\.java$" (str file))]
-                  (str file))
-        options ["-quiet" "-Xdoclint:none" "-notimestamp" "-windowtitle" "Quorate" "-d" folder
-                 "-classpath" (str/join File/pathSeparator (classpath/get-classpath project))]]
-    (when-not (zero? (.run ^ToolProvider (.get (ToolProvider/findFirst "javadoc")) out out (into-array String (concat options sources))))
-      (main/abort (str "javadoc failed:\n" said)))))
+(defn- jdk-tool! [name & arguments]
+  (let [output (ByteArrayOutputStream.)
+        out    (PrintStream. output true)]
+    (when-not (zero? (.run ^ToolProvider (.get (ToolProvider/findFirst name)) out out (into-array (map str arguments))))
+      (main/abort (str name " failed:\n" output)))))
 
-(defn- class-list
-  "The classes from jars and folders that a program in Java loads before it opens a store, in order, as lines: the list for quorate.impl.Preloader."
-  [{:keys [target-path] :as project}]
-  (let [program (io/file target-path "Loads.java")
-        log     (io/file target-path "loaded")]
-    (spit program "class Loads { public static void main(String[] none) throws Exception { Class.forName(\"quorate.java.KvStore\"); } }")
-    (let [{:keys [exit err]} (shell/sh (str (io/file (System/getProperty "java.home") "bin" "java")) "-XX:ActiveProcessorCount=1" "-XX:TieredStopAtLevel=1"
-                                       "-Xlog:class+load:file=loaded:none:filecount=0"
-                                       "-cp" (str/join File/pathSeparator (classpath/get-classpath project)) (str program)
-                                       :dir target-path)]
-      (when-not (zero? exit)
-        (main/abort (str "The compiled classes cannot be loaded:\n" err))))
-    (str/join (for [[_ loaded] (re-seq #"(?m)^((?:clojure|quorate)\.\S+) source: file:" (slurp log))]
-                (str loaded "\n")))))
+(defn- javadoc! [{:keys [java-source-paths target-path] :as project}]
+  (apply jdk-tool! "javadoc" "-quiet" "-Xdoclint:none" "-notimestamp" "-windowtitle" "Quorate"
+         "-d" (io/file target-path "javadoc")
+         "-classpath" (str/join File/pathSeparator (classpath/get-classpath project))
+         (filter #(re-find #"quorate/(java|jni)/.*\.java$" (str %))
+                 (mapcat (comp file-seq io/file) java-source-paths))))
+
+(defn- module-descriptor! [{:keys [root version compile-path target-path] :as project}]
+  (let [modules (filter #(re-find #"/(clojure|junit|opentest4j|apiguardian)-[^/]*\.jar$" %)
+                        (classpath/get-classpath project))]
+    (jdk-tool! "javac" "-proc:none" "--release" "17" "--module-version" version
+               "--module-path" (str/join File/pathSeparator modules)
+               "--patch-module" (str "quorate=" compile-path)
+               "-d" (io/file target-path "module")
+               (io/file root "clj/module/module-info.java"))))
 
 (defn- write-artifact!
-  "Writes an artifact's files to `folder`. Returns them as pomegranate takes them."
-  [{:keys [root group version compile-path source-paths java-source-paths resource-paths] :as project} folder {:keys [name has?] :as artifact}]
+  "Writes an artifact's files to `folder`, and returns them as arguments for pomegranate."
+  [{:keys [root group version] :as project} folder {:keys [name contents extra sources docs include?] :as artifact}]
   (let [file    (fn [ending] (io/file folder (str name "-" version ending)))
         pom     (pom-xml project artifact)
         licence {"META-INF/LICENSE" (io/file root "LICENSE")}]
-    ;; tools.deps reads the pom in a jar that a program names by its file.
-    (write-jar! (file ".jar") (concat [compile-path] source-paths resource-paths) has?
-                (cond-> (assoc licence (str "META-INF/maven/" group "/" name "/pom.xml") (.getBytes ^String pom "UTF-8"))
-                  (= "quorate" name) (assoc "quorate/java/classes.txt" (class-list project))))
-    (write-jar! (file "-sources.jar") (concat source-paths java-source-paths) has? licence)
-    (write-jar! (file "-javadoc.jar") [(if (= "quorate" name) (io/file folder "javadoc") (io/file root "docs"))] (constantly true) licence)
+    (write-jar! (file ".jar") contents include?
+                (merge licence extra {"META-INF/MANIFEST.MF" (manifest name version)
+                                      ;; tools.deps reads it from a jar given as :local/root.
+                                      (str "META-INF/maven/" group "/" name "/pom.xml") pom}))
+    (write-jar! (file "-sources.jar") sources include? licence)
+    (write-jar! (file "-javadoc.jar") [docs] any? licence)
     (spit (file ".pom") pom)
     {:coordinates  [(symbol group name) version]
      :pom-file     (file ".pom")
@@ -123,15 +138,17 @@
                     [:classifier "javadoc" :extension "jar"] (file "-javadoc.jar")}}))
 
 (defn write!
-  "Writes the jars and poms of `project` to the Maven repository target/lein/maven; with the argument `install`, to Maven's local repository."
+  "See `leiningen.published/published`."
   [{:keys [target-path local-repo] :as project} & [install]]
   (eval/prep project)
-  (javadoc! project (str (io/file target-path "javadoc")))
+  (javadoc! project)
+  (module-descriptor! project)
   (doseq [artifact (artifacts project)
           :let     [files (write-artifact! project target-path artifact)
                     maven (io/file target-path "maven")]]
     (if install
       (apply aether/install :local-repo local-repo (mapcat identity files))
-      ;; A local repository of its own, for what the resolver notes down.
-      (apply aether/deploy :repository {"maven" {:url (str (.toURI maven))}} :local-repo (io/file target-path "notes") (mapcat identity files)))
+      ;; Keeps the resolver's metadata out of the user's local repository.
+      (apply aether/deploy :repository {"maven" {:url (str (.toURI maven))}}
+             :local-repo (io/file target-path "notes") (mapcat identity files)))
     (main/info (if install "Installed" "Wrote") (str (get (:artifact-map files) [:extension "jar"])))))

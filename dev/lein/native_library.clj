@@ -51,9 +51,15 @@
   (concat [(io/file root "Cargo.toml") (io/file root "Cargo.lock")]
           (filter #(.isFile ^File %) (file-seq (io/file root "native")))))
 
-(defn- up-to-date? [root ^File stamp]
+(defn- variant
+  "Identifies a build. Other Cargo commands write the same file, possibly with other features."
+  [root features]
+  (pr-str features (.lastModified (io/file (library-path root)))))
+
+(defn- up-to-date? [root features ^File stamp]
   (and (.exists (io/file (library-path root)))
        (.exists stamp)
+       (= (variant root features) (slurp stamp))
        (<= (transduce (map #(.lastModified ^File %)) max 0 (sources root))
            (.lastModified stamp))))
 
@@ -79,19 +85,20 @@
   (main/abort (str "The native library must be built, but cargo is not on the PATH. Install Rust, or put a library at "
                    (library-path root) ".")))
 
-(defn- start-cargo ^Process [root]
+(defn- start-cargo ^Process [root features]
   (try
     (-> (ProcessBuilder. ^java.util.List
-                         ["cargo" "build" "--profile" (profile) "--locked" "-p" "quorate-bridge"])
+                         ["cargo" "build" "--profile" (profile) "--locked" "-p" "quorate-bridge"
+                          "--features" (str/join "," features)])
         (.directory (io/file root))
         (.redirectErrorStream true)
         (.redirectInput (io/file "/dev/null"))
         (.start))
     (catch IOException _ (no-cargo root))))
 
-(defn- build! [root ^File stamp]
+(defn- build! [root features ^File stamp]
   (let [began  (System/currentTimeMillis)
-        cargo  (start-cargo root)
+        cargo  (start-cargo root features)
         held   (with-open [output (io/reader (.getInputStream cargo))] (relay output))
         status (.waitFor cargo)]
     (when (= 127 status) (no-cargo root))
@@ -100,7 +107,7 @@
       (main/abort "The native library could not be built. Cargo's messages are above."))
     ;; The stamp has the time when the build began, so sources that were saved during the build are newer.
     (io/make-parents stamp)
-    (spit stamp "")
+    (spit stamp (variant root features))
     (.setLastModified stamp began)))
 
 (defn native-library
@@ -111,5 +118,5 @@
     (if-let [^File library (given)]
       (when-not (.isFile library)
         (main/abort (str "QUORATE_LIBRARY names " library ", which does not exist. Unset it to build the library.")))
-      (when-not (up-to-date? root stamp)
-        (build! root stamp)))))
+      (when-not (up-to-date? root (:cargo-features project) stamp)
+        (build! root (:cargo-features project) stamp)))))

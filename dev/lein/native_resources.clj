@@ -6,6 +6,7 @@
 (defn native-resources
   "Put the fully optimised native library where jars get it from; see dev/native-resources.sh."
   [{:keys [root]} & _]
-  (let [status (-> (ProcessBuilder. ["dev/native-resources.sh"]) (.directory (io/file root)) (.inheritIO) (.start) (.waitFor))]
+  (let [status (-> (ProcessBuilder. ["dev/native-resources.sh"])
+                   (.directory (io/file root)) .inheritIO .start .waitFor)]
     (when-not (zero? status)
       (main/abort "The native library could not be built; see above."))))

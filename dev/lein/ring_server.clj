@@ -1,7 +1,6 @@
 (ns leiningen.ring-server
   "The Leiningen task behind `lein ring server`."
-  (:require [clojure.string :as str]
-            [leiningen.core.eval :as eval]
+  (:require [leiningen.core.eval :as eval]
             [leiningen.core.main :as main]
             [leiningen.core.project :as project]
             [leiningen.native-library :as native-library]
@@ -16,11 +15,8 @@
       (-> (project/merge-profiles project [:compiled])
           ;; Leiningen begins the class path with these.
           (update :test-paths #(concat jars %))
-          ;; The server sets up its log itself.
-          (update :jvm-opts (partial remove #(str/starts-with? % "-Dclojure.tools.logging.factory=")))
           (update :jvm-opts concat server-classes/quiet [(str "-XX:SharedArchiveFile=" archive)])
-          (eval/eval-in `(do (quorate.impl.Program/startsInJava)
-                             ((requiring-resolve 'quorate.ring.main/-main) ~@arguments))))
+          (eval/eval-in `((requiring-resolve 'quorate.ring.main/-main) ~@arguments)))
       (catch clojure.lang.ExceptionInfo e
         ;; The server has said why.
         (main/exit (or (:exit-code (ex-data e)) (throw e)))))))

@@ -1,6 +1,6 @@
 (ns leiningen.server-classes
-  "The Leiningen task `server-classes`: puts the classes of the ring server into an archive of the JVM's own (class data sharing), from which a
-  server starts with a third of the processor time. For that they must be in jars, and these must come first on the class path."
+  "The Leiningen task `server-classes`: builds a class data sharing archive for the server. The JVM requires the
+  archived classes to be in jars at the start of the class path."
   (:require [clojure.java.io :as io]
             [clojure.string :as str]
             [leiningen.compiled-classes :as compiled]
@@ -12,31 +12,32 @@
            (java.util.spi ToolProvider)))
 
 (def quiet
-  "Options that silence a JVM about archives. It does without one that it cannot use, such as that of another JDK."
-  ["-Xlog:cds=off" "-Xlog:cds+dynamic=off"])
+  "Keeps the JVM from reporting on stdout that it ignores an archive, such as one from another JDK."
+  ["-Xlog:cds*=off"])
 
 (defn- jar! [file folders]
-  (let [arguments (into ["--create" "--no-compress" "--file" file] (mapcat (fn [folder] ["-C" (str folder) "."])) folders)]
-    (when-not (zero? (.run (.get (ToolProvider/findFirst "jar")) System/out System/err ^"[Ljava.lang.String;" (into-array String arguments)))
-      (main/abort "The server's classes could not be put into a jar; see above."))))
+  (let [arguments (into ["--create" "--no-compress" "--file" file] (mapcat #(vector "-C" (str %) ".")) folders)]
+    (when-not (zero? (.run (.get (ToolProvider/findFirst "jar")) System/out System/err (into-array String arguments)))
+      (main/abort "Could not build the server's jar; see above."))))
 
-(def ^:private rehearsal
-  "Loads most of the classes of a start. It cannot start a server: the native library may still be in the making."
-  '(do (require 'quorate.ring.main 'quorate.ring.queues)
-       (force (quorate.ring.cluster/client {}))
+(def ^:private training-run
+  "Loads the server's classes. It starts no server, so it does not need the native library."
+  '(do (require 'quorate.cli 'quorate.ring.main)
        (System/exit 0)))
 
 (defn- archive! [project archive jars]
   (let [status (apply eval/sh (or (:java-cmd project) (System/getenv "JAVA_CMD") "java")
-                      (concat quiet [(str "-XX:ArchiveClassesAtExit=" archive) "-XX:TieredStopAtLevel=1" "-cp" (str/join File/pathSeparator jars)
-                                     "clojure.main" "-e" (pr-str rehearsal)]))]
+                      (concat quiet [(str "-XX:ArchiveClassesAtExit=" archive) "-XX:TieredStopAtLevel=1"
+                                     "-cp" (str/join File/pathSeparator jars)
+                                     "clojure.main" "-e" (pr-str training-run)]))]
     (when-not (zero? status)
-      (main/warn "This JVM made no archive of the server's classes, so servers start more slowly."))))
+      (main/warn "This JVM could not create a class data sharing archive, so servers will start more slowly."))))
 
 (defn- build! [project folder]
   (let [all       (project/set-profiles project [:default :compiled])
         jar       (str folder "/server.jar")
-        libraries (filter #(str/ends-with? % ".jar") (classpath/get-classpath (project/set-profiles project [:programs :standalone])))]
+        libraries (filter #(str/ends-with? % ".jar")
+                          (classpath/get-classpath (project/set-profiles project [:programs :standalone])))]
     (compiled/compiled-classes all)
     (io/make-parents jar)
     (jar! jar [(:compile-path all) (io/file (:root project) "clj/resources")])
@@ -52,7 +53,7 @@
      :jars    (cons (str folder "/server.jar") (str/split-lines (slurp (io/file folder "jars"))))}))
 
 (defn server-classes
-  "Build the archive of the server's classes, unless that was done since the sources changed. Prints its path, and then its class path."
+  "Build the server's class archive if the sources have changed. Print its path, then its class path."
   [project & _]
   (let [{:keys [archive jars]} (built project)]
     (println archive)

@@ -22,15 +22,21 @@ jars() { # those on the class path whose names match a pattern
     tr : '\n' <<<"$repl" | grep -E "$1.*\.jar$" | tr '\n' :
 }
 
+in_empty_folder() { cd "$(mktemp -d -p "$work")"; }
+
 no_namespace_is_missing() {
     (jar tf "$library" && jar tf "$server") >"$work/files"
-    comm -23 <(sed -n 's/^\(quorate.*\)\.clj$/\1/p' "$work/files" | sort) \
+    comm -23 <(find clj/src -name '*.clj' | sed 's/^clj.src.//; s/\.clj$//' | sort) \
              <(sed -n 's/__init\.class$//p' "$work/files" | sort) | tee "$work/missing"
     [ ! -s "$work/missing" ]
+    ! grep -E '\.clj$|_test|Test\.class$|^(examples|bench|user|fluree|clojure)' "$work/files"
 }
 
 no_class_is_missing() {
-    jdeps --multi-release 17 --missing-deps -cp "$(jars /)" "$library" "$server" | tee "$work/missing"
+    in_empty_folder
+    jar xf "$library" quorate
+    jar xf "$server" quorate
+    jdeps --multi-release 17 --missing-deps -cp "$(jars /)" . | tee "$work/missing"
     [ ! -s "$work/missing" ]
 }
 
@@ -70,36 +76,53 @@ only_the_library() {
   (require namespace))
 (shutdown-agents)
 END
-    jar tf "$library" | sed -n 's/^\(quorate.*\)\.clj$/\1/p' | grep -v -e impl/fluree/channels -e quorate/test >"$work/namespaces"
+    jar tf "$library" | sed -n 's/^\(quorate.*\)__init\.class$/\1/p' | grep -vxE 'quorate/(ring|cli|load)' >"$work/namespaces"
     java -cp "$library:$dependencies" clojure.main "$work/all.clj" <"$work/namespaces"
 }
 
-# java_program MORE-CLASS-PATH: runs Hello in an empty folder. Leaves what it said and the classes that it loaded in $work.
+# java_program MORE-CLASS-PATH: runs Hello, and leaves its output in $work/said.
 java_program() {
-    [ -d "$work/hello" ] || javac -cp "$library:$dependencies" -d "$work/hello" tests/packages/Hello.java
-    (cd "$(mktemp -d -p "$work")" && java -XX:ActiveProcessorCount=2 "-Xlog:class+load:file=$work/loaded" -cp "$work/hello:$library:$dependencies$1" Hello) 2>&1 | tee "$work/said"
+    in_empty_folder
+    java -cp "$work/programs:$library:$dependencies$1" Hello 2>&1 | tee "$work/said"
     grep -q '^stored Ada$' "$work/said"
 }
 
-java_starts_lean() {
+java_logs_by_jul() {
     java_program ""
-    grep -A 1 ' quorate\.engine\.[a-z_.]*$' "$work/said" | grep 'Founding cluster'
-    (cd "$work" && jar --extract --file "$library" quorate/java/classes.txt)
-    grep -x 'quorate.kv__init' "$work/quorate/java/classes.txt"
-    ! grep -m 1 -e ' clojure.tools.logging' -e ' clojure.spec' "$work/loaded"
+    grep '^INFO: .* cluster' "$work/said"
+}
+
+class_loaders() {
+    in_empty_folder
+    mkdir tmp
+    java -Djava.io.tmpdir="$PWD/tmp" -XX:SoftRefLRUPolicyMSPerMB=0 -Djava.util.concurrent.ForkJoinPool.common.parallelism=2 \
+        -cp "$work/programs" ClassLoaders "$1" "$library:$dependencies$work/programs" 2>&1 | tee said
+    rmdir tmp
+    ! grep -E 'NoClassDefFoundError|ClassNotFoundException' said
+}
+
+on_the_module_path() {
+    in_empty_folder
+    { echo 'package app;'; cat "$OLDPWD/tests/packages/FirstUse.java"; } >FirstUse.java
+    echo 'module app { requires quorate; }' >module-info.java
+    javac --module-path "$library:${dependencies%:}" -d app ./*.java
+    java --module-path "$library:$server:${dependencies}app" --module app/app.FirstUse | grep -x 'stored Ada'
+}
+
+fluree_program() {
+    in_empty_folder
+    java -cp "$(echo "$work"/quorate-fluree-*[0-9].jar):$library:$(jars /org/)$OLDPWD/tests/packages" \
+        clojure.main -m from-fluree | grep -x 'stored Ada'
+}
+
+stock_ring() {
+    lein with-profile stock-ring "do" test, classpath | tee "$work/said"
+    java -cp "$(tail -n 1 "$work/said")" clojure.main dev/warnings.clj tests/stock-ring
 }
 
 java_logs_by_slf4j() {
-    java_program "$(lein update-in :dependencies conj '[org.slf4j/slf4j-simple "1.7.36"]' -- classpath | tr : '\n' | grep '/slf4j-' | tr '\n' :)"
-    grep -E '^\[.*\] INFO quorate.engine.* - Founding cluster' "$work/said"
-}
-
-# Longer than close waits for a user's function, as on a busy machine.
-java_waits_for_a_slow_log() {
-    mkdir "$work/slow"
-    echo '(ns slow) (defn factory [] (Thread/sleep 9000) (clojure.tools.logging.impl/jul-factory))' >"$work/slow/slow.clj"
-    JAVA_TOOL_OPTIONS+=" -Dclojure.tools.logging.factory=slow/factory" java_program "$work/slow"
-    grep 'Founding cluster' "$work/said"
+    java_program "$(lein update-in :dependencies conj '[org.slf4j/slf4j-simple "2.0.17"]' -- classpath | tr : '\n' | grep -E '/slf4j-(api|simple)' | tr '\n' :)"
+    grep -E '^\[.*\] INFO quorate.engine.* - .* cluster' "$work/said"
 }
 
 lein_ring_serves() {
@@ -110,7 +133,7 @@ lein_ring_serves() {
     start_server "${ports[0]}" "$work/ring" "JVM_OPTS=-Xlog:class+load:file=$work/loaded"
     wait_ready "${ports[0]}"
     grep 'quorate.ring.main__init source: shared objects file' "$work/loaded"
-    grep -E '^[0-9: .-]+ INFO quorate.engine.*Founding cluster' "$logs/${ports[0]}"
+    grep -E '^[0-9: .-]+ INFO quorate.engine.* cluster' "$logs/${ports[0]}"
 }
 
 # Leiningen adds nothing to the server's sentence.
@@ -137,8 +160,7 @@ END
     [ "$(cd "$all" && echo ./*/ old*)" = "./foreign/ ./new/ ./recent/ ./running/ old*" ]
 }
 
-# `:aot` in project.clj lists the namespaces that no other one requires.
-check "the jars have the classes of all namespaces" no_namespace_is_missing
+check "the jars have the classes of all namespaces, but no sources or tests" no_namespace_is_missing
 # A protocol's interface, for example, is in no jar if its library is not compiled.
 check "the jars refer only to classes that are in jars" no_class_is_missing
 dependencies=$(jars '/(clojure|spec.alpha|core.specs.alpha|tools.logging)/')
@@ -147,9 +169,14 @@ check "so do the Java classes that deps.edn prepares" \
     java -cp "dev/deps:$dependencies" clojure.main -e "((requiring-resolve 'prepare/compile-java!) \"$work/prepared\")"
 check "a program with the jar opens a store, with the native library inside and from compiled classes" \
     java -cp "$library:$dependencies" clojure.main "$work/store.clj"
-check "a program in Java has its list of classes, and logs without tools.logging" java_starts_lean
+javac -cp "$library:$dependencies" -d "$work/programs" tests/packages/{Hello,FirstUse}.java tests/compiled/*.java
+check "a Java program logs to java.util.logging" java_logs_by_jul
 check "with SLF4J it logs there" java_logs_by_slf4j
-check "its lines are not lost if the log is slow to start" java_waits_for_a_slow_log
+check "first use works concurrently and under any context class loader" class_loaders foreign
+check "redeploying leaks no class loader, native library or file" class_loaders redeploy
+check "a module that requires quorate runs" on_the_module_path
+check "a fluree/raft program runs with quorate-fluree" fluree_program
+check "the tests with Ring's own adapter pass" stock_ring
 check "the tests of examples/bank pass, with Maven" the_tests_of_the_maven_project_pass
 check "lein ring server serves, from the archive of classes" lein_ring_serves
 check "it refuses in one sentence" lein_ring_refuses

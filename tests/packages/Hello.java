@@ -5,14 +5,14 @@ import quorate.java.Quorate;
 
 /** A program of somebody who depends on Quorate. */
 public final class Hello {
-    private Hello() {
-    }
+    private Hello() {}
 
     /** Writes and reads a value. */
     public static void main(String[] arguments) throws Exception {
         try (KvStore store = Quorate.kv("a").directory(Path.of("data")).open()) {
             store.put("user/1", "Ada".getBytes(StandardCharsets.UTF_8)).get();
-            System.out.println("stored " + new String(store.get("user/1").get().orElseThrow().value(), StandardCharsets.UTF_8));
+            System.out.println("stored "
+                    + new String(store.get("user/1").get().orElseThrow().value(), StandardCharsets.UTF_8));
         }
     }
 }

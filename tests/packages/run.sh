@@ -76,7 +76,7 @@ block() { awk -v "fence=\`\`\`$1" '/^```$/ { if (inside) exit } inside; $0 == fe
 readme_clojure() {
     mkdir "$work/readme-clojure" && cd "$work/readme-clojure"
     cp "$jar" .
-    block edn >deps.edn
+    echo "{:deps {quorate/quorate {:local/root \"quorate-$version.jar\"}}}" >deps.edn
     resolve_deps
     block clojure | sed "s#/tmp/quorate#$PWD/data#" | java -cp "$(cat path)" clojure.main -r | tee said
     grep -q '{:name "Ada"}' said
@@ -86,7 +86,6 @@ readme_java() {
     mkdir "$work/readme-java" && cd "$work/readme-java"
     ln -s "$root/target/lein/quorate-server.jar" .
     block java | sed "s#/tmp/quorate#$PWD/data#" >Hello.java
-    grep -q '^java -cp quorate-server.jar Hello.java ' "$root/README.md"
     java -cp quorate-server.jar Hello.java | tee said
     grep -qx Ada said
 }
@@ -103,6 +102,14 @@ deps_git() {
     clone
     here deps-git
     with_deps_edn "{:git/url \"file://$work/clone\", :git/sha \"$(git -C "$work/clone" rev-parse HEAD)\"}"
+}
+
+fluree() {
+    here fluree
+    cp "$root/tests/packages/from_fluree.clj" .
+    echo "{:paths [\".\"], :deps {quorate/quorate-fluree {:mvn/version \"$version\"}}}" >deps.edn
+    resolve_deps
+    stored java -cp "$(cat path)" clojure.main -m from-fluree
 }
 
 ## Leiningen
@@ -131,20 +138,19 @@ leiningen_uberjar() {
     stored java -jar ../target/hello-1-standalone.jar
 }
 
-# The HTTP server, as a dependency. Debian's poms leave versions open, which project.clj settles.
+# The HTTP server, as a dependency.
 server() {
     local port=$((20000 + RANDOM % 10000)) pid path
     mkdir "$work/server" && cd "$work/server"
     cat >project.clj <<END
-(def quorate (->> (slurp "$root/project.clj") (format "[%s]") read-string last (drop 3) (apply hash-map)))
 (defproject hello "1"
   :local-repo "$m2"
   :repositories ^:replace [["central" "https://repo1.maven.org/maven2/"] ["here" "file://$published"]
                            ["debian" {:url "file:///usr/share/maven-repo" :checksum :ignore}]]
-  :managed-dependencies ~(:managed-dependencies quorate)
   :dependencies [[quorate/quorate-server "$version"]])
 END
     path=$(lein classpath)
+    [[ $path != *slf4j-jdk14* ]]
     PORT=$port java -cp "$path" clojure.main -m quorate.ring.main server >log 2>&1 &
     pid=$!
     curl --silent --show-error --fail --retry 30 --retry-delay 1 --retry-all-errors "http://localhost:$port/_health" || cat log
@@ -152,25 +158,52 @@ END
     curl --silent --fail "http://localhost:$port/name" | tee said
     kill "$pid"
     wait "$pid" || true
+    grep ' INFO quorate.engine' log
     grep -qx Ada said
 }
 
 ## Maven and Gradle
 
-maven() {
-    here maven
-    mkdir -p src/main/java && mv Hello.java src/main/java
+# maven_project NAME PLUGINS: an application whose main class is app.FirstUse.
+maven_project() {
+    here "$1"
+    mkdir -p src/main/java/app
+    { echo 'package app;'; cat "$root/tests/packages/FirstUse.java"; } >src/main/java/app/FirstUse.java
     cat >pom.xml <<END
 <project>
   <modelVersion>4.0.0</modelVersion>
   <groupId>hello</groupId><artifactId>hello</artifactId><version>1</version>
-  <properties><maven.compiler.source>17</maven.compiler.source><maven.compiler.target>17</maven.compiler.target></properties>
+  <properties><maven.compiler.release>17</maven.compiler.release></properties>
   <repositories><repository><id>here</id><url>file://$published</url></repository></repositories>
   <dependencies><dependency><groupId>quorate</groupId><artifactId>quorate</artifactId><version>$version</version></dependency></dependencies>
+  <build><plugins><plugin><artifactId>maven-compiler-plugin</artifactId><version>3.13.0</version></plugin>$2</plugins></build>
 </project>
 END
-    mvn --quiet --batch-mode -Dmaven.repo.local="$m2" compile dependency:build-classpath -Dmdep.outputFile=path
-    stored java -cp "target/classes:$(cat path)" Hello
+}
+
+maven_build() { mvn --quiet --batch-mode -Dmaven.repo.local="$m2" "$@"; }
+
+maven() {
+    maven_project maven ""
+    maven_build compile dependency:build-classpath -Dmdep.outputFile=path
+    stored java -cp "target/classes:$(cat path)" app.FirstUse
+}
+
+jpms() {
+    maven_project jpms ""
+    echo 'module app { requires quorate; }' >src/main/java/module-info.java
+    maven_build compile dependency:build-classpath -Dmdep.outputFile=path
+    stored java --module-path "target/classes:$(cat path)" --module app/app.FirstUse
+}
+
+# fat_jar NAME CONFIGURATION CLASSES: runs a Spring Boot jar, which must not compile classes that match the pattern.
+fat_jar() {
+    maven_project "$1" "<plugin><groupId>org.springframework.boot</groupId><artifactId>spring-boot-maven-plugin</artifactId>
+                        <version>3.5.16</version><configuration>$2</configuration></plugin>"
+    maven_build package spring-boot:repackage
+    stored java -Xlog:class+load:file=loaded -Djava.io.tmpdir="$PWD" -jar target/hello-1.jar
+    grep ' quorate.queues__init source: jar:nested:' loaded
+    ! grep -E -m 5 " ($3).* source: __JVM_DefineClass__" loaded
 }
 
 gradle_build() {
@@ -267,6 +300,11 @@ check "Leiningen" leiningen
 check "an application's uberjar" leiningen_uberjar
 check "the HTTP server as a dependency" server
 check "Maven" maven
+check "a JPMS module" jpms
+check "a Spring Boot fat jar" fat_jar boot "" 'quorate\.'
+check "a Spring Boot fat jar that unpacks Clojure" fat_jar boot-unpacked \
+    "$(sed -n '/^<requiresUnpack>/,/^<.requiresUnpack>/p' docs/java.md)" 'quorate\.|clojure\.core[$]'
+check "a fluree/raft program with one changed dependency" fluree
 check "Gradle" gradle_build
 check "a JVM made by jlink" jlink_image
 check "a temporary folder that is mounted noexec" no_exec

@@ -22,7 +22,8 @@
   [folder]
   (let [servers (free-addresses)
         ;; An emulator is slow.
-        open    #(kv/open {:this-server %, :servers servers, :log-directory (str folder "/" %), :timeout-ms 1500, :default-command-timeout 60000})
+        open    #(kv/open {:this-server %, :servers servers, :log-directory (str folder "/" %)
+                           :timeout-ms 1500, :default-command-timeout 60000})
         stores  (zipmap names (map open names))
         write!  (fn [store numbers] (run! #(kv/put!! store (str "key/" %) (value-of %)) numbers))
         _       (write! (stores "a") (range 25))

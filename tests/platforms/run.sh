@@ -71,8 +71,8 @@ moves() { # the JVM that writes a store, the one that reads it
 }
 
 for java in java on_arm "$@"; do
-    check "$java: the boundary with the JVM" "$java" -Xcheck:jni -cp "$work/classes:$work/libraries" quorate.jni.BridgeTest
-    check "$java: three servers outlive their leader" "$java" -cp "$classpath:$root/tests/platforms" clojure.main -m cluster "$(mktemp -d -p "$work")"
+    check "$java: the boundary with the JVM" "$java" -Xcheck:jni -cp "$work/classes:$work/libraries" quorate.jni.ReleaseTest
+    check "$java: three servers outlive their leader" "$java" -Xcheck:jni -cp "$classpath:$root/tests/platforms" clojure.main -m cluster "$(mktemp -d -p "$work")"
     [ "$java" != java ] || continue
     check "$java: this machine reads its store" moves "$java" java
     check "$java: it reads this machine's store" moves java "$java"

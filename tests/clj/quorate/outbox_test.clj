@@ -18,11 +18,13 @@
   (if (bytes? entry) (vec entry) entry))
 
 (defn- with-node
-  "Calls `f` with a node whose state is the vector of its entries; each is its own result. The reducer waits for `gate`."
+  "Calls `f` with a node whose state is the vector of its entries; each is its own result. The reducer waits for
+  `gate`."
   ([f] (with-node (delay nil) f))
   ([gate f]
    (let [reducer (fn [state entry _] @gate [(conj state (plain entry)) (plain entry)])]
-     (clusters/with-nodes ["a"] #(raft/start (assoc % :initial-state [], :reducer reducer)) raft/close #(f (% "a"))))))
+     (clusters/with-nodes ["a"] #(raft/start (assoc % :initial-state [], :reducer reducer))
+       raft/close #(f (% "a"))))))
 
 (defn- waiters [node]
   (:pending (::raft/runtime node)))
@@ -91,6 +93,29 @@
                                                            (deliver before (send! node 1))
                                                            (raft/new-entry node 2 identity (inc (* 24 3600 1000))))))))
         (is (= 1 @@before))))))
+
+(deftest a-negative-timeout-does-not-spoil-a-bundle
+  (with-node
+    (fn [node]
+      (let [before  (promise)
+            refusal (in-a-series node (fn []
+                                        (deliver before (send! node 1))
+                                        (node/send-entry! (::raft/runtime node) true (byte-array 1) any? nil nil -1)))]
+        (is (= :raft/invalid (error-of refusal)))
+        (is (= 1 @@before))))))
+
+(deftest a-held-entry-is-refused-like-any-other
+  (with-node
+    (fn [node]
+      (let [rt    (::raft/runtime node)
+            ;; The lock keeps the entry from being flushed before the engine closes.
+            held  @(in-a-series node #(locking (pending/outbox (waiters node))
+                                        (node/entry-id rt 1)
+                                        (let [result (send! node :held)]
+                                          (session/close! (:handle rt))
+                                          result)))
+            alone (is (thrown? ExceptionInfo (send! node :alone)))]
+        (is (= [:raft/shutdown nil] ((juxt :error :id) (ex-data held)) ((juxt :error :id) (ex-data alone))))))))
 
 (deftest a-full-node-refuses-at-once-and-applies-all-that-it-accepted
   (let [gate (promise)]

@@ -5,12 +5,14 @@ import java.lang.invoke.MethodHandles;
 import java.lang.invoke.VarHandle;
 
 /**
- * The numbered items of one task. The working thread claims them one by one; while it works on an item, another thread can take over the
- * remaining ones. Each item is claimed once, and in order.
+ * The numbered items of one task. The working thread claims them one by one; while it works on an item, another thread
+ * can take over the remaining ones. Each item is claimed once, and in order.
  */
 public final class Items {
     private static final VarHandle NEXT;
-    /** The value of {@code next} when there is nothing to take over: the work has ended, or another thread took over. */
+    /**
+     * The value of {@code next} when there is nothing to take over: the work has ended, or another thread took over.
+     */
     static final int NONE = -1;
 
     static {
@@ -38,7 +40,10 @@ public final class Items {
         return new Items(work, true, 0, 1);
     }
 
-    /** A task of the items 0 to {@code count} - 1. {@code work} is called with an object of this class, and claims items from it. */
+    /**
+     * A task of the items 0 to {@code count} - 1. {@code work} is called with an object of this class, and claims items
+     * from it.
+     */
     public static Items of(int count, IFn work) {
         return new Items(work, false, 0, count);
     }

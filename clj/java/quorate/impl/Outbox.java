@@ -5,12 +5,12 @@ import java.nio.ByteOrder;
 import java.util.Arrays;
 
 /**
- * Holds the small entries that one thread submits during a series of callbacks, and passes them to the engine in bundles (bundle.rs). One by
- * one, each costs a native call, an allocation and three locks, and a cluster takes 0.91 and 0.89 times the entries with 256 and 1,024 in
- * flight (two clusters of {@code bench.node} in turns).
+ * Buffers the small entries that one thread submits during a series of callbacks, and passes them to the engine in
+ * bundles (bundle.rs). This saves a native call, an allocation and three locks per entry.
  *
- * <p>Submitters must not notice. So entries are held only while the engine has ample room, since a full one refuses by an exception. And every
- * other submission calls {@link #end} first, so that it neither overtakes them nor uses up that room.
+ * <p>A held entry must be refused like any other. So an invalid entry is never held, and entries are held only while
+ * the engine has ample room. Every other submission calls {@link #end} first, so it can neither overtake them nor use
+ * up that room. If the engine still refuses a bundle, as it does after closing, each callback receives that error.
  */
 public final class Outbox {
     /** The {@code first} byte of an entry that has none. */
@@ -18,18 +18,20 @@ public final class Outbox {
 
     /** As in limits.rs. */
     private static final int BUNDLE_BYTES_MAX = 16 << 10;
+
     private static final long TIMEOUT_MAX_MS = 24 * 3600 * 1000;
     private static final int ENTRIES_MAX = 256;
-    /** Larger entries go alone: few would fit into a bundle, which copies them once more. */
+    /** Larger entries are submitted individually: few would fit in a bundle, which costs an extra copy. */
     private static final int ENTRY_BYTES_MAX = 1024;
+
     private static final int COUNT_BYTES = 4;
     private static final int ENTRY_HEADER_BYTES = 4 + 4;
 
-    /** Where bundles go. */
+    /** Receives bundles. */
     public interface Engine {
         /**
-         * Submits {@code bundle}, which is valid during the call, and sees to an answer for each of its {@code waiters}, also if that fails.
-         * Returns whether there is room for another bundle. Must not block.
+         * Submits {@code bundle}, which is valid only during the call, and ensures that every waiter is answered even
+         * on failure. Returns whether there is room for another bundle. Must not block.
          */
         boolean submit(byte[] bundle, Object[] waiters);
     }
@@ -38,7 +40,9 @@ public final class Outbox {
     private volatile Thread owner;
     /** This field and the following ones are guarded by {@code this}. */
     private Engine engine;
-    private final ByteBuffer bundle = ByteBuffer.allocate(BUNDLE_BYTES_MAX).order(ByteOrder.LITTLE_ENDIAN).position(COUNT_BYTES);
+
+    private final ByteBuffer bundle =
+            ByteBuffer.allocate(BUNDLE_BYTES_MAX).order(ByteOrder.LITTLE_ENDIAN).position(COUNT_BYTES);
     private final Object[] waiters = new Object[ENTRIES_MAX];
     private int count;
     /** Whether the engine has said, since {@link #begin}, that it has room. */
@@ -53,11 +57,14 @@ public final class Outbox {
     }
 
     /**
-     * Holds the entry of the byte {@code first} and a copy of {@code rest}. Returns false if it does not: then the caller submits the entry
-     * by itself.
+     * Buffers an entry made of the byte {@code first} and a copy of {@code rest}. Returns false if the caller must
+     * submit it directly.
      */
     public boolean hold(int first, byte[] rest, long timeoutMs, Object waiter) {
-        return owner == Thread.currentThread() && rest.length <= ENTRY_BYTES_MAX && timeoutMs <= TIMEOUT_MAX_MS
+        return owner == Thread.currentThread()
+                && rest.length <= ENTRY_BYTES_MAX
+                && 0 <= timeoutMs
+                && timeoutMs <= TIMEOUT_MAX_MS
                 && add(first, rest, (int) timeoutMs, waiter);
     }
 
@@ -81,14 +88,14 @@ public final class Outbox {
         return true;
     }
 
-    /** Submits what is held. For any thread. */
+    /** Submits the held entries. Thread-safe. */
     public synchronized void flush() {
         if (count > 0) {
             send();
         }
     }
 
-    /** Submits what is held, and holds nothing more until {@link #begin}. For any thread. */
+    /** Submits the held entries and stops buffering until {@link #begin}. Thread-safe. */
     public void end() {
         if (owner != null) {
             synchronized (this) {

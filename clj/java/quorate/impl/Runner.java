@@ -7,17 +7,21 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.locks.LockSupport;
 
 /**
- * A daemon thread that runs tasks in order. If the runner <i>relays</i>, a blocked item delays the others only for a moment: another thread
- * then continues with the following items, in order, and the first thread ends after its item. A separate thread detects this by polling, so
- * the only cost per item is {@link Items#claim}.
+ * A daemon thread that runs tasks in order. If the runner <i>relays</i>, a blocked item delays the others only for a
+ * moment: another thread then continues with the following items, in order, and the first thread ends after its item. A
+ * separate thread detects this by polling, so the only cost per item is {@link Items#claim}.
  */
 public final class Runner {
-    /** Maximum number of blocked threads of one runner. When it is reached, further items wait until one of them continues. */
+    /**
+     * Maximum number of blocked threads of one runner. When it is reached, further items wait until one of them
+     * continues.
+     */
     public static final int HELD_UP_MAX = 256;
 
     private static final long LOOK_NS = TimeUnit.MILLISECONDS.toNanos(25);
-    /** Polls that must find the same item before another thread takes over: if its thread waits, and if it may only lack CPU time. */
+    /** How many polls must see the same item before a takeover: for a waiting thread, and for a runnable one. */
     private static final int LOOKS_WAITING = 2;
+
     private static final int LOOKS_BUSY = 20;
     /** Idle polls after which polling pauses until the next task. */
     private static final int LOOKS_IDLE = 40;
@@ -34,9 +38,11 @@ public final class Runner {
     private volatile boolean dozing;
     /** The current or last task. */
     private volatile Items present = Items.none();
+
     private volatile boolean ended;
     /** This field and the following ones are guarded by {@code this}. */
     private Worker worker;
+
     private int workers;
     private int started;
     private boolean saidFull;
@@ -52,9 +58,9 @@ public final class Runner {
     }
 
     /**
-     * Starts a thread {@code name} with a queue for {@code capacity} tasks. {@code failed} is called with exceptions of tasks;
-     * {@code full}, without arguments, when {@link #HELD_UP_MAX} is reached. The runner relays unless {@code meanwhile} is null, which runs
-     * at each poll and in {@link #aboutToWait}.
+     * Starts a thread {@code name} with a queue for {@code capacity} tasks. {@code failed} is called with exceptions of
+     * tasks; {@code full}, without arguments, when {@link #HELD_UP_MAX} is reached. The runner relays unless
+     * {@code meanwhile} is null, which runs at each poll and in {@link #aboutToWait}.
      */
     public static Runner start(String name, int capacity, Runnable meanwhile, IFn failed, IFn full) {
         Runner runner = new Runner(name, capacity, meanwhile, failed, full);
@@ -95,15 +101,18 @@ public final class Runner {
     }
 
     /**
-     * Accepts no more tasks, and waits up to {@code ms} until the queued ones have run. Returns true if all threads have ended; on one of
-     * them it returns false at once.
+     * Accepts no more tasks, and waits up to {@code ms} until the queued ones have run. Returns true if all threads
+     * have ended; on one of them it returns false at once.
      */
     public boolean stop(long ms) throws InterruptedException {
         if (stopping.compareAndSet(false, true) && !tasks.offer(END)) {
-            daemon(name + "-end", () -> uninterrupted(() -> {
-                tasks.put(END);
-                return true;
-            })).start();
+            daemon(
+                            name + "-end",
+                            () -> uninterrupted(() -> {
+                                tasks.put(END);
+                                return true;
+                            }))
+                    .start();
         }
         return !isMine() && awaitWorkers(System.nanoTime() + TimeUnit.MILLISECONDS.toNanos(ms));
     }
@@ -119,7 +128,8 @@ public final class Runner {
         return true;
     }
 
-    // ------------------------------------------------------------------------------------------------------------ working
+    // ------------------------------------------------------------------------------------------------------------
+    // working
 
     private interface Interruptible<T> {
         T call() throws InterruptedException;
@@ -199,11 +209,12 @@ public final class Runner {
         notifyAll();
     }
 
-    // ----------------------------------------------------------------------------------------------------------- relaying
+    // -----------------------------------------------------------------------------------------------------------
+    // relaying
 
     /**
-     * Called by a thread before it waits for something that a later task may provide. If it belongs to a runner that relays, another thread
-     * takes over at once.
+     * Called by a thread before it waits for something that a later task may provide. If it belongs to a runner that
+     * relays, another thread takes over at once.
      */
     public static void aboutToWait() {
         if (Thread.currentThread() instanceof Worker me && me.runner().lookout != null) {
@@ -218,7 +229,10 @@ public final class Runner {
         }
     }
 
-    /** Lets another thread take over the items of {@code task} from {@code place} on, unless the current item has ended meanwhile. */
+    /**
+     * Lets another thread take over the items of {@code task} from {@code place} on, unless the current item has ended
+     * meanwhile.
+     */
     private synchronized void relay(Items task, int place) {
         if (workers > HELD_UP_MAX) {
             if (!saidFull) {

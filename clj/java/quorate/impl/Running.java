@@ -5,7 +5,10 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 
-/** The open nodes of this JVM. They are kept in a Java class because it survives a reload or removal of Clojure's namespaces. */
+/**
+ * The open nodes of this JVM. They are kept in a Java class because it survives a reload or removal of Clojure's
+ * namespaces.
+ */
 public final class Running {
     private static final Map<Object, Object> NODES = new LinkedHashMap<>();
 

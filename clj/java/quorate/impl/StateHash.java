@@ -31,10 +31,10 @@ import java.util.Set;
 import java.util.UUID;
 
 /**
- * A 64-bit hash of a whole value, with which replicas compare their states. One replica may have read its state from a snapshot, so the hash
- * only distinguishes values that {@link EdnWriter} and its helpers write differently. It ignores the order of maps and sets, and metadata;
- * an Integer equals the Long of its value, a Float the Double, any sequence a list; byte arrays are compared by content. A record differs from
- * its map.
+ * A 64-bit hash of a whole value, with which replicas compare their states. One replica may have read its state from a
+ * snapshot, so the hash only distinguishes values that {@link EdnWriter} and its helpers write differently. It ignores
+ * the order of maps and sets, and metadata; an Integer equals the Long of its value, a Float the Double, any sequence a
+ * list; byte arrays are compared by content. A record differs from its map.
  *
  * <p>Members of one cluster compare it, so the algorithm must never change. An instance hashes one value, in one pass.
  */
@@ -91,6 +91,7 @@ public final class StateHash {
     private final IFn others;
     /** One per depth, so that small maps need no allocation. */
     private final List<Entries> entries = new ArrayList<>();
+
     private int depth;
 
     private StateHash(IFn others) {
@@ -98,8 +99,8 @@ public final class StateHash {
     }
 
     /**
-     * The hash of {@code value}. {@code others} is called for each part that is neither a Clojure nor an EDN type; it returns a value to use
-     * instead, or throws.
+     * The hash of {@code value}. {@code others} is called for each part that is neither a Clojure nor an EDN type; it
+     * returns a value to use instead, or throws.
      */
     public static long of(Object value, IFn others) {
         return new StateHash(others).any(value);
@@ -144,7 +145,9 @@ public final class StateHash {
         long hash = mix(STRING, n);
         int i = 0;
         for (; i + 4 <= n; i += 4) {
-            long word = text.charAt(i) | (long) text.charAt(i + 1) << 16 | (long) text.charAt(i + 2) << 32
+            long word = text.charAt(i)
+                    | (long) text.charAt(i + 1) << 16
+                    | (long) text.charAt(i + 2) << 32
                     | (long) text.charAt(i + 3) << 48;
             hash = mix(hash, word);
         }
@@ -244,7 +247,9 @@ public final class StateHash {
         if (x instanceof IRecord) {
             return mix(mix(RECORD, string(x.getClass().getName())), map((Map<?, ?>) x));
         } else if (x instanceof IPersistentMap) {
-            return mix(x instanceof Sorted ? SORTED_MAP : MAP, x instanceof IKVReduce ? reduced((IKVReduce) x) : map((Map<?, ?>) x));
+            return mix(
+                    x instanceof Sorted ? SORTED_MAP : MAP,
+                    x instanceof IKVReduce ? reduced((IKVReduce) x) : map((Map<?, ?>) x));
         } else if (x instanceof PersistentVector) {
             return vector((PersistentVector) x);
         } else if (x instanceof IPersistentVector) {

@@ -3,7 +3,10 @@ package quorate.impl;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 
-/** The classes defined by {@code quorate.impl.codec.types}, by name. They are kept here because they must survive the removal of a namespace. */
+/**
+ * The classes defined by {@code quorate.impl.reloadable}, by name. They are kept here because they must survive the
+ * removal of a namespace.
+ */
 public final class Types {
     private static final Map<String, Class<?>> DEFINED = new ConcurrentHashMap<>();
 

@@ -13,8 +13,9 @@ import clojure.lang.Util;
 import java.util.Iterator;
 
 /**
- * A record whose class is missing in this JVM, for state machines. It can be kept, compared, printed and written back unchanged. Reading
- * its fields throws {@link ClassMissing}, because a state machine would compute a different result than on nodes with the class.
+ * A record whose class is missing in this JVM, for state machines. It can be kept, compared, printed and written back
+ * unchanged. Reading its fields throws {@link ClassMissing}, because a state machine would compute a different result
+ * than on nodes with the class.
  */
 @SuppressWarnings("rawtypes")
 public final class UnknownRecord implements IRecord, IPersistentMap, IObj, IHashEq {
@@ -23,8 +24,9 @@ public final class UnknownRecord implements IRecord, IPersistentMap, IObj, IHash
         private static final long serialVersionUID = 1L;
 
         private ClassMissing(Symbol tag) {
-            super("this node does not have the class " + tag + " of a record that its state machine uses; load the class before you"
-                  + " start the node, or start it with :readers {" + tag + " function}");
+            super("this node does not have the class " + tag
+                    + " of a record that its state machine uses; load the class before you"
+                    + " start the node, or start it with :readers {" + tag + " function}");
         }
     }
 
@@ -55,14 +57,16 @@ public final class UnknownRecord implements IRecord, IPersistentMap, IObj, IHash
 
     @Override
     public boolean equiv(Object other) {
-        return other instanceof UnknownRecord && tag.equals(((UnknownRecord) other).tag)
-            && Util.equiv(fields, ((UnknownRecord) other).fields);
+        return other instanceof UnknownRecord
+                && tag.equals(((UnknownRecord) other).tag)
+                && Util.equiv(fields, ((UnknownRecord) other).fields);
     }
 
     @Override
     public boolean equals(Object other) {
-        return other instanceof UnknownRecord && tag.equals(((UnknownRecord) other).tag)
-            && fields.equals(((UnknownRecord) other).fields);
+        return other instanceof UnknownRecord
+                && tag.equals(((UnknownRecord) other).tag)
+                && fields.equals(((UnknownRecord) other).fields);
     }
 
     @Override

@@ -2,20 +2,20 @@ package quorate.impl;
 
 import java.util.Arrays;
 
-/** The growing bytes of a request to the engine, for one thread. A ByteArrayOutputStream would take its lock for each byte of a number. */
+/** A growable request buffer for one thread. Unlike ByteArrayOutputStream, it takes no lock. */
 public final class WireSink {
-    /** The first size, and what is left after an array was appended: a few numbers usually follow. */
+    /** The initial capacity, and the headroom after appending an array, which a few numbers usually follow. */
     private static final int SPARE_BYTES = 64;
 
     private byte[] bytes;
     private int length;
 
-    /** An empty one. */
+    /** Creates an empty buffer. */
     public WireSink() {
         this(SPARE_BYTES);
     }
 
-    /** An empty one with room for {@code expected} bytes. If just so many come, they are never copied. */
+    /** Creates an empty buffer that needs no copy if exactly {@code expected} bytes are written. */
     public WireSink(int expected) {
         bytes = new byte[expected];
     }

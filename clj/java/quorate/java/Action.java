@@ -1,17 +1,17 @@
 package quorate.java;
 
 /**
- * What a program does with something that it was given. It may throw any exception, and be interrupted.
+ * A callback that may throw any exception and may be interrupted.
  *
- * @param <A> the type of what it gets
+ * @param <A> the argument type
  */
 @FunctionalInterface
 public interface Action<A> {
     /**
-     * Does it.
+     * Runs the action.
      *
      * @param given never null
-     * @throws Exception what the caller makes of it, the method says that takes the action
+     * @throws Exception on failure; the method that accepts the action describes the effect
      */
     void run(A given) throws Exception;
 }

@@ -2,9 +2,9 @@ package quorate.java;
 
 import java.time.Duration;
 
-/** Checks of arguments. Clojure would take null for a key, or for an option that is absent, and its refusals name keywords. */
+/** Argument checks. Clojure would accept null as a key or an absent option, and its errors name keywords. */
 final class Args {
-    /** As good as for ever, and its nanoseconds still fit into a long. */
+    /** Effectively forever, yet representable in nanoseconds. */
     private static final Duration LONGEST = Duration.ofDays(36_525);
 
     /** The longest that the engine waits for a request. */
@@ -28,7 +28,8 @@ final class Args {
     /** The revision of a key, for a condition. */
     static long revision(long revision) {
         if (revision < 1) {
-            throw QuorateException.invalid("No key has the revision " + revision + "; pass that of an Entry, or use ifAbsent.");
+            throw QuorateException.invalid(
+                    "No key has the revision " + revision + "; pass that of an Entry, or use ifAbsent.");
         }
         return revision;
     }
@@ -48,7 +49,7 @@ final class Args {
         return millis(time);
     }
 
-    /** For a wait that may be over already, as the rest of a deadline is. */
+    /** For timeouts that may be negative, such as the time left until a deadline. */
     static long waitMillis(Duration time) {
         return time.isNegative() ? 0 : millis(time);
     }

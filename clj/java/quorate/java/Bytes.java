@@ -3,7 +3,7 @@ package quorate.java;
 import java.nio.charset.StandardCharsets;
 import java.util.Arrays;
 
-/** The values of the store, which are bytes for Java. */
+/** Converts between stored values and the byte arrays that Java sees. */
 final class Bytes {
     private Bytes() {}
 
@@ -11,7 +11,9 @@ final class Bytes {
         if (value == null || value instanceof byte[]) {
             return (byte[]) value;
         }
-        throw QuorateException.invalid(what + " is not bytes, because a counter, a set or a Clojure program wrote it; read it as such, or use another name.");
+        throw QuorateException.invalid(what
+                + " is not bytes: a counter, a set or a Clojure program wrote it. Read it with that API, or"
+                + " use another name.");
     }
 
     /** Whether {@link #ofKey} takes {@code value}. */
@@ -37,7 +39,8 @@ final class Bytes {
         for (int i = 0; i < text.length(); ) {
             int point = text.codePointAt(i);
             if (point >= Character.MIN_SURROGATE && point <= Character.MAX_SURROGATE) {
-                throw QuorateException.invalid("This text has half of a surrogate pair at index " + i + ", which UTF-8 cannot hold; cut texts between code points.");
+                throw QuorateException.invalid("The string has an unpaired surrogate at index " + i
+                        + ", which UTF-8 cannot encode. Split strings only between code points.");
             }
             i += Character.charCount(point);
         }
@@ -55,17 +58,17 @@ final class Bytes {
 
     private static <T> T made(T result, String method) {
         if (result == null) {
-            throw QuorateException.invalid("A codec's " + method + " returned null; let it return a value, or throw.");
+            throw QuorateException.invalid("A codec's " + method + " returned null; it must return a value or throw.");
         }
         return result;
     }
 
-    /** Null for null. The codec gets a copy, for the bytes are those that all readers share. */
+    /** Decodes a copy, because all readers share the bytes. Returns null for null. */
     static <T> T read(Codec<T> codec, Object value) {
         return value == null ? null : made(codec.decode(of(value, "This value").clone()), "decode");
     }
 
-    /** Null for null. A copy, for the bytes may be sent later. */
+    /** Encodes to a copy, because the bytes may be sent later. Returns null for null. */
     static <T> byte[] write(Codec<T> codec, T value) {
         return value == null ? null : made(codec.encode(value), "encode").clone();
     }

@@ -5,12 +5,13 @@ import java.util.Arrays;
 import java.util.Objects;
 
 /**
- * What a watch saw.
+ * A watch event.
  *
  * @param kind what happened
  * @param key the key; null for {@link Kind#MISSED}
  * @param value the new value, as in an {@link Entry}; null unless {@code kind} is {@link Kind#PUT}
- * @param revision of the change; for {@link Kind#MISSED}, that from which on all changes come again, or 0 if the watch covers several partitions
+ * @param revision the revision of the change; for {@link Kind#MISSED}, the revision at which events resume, or 0 if the
+ *     watch spans partitions
  */
 public record Change(Kind kind, String key, byte[] value, long revision) {
     /** Kinds of changes. */
@@ -19,17 +20,19 @@ public record Change(Kind kind, String key, byte[] value, long revision) {
         PUT,
         /** The key has a new value that is not bytes: a Clojure program wrote it. */
         UNREADABLE,
-        /** The key was removed, or has ended. */
+        /** The key was deleted or has expired. */
         DELETE,
-        /** Some changes are lost, because the watch was too slow or this server was away: read the keys again. */
+        /** Events were dropped because the listener or this server fell behind. Read the keys again. */
         MISSED
     }
 
     private static Change written(String key, Object value, long revision) {
-        return Bytes.readable(value) ? new Change(Kind.PUT, key, Bytes.ofKey(key, value), revision) : new Change(Kind.UNREADABLE, key, null, revision);
+        return Bytes.readable(value)
+                ? new Change(Kind.PUT, key, Bytes.ofKey(key, value), revision)
+                : new Change(Kind.UNREADABLE, key, null, revision);
     }
 
-    /** The change in an event of {@code quorate.kv/watch!}; null for those that are none. */
+    /** Converts an event of {@code quorate.kv/watch!}; null if it is not a change. */
     static Change of(Object event) {
         Keyword type = Clj.get(event, "type");
         return switch (type.getName()) {
@@ -43,7 +46,11 @@ public record Change(Kind kind, String key, byte[] value, long revision) {
     /** Compares values by their bytes. */
     @Override
     public boolean equals(Object other) {
-        return other instanceof Change that && kind == that.kind && Objects.equals(key, that.key) && Arrays.equals(value, that.value) && revision == that.revision;
+        return other instanceof Change that
+                && kind == that.kind
+                && Objects.equals(key, that.key)
+                && Arrays.equals(value, that.value)
+                && revision == that.revision;
     }
 
     @Override
@@ -54,6 +61,7 @@ public record Change(Kind kind, String key, byte[] value, long revision) {
     /** Shows only the length of the value. */
     @Override
     public String toString() {
-        return "Change[kind=" + kind + ", key=" + key + ", value=" + Bytes.shown(value) + ", revision=" + revision + "]";
+        return "Change[kind=" + kind + ", key=" + key + ", value=" + Bytes.shown(value) + ", revision=" + revision
+                + "]";
     }
 }

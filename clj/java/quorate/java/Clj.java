@@ -4,10 +4,9 @@ import clojure.lang.AFn;
 import clojure.lang.ExceptionInfo;
 import clojure.lang.IFn;
 import clojure.lang.IPersistentMap;
+import clojure.lang.IPersistentVector;
 import clojure.lang.Keyword;
 import clojure.lang.PersistentArrayMap;
-import clojure.lang.RT;
-import clojure.lang.Symbol;
 import clojure.lang.Util;
 import java.io.Closeable;
 import java.util.Map;
@@ -19,36 +18,38 @@ import java.util.concurrent.ConcurrentMap;
 import java.util.concurrent.ExecutionException;
 import java.util.function.Function;
 import quorate.impl.Answer;
-import quorate.impl.Preloader;
-import quorate.impl.Program;
+import quorate.impl.Vars;
 
-/** Calls Clojure functions, so that no other class of this package shows them. */
+/** The bridge from the Java API to Clojure. */
 final class Clj {
-    static {
-        Program.startsInJava();
-        // dev/lein/maven_artifacts.clj records them.
-        Preloader.classes("/quorate/java/classes.txt", null);
-    }
+    /** Resolving it starts Clojure under the right class loader, before any method of this class can do otherwise. */
+    private static final IFn VEC = Vars.resolve("clojure.core", "vec");
 
-    /** Not by clojure.java.api.Clojure: that also loads clojure.main and clojure.spec. */
-    private static final IFn RESOLVE = RT.var("clojure.core", "requiring-resolve");
-
-    /** Interning a keyword costs some 100 ns. */
+    /** Avoids interning a keyword on every call. */
     private static final ConcurrentMap<String, Keyword> KEYS = new ConcurrentHashMap<>();
+
+    private static final String SERVER_RESOURCE = "quorate/page/index.html";
 
     private Clj() {}
 
-    /** A function of a namespace, which is loaded if need be. */
+    /** Resolves a function, loading its namespace if necessary. */
     static IFn function(String namespace, String name) {
-        return (IFn) RESOLVE.invoke(Symbol.intern(namespace, name));
+        if (namespace.equals("quorate.ring") && Clj.class.getClassLoader().getResource(SERVER_RESOURCE) == null) {
+            throw QuorateException.invalid("The HTTP API is not installed. Add the dependency quorate:quorate-server.");
+        }
+        return Vars.resolve(namespace, name);
     }
 
-    /** The keyword with this name; only for names that stand in the code. */
+    static IPersistentVector vector(Object... items) {
+        return (IPersistentVector) VEC.invoke((Object) items);
+    }
+
+    /** Returns a keyword. Pass only literals: the cache is never evicted. */
     static Keyword key(String name) {
         return KEYS.computeIfAbsent(name, Keyword::intern);
     }
 
-    /** A map from keywords; {@code pairs} are names and values in turns, and those without a value are left out. */
+    /** Builds a map with keyword keys from alternating names and values, omitting null values. */
     static IPersistentMap map(Object... pairs) {
         return with(PersistentArrayMap.EMPTY, pairs);
     }
@@ -64,22 +65,34 @@ final class Clj {
         return all;
     }
 
-    /** What {@code map}, a Clojure map, has under the keyword with this name. */
+    /** Looks up a keyword in a Clojure map. */
     @SuppressWarnings("unchecked")
     static <T> T get(Object map, String name) {
         return (T) ((Map<Object, Object>) map).get(key(name));
     }
 
     static long number(Object map, String name) {
-        Number number = get(map, name);
-        return number == null ? 0 : number.longValue();
+        return required(map, name, Number.class).longValue();
+    }
+
+    static long numberOr(Object map, String name, long absent) {
+        return get(map, name) == null ? absent : number(map, name);
     }
 
     static boolean truth(Object map, String name) {
-        return Boolean.TRUE.equals(get(map, name));
+        return required(map, name, Boolean.class);
     }
 
-    /** The text under a name. Clojure programs may have put anything there. */
+    private static <T> T required(Object map, String name, Class<T> type) {
+        Object value = get(map, name);
+        if (!type.isInstance(value)) {
+            throw new IllegalStateException("Expected a " + type.getSimpleName() + " under :" + name + ", but found "
+                    + (value == null ? "none" : value.getClass().getName()) + ". Please report this bug in Quorate.");
+        }
+        return type.cast(value);
+    }
+
+    /** Looks up a keyword and converts the value, which Clojure callers may have given any type, to a string. */
     static String text(Object map, String name) {
         Object found = get(map, name);
         return found == null ? null : found.toString();
@@ -95,7 +108,7 @@ final class Clj {
         };
     }
 
-    /** A Clojure function that gives its argument, converted, to {@code action}, and throws what that throws. */
+    /** Adapts {@code action} to a Clojure function that converts its argument first. */
     static <A> IFn action(Function<Object, A> convert, Action<A> action) {
         return fn(argument -> {
             try {
@@ -107,7 +120,7 @@ final class Clj {
         });
     }
 
-    /** Calls Clojure. Failures of Quorate, and an interrupt while it waits, are thrown as {@link QuorateException}, all else as it is. */
+    /** Calls Clojure, translating Quorate's errors and interrupts to {@link QuorateException}. */
     static <T> T call(Callable<T> call) {
         try {
             return call.call();
@@ -122,8 +135,8 @@ final class Clj {
     }
 
     /**
-     * The future that {@code answer} returns, or a failed one, so that callers have one place for what can happen to a right call. A wrong call throws; and so does any
-     * in a transaction, which would otherwise take effect without it.
+     * Calls {@code answer} and turns a synchronous failure into a failed future. Invalid calls still throw, as does any
+     * failure inside a transaction, which would otherwise commit without the call.
      */
     static CompletableFuture<?> asked(Callable<Object> answer) {
         try {
@@ -141,8 +154,8 @@ final class Clj {
     }
 
     /**
-     * The future that {@code answer} returns, with {@code convert} applied to its value, and failing with {@link QuorateException}. In a transaction Clojure's functions
-     * return null, for the outcome is that of the transaction; then the future is completed with null.
+     * Converts the result of the future from {@code answer}, and its failure to {@link QuorateException}. Inside a
+     * transaction, where Clojure returns no future, the result is null.
      */
     @SuppressWarnings("unchecked")
     static <A, T> CompletableFuture<T> then(Callable<Object> answer, Function<A, T> convert) {
@@ -159,7 +172,10 @@ final class Clj {
         });
     }
 
-    /** Like {@link #then}, for something that belongs to whoever gets it: it is given back if the caller has cancelled the future, let it time out, or was interrupted in its {@code get}. */
+    /**
+     * Like {@link #then}, for a resource that the caller will own. It is released if the future is cancelled or times
+     * out, or if its {@code get} is interrupted.
+     */
     @SuppressWarnings("unchecked")
     static <T> CompletableFuture<T> handedOver(Callable<Object> answer, Function<Object, T> convert) {
         CompletableFuture<Object> source = (CompletableFuture<Object>) asked(answer);
@@ -185,7 +201,7 @@ final class Clj {
         return result;
     }
 
-    /** The value of a future of this package. */
+    /** Waits for a future and unwraps its failure. */
     static <T> T waitFor(CompletableFuture<T> future) {
         return call(() -> {
             try {
@@ -196,7 +212,7 @@ final class Clj {
         });
     }
 
-    /** Closes something of Clojure's. */
+    /** Closes a Clojure resource. */
     static void close(Object closeable) {
         call(() -> {
             ((Closeable) closeable).close();

@@ -37,7 +37,8 @@ final class ClusterLock implements Lock {
     @Override
     public boolean tryLock(long time, TimeUnit unit) throws InterruptedException {
         try {
-            return inner.tryLock(time <= 0 ? 0 : Args.millis(Duration.ofNanos(unit.toNanos(time))), TimeUnit.MILLISECONDS);
+            return inner.tryLock(
+                    time <= 0 ? 0 : Args.millis(Duration.ofNanos(unit.toNanos(time))), TimeUnit.MILLISECONDS);
         } catch (ExceptionInfo failure) {
             throw QuorateException.of(failure);
         }

@@ -3,7 +3,8 @@ package quorate.java;
 import java.util.function.Function;
 
 /**
- * Turns values into bytes and back. Bytes are kept on disk, so later versions of a program must read those of earlier ones.
+ * Converts values to and from bytes. The bytes are persisted, so later versions of your application must be able to
+ * decode them.
  *
  * <pre>{@code
  * Codec<UUID> ids = Codec.text().as(UUID::fromString, UUID::toString);
@@ -14,7 +15,7 @@ import java.util.function.Function;
  */
 public interface Codec<T> {
     /**
-     * The bytes of a value. Equal values must have equal bytes, on every server.
+     * Encodes a value. Equal values must produce equal bytes on every server.
      *
      * @param value never null
      * @return never null
@@ -22,7 +23,7 @@ public interface Codec<T> {
     byte[] encode(T value);
 
     /**
-     * The value of bytes that {@link #encode} has made.
+     * Decodes the output of {@link #encode}.
      *
      * @param bytes never null
      * @return never null
@@ -30,10 +31,10 @@ public interface Codec<T> {
     T decode(byte[] bytes);
 
     /**
-     * A codec for another type, by way of this one.
+     * Derives a codec for another type.
      *
-     * @param read makes the other type's value of this one's
-     * @param write makes this type's value of the other one's
+     * @param read converts from this codec's type
+     * @param write converts to this codec's type
      * @param <U> the other type
      * @return the codec
      */
@@ -55,7 +56,7 @@ public interface Codec<T> {
     }
 
     /**
-     * Bytes as they are.
+     * Stores byte arrays unchanged.
      *
      * @return the codec
      */
@@ -74,7 +75,8 @@ public interface Codec<T> {
     }
 
     /**
-     * Texts, in UTF-8. Half of a surrogate pair, and bytes that are not UTF-8, are refused with {@link QuorateException.Reason#INVALID}.
+     * Stores strings as UTF-8. Unpaired surrogates and malformed bytes fail with
+     * {@link QuorateException.Reason#INVALID}.
      *
      * @return the codec
      */
@@ -83,7 +85,7 @@ public interface Codec<T> {
     }
 
     /**
-     * Whole numbers, as decimal digits, which programs in other languages can read, too.
+     * Stores integers as decimal digits.
      *
      * @return the codec
      */

@@ -3,13 +3,16 @@ package quorate.java;
 import clojure.lang.IPersistentMap;
 import java.util.Locale;
 
-/** How new the answer to a read must be. */
+/** The consistency level of a read. */
 public enum Consistency {
-    /** Sees every write that was done before, by any server. Costs a message to the leader. */
+    /** Sees every write that completed earlier, on any server. Requires a round trip to the leader. */
     LINEARIZABLE,
-    /** The same, as long as no clock is off by more than the manual allows on its page on guarantees. Asks only the leader. */
+    /**
+     * Linearizable as long as clock drift stays within the documented bound. Relies on the leader's lease instead of a
+     * quorum.
+     */
     LEASE,
-    /** What this server has, which may lag behind the others. Asks nobody. */
+    /** Reads the local replica, which may be stale. */
     LOCAL;
 
     private final IPersistentMap options = Clj.map("consistency", Clj.key(name().toLowerCase(Locale.ROOT)));

@@ -2,16 +2,16 @@ package quorate.java;
 
 import java.time.Duration;
 
-/** How a shared value, map or set keeps its entries. */
+/** An option of a shared value, map or set. */
 public final class DataOption extends Option {
     private DataOption(String method, String name, Object value) {
         super(method, name, value);
     }
 
     /**
-     * Each entry ends so long after its last write, or up to some seconds later.
+     * Gives each entry a TTL, counted from its last write. Expiry may be a few seconds late.
      *
-     * @param life more than zero
+     * @param life must be positive
      * @return the option
      */
     public static DataOption expiresAfter(Duration life) {
@@ -20,7 +20,7 @@ public final class DataOption extends Option {
     }
 
     /**
-     * Each entry ends when the program that wrote it closes its store, or has been dead for some seconds.
+     * Makes entries ephemeral: each is deleted when its writer closes the store or its session times out.
      *
      * @return the option
      */
@@ -29,9 +29,9 @@ public final class DataOption extends Option {
     }
 
     /**
-     * How long changes may take.
+     * Sets the timeout for writes.
      *
-     * @param time more than zero; without this option the server's {@code default-command-timeout}
+     * @param time must be positive; defaults to {@code default-command-timeout}
      * @return the option
      */
     public static DataOption timeout(Duration time) {

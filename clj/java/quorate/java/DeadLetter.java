@@ -5,17 +5,21 @@ import java.util.Arrays;
 import java.util.function.Function;
 
 /**
- * A job that was given up. See {@link JobQueue#deadLetters}.
+ * A job that failed permanently. See {@link JobQueue#deadLetters}.
  *
- * @param job what was put into the queue
- * @param reason why it was given up
- * @param attempts how many there were
+ * @param job the payload
+ * @param reason why it failed
+ * @param attempts the number of attempts
  * @param id the job's id
  * @param <T> the type of the job
  */
 public record DeadLetter<T>(T job, String reason, int attempts, String id) {
     static <T> DeadLetter<T> of(Object letter, Function<Object, T> read) {
-        return new DeadLetter<>(read.apply(Clj.get(letter, "job")), Clj.text(letter, "reason"), (int) Clj.number(letter, "attempts"), Clj.text(letter, "id"));
+        return new DeadLetter<>(
+                read.apply(Clj.get(letter, "job")),
+                Clj.text(letter, "reason"),
+                (int) Clj.numberOr(letter, "attempts", 0),
+                Clj.text(letter, "id"));
     }
 
     IPersistentMap written(Function<T, Object> write) {

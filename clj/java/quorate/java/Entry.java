@@ -4,22 +4,31 @@ import java.util.Arrays;
 import java.util.Objects;
 
 /**
- * A key with its value.
+ * A key and its value.
  *
  * @param key the key
- * @param value the value; of a {@link SharedCounter} its digits, for {@link Codec#number}; null only for a {@link SharedValue} that is null
- * @param revision when it was written last: greater for each later write of the store
- * @param created when the key was created
+ * @param value the value; decimal digits for a {@link SharedCounter}, and null only for a {@link SharedValue} set to
+ *     null
+ * @param revision the revision of the last write to the key
+ * @param created the revision at which the key was created
  */
 public record Entry(String key, byte[] value, long revision, long created) {
     static Entry of(String key, Object entry) {
-        return new Entry(key, Bytes.ofKey(key, Clj.get(entry, "value")), Clj.number(entry, "mod-revision"), Clj.number(entry, "create-revision"));
+        return new Entry(
+                key,
+                Bytes.ofKey(key, Clj.get(entry, "value")),
+                Clj.number(entry, "mod-revision"),
+                Clj.number(entry, "create-revision"));
     }
 
     /** Compares values by their bytes. */
     @Override
     public boolean equals(Object other) {
-        return other instanceof Entry that && Objects.equals(key, that.key) && Arrays.equals(value, that.value) && revision == that.revision && created == that.created;
+        return other instanceof Entry that
+                && Objects.equals(key, that.key)
+                && Arrays.equals(value, that.value)
+                && revision == that.revision
+                && created == that.created;
     }
 
     @Override
@@ -30,6 +39,7 @@ public record Entry(String key, byte[] value, long revision, long created) {
     /** Shows only the length of the value. */
     @Override
     public String toString() {
-        return "Entry[key=" + key + ", value=" + Bytes.shown(value) + ", revision=" + revision + ", created=" + created + "]";
+        return "Entry[key=" + key + ", value=" + Bytes.shown(value) + ", revision=" + revision + ", created=" + created
+                + "]";
     }
 }

@@ -4,10 +4,10 @@ import clojure.lang.IFn;
 import java.util.concurrent.CompletableFuture;
 
 /**
- * A lock that this program holds, until it is closed. Any thread may do that. See {@link KvStore#acquire}.
+ * A held lock, which any thread may close. See {@link KvStore#acquire}.
  *
- * <p>A program can lose a lock at any moment, while it stands still, say. So let whatever the lock protects check: {@link PutOption#whileHeld} and {@link Txn#whileHeld} for
- * writes, and {@link #token} for anything outside the cluster.
+ * <p>A process can lose a lock at any time, for example during a long pause. Fence writes with
+ * {@link PutOption#whileHeld} or {@link Txn#whileHeld}, and pass the {@link #token fencing token} to external systems.
  */
 public final class Grant implements AutoCloseable {
     private static final IFn HELD = Clj.function("quorate.locks", "held?");
@@ -24,7 +24,8 @@ public final class Grant implements AutoCloseable {
     }
 
     /**
-     * A number that grows from holder to holder. Whatever refuses smaller ones than it has seen is safe from a holder that has lost the lock.
+     * Returns the fencing token, which increases with each holder. A resource that rejects tokens below the highest it
+     * has seen is safe from stale holders.
      *
      * @return the token
      */
@@ -33,24 +34,24 @@ public final class Grant implements AutoCloseable {
     }
 
     /**
-     * Whether this program certainly still has the lock. Turns false early rather than late, and for good.
+     * Tests whether the lock is certainly still held. The result may turn false early, and then stays false.
      *
-     * @return false at the latest when the cluster cannot be reached for ten seconds
+     * @return false after at most ten seconds without contact with the cluster
      */
     public boolean held() {
         return (boolean) Clj.call(() -> HELD.invoke(inner));
     }
 
     /**
-     * Gives the lock back.
+     * Releases the lock.
      *
-     * @return whether it was held until then; done when the cluster knows
+     * @return whether it was still held, once the release is committed
      */
     public CompletableFuture<Boolean> release() {
         return Clj.then(() -> RELEASE.invoke(inner), (Boolean held) -> held);
     }
 
-    /** Gives the lock back, without waiting. */
+    /** Releases the lock without waiting. */
     @Override
     public void close() {
         Clj.close(inner);

@@ -7,10 +7,11 @@ import java.util.concurrent.CompletableFuture;
 import java.util.function.Function;
 
 /**
- * A job that this program has, until it is done or dead, or goes back. Closed before, it goes back to its old place in the queue, and so it does when the program dies.
+ * A job claimed by this process. If it is closed unfinished, or the process dies, it returns to its position in the
+ * queue.
  *
- * <p>The methods that end it fail with {@link QuorateException.Reason#LOST} if the job is no longer this program's. In {@link KvStore#atomically} they take effect together with
- * everything else, or not at all.
+ * <p>The methods that finish it fail with {@link QuorateException.Reason#LOST} if the claim was lost. Inside
+ * {@link KvStore#atomically} they are part of the transaction.
  *
  * @param <T> the type of its value
  */
@@ -28,7 +29,7 @@ public final class Job<T> implements AutoCloseable {
     }
 
     /**
-     * What was put into the queue.
+     * Returns the payload.
      *
      * @return the value
      */
@@ -46,7 +47,7 @@ public final class Job<T> implements AutoCloseable {
     }
 
     /**
-     * Which attempt this is.
+     * Returns the attempt number.
      *
      * @return 1 for the first
      */
@@ -55,28 +56,28 @@ public final class Job<T> implements AutoCloseable {
     }
 
     /**
-     * Removes the job, which is done.
+     * Acknowledges the job and removes it from the queue.
      *
-     * @return done when a majority has that on disk
+     * @return a future that completes on commit
      */
     public CompletableFuture<Void> done() {
         return Clj.then(() -> DONE.invoke(inner), ended -> null);
     }
 
     /**
-     * Gives the job back for another attempt, after the queue's pause. After its last attempt it is dead.
+     * Requeues the job after the queue's backoff, or dead-letters it if this was the last attempt.
      *
-     * @return done when a majority has that on disk
+     * @return a future that completes on commit
      */
     public CompletableFuture<Void> retry() {
         return Clj.then(() -> RETRY.invoke(inner), ended -> null);
     }
 
     /**
-     * Gives the job back for another attempt. After its last attempt it is dead.
+     * Requeues the job after a delay, or dead-letters it if this was the last attempt.
      *
-     * @param pause before it
-     * @return done when a majority has that on disk
+     * @param pause the delay
+     * @return a future that completes on commit
      */
     public CompletableFuture<Void> retry(Duration pause) {
         Args.given(pause, "pause");
@@ -86,15 +87,15 @@ public final class Job<T> implements AutoCloseable {
     /**
      * Moves the job to the {@link JobQueue#deadLetters dead letters}.
      *
-     * @param reason any text
-     * @return done when a majority has that on disk
+     * @param reason any string
+     * @return a future that completes on commit
      */
     public CompletableFuture<Void> dead(String reason) {
         Args.given(reason, "reason");
         return Clj.then(() -> DEAD.invoke(inner, reason), ended -> null);
     }
 
-    /** Gives the job back, unless it has ended. */
+    /** Returns the job to the queue, unless it is finished. */
     @Override
     public void close() {
         Clj.close(inner);

@@ -2,16 +2,16 @@ package quorate.java;
 
 import java.time.Duration;
 
-/** How to put a job into its queue. */
+/** An option of {@link JobQueue#put}. */
 public final class JobOption extends Option {
     private JobOption(String method, String name, Object value) {
         super(method, name, value);
     }
 
     /**
-     * Nobody gets the job before this time has passed.
+     * Delays the job's delivery.
      *
-     * @param time zero or more
+     * @param time must not be negative
      * @return the option
      */
     public static JobOption delay(Duration time) {
@@ -20,9 +20,9 @@ public final class JobOption extends Option {
     }
 
     /**
-     * Gives the job an id. While there is a job with the same id, nothing is put.
+     * Sets the job's id, which makes the put idempotent while a job with that id exists.
      *
-     * @param id any text
+     * @param id any string
      * @return the option
      */
     public static JobOption id(String id) {

@@ -2,15 +2,14 @@ package quorate.java;
 
 import clojure.lang.IDeref;
 import clojure.lang.IFn;
-import clojure.lang.RT;
 import java.time.Duration;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Function;
 
 /**
- * A queue of jobs, each for one worker of one program of the cluster. A job belongs to a program as long as that lives, so nobody has to guess a time after which another one
- * may have it. See {@link KvStore#queue}.
+ * A work queue that delivers each job to one worker at a time. A claim lasts as long as the worker's session, so there
+ * is no visibility timeout to tune. See {@link KvStore#queue}.
  *
  * <pre>{@code
  * try (Job<String> job = mail.take().get()) {
@@ -28,11 +27,11 @@ public final class JobQueue<T> {
     private static final IFn WORK = Clj.function("quorate.queues", "work!");
 
     /**
-     * What is in a queue, as this program knows it.
+     * Queue statistics from the local replica.
      *
-     * @param jobs that are not done
-     * @param bytes of these
-     * @param held how many of them programs have
+     * @param jobs the number of unfinished jobs
+     * @param bytes their total size
+     * @param held the number of claimed jobs
      * @param dead the number of dead letters
      */
     public record State(long jobs, long bytes, long held, long dead) {}
@@ -43,7 +42,8 @@ public final class JobQueue<T> {
     private final Function<T, Object> write;
     private final Function<Object, T> read;
 
-    private JobQueue(Object store, Object name, Function<T, Object> write, Function<Object, T> read, QueueOption... options) {
+    private JobQueue(
+            Object store, Object name, Function<T, Object> write, Function<Object, T> read, QueueOption... options) {
         this.store = store;
         this.name = name;
         this.queue = Clj.call(() -> QUEUE.invoke(store, name, Option.map(options)));
@@ -56,11 +56,11 @@ public final class JobQueue<T> {
     }
 
     /**
-     * Puts a job at the end of the queue.
+     * Appends a job.
      *
-     * @param value what is to be done
-     * @param options a delay, an id
-     * @return the job's id, when a majority has it on disk; null in a transaction, see {@link KvStore#atomically}
+     * @param value the payload
+     * @param options a delay or an id
+     * @return the job's id, once committed; null in a transaction, see {@link KvStore#atomically}
      */
     public CompletableFuture<String> put(T value, JobOption... options) {
         Args.given(value, "value");
@@ -69,9 +69,9 @@ public final class JobQueue<T> {
     }
 
     /**
-     * Takes the first job that is ready, and waits for one if need be. Cancelling the future ends the wait, and so does an interrupt in its {@code get}.
+     * Claims the first ready job, waiting if necessary. Cancel the future or interrupt its {@code get} to stop waiting.
      *
-     * @return the job; close it
+     * @return the job, which the caller must close
      */
     public CompletableFuture<Job<T>> take() {
         Transactions.outside("take");
@@ -79,47 +79,62 @@ public final class JobQueue<T> {
     }
 
     /**
-     * Takes the first job that is ready.
+     * Claims the first ready job, waiting for a limited time.
      *
-     * @param time more than zero. A job that is ready is found however short it is
-     * @return the job, which must be closed, or empty if there was none in time. Fails with a timeout if the cluster cannot be asked
+     * @param time a positive timeout; a ready job is found however short it is
+     * @return the job, which must be closed, or empty if none became ready. Fails with a timeout if the cluster is
+     *     unreachable
      */
     public CompletableFuture<Optional<Job<T>>> poll(Duration time) {
         Args.given(time, "time");
         Transactions.outside("poll");
-        return Clj.handedOver(() -> TAKE.invoke(queue, Clj.map("timeout-ms", Args.positiveMillis(time))),
+        return Clj.handedOver(
+                () -> TAKE.invoke(queue, Clj.map("timeout-ms", Args.positiveMillis(time))),
                 job -> Optional.ofNullable(job).map(taken -> new Job<>(taken, read)));
     }
 
     /**
-     * Gives each job to a worker. When that returns, the job is done; when it throws, the job is tried again, and at last it is dead.
+     * Processes jobs in the background. A job is acknowledged when the worker returns. If the worker throws, the job is
+     * retried and eventually dead-lettered.
      *
-     * @param threads so many jobs at the same time
-     * @param worker does the job. It may end it itself, with its effects in one transaction, see {@link KvStore#atomically}
-     * @return closing it takes no more jobs, and waits for those that run; after ten seconds it interrupts them, and they go back
+     * @param threads the number of concurrent jobs
+     * @param worker processes a job; it may acknowledge the job itself inside {@link KvStore#atomically}
+     * @return a handle whose {@code close} stops taking jobs and waits for running ones; after ten seconds they are
+     *     interrupted and requeued
      */
     public Registration work(int threads, Action<Job<T>> worker) {
         Args.given(worker, "worker");
-        Object workers = Clj.call(() -> WORK.invoke(queue, Clj.<Job<T>>action(job -> new Job<>(job, read), worker), Clj.map("threads", Args.atLeast(1, threads, "threads"))));
+        Object workers = Clj.call(() -> WORK.invoke(
+                queue,
+                Clj.<Job<T>>action(job -> new Job<>(job, read), worker),
+                Clj.map("threads", Args.atLeast(1, threads, "threads"))));
         return () -> Clj.close(workers);
     }
 
     /**
-     * The jobs of this queue that were given up.
+     * Returns the dead-letter queue.
      *
-     * @return a queue like any other
+     * @return an ordinary queue
      */
     public JobQueue<DeadLetter<T>> deadLetters() {
-        return new JobQueue<>(store, RT.vector(name, Clj.key("dead")), letter -> letter.written(write), letter -> DeadLetter.of(letter, read));
+        return new JobQueue<>(
+                store,
+                Clj.vector(name, Clj.key("dead")),
+                letter -> letter.written(write),
+                letter -> DeadLetter.of(letter, read));
     }
 
     /**
-     * What is in the queue, without asking others.
+     * Returns statistics from the local replica.
      *
-     * @return the state of this moment
+     * @return the current state
      */
     public State state() {
         Object state = Clj.call(((IDeref) queue)::deref);
-        return new State(Clj.number(state, "count"), Clj.number(state, "bytes"), Clj.number(state, "held"), Clj.number(state, "dead"));
+        return new State(
+                Clj.number(state, "count"),
+                Clj.number(state, "bytes"),
+                Clj.number(state, "held"),
+                Clj.number(state, "dead"));
     }
 }

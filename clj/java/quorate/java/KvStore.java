@@ -14,12 +14,11 @@ import java.util.concurrent.locks.Lock;
 import java.util.function.Consumer;
 import java.util.function.Function;
 import java.util.function.Supplier;
-import quorate.impl.Preloader;
 
 /**
- * A key-value store that all servers of a cluster share, and everything that is built on it: values, maps, locks, queues. Safe for any number of threads.
+ * A replicated key-value store, with the shared values, maps, locks and queues built on it. Thread-safe.
  *
- * <p>Its keys are texts, its values bytes. Clojure programs see the same keys, as strings, with {@code quorate.kv}.
+ * <p>Keys are strings and values are byte arrays. Clojure code sees the same keys through {@code quorate.kv}.
  */
 public final class KvStore implements AutoCloseable {
     private static final IFn OPEN = Clj.function("quorate.kv", "open");
@@ -35,7 +34,7 @@ public final class KvStore implements AutoCloseable {
     private static final IFn MOVE = Clj.function("quorate.kv", "move!");
     private static final IFn STATUS = Clj.function("quorate.raft", "status");
 
-    /** The settings of a store. */
+    /** Configures a store. */
     public static final class Builder extends ServerOptions<KvStore, Builder> {
         private final List<Object> borders = new ArrayList<>();
 
@@ -44,31 +43,31 @@ public final class KvStore implements AutoCloseable {
         }
 
         /**
-         * Keeps each partition on only some of the servers. The same on all of them, from their first start on.
+         * Sets the replication factor of partitions. It must be the same on all servers, from their first start.
          *
-         * @param replicas on how many; 3 if only borders are given
-         * @return this
+         * @param replicas the number of replicas; defaults to 3 if there are split keys
+         * @return this object
          */
         public Builder replicas(int replicas) {
             return set("replicas", Args.atLeast(1, replicas, "replicas"));
         }
 
         /**
-         * Adds borders between partitions, 63 in all at most. The same on all servers, from their first start on. A transaction must stay in one partition, and
-         * cannot have a lock, a queue or a log together with other data.
+         * Adds split keys, up to 63 in total. They must be the same on all servers, from their first start. A
+         * transaction must stay within one partition, and cannot combine a lock, queue or log with other data.
          *
-         * @param keys each is the first of a partition, also for values and counters; in any order
-         * @return this
+         * @param keys the first key of each new partition, in any order; they also apply to values and counters
+         * @return this object
          */
         public Builder splitAt(String... keys) {
             return split(keys, "keys", key -> key);
         }
 
         /**
-         * {@link #splitAt} for maps and sets, which come after all keys, in the order of their names.
+         * Like {@link #splitAt}, for maps and sets, which sort by name after all keys.
          *
-         * @param names each is that of the first map or set of a partition
-         * @return this
+         * @param names the first map or set of each new partition
+         * @return this object
          */
         public Builder splitAtCollections(String... names) {
             return split(names, "names", List::of);
@@ -84,10 +83,10 @@ public final class KvStore implements AutoCloseable {
         }
 
         /**
-         * How long a server may be silent before others get its partitions.
+         * Sets how long a server may be unreachable before its partitions are reassigned.
          *
-         * @param silence 30 minutes without this
-         * @return this
+         * @param silence defaults to 30 minutes
+         * @return this object
          */
         public Builder replaceAfter(Duration silence) {
             Args.given(silence, "silence");
@@ -111,7 +110,6 @@ public final class KvStore implements AutoCloseable {
 
         @Override
         public KvStore open() {
-            Preloader.nativeLibrary();
             return started(Clj.call(() -> OPEN.invoke(config())));
         }
     }
@@ -129,15 +127,15 @@ public final class KvStore implements AutoCloseable {
      *
      * @param key the key
      * @param value its new value
-     * @param options conditions, and a lifetime
-     * @return done when a majority has it on disk
+     * @param options conditions and expiry
+     * @return a future that completes on commit
      */
     public CompletableFuture<Written> put(String key, byte[] value, PutOption... options) {
         Args.given(key, "key");
         Args.given(value, "value");
         Args.given(options, "options");
         Transactions.outside("KvStore.put");
-        // A transaction is the shortest way; put! makes one, too.
+        // put! would build the same transaction.
         return options.length == 0
                 ? transact(Txn.putting(key, value))
                 : Clj.then(() -> PUT.invoke(store, key, value, Option.map(options)), Written::of);
@@ -148,21 +146,22 @@ public final class KvStore implements AutoCloseable {
      *
      * @param key the key; it need not exist
      * @param options conditions
-     * @return done when a majority has it on disk
+     * @return a future that completes on commit
      */
     public CompletableFuture<Written> delete(String key, PutOption... options) {
         Args.given(key, "key");
         Args.given(options, "options");
         Transactions.outside("KvStore.delete");
         IPersistentMap conditions = Option.map(options);
-        if (conditions != null && (conditions.containsKey(Clj.key("ttl-ms")) || conditions.containsKey(Clj.key("while-alive?")))) {
-            throw QuorateException.invalid("A delete has no lifetime; give expiresAfter or whileOpen to put.");
+        if (conditions != null
+                && (conditions.containsKey(Clj.key("ttl-ms")) || conditions.containsKey(Clj.key("while-alive?")))) {
+            throw QuorateException.invalid("A delete has no lifetime; expiresAfter and whileOpen apply only to put.");
         }
         return Clj.then(() -> DELETE.invoke(store, key, conditions), Written::of);
     }
 
     /**
-     * Reads a key. Sees every write that was done before, by any server.
+     * Reads a key linearizably.
      *
      * @param key the key
      * @return empty if there is no such key
@@ -175,35 +174,41 @@ public final class KvStore implements AutoCloseable {
      * Reads a key.
      *
      * @param key the key
-     * @param consistency how new the answer must be
+     * @param consistency the consistency level
      * @return empty if there is no such key
      */
     public CompletableFuture<Optional<Entry>> get(String key, Consistency consistency) {
         Args.given(key, "key");
         Args.given(consistency, "consistency");
         Transactions.outside("KvStore.get");
-        return Clj.then(() -> GET.invoke(store, key, consistency.options()), found -> Optional.ofNullable(found).map(entry -> Entry.of(key, entry)));
+        return Clj.then(
+                () -> GET.invoke(store, key, consistency.options()),
+                found -> Optional.ofNullable(found).map(entry -> Entry.of(key, entry)));
     }
 
     /**
-     * Reads the keys with a common beginning, in order.
+     * Reads a page of the keys with a prefix, in order.
      *
-     * @param prefix the beginning
+     * @param prefix the prefix
      * @param after null for the first page, then {@link ScanPage#next}
-     * @param limit at most so many, 1 or more; a page has fewer if values are large, and never more than 4,096
-     * @return a page, which says whether there are more
+     * @param limit the maximum page size, at least 1; pages are capped at 4,096 entries and are shorter if values are
+     *     large
+     * @return the page
      */
     public CompletableFuture<ScanPage> scan(Prefix prefix, String after, int limit) {
         Args.given(prefix, "prefix");
         Transactions.outside("KvStore.scan");
-        return Clj.then(() -> SCAN.invoke(store, prefix.text(), Clj.map("after", after, "limit", Args.atLeast(1, limit, "limit"))), ScanPage::of);
+        return Clj.then(
+                () -> SCAN.invoke(
+                        store, prefix.text(), Clj.map("after", after, "limit", Args.atLeast(1, limit, "limit"))),
+                ScanPage::of);
     }
 
     /**
-     * Carries out a transaction.
+     * Executes a transaction.
      *
      * @param txn conditions and writes
-     * @return done when a majority has it on disk
+     * @return a future that completes on commit
      */
     public CompletableFuture<Written> transact(Txn txn) {
         Args.given(txn, "txn");
@@ -212,11 +217,12 @@ public final class KvStore implements AutoCloseable {
     }
 
     /**
-     * Watches the keys with a common beginning.
+     * Watches the keys with a prefix.
      *
-     * @param prefix the beginning
-     * @param listener gets each later change, in order, on a thread for all watches; {@link Change.Kind#MISSED} in place of lost ones
-     * @return the watch; it ends with the store at the latest
+     * @param prefix the prefix
+     * @param listener receives each later change in order, on a thread shared by all watches;
+     *     {@link Change.Kind#MISSED} marks a gap
+     * @return the watch, which also ends when the store closes
      */
     public Watch watch(Prefix prefix, Consumer<Change> listener) {
         Args.given(prefix, "prefix");
@@ -225,12 +231,12 @@ public final class KvStore implements AutoCloseable {
     }
 
     /**
-     * Watches the keys with a common beginning, without a gap after what was read. They must be in one partition, if the store has any.
+     * Watches the keys with a prefix, starting after a revision. In a partitioned store they must be in one partition.
      *
-     * @param prefix the beginning
-     * @param revision the last that is known, such as that of the first {@link ScanPage} of a scan
-     * @param listener gets each change after that, past ones too; {@link Change.Kind#MISSED} if they are too old
-     * @return the watch; it ends with the store at the latest
+     * @param prefix the prefix
+     * @param revision the last revision seen, such as that of a scan's first {@link ScanPage}
+     * @param listener receives each change after it, or {@link Change.Kind#MISSED} if that history was compacted
+     * @return the watch, which also ends when the store closes
      */
     public Watch watchAfter(Prefix prefix, long revision, Consumer<Change> listener) {
         Args.given(prefix, "prefix");
@@ -240,13 +246,14 @@ public final class KvStore implements AutoCloseable {
 
     private Watch watchFrom(Prefix prefix, long revision, Consumer<Change> listener) {
         AtomicBoolean closed = new AtomicBoolean();
-        Object watch = Clj.call(() -> WATCH.invoke(store, prefix.text(), Clj.map("prefix?", true, "from-revision", revision), Clj.fn(event -> {
-            Change change = Change.of(event);
-            if (change != null && !closed.get()) {
-                listener.accept(change);
-            }
-            return null;
-        })));
+        Object watch = Clj.call(() -> WATCH.invoke(
+                store, prefix.text(), Clj.map("prefix?", true, "from-revision", revision), Clj.fn(event -> {
+                    Change change = Change.of(event);
+                    if (change != null && !closed.get()) {
+                        listener.accept(change);
+                    }
+                    return null;
+                })));
         return () -> {
             closed.set(true);
             try {
@@ -261,9 +268,9 @@ public final class KvStore implements AutoCloseable {
     }
 
     /**
-     * What became of a write that timed out.
+     * Looks up the outcome of a write that timed out.
      *
-     * @param failure with the reason {@link QuorateException.Reason#COMMAND_TIMEOUT}, from this store
+     * @param failure a {@link QuorateException.Reason#COMMAND_TIMEOUT} from this store
      * @return the outcome, as far as this server knows
      */
     public Outcome outcome(QuorateException failure) {
@@ -274,12 +281,12 @@ public final class KvStore implements AutoCloseable {
     // Shared data. Opening it waits for the cluster the first time.
 
     /**
-     * A value that all programs share.
+     * Opens a shared value.
      *
-     * @param key where it is kept
-     * @param codec makes it bytes
-     * @param initial is written only where there is nothing yet; may be null
-     * @param options a lifetime
+     * @param key the key that stores it
+     * @param codec encodes and decodes values
+     * @param initial written only if the key is absent; may be null
+     * @param options expiry and timeout
      * @param <T> the type of the value
      * @return the value, kept up to date
      */
@@ -291,9 +298,9 @@ public final class KvStore implements AutoCloseable {
     }
 
     /**
-     * A number to which all programs add.
+     * Opens a shared counter.
      *
-     * @param key where it is kept
+     * @param key the key that stores it
      * @return the number, kept up to date
      */
     public SharedCounter counter(String key) {
@@ -302,11 +309,11 @@ public final class KvStore implements AutoCloseable {
     }
 
     /**
-     * A map that all programs share.
+     * Opens a shared map.
      *
-     * @param name the same for all who want this map
-     * @param codec makes its values bytes
-     * @param options a lifetime for each entry
+     * @param name identifies the map across the cluster
+     * @param codec encodes and decodes values
+     * @param options expiry and timeout
      * @param <V> the type of its values
      * @return the map, kept up to date
      */
@@ -318,10 +325,10 @@ public final class KvStore implements AutoCloseable {
     }
 
     /**
-     * A set that all programs share.
+     * Opens a shared set.
      *
-     * @param name the same for all who want this set
-     * @param options a lifetime for each element
+     * @param name identifies the set across the cluster
+     * @param options expiry and timeout
      * @return the set, kept up to date
      */
     public SharedSet set(String name, DataOption... options) {
@@ -331,13 +338,13 @@ public final class KvStore implements AutoCloseable {
     }
 
     /**
-     * Changes values, maps, sets, queues and logs together, or not at all. What the body reads of them comes from one moment, and is still so when the changes take effect;
-     * otherwise the body runs again. So it must have no other effects, and wait for nothing; futures within it are complete at once. The store's own {@link #put}, {@link #get} and
-     * their like cannot take part, and are refused; use {@link #value} for a key.
+     * Updates values, maps, sets, queues and logs in one transaction. The body reads a consistent snapshot and is
+     * retried on conflict, so it must not block or have side effects. Futures inside it complete immediately. Direct
+     * calls such as {@link #put} and {@link #get} are rejected there; use {@link #value} for a single key.
      *
-     * @param body changes something that was opened before. What it throws comes out, and nothing is written
+     * @param body uses structures that are already open; if it throws, nothing is written and the exception propagates
      * @param <T> the type of the result
-     * @return the result of the body, when a majority has the changes on disk
+     * @return the result of the body, once committed
      */
     public <T> T atomically(Supplier<T> body) {
         Args.given(body, "body");
@@ -345,10 +352,11 @@ public final class KvStore implements AutoCloseable {
     }
 
     /**
-     * {@link #atomically(Supplier)}, but only while this program holds a lock; otherwise it fails with {@link QuorateException.Reason#LOST}.
+     * Like {@link #atomically(Supplier)}, but fails with {@link QuorateException.Reason#LOST} unless a lock is still
+     * held.
      *
      * @param grant the lock
-     * @param body changes something
+     * @param body the transaction
      * @param <T> the type of the result
      * @return the result of the body
      */
@@ -359,10 +367,11 @@ public final class KvStore implements AutoCloseable {
     }
 
     /**
-     * The living programs that have called this method, by the names of their servers. One that ends goes at once, one that dies after some 12 seconds.
+     * Registers this process and lists all live registered processes by server name. A process disappears when it
+     * closes its store or its session times out.
      *
-     * @param note for others to see; may be null
-     * @return watch it to learn who comes and goes
+     * @param note visible to other processes; may be null
+     * @return a view that can be watched for arrivals and departures
      */
     public View<Map<String, Member>> members(String note) {
         return Member.all(store, note);
@@ -371,11 +380,13 @@ public final class KvStore implements AutoCloseable {
     // Locks.
 
     /**
-     * A lock that all programs share. It is free again when its holder has died. {@link #acquire} is safer: it lets writes depend on the lock.
+     * Returns a distributed lock, which is released if its holder dies. Prefer {@link #acquire}, which supports
+     * fencing.
      *
-     * @param name the same for all who want this lock
-     * @return unlike with other locks, {@link Lock#tryLock(long, TimeUnit)} is the method to use: without a majority, nobody gets a lock. It gets a free lock
-     *     however short its time is, and waits up to the command timeout for that answer. It has no conditions
+     * @param name identifies the lock across the cluster
+     * @return a lock without support for conditions. Use {@link Lock#tryLock(long, TimeUnit)}, since no lock is granted
+     *     without a quorum. That method acquires a free lock however short its timeout, waiting up to the command
+     *     timeout for the reply
      */
     public Lock lock(String name) {
         Args.given(name, "name");
@@ -383,11 +394,11 @@ public final class KvStore implements AutoCloseable {
     }
 
     /**
-     * Gets in line for a lock, first come, first served. Cancelling the future leaves the line, and so does an interrupt in its {@code get}.
+     * Acquires a fair lock. Cancel the future or interrupt its {@code get} to stop waiting.
      *
-     * @param name the same for all who want this lock
-     * @param options how long to wait, how many may hold it
-     * @return the lock; close it. Fails with {@link QuorateException.Reason#LOCK_TIMEOUT}
+     * @param name identifies the lock across the cluster
+     * @param options such as a timeout or a number of permits
+     * @return the lock, which the caller must close. Fails with {@link QuorateException.Reason#LOCK_TIMEOUT}
      */
     public CompletableFuture<Grant> acquire(String name, LockOption... options) {
         Args.given(name, "name");
@@ -396,13 +407,13 @@ public final class KvStore implements AutoCloseable {
     }
 
     /**
-     * Campaigns for a role, which one program has at a time.
+     * Joins the leader election for a role.
      *
-     * @param role the same for all who want this role
-     * @param note for others to see, by {@link #leader}; may be null
-     * @param action runs on a thread of its own whenever this program has the role, and is interrupted when the role is lost. When it returns or throws, the role goes to the next
-     *     in line, and this program gets in line again
-     * @return closing it interrupts the action, and waits until that has returned
+     * @param role identifies the role across the cluster
+     * @param note visible to others through {@link #leader}; may be null
+     * @param action runs on its own thread whenever this process is elected, and is interrupted if it loses the role.
+     *     When it returns or throws, the next candidate takes over and this process campaigns again
+     * @return a handle whose {@code close} interrupts the action and waits for it
      */
     public Registration lead(String role, String note, Action<Grant> action) {
         Args.given(role, "role");
@@ -411,10 +422,10 @@ public final class KvStore implements AutoCloseable {
     }
 
     /**
-     * Who has a role or lock.
+     * Observes the holder of a role or lock.
      *
-     * @param name of the role or lock
-     * @return empty while nobody has it. Close it when it is no longer needed
+     * @param name the name of the role or lock
+     * @return a view that is empty while there is no holder; close it after use
      */
     public View<Optional<Leader>> leader(String name) {
         Args.given(name, "name");
@@ -424,11 +435,11 @@ public final class KvStore implements AutoCloseable {
     // Queues and logs.
 
     /**
-     * A queue of jobs, each for one worker of one program.
+     * Opens a work queue.
      *
-     * @param name the same for all who want this queue
-     * @param codec makes jobs bytes
-     * @param options limits and attempts, the same everywhere
+     * @param name identifies the queue across the cluster
+     * @param codec encodes and decodes values
+     * @param options limits and retries; must be the same in all processes
      * @param <T> the type of the jobs
      * @return the queue
      */
@@ -440,11 +451,11 @@ public final class KvStore implements AutoCloseable {
     }
 
     /**
-     * A log that many readers follow, each at its own pace.
+     * Opens an append-only log with independent readers.
      *
-     * @param name the same for all who want this log
-     * @param codec makes entries bytes
-     * @param options how long entries stay, the same everywhere
+     * @param name identifies the log across the cluster
+     * @param codec encodes and decodes values
+     * @param options retention; must be the same in all processes
      * @param <T> the type of the entries
      * @return the log
      */
@@ -458,20 +469,22 @@ public final class KvStore implements AutoCloseable {
     // Partitions.
 
     /**
-     * The partitions, as this server last heard of them.
+     * Lists the partitions as last reported to this server.
      *
-     * @return in the order of their keys; empty for a store without any
+     * @return the partitions in key order; empty for an unpartitioned store
      */
     public List<Partition> partitions() {
-        return ((List<?>) Clj.call(() -> PARTITIONS.invoke(store))).stream().map(Partition::of).toList();
+        return ((List<?>) Clj.call(() -> PARTITIONS.invoke(store)))
+                .stream().map(Partition::of).toList();
     }
 
     /**
-     * Moves a partition, and keeps it there. Reads and writes go on meanwhile.
+     * Moves a partition and pins it. Reads and writes continue meanwhile.
      *
      * @param partition its number
-     * @param servers as many as it has replicas, the first of which is to lead; none to let the cluster place it again
-     * @return done when it has arrived. Fails with {@link QuorateException.Reason#COMMAND_TIMEOUT} after ten minutes, and the move goes on
+     * @param servers one per replica, with the preferred leader first; empty to restore automatic placement
+     * @return a future that completes after the move. After ten minutes it fails with
+     *     {@link QuorateException.Reason#COMMAND_TIMEOUT}, but the move continues
      */
     public CompletableFuture<Void> move(int partition, List<String> servers) {
         Args.given(servers, "servers");
@@ -483,15 +496,15 @@ public final class KvStore implements AutoCloseable {
     // The server.
 
     /**
-     * What this server knows of itself and its cluster.
+     * Returns this server's view of itself and the cluster.
      *
-     * @return the status of this moment
+     * @return the current status
      */
     public Status status() {
         return Status.of(Clj.call(() -> STATUS.invoke(store)));
     }
 
-    /** Closes the store and its server. Calls that wait fail. */
+    /** Stops the server. Pending calls fail. */
     @Override
     public void close() {
         Clj.call(() -> CLOSE.invoke(store));

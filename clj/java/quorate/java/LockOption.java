@@ -3,16 +3,16 @@ package quorate.java;
 import java.time.Duration;
 import java.util.function.Consumer;
 
-/** How to acquire a lock. */
+/** An option of {@link KvStore#acquire}. */
 public final class LockOption extends Option {
     private LockOption(String method, String name, Object value) {
         super(method, name, value);
     }
 
     /**
-     * How long to wait; then it fails with {@link QuorateException.Reason#LOCK_TIMEOUT}.
+     * Sets how long to wait before failing with {@link QuorateException.Reason#LOCK_TIMEOUT}.
      *
-     * @param time zero or less: only if the lock is free now; without this option the server's {@code default-command-timeout}
+     * @param time zero or negative to acquire only a free lock; defaults to {@code default-command-timeout}
      * @return the option
      */
     public static LockOption timeout(Duration time) {
@@ -21,9 +21,9 @@ public final class LockOption extends Option {
     }
 
     /**
-     * Makes it a semaphore: so many may hold it at the same time.
+     * Turns the lock into a semaphore.
      *
-     * @param n the same number everywhere
+     * @param n the number of permits; must be the same in all processes
      * @return the option
      */
     public static LockOption permits(int n) {
@@ -31,9 +31,9 @@ public final class LockOption extends Option {
     }
 
     /**
-     * A note for others to see, by {@link KvStore#leader}.
+     * Attaches a note that others can read through {@link KvStore#leader}.
      *
-     * @param text any text
+     * @param text any string
      * @return the option
      */
     public static LockOption note(String text) {
@@ -44,7 +44,7 @@ public final class LockOption extends Option {
     /**
      * Calls a listener once if the lock is lost before it is released.
      *
-     * @param listener gets the lost grant
+     * @param listener receives the lost grant
      * @return the option
      */
     public static LockOption onLost(Consumer<Grant> listener) {

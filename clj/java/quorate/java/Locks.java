@@ -22,14 +22,16 @@ final class Locks {
         Transactions.outside("acquire");
         return Clj.handedOver(() -> ACQUIRE.invoke(store, name, Option.map(options)), grant -> {
             if (grant == null) {
-                throw QuorateException.lockTimeout("The lock \"" + name + "\" is not free now; try again, or give a timeout.");
+                throw QuorateException.lockTimeout(
+                        "The lock \"" + name + "\" is not free now; retry, or set a timeout.");
             }
             return new Grant(grant);
         });
     }
 
     static Registration lead(Object store, String role, String note, Action<Grant> action) {
-        Object campaign = Clj.call(() -> LEAD.invoke(store, role, Clj.action(Grant::new, action), Clj.map("note", note)));
+        Object campaign =
+                Clj.call(() -> LEAD.invoke(store, role, Clj.action(Grant::new, action), Clj.map("note", note)));
         return () -> Clj.close(campaign);
     }
 

@@ -2,16 +2,16 @@ package quorate.java;
 
 import java.time.Duration;
 
-/** How long a log keeps its entries, and how many. Use the same options everywhere. */
+/** An option of a shared log. Use the same options in all processes. */
 public final class LogOption extends Option {
     private LogOption(String method, String name, Object value) {
         super(method, name, value);
     }
 
     /**
-     * Removes entries that are older, whoever has seen them. Without a {@code keep} option an entry stays until all readers have seen it.
+     * Sets retention by age, regardless of readers. By default an entry is kept until all readers have consumed it.
      *
-     * @param age more than zero
+     * @param age must be positive
      * @return the option
      */
     public static LogOption keep(Duration age) {
@@ -20,9 +20,9 @@ public final class LogOption extends Option {
     }
 
     /**
-     * Keeps only the last entries, whoever has seen the others.
+     * Sets retention by number of entries, regardless of readers.
      *
-     * @param entries more than zero
+     * @param entries must be positive
      * @return the option
      */
     public static LogOption keep(long entries) {
@@ -30,9 +30,9 @@ public final class LogOption extends Option {
     }
 
     /**
-     * Keeps only the last entries that have so many bytes together, whoever has seen the others.
+     * Sets retention by total size, regardless of readers.
      *
-     * @param bytes more than zero
+     * @param bytes must be positive
      * @return the option
      */
     public static LogOption keepBytes(long bytes) {
@@ -40,9 +40,10 @@ public final class LogOption extends Option {
     }
 
     /**
-     * The most entries that the slowest reader has not seen. Then {@link SharedLog#append} waits, and at last fails with {@link QuorateException.Reason#FULL}.
+     * Limits the slowest reader's lag. At the limit, {@link SharedLog#append} waits and eventually fails with
+     * {@link QuorateException.Reason#FULL}.
      *
-     * @param entries more than zero
+     * @param entries must be positive
      * @return the option
      */
     public static LogOption limit(long entries) {
@@ -50,9 +51,9 @@ public final class LogOption extends Option {
     }
 
     /**
-     * The most bytes that the slowest reader has not seen; see {@link #limit}.
+     * Like {@link #limit}, in bytes.
      *
-     * @param bytes more than zero
+     * @param bytes must be positive
      * @return the option
      */
     public static LogOption limitBytes(long bytes) {
@@ -60,9 +61,9 @@ public final class LogOption extends Option {
     }
 
     /**
-     * How long commands may take.
+     * Sets the timeout for commands.
      *
-     * @param time more than zero; without this option the server's {@code default-command-timeout}
+     * @param time must be positive; defaults to {@code default-command-timeout}
      * @return the option
      */
     public static LogOption timeout(Duration time) {

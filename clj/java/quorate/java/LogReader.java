@@ -5,7 +5,7 @@ import java.util.Iterator;
 import java.util.concurrent.CompletableFuture;
 
 /**
- * Reads a log, and remembers how far it has come. For one thread at a time. See {@link SharedLog#reader}.
+ * A log reader with a durable offset. Not thread-safe. See {@link SharedLog#reader}.
  *
  * <pre>{@code
  * try (LogReader<String> billing = events.reader("billing")) {
@@ -15,8 +15,8 @@ import java.util.concurrent.CompletableFuture;
  * }
  * }</pre>
  *
- * <p>The loop waits for more, until the reader or the store is closed. An entry counts as seen when the next one is asked for. That is written every 100 ms and at close, so after a
- * crash the last entries may come again.
+ * <p>The loop blocks for new entries until the reader or store is closed. An entry counts as consumed when the next is
+ * requested. The offset is committed every 100 ms and on close, so recent entries may be redelivered after a crash.
  *
  * @param <T> the type of the entries
  */
@@ -32,9 +32,10 @@ public final class LogReader<T> implements Iterable<T>, AutoCloseable {
     }
 
     /**
-     * The entries that were not seen yet. Fails with {@link QuorateException.Reason#TRIMMED} once if some were removed before; then it goes on with the next one.
+     * Iterates over unconsumed entries. If retention removed some, it fails once with
+     * {@link QuorateException.Reason#TRIMMED} and then continues with the next.
      *
-     * @return waits for entries that are yet to come
+     * @return a blocking iterator
      */
     @Override
     public Iterator<T> iterator() {
@@ -53,15 +54,17 @@ public final class LogReader<T> implements Iterable<T>, AutoCloseable {
     }
 
     /**
-     * Writes at once that all entries up to the present one were seen. In {@link KvStore#atomically} together with the effects, so that these happen exactly once.
+     * Commits the offset, including the current entry. Call it inside {@link KvStore#atomically} for exactly-once
+     * effects.
      *
-     * @return done when a majority has it on disk. Fails with {@link QuorateException.Reason#LOST} if another program reads in this one's place
+     * @return a future that completes on commit, or fails with {@link QuorateException.Reason#LOST} if another process
+     *     has taken over
      */
     public CompletableFuture<Void> seen() {
         return Clj.then(() -> SEEN.invoke(reader), written -> null);
     }
 
-    /** Notes what was seen, and lets the next reader of this name go on. */
+    /** Commits the offset and hands over to the next reader with this name. */
     @Override
     public void close() {
         Clj.close(reader);

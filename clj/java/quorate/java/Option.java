@@ -6,19 +6,22 @@ import clojure.lang.Keyword;
 import java.util.Arrays;
 import java.util.List;
 
-/** An option of a Clojure function. Each public subclass has those of some calls. */
+/** An entry of a Clojure options map. Each public subclass serves one group of calls. */
 abstract class Option {
     private static final IFn ASSOC_IN = Clj.function("clojure.core", "assoc-in");
-    private static final List<List<String>> EXCLUSIVE = List.of(List.of("ifAbsent", "ifExists"), List.of("ifAbsent", "ifRevision"), List.of("expiresAfter", "whileOpen"));
+    private static final List<List<String>> EXCLUSIVE = List.of(
+            List.of("ifAbsent", "ifExists"), List.of("ifAbsent", "ifRevision"), List.of("expiresAfter", "whileOpen"));
 
     private final String method;
     private final List<Keyword> path;
     private final Object value;
 
     /**
-     * @param method that made it, for messages
-     * @param name the option's, without the colon; {@code limit/count} is the key {@code :count} in the map {@code :limit}
-     * @param value as Clojure takes it
+     * Creates an option.
+     *
+     * @param method the factory method, for error messages
+     * @param name the key without its colon; {@code limit/count} means {@code :count} inside {@code :limit}
+     * @param value the Clojure value
      */
     Option(String method, String name, Object value) {
         this.method = method;
@@ -34,10 +37,13 @@ abstract class Option {
             Args.given(option, "options");
             for (int j = 0; j < i; j++) {
                 if (options[j].path.equals(option.path) && !options[j].value.equals(option.value)) {
-                    throw QuorateException.invalid("The option " + option.method + " is given twice with different values; keep one.");
+                    throw QuorateException.invalid(
+                            "The option " + option.method + " is given twice with different values; keep one.");
                 }
-                if (EXCLUSIVE.contains(List.of(option.method, options[j].method)) || EXCLUSIVE.contains(List.of(options[j].method, option.method))) {
-                    throw QuorateException.invalid("The options " + options[j].method + " and " + option.method + " contradict each other; keep one.");
+                if (EXCLUSIVE.contains(List.of(option.method, options[j].method))
+                        || EXCLUSIVE.contains(List.of(options[j].method, option.method))) {
+                    throw QuorateException.invalid("The options " + options[j].method + " and " + option.method
+                            + " contradict each other; keep one.");
                 }
             }
             map = (IPersistentMap) ASSOC_IN.invoke(map, option.path, option.value);

@@ -4,20 +4,20 @@ import clojure.lang.IFn;
 import clojure.lang.Keyword;
 import java.util.Locale;
 
-/** What became of a write that timed out. See {@link KvStore#outcome}. */
+/** The outcome of a write that timed out. See {@link KvStore#outcome}. */
 public enum Outcome {
-    /** It took effect. */
+    /** The write took effect. */
     APPLIED,
-    /** It did not, and never will: sending it again is safe. */
+    /** The write will never take effect, so it is safe to retry. */
     NEVER,
-    /** It is not decided yet. */
+    /** The outcome is not decided yet. */
     PENDING,
-    /** It is too long ago, was sent by another server, or before this one's restart. */
+    /** The write is too old, came from another server, or predates this server's restart. */
     UNKNOWN;
 
     private static final IFn OUTCOME = Clj.function("quorate.raft", "outcome");
 
-    /** Of the write that failed with {@code failure}. */
+    /** Looks up the write that failed with {@code failure}. */
     static Outcome of(Object node, QuorateException failure) {
         if (failure.writeId() == null) {
             return UNKNOWN;

@@ -3,23 +3,33 @@ package quorate.java;
 import java.util.List;
 
 /**
- * A range of keys with a log of its own, on some of the servers. See {@link KvStore#partitions}.
+ * A key range with its own Raft log. See {@link KvStore#partitions}.
  *
- * @param number from 1, in the order of the keys
- * @param from its first key, null for the first partition; a border at a map or set is shown as {@code ["name"]}
- * @param to the first key after it, null for the last partition
- * @param servers that have it
+ * @param number the position in key order, from 1
+ * @param from the inclusive lower bound, null for the first partition; a split key at a map or set is shown as
+ *     {@code ["name"]}
+ * @param to the exclusive upper bound, null for the last partition
+ * @param servers the replicas
  * @param leader the server that leads it, or null while there is none
- * @param joining servers that are getting it
- * @param leaving servers that are giving it up
+ * @param joining replicas being added
+ * @param leaving replicas being removed
  * @param pinned whether {@link KvStore#move} has chosen its servers
- * @param revision of its last write
- * @param keys how many it has
- * @param problems what is wrong: for each such server its name, a colon and a sentence
+ * @param revision the revision of the last write
+ * @param keys the number of keys
+ * @param problems one {@code server: description} string per problem
  */
 public record Partition(
-        int number, String from, String to, List<String> servers, String leader, List<String> joining, List<String> leaving,
-        boolean pinned, long revision, long keys, List<String> problems) {
+        int number,
+        String from,
+        String to,
+        List<String> servers,
+        String leader,
+        List<String> joining,
+        List<String> leaving,
+        boolean pinned,
+        long revision,
+        long keys,
+        List<String> problems) {
 
     static Partition of(Object partition) {
         List<Object> problems = Clj.get(partition, "problems");
@@ -34,7 +44,9 @@ public record Partition(
                 Clj.truth(partition, "pinned?"),
                 Clj.number(partition, "revision"),
                 Clj.number(partition, "keys"),
-                problems.stream().map(one -> Clj.text(one, "server") + ": " + Clj.text(one, "problem")).toList());
+                problems.stream()
+                        .map(one -> Clj.text(one, "server") + ": " + Clj.text(one, "problem"))
+                        .toList());
     }
 
     private static List<String> names(Object partition, String which) {

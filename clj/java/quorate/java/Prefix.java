@@ -1,9 +1,9 @@
 package quorate.java;
 
 /**
- * The keys with a common beginning.
+ * A key prefix.
  *
- * @param text the beginning; empty for all keys
+ * @param text the prefix; empty for all keys
  */
 public record Prefix(String text) {
     /** All keys. */
@@ -12,16 +12,16 @@ public record Prefix(String text) {
     /**
      * The same as {@link #of}.
      *
-     * @param text the beginning
+     * @param text the prefix
      */
     public Prefix {
         Args.given(text, "text");
     }
 
     /**
-     * The keys that begin with a text.
+     * Creates a prefix.
      *
-     * @param text the beginning
+     * @param text the prefix
      * @return the prefix
      */
     public static Prefix of(String text) {

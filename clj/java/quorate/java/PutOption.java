@@ -2,14 +2,14 @@ package quorate.java;
 
 import java.time.Duration;
 
-/** A condition or a lifetime of a write. */
+/** A condition or expiry for a write. */
 public final class PutOption extends Option {
     private PutOption(String method, String name, Object value) {
         super(method, name, value);
     }
 
     /**
-     * Only if the key does not exist.
+     * Requires the key to be absent.
      *
      * @return the option
      */
@@ -18,7 +18,7 @@ public final class PutOption extends Option {
     }
 
     /**
-     * Only if the key exists.
+     * Requires the key to exist.
      *
      * @return the option
      */
@@ -27,9 +27,9 @@ public final class PutOption extends Option {
     }
 
     /**
-     * Only if nobody has written the key since.
+     * Requires the key to be unchanged.
      *
-     * @param revision that of the {@link Entry} that was read
+     * @param revision the revision of the {@link Entry} that was read
      * @return the option
      */
     public static PutOption ifRevision(long revision) {
@@ -37,7 +37,7 @@ public final class PutOption extends Option {
     }
 
     /**
-     * Only while this program holds a lock; otherwise the write fails with {@link QuorateException.Reason#LOST}.
+     * Fences the write: it fails with {@link QuorateException.Reason#LOST} unless the lock is still held.
      *
      * @param grant the lock, see {@link KvStore#acquire}
      * @return the option
@@ -48,9 +48,9 @@ public final class PutOption extends Option {
     }
 
     /**
-     * The key ends so long after this write, or up to some seconds later.
+     * Gives the key a TTL. Expiry may be a few seconds late.
      *
-     * @param life more than zero
+     * @param life must be positive
      * @return the option
      */
     public static PutOption expiresAfter(Duration life) {
@@ -59,7 +59,7 @@ public final class PutOption extends Option {
     }
 
     /**
-     * The key ends when this program closes its store, or has been dead for some seconds.
+     * Makes the key ephemeral: it is deleted when this store closes or its session times out.
      *
      * @return the option
      */

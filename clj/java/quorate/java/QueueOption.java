@@ -2,16 +2,17 @@ package quorate.java;
 
 import java.time.Duration;
 
-/** How a queue treats its jobs. Use the same options everywhere. */
+/** An option of a queue. Use the same options in all processes. */
 public final class QueueOption extends Option {
     private QueueOption(String method, String name, Object value) {
         super(method, name, value);
     }
 
     /**
-     * The most jobs that are not done. Then {@link JobQueue#put} waits, and at last fails with {@link QuorateException.Reason#FULL}.
+     * Limits the number of unfinished jobs. At the limit, {@link JobQueue#put} waits and eventually fails with
+     * {@link QuorateException.Reason#FULL}.
      *
-     * @param jobs more than zero
+     * @param jobs must be positive
      * @return the option
      */
     public static QueueOption limit(long jobs) {
@@ -19,9 +20,9 @@ public final class QueueOption extends Option {
     }
 
     /**
-     * The most bytes of jobs that are not done; see {@link #limit}.
+     * Like {@link #limit}, in bytes.
      *
-     * @param bytes more than zero
+     * @param bytes must be positive
      * @return the option
      */
     public static QueueOption limitBytes(long bytes) {
@@ -29,9 +30,9 @@ public final class QueueOption extends Option {
     }
 
     /**
-     * After so many attempts a job is dead.
+     * Sets the number of attempts before a job is dead-lettered.
      *
-     * @param n more than zero; 5 without this option
+     * @param n must be positive; defaults to 5
      * @return the option
      */
     public static QueueOption attempts(int n) {
@@ -39,9 +40,9 @@ public final class QueueOption extends Option {
     }
 
     /**
-     * The pause after the first attempt that failed; it doubles each time.
+     * Sets the initial retry backoff, which doubles with each attempt.
      *
-     * @param pause more than zero; a second without this option
+     * @param pause must be positive; defaults to one second
      * @return the option
      */
     public static QueueOption retryAfter(Duration pause) {
@@ -50,9 +51,9 @@ public final class QueueOption extends Option {
     }
 
     /**
-     * How long commands may take.
+     * Sets the timeout for commands.
      *
-     * @param time more than zero; without this option the server's {@code default-command-timeout}
+     * @param time must be positive; defaults to {@code default-command-timeout}
      * @return the option
      */
     public static QueueOption timeout(Duration time) {

@@ -1,7 +1,7 @@
 package quorate.java;
 
 /**
- * Replicated, durable state inside this program.
+ * The entry point for embedding replicated, durable state.
  *
  * <pre>{@code
  * try (KvStore store = Quorate.kv("a").servers(addresses).directory(path).open()) {
@@ -9,20 +9,21 @@ package quorate.java;
  * }
  * }</pre>
  *
- * <p>All calls return at once, with a {@link java.util.concurrent.CompletableFuture} that fails with a {@link QuorateException}. A write is done when a majority of
- * the servers has it on disk.
+ * <p>Asynchronous calls return a {@link java.util.concurrent.CompletableFuture} that fails with a
+ * {@link QuorateException}. A write is <i>committed</i> once a quorum of servers has it on disk.
  *
- * <p>A call that is wrong in itself throws at once: a {@link NullPointerException} for null, unless its description allows that, and otherwise a {@link QuorateException}
- * with the reason {@link QuorateException.Reason#INVALID}. Durations are rounded up to milliseconds; they count up to 100 years, and up to a day for one request.
+ * <p>Invalid calls throw immediately: {@link NullPointerException} for a null argument, unless documented otherwise, or
+ * {@link QuorateException} with {@link QuorateException.Reason#INVALID}. Durations are rounded up to milliseconds and
+ * capped at 100 years, or one day for a request timeout.
  */
 public final class Quorate {
     private Quorate() {}
 
     /**
-     * A key-value store.
+     * Configures a key-value store.
      *
-     * @param name of this server, unique in its cluster
-     * @return its settings, for {@link KvStore.Builder#open}
+     * @param name the name of this server, unique in its cluster
+     * @return a builder
      */
     public static KvStore.Builder kv(String name) {
         Args.given(name, "name");
@@ -30,17 +31,18 @@ public final class Quorate {
     }
 
     /**
-     * A state of your own, which all servers change in the same way.
+     * Configures a replicated state machine.
      *
-     * @param name of this server, unique in its cluster
-     * @param initial the first state
-     * @param apply makes the next state of a state and a command. It must do the same on every server: no clock, no random numbers, nothing from outside
-     * @param <S> the type of the state, which cannot be changed
+     * @param name the name of this server, unique in its cluster
+     * @param initial the initial state
+     * @param apply the transition function. It must be deterministic: no clock, random numbers or I/O
+     * @param <S> the type of the state, which must be immutable
      * @param <C> the type of the commands
      * @param <R> the type of their results
-     * @return its settings, for {@link ReplicatedState.Builder#open}
+     * @return a builder
      */
-    public static <S, C, R> ReplicatedState.Builder<S, C, R> state(String name, S initial, ReplicatedState.Apply<S, C, R> apply) {
+    public static <S, C, R> ReplicatedState.Builder<S, C, R> state(
+            String name, S initial, ReplicatedState.Apply<S, C, R> apply) {
         Args.given(name, "name");
         Args.given(initial, "initial");
         Args.given(apply, "apply");
@@ -48,14 +50,15 @@ public final class Quorate {
     }
 
     /**
-     * {@link #state(String, Object, ReplicatedState.Apply)} on a server with the name {@code local}, for a program that runs alone, and for tests.
+     * Like {@link #state(String, Object, ReplicatedState.Apply)} with the server name {@code local}, for single servers
+     * and tests.
      *
-     * @param initial the first state
-     * @param apply makes the next state of a state and a command. It runs again after a restart, and must then do the same
-     * @param <S> the type of the state, which cannot be changed
+     * @param initial the initial state
+     * @param apply the transition function. It must be deterministic, because commands are replayed after a restart
+     * @param <S> the type of the state, which must be immutable
      * @param <C> the type of the commands
      * @param <R> the type of their results
-     * @return its settings, for {@link ReplicatedState.Builder#open}
+     * @return a builder
      */
     public static <S, C, R> ReplicatedState.Builder<S, C, R> state(S initial, ReplicatedState.Apply<S, C, R> apply) {
         return state("local", initial, apply);

@@ -6,21 +6,21 @@ import java.util.Arrays;
 import java.util.List;
 import java.util.Objects;
 
-/** Why Quorate refused or failed to do something; {@link #getMessage} is a sentence that says what to do. */
+/** A failed or rejected operation. The message states the cause and the remedy. */
 public final class QuorateException extends RuntimeException {
     private static final long serialVersionUID = 1;
 
-    /** Reasons that programs may tell apart. The manual's page on errors describes each, by its name in Clojure. */
+    /** The kinds of failure. The manual's error reference lists them by their Clojure names. */
     public enum Reason {
-        /** A wrong argument, option or configuration. */
+        /** An argument, option or setting is invalid. */
         INVALID(":raft/invalid", ":raft/config", ":raft/unreadable"),
-        /** There was no majority, or no leader, in time. Nothing was done. */
+        /** No quorum or leader was reachable in time. The request had no effect. */
         UNAVAILABLE(":raft/unavailable"),
-        /** No outcome in time. The write may still take effect, see {@link KvStore#outcome}. */
+        /** The write timed out but may still take effect; see {@link KvStore#outcome}. */
         COMMAND_TIMEOUT(":raft/command-timeout"),
-        /** Too many requests wait for their outcome. Nothing was done. */
+        /** Too many requests are in flight. The request had no effect. */
         OVERLOADED(":raft/overloaded"),
-        /** More than 8 MiB. */
+        /** The request exceeds 8 MiB. */
         TOO_LARGE(":raft/too-large"),
         /** The store or the state was closed. */
         SHUTDOWN(":raft/shutdown"),
@@ -34,25 +34,25 @@ public final class QuorateException extends RuntimeException {
         IO(":raft/io"),
         /** The data or the native library is of another version, or a server belongs to another cluster. */
         REFUSED(":raft/refused"),
-        /** The change of members is impossible. */
+        /** The membership change was rejected. */
         MEMBERSHIP(":raft/membership"),
         /** The function of a replicated state threw an exception, which is the cause. */
         STATE_MACHINE(":raft/state-machine"),
-        /** Others changed the same before each attempt. Nothing was written. */
+        /** Every attempt conflicted with another writer. Nothing was written. */
         CONTENDED(":data/contended"),
-        /** There is no number to which one could be added, or the sum needs more than 64 bits. Nothing was changed. */
+        /** The value is not a number, or the sum overflows 64 bits. Nothing was written. */
         NO_NUMBER(":data/no-number"),
-        /** The lock was not free in time. */
+        /** The lock could not be acquired in time. */
         LOCK_TIMEOUT(":locks/timeout"),
-        /** The lock, the job or the reader is no longer this program's. Nothing was written. */
+        /** This process no longer holds the lock, job or reader. Nothing was written. */
         LOST(":locks/lost", ":queues/lost"),
-        /** The queue or log had no room in time. Nothing was written. */
+        /** The queue or log stayed full until the timeout. Nothing was written. */
         FULL(":queues/full"),
-        /** Entries were removed before this reader has seen them. It can go on with the next one. */
+        /** Retention removed unread entries. The reader can continue with the next one. */
         TRIMMED(":queues/trimmed"),
-        /** The keys are in several partitions, and must be in one. Nothing was done. */
+        /** The operation spans partitions. It had no effect. */
         CROSS_PARTITION(":raft/cross-partition"),
-        /** This thread was interrupted while it waited. What it waited for may still happen. */
+        /** The waiting thread was interrupted. The operation may still take effect. */
         INTERRUPTED,
         /** Anything else: see {@link QuorateException#code}, or the cause if your own function has thrown it. */
         OTHER;
@@ -64,7 +64,10 @@ public final class QuorateException extends RuntimeException {
         }
 
         private static Reason of(String code) {
-            return Arrays.stream(values()).filter(reason -> reason.codes.contains(code)).findFirst().orElse(OTHER);
+            return Arrays.stream(values())
+                    .filter(reason -> reason.codes.contains(code))
+                    .findFirst()
+                    .orElse(OTHER);
         }
     }
 
@@ -89,18 +92,26 @@ public final class QuorateException extends RuntimeException {
             return known;
         }
         if (failure instanceof InterruptedException) {
-            return new QuorateException(Reason.INTERRUPTED, "", null, "This thread was interrupted; what it waited for may still happen, so look before you repeat it.", failure);
+            return new QuorateException(
+                    Reason.INTERRUPTED,
+                    "",
+                    null,
+                    "Interrupted while waiting. The operation may still take effect, so check before retrying.",
+                    failure);
         }
         if (failure instanceof ExceptionInfo info && info.getData().valAt(Clj.key("error")) instanceof Keyword error) {
             Reason reason = Reason.of(error.toString());
             // :entry-id where the caller of Clojure's function has given an :id of its own.
-            Object id = reason == Reason.COMMAND_TIMEOUT ? info.getData().valAt(Clj.key("entry-id"), info.getData().valAt(Clj.key("id"))) : null;
+            Object id = reason == Reason.COMMAND_TIMEOUT
+                    ? info.getData().valAt(Clj.key("entry-id"), info.getData().valAt(Clj.key("id")))
+                    : null;
             return new QuorateException(reason, error.toString(), (String) id, failure.getMessage(), behind(failure));
         }
-        return new QuorateException(Reason.OTHER, "", null, Objects.requireNonNullElse(failure.getMessage(), failure.toString()), failure);
+        return new QuorateException(
+                Reason.OTHER, "", null, Objects.requireNonNullElse(failure.getMessage(), failure.toString()), failure);
     }
 
-    /** The first cause that is not Clojure's: what the program's own function threw, say. */
+    /** The first cause that is not a Clojure wrapper, such as the exception from a user function. */
     private static Throwable behind(Throwable failure) {
         return failure instanceof ExceptionInfo ? behind(failure.getCause()) : failure;
     }
@@ -131,9 +142,9 @@ public final class QuorateException extends RuntimeException {
     }
 
     /**
-     * The reason as the manual names it.
+     * Returns the error code used in the manual.
      *
-     * @return such as {@code :raft/unavailable}; empty for an exception that is none of Quorate's
+     * @return a code such as {@code :raft/unavailable}; empty if the failure did not originate in Quorate
      */
     public String code() {
         return code;

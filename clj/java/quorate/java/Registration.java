@@ -1,8 +1,8 @@
 package quorate.java;
 
-/** Something that Quorate does until it is closed: telling a listener of changes, giving jobs to a worker, campaigning for a role. */
+/** A handle to a background activity: a listener, a worker pool or an election campaign. */
 public interface Registration extends AutoCloseable {
-    /** Ends it. */
+    /** Stops the activity. */
     @Override
     void close();
 }

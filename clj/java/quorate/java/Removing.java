@@ -4,7 +4,7 @@ import java.util.Iterator;
 import java.util.function.Consumer;
 import java.util.function.Function;
 
-/** An iterator over a snapshot whose {@code remove} removes the element from where the snapshot is from. */
+/** An iterator over a snapshot whose {@code remove} writes through to the source. */
 final class Removing<E, T> implements Iterator<T> {
     private final Iterator<E> all;
     private final Function<E, T> shown;

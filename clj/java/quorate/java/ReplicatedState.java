@@ -11,10 +11,9 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
 import quorate.impl.Answer;
-import quorate.impl.Preloader;
 
 /**
- * A state that all servers of a cluster change in the same way: each applies the same commands in the same order.
+ * A replicated state machine: every server applies the same commands in the same order.
  *
  * @param <S> the type of the state
  * @param <C> the type of the commands
@@ -30,18 +29,18 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
     private static final Symbol TAG = Symbol.intern("quorate.java", "state");
 
     /**
-     * What a command makes of a state.
+     * The result of applying a command.
      *
      * @param state the next state
-     * @param result for the caller; may be null
+     * @param result returned to the caller; may be null
      * @param <S> the type of the state
      * @param <R> the type of the result
      */
     public record Step<S, R>(S state, R result) {
         /**
-         * A step.
+         * Creates a step.
          *
-         * @param state not null, which no snapshot could hold
+         * @param state must not be null
          * @param result may be null
          */
         public Step {
@@ -50,7 +49,7 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
     }
 
     /**
-     * Makes the next state.
+     * The transition function.
      *
      * @param <S> the type of the state
      * @param <C> the type of the commands
@@ -59,9 +58,10 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
     @FunctionalInterface
     public interface Apply<S, C, R> {
         /**
-         * The next state, and the result for the caller. When it throws, the state stays, and the caller gets the exception.
+         * Computes the next state and the caller's result. If it throws, the state is unchanged and the caller receives
+         * the exception.
          *
-         * @param state the present state, which must not be changed
+         * @param state the current state, which must not be mutated
          * @param command the command
          * @return never null
          */
@@ -77,7 +77,7 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
     private record Held<S>(S value, Codec<S> codec) {}
 
     /**
-     * The settings of a replicated state.
+     * Configures a replicated state machine.
      *
      * @param <S> the type of the state
      * @param <C> the type of the commands
@@ -100,10 +100,10 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
         }
 
         /**
-         * How commands and states become bytes. Needed.
+         * Sets the codecs for commands and states. Required.
          *
-         * @param codec for both
-         * @return this
+         * @param codec both codecs
+         * @return this object
          */
         public Builder<S, C, R> codec(StateCodec<C, S> codec) {
             Args.given(codec, "codec");
@@ -112,11 +112,11 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
         }
 
         /**
-         * {@link #codec}, by its parts.
+         * Like {@link #codec}, with separate arguments.
          *
-         * @param commands for commands, which go to disk and to the other servers
-         * @param states for states, which are written to snapshots
-         * @return this
+         * @param commands encodes commands for the log
+         * @param states encodes states for snapshots
+         * @return this object
          */
         public Builder<S, C, R> codecs(Codec<C> commands, Codec<S> states) {
             return codec(new StateCodec<>(commands, states));
@@ -125,15 +125,21 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
         @Override
         IPersistentMap config() {
             if (codec == null) {
-                throw new IllegalStateException("Say by codecs(..) how commands and states become bytes.");
+                throw new IllegalStateException(
+                        "No codecs are set. Call codecs(..) with one for commands and one for states.");
             }
             // The server must not see what is done to this builder later.
             Codec<S> states = codec.states();
-            return Clj.with(settings(),
-                    "initial-state", new Held<>(initial, states),
-                    "reducer", reducer(codec.commands(), states),
-                    "readers", Map.of(TAG, Clj.fn(bytes -> new Held<>(Bytes.read(states, bytes), states))),
-                    "writers", Map.of(Held.class, Clj.fn(held -> RT.vector(TAG, encoded((Held<?>) held)))));
+            return Clj.with(
+                    settings(),
+                    "initial-state",
+                    new Held<>(initial, states),
+                    "reducer",
+                    reducer(codec.commands(), states),
+                    "readers",
+                    Map.of(TAG, Clj.fn(bytes -> new Held<>(Bytes.read(states, bytes), states))),
+                    "writers",
+                    Map.of(Held.class, Clj.fn(held -> RT.vector(TAG, encoded((Held<?>) held)))));
         }
 
         @Override
@@ -143,16 +149,15 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
 
         @Override
         public ReplicatedState<S, C, R> open() {
-            Preloader.nativeLibrary();
             return started(Clj.call(() -> START.invoke(config())));
         }
 
         /**
-         * Checks, for tests, that all servers would make the same states and results of some commands. Needs no server.
+         * Tests the state machine for determinism, without starting a server.
          *
-         * @param examples commands in any order; the more kinds, the more it finds
-         * @throws IllegalStateException if the function uses a clock, random numbers or something outside, or if states do not come back from their bytes. The message
-         *     says which, and shows the shortest sequence of commands that does so
+         * @param examples varied sample commands, in any order
+         * @throws IllegalStateException if the function is not deterministic, or a state does not survive encoding and
+         *     decoding. The message shows the shortest failing sequence
          */
         public void check(List<C> examples) {
             Args.given(examples, "examples");
@@ -160,14 +165,21 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
             Codec<C> commands = codec.commands();
             // Not a constant: only tests need that namespace.
             IFn check = Clj.function("quorate.test", "check-reducer");
-            Object report = Clj.call(() -> check.invoke(config.valAt(Clj.key("reducer")), Clj.map(
-                    "entries", examples.stream().map(command -> Bytes.write(commands, command)).toList(),
-                    "initial-state", config.valAt(Clj.key("initial-state")),
-                    "readers", config.valAt(Clj.key("readers")),
-                    "writers", config.valAt(Clj.key("writers")))));
+            Object report = Clj.call(() -> check.invoke(
+                    config.valAt(Clj.key("reducer")),
+                    Clj.map(
+                            "entries",
+                                    examples.stream()
+                                            .map(command -> Bytes.write(commands, command))
+                                            .toList(),
+                            "initial-state", config.valAt(Clj.key("initial-state")),
+                            "readers", config.valAt(Clj.key("readers")),
+                            "writers", config.valAt(Clj.key("writers")))));
             if (!Clj.truth(report, "ok?")) {
                 throw new IllegalStateException(Clj.text(report, "message") + " Commands: "
-                        + Clj.<List<Object>>get(report, "entries").stream().map(bytes -> commands.decode((byte[]) bytes)).toList());
+                        + Clj.<List<Object>>get(report, "entries").stream()
+                                .map(bytes -> commands.decode((byte[]) bytes))
+                                .toList());
             }
         }
 
@@ -177,7 +189,10 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
                 @SuppressWarnings("unchecked")
                 public Object invoke(Object state, Object entry, Object context) {
                     Step<S, R> step = apply.apply(((Held<S>) state).value(), Bytes.read(commands, entry));
-                    Objects.requireNonNull(step, "The function of the state returned null; return a Step, with the same state if nothing changes.");
+                    Objects.requireNonNull(
+                            step,
+                            "The transition function returned null; return a Step, with the same state if nothing"
+                                    + " changes.");
                     return RT.vector(new Held<>(step.state(), states), step.result());
                 }
             };
@@ -188,7 +203,10 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
         }
     }
 
-    /** Completes a future with the outcome of a command, without the further futures that {@code quorate.raft/submit} would need. */
+    /**
+     * Completes a future with the outcome of a command, without the further futures that {@code quorate.raft/submit}
+     * would need.
+     */
     private static final class Result<R> extends AFn {
         @SuppressWarnings("unchecked")
         private final CompletableFuture<R> future = (CompletableFuture<R>) new Answer();
@@ -196,7 +214,8 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
         @Override
         @SuppressWarnings("unchecked")
         public Object invoke(Object outcome) {
-            if (outcome instanceof ExceptionInfo failure && QuorateException.of(failure).code().startsWith(":raft/")) {
+            if (outcome instanceof ExceptionInfo failure
+                    && QuorateException.of(failure).code().startsWith(":raft/")) {
                 return future.completeExceptionally(QuorateException.of(failure));
             }
             return future.complete((R) outcome);
@@ -212,10 +231,10 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
     }
 
     /**
-     * Has all servers apply a command.
+     * Submits a command.
      *
      * @param command the command
-     * @return its result, once a majority has the command on disk and this server has applied it
+     * @return its result, once it is committed and applied on this server
      */
     @SuppressWarnings("unchecked")
     public CompletableFuture<R> submit(C command) {
@@ -230,9 +249,9 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
     }
 
     /**
-     * The state on this server, which may lag behind the others.
+     * Returns the local replica's state, which may be stale.
      *
-     * @return do not change it
+     * @return the value, which must not be mutated
      */
     @SuppressWarnings("unchecked")
     public S local() {
@@ -240,9 +259,9 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
     }
 
     /**
-     * The state with every command that was done before this call, by any server. Waits for a majority.
+     * Reads the state linearizably, waiting for a quorum.
      *
-     * @return do not change it
+     * @return the value, which must not be mutated
      */
     public S current() {
         Clj.call(() -> SYNC.invoke(node));
@@ -250,9 +269,9 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
     }
 
     /**
-     * What became of a command that timed out.
+     * Looks up the outcome of a command that timed out.
      *
-     * @param failure with the reason {@link QuorateException.Reason#COMMAND_TIMEOUT}, from this state
+     * @param failure a {@link QuorateException.Reason#COMMAND_TIMEOUT} from this state
      * @return the outcome, as far as this server knows
      */
     public Outcome outcome(QuorateException failure) {
@@ -261,15 +280,15 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
     }
 
     /**
-     * What this server knows of itself and its cluster.
+     * Returns this server's view of itself and the cluster.
      *
-     * @return the status of this moment
+     * @return the current status
      */
     public Status status() {
         return Status.of(Clj.call(() -> STATUS.invoke(node)));
     }
 
-    /** Closes the state and its server. Calls that wait fail. */
+    /** Stops the server. Pending calls fail. */
     @Override
     public void close() {
         Clj.call(() -> CLOSE.invoke(node));

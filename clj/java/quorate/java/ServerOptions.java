@@ -9,7 +9,7 @@ import java.util.Map;
 import java.util.function.Consumer;
 
 /**
- * How to start this program's server: the settings that key-value stores and replicated states share.
+ * The settings common to key-value stores and replicated state machines.
  *
  * @param <N> what is started: a {@link KvStore} or a {@link ReplicatedState}
  * @param <B> the builder itself
@@ -26,22 +26,22 @@ public abstract class ServerOptions<N, B extends ServerOptions<N, B>> {
     /** Checks and completes the settings. */
     abstract IPersistentMap config();
 
-    /** What Java sees of a node that Clojure has started with {@link #config}. */
+    /** Wraps a node that was started with {@link #config}. */
     abstract N started(Object node);
 
     /**
-     * Starts the server. It finds the others by itself; until then, calls wait.
+     * Starts the server. It connects to its peers in the background, and calls wait until it has.
      *
-     * @return what was started; closing it closes the server
+     * @return the store or state machine; closing it stops the server
      * @throws QuorateException if the directory or the port is in use, or a setting is wrong
      */
     public abstract N open();
 
     /**
-     * All servers of the cluster, this one included. Without it, this server is alone.
+     * Lists all servers of the cluster, including this one. The default is a single server.
      *
-     * @param addresses from names to {@code host:port}
-     * @return this
+     * @param addresses {@code host:port} by server name
+     * @return this object
      */
     public B servers(Map<String, String> addresses) {
         Args.given(addresses, "addresses");
@@ -49,10 +49,10 @@ public abstract class ServerOptions<N, B extends ServerOptions<N, B>> {
     }
 
     /**
-     * Where this server keeps its data; {@code data/NAME} without it. Each server needs a directory of its own.
+     * Sets the data directory, by default {@code data/NAME}. Servers cannot share one.
      *
-     * @param directory is created when it does not exist
-     * @return this
+     * @param directory created if missing
+     * @return this object
      */
     public B directory(Path directory) {
         Args.given(directory, "directory");
@@ -60,12 +60,12 @@ public abstract class ServerOptions<N, B extends ServerOptions<N, B>> {
     }
 
     /**
-     * Encrypts the traffic between the servers, which other machines need.
+     * Enables TLS between servers, which is required beyond loopback.
      *
-     * @param certificate of this server, a PEM file
-     * @param key of the certificate, a PEM file
-     * @param authority that has signed all servers' certificates, a PEM file
-     * @return this
+     * @param certificate this server's certificate, in PEM format
+     * @param key its private key, in PEM format
+     * @param authority the certificate of the cluster's CA, in PEM format
+     * @return this object
      */
     public B tls(Path certificate, Path key, Path authority) {
         Args.given(certificate, "certificate");
@@ -75,20 +75,20 @@ public abstract class ServerOptions<N, B extends ServerOptions<N, B>> {
     }
 
     /**
-     * Only joins a cluster, and never founds one.
+     * Joins an existing cluster and never bootstraps a new one.
      *
-     * @return this
+     * @return this object
      */
     public B join() {
         return set("join?", true);
     }
 
     /**
-     * Any other setting that is a number.
+     * Sets a numeric configuration key.
      *
-     * @param name as the manual's page on configuration has it, without the colon, such as {@code default-command-timeout}
+     * @param name the key without its colon, such as {@code default-command-timeout}
      * @param value times are in milliseconds, sizes in bytes
-     * @return this
+     * @return this object
      */
     public B set(String name, long value) {
         Args.given(name, "name");
@@ -96,11 +96,11 @@ public abstract class ServerOptions<N, B extends ServerOptions<N, B>> {
     }
 
     /**
-     * Any other setting that is true or false.
+     * Sets a boolean configuration key.
      *
-     * @param name as the manual's page on configuration has it, without the colon, such as {@code insecure}
+     * @param name the key without its colon, such as {@code insecure}
      * @param value the setting
-     * @return this
+     * @return this object
      */
     public B set(String name, boolean value) {
         Args.given(name, "name");
@@ -108,11 +108,11 @@ public abstract class ServerOptions<N, B extends ServerOptions<N, B>> {
     }
 
     /**
-     * Any other setting that is a text, or a keyword.
+     * Sets a string or keyword configuration key.
      *
-     * @param name as the manual's page on configuration has it, without the colon, such as {@code listen}
-     * @param value the text; for a keyword, such as the {@code log-level}, with its colon: {@code ":debug"}
-     * @return this
+     * @param name the key without its colon, such as {@code listen}
+     * @param value the value; keywords include their colon, as in {@code ":debug"}
+     * @return this object
      */
     public B set(String name, String value) {
         Args.given(name, "name");
@@ -126,11 +126,11 @@ public abstract class ServerOptions<N, B extends ServerOptions<N, B>> {
     }
 
     /**
-     * Gets what this program's own functions throw where nobody waits for them: listeners, workers. Also gets a
-     * {@link QuorateException} with the reason {@code UNAVAILABLE} when watches of keys are cut off from the cluster.
+     * Handles exceptions from background callbacks such as listeners and workers. The handler also receives a
+     * {@link QuorateException} with the reason {@code UNAVAILABLE} when key watches lose contact with the cluster.
      *
-     * @param listener gets the exception; without one they only go to the log
-     * @return this
+     * @param listener the handler; by default exceptions are only logged
+     * @return this object
      */
     public B onError(Consumer<Throwable> listener) {
         Args.given(listener, "listener");

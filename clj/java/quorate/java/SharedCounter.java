@@ -5,9 +5,9 @@ import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 
 /**
- * A number to which all programs of the cluster add. However many do so at the same time, none has to try again. See {@link KvStore#counter}.
+ * A distributed counter. Concurrent additions never conflict. See {@link KvStore#counter}.
  *
- * <p>Clojure programs see the number under its key.
+ * <p>Clojure code sees the number under its key.
  */
 public final class SharedCounter extends View<Long> {
     private static final IFn ATOM = Clj.function("quorate.data", "atom");
@@ -21,7 +21,8 @@ public final class SharedCounter extends View<Long> {
         if (value == null || value instanceof Long) {
             return value == null ? 0L : (Long) value;
         }
-        throw QuorateException.noNumber("The key of this counter holds something else; set the counter first, or use another key.");
+        throw QuorateException.noNumber(
+                "The counter's key holds a non-numeric value; set the counter first, or use another key.");
     }
 
     static SharedCounter open(Object store, String key) {
@@ -29,9 +30,9 @@ public final class SharedCounter extends View<Long> {
     }
 
     /**
-     * The number that the cluster has now. Waits for a majority.
+     * Reads the value linearizably, waiting for a quorum.
      *
-     * @param time how long to wait; then it fails with {@link QuorateException.Reason#UNAVAILABLE}
+     * @param time how long to wait before failing with {@link QuorateException.Reason#UNAVAILABLE}
      * @return the number
      */
     @Override
@@ -44,7 +45,7 @@ public final class SharedCounter extends View<Long> {
      * Adds to the number.
      *
      * @param n may be negative
-     * @return the new number, when a majority has it on disk; null in a transaction, see {@link KvStore#atomically}
+     * @return the new number, once committed; null in a transaction, see {@link KvStore#atomically}
      */
     public CompletableFuture<Long> add(long n) {
         return Clj.then(() -> ADD.invoke(ref, n), (Long sum) -> sum);
@@ -54,7 +55,7 @@ public final class SharedCounter extends View<Long> {
      * Sets the number.
      *
      * @param n the new number
-     * @return done when a majority has it on disk
+     * @return a future that completes on commit
      */
     public CompletableFuture<Void> set(long n) {
         return send(Clj.fn(before -> n), done -> null);

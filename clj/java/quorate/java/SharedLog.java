@@ -7,7 +7,7 @@ import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 
 /**
- * A log that many readers follow, each at its own pace. See {@link KvStore#log}.
+ * An append-only log with independent readers. See {@link KvStore#log}.
  *
  * @param <T> the type of the entries
  */
@@ -18,12 +18,12 @@ public final class SharedLog<T> {
     private static final IFn FORGET = Clj.function("quorate.queues", "forget!");
 
     /**
-     * What is in a log, as this program knows it.
+     * Log statistics from the local replica.
      *
-     * @param entries that are there
-     * @param bytes of these
-     * @param oldest the first offset that is there; 0 if there is none
-     * @param behind how many entries each reader has not seen, by its name
+     * @param entries the number of retained entries
+     * @param bytes their total size
+     * @param oldest the first retained offset, or 0 if the log is empty
+     * @param behind each reader's lag in entries, by name
      */
     public record State(long entries, long bytes, long oldest, Map<String, Long> behind) {}
 
@@ -40,10 +40,11 @@ public final class SharedLog<T> {
     }
 
     /**
-     * Appends an entry. To keep an order, wait for each.
+     * Appends an entry. To preserve order, wait for each append before starting the next.
      *
      * @param value the entry
-     * @return its offset, when a majority has it on disk; offsets grow, and have gaps. Null in a transaction, see {@link KvStore#atomically}
+     * @return its offset once committed, or null inside {@link KvStore#atomically}. Offsets increase but are not
+     *     contiguous
      */
     public CompletableFuture<Long> append(T value) {
         Args.given(value, "value");
@@ -51,10 +52,10 @@ public final class SharedLog<T> {
     }
 
     /**
-     * A reader, which goes on where one of that name was, in whichever program. A new one begins with the first entry that is there.
+     * Opens a reader at its committed offset. A new reader starts at the oldest retained entry.
      *
-     * @param name of the reader. Only one at a time reads; others of the same name wait until it is closed, or its program dies
-     * @return the reader; close it
+     * @param name the reader's name. Other readers with this name wait until this one is closed or its process dies
+     * @return the reader, which the caller must close
      */
     public LogReader<T> reader(String name) {
         Args.given(name, "name");
@@ -62,10 +63,10 @@ public final class SharedLog<T> {
     }
 
     /**
-     * Like {@link #reader(String)}; a new one begins with what is appended from now on.
+     * Like {@link #reader(String)}, but a new reader starts at the end of the log.
      *
-     * @param name of the reader
-     * @return the reader; close it
+     * @param name the name of the reader
+     * @return the reader, which the caller must close
      */
     public LogReader<T> readerFromNow(String name) {
         Args.given(name, "name");
@@ -73,11 +74,11 @@ public final class SharedLog<T> {
     }
 
     /**
-     * Like {@link #reader(String)}; a new one begins at an offset.
+     * Like {@link #reader(String)}, but a new reader starts at an offset.
      *
-     * @param name of the reader
+     * @param name the name of the reader
      * @param offset as {@link #append} returned it
-     * @return the reader; close it
+     * @return the reader, which the caller must close
      */
     public LogReader<T> readerFrom(String name, long offset) {
         Args.given(name, "name");
@@ -89,10 +90,10 @@ public final class SharedLog<T> {
     }
 
     /**
-     * Ends a reader for good: nothing waits for it any more.
+     * Deletes a reader, so that it no longer holds back retention or writers.
      *
      * @param reader its name
-     * @return whether there was one
+     * @return whether it existed
      */
     public CompletableFuture<Boolean> forget(String reader) {
         Args.given(reader, "reader");
@@ -100,14 +101,16 @@ public final class SharedLog<T> {
     }
 
     /**
-     * What is in the log, without asking others.
+     * Returns statistics from the local replica.
      *
-     * @return the state of this moment
+     * @return the current state
      */
     public State state() {
         Object state = Clj.call(((IDeref) log)::deref);
         Map<String, Long> behind = new LinkedHashMap<>();
-        Clj.<Map<Object, Object>>get(state, "readers").forEach((name, reader) -> behind.put(name.toString(), Clj.number(reader, "behind")));
-        return new State(Clj.number(state, "count"), Clj.number(state, "bytes"), Clj.number(state, "oldest"), behind);
+        Clj.<Map<Object, Object>>get(state, "readers")
+                .forEach((name, reader) -> behind.put(name.toString(), Clj.number(reader, "behind")));
+        return new State(
+                Clj.number(state, "count"), Clj.number(state, "bytes"), Clj.numberOr(state, "oldest", 0), behind);
     }
 }

@@ -23,13 +23,13 @@ import java.util.function.Function;
 import java.util.function.Predicate;
 
 /**
- * A map that all programs of the cluster share, with texts as keys. See {@link KvStore#map}.
+ * A distributed map with string keys. See {@link KvStore#map}.
  *
- * <p>Reading never waits: each program that has opened the map has all of it in memory, with everything that it has written itself. The methods of
- * {@link ConcurrentMap} that change something return when a majority has that on disk, and throw a {@link QuorateException} if that fails; those whose names end in
- * {@code Async} return at once. Changes of different keys do not disturb each other.
+ * <p>Reads never block: they use a local cache of the whole map, which includes this process's own writes. The mutators
+ * of {@link ConcurrentMap} block until the change is committed, or throw {@link QuorateException}; the {@code Async}
+ * variants return immediately. Writes to different keys do not conflict.
  *
- * <p>Neither keys nor values can be null.
+ * <p>Keys and values must not be null.
  *
  * @param <V> the type of the values
  */
@@ -88,7 +88,8 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
                         @Override
                         public Entry<String, V> next() {
                             Entry<?, ?> entry = (Entry<?, ?>) all.next();
-                            return new SimpleImmutableEntry<>(entry.getKey().toString(), Bytes.read(codec, entry.getValue()));
+                            return new SimpleImmutableEntry<>(
+                                    entry.getKey().toString(), Bytes.read(codec, entry.getValue()));
                         }
                     };
                 }
@@ -96,7 +97,7 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
         }
     }
 
-    /** The change of one entry if that meets a condition. It may run several times, and the last time counts. */
+    /** A conditional update of one entry. It may be retried; the last run counts. */
     private final class Edit extends AFn {
         private final String key;
         private final Predicate<V> condition;
@@ -164,13 +165,15 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
         return view.get().values().stream().anyMatch(present -> Objects.deepEquals(present, value));
     }
 
-    /** Follows the map, and changes it; each iterator and stream has the entries of one moment. */
+    /** Returns a live, writable view. Each iterator or stream sees a snapshot. */
     @Override
     public Set<Entry<String, V>> entrySet() {
         return new Part<>(entry -> new Writing(entry.getKey(), entry.getValue())) {
             @Override
             public boolean contains(Object element) {
-                return element instanceof Entry<?, ?> entry && entry.getValue() != null && Objects.deepEquals(get(entry.getKey()), entry.getValue());
+                return element instanceof Entry<?, ?> entry
+                        && entry.getValue() != null
+                        && Objects.deepEquals(get(entry.getKey()), entry.getValue());
             }
 
             @Override
@@ -185,7 +188,7 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
         };
     }
 
-    /** Follows the map, and changes it, like {@link #entrySet}. */
+    /** Returns a live, writable view, like {@link #entrySet}. */
     @Override
     public Set<String> keySet() {
         return new Part<>(Entry::getKey) {
@@ -201,7 +204,7 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
         };
     }
 
-    /** Follows the map, and changes it, like {@link #entrySet}. */
+    /** Returns a live, writable view, like {@link #entrySet}. */
     @Override
     public Collection<V> values() {
         Collection<V> all = super.values();
@@ -228,7 +231,9 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
 
             @Override
             public boolean remove(Object value) {
-                return entrySet().stream().anyMatch(entry -> Objects.deepEquals(entry.getValue(), value) && SharedMap.this.remove(entry.getKey(), value));
+                return entrySet().stream()
+                        .anyMatch(entry -> Objects.deepEquals(entry.getValue(), value)
+                                && SharedMap.this.remove(entry.getKey(), value));
             }
 
             @Override
@@ -238,13 +243,19 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
         };
     }
 
-    /** Spares an entry that somebody has changed since it was tested. Compares bytes, for values need not have an {@code equals}. */
+    /**
+     * Skips entries changed since they were tested. Compares bytes, because values may not implement {@code equals}.
+     */
     private boolean removeWhere(Predicate<? super Entry<String, V>> condition) {
         boolean removed = false;
         for (Entry<String, V> entry : view.get().entrySet()) {
             if (condition.test(entry)) {
                 byte[] tested = Bytes.write(codec, entry.getValue());
-                removed |= edit(entry.getKey(), present -> Arrays.equals(tested, Bytes.write(codec, present)), (name, present) -> null).done;
+                removed |= edit(
+                                entry.getKey(),
+                                present -> Arrays.equals(tested, Bytes.write(codec, present)),
+                                (name, present) -> null)
+                        .done;
             }
         }
         return removed;
@@ -265,10 +276,11 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
 
         @Override
         public Iterator<E> iterator() {
-            return new Removing<>(view.get().entrySet().iterator(), element, entry -> SharedMap.this.remove(entry.getKey()));
+            return new Removing<>(
+                    view.get().entrySet().iterator(), element, entry -> SharedMap.this.remove(entry.getKey()));
         }
 
-        /** The inherited one takes size and elements from different moments. */
+        /** The inherited version would take the size and the elements from different snapshots. */
         @Override
         public Spliterator<E> spliterator() {
             return Spliterators.spliteratorUnknownSize(iterator(), Spliterator.DISTINCT | Spliterator.NONNULL);
@@ -291,10 +303,10 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
     }
 
     /**
-     * The entries that the cluster has now. Waits for a majority.
+     * Reads the contents linearizably, waiting for a quorum.
      *
-     * @param time how long to wait; then it fails with {@link QuorateException.Reason#UNAVAILABLE}
-     * @return the entries of that moment
+     * @param time how long to wait before failing with {@link QuorateException.Reason#UNAVAILABLE}
+     * @return a snapshot
      */
     public Map<String, V> current(Duration time) {
         Args.given(time, "time");
@@ -302,10 +314,11 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
     }
 
     /**
-     * Calls a listener with each later change, in order. Changes that happen at the same time, or faster than the listener, may come as one.
+     * Calls a listener for each later change, in order. Changes may be coalesced if they are concurrent or the listener
+     * is slow.
      *
-     * @param listener gets all entries before and after; what it throws is logged
-     * @return closing it ends the calls
+     * @param listener receives the old and new contents; its exceptions are logged
+     * @return a handle that removes the listener
      */
     public Watch watch(BiConsumer<Map<String, V>, Map<String, V>> listener) {
         return view.watch(listener);
@@ -314,9 +327,9 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
     /**
      * Waits until the entries meet a condition.
      *
-     * @param condition for all entries
+     * @param condition tests all entries
      * @param time how long to wait
-     * @return false if the time was over before
+     * @return false if the wait timed out
      */
     public boolean await(Predicate<Map<String, V>> condition, Duration time) {
         return view.await(condition, time);
@@ -345,7 +358,9 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
 
     @Override
     public boolean remove(Object key, Object value) {
-        return key instanceof String text && edit(text, present -> present != null && Objects.deepEquals(present, value), (name, present) -> null).done;
+        return key instanceof String text
+                && edit(text, present -> present != null && Objects.deepEquals(present, value), (name, present) -> null)
+                        .done;
     }
 
     @Override
@@ -366,7 +381,7 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
     /**
      * {@inheritDoc}
      *
-     * @param change runs again if another program was faster; so it must have no effects
+     * @param change retried on conflict, so it must have no side effects
      */
     @Override
     public V compute(String key, BiFunction<? super String, ? super V, ? extends V> change) {
@@ -375,7 +390,7 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
         return edit(key, SharedMap::always, change::apply).after;
     }
 
-    // The interface's own versions of these compare the present value with one that the function may have changed in place.
+    // The default implementations compare against a value that the function may have mutated.
 
     @Override
     public V computeIfPresent(String key, BiFunction<? super String, ? super V, ? extends V> change) {
@@ -389,15 +404,19 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
         Args.given(key, "key");
         Args.given(value, "value");
         Args.given(change, "change");
-        return edit(key, SharedMap::always, (name, present) -> present == null ? value : change.apply(present, value)).after;
+        return edit(key, SharedMap::always, (name, present) -> present == null ? value : change.apply(present, value))
+                .after;
     }
 
-    /** Replaces one value after the other. */
+    /** Replaces the values one at a time, not atomically. */
     @Override
     public void replaceAll(BiFunction<? super String, ? super V, ? extends V> change) {
         Args.given(change, "change");
-        keySet().forEach(key -> computeIfPresent(key, (name, present) ->
-                Objects.requireNonNull(change.apply(name, present), "The function of replaceAll returned null; use remove to remove a key.")));
+        keySet().forEach(key -> computeIfPresent(
+                key,
+                (name, present) -> Objects.requireNonNull(
+                        change.apply(name, present),
+                        "The function of replaceAll returned null; use remove to remove a key.")));
     }
 
     /** Removes all entries. */
@@ -407,25 +426,25 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
     }
 
     /**
-     * {@link #put}, without waiting.
+     * Asynchronous {@link #put}.
      *
      * @param key the key
      * @param value its new value
-     * @return the value before, or null, when a majority has the change on disk
+     * @return the previous value, or null, once committed
      */
     public CompletableFuture<V> putAsync(String key, V value) {
         Args.given(key, "key");
         Args.given(value, "value");
-        // A copy, for the edit may run after the caller has changed it.
+        // Copied, because the caller may mutate it before it is used.
         V copy = Bytes.read(codec, Bytes.write(codec, value));
         return editAsync(key, (name, present) -> copy).thenApply(edit -> edit.before);
     }
 
     /**
-     * {@link #remove(Object)}, without waiting.
+     * Asynchronous {@link #remove(Object)}.
      *
      * @param key the key
-     * @return the value before, or null, when a majority has the change on disk
+     * @return the previous value, or null, once committed
      */
     public CompletableFuture<V> removeAsync(String key) {
         Args.given(key, "key");
@@ -433,11 +452,12 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
     }
 
     /**
-     * {@link #compute}, without waiting.
+     * Asynchronous {@link #compute}.
      *
      * @param key the key
-     * @param change gets the key and its value, or null, and returns the new value, or null to remove the key. It runs again if another program was faster
-     * @return the new value, or null, when a majority has the change on disk
+     * @param change maps the key and its value, or null, to the new value, or to null to remove the key; retried on
+     *     conflict
+     * @return the new value, or null, once committed
      */
     public CompletableFuture<V> computeAsync(String key, BiFunction<String, V, V> change) {
         Args.given(key, "key");
@@ -450,7 +470,7 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
         return view.send(edit, done -> edit);
     }
 
-    /** Ends the watches. The data stays. */
+    /** Stops listeners and updates. The stored data is kept. */
     @Override
     public void close() {
         view.close();

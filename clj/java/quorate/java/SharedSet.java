@@ -14,10 +14,11 @@ import java.util.function.Predicate;
 import java.util.stream.Collectors;
 
 /**
- * A set of texts that all programs of the cluster share. See {@link KvStore#set}.
+ * A distributed set of strings. See {@link KvStore#set}.
  *
- * <p>Reading never waits: each program that has opened the set has all of it in memory, with everything that it has written itself. {@link #add}, {@link #remove} and
- * {@link #clear} return when a majority has the change on disk, and throw a {@link QuorateException} if that fails.
+ * <p>Reads never block: they use a local cache of the whole set, which includes this process's own writes.
+ * {@link #add}, {@link #remove} and {@link #clear} block until the change is committed, or throw
+ * {@link QuorateException}.
  */
 public final class SharedSet extends AbstractSet<String> implements AutoCloseable {
     private static final IFn SET = Clj.function("quorate.data", "set");
@@ -25,7 +26,9 @@ public final class SharedSet extends AbstractSet<String> implements AutoCloseabl
     private final View<Set<String>> view;
 
     private SharedSet(Object ref) {
-        this.view = new View<>(ref, elements -> ((Set<?>) elements).stream().map(Object::toString).collect(Collectors.toUnmodifiableSet()));
+        this.view = new View<>(
+                ref,
+                elements -> ((Set<?>) elements).stream().map(Object::toString).collect(Collectors.toUnmodifiableSet()));
     }
 
     static SharedSet open(Object store, String name, DataOption... options) {
@@ -46,23 +49,23 @@ public final class SharedSet extends AbstractSet<String> implements AutoCloseabl
         return elements().contains(element);
     }
 
-    /** The elements at this moment. Removing one by the iterator removes it from the set. */
+    /** Iterates over a snapshot. The iterator's {@code remove} writes through to the set. */
     @Override
     public Iterator<String> iterator() {
         return new Removing<>(view.get().iterator(), Function.identity(), this::remove);
     }
 
-    /** The elements at this moment. */
+    /** Traverses a snapshot. */
     @Override
     public Spliterator<String> spliterator() {
         return view.get().spliterator();
     }
 
     /**
-     * The elements that the cluster has now. Waits for a majority.
+     * Reads the contents linearizably, waiting for a quorum.
      *
-     * @param time how long to wait; then it fails with {@link QuorateException.Reason#UNAVAILABLE}
-     * @return the elements of that moment
+     * @param time how long to wait before failing with {@link QuorateException.Reason#UNAVAILABLE}
+     * @return a snapshot
      */
     public Set<String> current(Duration time) {
         Args.given(time, "time");
@@ -70,10 +73,11 @@ public final class SharedSet extends AbstractSet<String> implements AutoCloseabl
     }
 
     /**
-     * Calls a listener with each later change, in order. Changes that happen at the same time, or faster than the listener, may come as one.
+     * Calls a listener for each later change, in order. Changes may be coalesced if they are concurrent or the listener
+     * is slow.
      *
-     * @param listener gets all elements before and after; what it throws is logged
-     * @return closing it ends the calls
+     * @param listener receives the old and new contents; its exceptions are logged
+     * @return a handle that removes the listener
      */
     public Watch watch(BiConsumer<Set<String>, Set<String>> listener) {
         return view.watch(listener);
@@ -82,9 +86,9 @@ public final class SharedSet extends AbstractSet<String> implements AutoCloseabl
     /**
      * Waits until the elements meet a condition.
      *
-     * @param condition for all elements
+     * @param condition tests all elements
      * @param time how long to wait
-     * @return false if the time was over before
+     * @return false if the wait timed out
      */
     public boolean await(Predicate<Set<String>> condition, Duration time) {
         return view.await(condition, time);
@@ -107,36 +111,40 @@ public final class SharedSet extends AbstractSet<String> implements AutoCloseabl
     }
 
     /**
-     * {@link #add}, without waiting.
+     * Asynchronous {@link #add}.
      *
      * @param element not null
-     * @return whether the set lacked it, when a majority has the change on disk
+     * @return whether the set changed, once committed
      */
     public CompletableFuture<Boolean> addAsync(String element) {
         Args.given(element, "element");
         boolean[] there = new boolean[1];
-        return view.send(Clj.fn(set -> {
-            there[0] = ((IPersistentSet) set).contains(element);
-            return ((IPersistentSet) set).cons(element);
-        }), done -> !there[0]);
+        return view.send(
+                Clj.fn(set -> {
+                    there[0] = ((IPersistentSet) set).contains(element);
+                    return ((IPersistentSet) set).cons(element);
+                }),
+                done -> !there[0]);
     }
 
     /**
-     * {@link #remove}, without waiting.
+     * Asynchronous {@link #remove}.
      *
      * @param element the element
-     * @return whether the set had it, when a majority has the change on disk
+     * @return whether the set changed, once committed
      */
     public CompletableFuture<Boolean> removeAsync(String element) {
         Args.given(element, "element");
         boolean[] there = new boolean[1];
-        return view.send(Clj.fn(set -> {
-            there[0] = ((IPersistentSet) set).contains(element);
-            return there[0] ? ((IPersistentSet) set).disjoin(element) : set;
-        }), done -> there[0]);
+        return view.send(
+                Clj.fn(set -> {
+                    there[0] = ((IPersistentSet) set).contains(element);
+                    return there[0] ? ((IPersistentSet) set).disjoin(element) : set;
+                }),
+                done -> there[0]);
     }
 
-    /** Ends the watches. The data stays. */
+    /** Stops listeners and updates. The stored data is kept. */
     @Override
     public void close() {
         view.close();

@@ -7,9 +7,9 @@ import java.util.concurrent.CompletableFuture;
 import java.util.function.UnaryOperator;
 
 /**
- * One value that all programs of the cluster share, like a {@link java.util.concurrent.atomic.AtomicReference}. See {@link KvStore#value}.
+ * A distributed counterpart of {@link java.util.concurrent.atomic.AtomicReference}. See {@link KvStore#value}.
  *
- * <p>Changes return at once, and are done when a majority has them on disk. It is kept under a key of the store, where {@link KvStore#get} finds it, too.
+ * <p>Writes are asynchronous. The value is stored under an ordinary key, so {@link KvStore#get} can read it too.
  *
  * @param <T> the type of the value
  */
@@ -24,13 +24,14 @@ public final class SharedValue<T> extends View<T> {
     }
 
     static <T> SharedValue<T> open(Object store, String key, Codec<T> codec, T initial, DataOption... options) {
-        return new SharedValue<>(Clj.call(() -> ATOM.invoke(store, key, Bytes.write(codec, initial), Option.map(options))), codec);
+        return new SharedValue<>(
+                Clj.call(() -> ATOM.invoke(store, key, Bytes.write(codec, initial), Option.map(options))), codec);
     }
 
     /**
-     * The value that the cluster has now. Waits for a majority.
+     * Reads the value linearizably, waiting for a quorum.
      *
-     * @param time how long to wait; then it fails with {@link QuorateException.Reason#UNAVAILABLE}
+     * @param time how long to wait before failing with {@link QuorateException.Reason#UNAVAILABLE}
      * @return the value
      */
     @Override
@@ -43,7 +44,7 @@ public final class SharedValue<T> extends View<T> {
      * Sets the value.
      *
      * @param value may be null
-     * @return done when a majority has it on disk
+     * @return a future that completes on commit
      */
     public CompletableFuture<Void> set(T value) {
         byte[] bytes = Bytes.write(codec, value);
@@ -51,14 +52,16 @@ public final class SharedValue<T> extends View<T> {
     }
 
     /**
-     * Replaces the value by the result of a function.
+     * Updates the value atomically.
      *
-     * @param change gets the present value, and runs again with the new one if another program was faster; so it must have no effects
-     * @return the new value, when a majority has it on disk
+     * @param change computes the new value; retried on conflict, so it must have no side effects
+     * @return the new value, once committed
      */
     public CompletableFuture<T> update(UnaryOperator<T> change) {
         Args.given(change, "change");
-        return send(Clj.fn(before -> Bytes.write(codec, change.apply(Bytes.read(codec, before)))), after -> Bytes.read(codec, after));
+        return send(
+                Clj.fn(before -> Bytes.write(codec, change.apply(Bytes.read(codec, before)))),
+                after -> Bytes.read(codec, after));
     }
 
     /**
@@ -70,15 +73,15 @@ public final class SharedValue<T> extends View<T> {
      */
     public CompletableFuture<Boolean> compareAndSet(T expected, T value) {
         byte[] bytes = Bytes.write(codec, value);
-        // A copy, for the comparison may come after the caller has changed it.
+        // Copied, because the caller may mutate it before it is used.
         T wanted = Bytes.read(codec, Bytes.write(codec, expected));
         return sendIf(present -> Objects.deepEquals(wanted, Bytes.read(codec, present)), bytes);
     }
 
     /**
-     * Deletes the key; the value is null then.
+     * Deletes the key, which makes the value null.
      *
-     * @return done when a majority has it on disk
+     * @return a future that completes on commit
      */
     public CompletableFuture<Void> delete() {
         return deleted();

@@ -1,10 +1,10 @@
 package quorate.java;
 
 /**
- * Everything that a {@link ReplicatedState} needs to be stored, as one value that can stand beside the state's class.
+ * The two codecs of a {@link ReplicatedState}.
  *
- * @param commands for commands, which go to disk and to the other servers
- * @param states for states, which are written to snapshots
+ * @param commands encodes commands for the log
+ * @param states encodes states for snapshots
  * @param <C> the type of the commands
  * @param <S> the type of the state
  */

@@ -5,30 +5,31 @@ import java.util.List;
 import java.util.Locale;
 
 /**
- * What a server knows of itself and its cluster.
+ * A server's view of itself and the cluster.
  *
- * @param name of this server
- * @param role of this server
+ * @param name the server's name
+ * @param role its Raft role
  * @param leader the name of the leader, or null while there is none
- * @param term grows with each election
- * @param index of the last write that this server has applied
+ * @param term the Raft term
+ * @param index the last applied log index
  * @param members the names of all servers of the cluster
- * @param problem what is wrong and what to do, in a sentence; null when nothing is
+ * @param problem the current problem and its remedy, or null if healthy
  */
-public record Status(String name, Role role, String leader, long term, long index, List<String> members, String problem) {
+public record Status(
+        String name, Role role, String leader, long term, long index, List<String> members, String problem) {
     /** Roles of a server. */
     public enum Role {
-        /** It looks for its cluster. */
+        /** Has not yet bootstrapped or joined a cluster. */
         WAITING,
-        /** It gets all data, but has no vote. */
+        /** Replicates data but does not vote. */
         LEARNER,
-        /** It follows a leader. */
+        /** Follows a leader. */
         FOLLOWER,
-        /** It stands for election. */
+        /** Is running for election. */
         CANDIDATE,
-        /** It leads. */
+        /** Leads the cluster. */
         LEADER,
-        /** It was closed. */
+        /** Has been closed. */
         CLOSED
     }
 
@@ -41,7 +42,11 @@ public record Status(String name, Role role, String leader, long term, long inde
                 Clj.get(status, "leader"),
                 Clj.number(status, "term"),
                 Clj.number(status, "index"),
-                members == null ? List.of() : members.stream().map(member -> Clj.<String>get(member, "name")).toList(),
+                members == null
+                        ? List.of()
+                        : members.stream()
+                                .map(member -> Clj.<String>get(member, "name"))
+                                .toList(),
                 Clj.get(status, "problem"));
     }
 }

@@ -8,7 +8,8 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.Function;
 
 /**
- * A cluster of real servers in this JVM, for tests. They are named "a", "b", "c" and so on. {@code quorate.test}, the same for Clojure, describes what differs from real processes.
+ * A test cluster of real servers in this JVM, named "a", "b", "c" and so on. The Clojure namespace {@code quorate.test}
+ * documents how it differs from separate processes.
  *
  * <pre>{@code
  * try (TestCluster<KvStore> cluster = TestCluster.start(3)) {
@@ -18,7 +19,7 @@ import java.util.function.Function;
  * }
  * }</pre>
  *
- * @param <N> what runs on each server: a {@link KvStore} or a {@link ReplicatedState}
+ * @param <N> the node type: a {@link KvStore} or a {@link ReplicatedState}
  */
 public final class TestCluster<N> implements AutoCloseable {
     private static final IFn CLUSTER = Clj.function("quorate.test", "cluster");
@@ -42,22 +43,23 @@ public final class TestCluster<N> implements AutoCloseable {
     }
 
     /**
-     * Starts key-value stores, and returns when they are one cluster.
+     * Starts key-value stores and waits until they form a cluster.
      *
-     * @param servers how many, 1 to 9
-     * @return the cluster; close it
+     * @param servers the cluster size, 1 to 9
+     * @return the cluster, which the caller must close
      */
     public static TestCluster<KvStore> start(int servers) {
         return start(servers, Quorate::kv);
     }
 
     /**
-     * Starts servers with settings of your own, and returns when they are one cluster. That chooses addresses and directories itself.
+     * Starts servers with custom settings and waits until they form a cluster. Addresses and directories are assigned
+     * automatically.
      *
-     * @param servers how many, 1 to 9
+     * @param servers the cluster size, 1 to 9
      * @param settings the settings of the server with this name, such as {@code Quorate::kv}; called for each start
-     * @param <N> what runs on each server
-     * @return the cluster; close it
+     * @param <N> the node type
+     * @return the cluster, which the caller must close
      */
     public static <N> TestCluster<N> start(int servers, Function<String, ServerOptions<N, ?>> settings) {
         Args.given(settings, "settings");
@@ -65,7 +67,10 @@ public final class TestCluster<N> implements AutoCloseable {
         Object cluster = Clj.call(() -> CLUSTER.invoke((long) servers, Clj.fn(name -> {
             ServerOptions<N, ?> own = settings.apply((String) name);
             last.put((String) name, own);
-            return own.config().without(Clj.key("this-server")).without(Clj.key("servers")).without(Clj.key("log-directory"));
+            return own.config()
+                    .without(Clj.key("this-server"))
+                    .without(Clj.key("servers"))
+                    .without(Clj.key("log-directory"));
         })));
         return new TestCluster<>(cluster, last);
     }
@@ -73,7 +78,7 @@ public final class TestCluster<N> implements AutoCloseable {
     /**
      * The names of all servers.
      *
-     * @return in order
+     * @return the names, in order
      */
     @SuppressWarnings("unchecked")
     public List<String> servers() {
@@ -81,7 +86,7 @@ public final class TestCluster<N> implements AutoCloseable {
     }
 
     /**
-     * What runs on a server.
+     * Returns a server's store or state machine.
      *
      * @param server its name
      * @return the store or state
@@ -97,7 +102,7 @@ public final class TestCluster<N> implements AutoCloseable {
     }
 
     /**
-     * The server that leads a majority.
+     * Returns the leader that has a quorum.
      *
      * @return its name
      */
@@ -106,7 +111,7 @@ public final class TestCluster<N> implements AutoCloseable {
     }
 
     /**
-     * Waits up to 30 seconds for the server that leads a majority.
+     * Waits up to 30 seconds for a leader that has a quorum.
      *
      * @return its name
      */
@@ -115,7 +120,7 @@ public final class TestCluster<N> implements AutoCloseable {
     }
 
     /**
-     * Ends a server as if its process had died, as far as that can be done in one JVM.
+     * Simulates a server crash, as closely as one JVM allows.
      *
      * @param server its name
      */
@@ -125,10 +130,10 @@ public final class TestCluster<N> implements AutoCloseable {
     }
 
     /**
-     * Starts a server again, with its directory.
+     * Restarts a server from its data directory.
      *
      * @param server its name
-     * @return what runs on it now
+     * @return its new store or state machine
      */
     public N restart(String server) {
         Args.given(server, "server");
@@ -137,7 +142,7 @@ public final class TestCluster<N> implements AutoCloseable {
     }
 
     /**
-     * Separates some servers from all others, until {@link #heal}.
+     * Isolates some servers from the rest until {@link #heal}.
      *
      * @param servers their names
      */
@@ -146,13 +151,13 @@ public final class TestCluster<N> implements AutoCloseable {
         Clj.call(() -> PARTITION.invoke(cluster, List.of(servers)));
     }
 
-    /** Ends the partition. */
+    /** Heals the network partition. */
     public void heal() {
         Clj.call(() -> HEAL.invoke(cluster));
     }
 
     /**
-     * Makes a server stand still for the others, like a suspended machine, until {@link #resume}.
+     * Makes a server appear suspended to its peers until {@link #resume}.
      *
      * @param server its name
      */
@@ -162,7 +167,7 @@ public final class TestCluster<N> implements AutoCloseable {
     }
 
     /**
-     * Lets a server go on.
+     * Resumes a paused server.
      *
      * @param server its name
      */
@@ -171,7 +176,7 @@ public final class TestCluster<N> implements AutoCloseable {
         Clj.call(() -> RESUME.invoke(cluster, server));
     }
 
-    /** Ends all that the cluster has started, and deletes its files. */
+    /** Stops all servers and deletes their files. */
     @Override
     public void close() {
         Clj.close(cluster);

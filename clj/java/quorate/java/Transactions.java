@@ -8,38 +8,41 @@ import java.util.function.Supplier;
 final class Transactions {
     private static final ThreadLocal<Boolean> RUNNING = ThreadLocal.withInitial(() -> false);
 
-    /** Apart, so that programs without transactions do not load their code. */
+    /** Loads {@code quorate.data} on first use. */
     private static final class Loaded {
         static final IFn TRANSACT = Clj.function("quorate.data", "transact");
     }
 
     private Transactions() {}
 
-    /** Whether this thread is in the body of one. */
+    /** Whether this thread is inside a transaction. */
     static boolean running() {
         return RUNNING.get();
     }
 
-    /** Refuses a call that would be no part of the transaction around it. */
+    /** Rejects a call that cannot take part in the enclosing transaction. */
     static void outside(String call) {
         if (running()) {
-            throw QuorateException.invalid(call + " cannot take part in atomically, whose body may run again or be undone; call it before or after.");
+            throw QuorateException.invalid(call
+                    + " cannot take part in atomically, whose body may be retried or rolled back; call it"
+                    + " before or after.");
         }
     }
 
     @SuppressWarnings("unchecked")
     static <T> T run(Object store, Grant grant, Supplier<T> body) {
-        return (T) Clj.call(() -> Loaded.TRANSACT.invoke(store, grant == null ? null : Clj.map("while", grant.inner()), new AFn() {
-            @Override
-            public Object invoke() {
-                boolean nested = running();
-                RUNNING.set(true);
-                try {
-                    return body.get();
-                } finally {
-                    RUNNING.set(nested);
-                }
-            }
-        }));
+        return (T) Clj.call(() ->
+                Loaded.TRANSACT.invoke(store, grant == null ? null : Clj.map("while", grant.inner()), new AFn() {
+                    @Override
+                    public Object invoke() {
+                        boolean nested = running();
+                        RUNNING.set(true);
+                        try {
+                            return body.get();
+                        } finally {
+                            RUNNING.set(nested);
+                        }
+                    }
+                }));
     }
 }

@@ -2,11 +2,9 @@ package quorate.java;
 
 import clojure.lang.IPersistentMap;
 import clojure.lang.IPersistentVector;
-import clojure.lang.PersistentVector;
-import clojure.lang.RT;
 
 /**
- * Several writes that happen together, or not at all.
+ * An atomic set of conditions and writes.
  *
  * <pre>{@code
  * store.transact(new Txn()
@@ -16,33 +14,33 @@ import clojure.lang.RT;
  * }</pre>
  */
 public final class Txn {
-    private IPersistentVector guards = PersistentVector.EMPTY;
-    private IPersistentVector writes = PersistentVector.EMPTY;
+    private IPersistentVector guards = Clj.vector();
+    private IPersistentVector writes = Clj.vector();
     private Grant grant;
 
-    /** A transaction without conditions and writes. */
+    /** Creates an empty transaction. */
     public Txn() {}
 
-    /** For one that is sent at once, and so needs no copy of the value. */
+    /** Skips copying the value, for a transaction that is submitted immediately. */
     static Txn putting(String key, byte[] value) {
         return new Txn().write(Clj.key("put"), key, value);
     }
 
     private Txn guard(Object... guard) {
-        guards = guards.cons(RT.vector(guard));
+        guards = guards.cons(Clj.vector(guard));
         return this;
     }
 
     private Txn write(Object... write) {
-        writes = writes.cons(RT.vector(write));
+        writes = writes.cons(Clj.vector(write));
         return this;
     }
 
     /**
-     * Only if the key exists.
+     * Requires the key to exist.
      *
      * @param key the key
-     * @return this
+     * @return this object
      */
     public Txn ifExists(String key) {
         Args.given(key, "key");
@@ -50,10 +48,10 @@ public final class Txn {
     }
 
     /**
-     * Only if the key does not exist.
+     * Requires the key to be absent.
      *
      * @param key the key
-     * @return this
+     * @return this object
      */
     public Txn ifAbsent(String key) {
         Args.given(key, "key");
@@ -61,11 +59,11 @@ public final class Txn {
     }
 
     /**
-     * Only if the key has this value. Never holds for a counter; use {@link #ifRevision} there.
+     * Requires the key to have this value. Never matches a counter; use {@link #ifRevision} instead.
      *
      * @param key the key
      * @param value the value
-     * @return this
+     * @return this object
      */
     public Txn ifValue(String key, byte[] value) {
         Args.given(key, "key");
@@ -74,11 +72,11 @@ public final class Txn {
     }
 
     /**
-     * Only if nobody has written the key since.
+     * Requires the key to be unchanged.
      *
      * @param key the key
-     * @param revision that of the {@link Entry} that was read
-     * @return this
+     * @param revision the revision of the {@link Entry} that was read
+     * @return this object
      */
     public Txn ifRevision(String key, long revision) {
         Args.given(key, "key");
@@ -90,7 +88,7 @@ public final class Txn {
      *
      * @param key the key
      * @param value its new value
-     * @return this
+     * @return this object
      */
     public Txn put(String key, byte[] value) {
         Args.given(key, "key");
@@ -102,7 +100,7 @@ public final class Txn {
      * Removes a key.
      *
      * @param key the key
-     * @return this
+     * @return this object
      */
     public Txn delete(String key) {
         Args.given(key, "key");
@@ -110,10 +108,10 @@ public final class Txn {
     }
 
     /**
-     * Only while this program holds a lock; otherwise it fails with {@link QuorateException.Reason#LOST}.
+     * Fences the write: it fails with {@link QuorateException.Reason#LOST} unless the lock is still held.
      *
      * @param held the lock, see {@link KvStore#acquire}
-     * @return this
+     * @return this object
      */
     public Txn whileHeld(Grant held) {
         Args.given(held, "held");

@@ -13,7 +13,7 @@ import java.util.function.Function;
 import java.util.function.Predicate;
 
 /**
- * What this program knows of something that all programs of the cluster share. It is kept up to date in memory, so reading it never waits.
+ * A local cache of shared data. It is updated in the background, so reads never block.
  *
  * @param <T> the type of the value
  */
@@ -26,8 +26,9 @@ public class View<T> implements AutoCloseable {
     private static final IFn DELETE = Clj.function("quorate.data", "delete!");
     private static final IFn TRANSACTION = Clj.function("quorate.impl.data.transaction", "running-here");
 
-    /** A reference of Clojure's. */
+    /** The underlying Clojure reference. */
     final Object ref;
+
     private final Function<Object, T> read;
 
     View(Object ref, Function<Object, T> read) {
@@ -36,9 +37,10 @@ public class View<T> implements AutoCloseable {
     }
 
     /**
-     * The value as this program knows it, with everything that this program has written. What others wrote arrives a moment later. After the store is closed, the last value.
+     * Returns the cached value. It includes this process's own writes; other writes arrive shortly after they commit.
+     * Once the store is closed, it returns the last value.
      *
-     * @return do not change it
+     * @return the value, which must not be mutated
      */
     public T get() {
         return read.apply(raw());
@@ -50,10 +52,11 @@ public class View<T> implements AutoCloseable {
     }
 
     /**
-     * Calls a listener with each later change, in order. Changes that happen at the same time, or faster than the listener, may come as one.
+     * Calls a listener for each later change, in order. Changes may be coalesced if they are concurrent or the listener
+     * is slow.
      *
-     * @param listener gets the value before and after; what it throws is logged
-     * @return closing it ends the calls
+     * @param listener receives the old and new contents; its exceptions are logged
+     * @return a handle that removes the listener
      */
     public Watch watch(BiConsumer<T, T> listener) {
         Args.given(listener, "listener");
@@ -77,50 +80,55 @@ public class View<T> implements AutoCloseable {
     /**
      * Waits until the value meets a condition.
      *
-     * @param condition for the value
+     * @param condition tests the value
      * @param time how long to wait
-     * @return false if the time was over before
+     * @return false if the wait timed out
      * @throws QuorateException if the thread is interrupted, or the store closed
      */
     public boolean await(Predicate<T> condition, Duration time) {
         Args.given(condition, "condition");
         Args.given(time, "time");
         Object late = new Object();
-        return late != Clj.call(() -> WAIT_FOR.invoke(ref, Clj.fn(value -> condition.test(read.apply(value))), Args.waitMillis(time), late));
+        return late
+                != Clj.call(() -> WAIT_FOR.invoke(
+                        ref, Clj.fn(value -> condition.test(read.apply(value))), Args.waitMillis(time), late));
     }
 
-    /** Ends the watches, and what else keeps it up to date. The data stays. */
+    /** Stops listeners and updates. The stored data is kept. */
     @Override
     public void close() {
         Clj.close(ref);
     }
 
-    /** The value that the cluster has now. */
+    /** Reads the value linearizably. */
     T current(Duration time) {
         Object late = new Object();
         long millis = Args.requestMillis(time);
         Object found = Clj.call(() -> ((IBlockingDeref) ref).deref(millis, late));
         if (found == late) {
-            throw QuorateException.unavailable("The cluster did not answer within " + millis + " ms. get() has the last value that this program knew.");
+            throw QuorateException.unavailable(
+                    "The cluster did not answer within " + millis + " ms. get() returns the last cached value.");
         }
         return read.apply(found);
     }
 
-    /** Replaces the value by the result of {@code change}, and waits; within a transaction as a part of that. */
+    /** Applies {@code change} and waits for the commit, or joins the enclosing transaction. */
     void swap(IFn change) {
         Clj.call(() -> SWAP.invoke(ref, change));
     }
 
     /** Like {@link #swap}, without waiting. */
     <R> CompletableFuture<R> send(IFn change, Function<Object, R> result) {
-        return Clj.then(() -> TRANSACTION.invoke() == null
-                ? SEND.invoke(ref, change)
-                : CompletableFuture.completedFuture(SWAP.invoke(ref, change)), result);
+        return Clj.then(
+                () -> TRANSACTION.invoke() == null
+                        ? SEND.invoke(ref, change)
+                        : CompletableFuture.completedFuture(SWAP.invoke(ref, change)),
+                result);
     }
 
     /**
-     * Replaces the value by {@code value} if {@code condition} holds for the present one, as Clojure has them. Otherwise nothing is written: what a function throws is
-     * the outcome of its change, once the cluster has confirmed what the function has read.
+     * Sets the raw value if {@code condition} holds. Otherwise the update function throws, which becomes the outcome
+     * once the cluster has validated its reads.
      */
     CompletableFuture<Boolean> sendIf(Predicate<Object> condition, Object value) {
         IFn change = Clj.fn(present -> {
@@ -136,7 +144,8 @@ public class View<T> implements AutoCloseable {
     }
 
     private static boolean refused(Throwable failure) {
-        QuorateException known = QuorateException.of(failure instanceof CompletionException ? failure.getCause() : failure);
+        QuorateException known =
+                QuorateException.of(failure instanceof CompletionException ? failure.getCause() : failure);
         if (known.getCause() instanceof Unchanged) {
             return false;
         }

@@ -1,8 +1,8 @@
 package quorate.java;
 
-/** Tells a listener of changes, until it or its store is closed. */
+/** A subscription to key changes, which lasts until it or its store is closed. */
 public interface Watch extends Registration {
-    /** Ends the calls, also those for changes that wait. A call that is under way is not waited for. */
+    /** Cancels the watch and drops queued events. Does not wait for a running listener. */
     @Override
     void close();
 }

@@ -1,10 +1,10 @@
 package quorate.java;
 
 /**
- * What became of a write.
+ * The result of a write.
  *
  * @param succeeded false if its condition did not hold; then nothing was written
- * @param revision of the store, after the write
+ * @param revision the store's revision after the write
  */
 public record Written(boolean succeeded, long revision) {
     static Written of(Object result) {

@@ -32,7 +32,7 @@ public final class Native {
      * Starts a session.
      *
      * @param configEdn an EDN map in UTF-8, such as
-     *     {@code {:name "a" :servers {"a" "127.0.0.1:7001"} :data-dir "data"}} or {@code {:engine :echo}};
+     *     {@code {:name "a" :servers {"a" "127.0.0.1:7001"} :data-dir "data"}};
      *     {@code native/bridge/src/edn_config.rs} lists the keys
      * @return a handle, greater than 0
      * @throws QuorateException when the configuration is wrong (naming the key) or the engine cannot start

@@ -17,7 +17,7 @@ import java.util.stream.Collectors;
  * {@code native/linux-x86_64/libquorate.so}), which is first copied to a temporary file.
  *
  * <p>The JVM allows only one class loader to load a given library file; a second one gets an error that says so. If the library
- * comes from the jar, each class loader gets its own copy, with separate sessions.
+ * comes from the jar, any number of class loaders can use it, and they share one instance.
  *
  * <p>From JDK 24 on the JVM warns when a library is loaded, unless it is started with
  * {@code --enable-native-access=ALL-UNNAMED} or from a jar with {@code Enable-Native-Access: ALL-UNNAMED} in its manifest.
@@ -145,6 +145,7 @@ public final class NativeLibrary {
         try {
             Files.copy(in, copy, StandardCopyOption.REPLACE_EXISTING);
             checkExecutable(copy.toFile());
+            SharedCopy.share(copy);
             loadFile(copy.toFile());
         } finally {
             if (!os().equals("windows")) {

@@ -15,8 +15,9 @@
     (when-not (neg? got) got)))
 
 (defn- marked
-  "Charset and length of the byte-order mark that starts with the first two bytes. The length is 0 for UTF-16 without a mark, in which every
-  second byte of plain text is 0 (keys have no byte 0, so no other text starts like that). nil for other text, which is read unchanged."
+  "Charset and length of the byte-order mark that starts with the first two bytes. The length is 0 for UTF-16 without a
+  mark, in which every second byte of plain text is 0 (keys have no byte 0, so no other text starts like that). nil for
+  other text, which is read unchanged."
   [one two]
   (cond (= [0xEF 0xBB] [one two])                 [StandardCharsets/UTF_8 3]
         (= [0xFF 0xFE] [one two])                 [StandardCharsets/UTF_16LE 2]
@@ -51,8 +52,8 @@
       (recoded from charset))))
 
 (defn text
-  "A delay of the stream `from` without its byte-order mark, converted from UTF-16 to UTF-8 if necessary. The detection blocks until two
-  bytes have arrived, or three if they start a mark; the shortest line is long enough."
+  "A delay of the stream `from` without its byte-order mark, converted from UTF-16 to UTF-8 if necessary. The detection
+  blocks until two bytes have arrived, or three if they start a mark; the shortest line is long enough."
   [from]
   (delay (opened from)))
 

@@ -69,7 +69,8 @@
   (<= 0 (first-of line octet (alength line))))
 
 (defn looks-like
-  "The name of the separator that a line seems to use instead of its first space, which is at `space` or -1; nil if it seems to use none."
+  "The name of the separator that a line seems to use instead of its first space, which is at `space` or -1; nil if it
+  seems to use none."
   [^bytes line ^long space]
   (let [to (if (neg? space) (alength line) space)]
     (cond (<= 0 (first-of line 9 to))  "tab"

@@ -43,8 +43,8 @@
   nil)
 
 (defn enter!
-  "Reserves the name `who`, and tells the others. Returns true, or nil if somebody has that name: two people who choose it at the same time, on
-  two servers, do not both get it."
+  "Reserves the name `who`, and tells the others. Returns true, or nil if somebody has that name: two people who choose
+  it at the same time, on two servers, do not both get it."
   [{:keys [store people messages]} who]
   (d/dosync store
     (when-not (contains? @people who)
@@ -91,8 +91,8 @@
        (text-response 404 "There is no such page.")))))
 
 (defn start
-  "Starts the server `server`, with its data in `directory`. `servers` as in [[servers]]; port 0 is any free one. Returns a function that stops it;
-  its metadata has the `:chat` and the `:port`."
+  "Starts the server `server`, with its data in `directory`. `servers` as in [[servers]]; port 0 is any free one.
+  Returns a function that stops it; its metadata has the `:chat` and the `:port`."
   [servers server directory]
   (let [store (kv/open {:this-server server, :servers (update-vals servers :address), :log-directory directory})
         chat  (chat store)
@@ -110,5 +110,5 @@
         (let [stop (start servers server (str "target/chat/" server))]
           (.addShutdownHook (Runtime/getRuntime) (Thread. ^Runnable stop))
           (println (str "Open http://127.0.0.1:" (:port (meta stop)) ". Ctrl-C stops this server."))))
-    (do (println "Which server? lein with-profile stock-ring run -m examples.chat a, and the same with b and c in other terminals.")
+    (do (println "Usage: lein with-profile stock-ring run -m examples.chat a|b|c")
         (System/exit 2))))

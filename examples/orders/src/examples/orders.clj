@@ -18,12 +18,13 @@
 
 (defn- open [servers server directory]
   ;; A killed packer's orders go back after these three seconds, instead of ten.
-  (kv/open {:this-server server, :servers servers, :log-directory (str (io/file directory server)), :session-ms 3000, :log-level :error}))
+  (kv/open {:this-server server, :servers servers, :log-directory (str (io/file directory server))
+            :session-ms 3000, :log-level :error}))
 
 ;; ------------------------------------------------------------------------------------------------------- packers
 
 (defn pack!
-  "Packs one order. That it was packed, and by whom, is written together with the end of the job: so it cannot happen twice, and none is forgotten."
+  "Packs one order. The result and the acknowledgement commit together, so it takes effect exactly once."
   [store packed who job]
   (Thread/sleep 50)
   (d/dosync store
@@ -45,7 +46,9 @@
   ^Process [servers who directory]
   (let [java    (str (io/file (System/getProperty "java.home") "bin" "java"))
         options (.getInputArguments (ManagementFactory/getRuntimeMXBean))
-        command (concat [java] options ["-cp" (System/getProperty "java.class.path") "clojure.main" "-m" "examples.orders" (pr-str servers) who (str directory)])]
+        command (concat [java] options
+                        ["-cp" (System/getProperty "java.class.path")
+                         "clojure.main" "-m" "examples.orders" (pr-str servers) who (str directory)])]
     (-> (ProcessBuilder. ^List (vec command))
         (.redirectErrorStream true)
         (.redirectOutput (io/file directory (str who ".log")))
@@ -63,7 +66,8 @@
     (throw (ex-info (str "Only " (count @packed) " orders were packed in time.") {}))))
 
 (defn story
-  "Takes orders, kills a packer in the middle, and returns who has packed each order: a map from its number to names. Files are in `directory`."
+  "Takes orders, kills a packer in the middle, and returns who has packed each order: a map from its number to names.
+  Files are in `directory`."
   [directory]
   (.mkdirs (io/file directory))
   (let [servers (zipmap ["shop" "ann" "ben"] (free-addresses 3))
@@ -79,7 +83,8 @@
         (.destroyForcibly ^Process (packers "ann"))
         (println "Ann is killed, with" (:held @orders) "orders in their hands.")
         (await-packed packed orders-count)
-        (println "Packed by Ann:" (count (filter #{["ann"]} (vals @packed))) "- by Ben:" (count (filter #{["ben"]} (vals @packed))))
+        (println "Packed by Ann:" (count (filter #{["ann"]} (vals @packed)))
+                 "- by Ben:" (count (filter #{["ben"]} (vals @packed))))
         (into {} @packed))
       (finally
         (doseq [^Process packer (vals packers)]

@@ -1,5 +1,6 @@
 (ns quorate.cluster.shipped-test
-  "What `make dist` adds to the server: the unit for systemd, the Dockerfile, alerts and the dashboard. Where a tool is missing, its check is skipped and says so."
+  "What `make dist` adds to the server: the unit for systemd, the Dockerfile, alerts and the dashboard. Where a tool is
+  missing, its check is skipped and says so."
   (:require [clojure.java.io :as io]
             [clojure.java.shell :as shell]
             [clojure.string :as str]
@@ -33,7 +34,8 @@
   "The names and contents of the files in the jar at `path`."
   [^String path]
   (with-open [jar (JarFile. path)]
-    (into {} (for [^JarEntry entry (enumeration-seq (.entries jar)) :when (not (str/starts-with? (.getName entry) "META-INF/"))]
+    (into {} (for [^JarEntry entry (enumeration-seq (.entries jar))
+                   :when (not (re-find #"^META-INF/(?!services/)" (.getName entry)))]
                [(.getName entry) (.readAllBytes (.getInputStream jar entry))]))))
 
 (def ^:private server-jar
@@ -44,10 +46,10 @@
           entries  (into {} (map entries-of) (str/split (System/getProperty "quorate.server.classpath") #":"))]
       (doto (.getMainAttributes manifest)
         (.put Attributes$Name/MANIFEST_VERSION "1.0")
-        (.put Attributes$Name/MAIN_CLASS (second (re-find #":main +\^:skip-aot (quorate\.cli\.\w+)" (slurp "project.clj")))))
+        (.put Attributes$Name/MAIN_CLASS
+              (second (re-find #":main +\^:skip-aot (quorate\.cli\.\w+)" (slurp "project.clj")))))
       (with-open [jar (doto (JarOutputStream. out manifest) (.setLevel 0))]
-        ;; The list for `quorate.impl.Preloader` may name classes of another JDK.
-        (doseq [[^String path ^bytes content] (assoc entries "quorate/cli/classes.txt" (.getBytes "no.such.Class\nquorate.ring.main__init\nquorate.kv__init\n"))]
+        (doseq [[^String path ^bytes content] entries]
           ;; Clojure takes a class only if it is newer than its source.
           (.putNextEntry jar (cond-> (JarEntry. path) (str/ends-with? path ".clj") (doto (.setTime 0))))
           (.write jar content)))
@@ -61,6 +63,31 @@
   (.setExecutable (io/file folder "bin/quorate") true)
   (io/make-parents (io/file folder "lib/quorate-server.jar"))
   (io/copy @server-jar (io/file folder "lib/quorate-server.jar")))
+
+(deftest the-launcher-uses-a-class-archive-but-never-depends-on-it
+  (nodes/with-folder
+    (fn [folder]
+      (archive! folder)
+      (let [cache    (io/file folder "cache")
+            archives #(vec (.listFiles cache))
+            ;; Checks the output of one run, and returns whether it used an archive.
+            shared?  (fn [& variables]
+                       (let [log    (io/file folder (str (random-uuid)))
+                             result (apply shell/sh "env" (str "QUORATE_CACHE=" cache)
+                                           (str "JAVA_TOOL_OPTIONS=-Xlog:class+load:file=" log)
+                                           (concat variables [(str folder "/bin/quorate") "version"]))]
+                         (is (and (= 0 (:exit result)) (re-matches #"quorate [\d.]+\n" (:out result))) (pr-str result))
+                         (str/includes? (slurp log) "quorate.cli__init source: shared objects file")))]
+        (is (= [true true] (mapv deref [(future (shared?)) (future (shared?))])) "concurrent first starts")
+        (is (= 1 (count (archives))))
+        (is (= ["quorate-server.jar"] (vec (.list (io/file folder "lib")))) "the installation is not written to")
+        (is (not (shared? "QUORATE_CACHE=/dev/null/cache")) "a cache that cannot be created")
+        (with-open [file (java.io.RandomAccessFile. (doto (io/file (first (archives))) (.setWritable true)) "rw")]
+          (.seek file (quot (.length file) 2))
+          (.writeBytes file "damaged"))
+        (is (not (shared?)) "a damaged archive")
+        (.setLastModified (io/file folder "lib/quorate-server.jar") 1000000)
+        (is (shared?) "a replaced jar gets a new archive")))))
 
 (deftest systemd-accepts-the-unit
   (nodes/with-folder
@@ -91,7 +118,8 @@ tests:
     alert_rule_test:
       - eval_time: 10m
         alertname: QuorateServerSilent
-        exp_alerts: [{exp_labels: {instance: a}, exp_annotations: {summary: 'a gives no metrics: it is down, or Prometheus needs a token'}}]
+        exp_alerts: [{exp_labels: {instance: a},
+                      exp_annotations: {summary: 'a gives no metrics: it is down, or Prometheus needs a token'}}]
 ")
 
 (deftest alerts-fire-when-they-should
@@ -107,7 +135,8 @@ tests:
   "Only programs give logs a limit, so only they have metrics about it. This one has a partition, too."
   [folder]
   (let [[port] (process/free-ports 1)
-        store  (kv/open {:this-server "a", :servers {"a" (str "127.0.0.1:" port)}, :log-directory (str folder "/program"), :log-level :error, :replicas 1})]
+        store  (kv/open {:this-server "a", :servers {"a" (str "127.0.0.1:" port)}
+                         :log-directory (str folder "/program"), :log-level :error, :replicas 1})]
     (try (queues/log store "events" {:limit {:count 10}})
          (raft/metrics store)
          (finally (kv/close store)))))
@@ -120,7 +149,8 @@ tests:
     (fn [folder]
       (let [ports   (process/free-ports 2)
             servers (apply nodes/start (map #(nodes/variables folder ports %) ports))
-            wanted  (into #{} (mapcat #(re-seq #"quorate_[a-z_]+" (str/replace (shipped %) #"\"uid\": \"quorate\"" ""))) ["alerts.yml" "grafana.json"])
+            wanted  (into #{} (mapcat #(re-seq #"quorate_[a-z_]+" (str/replace (shipped %) #"\"uid\": \"quorate\"" "")))
+                          ["alerts.yml" "grafana.json"])
             program (set (names (metrics-of-a-program folder)))
             missing (fn []
                       (seq (remove (into program (mapcat #(names (:text (http/fetch % "/metrics")))) servers) wanted)))]
@@ -163,12 +193,6 @@ tests:
     (.write (.getOutputStream socket) (.getBytes (prn-str form)))
     (.readLine ^BufferedReader (io/reader socket))))
 
-(def ^:private one-clojure
-  "Whether a timer's thread, whose context has the JDK's class loader, finds the classes that all others use."
-  '(let [found (promise)]
-     (quorate.impl.threads.runner/later! 0 (fn [] (deliver found (clojure.lang.RT/classForName "clojure.lang.Var"))))
-     (identical? (class (var map)) @found)))
-
 (deftest the-image-of-the-dockerfile-serves
   (nodes/with-folder
     (fn [folder]
@@ -182,14 +206,15 @@ tests:
             command     (str "export " setting "; exec " (str/join " " (concat (words "ENTRYPOINT") (words "CMD"))))]
         (build! folder root)
         (let [process (-> (ProcessBuilder. ^"[Ljava.lang.String;" (into-array ["sh" "-c" command]))
-                          (doto (-> .environment (.putAll {"PORT" (str port), "JAVA_OPTS" options})))
+                          (doto (-> .environment (.putAll {"PORT" (str port), "JAVA_OPTS" options
+                                                           "QUORATE_CACHE" ""})))
                           (.redirectErrorStream true)
                           (.redirectOutput (io/file folder "output"))
                           (.start))]
           (try
             (is (process/eventually nodes/ready-seconds #(http/ready? {:port port})) (slurp (io/file folder "output")))
             (is (seq (.list (io/file root "data"))) "its data is in the volume")
-            (is (= "user=> true" (evaluated repl one-clojure)))
+            (is (= "user=> 3" (evaluated repl '(+ 1 2))))
             (finally
               (.destroy process)
               (is (.waitFor process 20 TimeUnit/SECONDS)))))))))

@@ -32,18 +32,29 @@ class LocksTest {
         Grant first = store.acquire("nightly").get();
         assertTrue(first.held());
         assertEquals(Reason.LOCK_TIMEOUT, reasonOf(cluster.node("b").acquire("nightly", LockOption.timeout(SHORT))));
-        assertTrue(store.put("last-run", new byte[1], PutOption.whileHeld(first)).get().succeeded());
-        assertTrue(store.transact(new Txn().delete("last-run").whileHeld(first)).get().succeeded());
+        assertTrue(store.put("last-run", new byte[1], PutOption.whileHeld(first))
+                .get()
+                .succeeded());
+        assertTrue(store.transact(new Txn().delete("last-run").whileHeld(first))
+                .get()
+                .succeeded());
 
         assertTrue(first.release().get());
         assertFalse(first.held());
-        try (Grant second = cluster.node("b").acquire("nightly", LockOption.timeout(PATIENCE)).get()) {
+        try (Grant second = cluster.node("b")
+                .acquire("nightly", LockOption.timeout(PATIENCE))
+                .get()) {
             assertTrue(second.token() > first.token());
         }
         assertEquals(Reason.LOST, reasonOf(store.put("last-run", new byte[1], PutOption.whileHeld(first))));
-        assertEquals(Reason.LOST, reasonOf(store.transact(new Txn().delete("last-run").whileHeld(first))));
+        assertEquals(
+                Reason.LOST,
+                reasonOf(store.transact(new Txn().delete("last-run").whileHeld(first))));
         SharedCounter runs = store.counter("runs");
-        assertEquals(Reason.LOST, assertThrows(QuorateException.class, () -> store.atomically(first, () -> runs.add(1))).reason());
+        assertEquals(
+                Reason.LOST,
+                assertThrows(QuorateException.class, () -> store.atomically(first, () -> runs.add(1)))
+                        .reason());
     }
 
     @Test
@@ -51,7 +62,8 @@ class LocksTest {
         Grant first = cluster.node("a").acquire("line").get();
         CompletableFuture<Grant> given = cluster.node("b").acquire("line", LockOption.timeout(PATIENCE));
         given.cancel(true);
-        CompletableFuture<Grant> late = cluster.node("b").acquire("line", LockOption.timeout(PATIENCE)).orTimeout(1, TimeUnit.MILLISECONDS);
+        CompletableFuture<Grant> late =
+                cluster.node("b").acquire("line", LockOption.timeout(PATIENCE)).orTimeout(1, TimeUnit.MILLISECONDS);
         assertThrows(ExecutionException.class, late::get);
         CompletableFuture<Grant> interrupted = cluster.node("b").acquire("line", LockOption.timeout(PATIENCE));
         Thread.currentThread().interrupt();
@@ -64,9 +76,11 @@ class LocksTest {
     @Test
     void aSemaphoreHasSeveralHolders(TestCluster<KvStore> cluster) throws Exception {
         LockOption two = LockOption.permits(2);
-        try (Grant one = cluster.node("a").acquire("pool", two).get(); Grant other = cluster.node("b").acquire("pool", two).get()) {
+        try (Grant one = cluster.node("a").acquire("pool", two).get();
+                Grant other = cluster.node("b").acquire("pool", two).get()) {
             assertTrue(one.held() && other.held());
-            assertEquals(Reason.LOCK_TIMEOUT, reasonOf(cluster.node("c").acquire("pool", two, LockOption.timeout(SHORT))));
+            assertEquals(
+                    Reason.LOCK_TIMEOUT, reasonOf(cluster.node("c").acquire("pool", two, LockOption.timeout(SHORT))));
         }
     }
 
@@ -97,6 +111,11 @@ class LocksTest {
     @Test
     void theLivingKnowEachOther(TestCluster<KvStore> cluster) {
         cluster.node("b").members("north");
-        assertTrue(cluster.node("a").members(null).await(all -> all.keySet().equals(Set.of("a", "b")) && "north".equals(all.get("b").note()), PATIENCE));
+        assertTrue(cluster.node("a")
+                .members(null)
+                .await(
+                        all -> all.keySet().equals(Set.of("a", "b"))
+                                && "north".equals(all.get("b").note()),
+                        PATIENCE));
     }
 }

@@ -44,13 +44,22 @@ class MisuseTest {
     @BeforeAll
     static void open(@TempDir Path directory) {
         store = Quorate.kv("a").directory(directory).onError(ERRORS::add).open();
-        clojureStore = Clojure.var("quorate.kv", "attach").invoke(Clojure.var("clojure.core", "last").invoke(Clojure.var("quorate.raft", "running").invoke()));
+        clojureStore = Clojure.var("quorate.kv", "attach")
+                .invoke(Clojure.var("clojure.core", "last")
+                        .invoke(Clojure.var("quorate.raft", "running").invoke()));
         store.put("first", ONE).join();
     }
 
     @AfterAll
     static void close() {
         store.close();
+    }
+
+    @Test
+    void aMissingResultFieldIsAnErrorAndNotZeroOrFalse() {
+        assertEquals(new Written(false, 0), Written.of(Clj.map("succeeded?", false, "revision", 0L)));
+        assertThrows(IllegalStateException.class, () -> Written.of(Clj.map("succeeded?", true)));
+        assertThrows(IllegalStateException.class, () -> Written.of(Clj.map("revision", 1L)));
     }
 
     private static void refused(String words, Executable... calls) {
@@ -65,10 +74,21 @@ class MisuseTest {
     @Test
     void nullIsRefusedByName() {
         assertAll(Stream.<Executable>of(
-                () -> store.put(null, ONE), () -> store.put("null", null), () -> store.put("null", ONE, (PutOption) null), () -> new Txn().whileHeld(null),
-                () -> store.atomically(null, () -> 1), () -> store.watch(Prefix.of("none"), null), () -> store.map("null", null), () -> store.lock(null),
-                () -> JobOption.id(null), () -> store.queue("null", Codec.bytes()).put(null), () -> Quorate.kv("a").onError(null), () -> new Step<>(null, 1))
-                .map(call -> () -> assertTrue(assertThrows(NullPointerException.class, call).getMessage().startsWith("The argument '"))));
+                        () -> store.put(null, ONE),
+                        () -> store.put("null", null),
+                        () -> store.put("null", ONE, (PutOption) null),
+                        () -> new Txn().whileHeld(null),
+                        () -> store.atomically(null, () -> 1),
+                        () -> store.watch(Prefix.of("none"), null),
+                        () -> store.map("null", null),
+                        () -> store.lock(null),
+                        () -> JobOption.id(null),
+                        () -> store.queue("null", Codec.bytes()).put(null),
+                        () -> Quorate.kv("a").onError(null),
+                        () -> new Step<>(null, 1))
+                .map(call -> () -> assertTrue(assertThrows(NullPointerException.class, call)
+                        .getMessage()
+                        .startsWith("The argument '"))));
     }
 
     // A nanosecond counted as zero, for ever overflowed, and poll(ZERO) overlooked jobs.
@@ -76,10 +96,26 @@ class MisuseTest {
     void durationsAndNumbersWorkOrAreRefused() {
         Duration forEver = ChronoUnit.FOREVER.getDuration();
         assertAll(
-                () -> assertTrue(store.put("brief", ONE, PutOption.expiresAfter(Duration.ofNanos(1))).get().succeeded()),
-                () -> assertEquals("x", store.value("long", Codec.text(), "x", DataOption.expiresAfter(forEver), DataOption.timeout(forEver)).current(forEver)),
-                () -> refused("zero", () -> JobOption.delay(Duration.ofNanos(-1)), () -> store.queue("poll", Codec.text()).poll(Duration.ZERO)),
-                () -> refused("or more", () -> LogOption.keep(0), () -> store.log("offset", Codec.text()).readerFrom("r", -1)),
+                () -> assertTrue(store.put("brief", ONE, PutOption.expiresAfter(Duration.ofNanos(1)))
+                        .get()
+                        .succeeded()),
+                () -> assertEquals(
+                        "x",
+                        store.value(
+                                        "long",
+                                        Codec.text(),
+                                        "x",
+                                        DataOption.expiresAfter(forEver),
+                                        DataOption.timeout(forEver))
+                                .current(forEver)),
+                () -> refused(
+                        "zero",
+                        () -> JobOption.delay(Duration.ofNanos(-1)),
+                        () -> store.queue("poll", Codec.text()).poll(Duration.ZERO)),
+                () -> refused(
+                        "or more",
+                        () -> LogOption.keep(0),
+                        () -> store.log("offset", Codec.text()).readerFrom("r", -1)),
                 () -> refused("ifAbsent", () -> PutOption.ifRevision(0), () -> new Txn().ifRevision("k", 0)));
     }
 
@@ -95,10 +131,16 @@ class MisuseTest {
     // The last one won, so a write was guarded by only one of its locks.
     @Test
     void optionsMustAgree() throws Exception {
-        try (Grant one = store.acquire("one").get(); Grant two = store.acquire("two").get()) {
-            refused("whileHeld", () -> store.put("k", ONE, PutOption.whileHeld(one), PutOption.whileHeld(two)), () -> new Txn().whileHeld(one).whileHeld(two));
+        try (Grant one = store.acquire("one").get();
+                Grant two = store.acquire("two").get()) {
+            refused(
+                    "whileHeld",
+                    () -> store.put("k", ONE, PutOption.whileHeld(one), PutOption.whileHeld(two)),
+                    () -> new Txn().whileHeld(one).whileHeld(two));
         }
-        refused("contradict", () -> store.put("k", ONE, PutOption.ifExists(), PutOption.ifAbsent()),
+        refused(
+                "contradict",
+                () -> store.put("k", ONE, PutOption.ifExists(), PutOption.ifAbsent()),
                 () -> store.set("k", DataOption.expiresAfter(Duration.ofDays(1)), DataOption.whileOpen()));
         refused("lifetime", () -> store.delete("k", PutOption.whileOpen()));
     }
@@ -106,7 +148,11 @@ class MisuseTest {
     // Question marks and replacement characters took their place.
     @Test
     void textsAreNeverAltered() {
-        refused("UTF-8", () -> Codec.text().encode("a\ud800"), () -> Codec.text().encode("\udc00a"), () -> Codec.text().decode(new byte[] {-1}));
+        refused(
+                "UTF-8",
+                () -> Codec.text().encode("a\ud800"),
+                () -> Codec.text().encode("\udc00a"),
+                () -> Codec.text().decode(new byte[] {-1}));
         assertEquals("\ud83d\ude00\ufffd", Codec.text().decode(Codec.text().encode("\ud83d\ude00\ufffd")));
     }
 
@@ -115,9 +161,19 @@ class MisuseTest {
     void faultsOfCodecsAreTold() {
         Codec<String> unreadable = Codec.text().as(text -> text.substring(9), text -> text);
         assertAll(
-                () -> refused("returned null", () -> store.map("codec", Codec.bytes().<String>as(bytes -> "", text -> null)).put("k", "x")),
-                () -> assertEquals(Reason.OTHER, reasonOf(store.value("unreadable", unreadable, null).update(none -> "x"))),
-                () -> assertEquals(Reason.NO_NUMBER, assertThrows(QuorateException.class, () -> store.counter("first").get()).reason()));
+                () -> refused(
+                        "returned null",
+                        () -> store.map("codec", Codec.bytes().<String>as(bytes -> "", text -> null))
+                                .put("k", "x")),
+                () -> assertEquals(
+                        Reason.OTHER,
+                        reasonOf(store.value("unreadable", unreadable, null).update(none -> "x"))),
+                () -> assertEquals(
+                        Reason.NO_NUMBER,
+                        assertThrows(
+                                        QuorateException.class,
+                                        () -> store.counter("first").get())
+                                .reason()));
     }
 
     // A list that was cut short looked like the last one.
@@ -149,7 +205,8 @@ class MisuseTest {
         store.watch(Prefix.of("count"), seen::complete);
         store.counter("count").add(7).get();
         assertEquals(7L, Codec.number().decode(seen.get().value()));
-        assertEquals(7L, Codec.number().decode(store.get("count").get().orElseThrow().value()));
+        assertEquals(
+                7L, Codec.number().decode(store.get("count").get().orElseThrow().value()));
     }
 
     // The changes that waited still came.
@@ -204,7 +261,12 @@ class MisuseTest {
         CompletableFuture<?> later = map.putAsync("later", buffer);
         buffer[0] = 2;
         CompletableFuture.allOf(plain, set, later, store.transact(txn)).get();
-        assertAll(Stream.of(map.get("read"), map.get("later"), value.get(), store.get("array").get().orElseThrow().value(), store.get("plain").get().orElseThrow().value())
+        assertAll(Stream.of(
+                        map.get("read"),
+                        map.get("later"),
+                        value.get(),
+                        store.get("array").get().orElseThrow().value(),
+                        store.get("plain").get().orElseThrow().value())
                 .map(found -> () -> assertArrayEquals(ONE, found)));
         assertTrue(set.get());
     }
@@ -214,7 +276,10 @@ class MisuseTest {
     void recordsWithEqualBytesAreEqual() {
         Set<Record> all = new HashSet<>();
         for (byte[] value : List.of(ONE, ONE.clone())) {
-            all.addAll(List.of(new Entry("k", value, 2, 1), new Change(Change.Kind.PUT, "k", value, 2), new DeadLetter<>(value, "why", 1, "id")));
+            all.addAll(List.of(
+                    new Entry("k", value, 2, 1),
+                    new Change(Change.Kind.PUT, "k", value, 2),
+                    new DeadLetter<>(value, "why", 1, "id")));
         }
         assertEquals(3, all.size());
         assertEquals("Entry[key=k, value=byte[1], revision=2, created=1]", new Entry("k", ONE, 2, 1).toString());
@@ -250,7 +315,8 @@ class MisuseTest {
     void aStreamIsOfOneMoment() {
         SharedMap<String> map = store.map("stream", Codec.text());
         SharedSet set = store.set("streamed");
-        List<Spliterator<String>> before = List.of(map.keySet().spliterator(), map.values().spliterator(), set.spliterator());
+        List<Spliterator<String>> before =
+                List.of(map.keySet().spliterator(), map.values().spliterator(), set.spliterator());
         map.put("k", "v");
         set.add("k");
         before.forEach(elements -> assertFalse(elements.tryAdvance(element -> {})));
@@ -260,8 +326,12 @@ class MisuseTest {
     @Test
     void whatCannotTakePartInATransactionIsRefused() {
         SharedValue<String> value = store.value("part", Codec.text(), "x");
-        refused("atomically", () -> store.atomically(() -> store.put("apart", ONE)), () -> store.atomically(() -> store.get("apart")),
-                () -> store.atomically(() -> store.acquire("apart")), () -> store.atomically(value::delete));
+        refused(
+                "atomically",
+                () -> store.atomically(() -> store.put("apart", ONE)),
+                () -> store.atomically(() -> store.get("apart")),
+                () -> store.atomically(() -> store.acquire("apart")),
+                () -> store.atomically(value::delete));
         assertTrue(store.get("apart").join().isEmpty());
     }
 
@@ -276,18 +346,33 @@ class MisuseTest {
                 watch::close,
                 () -> assertEquals(Reason.SHUTDOWN, reasonOf(closed.put("k", ONE))),
                 () -> assertEquals(Reason.SHUTDOWN, reasonOf(closed.acquire("lock"))),
-                () -> assertEquals(Reason.SHUTDOWN, assertThrows(QuorateException.class, lock::lockInterruptibly).reason()),
-                () -> assertEquals(Reason.SHUTDOWN, assertThrows(QuorateException.class, lock::tryLock).reason()));
+                () -> assertEquals(
+                        Reason.SHUTDOWN,
+                        assertThrows(QuorateException.class, lock::lockInterruptibly)
+                                .reason()),
+                () -> assertEquals(
+                        Reason.SHUTDOWN,
+                        assertThrows(QuorateException.class, lock::tryLock).reason()));
     }
 
     // The cause was Clojure's exception, and a running server took the codecs that its builder got later.
     @Test
     void aStateTellsWhatItsFunctionDid(@TempDir Path directory) {
-        ReplicatedState.Builder<Long, Long, Long> builder = Quorate.state("a", 0L, (Long sum, Long n) -> n < 0 ? null : new Step<>(sum + 1 / n, n));
-        try (ReplicatedState<Long, Long, Long> state = builder.codecs(Codec.number(), Codec.number()).directory(directory).open()) {
+        ReplicatedState.Builder<Long, Long, Long> builder =
+                Quorate.state("a", 0L, (Long sum, Long n) -> n < 0 ? null : new Step<>(sum + 1 / n, n));
+        try (ReplicatedState<Long, Long, Long> state = builder.codecs(Codec.number(), Codec.number())
+                .directory(directory)
+                .open()) {
             assertAll(
-                    () -> assertEquals(ArithmeticException.class, assertThrows(ExecutionException.class, state.submit(0L)::get).getCause().getCause().getClass()),
-                    () -> assertTrue(assertThrows(ExecutionException.class, state.submit(-1L)::get).getMessage().contains("return a Step")),
+                    () -> assertEquals(
+                            ArithmeticException.class,
+                            assertThrows(ExecutionException.class, state.submit(0L)::get)
+                                    .getCause()
+                                    .getCause()
+                                    .getClass()),
+                    () -> assertTrue(assertThrows(ExecutionException.class, state.submit(-1L)::get)
+                            .getMessage()
+                            .contains("return a Step")),
                     () -> builder.codecs(Codec.number().as(n -> 9L, n -> n), Codec.number()),
                     () -> assertEquals(1L, state.submit(1L).get()),
                     state::close,
@@ -298,7 +383,12 @@ class MisuseTest {
     // Every text with a colon in front became a keyword.
     @Test
     void onlyAWordBecomesAKeyword(@TempDir Path directory) {
-        refused("\"::1\"", () -> Quorate.kv("a").directory(directory).set("default-command-timeout", "::1").open());
+        refused(
+                "\"::1\"",
+                () -> Quorate.kv("a")
+                        .directory(directory)
+                        .set("default-command-timeout", "::1")
+                        .open());
     }
 
     // The message was null.
@@ -308,9 +398,13 @@ class MisuseTest {
         CompletableFuture<String> failing = value.update(text -> {
             throw new IllegalStateException();
         });
-        assertTrue(assertThrows(ExecutionException.class, failing::get).getCause().getMessage().contains("IllegalStateException"));
+        assertTrue(assertThrows(ExecutionException.class, failing::get)
+                .getCause()
+                .getMessage()
+                .contains("IllegalStateException"));
         Thread.currentThread().interrupt();
-        String message = assertThrows(QuorateException.class, () -> value.await(String::isEmpty, Duration.ofMinutes(1))).getMessage();
+        String message = assertThrows(QuorateException.class, () -> value.await(String::isEmpty, Duration.ofMinutes(1)))
+                .getMessage();
         assertTrue(Thread.interrupted() && message.contains("interrupted"));
     }
 }

@@ -16,14 +16,20 @@ class PartitionsTest {
     private static final byte[] ONE = {1};
 
     private static KvStore.Builder settings(String name) {
-        return Quorate.kv(name).replicas(1).splitAtCollections("users").splitAt("m").replaceAfter(Duration.ofHours(1));
+        return Quorate.kv(name)
+                .replicas(1)
+                .splitAtCollections("users")
+                .splitAt("m")
+                .replaceAfter(Duration.ofHours(1));
     }
 
     @Test
     void partitionsAreListedMovedAndKeptApart() {
         try (TestCluster<KvStore> cluster = TestCluster.start(2, PartitionsTest::settings)) {
             KvStore store = cluster.node("a");
-            assertEquals(Arrays.asList(null, "m", "[\"users\"]"), store.partitions().stream().map(Partition::from).toList());
+            assertEquals(
+                    Arrays.asList(null, "m", "[\"users\"]"),
+                    store.partitions().stream().map(Partition::from).toList());
             SharedSet guests = store.set("guests");
             SharedSet users = store.set("users");
             users.add("ada");
@@ -34,10 +40,19 @@ class PartitionsTest {
             assertTrue(cluster.node("b").set("users").contains("ada"));
             store.move(3, List.of()).join();
 
-            assertEquals(Reason.CROSS_PARTITION, reasonOf(store.transact(new Txn().put("a", ONE).put("z", ONE))));
-            assertEquals(Reason.CROSS_PARTITION,
-                    assertThrows(QuorateException.class, () -> store.atomically(() -> users.add("bob") && guests.add("bob"))).reason());
-            assertEquals(Reason.INVALID, assertThrows(QuorateException.class, () -> store.move(4, List.of("a"))).reason());
+            assertEquals(
+                    Reason.CROSS_PARTITION,
+                    reasonOf(store.transact(new Txn().put("a", ONE).put("z", ONE))));
+            assertEquals(
+                    Reason.CROSS_PARTITION,
+                    assertThrows(
+                                    QuorateException.class,
+                                    () -> store.atomically(() -> users.add("bob") && guests.add("bob")))
+                            .reason());
+            assertEquals(
+                    Reason.INVALID,
+                    assertThrows(QuorateException.class, () -> store.move(4, List.of("a")))
+                            .reason());
         }
     }
 }

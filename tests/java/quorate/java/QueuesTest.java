@@ -54,7 +54,8 @@ class QueuesTest {
     void workersDoEachJobOnceAndGiveUpWhatAlwaysFails(TestCluster<KvStore> cluster) throws Exception {
         KvStore store = cluster.node("a");
         SharedCounter sum = store.counter("sum");
-        JobQueue<Long> numbers = store.queue("numbers", Codec.number(), QueueOption.attempts(2), QueueOption.retryAfter(Duration.ofMillis(1)));
+        JobQueue<Long> numbers = store.queue(
+                "numbers", Codec.number(), QueueOption.attempts(2), QueueOption.retryAfter(Duration.ofMillis(1)));
         Registration workers = numbers.work(2, job -> {
             if (job.value() < 0) {
                 throw new IllegalArgumentException("negative");
@@ -77,7 +78,8 @@ class QueuesTest {
 
     @Test
     void aFullQueueSaysSo(TestCluster<KvStore> cluster) throws Exception {
-        JobQueue<String> queue = cluster.node("a").queue("small", Codec.text(), QueueOption.limit(1), QueueOption.timeout(Duration.ofSeconds(2)));
+        JobQueue<String> queue = cluster.node("a")
+                .queue("small", Codec.text(), QueueOption.limit(1), QueueOption.timeout(Duration.ofSeconds(2)));
         assertEquals("first", queue.put("x", JobOption.id("first")).get());
         assertEquals("first", queue.put("y", JobOption.id("first")).get());
         assertEquals(Reason.FULL, reasonOf(queue.put("z")));
@@ -92,7 +94,8 @@ class QueuesTest {
             assertEquals("one", billing.iterator().next());
             billing.seen().get();
         }
-        try (LogReader<String> billing = cluster.node("b").log("events", Codec.text()).reader("billing");
+        try (LogReader<String> billing =
+                        cluster.node("b").log("events", Codec.text()).reader("billing");
                 LogReader<String> late = events.readerFrom("late", second);
                 LogReader<String> now = events.readerFromNow("now")) {
             assertEquals("two", billing.iterator().next());
@@ -118,7 +121,9 @@ class QueuesTest {
             while (events.state().entries() > 1) {
                 Thread.sleep(SHORT.toMillis());
             }
-            assertEquals(Reason.TRIMMED, assertThrows(QuorateException.class, entries::next).reason());
+            assertEquals(
+                    Reason.TRIMMED,
+                    assertThrows(QuorateException.class, entries::next).reason());
             assertEquals(5L, reader.iterator().next());
         }
         assertEquals(Set.of("slow"), events.state().behind().keySet());

@@ -40,7 +40,9 @@ class SharedDataTest {
         assertEquals("red!", there.update(color -> color + "!").get());
         assertEquals("red!", here.current(PATIENCE));
         assertEquals("red red!", news.poll(PATIENCE.toSeconds(), TimeUnit.SECONDS));
-        assertArrayEquals("red!".getBytes(), cluster.node("c").get("color").get().orElseThrow().value());
+        assertArrayEquals(
+                "red!".getBytes(),
+                cluster.node("c").get("color").get().orElseThrow().value());
     }
 
     @Test
@@ -50,7 +52,8 @@ class SharedDataTest {
         long revision = store.get("bytes").get().orElseThrow().revision();
 
         assertFalse(value.compareAndSet(new byte[] {2}, new byte[] {3}).get());
-        assertFalse(store.atomically(() -> value.compareAndSet(new byte[] {2}, new byte[] {3}).join()));
+        assertFalse(store.atomically(
+                () -> value.compareAndSet(new byte[] {2}, new byte[] {3}).join()));
         assertEquals(revision, store.get("bytes").get().orElseThrow().revision());
         assertTrue(value.compareAndSet(new byte[] {1}, new byte[] {3}).get());
         assertArrayEquals(new byte[] {3}, value.get());
@@ -59,7 +62,10 @@ class SharedDataTest {
     @Test
     void whatAFunctionThrowsIsTheCause(TestCluster<KvStore> cluster) {
         SharedValue<Long> value = cluster.node("a").value("number", Codec.number(), 1L);
-        Throwable failure = assertThrows(ExecutionException.class, () -> value.update(n -> Math.floorDiv(n, 0L)).get()).getCause();
+        Throwable failure = assertThrows(
+                        ExecutionException.class,
+                        () -> value.update(n -> Math.floorDiv(n, 0L)).get())
+                .getCause();
         assertEquals(Reason.OTHER, ((QuorateException) failure).reason());
         assertEquals(ArithmeticException.class, failure.getCause().getClass());
         assertEquals(1L, value.get());
@@ -78,7 +84,9 @@ class SharedDataTest {
         assertEquals(300L, cluster.node("a").counter("visits").current(PATIENCE));
 
         cluster.node("a").put("no-number", new byte[0]).get();
-        assertEquals(Reason.NO_NUMBER, reasonOf(cluster.node("a").counter("no-number").add(1)));
+        assertEquals(
+                Reason.NO_NUMBER,
+                reasonOf(cluster.node("a").counter("no-number").add(1)));
     }
 
     @Test
@@ -97,7 +105,9 @@ class SharedDataTest {
         assertEquals(3L, map.computeIfAbsent("bolts", key -> 4L));
         assertNull(map.computeIfPresent("glue", (key, n) -> n + 1));
         assertEquals(Map.of("nails", 10L, "screws", 1L, "bolts", 3L), map);
-        assertEquals(Map.of("nails", 10L, "screws", 1L, "bolts", 3L), cluster.node("b").map("stock", Codec.number()).current(PATIENCE));
+        assertEquals(
+                Map.of("nails", 10L, "screws", 1L, "bolts", 3L),
+                cluster.node("b").map("stock", Codec.number()).current(PATIENCE));
 
         assertFalse(map.remove("nails", 1L));
         assertTrue(map.remove("nails", 10L));
@@ -116,7 +126,8 @@ class SharedDataTest {
 
     @Test
     void aListThatIsChangedInPlaceIsWritten(TestCluster<KvStore> cluster) {
-        Codec<List<String>> lines = Codec.text().as(text -> new ArrayList<>(List.of(text.split("\n"))), list -> String.join("\n", list));
+        Codec<List<String>> lines =
+                Codec.text().as(text -> new ArrayList<>(List.of(text.split("\n"))), list -> String.join("\n", list));
         SharedMap<List<String>> carts = cluster.node("a").map("carts", lines);
         carts.put("ann", List.of("apples"));
         carts.computeIfPresent("ann", (key, cart) -> {
@@ -163,10 +174,12 @@ class SharedDataTest {
             transfers.add(1);
             return "done";
         }));
-        assertThrows(IllegalArgumentException.class, () -> store.atomically(() -> {
-            accounts.merge("ann", -70L, Long::sum);
-            throw new IllegalArgumentException("too little");
-        }));
+        assertThrows(
+                IllegalArgumentException.class,
+                () -> store.atomically(() -> {
+                    accounts.merge("ann", -70L, Long::sum);
+                    throw new IllegalArgumentException("too little");
+                }));
         assertEquals(Map.of("ann", 30L, "bob", 70L), accounts);
         assertEquals(1L, transfers.get());
     }
@@ -178,7 +191,9 @@ class SharedDataTest {
             // Otherwise the answer may be there before the wait begins.
             cluster.partition("a");
             Thread.currentThread().interrupt();
-            assertEquals(Reason.INTERRUPTED, assertThrows(QuorateException.class, () -> set.add("x")).reason());
+            assertEquals(
+                    Reason.INTERRUPTED,
+                    assertThrows(QuorateException.class, () -> set.add("x")).reason());
         }
         assertTrue(Thread.interrupted(), "The interrupt is kept, also by closing.");
     }

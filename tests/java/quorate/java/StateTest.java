@@ -14,7 +14,8 @@ import quorate.java.ReplicatedState.Step;
 /** Replicated states in a test's cluster, and the check of their functions. */
 class StateTest {
     private static ReplicatedState.Builder<Long, Long, String> sum(String server) {
-        return Quorate.state(server, 0L, (Long sum, Long n) -> new Step<>(sum + n, "now " + (sum + n))).codecs(Codec.number(), Codec.number());
+        return Quorate.state(server, 0L, (Long sum, Long n) -> new Step<>(sum + n, "now " + (sum + n)))
+                .codecs(Codec.number(), Codec.number());
     }
 
     @Test
@@ -30,7 +31,8 @@ class StateTest {
 
     private record Cart(String items) {
         static final Cart EMPTY = new Cart("");
-        static final StateCodec<Long, Cart> CODEC = new StateCodec<>(Codec.number(), Codec.text().as(Cart::new, Cart::items));
+        static final StateCodec<Long, Cart> CODEC =
+                new StateCodec<>(Codec.number(), Codec.text().as(Cart::new, Cart::items));
 
         Step<Cart, String> apply(Long item) {
             return new Step<>(new Cart(items + item), "added " + item);
@@ -39,17 +41,26 @@ class StateTest {
 
     @Test
     void aServerThatIsAloneNeedsNoName(@TempDir Path directory) throws Exception {
-        try (ReplicatedState<Cart, Long, String> cart = Quorate.state(Cart.EMPTY, Cart::apply).codec(Cart.CODEC).directory(directory).open()) {
+        try (ReplicatedState<Cart, Long, String> cart = Quorate.state(Cart.EMPTY, Cart::apply)
+                .codec(Cart.CODEC)
+                .directory(directory)
+                .open()) {
             assertEquals("added 7", cart.submit(7L).get());
         }
-        try (var named = Quorate.state("local", Cart.EMPTY, Cart::apply).codec(Cart.CODEC).directory(directory).open()) {
+        try (var named = Quorate.state("local", Cart.EMPTY, Cart::apply)
+                .codec(Cart.CODEC)
+                .directory(directory)
+                .open()) {
             assertEquals(new Cart("7"), named.current());
         }
     }
 
     @Test
     void aServerAmongOthersNeedsItsName(@TempDir Path directory) {
-        var nameless = Quorate.state(Cart.EMPTY, Cart::apply).codec(Cart.CODEC).directory(directory).servers(Map.of("a", "127.0.0.1:7001"));
+        var nameless = Quorate.state(Cart.EMPTY, Cart::apply)
+                .codec(Cart.CODEC)
+                .directory(directory)
+                .servers(Map.of("a", "127.0.0.1:7001"));
         String message = assertThrows(QuorateException.class, nameless::open).getMessage();
         assertTrue(message.contains("\"local\", is not among"), message);
     }
@@ -57,9 +68,11 @@ class StateTest {
     @Test
     void aFunctionWithAClockIsFound() {
         sum("a").check(List.of(1L, 2L));
-        ReplicatedState.Builder<Long, Long, Long> wrong =
-                Quorate.state("a", 0L, (Long last, Long n) -> new Step<>(n == 7 ? System.nanoTime() : last, n)).codecs(Codec.number(), Codec.number());
-        String message = assertThrows(IllegalStateException.class, () -> wrong.check(List.of(1L, 7L, 2L))).getMessage();
+        ReplicatedState.Builder<Long, Long, Long> wrong = Quorate.state(
+                        "a", 0L, (Long last, Long n) -> new Step<>(n == 7 ? System.nanoTime() : last, n))
+                .codecs(Codec.number(), Codec.number());
+        String message = assertThrows(IllegalStateException.class, () -> wrong.check(List.of(1L, 7L, 2L)))
+                .getMessage();
         assertTrue(message.endsWith("Commands: [7]"), message);
     }
 }

@@ -2,7 +2,7 @@ package quorate.impl.data;
 
 import clojure.lang.IFn;
 
-/** The value of one entry and the revision of its last change. The value is decoded when it is first looked at. */
+/** An entry's lazily decoded value and the revision of its last change. */
 public class Cell {
     /** Null for a value that this process has written. */
     private final IFn decode;

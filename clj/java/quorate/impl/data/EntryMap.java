@@ -16,11 +16,11 @@ import java.util.Iterator;
 import java.util.Map;
 
 /**
- * An ordinary persistent map whose values are decoded when they are first looked at.
+ * A persistent map whose values are decoded lazily.
  *
- * <p>While a function of the user works on it, it also notes which entries the function reads, and which ones it changes. An entry that the
- * function has changed itself is not noted as read. Looking up, {@code assoc} and {@code dissoc} concern one entry, all else concerns the
- * whole map.
+ * <p>While a user function works on it, it records the function's read set and changes. Reading an entry that the
+ * function itself changed does not count. Lookups, {@code assoc} and {@code dissoc} depend on one entry; all other
+ * operations depend on the whole map.
  */
 @SuppressWarnings({"rawtypes", "serial"})
 public class EntryMap extends APersistentMap implements IObj, IKVReduce {
@@ -28,7 +28,7 @@ public class EntryMap extends APersistentMap implements IObj, IKVReduce {
     final IPersistentMap cells;
     /** From changed keys to cells, null for a removed one. */
     private final IPersistentMap changes;
-    /** Null if nothing is to be noted. */
+    /** Null if reads are not tracked. */
     private final Notes notes;
     private final IPersistentMap meta;
 
@@ -39,7 +39,7 @@ public class EntryMap extends APersistentMap implements IObj, IKVReduce {
         this.meta = meta;
     }
 
-    /** A map of {@code cells}, from keys to {@link Cell}s, that tells {@code notes} what is read of it; these may be null. */
+    /** Wraps a map from keys to {@link Cell}s. Reads are recorded in {@code notes}, unless that is null. */
     public static EntryMap of(IPersistentMap cells, Notes notes) {
         return cells instanceof clojure.lang.Sorted
                 ? new SortedEntryMap(cells, PersistentHashMap.EMPTY, notes, null)
@@ -50,12 +50,12 @@ public class EntryMap extends APersistentMap implements IObj, IKVReduce {
         return new EntryMap(newCells, newChanges, newNotes, newMeta);
     }
 
-    /** The same map, which notes nothing. */
+    /** The same map without read tracking. */
     public EntryMap plain() {
         return notes == null ? this : with(cells, PersistentHashMap.EMPTY, null, meta);
     }
 
-    /** Whether this map was made from the one that {@code noted} was given for. */
+    /** Whether this map derives from the one tracked by {@code noted}. */
     public boolean isFrom(Notes noted) {
         return notes == noted;
     }

@@ -7,7 +7,7 @@ import clojure.lang.IPersistentCollection;
 import clojure.lang.IPersistentMap;
 import clojure.lang.IPersistentSet;
 
-/** The keys of an {@link EntryMap} as a persistent set, which notes like that map what is read and changed. */
+/** The keys of an {@link EntryMap} as a persistent set, with the same tracking of reads and changes. */
 @SuppressWarnings("serial")
 public class EntrySet extends APersistentSet implements IObj {
     final EntryMap entries;
@@ -33,7 +33,7 @@ public class EntrySet extends APersistentSet implements IObj {
         return entries;
     }
 
-    /** The same set, which notes nothing. */
+    /** The same set without read tracking. */
     public EntrySet plain() {
         return with(entries.plain(), meta);
     }

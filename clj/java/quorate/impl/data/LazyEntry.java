@@ -2,7 +2,7 @@ package quorate.impl.data;
 
 import clojure.lang.AMapEntry;
 
-/** An entry of an {@link EntryMap}, whose value is decoded when it is first looked at. */
+/** An entry of an {@link EntryMap} whose value is decoded lazily. */
 @SuppressWarnings("serial")
 final class LazyEntry extends AMapEntry {
     private final Object key;

@@ -4,8 +4,8 @@ import clojure.lang.IPersistentMap;
 import clojure.lang.PersistentHashMap;
 
 /**
- * What a function has read of a structure: single entries, or all of them. Threads that the function starts may note, too. After
- * {@link #close} nothing is noted any more.
+ * The read set of a function: individual entries, or the whole structure. Threads that the function starts may add to
+ * it, until {@link #close}.
  */
 public final class Notes {
     private final IPersistentMap own;
@@ -13,7 +13,7 @@ public final class Notes {
     private boolean whole;
     private volatile boolean closed;
 
-    /** Empty notes, which leave out the keys of {@code own}: entries that the same command writes before. */
+    /** Creates an empty read set that ignores the keys of {@code own}, which the same command has already written. */
     public Notes(IPersistentMap own) {
         this.own = own;
     }
@@ -46,7 +46,7 @@ public final class Notes {
         return whole;
     }
 
-    /** Ends the notes. */
+    /** Stops recording. */
     public void close() {
         closed = true;
     }

@@ -13,16 +13,16 @@ import quorate.java.ServerOptions;
 import quorate.java.TestCluster;
 
 /**
- * A JUnit 5 extension that gives tests a {@link TestCluster} as a parameter, and closes it after them, also when they fail.
+ * A JUnit 5 extension that injects a {@link TestCluster} parameter and closes it afterwards, even if tests fail.
  *
- * <p>Registered in a static field, or by {@code @ExtendWith}, it starts one cluster for the class; in an instance field, one for each test.
+ * <p>In a static field or with {@code @ExtendWith} it starts one cluster per class; in an instance field, one per test.
  */
 public final class ClusterExtension implements BeforeAllCallback, BeforeEachCallback, ParameterResolver {
     private static final Namespace NAMESPACE = Namespace.create(ClusterExtension.class);
 
     private final Supplier<TestCluster<?>> start;
 
-    /** What JUnit closes at the end of the context in whose store it is. */
+    /** JUnit closes this when its context ends. */
     private record Running(TestCluster<?> cluster) implements Store.CloseableResource {
         @Override
         public void close() {
@@ -38,7 +38,7 @@ public final class ClusterExtension implements BeforeAllCallback, BeforeEachCall
     /**
      * Key-value stores.
      *
-     * @param servers how many, 1 to 9
+     * @param servers the cluster size, 1 to 9
      */
     public ClusterExtension(int servers) {
         this.start = () -> TestCluster.start(servers);
@@ -47,15 +47,15 @@ public final class ClusterExtension implements BeforeAllCallback, BeforeEachCall
     /**
      * Servers with settings of your own, see {@link TestCluster#start(int, Function)}.
      *
-     * @param servers how many, 1 to 9
+     * @param servers the cluster size, 1 to 9
      * @param settings the settings of the server with this name
-     * @param <N> what runs on each server
+     * @param <N> the node type
      */
     public <N> ClusterExtension(int servers, Function<String, ServerOptions<N, ?>> settings) {
         this.start = () -> TestCluster.start(servers, settings);
     }
 
-    /** The cluster in the store of {@code context} or of one around it; if there is none, a new one. */
+    /** Returns the cluster of {@code context} or an ancestor, starting one if necessary. */
     private Running running(ExtensionContext context) {
         return context.getStore(NAMESPACE).getOrComputeIfAbsent(this, key -> new Running(start.get()), Running.class);
     }

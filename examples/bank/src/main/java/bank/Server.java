@@ -13,9 +13,12 @@ import quorate.java.KvStore;
 import quorate.java.Quorate;
 import quorate.java.QuorateException;
 
-/** One of three servers, a, b and c. {@code GET /}, {@code POST /deposit/ann/100}, {@code POST /transfer/ann/bob/70}. */
+/**
+ * One of three servers, a, b and c. {@code GET /}, {@code POST /deposit/ann/100}, {@code POST /transfer/ann/bob/70}.
+ */
 public final class Server {
-    private static final Map<String, String> SERVERS = Map.of("a", "127.0.0.1:7001", "b", "127.0.0.1:7002", "c", "127.0.0.1:7003");
+    private static final Map<String, String> SERVERS =
+            Map.of("a", "127.0.0.1:7001", "b", "127.0.0.1:7002", "c", "127.0.0.1:7003");
     private static final Map<String, Integer> HTTP_PORTS = Map.of("a", 8001, "b", 8002, "c", 8003);
     private static final int THREADS = 16;
 
@@ -32,7 +35,9 @@ public final class Server {
             return new Answer(200, Long.toString(bank.deposit(path[2], Long.parseLong(path[3]))));
         }
         if (method.equals("POST") && path.length == 5 && path[1].equals("transfer")) {
-            return bank.transfer(path[2], path[3], Long.parseLong(path[4])) ? new Answer(200, "done") : new Answer(409, "too little money");
+            return bank.transfer(path[2], path[3], Long.parseLong(path[4]))
+                    ? new Answer(200, "done")
+                    : new Answer(409, "too little money");
         }
         return new Answer(404, "GET /, POST /deposit/ACCOUNT/AMOUNT, POST /transfer/FROM/TO/AMOUNT");
     }
@@ -40,9 +45,12 @@ public final class Server {
     private static void handle(Bank bank, HttpExchange request) throws IOException {
         Answer answer;
         try {
-            answer = answer(bank, request.getRequestMethod(), request.getRequestURI().getPath().split("/"));
+            answer = answer(
+                    bank,
+                    request.getRequestMethod(),
+                    request.getRequestURI().getPath().split("/"));
         } catch (NumberFormatException e) {
-            answer = new Answer(400, "An amount is a whole number.");
+            answer = new Answer(400, "The amount must be an integer.");
         } catch (QuorateException e) {
             answer = new Answer(503, e.getMessage());
         }
@@ -55,13 +63,14 @@ public final class Server {
     /** Starts the server with the name {@code arguments[0]}. */
     public static void main(String[] arguments) throws IOException {
         if (arguments.length != 1 || !SERVERS.containsKey(arguments[0])) {
-            System.err.println("Say which server this is: a, b or c.");
+            System.err.println("Pass the server's name: a, b or c.");
             System.exit(2);
         }
         String name = arguments[0];
         KvStore store = Quorate.kv(name).servers(SERVERS).open();
         Bank bank = new Bank(store);
-        HttpServer http = HttpServer.create(new InetSocketAddress(InetAddress.getLoopbackAddress(), HTTP_PORTS.get(name)), 0);
+        HttpServer http =
+                HttpServer.create(new InetSocketAddress(InetAddress.getLoopbackAddress(), HTTP_PORTS.get(name)), 0);
         http.setExecutor(Executors.newFixedThreadPool(THREADS));
         http.createContext("/", request -> handle(bank, request));
         http.start();

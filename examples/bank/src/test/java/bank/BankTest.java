@@ -35,10 +35,13 @@ class BankTest {
 
     @Test
     void noMoneyIsLostWhenAllServersMoveIt(TestCluster<KvStore> cluster) {
-        List<Bank> banks = cluster.servers().stream().map(server -> new Bank(cluster.node(server))).toList();
+        List<Bank> banks = cluster.servers().stream()
+                .map(server -> new Bank(cluster.node(server)))
+                .toList();
         banks.get(0).deposit("ann", 100);
         CompletableFuture<?>[] transfers = Stream.of(1L, 2L, 3L, 4L, 5L)
-                .flatMap(amount -> banks.stream().map(bank -> CompletableFuture.runAsync(() -> bank.transfer("ann", "bob", amount))))
+                .flatMap(amount -> banks.stream()
+                        .map(bank -> CompletableFuture.runAsync(() -> bank.transfer("ann", "bob", amount))))
                 .toArray(CompletableFuture<?>[]::new);
         CompletableFuture.allOf(transfers).join();
 

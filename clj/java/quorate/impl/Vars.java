@@ -1,0 +1,53 @@
+package quorate.impl;
+
+import clojure.lang.Compiler;
+import clojure.lang.RT;
+import clojure.lang.Symbol;
+import clojure.lang.Var;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+
+/**
+ * Loads namespaces safely from any thread. {@code requiring-resolve} is not enough: it searches the thread's context
+ * class loader, which may not see Quorate, and returns unbound vars while another thread is loading their namespace.
+ */
+public final class Vars {
+    /** Fully loaded namespaces. They need no lock, which a thread waiting for one of our callbacks may be holding. */
+    private static final Set<String> LOADED = ConcurrentHashMap.newKeySet();
+
+    private Vars() {}
+
+    /** Returns a var, after starting Clojure and loading the namespace if necessary. */
+    public static Var resolve(String namespace, String name) {
+        if (!LOADED.contains(namespace)) {
+            require(namespace);
+            LOADED.add(namespace);
+        }
+        Var found = Var.find(Symbol.intern(namespace, name));
+        if (found == null) {
+            throw new IllegalStateException(
+                    namespace + "/" + name + " is not defined. Check that all Quorate jars have the same version.");
+        }
+        return found;
+    }
+
+    private static void require(String namespace) {
+        Thread thread = Thread.currentThread();
+        ClassLoader previous = thread.getContextClassLoader();
+        ClassLoader own = Vars.class.getClassLoader();
+        // Before the first use of RT, whose initializer loads clojure.core through the context class loader.
+        thread.setContextClassLoader(own);
+        try {
+            synchronized (RT.REQUIRE_LOCK) {
+                Var.pushThreadBindings(RT.map(Compiler.LOADER, own));
+                try {
+                    RT.var("clojure.core", "require").invoke(Symbol.intern(namespace));
+                } finally {
+                    Var.popThreadBindings();
+                }
+            }
+        } finally {
+            thread.setContextClassLoader(previous);
+        }
+    }
+}

@@ -1,0 +1,13 @@
+/** Replicated, durable state. The module is open because Clojure loads namespaces by reflection. */
+open module quorate {
+    requires clojure;
+    requires java.management;
+    // Clojure and tools.logging need these, but as automatic modules they cannot declare it.
+    requires java.logging;
+    requires java.sql;
+    requires static org.junit.jupiter.api;
+
+    exports quorate.java;
+    exports quorate.java.junit;
+    exports quorate.jni;
+}
