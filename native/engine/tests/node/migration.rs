@@ -123,12 +123,16 @@ fn the_only_replica_of_a_partition_resumes_after_a_move_but_not_from_an_old_copy
     }
 
     // The old copy has taken the original's place, but the original has the newest data, and says how to use it.
-    cluster.wipe("b");
-    fs::rename(cluster.data_dir("original"), cluster.data_dir("b")).unwrap();
+    let [active, original, other] = ["b", "original", "other"].map(|name| cluster.data_dir(name));
+    fs::rename(&active, &other).unwrap();
+    fs::rename(&original, &active).unwrap();
     cluster.start("b");
-    says(cluster.node("b"), "quorate confirm-copy NEW --force");
+    says(cluster.node("b"), "replace group-partition-N in the other directory");
     cluster.stop("b");
-    replace_with_copy(&cluster, "b");
+    fs::rename(&active, &original).unwrap();
+    fs::rename(&other, &active).unwrap();
+    fs::remove_dir_all(active.join("group-partition-1")).unwrap();
+    copy(&original.join("group-partition-1"), &active.join("group-partition-1"));
     assert!(confirm_copy(&cluster.data_dir("b")).unwrap());
     cluster.start("b");
     assert_eq!(cluster.get("a", "k").unwrap().as_deref(), Some("newer"));
@@ -136,11 +140,15 @@ fn the_only_replica_of_a_partition_resumes_after_a_move_but_not_from_an_old_copy
 
 #[test]
 fn a_clone_configured_as_another_cluster_does_not_replace_its_stopped_original() {
-    let mut cluster = with_a_key(&NAMES, |_| {});
+    let mut cluster = with_a_key(&NAMES, partitioned::<3>);
     let original = id(cluster.node("c"));
+    eventually("c has a replica", || cluster.data_dir("c").join("group-partition-1/node").exists());
     cluster.stop("c");
     let mut staging = Cluster::new(&NAMES);
     copy(&cluster.data_dir("c"), &staging.data_dir("c"));
+    let replica = staging.data_dir("c").join("group-partition-1/node");
+    let untouched = fs::read(&replica).unwrap();
+    staging.tune = cluster.tune;
     staging.start("c");
     says(staging.node("c"), "configuration does not list");
     cluster.start("c");
@@ -151,6 +159,7 @@ fn a_clone_configured_as_another_cluster_does_not_replace_its_stopped_original()
     cluster.start("c");
     assert_eq!(cluster.get("c", "k").unwrap().as_deref(), Some("newer"));
     assert_eq!(id(cluster.node("c")), original);
+    assert_eq!(fs::read(&replica).unwrap(), untouched, "the clone's replica has neither resumed nor rejoined");
 }
 
 #[test]

@@ -60,9 +60,10 @@ pub fn removed_error(core: &Core, members: &str) -> Failure {
     };
     let message = match (&core.config.partitions, replaced) {
         (Some(_), true) => format!(
-            "{cause} Keep {directory}: it may hold the only up-to-date replica of a partition. If a partition has \
-             been unavailable ever since, stop both servers, run `cp -a {directory} NEW` and `quorate confirm-copy NEW \
-             --force`, and start this server on NEW. Otherwise stop this server."
+            "{cause} Stop this server and use the other directory, but keep {directory}: it may hold the only \
+             up-to-date replica of a partition. If partition N has been unavailable ever since, stop both servers, \
+             replace group-partition-N in the other directory with a copy of the one here, and run \
+             `quorate confirm-copy OTHER-DIRECTORY --force`."
         ),
         (Some(_), false) => format!(
             "{cause} Stop it, or move its data directory {directory} aside and restart it to join again. Do not delete \

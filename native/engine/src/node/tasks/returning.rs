@@ -39,6 +39,11 @@ pub async fn run(core: &Arc<Core>) -> Result<(), Failure> {
         core.config.data_dir.display(),
         former.identity.name
     );
+    // A partition has no configuration of its own from which to tell that it is part of a clone.
+    let undecided = |server: Arc<Core>| server.identity.read().cluster.is_none();
+    while core.config.is_partition() && core.parent.upgrade().is_some_and(undecided) {
+        sleep(Duration::from_millis(core.config.retry_ms)).await;
+    }
     let mut possible_since: Option<Instant> = None;
     loop {
         let answers = evidence::collect(core, &mut former).await;

@@ -82,7 +82,7 @@ fn a_doubtful_copy_rejoins_a_running_quorum_and_otherwise_waits() {
 fn a_copy_at_a_new_address_enters_only_a_cluster_that_its_configuration_lists() {
     let unlisted = |node| Answer { configured: false, ..running(node) };
     for (closed, otherwise) in [(true, Resume), (false, Rejoin)] {
-        let moved = Former { moved: true, closed, ..clean() };
+        let moved = Former { moved: true, closed, confirmed: closed, ..clean() };
         assert_eq!(decide(&moved, &[unlisted(2), unlisted(3), copied(2, true)]), Wait(Unlisted("s2:1, s3:1".into())));
         assert_eq!(decide(&moved, &[running(2), unlisted(3)]), otherwise);
         assert_eq!(decide(&Former { moved: false, ..moved }, &[unlisted(2), unlisted(3)]), otherwise);

@@ -67,7 +67,7 @@ pub fn doubt(former: &Former, answers: &[Answer]) -> Option<Doubt> {
     }
     // A clone that was meant for a second cluster finds the first one through the addresses in its log.
     let running = || answers.iter().filter(|one| one.copy.is_none());
-    if former.moved && !former.confirmed && running().next().is_some() && !running().any(|one| one.configured) {
+    if former.moved && running().next().is_some() && !running().any(|one| one.configured) {
         return Some(Doubt::Unlisted(names(running().map(|one| one.address.as_str()))));
     }
     let ran_after = |node: u64, incarnation: u64| {
