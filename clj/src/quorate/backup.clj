@@ -1,17 +1,17 @@
 (ns quorate.backup
-  "Backups of a running cluster, and new clusters from a backup or from what a disaster left over.
+  "Online backup, restore and disaster recovery.
 
-      (backup/save! node \"monday.backup\")             ; the state of the whole cluster, from any node
-      (backup/restore! \"monday.backup\" \"data/a\")       ; then start a node there: it founds a new cluster
+      (backup/save! node \"monday.backup\")          ; the whole cluster's state, from any node
+      (backup/restore! \"monday.backup\" \"data/a\")   ; a node started there bootstraps a new cluster
+      (backup/recover! \"data/b\")                   ; quorum is lost for good, but this directory survived
 
-      (backup/recover! \"data/b\")                       ; the majority is gone for good, and this directory is left
+  The next node started in a restored or recovered directory bootstraps a new single-node cluster, under any name and
+  address. The others join it with empty directories and `:join? true`. A partitioned store needs its original
+  `:replicas` and `:split-at`. Newer releases can read older backups. The new cluster's revisions jump to a number
+  derived from that node's clock, so no revision is reused.
 
-  The node that is started next in such a directory founds a new cluster, alone, under whatever name and address it is given. The others join it with empty
-  directories and `:join? true`; a store with partitions needs its former `:replicas` and `:split-at`. Later releases read the backups of earlier ones.
-
-  The new cluster's revisions skip ahead, to a number derived from that node's clock, so that none is used twice.
-
-  The groups of `quorate.raft/start-group` are not in their node's backup: save each by itself, and restore it into `group-NAME` in the node's directory."
+  A node's backup does not include groups started with `quorate.raft/start-group`. Save each one separately, and
+  restore it into `group-NAME` in the node's directory."
   (:require [clojure.java.io :as io]
             [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
@@ -36,19 +36,25 @@
     {:groups-left-out (vec groups)}))
 
 (defn save!
-  "Writes the state of the cluster to `target`, a file or an OutputStream. It has every write that was acknowledged before the call, and nothing half-way.
-  Blocks, while the node goes on. A file appears when its checksums hold and it is on the disk. Returns `{:index :bytes}`, and `:groups-left-out` with their names if groups run
-  beside the node.
+  "Writes a consistent backup of the cluster to `target`, a file or an OutputStream. It includes every write
+  acknowledged before the call. Blocks the caller; the node keeps serving. A file appears only after it has been
+  verified and synced.
 
-  A store with partitions is saved one partition after the other, first to a file in the node's data directory.
+  Returns `{:index :bytes}`, plus the names of the node's groups, if any, as `:groups-left-out`. A partitioned store is
+  saved one partition at a time, through a temporary file in the node's data directory.
 
-  `opts`: `:timeout-ms`, for the snapshot (60000; with partitions 600000 for all of them). Throws ex-info `:raft/no-snapshots` for a
-  `:state-machine`, which keeps its own snapshots; `:raft/unavailable` if this node is `:diverged`; and like `quorate.raft/sync` and `quorate.raft/snapshot!`."
+  `opts`: `:timeout-ms` for the snapshot (default 60000, or 600000 in total for a partitioned store).
+
+  Throws ex-info `:raft/no-snapshots` for a `:state-machine`, which manages its own snapshots, `:raft/unavailable` if
+  this node has `:diverged`, and the errors of `quorate.raft/sync` and `quorate.raft/snapshot!`."
   ([node target] (save! node target nil))
   ([node target opts]
    (let [opts (options/check! `save! #{:timeout-ms} opts)
-         rt   (or (:quorate.raft/runtime node) (throw (errors/error :raft/invalid "The backup is that of a running node.")))
-         {:keys [index ^FileChannel channel]} @(backups/open! rt (:timeout-ms opts (if (partitions/partitioned? rt) 600000 60000)))]
+         rt   (or (:quorate.raft/runtime node)
+                  (throw (errors/error :raft/invalid "A backup needs a running node or store as its first argument.")))
+         {:keys [index ^FileChannel channel]} @(backups/open! rt (:timeout-ms opts (if (partitions/partitioned? rt)
+                                                                                     600000
+                                                                                     60000)))]
      (with-open [channel channel]
        (if (instance? OutputStream target)
          (io/copy (Channels/newInputStream channel) target)
@@ -56,31 +62,30 @@
        (merge {:index index, :bytes (.size channel)} (left-out rt))))))
 
 (defn restore!
-  "Puts the state in the file `backup` into the directory `dir`, which may exist but not have data. Returns `{:index n}`. Throws ex-info `:raft/corrupt` if the
-  backup is damaged, `:raft/invalid` if there is data in `dir`; then nothing changed.
+  "Restores the file `backup` into `dir`, which may exist but must not contain data. Returns `{:index n}`. Changes
+  nothing and throws ex-info `:raft/corrupt` if the backup is damaged, or `:raft/invalid` if `dir` contains data.
 
-  `opts`: `:revision`, after which the new cluster continues, for a machine whose clock is wrong. It must be above every
-  revision that was ever used. Throws `:raft/invalid` if it, or the clock, is behind the backup or too close to 2^53."
+  `opts`: `:revision`, the revision the new cluster continues from, for machines with a wrong clock. It must exceed
+  every revision ever used. Throws `:raft/invalid` if it (or the clock) is behind the backup or too close to 2^53."
   ([backup dir] (restore! backup dir nil))
   ([backup dir opts]
    {:index (archive/restore! backup dir (:revision (options/check! `restore! #{:revision} opts)))}))
 
 (defn survey
-  "What a new cluster would begin with that is founded from the data directory `dir` of a stopped server:
+  "A dry run of [[recover!]]. Describes what a cluster bootstrapped from the stopped server's `dir` would contain:
 
-      :server           whose it is
-      :last-entry       the last entry of its log; later ones are lost
-      :time-ms          when the last writes in it were sent, in ms since 1970
-      :committed-entry  up to where it knows that the majority had the entries. The rest stays, too; some of it may not have been acknowledged
-      :groups           the names of the groups in it; each goes on with what this server has of it"
+      :server            the server that owns the directory
+      :last-entry        the last entry in its log; later entries are lost
+      :time-ms           when its last writes were submitted, in epoch milliseconds
+      :committed-entry   the last entry it knows to be committed; later ones are kept, acknowledged or not
+      :groups            the names of its groups, each of which is recovered from this server's copy"
   [dir]
   (archive/recover! dir false nil))
 
 (defn recover!
-  "Has the node that is started next in the data directory `dir` found a new cluster, because the majority of its former one is gone for good. Returns what
-  [[survey]] returns. Take the server with the highest `:last-entry`. The former cluster must not come back: its servers refuse the new one's.
-
-  That node replaces its log by a snapshot. `opts`: `:revision`, as for [[restore!]]."
+  "Recovers from permanent loss of quorum: the next node started in `dir` replaces its log with a snapshot and
+  bootstraps a new cluster. Returns the same as [[survey]]. Choose the server with the highest `:last-entry`. Do not
+  restart the old cluster; its servers reject those of the new one. `opts`: `:revision`, as for [[restore!]]."
   ([dir] (recover! dir nil))
   ([dir opts]
    (archive/recover! dir true (:revision (options/check! `recover! #{:revision} opts)))))
@@ -96,6 +101,7 @@
   (archive/confirm-copy! dir))
 
 (defn verify
-  "Checks all files in the data directory `dir` of a stopped server, or a backup, and changes nothing. Returns `[{:part :ok? :found} ..]`, with a sentence in `:found`."
+  "Verifies a backup, or all files in a stopped server's data directory, without modifying them. Returns
+  `[{:part :ok? :found} ..]`, where `:found` describes the result."
   [dir]
   (mapv #(cond-> % (and (:ok? %) (= "backup" (:part %))) (update :found split-keys/in-words)) (archive/verify dir)))

@@ -91,8 +91,7 @@
     :closed))
 
 (defn- runtime [store]
-  (or (:quorate.raft/runtime store)
-      (throw (errors/error :raft/invalid (str "This is not a store of quorate.kv: " (pr-str (class store)) ".")))))
+  (or (:quorate.raft/runtime store) (throw (node/not-a-store store))))
 
 (defn- typed
   "The coder for the keys and values of `store`, with the types of its node."
@@ -116,7 +115,7 @@
 ;; ------------------------------------------------------------------------------------------------------ writes
 
 (defn- command! ^Answer [store coder operation command opts]
-  (in-transaction/check-outside "A write of quorate.kv")
+  (in-transaction/check-outside "A quorate.kv write")
   (let [rt (runtime store)]
     (node/request! rt wire/command operation command (node/timeout-of rt opts)
                    (fn [payload] (kv-op/outcome coder payload)))))
@@ -182,11 +181,13 @@
   hold, nothing is written: `{:succeeded? false :revision n :current {:value :create-revision :mod-revision}}`, with `:current`
   nil if the key does not exist.
 
-  The key can end by itself, with an ordinary :delete event: with `:ttl-ms n` so many ms after this write, never earlier, usually within two
-  seconds more, and later while there is no leader; with `:while-alive? true` when this process closes the store, starts again, or has been dead for
-  some 12 seconds. The next write of the key replaces that. Not before all members know it: `:raft/unavailable`.
+  `:ttl-ms n` sets a TTL: the key expires n ms after this write, never earlier and usually within two more seconds
+  (later while there is no leader). `:while-alive? true` makes it an ephemeral key, deleted when this process closes
+  the store, restarts, or its session times out (see `docs/locks.md`). Expiry produces an ordinary :delete event, and
+  the next write resets or clears it. Both options fail with `:raft/unavailable` until all members support them.
 
-  `:while grant`, here and for the other writes: only while a lock of `quorate.locks` is held; otherwise it fails with `:locks/lost`."
+  `:while grant` fences this or any other write with the fencing token of a `quorate.locks` grant: it fails with
+  `:locks/lost` unless the lock is still held."
   ([store key value] (put! store key value nil))
   ([store key value opts]
    (let [opts (options/check! `put! put-options opts)]
@@ -229,7 +230,7 @@
 
       :if    guards: [:exists k] [:absent k] [:value k v] [:mod-revision k n] [:create-revision k n] [:unchanged prefix n]
       :then  writes if all guards hold: [:put k v] [:delete k] [:add k n] [:get k] [:declare prefix]; [:put k v {:ttl-ms n}] and
-             [:put k v {:while-alive? true}] end by themselves, see [[put!]]; [:append prefix v] writes a new key, the elements of the
+             [:put k v {:while-alive? true}] expire, see [[put!]]; [:append prefix v] writes a new key, the elements of the
              vector `prefix` and then those of its revision and place in the transaction, so after all that were appended before
       :else  writes if a guard fails; not with `:while` in `opts`
 
@@ -310,7 +311,7 @@
          guards  (when-let [grant (:while opts)] (:if (fence/guarded nil grant)))
          whole   (kv-op/key-range coder prefix opts)
          ;; A grant guards no partition: refused as a whole, before anything is removed.
-         ranges  (if guards [whole] (partitions/pieces (runtime store) whole))
+         ranges  (if guards [whole] (partitions/split-range (runtime store) whole))
          out     (node/answer (runtime store))]
      (delete-range-step! store (mapv #(kv-op/delete-range-command % coder guards) ranges) out (deadline store opts) 0)
      out)))
@@ -345,7 +346,7 @@
 
                   (> (System/nanoTime) (long deadline-ns))
                   (throw (errors/error :data/contended
-                                       (str "Others changed the key before each of " attempt " attempts; nothing was written. Try again, or use add!, or one key for each writer.")
+                                       (str "The update conflicted with other writers on all " attempt " attempts; nothing was written. Try again, or use add!, or one key per writer.")
                                        {:operation :update, :attempts attempt}))
 
                   :else
@@ -527,7 +528,7 @@
   "The partitions of `store` in the order of their keys, as this node last heard of them; empty for a store without any. Each is a map:
 
       :partition          its number, from 1
-      :from :to           it has the keys from `:from` on and before `:to`; nil at either end. A raw border is a string if it is UTF-8
+      :from :to           it has the keys from `:from` on and before `:to`; nil at either end. A raw split key is a string if it is UTF-8
       :servers :leader    the servers that have it, and the one that leads it, or nil
       :joining :leaving   servers, while it moves
       :pinned?            true after a [[move!]] to certain servers

@@ -1,29 +1,32 @@
 (ns quorate.queues
-  "Queues of jobs, and logs with many readers, that the processes of a cluster share.
+  "Durable job queues, and append-only logs with independent readers (publish/subscribe).
 
       (require '[quorate.kv :as kv] '[quorate.queues :as q])
+
       (def mail (q/queue store :mail))
       (q/put! mail {:to \"ada\"})
       (with-open [job (q/take!! mail)]
         (send-mail! @job)
-        (q/done!! job))                       ; not reached? then the job goes back
+        (q/done!! job))                    ; if this is not reached, the job is requeued
 
       (def events (q/log store :events))
       (q/append! events {:ordered 7})
       (with-open [r (q/reader events :billing)]
-        (run! bill! r))                       ; waits for more, for ever
+        (run! bill! r))                    ; blocks for new entries
 
-  **A job** belongs to one process at a time, as long as that lives; there is no time after which another one gets it. Effects outside the store happen at
-  least once. Effects in the store happen exactly once if they and `done!` are in one transaction of `quorate.data`:
+  **A job** is held by one process for as long as that process is alive; there is no visibility timeout to tune.
+  Delivery is at least once, so external side effects should be idempotent. Changes to the store happen exactly once if
+  they share a `quorate.data` transaction with `done!`:
 
       (d/dosync store (swap! totals add-up @job) (q/done! job))
 
-  `put!`, `append!`, `done!`, `retry!`, `dead!` and `seen!` take part in transactions, and return nil there.
+  `put!`, `append!`, `done!`, `retry!`, `dead!` and `seen!` can be used in transactions, where they return nil.
 
-  **A reader** has a durable place in its log, independent of the others. Another process can go on there.
+  **A reader** has its own durable offset in a log, from which any process can resume.
 
-  `store` is a store of `quorate.kv`; names are any of its keys. Functions with one `!` return a CompletableFuture, those with `!!` wait. Failures are ex-infos with
-  `:error`: `:queues/full`, `:queues/lost`, `:queues/trimmed`, and those of `quorate.kv`."
+  `store` is a `quorate.kv` store, and a name can be any key. Functions ending in `!` return a CompletableFuture; those
+  ending in `!!` block. Failures are ex-infos with `:error`: `:queues/full`, `:queues/lost`, `:queues/trimmed`, and
+  those of `quorate.kv`."
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.config.options :as options]
             [quorate.impl.data.transaction :as transaction]
@@ -39,12 +42,6 @@
 
 (set! *warn-on-reflection* true)
 
-(defn- runtime [store]
-  (let [rt (:quorate.raft/runtime store)]
-    (if (= :kv (get-in rt [:config :machine]))
-      rt
-      (throw (errors/error :raft/invalid (str "This is not a store of quorate.kv: " (pr-str (class store)) "."))))))
-
 (defn- timeout [{{:keys [rt timeout-ms]} :inside} opts]
   (if (:timeout-ms opts)
     (node/timeout-of rt opts)
@@ -53,164 +50,184 @@
 ;; -------------------------------------------------------------------------------------------------------- queues
 
 (defn queue
-  "The queue `name`. Waits for the cluster the first time. `opts`, the same everywhere:
+  "Opens the queue `name`, blocking on the cluster the first time. Use the same `opts` in every process:
 
-      :limit {:count n :bytes n}  jobs that are not done; then [[put!]] waits
-      :attempts n                 after so many a job is dead (5)
-      :retry-ms n                 the pause after the first attempt that failed (1000); it doubles each time
-      :dead name                  the queue of the dead letters ([name :dead])
-      :timeout-ms n               how long commands may take (the node's :default-command-timeout)
+      :limit {:count n :bytes n}   maximum unfinished jobs; at the limit, [[put!]] waits (backpressure)
+      :attempts n                  attempts before a job is dead-lettered (5)
+      :retry-ms n                  the initial retry backoff (1000), doubled after each failure
+      :dead name                   the dead-letter queue ([name :dead])
+      :timeout-ms n                the command timeout (the node's :default-command-timeout)
 
-  `@queue` is what this process knows, without asking others: `{:count :bytes :oldest :held :dead :limit}`. `:count` and `:bytes` are those of all jobs that are
-  not done, `:held` is how many of them processes have, `:oldest` the revision at which the first that waits was put, `:dead` the number of dead letters."
+  `@queue` returns statistics from the local replica: the `:count` and `:bytes` of unfinished jobs, the number `:held`
+  by consumers, the revision of the `:oldest` ready job, the number of `:dead` letters, and the `:limit`."
   ([store name] (queue store name nil))
   ([store name opts]
-   (let [rt   (runtime store)
+   (let [rt   (node/store-runtime store)
          opts (amounts/check! `queue #{:attempts :retry-ms :dead :timeout-ms} {:limit #{:count :bytes}} opts)]
-     (registry/opened! rt [:queue name opts] #(queue/queue rt name (node/timeout-of rt opts) opts)))))
+     (registry/intern! rt [:queue name opts] #(queue/queue rt name (node/timeout-of rt opts) opts)))))
 
 (defn put!
-  "Puts `x`, a value of `quorate.kv`, at the end of `queue`. Returns a CompletableFuture of the job's id: the revision of the store, or `:id`.
+  "Enqueues `x`, any `quorate.kv` value. Returns a CompletableFuture of the job's id, which is `:id` if given and
+  otherwise the store revision. `opts`:
 
-  `opts`: `:delay-ms n`, nobody gets the job before; `:id k`, a key of `quorate.kv`: while a job with this id is there, nothing is put; `:timeout-ms`.
-  While the queue is full it waits, and fails at its deadline with ex-info `:queues/full`; an attempt that is on its way then still gets its answer. Puts that wait may overtake each other."
+      :delay-ms n     delays delivery
+      :id k           a deduplication key: the put is idempotent while a job with this id exists
+      :timeout-ms n   overrides the queue's timeout
+
+  If the queue is full, waits for capacity and fails with ex-info `:queues/full` at the timeout; an attempt already in
+  flight is allowed to finish. Waiting puts may be reordered."
   ([queue x] (put! queue x nil))
   ([queue x opts]
    (let [opts (options/check! `put! #{:delay-ms :id :timeout-ms} opts)]
      (queue/put! queue x (timeout queue opts) opts))))
 
 (defn put!!
-  "[[put!]], and waits: returns the id, or throws."
+  "Blocking [[put!]]: returns the id or throws."
   ([queue x] (put!! queue x nil))
   ([queue x opts]
    (transaction/check-outside "q/put!!")
    @(put! queue x opts)))
 
 (defn take!
-  "Takes the first job that is ready. Returns a CompletableFuture of the job: `@job` is its value, `(:id job)` its id, `(:attempt job)` 1 for the first. It is this
-  process's until [[done!]], [[retry!]] or [[dead!]]; closed before, it goes back to its old place, and so it does when the process ends. Cancelling the future
-  ends the wait, and so does an interrupt of a thread that waits for it.
+  "Takes the first ready job and returns a CompletableFuture of it. `@job` is its value, `(:id job)` its id, and
+  `(:attempt job)` counts from 1. This process holds it until [[done!]], [[retry!]] or [[dead!]]. If the job is closed
+  or the process exits first, it is requeued at its original position. To stop waiting, cancel the future or interrupt
+  a thread blocked on it. `opts`:
 
-  `opts`: `:timeout-ms n`: the result is nil if there is no job within that time; otherwise it waits for ever. A job that is ready is found however short the
-  time is; if the cluster cannot be asked, it fails with `:raft/command-timeout` after the queue's own timeout. `:within-ms n`: goes back if it has not ended after this time."
+      :timeout-ms n   yields nil if no job arrives in time; by default, waits forever
+      :within-ms n    an optional visibility timeout: requeues the job unless it is finished in time
+
+  A ready job is found however short the timeout. If the cluster is unreachable, a take with a timeout fails with
+  `:raft/command-timeout` after the queue's command timeout."
   ([queue] (take! queue nil))
   ([queue opts]
    (transaction/check-outside "q/take!")
-   (dispatcher/take! (:desk (:inside queue)) (options/check! `take! #{:timeout-ms :within-ms} opts))))
+   (dispatcher/take! (:dispatcher (:inside queue)) (options/check! `take! #{:timeout-ms :within-ms} opts))))
 
 (defn take!!
-  "[[take!]], and waits: returns the job, or nil, or throws."
+  "Blocking [[take!]]: returns the job or nil, or throws."
   (^java.io.Closeable [queue] (take!! queue nil))
   (^java.io.Closeable [queue opts]
    @(take! queue opts)))
 
 (defn done!
-  "Removes `job`, which is done. Returns a CompletableFuture of true. Fails with ex-info `:queues/lost` if it is no longer this process's; then others may have
-  it, and a transaction with this in it writes nothing."
+  "Acknowledges (acks) and removes `job`. Returns a CompletableFuture of true. Fails with ex-info `:queues/lost` if
+  this process no longer holds the job; it may then have been redelivered, and an enclosing transaction writes
+  nothing."
   [job]
   (job/done! job))
 
 (defn done!!
-  "[[done!]], and waits: returns true, or throws."
+  "Blocking [[done!]]: returns true or throws."
   [job]
   (transaction/check-outside "q/done!!")
   @(done! job))
 
 (defn retry!
-  "Gives `job` back for another attempt, after `:delay-ms` of `opts`, or the queue's `:retry-ms`. After its last attempt it goes to the dead letters. Returns and
-  fails like [[done!]]."
+  "Requeues (nacks) `job` for another attempt after `:delay-ms`, or by default the queue's backoff. After its last
+  attempt, the job is dead-lettered instead. Returns and fails like [[done!]]."
   ([job] (retry! job nil))
   ([job opts]
-   (job/retry! job (options/check! `retry! #{:delay-ms} opts) "It was to be tried again after its last attempt.")))
+   (job/retry! job (options/check! `retry! #{:delay-ms} opts) "A retry was requested after the last attempt.")))
 
 (defn retry!!
-  "[[retry!]], and waits: returns true, or throws."
+  "Blocking [[retry!]]: returns true or throws."
   ([job] (retry!! job nil))
   ([job opts]
    (transaction/check-outside "q/retry!!")
    @(retry! job opts)))
 
 (defn dead!
-  "Moves `job` to the queue of the dead letters, as `{:job value :reason reason :attempts n :id id :queue name}`. `reason` is any value. Returns and fails like
-  [[done!]]."
+  "Moves `job` to the dead-letter queue as `{:job value :reason reason :attempts n :id id :queue name}`. `reason` can
+  be any value. Returns and fails like [[done!]]."
   [job reason]
   (job/dead! job reason))
 
 (defn dead!!
-  "[[dead!]], and waits: returns true, or throws."
+  "Blocking [[dead!]]: returns true or throws."
   [job reason]
   (transaction/check-outside "q/dead!!")
   @(dead! job reason))
 
 (defn work!
-  "Calls `(f job)` for each job, on threads of its own. When `f` returns, the job is done, unless `f` has ended it. When `f` throws, that goes to `:error-fn`, and the job
-  is tried again, see [[retry!]]; at last it is dead, with the exception as the reason.
+  "Starts worker threads that call `(f job)` for each job. When `f` returns, the job is acknowledged unless `f` has
+  already finished it. If `f` throws, the exception goes to `:error-fn` and the job is retried (see [[retry!]]), and
+  eventually dead-lettered with the exception as its reason.
 
-  `opts`: `:threads n` (1), `:within-ms n`, see [[take!]]. Closing the result takes no more jobs, and waits for those that run; after ten seconds it interrupts
-  them, and their jobs go back."
+  `opts`: `:threads` (1) and `:within-ms`, the visibility timeout; see [[take!]].
+
+  Closing the result stops taking jobs and waits for running ones; after ten seconds, they are interrupted and
+  requeued. Closing the store also stops the workers, but requeues their running jobs, so close the workers first for a
+  graceful shutdown."
   (^java.io.Closeable [queue f] (work! queue f nil))
   (^java.io.Closeable [queue f opts]
-   (workers/work-off! queue f (options/check! `work! #{:threads :within-ms} opts))))
+   (workers/start! queue f (options/check! `work! #{:threads :within-ms} opts))))
 
 ;; ---------------------------------------------------------------------------------------------------------- logs
 
 (defn log
-  "The log `name`. Waits for the cluster the first time. `opts`, the same everywhere:
+  "Opens the log `name`, blocking on the cluster the first time. Use the same `opts` in every process:
 
-      :keep {:ms n :count n :bytes n}   removes what is older, or more; without it an entry stays until all readers have seen it
-      :limit {:count n :bytes n :heft n}  what the slowest reader has not seen; without readers, what is there. Then [[append!]] waits
-      :heft f                           gives the weight of a value, a whole number
-      :timeout-ms n                     how long commands may take (the node's :default-command-timeout)
+      :keep {:ms n :count n :bytes n}      retention; by default, entries are kept until all readers have seen them
+      :limit {:count n :bytes n :heft n}   the slowest reader's maximum lag or, without readers, the maximum size;
+                                           at the limit, [[append!]] waits (backpressure)
+      :heft f                              returns a value's weight, a non-negative integer
+      :timeout-ms n                        the command timeout (the node's :default-command-timeout)
 
-  `@log` is what this process knows, without asking others: `{:count :bytes :oldest :limit :readers {\"billing\" {:behind n :offset n}}}`, where `:oldest` is the
-  first offset that is there."
+  `@log` returns statistics from the local replica:
+  `{:count :bytes :oldest :limit :readers {\"billing\" {:behind n :offset n}}}`, where `:oldest` is the first retained
+  offset."
   ([store name] (log store name nil))
   ([store name opts]
-   (let [rt   (runtime store)
-         opts (amounts/check! `log #{:heft :timeout-ms} {:keep #{:ms :count :bytes}, :limit #{:count :bytes :heft}} opts)]
+   (let [rt   (node/store-runtime store)
+         opts (amounts/check! `log #{:heft :timeout-ms}
+                              {:keep #{:ms :count :bytes}, :limit #{:count :bytes :heft}} opts)]
      (when (and (:heft (:limit opts)) (not (:heft opts)))
-       (throw (errors/error :raft/invalid "A log with a limit of :heft needs the function :heft, too." {:key :heft})))
-     (registry/opened-log! store name (node/timeout-of rt opts) opts))))
+       (throw (errors/error :raft/invalid "A :heft limit also requires a :heft function." {:key :heft})))
+     (registry/intern-log! store name (node/timeout-of rt opts) opts))))
 
 (defn append!
-  "Appends `x`, a value of `quorate.kv`. Returns a CompletableFuture of its offset, a revision of the store: it grows, and has gaps. Entries of one transaction have
-  the same.
+  "Appends `x`, any `quorate.kv` value. Returns a CompletableFuture of its offset. Offsets are store revisions: they
+  increase with gaps, and entries from one transaction share an offset. `opts`: `:timeout-ms`.
 
-  `opts`: `:timeout-ms`. While the log is full it waits, and fails at its deadline with ex-info `:queues/full`, with the `:slowest` reader and how many entries it is
-  `:behind`. Appends that wait may overtake each other; to keep an order, wait for each."
+  If the log is full, waits for capacity and fails at the timeout with ex-info `:queues/full`, which names the
+  `:slowest` reader and how far it is `:behind`. Waiting appends may be reordered; wait for each one if order matters."
   ([log x] (append! log x nil))
   ([log x opts]
    (log/append! log x (timeout log (options/check! `append! #{:timeout-ms} opts)))))
 
 (defn append!!
-  "[[append!]], and waits: returns the offset, or throws."
+  "Blocking [[append!]]: returns the offset or throws."
   ([log x] (append!! log x nil))
   ([log x opts]
    (transaction/check-outside "q/append!!")
    @(append! log x opts)))
 
 (defn reader
-  "The reader `name` of `log`, which goes on where a reader of that name was, in whichever process; only one of them reads at a time, the others wait until it is
-  closed or its process ends. A new one begins with `:from` of `opts`: `:start` (default), `:now`, or an offset.
+  "Opens the durable consumer `name` of `log`, resuming from its committed offset. Only one reader with a given name is
+  active in the cluster; others stand by until it is closed or its process exits. A new reader starts at `:from` in
+  `opts`: `:start` (the default), `:now` or an offset.
 
-  The result can be reduced and iterated over; both wait for more, until it or the store is closed. It is for one thread at a time. An element counts as seen when the next one
-  is asked for, or the reducing function has returned. That is written every 100 ms and at close; see [[seen!]].
+  Reducing or iterating blocks for new entries until the reader or the store is closed. Not thread-safe. An element
+  counts as consumed when the next is requested or the reducing function returns. The offset is committed every 100 ms
+  and when the reader is closed; see also [[seen!]].
 
-  If entries were removed before it has seen them, it throws ex-info `:queues/trimmed`, once: those from the offset `:from` on and before `:to` are missing. It can be used again,
-  and goes on at `:to`."
+  If unread entries were trimmed, throws ex-info `:queues/trimmed` once, with the missing offsets `:from` (inclusive)
+  and `:to` (exclusive). The reader remains usable and resumes at `:to`."
   (^java.io.Closeable [log name] (reader log name nil))
   (^java.io.Closeable [log name opts]
    (let [{:keys [from] :as opts} (options/check! `reader #{:from} opts)]
-     ;; In Java "now" and "start".
+     ;; Java passes "now" and "start" as strings.
      (reader/reader log name (cond-> opts (string? from) (assoc :from (keyword from)))))))
 
 (defn seen!
-  "Writes that `reader` has seen all up to the present element, with it. Returns a CompletableFuture of true. Fails with ex-info `:queues/lost` if another process reads in its
-  place; a transaction with this in it then writes nothing."
+  "Commits the reader's offset up to and including the current element. Returns a CompletableFuture of true. Fails with
+  ex-info `:queues/lost` if another process has taken over; an enclosing transaction then writes nothing."
   [reader]
   (reader/seen! reader))
 
 (defn forget!
-  "Ends the reader `name` of `log` for good: nothing waits for it any more. Returns a CompletableFuture: whether there was one."
+  "Deletes the reader `name`, so that it no longer holds up appends or retention. Returns a CompletableFuture of
+  whether it existed."
   [log name]
   (log/forget! log name))

@@ -91,7 +91,7 @@
   "The runtime of `node`, which may also be something that holds a node, such as a key-value store, or a raft state."
   [node]
   (or (commands/runtime node)
-      (throw (errors/error :raft/invalid (str "This is not a node of quorate.raft: " (pr-str (class node)) ".")))))
+      (throw (errors/error :raft/invalid (str "Expected a quorate.raft node, not " (pr-str (class node)) ".")))))
 
 ;; ------------------------------------------------------------------------------------------------- start, close
 
@@ -159,7 +159,7 @@
     ;; It may have been closed meanwhile, and its groups before this one was among them.
     (when (node/closed? rt)
       (closing/close! (runtime inner))
-      (throw (errors/error :raft/shutdown "The node was closed while the group started." {:group name})))
+      (throw (errors/error :raft/shutdown "The node was closed while the group was starting." {:group name})))
     inner))
 
 (defn groups
@@ -174,8 +174,8 @@
 
   First, if entries were applied since the last snapshot, the state of a `:reducer` is written to a new one. A node that is started
   again with a new reducer then applies only new entries with it. When the snapshot fails, or takes longer than `:snapshot-timeout-ms`
-  (60000), the node logs a warning and closes without it. Everything else takes seconds at most, or up to a minute while a
-  Java program is still loading its logging library. The snapshot functions of a
+  (60000), the node logs a warning and closes without it. Everything else takes seconds at most: queue workers that
+  are still running get two seconds, and are then interrupted. The snapshot functions of a
   `:state-machine` are not called: call [[snapshot!]] before, while their resources are still open."
   [node]
   (closing/close! (runtime node)))
@@ -282,7 +282,7 @@
       :term :leader :leader-address         the current leader; nil when none is known
       :members                              [{:name :id :address :voter :matched-log-index} ...]
       :peers                                [{:address :connected :round-trip-us :last-error} ...]
-      :level :level-behind                  feature level that all members support, and the names of members that prevent a higher one
+      :level :level-behind                  cluster version that all members support, and the names of members that prevent a higher one
       :partitions :draining                 with partitions: see `quorate.kv/partitions`, and the servers that give theirs up to be removed
       :index                                index of the last entry applied here
       :snapshot-index                       index of the last snapshot
@@ -415,7 +415,7 @@
   ([node index] (state-at node index nil))
   ([node index opts]
    (when-not (nat-int? index)
-     (throw (errors/error :raft/invalid (str "The index must be a whole number from 0 on, not " (pr-str index) "."))))
+     (throw (errors/error :raft/invalid (str "The index must be a non-negative integer, not " (pr-str index) "."))))
    (machine/current (history/machine-at (history/source node (options/check! `state-at #{:reducer :initial-state :readers} opts)) index))))
 
 (defn explain
@@ -556,7 +556,7 @@
   ([node opts]
    (let [rt (runtime node)]
      (when (partitions/partitioned? rt)
-       (throw (errors/error :raft/invalid "A store with partitions has no single snapshot; each partition takes its own, see :snapshot-threshold.")))
+       (throw (errors/error :raft/invalid "A partitioned store has no single snapshot; each partition takes its own (see :snapshot-threshold).")))
      (node/snapshot! rt (node/timeout-of rt (options/check! `snapshot! #{:timeout-ms} opts))))))
 
 (def ^:private ^:const rebuild-timeout-ms "Long enough to transfer a large state." 600000)

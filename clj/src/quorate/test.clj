@@ -1,12 +1,11 @@
 (ns quorate.test
-  "Tests for programs that use Quorate.
+  "Test support for programs that use Quorate.
 
-  - [[check-reducer]] finds reducers that would not give the same state on every server. It needs neither a cluster nor the native library.
-  - [[cluster]] starts real nodes in this JVM, on free ports of loopback and in a temporary directory. Tests can kill, pause and separate them.
+  - [[check-reducer]] detects nondeterministic reducers. It needs neither a cluster nor the native library.
+  - [[cluster]] starts real nodes in this JVM, on free loopback ports and in a temporary directory, for fault
+    injection: tests can kill, pause and partition them.
 
-  `docs/testing.md` has examples, also for `clojure.test` and JUnit 5.
-
-  The functions here throw ex-info `:raft/invalid` for wrong arguments."
+  See `docs/testing.md` for `clojure.test` and JUnit 5 examples. Invalid arguments throw ex-info `:raft/invalid`."
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.config.options :as options]
@@ -26,40 +25,37 @@
   (if seed [seed] (range 1 (inc (long (or seeds seeds-default))))))
 
 (defn check-reducer
-  "Checks that `reducer`, `(fn [state entry ctx] [state' result])`, gives the same states and results on every server of a cluster. For each seed
-  several replicas apply the same entries, one after the other, as nodes do: with encoded entries and the `ctx` that nodes pass. One is called
-  again with the same entries; one gets its maps and sets in another order after each entry; one has its state written to a snapshot and read
-  back.
+  "Checks that `reducer`, `(fn [state entry ctx] [state' result])`, is deterministic.
 
-  `opts`:
+  For each seed, several replicas apply the same encoded entries with a realistic `ctx`. One is a plain rerun, one has
+  its maps and sets reordered after each entry, and one goes through snapshot round trips. `opts`:
 
-      :entries         required: a sequence of entries; or a function of a java.util.Random, or a generator of clojure.test.check, that makes a
-                       sequence of entries, or single entries (if these are no sequences). Both must use no other source of chance
-      :initial-state   the reducer's first state (nil)
-      :seeds           how many seeds to try, from 1 on (100)
-      :seed            only this one, to repeat a failure
+      :entries            required: a sequence, a function of a java.util.Random, or a test.check generator. The
+                          latter two produce a sequence or single non-sequential entries, using no other randomness
+      :initial-state      the initial state (nil)
+      :seeds              the number of seeds to try, starting at 1 (100)
+      :seed               a single seed, to reproduce a failure
       :readers :writers   as in the node's configuration
 
-  Returns `{:ok? true}`, or the first mistake:
+  Returns `{:ok? true}` or the first problem found:
 
-      :ok?         false
-      :mistake     :clock-or-random  a clock, or random numbers
-                   :outside-state    something outside the state, such as an atom, or a value that is changed in place
-                   :order            the order of a map or set
-                   :record           a record that does not come back from a snapshot
-                   :unreadable       another value that a snapshot cannot hold, such as a function
-                   :changed          another value that comes back as something else
-                   :lost             something that a snapshot does not keep, such as metadata
-      :message     the probable cause, and the way out
-      :seed        the seed that showed it
-      :entries     the shortest sequence of entries that shows it
-      :difference  the path to the first part that differs, from :state or :result on, as for `get-in`
-      :values      that part of two replicas; :quorate.test/absent where one has none
+      :ok?          false
+      :mistake      :clock-or-random   reads a clock or random numbers
+                    :outside-state     uses external state, such as an atom, or mutates a value
+                    :order             depends on the iteration order of a map or set
+                    :record            a record does not survive a snapshot
+                    :unreadable        another value cannot be serialized, such as a function
+                    :changed           another value changes in a snapshot
+                    :lost              depends on something that snapshots drop, such as metadata
+      :message      the likely cause and its fix
+      :seed         the failing seed
+      :entries      the shrunk sequence of entries
+      :difference   the `get-in` path to the first difference, starting with :state or :result
+      :values       the two replicas' values there, with :quorate.test/absent for a missing one
 
-  An exception of the reducer is the result of its entry, as in a node. When there are only exceptions, the log has a warning. A clock that is read
-  in whole seconds is found if the check takes longer than that; one that is read in days is not.
-
-  Throws ex-info `:raft/unreadable` or `:raft/too-large` for an entry that a node would refuse."
+  As on a node, an exception becomes the entry's result; a warning is logged if every entry throws. A coarse clock is
+  detected only if it ticks during the check. Throws ex-info `:raft/unreadable` or `:raft/too-large` for an entry that
+  a node would reject."
   [reducer opts]
   (let [opts (options/check! `check-reducer #{:entries :initial-state :seeds :seed :readers :writers} opts)]
     (when-not (ifn? reducer)
@@ -75,14 +71,14 @@
 ;; ------------------------------------------------------------------------------------------------------ clusters
 
 (defn cluster
-  "Starts `n` servers, 1 to 9, named \"a\", \"b\", \"c\" and so on, and returns when they are one cluster. Close it at the end, as `with-open` does: that
-  ends all that it started, and deletes its files.
+  "Starts `n` servers (1 to 9), named \"a\", \"b\", \"c\" and so on, and waits for them to bootstrap a cluster. Closing
+  the result, for example with `with-open`, stops them and deletes their files.
 
-  `config` is that of `quorate.raft/start`, or a function from a server's name to it, which is called for each start of a node. Without a state
-  machine the nodes are stores of `quorate.kv`. The cluster chooses names, addresses, directories and the transport. It has short defaults:
-  `:timeout-ms` 300, `:heartbeat-ms` 50.
+  `config` is a `quorate.raft/start` configuration, or a function from server name to configuration, called on every
+  start. Without a state machine, the nodes are `quorate.kv` stores. The cluster sets names, addresses, directories and
+  the transport, and defaults to `:timeout-ms` 300 and `:heartbeat-ms` 50.
 
-  Throws like `quorate.raft/start`, and ex-info `:raft/unavailable` if the nodes do not become a cluster within a minute."
+  Throws like `quorate.raft/start`, and ex-info `:raft/unavailable` if no cluster forms within a minute."
   (^java.io.Closeable [n] (cluster n {}))
   (^java.io.Closeable [n config]
    (cluster/open n (if (instance? Map config) (constantly config) config))))
@@ -93,60 +89,63 @@
   (:servers cluster))
 
 (defn node
-  "The running node of `server`, or its store of `quorate.kv`; nil after `kill!`."
+  "The running node or store of `server`, or nil after [[kill!]]."
   [cluster server]
   (get @(:nodes cluster) (cluster/server cluster server)))
 
 (defn leader
-  "The name of the server that leads, or nil. It counts only if a majority follows it and can reach it: a leader that was just cut off does not."
+  "The leader's name, or nil. A leader counts only while it is connected to a majority that follows it."
   [cluster]
   (cluster/leader cluster))
 
 (defn until-leader
-  "Waits until there is a [[leader]], for `timeout-ms` (30000). Returns its name. Throws ex-info `:raft/unavailable` if there is none in time."
+  "Waits up to `timeout-ms` (30000) for a [[leader]] and returns its name. Throws ex-info `:raft/unavailable` on
+  timeout."
   ([cluster] (until-leader cluster 30000))
   ([cluster timeout-ms] (cluster/until-leader cluster timeout-ms)))
 
 (defn kill!
-  "Ends the node of `server` as if its process had died: its connections break, it says goodbye to nobody, writes no snapshot and does not call
-  `:close-fn`. After [[restart!]] a reducer has the state of its last snapshot, and applies the entries since then again.
+  "Simulates a crash of `server`: its connections break without notice, no snapshot is written, and `:close-fn` is not
+  called. After [[restart!]], a reducer replays the entries since its last snapshot.
 
-  What differs from a real death, since the JVM goes on: requests that wait on this node fail with `:raft/shutdown`; a write to the disk that has
-  begun is completed; your own objects, such as atoms and open files, stay."
+  Unlike in a real crash, pending requests fail with `:raft/shutdown`, disk writes in progress complete, and your own
+  objects, such as atoms and open files, survive."
   [cluster server]
   (cluster/kill! cluster (cluster/server cluster server)))
 
 (defn restart!
-  "Starts the node of `server` again, with its directory; one that still runs is closed first, in good order. Returns the new node."
+  "Restarts `server` with its existing directory, closing it gracefully first if it is running. Returns the new node."
   [cluster server]
   (cluster/restart! cluster (cluster/server cluster server)))
 
 (defn partition!
-  "Separates the servers into `groups`, each a name or a collection of names; servers that are in none form a further group. `(partition! cluster
-  \"a\")` cuts off one. Messages between groups wait, as when a network loses packets, and arrive after [[heal!]]. Replaces an earlier partition."
+  "Creates a network partition between `groups`, each a name or a collection of names; unlisted servers form one more
+  group. `(partition! cluster \"a\")` isolates one server. Messages between groups are delayed until [[heal!]].
+  Replaces any earlier partition."
   [cluster & groups]
   (network/partition! (:network cluster)
                       (mapv (fn [group]
-                              (into #{} (map #(cluster/server cluster %)) (if (instance? Collection group) group [group])))
+                              (into #{} (map #(cluster/server cluster %))
+                                    (if (instance? Collection group) group [group])))
                             groups)))
 
 (defn heal!
-  "Ends the partition. Servers that are paused or killed stay so."
+  "Heals the network partition. Paused and killed servers are unaffected."
   [cluster]
   (network/partition! (:network cluster) []))
 
 (defn pause!
-  "Makes `server` stand still for the others, like a suspended machine: nothing that it sends arrives, nothing reaches it, and its connections stay
-  open. Its state machine applies nothing. All that waits goes on after [[resume!]].
+  "Makes `server` appear suspended until [[resume!]]: its connections stay open but carry no traffic, and its state
+  machine applies nothing.
 
-  What differs from a suspended machine: the clock and the engine of the node go on, so a leader notices within an election timeout that it has no
-  majority, and requests to it time out meanwhile. What differs from a long garbage collection: that does not stop the engine, so a node
-  keeps its role in it."
+  Unlike on a suspended machine, its clock and engine keep running, so a leader notices the loss of quorum within an
+  election timeout, and requests to it time out. This does not simulate a GC pause, during which the engine keeps
+  communicating and the node keeps its role."
   [cluster server]
   (cluster/pause! cluster (cluster/server cluster server)))
 
 (defn resume!
-  "Lets `server` go on after [[pause!]]."
+  "Resumes `server` after [[pause!]]."
   [cluster server]
   (cluster/resume! cluster (cluster/server cluster server)))
 
@@ -157,8 +156,8 @@
   nil)
 
 (defn cluster-fixture
-  "A fixture for `clojure.test/use-fixtures`, `:each` or `:once`: starts a [[cluster]] with the same arguments, binds it to [[*cluster*]], and closes it
-  after the tests."
+  "A fixture for `clojure.test/use-fixtures`, `:each` or `:once`: starts a [[cluster]] with the same arguments, binds
+  it to [[*cluster*]], and closes it after the tests."
   ([n] (cluster-fixture n {}))
   ([n config]
    (fn [tests]

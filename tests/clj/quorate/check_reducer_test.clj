@@ -17,7 +17,8 @@
 (defn- found
   "The report about `reducer`, after a look at what every report must have."
   [reducer opts]
-  (let [{:keys [ok? seed entries difference message] :as report} (qt/check-reducer reducer (merge {:entries orders, :initial-state {}} opts))]
+  (let [{:keys [ok? seed entries difference message]
+         :as report} (qt/check-reducer reducer (merge {:entries orders, :initial-state {}} opts))]
     (is (false? ok?))
     (is (int? seed))
     (is (vector? entries))
@@ -40,8 +41,8 @@
     (is (apply not= values))))
 
 (deftest random-numbers-are-found
-  (doseq [[what random] {"a number"  #(rand-int 1000000)
-                         "an id"     random-uuid
+  (doseq [[what random] {"a number" #(rand-int 1000000)
+                         "an id"    random-uuid
                          "few values" #(rand-nth [1 2])}]
     (testing what
       (let [{:keys [mistake entries difference]}
@@ -51,9 +52,10 @@
         (is (= [:state (:id (first entries))] difference))))))
 
 (deftest a-state-outside-is-found
-  (doseq [[what hidden] {"a counter"          (let [n (atom 0)] (fn [_] (swap! n inc)))
+  (doseq [[what hidden] {"a counter"     (let [n (atom 0)] (fn [_] (swap! n inc)))
                          "a counter in a text" (let [n (atom 0)] (fn [_] (str "order-" (swap! n inc))))
-                         "what was seen"      (let [seen (atom #{})] (fn [id] (let [[old] (swap-vals! seen conj id)] (contains? old id))))}]
+                         "what was seen" (let [seen (atom #{})]
+                                           (fn [id] (let [[old] (swap-vals! seen conj id)] (contains? old id))))}]
     (testing what
       (let [{:keys [mistake entries]} (found (fn [state {:keys [id]} _] [(assoc state id (hidden id)) :ok]) nil)]
         (is (= :outside-state mistake))
@@ -108,7 +110,9 @@
     (is (= 2 (count entries)))))
 
 (deftest a-value-changed-in-place-is-found
-  (let [{:keys [mistake]} (found (fn [state _ _] (let [^bytes b (:bytes state)] (aset b 0 (unchecked-byte (inc (aget b 0)))) [state :ok]))
+  (let [{:keys [mistake]} (found (fn [state _ _] (let [^bytes b (:bytes state)]
+                                                   (aset b 0 (unchecked-byte (inc (aget b 0))))
+                                                   [state :ok]))
                                  {:initial-state {:bytes (byte-array 1)}})]
     (is (= :outside-state mistake))))
 
@@ -122,7 +126,8 @@
 (deftest a-failure-is-repeated-by-its-seed
   (let [report (found (listing {}) nil)]
     (is (= report (found (listing {}) {:seed (:seed report)})))
-    (is (= report (found (listing {}) {:seed (:seed report), :entries (:entries report)})) "also with the entries that it reported")))
+    (is (= report (found (listing {}) {:seed (:seed report), :entries (:entries report)}))
+        "also with the entries that it reported")))
 
 (deftest a-clock-in-seconds-is-found-by-a-longer-check
   (let [{:keys [mistake entries]} (found (fn [state _ _] [(assoc state :at (quot (System/currentTimeMillis) 1000)) :ok])
@@ -130,7 +135,7 @@
     (is (= :clock-or-random mistake))
     (is (= [:a] entries))))
 
-;; ------------------------------------------------------------------------------------------- reducers without a mistake
+;; --------------------------------------------------------------------------------------- reducers without a mistake
 
 (defn- sound
   "Uses everything that a reducer may: its context, all kinds of values, exceptions."
@@ -151,19 +156,24 @@
     (let [key   (gen/elements ["tea" "milk" "sugar"])
           value (gen/one-of [gen/small-integer gen/string-alphanumeric (gen/return nil)])
           entry (gen/hash-map :op (gen/elements [:put :delete :cas :other]), :key key, :value value, :expected value)]
-      (is (= {:ok? true} (qt/check-reducer kv-reducer/apply-entry {:entries entry, :initial-state {}})) "of single entries")
-      (is (= {:ok? true} (qt/check-reducer kv-reducer/apply-entry {:entries (gen/vector entry), :initial-state {}})) "of sequences"))))
+      (is (= {:ok? true} (qt/check-reducer kv-reducer/apply-entry {:entries entry, :initial-state {}}))
+          "of single entries")
+      (is (= {:ok? true} (qt/check-reducer kv-reducer/apply-entry {:entries (gen/vector entry), :initial-state {}}))
+          "of sequences"))))
 
 (deftest entries-can-be-given-as-they-are
-  (is (= {:ok? true} (qt/check-reducer (fn [n entry _] [(+ n entry) n]) {:entries [1 2 3], :initial-state 0, :seeds 10})))
-  (is (= {:ok? true} (qt/check-reducer (fn [n entry _] [(+ n entry) n]) {:entries (range 10000), :initial-state 0, :seeds 1})))
+  (is (= {:ok? true}
+         (qt/check-reducer (fn [n entry _] [(+ n entry) n]) {:entries [1 2 3], :initial-state 0, :seeds 10})))
+  (is (= {:ok? true}
+         (qt/check-reducer (fn [n entry _] [(+ n entry) n]) {:entries (range 10000), :initial-state 0, :seeds 1})))
   (is (= {:ok? true} (qt/check-reducer (fn [n _ _] [n n]) {:entries []}))))
 
 (deftest wrong-arguments-are-refused-with-a-way-out
-  (doseq [[pattern opts] {#"needs :entries"      {}
-                          #"must be a sequence"  {:entries 5}
-                          #"`take`"              {:entries (range)}
-                          #"perhaps you mean"    {:entries [], :seedz 5}
-                          #"positive whole"      {:entries [], :seeds 0}}]
+  (doseq [[pattern opts] {#"needs :entries"     {}
+                          #"must be a sequence" {:entries 5}
+                          #"`take`"             {:entries (range)}
+                          #"perhaps you mean"   {:entries [], :seedz 5}
+                          #"positive whole"     {:entries [], :seeds 0}}]
     (is (thrown-with-msg? clojure.lang.ExceptionInfo pattern (qt/check-reducer (fn [s _ _] [s s]) opts))))
-  (is (thrown-with-msg? clojure.lang.ExceptionInfo #"cannot be read back" (qt/check-reducer (fn [s _ _] [s s]) {:entries [inc]}))))
+  (is (thrown-with-msg? clojure.lang.ExceptionInfo #"cannot be read back"
+                        (qt/check-reducer (fn [s _ _] [s s]) {:entries [inc]}))))

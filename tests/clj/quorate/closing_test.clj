@@ -1,5 +1,6 @@
 (ns quorate.closing-test
-  "Everything that can be closed can be closed twice, and after its store; everybody who waits learns that the store is closed."
+  "Everything that can be closed can be closed twice, and after its store; everybody who waits learns that the store is
+  closed."
   (:require [clojure.java.io :as io]
             [clojure.test :refer [deftest is]]
             [quorate.clusters :as clusters :refer [eventually]]
@@ -60,7 +61,8 @@
   "Calls `f` on a thread of its own, and returns when that waits: a promise of its value, or of the `:error`."
   [f]
   (let [outcome (promise)
-        thread  (doto (Thread. ^Runnable (fn [] (deliver outcome (try (f) (catch ExceptionInfo e (:error (ex-data e)))))))
+        thread  (doto (Thread. ^Runnable (fn []
+                                           (deliver outcome (try (f) (catch ExceptionInfo e (:error (ex-data e)))))))
                   (.setDaemon true)
                   (.start))]
     (is (eventually #(contains? #{Thread$State/WAITING Thread$State/TIMED_WAITING} (.getState thread))))

@@ -20,9 +20,9 @@
   (clusters/with-nodes ["a" "b" "c"] (fn [config] (kv/open (assoc config :default-command-timeout 20000))) kv/close
     (fn [stores]
       (let [[leader b c :as all] (sort-by (complement raft/leader?) (vals stores))
-            refs  (mapv #(d/atom % :count {:node (:name (raft/status %))}) all)
-            maps  (mapv #(d/map % :entries {:timeout-ms 20000}) all)
-            seen  (atom [])]
+            refs (mapv #(d/atom % :count {:node (:name (raft/status %))}) all)
+            maps (mapv #(d/map % :entries {:timeout-ms 20000}) all)
+            seen (atom [])]
         (testing "two nodes that begin with different values: the first one's counts"
           (is (= 1 (count (set (map #(deref % 20000 :late) refs))))))
         (testing "a change on one node is seen on the others, in order"
@@ -49,10 +49,12 @@
             (is (= :nobody-knows (deref (refs 2) 300 :nobody-knows)))
             (is (contains? #{:raft/unavailable :raft/command-timeout} (error-of (swap! short-of-time inc))))
             (is (= 91 @(refs 2)))
-            (is (contains? #{:raft/unavailable :raft/command-timeout} (error-of (d/atom c :other nil {:timeout-ms 500}))))))))))
+            (is (contains? #{:raft/unavailable :raft/command-timeout}
+                           (error-of (d/atom c :other nil {:timeout-ms 500}))))))))))
 
 (defn- with-network
-  "Calls `(f network nodes)` with three nodes whose messages go through `network`, which can cut them off. `nodes` maps names to stores."
+  "Calls `(f network nodes)` with three nodes whose messages go through `network`, which can cut them off. `nodes` maps
+  names to stores."
   [f]
   (let [servers ["a" "b" "c"]
         network (bus/bus 1 {})]
@@ -61,7 +63,8 @@
        (try
          (doseq [server servers]
            (swap! (:nodes network) assoc server
-                  (kv/open {:this-server server, :servers servers, :log-directory (io/file directory server), :log-level :error
+                  (kv/open {:this-server server, :servers servers, :log-directory (io/file directory server),
+                            :log-level :error
                             :send-rpc-fn (bus/source-style network), :timeout-ms 1000, :heartbeat-ms 150
                             :snapshot-threshold 40, :log-keep-entries 5, :default-command-timeout 30000})))
          (is (eventually 60 #(clusters/formed? (vals @(:nodes network)))))
@@ -96,7 +99,8 @@
                 (is (= (if (= :applied outcome) 61 60) (deref a 30000 :late)))))))))))
 
 (deftest what-a-node-missed-is-one-change
-  ;; It was away for so long that the others have purged the entries that it lacks, so it gets a snapshot, and its watches have lost events.
+  ;; It was away for so long that the others have purged the entries that it lacks, so it gets a snapshot, and its
+  ;; watches have lost events.
   (with-network
     (fn [{:keys [cut]} nodes]
       (let [[leader away & _ :as servers] (sort-by #(not (raft/leader? (nodes %))) (keys nodes))
@@ -146,4 +150,5 @@
         (run! kv/close [b c])
         (is (= :waits (deref (future (subscription/catch-up! p source Long/MAX_VALUE)) 300 :waits)))
         (is (contains? #{:raft/unavailable :raft/command-timeout}
-                       (deref (future (try (swap! users assoc "ada" 1) (catch ExceptionInfo e (:error (ex-data e))))) 20000 :waits)))))))
+                       (deref (future (try (swap! users assoc "ada" 1) (catch ExceptionInfo e (:error (ex-data e)))))
+                              20000 :waits)))))))

@@ -28,7 +28,8 @@
   (gen/elements [:a :b "c" 1 nil [1 :x] 'y 2.5 true \z]))
 
 (def ^:private some-value
-  (gen/one-of [gen/small-integer (gen/return nil) (gen/vector gen/small-integer 0 3) (gen/map some-key gen/small-integer {:max-elements 3})]))
+  (gen/one-of [gen/small-integer (gen/return nil) (gen/vector gen/small-integer 0 3)
+               (gen/map some-key gen/small-integer {:max-elements 3})]))
 
 (defn- steps
   "Programs: vectors of `[description f]`, where `f` takes a reference."

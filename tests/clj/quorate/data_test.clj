@@ -1,5 +1,6 @@
 (ns quorate.data-test
-  "quorate.data with the real engine: one store in this JVM. What needs several servers is in `quorate.data-cluster-test`."
+  "quorate.data with the real engine: one store in this JVM. What needs several servers is in
+  `quorate.data-cluster-test`."
   (:require [clojure.core.async :as async]
             [clojure.string :as str]
             [clojure.test :refer [deftest is testing use-fixtures]]
@@ -81,7 +82,8 @@
   (let [a (d/atom *store* :positive 1 {:validator pos?})]
     (kv/put!! *store* :positive -1)
     (is (= -1 @a))
-    (is (eventually #(some (fn [{:keys [where error]}] (and (= :validator where) (instance? IllegalStateException error))) @errors)))))
+    (is (eventually #(some (fn [{:keys [where error]}]
+                             (and (= :validator where) (instance? IllegalStateException error))) @errors)))))
 
 (deftest what-a-function-throws-comes-out
   (let [a (d/atom *store* :throwing 1)]
@@ -141,8 +143,8 @@
     (is (= :raft/unreadable (error-of (swap! users assoc (byte-array 1) 1))))))
 
 (deftest entries-of-a-map-conflict-singly
-  (let [m     (d/map *store* :singly)
-        runs  (atom 0)]
+  (let [m    (d/map *store* :singly)
+        runs (atom 0)]
     (swap! m assoc :a 1 :b 1)
     (testing "a change of another entry does not matter"
       (swap! m (fn [m]
@@ -232,11 +234,11 @@
                        (swap! accounts update-in [to :balance] + n)
                        (swap! log inc))))]
     (reset! accounts {"a" {:balance 100}, "b" {:balance 100}, "c" {:balance 100}})
-    (let [end?    (atom false)
-          sums    (future (loop [found #{}]
-                            (if @end?
-                              found
-                              (recur (conj found (d/dosync *store* (transduce (map :balance) + (vals @accounts))))))))]
+    (let [end? (atom false)
+          sums (future (loop [found #{}]
+                         (if @end?
+                           found
+                           (recur (conj found (d/dosync *store* (transduce (map :balance) + (vals @accounts))))))))]
       (in-parallel [i 4]
         (dotimes [j 25]
           (transfer (nth ["a" "b" "c"] (mod (+ i j) 3)) (nth ["a" "b" "c"] (mod (+ i j 1) 3)) 7)))
@@ -300,8 +302,10 @@
 
 (deftest what-waits-has-no-place-in-a-transaction
   (let [a (d/atom *store* :waits 1)]
-    (doseq [f [#(deref a 10 nil) #(d/wait-for a some? 10 nil) #(d/await a) #(d/send a inc) #(d/atom *store* :waits-2 1) #(d/delete! a)
-               #(kv/put! *store* :waits 2) #(kv/update! *store* :waits inc) #(kv/delete-range! *store* [:waits]) #(locks/acquire!! *store* :waits)]]
+    (doseq [f [#(deref a 10 nil) #(d/wait-for a some? 10 nil) #(d/await a) #(d/send a inc) #(d/atom *store* :waits-2 1)
+               #(d/delete! a)
+               #(kv/put! *store* :waits 2) #(kv/update! *store* :waits inc) #(kv/delete-range! *store* [:waits])
+               #(locks/acquire!! *store* :waits)]]
       (is (thrown? IllegalStateException (d/dosync *store* (f)))))
     (is (thrown? IllegalStateException (dosync (swap! a inc))) "Clojure's own would repeat it")
     (is (thrown? IllegalStateException (dosync (d/dosync *store* (swap! a inc)))))
@@ -505,7 +509,9 @@
     (is (eventually #(contains? @members "s")) "it lives, so it comes back")
     (let [test-thread (Thread/currentThread)
           refusals    (atom 2)]
-      (set-validator! members #(when (or (identical? test-thread (Thread/currentThread)) (not (contains? % "s")) (neg? (swap! refusals dec))
+      (set-validator! members #(when (or (identical? test-thread (Thread/currentThread))
+                                         (not (contains? % "s"))
+                                         (neg? (swap! refusals dec))
                                          (throw (ex-info "No majority." {:error :raft/unavailable})))
                                  true))
       (kv/delete!! *store* [:quorate/members "s"])

@@ -57,7 +57,8 @@
    scalars))
 
 (deftest a-state-has-one-hash-before-and-after-a-snapshot
-  (let [result (tc/quick-check 3000 (prop/for-all [value any-value] (= (hash-of value) (hash-of (restored value)))) :max-size 40)]
+  (let [result (tc/quick-check 3000 (prop/for-all [value any-value] (= (hash-of value) (hash-of (restored value))))
+                               :max-size 40)]
     (is (true? (:pass? result)) (pr-str (:seed result) (get-in result [:shrunk :smallest])))))
 
 (deftest values-that-differ-have-other-hashes
@@ -70,25 +71,32 @@
     (doseq [[_ same] groups, [one other] (partition 2 1 same)]
       (is (or (= one other) (= (set (text one)) (set (text other)))) (pr-str one other))))
   (testing "neighbours"
-    (let [neighbours [nil false true 0 0N 0.0 -0.0 0M 0.0M 1/2 "" "Aa" "BB" "a\0" "a" \a 'a :a :a/a 'a/a [] () #{} {} [nil] [[]] [() []]
-                      {1 2} {2 1} #{1 2} #{3} [1 2] [2 1] '(1 2) (sorted-map 1 2) (sorted-set 1 2) (conj PersistentQueue/EMPTY 1 2)
+    (let [neighbours [nil false true 0 0N 0.0 -0.0 0M 0.0M 1/2 "" "Aa" "BB" "a\0" "a" \a 'a :a :a/a 'a/a [] () #{} {}
+                      [nil] [[]] [() []]
+                      {1 2} {2 1} #{1 2} #{3} [1 2] [2 1] '(1 2) (sorted-map 1 2) (sorted-set 1 2)
+                      (conj PersistentQueue/EMPTY 1 2)
                       [1 [2]] [[1] 2] [{:a 1} {:b 2}] [{:a 2} {:b 1}] {:a {:b 1}} {:b {:a 1}}
                       (byte-array 0) (byte-array 1) (byte-array 2) (byte-array [1 0]) (byte-array [0 1])
-                      (->Point 1 2) {:x 1 :y 2} (assoc (->Point 1 2) :z 3) (tagged-literal 'quorate.digests_test.Point {:x 1 :y 2})
+                      (->Point 1 2) {:x 1 :y 2} (assoc (->Point 1 2) :z 3)
+                      (tagged-literal 'quorate.digests_test.Point {:x 1 :y 2})
                       (tagged-literal 'a {:x 1 :y 2}) #inst "2024-02-29" (Instant/parse "2024-02-29T00:00:00Z")
                       #uuid "00000000-0000-0000-0000-000000000001" "00000000-0000-0000-0000-000000000001"
                       123456789012345678901234567890N 123456789012345678901234567891N]]
       (is (apply distinct? (map hash-of neighbours))))))
 
 (deftest what-a-snapshot-loses-makes-no-difference
-  (doseq [[one other] [[(int 1) 1] [(float 0.5) 0.5] [(biginteger 7) 7N] ['(1 2) (map identity [1 2])] [[1 2] (ArrayList. [1 2])]
-                       [#{1 2} (HashSet. [1 2])] [[1 2] (subvec [0 1 2] 1)] [(with-meta [1] {:a 1}) [1]] [[:a 1] (first {:a 1})]
+  (doseq [[one other] [[(int 1) 1] [(float 0.5) 0.5] [(biginteger 7) 7N] ['(1 2) (map identity [1 2])]
+                       [[1 2] (ArrayList. [1 2])]
+                       [#{1 2} (HashSet. [1 2])] [[1 2] (subvec [0 1 2] 1)] [(with-meta [1] {:a 1}) [1]]
+                       [[:a 1] (first {:a 1})]
                        [(byte-array [1 2]) (byte-array [1 2])]
-                       [(into {} (map vec (partition 2 (range 40)))) (into {} (reverse (map vec (partition 2 (range 40)))))]]]
+                       [(into {} (map vec (partition 2 (range 40))))
+                        (into {} (reverse (map vec (partition 2 (range 40)))))]]]
     (is (= (hash-of one) (hash-of other)) (pr-str one))))
 
 (deftest the-hash-is-the-same-for-ever
-  (is (= 1755091833225349939 (hash-of {:name "Ada" :born 1815 :tags #{:x 'y} :list [1 2.5 nil] "key" (byte-array [1 2 3])}))))
+  (is (= 1755091833225349939
+         (hash-of {:name "Ada" :born 1815 :tags #{:x 'y} :list [1 2.5 nil] "key" (byte-array [1 2 3])}))))
 
 (deftest what-has-no-value-is-refused-unless-a-writer-gives-one
   (is (thrown? Refusal (hash-of {:f inc})))

@@ -45,7 +45,8 @@
           (pr-str (map (comp :diverged raft/status) (vals nodes))))
       (is (str/includes? (:problem (raft/status c)) "rebuild!"))
       (is (nil? (:problem (raft/status a))))
-      (is (thrown-with-msg? clojure.lang.ExceptionInfo #"^The state of c differs" (backup/save! c (java.io.OutputStream/nullOutputStream))))
+      (is (thrown-with-msg? clojure.lang.ExceptionInfo #"^The state of c differs"
+                            (backup/save! c (java.io.OutputStream/nullOutputStream))))
       (is (= 50 (:index (backup/save! a (java.io.OutputStream/nullOutputStream)))))
       (is (= 50 @(raft/rebuild! c)))
       (is (not (contains? (raft/state c) :oops)))
@@ -59,7 +60,8 @@
       ["a" "b" "c"]
       (fn [{:keys [this-server] :as config}]
         (raft/start (assoc config
-                           :state-machine (fn [entry _] (swap! states update this-server (fnil + 0) entry (if (= "b" this-server) 1 0)) :done)
+                           :state-machine (fn [entry _] (swap! states update this-server (fnil + 0) entry
+                                                               (if (= "b" this-server) 1 0)) :done)
                            :state-hash    (fn [] (get @states this-server)))))
       raft/close
       (fn [{:strs [a b] :as nodes}]
@@ -68,4 +70,5 @@
           (is (= :done (deref result 20000 :late))))
         (is (eventually 30 (fn [] (everywhere? nodes #(= [{:server "b", :from 0, :to 1}] (:diverged %)))))
             (pr-str (map (comp (juxt :name :index :diverged :agreed-index) raft/status) (vals nodes))))
-        (is (thrown-with-msg? clojure.lang.ExceptionInfo #"cannot be replaced while the node runs" (raft/rebuild! b)))))))
+        (is (thrown-with-msg? clojure.lang.ExceptionInfo #"cannot be replaced while the node runs"
+                              (raft/rebuild! b)))))))

@@ -3,7 +3,8 @@
 
   A page's Clojure blocks run in order in one namespace:
 
-  - `; => VALUE` after a form is its expected result; words may follow. `...` in VALUE, also in a string, matches any rest.
+  - `; => VALUE` after a form is its expected result; words may follow. `...` in VALUE, also in a string, matches any
+    rest.
   - Paths \"/tmp/quorate...\" and \"data/...\" are replaced by a temporary directory.
   - Ports in addresses \"127.0.0.1:PORT\" are replaced by free ones."
   (:require [clojure.java.io :as io]
@@ -25,7 +26,8 @@
 
 (def ^:private pages
   "The pages whose code runs."
-  ["README.md" "docs/getting-started.md" "docs/clojure.md" "docs/distributed-data.md" "docs/locks.md" "docs/queues.md" "docs/errors.md" "docs/testing.md"
+  ["README.md" "docs/getting-started.md" "docs/clojure.md" "docs/distributed-data.md" "docs/locks.md" "docs/queues.md"
+   "docs/errors.md" "docs/testing.md"
    "docs/changing-a-reducer.md" "docs/replay.md" "docs/groups.md" "docs/partitions.md"])
 
 ;; -------------------------------------------------------------------------------------------------- reading a page
@@ -35,11 +37,11 @@
   [language page]
   (loop [[line & lines] (str/split-lines page), n 1, found [], open nil]
     (cond
-      (nil? line)                       found
+      (nil? line) found
       (and open (str/starts-with? line "```")) (recur lines (inc n) (conj found open) nil)
-      open                              (recur lines (inc n) found (update open 1 str line "\n"))
+      open        (recur lines (inc n) found (update open 1 str line "\n"))
       (= (str "```" language) line)            (recur lines (inc n) found [(inc n) ""])
-      :else                             (recur lines (inc n) found nil))))
+      :else       (recur lines (inc n) found nil))))
 
 (defn- read-form
   "The first form of `text`, its source with the comments before it, and the rest of the text; nil if there is none."
@@ -155,7 +157,8 @@
         messages (ByteArrayOutputStream.)
         options  ["--release" "17" "-Xlint:all,-path" "-Werror" "-d" (str directory)
                   "-cp" (System/getProperty "java.class.path") (str file)]]
-    (is (zero? (.run (ToolProvider/getSystemJavaCompiler) nil messages messages (into-array String options))) (str messages))
+    (is (zero? (.run (ToolProvider/getSystemJavaCompiler) nil messages messages (into-array String options)))
+        (str messages))
     (Class/forName "Page" true (URLClassLoader. (into-array URL [(.toURL (.toURI (io/file directory)))])
                                                 (.getContextClassLoader (Thread/currentThread))))))
 

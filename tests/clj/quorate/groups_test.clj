@@ -33,7 +33,8 @@
           (raft/submit!! (stock server) (* 10 n) long-enough))
         (raft/submit!! (nodes "a") 100 long-enough)
         (doseq [server ["a" "b" "c"]]
-          (is (= [6 60 100] (map #(raft/state (% server) (assoc long-enough :consistency :linearizable)) [orders stock nodes]))))
+          (is (= [6 60 100]
+                 (map #(raft/state (% server) (assoc long-enough :consistency :linearizable)) [orders stock nodes]))))
         (is (= ["orders" "stock"] (keys (raft/groups (nodes "a")))
                (:groups (raft/status (nodes "a")))))
         (is (= ["orders" "a"] ((juxt :group :name) (raft/status (orders "a")))))
@@ -53,7 +54,8 @@
         (testing "a group closes alone and starts again with its state, also with another reducer"
           (is (= :closed (raft/close (orders "b"))))
           (is (= ["stock"] (keys (raft/groups (nodes "b")))))
-          (let [again (raft/start-group (nodes "b") "orders" (assoc sums :reducer (fn [sum n _] [(- (long sum) (long n)) :less])))]
+          (let [again (raft/start-group (nodes "b") "orders"
+                                        (assoc sums :reducer (fn [sum n _] [(- (long sum) (long n)) :less])))]
             (is (= 6 (raft/state again (assoc long-enough :consistency :linearizable))))))
         (testing "closing a node closes its groups"
           (raft/close (nodes "c"))
@@ -64,7 +66,8 @@
 (deftest a-group-can-be-a-key-value-store-and-be-backed-up
   (clusters/with-directory
    (fn [directory]
-     (with-open [store (kv/open {:this-server "s", :servers ["s"], :log-directory (io/file directory "s"), :log-level :error})]
+     (with-open [store (kv/open {:this-server "s", :servers ["s"], :log-directory (io/file directory "s"),
+                                 :log-level :error})]
        (let [group (raft/start-group store "stock" {:machine :kv})
              stock (kv/attach group)]
          (kv/put!! store :k "the node's" long-enough)
@@ -75,10 +78,12 @@
          (is (= "group-stock" (.getName (.getParentFile (.getParentFile ^java.io.File (raft/logfile group)))))))))))
 
 (defn- with-three
-  "`(f nodes orders)` with three nodes under `directory` and their groups \"orders\". With `join?`, only the first may found a cluster."
+  "`(f nodes orders)` with three nodes under `directory` and their groups \"orders\". With `join?`, only the first may
+  found a cluster."
   [directory join? f]
   (let [servers (zipmap ["a" "b" "c"] (clusters/free-addresses 3))
-        start   #(raft/start (merge sums {:this-server %, :servers servers, :log-directory (io/file directory %), :log-level :error
+        start   #(raft/start (merge sums {:this-server %, :servers servers, :log-directory (io/file directory %),
+                                          :log-level :error
                                           :join? (and join? (not= "a" %))}))]
     (with-open [^Closeable a (start "a"), ^Closeable b (start "b"), ^Closeable c (start "c")]
       (f [a b c] (mapv #(raft/start-group % "orders" sums) [a b c])))))
@@ -88,8 +93,10 @@
    (fn [directory]
      (let [place  #(io/file directory %)
            states (fn [nodes orders]
-                    (is (= [1 1 1 7 7 7] (map #(raft/state % (assoc long-enough :consistency :linearizable)) (concat nodes orders))))
-                    (is (empty? (filter #(re-find #"(\w) has no leader[^\"]* \1 at " (pr-str (raft/explain %))) (concat nodes orders)))
+                    (is (= [1 1 1 7 7 7]
+                           (map #(raft/state % (assoc long-enough :consistency :linearizable)) (concat nodes orders))))
+                    (is (empty? (filter #(re-find #"(\w) has no leader[^\"]* \1 at " (pr-str (raft/explain %)))
+                                        (concat nodes orders)))
                         "those that join do not miss the former servers of their names"))]
        (with-three directory false
          (fn [[node] [orders]]
@@ -110,9 +117,11 @@
 (deftest what-belongs-to-the-node-or-cannot-be-is-refused-with-the-way-out
   (clusters/with-directory
    (fn [directory]
-     (with-open [node (raft/start (merge sums {:this-server "s", :servers ["s"], :log-directory directory, :log-level :error}))]
+     (with-open [node (raft/start (merge sums {:this-server "s", :servers ["s"], :log-directory directory,
+                                               :log-level :error}))]
        (let [refused (fn [name config] (failure-of (raft/start-group node name (merge sums config))))]
-         (is (= [:raft/config ":timeout-ms belongs to the node; its groups use the same. Leave it out of the group's configuration."]
+         (is (= [:raft/config
+                 ":timeout-ms belongs to the node; its groups use the same. Leave it out of the group's configuration."]
                 (refused "orders" {:timeout-ms 900})))
          (is (= :raft/config (first (refused "orders" {:servers []}))))
          (is (= :raft/invalid (first (refused "orders" {:servers ["s" "unknown"]}))))
@@ -135,7 +144,8 @@
        (try
          (doseq [server ["a" "b" "c"]]
            (swap! nodes assoc server
-                  (raft/start (merge sums {:this-server server, :servers ["a" "b" "c"], :log-directory (io/file directory server)
+                  (raft/start (merge sums {:this-server server, :servers ["a" "b" "c"],
+                                           :log-directory (io/file directory server)
                                            :log-level :error, :send-rpc-fn (bus/source-style bus)}))))
          (let [orders (update-vals @nodes #(raft/start-group % "orders" sums))]
            (is (= 5 (raft/submit!! (orders "b") 5 long-enough)))

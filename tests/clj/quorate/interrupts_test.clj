@@ -120,7 +120,8 @@
 (deftest an-interrupted-thread-closes-a-node-whole
   (let [close-fn (fn [] (if (.isInterrupted (Thread/currentThread)) :disturbed :called))]
     (clusters/with-nodes
-     ["s"] #(raft/start (assoc % :reducer (fn [n _ _] [(inc (long n)) nil]), :initial-state 0, :close-fn close-fn)) raft/close
+     ["s"] #(raft/start (assoc % :reducer (fn [n _ _] [(inc (long n)) nil]), :initial-state 0, :close-fn close-fn))
+     raft/close
      (fn [{node "s"}]
        @(raft/submit node :entry)
        (is (= [:called true] (interrupted #(raft/close node))))
@@ -133,5 +134,6 @@
      (let [config {:this-server "impatient", :servers ["impatient"], :log-directory (str directory), :log-level :error}]
        (with-redefs [opening/read-from-disk? (constantly false)]
          (is (= [:thrown false] (interrupted #(kv/open config)))))
-       (is (eventually #(not-any? (fn [^Thread thread] (re-find #"impatient" (.getName thread))) (keys (Thread/getAllStackTraces)))))
+       (is (eventually #(not-any? (fn [^Thread thread] (re-find #"impatient" (.getName thread)))
+                                  (keys (Thread/getAllStackTraces)))))
        (is (= :closed (kv/close (kv/open config))))))))

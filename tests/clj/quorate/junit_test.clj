@@ -11,18 +11,23 @@
            (org.junit.platform.engine.discovery DiscoverySelectors)
            (org.junit.platform.launcher LauncherDiscoveryRequest TestExecutionListener)
            (org.junit.platform.launcher.core LauncherDiscoveryRequestBuilder LauncherFactory)
-           (org.junit.platform.launcher.listeners SummaryGeneratingListener TestExecutionSummary TestExecutionSummary$Failure)))
+           (org.junit.platform.launcher.listeners SummaryGeneratingListener TestExecutionSummary
+                                                  TestExecutionSummary$Failure)))
 
 (set! *warn-on-reflection* true)
 
 (defn- compile!
-  "Compiles the Java sources `files` to `directory`, with warnings as errors. Returns a function that loads a class of them by its name."
+  "Compiles the Java sources `files` to `directory`, with warnings as errors. Returns a function that loads a class of
+  them by its name."
   [^File directory files]
   (let [messages (ByteArrayOutputStream.)
-        options  (into ["--release" "17" "-Xlint:all,-path" "-Werror" "-d" (str directory) "-cp" (System/getProperty "java.class.path")]
+        options  (into ["--release" "17" "-Xlint:all,-path" "-Werror" "-d" (str directory) "-cp"
+                        (System/getProperty "java.class.path")]
                        (map str) files)]
-    (is (zero? (.run (ToolProvider/getSystemJavaCompiler) nil messages messages (into-array String options))) (str messages))
-    (let [loader (URLClassLoader. (into-array URL [(.toURL (.toURI directory))]) (.getContextClassLoader (Thread/currentThread)))]
+    (is (zero? (.run (ToolProvider/getSystemJavaCompiler) nil messages messages (into-array String options)))
+        (str messages))
+    (let [loader (URLClassLoader. (into-array URL [(.toURL (.toURI directory))])
+                                  (.getContextClassLoader (Thread/currentThread)))]
       (fn [class-name] (Class/forName class-name true loader)))))
 
 (defn- run-by-junit ^TestExecutionSummary [^Class tests]
@@ -57,7 +62,8 @@
   (clusters/with-directory
    (fn [directory]
      (let [load-class (compile! directory (filter #(.isFile ^File %) (file-seq (io/file "tests/java"))))]
-       (doseq [[tests n] {"SharedDataTest" 9, "LocksTest" 5, "QueuesTest" 6, "StateTest" 4, "MisuseTest" 22, "PartitionsTest" 1}]
+       (doseq [[tests n] {"SharedDataTest" 9, "LocksTest" 5, "QueuesTest" 6, "StateTest" 4, "MisuseTest" 22,
+                          "PartitionsTest" 1}]
          (is (= [n []] (outcome (load-class (str "quorate.java." tests)))) tests))))))
 
 (deftest the-junit-test-of-the-page-passes
@@ -83,7 +89,10 @@
 
        @Test void one(TestCluster<KvStore> cluster) { same(cluster); }
        @Test void another(TestCluster<KvStore> cluster) { same(cluster); }
-       @Test void failing(TestCluster<KvStore> cluster) { cluster.pause(cluster.untilLeader()); throw new IllegalStateException(\"on purpose\"); }
+       @Test void failing(TestCluster<KvStore> cluster) {
+           cluster.pause(cluster.untilLeader());
+           throw new IllegalStateException(\"on purpose\");
+       }
    }")
 
 (deftest the-tests-of-a-class-can-share-a-cluster-which-is-closed-after-a-failure

@@ -93,14 +93,18 @@
     (fn [store]
       (let [turn (l/acquire!! store :work)]
         (kv/put!! store :k 1 {:while turn})
-        (is (= {:succeeded? false, :failed-guard 0} (select-keys (kv/txn!! store {:if [[:absent :k]]} {:while turn}) [:succeeded? :failed-guard])))
+        (is (= {:succeeded? false, :failed-guard 0}
+               (select-keys (kv/txn!! store {:if [[:absent :k]]} {:while turn}) [:succeeded? :failed-guard])))
         (is (= :raft/invalid (error-of (kv/txn!! store {:else [[:put :k 2]]} {:while turn}))))
-        (is (= :raft/invalid (error-of (kv/put!! store :k 2 {:while :turn})) (error-of (kv/put!! store :k 2 {:while nil}))))
+        (is (= :raft/invalid (error-of (kv/put!! store :k 2 {:while :turn}))
+               (error-of (kv/put!! store :k 2 {:while nil}))))
         (testing "taken away by somebody else"
           (kv/delete!! store (:entry turn))
-          (doseq [write! [#(kv/put!! store :k 2 {:while turn}) #(kv/delete!! store :k {:while turn}) #(kv/add!! store :k 2 {:while turn})
+          (doseq [write! [#(kv/put!! store :k 2 {:while turn}) #(kv/delete!! store :k {:while turn})
+                          #(kv/add!! store :k 2 {:while turn})
                           #(kv/cas!! store :k 1 2 {:while turn}) #(kv/update!! store :k inc {:while turn})
-                          #(kv/txn!! store {:then [[:put :k 2]]} {:while turn}) #(kv/delete-range!! store nil {:while turn})]]
+                          #(kv/txn!! store {:then [[:put :k 2]]} {:while turn})
+                          #(kv/delete-range!! store nil {:while turn})]]
             (is (= :locks/lost (error-of (write!)))))
           (is (= 1 (:value (kv/get!! store :k))))
           (is (eventually #(not (l/held? turn)))))))))
@@ -122,15 +126,15 @@
 (deftest a-role-goes-from-process-to-process
   (with-stores ["a" "b" "c"]
     (fn [a b c]
-      (let [running  (atom #{})
-            lead     (fn [server store]
-                       (l/lead! store :role (fn [grant]
-                                              (swap! running conj server)
-                                              (try (Thread/sleep 600000)
-                                                   (finally (swap! running disj server))))
-                                {:note server}))
-            changes  (atom [])
-            leader   (closing (l/leader c :role))]
+      (let [running (atom #{})
+            lead    (fn [server store]
+                      (l/lead! store :role (fn [grant]
+                                             (swap! running conj server)
+                                             (try (Thread/sleep 600000)
+                                                  (finally (swap! running disj server))))
+                               {:note server}))
+            changes (atom [])
+            leader  (closing (l/leader c :role))]
         (add-watch leader :log (fn [k ref old new]
                                  (is (identical? leader ref))
                                  (swap! changes conj [(:server old) (:server new)])))
@@ -223,8 +227,8 @@
       (let [event! (var-get #'wait-queue/event!)]
         (with-open [_ (closing (l/leader b :work))]
           (with-redefs [wait-queue/event! (fn [line event]
-                                      (Thread/sleep 300)
-                                      (event! line event))]
+                                            (Thread/sleep 300)
+                                            (event! line event))]
             (let [turn (l/acquire!! a :work)]
               (is (nil? (l/acquire!! b :work {:timeout-ms 0})))
               (is (true? @(l/release! turn))))

@@ -80,7 +80,8 @@
             (testing "and between two entries"
               (let [later (mapv #(q/append!! log %) (range 10 20))]
                 (is (eventually #(= 3 (:count @log))))
-                (is (= [:queues/trimmed (inc (long (last offsets))) (nth later 7)] ((juxt :error :from :to) (failure-of (read! r 1)))))
+                (is (= [:queues/trimmed (inc (long (last offsets))) (nth later 7)]
+                       ((juxt :error :from :to) (failure-of (read! r 1)))))
                 (is (= [17 18 19] (read! r 3)))))))
         (testing "and one that begins with an offset that is gone"
           (is (= :queues/trimmed (:error (failure-of (read! (q/reader log :late {:from (first offsets)}) 1))))))))))
@@ -109,7 +110,8 @@
       (let [log (q/log store :events)
             _   (run! #(q/append!! log %) (range 4))
             r   (q/reader log :r)]
-        (is (= :boom (:error (failure-of (reduce (fn [_ x] (when (= 2 x) (throw (ex-info "" {:error :boom})))) nil r)))))
+        (is (= :boom
+               (:error (failure-of (reduce (fn [_ x] (when (= 2 x) (throw (ex-info "" {:error :boom})))) nil r)))))
         (.close r)
         (is (= [2 3] (read! (q/reader log :r) 2)))))))
 
@@ -160,10 +162,10 @@
 (deftest a-full-log-waits-for-its-slowest-reader
   (with-store
     (fn [store]
-      (let [log    (q/log store :events {:limit {:count 5, :heft 1000}, :heft :weight})
-            fast   (q/reader log :fast)
-            slow   (q/reader log :slow)
-            entry  (fn [weight] {:weight weight})]
+      (let [log   (q/log store :events {:limit {:count 5, :heft 1000}, :heft :weight})
+            fast  (q/reader log :fast)
+            slow  (q/reader log :slow)
+            entry (fn [weight] {:weight weight})]
         (run! #(q/append!! log (entry %)) [1 1 1 1 1])
         (read! fast 5)
         (is (eventually #(= 0 (behind log :fast))))
@@ -189,7 +191,8 @@
       (let [log (q/log store :events {:limit {:count 3}})]
         (run! #(q/append!! log %) [1 2 3])
         (is (= :queues/full (:error (failure-of (q/append!! log 4 {:timeout-ms 2000})))))
-        (is (eventually #(str/includes? (raft/metrics store) "\nquorate_log_used_ratio{log=\":events\"} 1.0\n")) "the metrics warn")
+        (is (eventually #(str/includes? (raft/metrics store) "\nquorate_log_used_ratio{log=\":events\"} 1.0\n"))
+            "the metrics warn")
         (is (= [1 2 3] (read! (q/reader log :late) 3)))
         (is (pos-int? (q/append!! log 4 {:timeout-ms 20000})))))))
 

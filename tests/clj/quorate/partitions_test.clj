@@ -55,7 +55,8 @@
   (doseq [k ["" "a\u0000" :k 0 256 1.5 false [] [:users] [["a"] 0]]]
     (is (= k (split-keys/readable (split-keys/typed k)))))
   (is (= [-1] (vec (split-keys/readable (split-keys/raw (byte-array [-1]))))))
-  (is (= [[nil "key/m"] ["key/m" [:n]] [[:n] [:wide 50]] [[:wide 50] "k"] ["k" nil]] (map (juxt :from :to) (kv/partitions (on "d"))))))
+  (is (= [[nil "key/m"] ["key/m" [:n]] [[:n] [:wide 50]] [[:wide 50] "k"] ["k" nil]]
+         (map (juxt :from :to) (kv/partitions (on "d"))))))
 
 (deftest what-needs-one-log-is-refused
   (let [store (on "a")]
@@ -83,7 +84,8 @@
     (is (= all (scanned store [:wide]) (into [] (map :key) (kv/entries store [:wide]))))
     (is (= (reverse all) (into [] (map :key) (kv/entries store [:wide] {:reverse? true}))))
     (is (= 20 (kv/count-keys!! store [:wide])))
-    (is (= [0 10 10] (mapv #(:count (kv/delete-range!! store [:wide] %)) [{:from [:wide 55], :to [:wide 45]} {:from [:wide 45], :to [:wide 55]} nil])))
+    (is (= [0 10 10] (mapv #(:count (kv/delete-range!! store [:wide] %))
+                           [{:from [:wide 55], :to [:wide 45]} {:from [:wide 45], :to [:wide 55]} nil])))
     (is (kv/get!! store other))
     (is (true? (eventually #(= (sort @seen) (for [type [:delete :put], k all] [type k])))))
     (kv/unwatch! store watch)))
@@ -93,7 +95,8 @@
         refused (failure (kv/txn! store {:then [[:put "key/z" 1] [:put "key/a" 1]]}))]
     (is (= [["key/a" "key/z"] "key/m"] ((juxt :keys :border) refused)))
     (is (crossing? #"\"key/a\" and \"key/z\".* border \"key/m\"" refused))
-    (is (crossing? #"border \"k\"" (failure (kv/raw-txn! store {:then [[:delete (.getBytes "a")] [:delete (.getBytes "z")]]}))))
+    (is (crossing? #"border \"k\""
+                   (failure (kv/raw-txn! store {:then [[:delete (.getBytes "a")] [:delete (.getBytes "z")]]}))))
     (is (crossing? #"\[:wide 50\]" (failure (kv/watch! store [:wide] {:prefix? true, :from-revision 1} identity))))
     (is (crossing? #"\[:wide\] has the border \[:wide 50\]" (failure (d/map store :wide))))))
 
@@ -108,9 +111,9 @@
     (is (= [1 2] (map #(deref % 10000 nil) [left right])))))
 
 (deftest progress-of-one-partition-completes-nothing-in-another
-  (let [[left right]  (mapv #(d/atom (on "d") [% :mixed] 1) [:left :right])
-        [p of-left]   (ref/inside left)
-        [_ of-right]  (ref/inside right)]
+  (let [[left right] (mapv #(d/atom (on "d") [% :mixed] 1) [:left :right])
+        [p of-left]  (ref/inside left)
+        [_ of-right] (ref/inside right)]
     (locking p
       (cache/arrived! p (Event. of-left view/only nil Long/MAX_VALUE))
       (cache/complete! p of-right)

@@ -143,7 +143,8 @@
         (q/put!! queue :poison {:id 7})
         (with-open [_workers (q/work! queue (fn [job] (throw (ex-info (str "no " @job) {}))))]
           (let [letter (q/take!! dead {:timeout-ms 30000})]
-            (is (= {:job :poison, :reason "clojure.lang.ExceptionInfo: no :poison", :attempts 2, :id 7, :queue :work} @letter))
+            (is (= {:job :poison, :reason "clojure.lang.ExceptionInfo: no :poison", :attempts 2, :id 7, :queue :work}
+                   @letter))
             (is (= {:count 0, :dead 1} (select-keys @queue [:count :dead])))
             (q/done!! letter)))
         (testing "also what never came to an end"
@@ -194,7 +195,8 @@
             puts  (mapv #(or (error-of (q/put!! queue % {:timeout-ms 1})) :written) (range 30))]
         (is (not-any? #{:queues/full} puts))
         (run! kv/close [b c])
-        (is (contains? #{:raft/command-timeout :raft/unavailable} (error-of (q/put!! queue :alone {:timeout-ms 200}))))))))
+        (is (contains? #{:raft/command-timeout :raft/unavailable}
+                       (error-of (q/put!! queue :alone {:timeout-ms 200}))))))))
 
 (deftest puts-that-gave-up-do-not-hold-up-one-that-waits
   (with-store

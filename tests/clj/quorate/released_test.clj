@@ -12,7 +12,8 @@
 (set! *warn-on-reflection* true)
 
 (defn- config [directory more]
-  (merge {:this-server "a", :servers ["a"], :log-directory directory, :log-level :error, :default-command-timeout 30000} more))
+  (merge {:this-server "a", :servers ["a"], :log-directory directory, :log-level :error,
+          :default-command-timeout 30000} more))
 
 (defn- with-store [directory f]
   (let [store (kv/open (config directory {}))]
@@ -31,7 +32,8 @@
   (let [value #(:value (kv/get!! store %))]
     (is (= 2013 (kv/count-keys!! store nil)))
     (is (= {:name "user 7", :tags #{7 :x}, :at #inst "2026-12-20"} (value [:user 7])))
-    (is (= ["Grüße" 1.5M [1 2 3] nil 9] [(value "plain") (value :keyword) (vec (value 42)) (value "gone") (value [:late 9])]))
+    (is (= ["Grüße" 1.5M [1 2 3] nil 9]
+           [(value "plain") (value :keyword) (vec (value 42)) (value "gone") (value [:late 9])]))
     (is (< 2006 (:revision (kv/put!! store "new" 1))) "revisions go on")))
 
 (defn- reducer [state entry ctx]
@@ -64,8 +66,9 @@
          (is (= {:sum 124850, :last 600}
                 (state-of (io/file directory "reducer") {:initial-state {:sum 0}, :reducer reducer} raft/state)))
          (let [state (atom {})]
-           (is (= [50 349] (state-of (io/file directory "fluree") (fluree-machine state (io/file directory "fluree-snapshots"))
-                                     (fn [_] [(count @state) (:k49 @state)]))))))))))
+           (is (= [50 349]
+                  (state-of (io/file directory "fluree") (fluree-machine state (io/file directory "fluree-snapshots"))
+                            (fn [_] [(count @state) (:k49 @state)]))))))))))
 
 (deftest a-backup-of-a-released-version-founds-a-cluster
   (clusters/with-directory

@@ -1,6 +1,6 @@
 (ns quorate.reload-test
-  "A node lives on when the namespaces that it was started by are loaded again or removed, as at a REPL. In a JVM of its own: it changes what
-  all other tests use."
+  "A node lives on when the namespaces that it was started by are loaded again or removed, as at a REPL. In a JVM of
+  its own: it changes what all other tests use."
   (:require [clojure.edn :as edn]
             [clojure.java.io :as io]
             [clojure.test :refer [deftest is]]
@@ -24,8 +24,9 @@
     (def before [(entry! node 1) (:revision (kv/put!! store "k" :v))])
 
     (require 'quorate.kv :reload-all)
-    (def reloaded [(entry! node 2) (raft/sync node) (:value (kv/get!! store "k")) (:role (raft/status node)) (count (raft/running))
-                   (pr-str node)])
+    (def reloaded
+      [(entry! node 2) (raft/sync node) (:value (kv/get!! store "k")) (:role (raft/status node)) (count (raft/running))
+       (pr-str node)])
 
     ;; As clojure.tools.namespace's refresh does.
     (doseq [n (all-ns) :when (re-find #"^quorate\." (str (ns-name n)))]
@@ -33,8 +34,9 @@
       (dosync (commute @#'clojure.core/*loaded-libs* disj (ns-name n))))
     (doseq [a '[raft kv]] (ns-unalias *ns* a))
     (require '[quorate.raft :as raft] '[quorate.kv :as kv])
-    (def removed [(entry! node 3) (raft/sync node) (:value (kv/get!! store "k")) (:role (raft/status node)) (count (raft/running))
-                  (pr-str node)])
+    (def removed
+      [(entry! node 3) (raft/sync node) (:value (kv/get!! store "k")) (:role (raft/status node)) (count (raft/running))
+       (pr-str node)])
     (def closed [(raft/close node) (raft/close node) (kv/close store) (raft/running)])
     (def again (with-open [node (raft/start (config "node"))] (raft/sync node) (entry! node 4)))
     (def threads (do (Thread/sleep 500)
@@ -43,11 +45,13 @@
     (def stuck (let [p (promise)]
                  (raft/new-entry (raft/start (config "stuck")) 1 (fn [_] (deliver p :stuck) @(promise)))
                  (deref p 20000 :never)))
-    (prn {:before before, :reloaded reloaded, :removed removed, :closed closed, :again again, :threads (vec threads), :stuck stuck})
+    (prn {:before before, :reloaded reloaded, :removed removed, :closed closed, :again again, :threads (vec threads),
+          :stuck stuck})
     (shutdown-agents)])
 
 (defn- class-path
-  "That of this JVM. With compiled namespaces it is that of `lein repl`, whose user.clj has them reloaded from their sources."
+  "That of this JVM. With compiled namespaces it is that of `lein repl`, whose user.clj has them reloaded from their
+  sources."
   []
   (cond-> (System/getProperty "java.class.path")
     (io/resource "quorate/kv__init.class") (str java.io.File/pathSeparator "clj/dev")))
@@ -58,7 +62,8 @@
   (let [file    (io/file directory "program.clj")
         out     (io/file directory "out")
         _       (spit file (apply str (map prn-str (cons (list 'def 'directory (str directory)) program))))
-        process (-> (ProcessBuilder. (clusters/java-command "-Dclojure.spec.skip-macros=true" "-cp" (class-path) "clojure.main" (str file)))
+        process (-> (ProcessBuilder. (clusters/java-command "-Dclojure.spec.skip-macros=true" "-cp" (class-path)
+                                                            "clojure.main" (str file)))
                     (.redirectErrorStream true)
                     (.redirectOutput out)
                     (.start))]

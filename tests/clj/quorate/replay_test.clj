@@ -26,7 +26,8 @@
     [state (get state k)]))
 
 (defn- config [directory more]
-  (merge {:this-server "s", :servers ["s"], :log-directory directory, :log-level :error, :reducer adding, :initial-state {}} more))
+  (merge {:this-server "s", :servers ["s"], :log-directory directory, :log-level :error, :reducer adding,
+          :initial-state {}} more))
 
 (defn- with-node [config f]
   (with-open [node (raft/start config)]
@@ -59,7 +60,8 @@
                      (is (= (range 1 (inc n)) (map (comp :n :entry) found)))
                      (is (every? #(and (pos? (:time-ms %)) (pos? (:term %)) (string? (:id %))) found)))
                    (is (= [5 6 7] (into [] (map :index) (raft/history source {:from 5, :to 7}))))
-                   (is (= [5] (into [] (comp (map :index) (take 1)) (raft/history source {:from 5}))) "it can be left early")
+                   (is (= [5] (into [] (comp (map :index) (take 1)) (raft/history source {:from 5})))
+                       "it can be left early")
                    (is (= [] (into [] (raft/history source {:from (inc n)}))))
                    (doseq [i [0 1 500 1001 n]]
                      (is (= (after i) (raft/state-at source i opts)) i))
@@ -105,7 +107,8 @@
            (is (< 5001 (long (first-of node)) 17001) "old entries go, but not those that are to be kept")
            (is (= (after 17000) (raft/state-at node 17000)))
            (is (>= 17001 (:from (replay/record! node (io/file directory "recording")))))
-           (is (>= 9 (count (filter #(re-find #"\.(snap|mark)$" %) (.list (io/file directory "group-0/snapshots"))))))))))))
+           (is (>= 9 (count (filter #(re-find #"\.(snap|mark)$" %)
+                                    (.list (io/file directory "group-0/snapshots"))))))))))))
 
 (deftest a-recording-begins-at-the-oldest-state-though-the-log-reaches-further-back
   (clusters/with-directory
@@ -160,15 +163,20 @@
               (replay/run file (other 777 (fn [[state _]] [state :other])))))
        (let [found (replay/run file (other 555 (fn [[state result]] [(assoc state :new 1) result])))]
          (is (= [false :state] ((juxt :ok? :differs) found)))
-         (is (<= (long (:since found (:index found))) 555 (long (:index found))) "large states are not recorded after each entry"))
-       (is (= [500 nil] ((juxt :index :since) (replay/run part (other 500 (fn [[state result]] [(assoc state :new 1) result])))))
+         (is (<= (long (:since found (:index found))) 555 (long (:index found)))
+             "large states are not recorded after each entry"))
+       (is (= [500 nil]
+              ((juxt :index :since) (replay/run part (other 500 (fn [[state result]] [(assoc state :new 1) result])))))
            "nothing before the recording has made the difference")
-       (is (= 1001 (:index (replay/run file (fn [state entry ctx] (if (= :boom (:k entry)) [state nil] (adding state entry ctx))))))
+       (is (= 1001
+              (:index (replay/run file (fn [state entry ctx]
+                                         (if (= :boom (:k entry)) [state nil] (adding state entry ctx))))))
            "an exception is a result, too")
        (testing "damage"
          (let [whole (Files/readAllBytes (.toPath (io/file part)))
                hurt  (io/file directory "hurt")]
-           ;; After the heads of the file and of gzip, and not in the last byte of the compressed data, which may have unused bits.
+           ;; After the heads of the file and of gzip, and not in the last byte of the compressed data, which may have
+           ;; unused bits.
            (doseq [at (concat (range 18 (- (alength whole) 9) 37) [(- (alength whole) 8)])]
              (io/copy (doto (aclone whole) (aset-byte at (bit-xor 4 (aget whole at)))) hurt)
              (is (= :raft/corrupt (error-of (replay/run hurt adding))) at)))

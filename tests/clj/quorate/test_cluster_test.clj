@@ -103,7 +103,8 @@
 ;; ------------------------------------------------------------------------------------------------ without a trace
 
 (defn- threads []
-  (into #{} (comp (map #(.getName ^Thread %)) (filter #(str/starts-with? % "quorate"))) (keys (Thread/getAllStackTraces))))
+  (into #{} (comp (map #(.getName ^Thread %)) (filter #(str/starts-with? % "quorate")))
+        (keys (Thread/getAllStackTraces))))
 
 (defn- directories
   "Those of this process; other tests may run meanwhile."
@@ -156,5 +157,6 @@
 (deftest wrong-arguments-are-refused
   (doseq [[pattern f] {#"1 to 9 servers"                      #(qt/cluster 10)
                        #"chooses :listen itself"              #(qt/cluster 1 {:listen "127.0.0.1:7001"})
-                       #"no server \"z\"; this cluster has a" #(with-open [cluster (qt/cluster 1)] (qt/kill! cluster "z"))}]
+                       #"no server \"z\"; this cluster has a" #(with-open [cluster (qt/cluster 1)]
+                                                                 (qt/kill! cluster "z"))}]
     (is (thrown-with-msg? clojure.lang.ExceptionInfo pattern (f)))))

@@ -49,7 +49,8 @@
 (deftest a-record-and-a-taught-type-come-back-from-the-store
   (clusters/with-directory
    (fn [directory]
-     (let [store (kv/open (merge taught {:this-server "a", :servers ["a"], :log-level :error, :log-directory directory}))
+     (let [store (kv/open (merge taught
+                                 {:this-server "a", :servers ["a"], :log-level :error, :log-directory directory}))
            value {:cart (->Cart [:tea]), :date (LocalDate/of 2024 2 29)}
            seen  (promise)]
        (try
@@ -65,8 +66,9 @@
      ["a" "b" "c"]
      (fn [{:keys [this-server] :as config}]
        (raft/start (assoc config
-                          :reducer  (fn [s e _] (if (= :bad e) (throw (Exception. "bug")) [s e]))
-                          :error-fn (fn [{:keys [where index id]}] (swap! told conj [this-server where index (string? id)])))))
+                          :reducer (fn [s e _] (if (= :bad e) (throw (Exception. "bug")) [s e]))
+                          :error-fn
+                          (fn [{:keys [where index id]}] (swap! told conj [this-server where index (string? id)])))))
      raft/close
      (fn [nodes]
        (raft/new-entry (get nodes "a") :bad nil 20000)

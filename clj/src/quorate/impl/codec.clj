@@ -124,7 +124,7 @@
                 -1)
         end   (+ start size)]
     (when (or (neg? size) (> end to))
-      (throw (errors/error :raft/corrupt "The entry is damaged: its id is cut off.")))
+      (throw (errors/error :raft/corrupt "The entry is damaged: its id is truncated.")))
     end))
 
 (defn command-id

@@ -45,7 +45,7 @@
 (def ^:private ms ["a positive whole number of milliseconds" pos-int?])
 (def ^:private function ["a function" ifn?])
 (def ^:private flag ["true or false" boolean?])
-(def ^:private amount ["a positive whole number" pos-int?])
+(def ^:private amount ["a positive integer" pos-int?])
 
 (def ^:private known
   "All known keys: what the value must be, in words and as a predicate."
@@ -95,8 +95,8 @@
    :validate                function
    :readers                 ["a map from tags, symbols, to functions (fn [form] value)" #(functions-by? symbol? %)]
    :writers                 ["a map from classes to functions (fn [value] [tag form])" #(functions-by? class? %)]
-   :command-chan            ["a channel of core.async" any?]
-   :event-chan              ["a channel of core.async" any?]
+   :command-chan            ["a core.async channel" any?]
+   :event-chan              ["a core.async channel" any?]
    :forward?                flag
    :tls                     ["a map of PEM files, {:cert file, :key file, :ca file}" tls?]
    :insecure                flag
@@ -361,7 +361,7 @@
   (let [config (from-java config)
         text   (server-text group)]
     (when-let [k (some #(when (some? (get (dissoc config :servers) %)) %) (conj of-the-node :listen :log-directory))]
-      (refuse! k (str k " belongs to the node; its groups use the same. Leave it out of the group's configuration.")))
+      (refuse! k (str k " belongs to the node and is inherited by its groups. Remove it from the group's configuration.")))
     (checked (merge (select-keys node [:default-command-timeout :forward?])
                     config
                     (select-keys node of-the-node)

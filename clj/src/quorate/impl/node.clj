@@ -46,7 +46,20 @@
   "The map `m` as a runtime."
   [{:keys [config] :as m}]
   (map->Inside (assoc m :validate (:validate config), :strict? (= :strict (:compat config)), :types (codec/types config)
-                      :routes (some-> (layout/borders config) partitions/routes))))
+                      :routes (some-> (layout/encoded-split-keys config) partitions/routes))))
+
+(defn not-a-store
+  "The error for an argument `x` that should have been a store."
+  [x]
+  (errors/error :raft/invalid (str "This is not a store: " (pr-str (class x)) ". Use quorate.kv/open to get one.")))
+
+(defn store-runtime
+  "The runtime of `store`. Throws ex-info `:raft/invalid` unless it runs the key-value store."
+  [store]
+  (let [rt (:quorate.raft/runtime store)]
+    (if (= :kv (:machine (:config rt)))
+      rt
+      (throw (not-a-store store)))))
 
 (defn closed?
   "True from the call of close on."
@@ -81,7 +94,9 @@
   "The id, a string, of the submission with `ticket`; nil if the node has no identity yet, and thus has sent nothing."
   [rt ticket]
   (when-let [{:keys [node incarnation]} (if (closed? rt) @(:identity rt) (ask-identity! rt))]
-    (machine/id-text node incarnation ticket)))
+    ;; Ticket 0 marks an entry that never reached the engine.
+    (when-not (zero? (long ticket))
+      (machine/id-text node incarnation ticket))))
 
 (defn live-status
   "The engine's raw status. Throws ex-info `:raft/shutdown`."

@@ -1,21 +1,21 @@
 (ns quorate.impl.reloadable
-  "deftype, defrecord, defprotocol and definterface whose classes survive a reload of their namespace.
+  "Variants of deftype, defrecord, defprotocol and definterface that, like defonce, survive a namespace reload.
 
-  When a namespace is reloaded, at a REPL or by clojure.tools.namespace, Clojure's own macros create new classes with the same names. Running
-  nodes still use the old ones, so they could neither continue nor be closed. The macros here reuse an existing class. To change such a
-  type, close all nodes and bind [[*redefine*]]."
+  On reload, the core macros create new classes with the same names. Running nodes hold instances of the old classes,
+  and could then neither continue nor be closed. These macros reuse the existing class. To change a type, close all
+  nodes and reload with [[*redefine*]] bound to true."
   (:import (quorate.impl Types)))
 
 (set! *warn-on-reflection* true)
 
-(def ^:dynamic *redefine* "True creates new classes even for existing types." false)
+(def ^:dynamic *redefine* "When true, existing types are redefined." false)
 
 (defn- class-of
-  "The symbol of the class of the type `type-name` in the current namespace."
+  "The qualified class name for `type-name` in the current namespace."
   [type-name]
   (symbol (str (namespace-munge *ns*) "." type-name)))
 
-(defn- there?
+(defn- reusable?
   "True if the class exists and can be reused. AOT compilation needs the complete definition."
   [class-name]
   (and (not *redefine*)
@@ -27,29 +27,29 @@
     `(defn ~(symbol (str "->" type-name)) ~arguments (new ~class-name ~@arguments))))
 
 (defmacro definterface-once
-  "Like clojure.core's, but reuses an existing class."
+  "Like `definterface`, but reuses an existing class."
   [type-name & methods]
   (let [class-name (class-of type-name)]
-    (if (there? class-name)
+    (if (reusable? class-name)
       `(import ~class-name)
       `(do (definterface ~type-name ~@methods)
            (Types/defined ~class-name)))))
 
 (defmacro deftype-once
-  "Like clojure.core's, but reuses an existing class."
+  "Like `deftype`, but reuses an existing class."
   [type-name fields & more]
   (let [class-name (class-of type-name)]
-    (if (there? class-name)
+    (if (reusable? class-name)
       `(do (import ~class-name)
            ~(constructor type-name class-name fields))
       `(do (deftype ~type-name ~fields ~@more)
            (Types/defined ~class-name)))))
 
 (defmacro defrecord-once
-  "Like clojure.core's, but reuses an existing class."
+  "Like `defrecord`, but reuses an existing class."
   [type-name fields & more]
   (let [class-name (class-of type-name)]
-    (if (there? class-name)
+    (if (reusable? class-name)
       `(do (import ~class-name)
            ~(constructor type-name class-name fields)
            (defn ~(symbol (str "map->" type-name)) [m#]
@@ -58,13 +58,13 @@
            (Types/defined ~class-name)))))
 
 (defmacro defprotocol-once
-  "Defines an interface, or reuses an existing one, and a function for each of its methods, `(method [arguments] \"doc\")`. Like a protocol of
-  clojure.core, but only deftype, defrecord and reify can implement it."
+  "Defines or reuses an interface, and defines a function for each `(method [arguments] \"doc\")`. Unlike a real
+  protocol, it can only be implemented inline, not with `extend`."
   [protocol-name & more]
   (let [class-name (class-of protocol-name)
         methods    (filter seq? more)]
     `(do
-       ~(when-not (there? class-name)
+       ~(when-not (reusable? class-name)
           `(do (gen-interface :name ~class-name
                               :methods ~(vec (for [[method [_ & arguments]] methods]
                                                [(munge method) (vec (repeat (count arguments) 'Object)) 'Object])))

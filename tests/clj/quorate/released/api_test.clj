@@ -52,13 +52,15 @@
    :configuration
    (fn [ks]
      (doseq [k ks]
-       (let [sentence (said #(configuration/checked (merge {k nil} {:this-server "a", :servers ["a"], :strict-config true})))]
+       (let [sentence (said #(configuration/checked (merge {k nil}
+                                                           {:this-server "a", :servers ["a"], :strict-config true})))]
          (is (not (str/includes? (str sentence) "unknown")) sentence))))))
 
 (deftest the-status-tells-what-it-told
   (clusters/with-directory
    (fn [directory]
-     (let [store (kv/open {:this-server "a", :servers ["a"], :log-directory directory, :log-level :error, :default-command-timeout 30000})]
+     (let [store (kv/open {:this-server "a", :servers ["a"], :log-directory directory, :log-level :error,
+                           :default-command-timeout 30000})]
        (try
          (kv/put!! store "k" 1)
          (for-each-release
@@ -75,7 +77,8 @@
      :variables
      (fn [variables]
        (doseq [variable variables]
-         (is (not= (configured {}) (configured {variable "neither number, nor host"})) (str variable " is not read")))))))
+         (is (not= (configured {}) (configured {variable "neither number, nor host"}))
+             (str variable " is not read")))))))
 
 (deftest flags-of-the-loader-are-known
   (for-each-release

@@ -57,7 +57,7 @@
   "[[may-take-effect]] for a write to the partition `number`, whose outcome cannot be asked for."
   [e number]
   (if (= :raft/command-timeout (:error (ex-data e)))
-    (ex-info (str (ex-message e) " It may still take effect in partition " number "; repeat it only with a condition, such as :if-revision.")
+    (ex-info (str (ex-message e) " It may still take effect in partition " number "; retry it only with a condition, such as :if-revision.")
              (assoc (ex-data e) :partition number))
     e))
 

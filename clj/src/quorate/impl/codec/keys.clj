@@ -71,7 +71,7 @@
       (.get encoded out)
       out)
     (catch CharacterCodingException _
-      (refuse! text "it has half of a surrogate pair"))))
+      (refuse! text "it contains an unpaired surrogate"))))
 
 (defn- text! [out text]
   (escaped! out (utf-8 text))
@@ -363,7 +363,7 @@
     0x26 (let [seconds (flipped (.getLong in))] (Instant/ofEpochSecond seconds (.getInt in)))
     0x27 (next-escaped in)
     0x30 (next-elements in)
-    (throw (errors/error :raft/corrupt "These bytes are not a key of quorate.kv."))))
+    (throw (errors/error :raft/corrupt "These bytes are not a valid quorate.kv key."))))
 
 (defn- decoded
   "The result of `(f in)`, where `in` reads `bytes` from `from` on. Throws ex-info `:raft/corrupt` if the bytes are not a key."
@@ -372,9 +372,9 @@
     (try
       (f in)
       (catch java.nio.BufferUnderflowException e
-        (throw (errors/error :raft/corrupt "These bytes are not a key of quorate.kv." nil e)))
+        (throw (errors/error :raft/corrupt "These bytes are not a valid quorate.kv key." nil e)))
       (catch IndexOutOfBoundsException e
-        (throw (errors/error :raft/corrupt "These bytes are not a key of quorate.kv." nil e))))))
+        (throw (errors/error :raft/corrupt "These bytes are not a valid quorate.kv key." nil e))))))
 
 (defn decode
   "The key in `bytes`, without its space. It equals the encoded key, but integers are longs if they fit, and sequences are vectors.

@@ -91,7 +91,7 @@
 
 (defn- revision! [out n guard]
   (when-not (nat-int? n)
-    (bad "guard: a revision is a whole number from 0 on" guard))
+    (bad "guard: a revision is a non-negative integer" guard))
   (wire/u64! out n))
 
 (def ^:private measures
@@ -123,9 +123,9 @@
 
 (defn- number! [coder out n write]
   (when-not (int? n)
-    (bad "write: only a whole number of 64 bits can be added" write))
+    (bad "write: only a 64-bit integer can be added" write))
   (when (identical? raw coder)
-    (bad "write: a raw value has no number to add to" write))
+    (bad "write: raw values do not support :add" write))
   (wire/u64! out n))
 
 (defn- put!
@@ -140,7 +140,7 @@
     home                      (if (and (pos-int? ttl-ms) (not while-alive?))
                                 (-> out (wire/u64! ttl-ms) (wire/blob! (key-bytes coder home)))
                                 (bad "write: with :home it needs :ttl-ms, a positive whole number of milliseconds" write))
-    (and ttl-ms while-alive?) (bad "write: an entry ends after :ttl-ms, or with :while-alive?, not both" write)
+    (and ttl-ms while-alive?) (bad "write: use either :ttl-ms or :while-alive?, not both" write)
     while-alive?              (wire/u8! out 1)
     (nil? ttl-ms)             nil
     (pos-int? ttl-ms)         (-> out (wire/u8! 2) (wire/u64! ttl-ms))
@@ -152,7 +152,7 @@
   "Below `prefix` the machine can write keys of its own."
   [coder prefix write]
   (when (or (identical? raw coder) (not (or (bytes? prefix) (items prefix))))
-    (bad "write: only below a vector of `quorate.kv` entries can be appended and taken" write)))
+    (bad "write: :append and :take need a vector prefix" write)))
 
 (defn- append!
   "An append. `opts`: `:weight n`, `:end`, the last bytes of the key, and for an entry that waits, `:ttl-ms n` and `:aside`, its prefix until then."
@@ -175,7 +175,7 @@
   (let [[_ prefix aside n] (parts write-forms write #{} 4)]
     (run! #(check-place coder % write) [prefix aside])
     (when-not (and (nat-int? n) (<= (long n) 0xffffffff))
-      (bad "write: the number of entries is a whole number; 0 for as many as allowed" write))
+      (bad "write: the number of entries must be an integer, or 0 for the maximum" write))
     (-> out
         (wire/u8! 6)
         (wire/blob! (prefix-bytes coder prefix))
@@ -211,7 +211,7 @@
   [out]
   (when (> (wire/size out) codec/entry-bytes-max)
     (throw (errors/error :raft/too-large
-                         (str "The keys and values of one write or transaction have more than " codec/entry-bytes-max " bytes; split it.")
+                         (str "The keys and values of one write or transaction exceed " codec/entry-bytes-max " bytes; split it.")
                          {:limit codec/entry-bytes-max}))))
 
 (defn- each! [out what xs one!]

@@ -139,7 +139,7 @@
   "In a snapshot, refuses the map or set `x` if it would be read back as another kind. In an entry, every node gets the same ordinary one."
   [^EdnWriter out x]
   (when (and (.streams out) (own-kind? x))
-    (refuse! x "read back it would be an ordinary one, without its order; add its type to :writers and :readers")))
+    (refuse! x "it would lose its order when read back; add its type to :writers and :readers")))
 
 (defn- write-map [^EdnWriter out ^Iterable m]
   (check-kind out m)

@@ -1,12 +1,12 @@
 (ns quorate.impl.config.from-java
-  "Maps that programs in Java, Kotlin and Scala write, which have texts where Clojure has keywords."
+  "Converts maps from Java, Kotlin and Scala, which use strings in place of keywords."
   (:import (java.util Map)))
 
 (set! *warn-on-reflection* true)
 
 (defn clojure-map
-  "`m`, any java.util.Map, as a map of Clojure's. Unless it is one already, strings among its keys become keywords, and so do strings among its values that can
-  only be keywords: those of keys for which `meanings`, from keys to `[words predicate]`, has a set."
+  "Converts the java.util.Map `m` to a Clojure map; Clojure maps are returned unchanged. String keys become keywords.
+  So do string values if their predicate in `meanings`, a map from key to `[description predicate]`, is a set."
   ([m] (clojure-map nil m))
   ([meanings ^Map m]
    (if (map? m)

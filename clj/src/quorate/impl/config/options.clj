@@ -1,5 +1,5 @@
 (ns quorate.impl.config.options
-  "Checks the option maps, the last argument of public functions: known keys and valid values."
+  "Validates the option maps of public functions."
   (:require [clojure.string :as str]
             [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
@@ -10,39 +10,39 @@
 (set! *warn-on-reflection* true)
 
 (def ^:private flag
-  "Any value, by its truth as usual in Clojure: programs pass results of `seq` or `some`."
+  "Flags accept any truthy or falsey value, since callers pass results of `seq` or `some`."
   ["any value" any?])
-(def ^:private revision ["a revision, a whole number from 0 on" nat-int?])
+
+(def ^:private revision ["a revision (a non-negative integer)" nat-int?])
 
 (def ^:private meanings
-  "The valid values of each option, in words and as a predicate, for all functions. Options that are missing here accept any value,
-  including nil."
+  "A description and a predicate for each option's valid values. Unlisted options accept anything, including nil."
   {:timeout-ms    ["a positive whole number of milliseconds" pos-int?]
    :consistency   [":linearizable, :lease or :local" #{:linearizable :lease :local}]
    :learner?      flag
    :ttl-ms        ["a positive whole number of milliseconds" pos-int?]
    :while-alive?  flag
-   :permits       ["a positive whole number" pos-int?]
+   :permits       ["a positive integer" pos-int?]
    :on-lost       ["a function" ifn?]
-   :attempts      ["a positive whole number" pos-int?]
-   :threads       ["a positive whole number" pos-int?]
+   :attempts      ["a positive integer" pos-int?]
+   :threads       ["a positive integer" pos-int?]
    :retry-ms      ["a positive whole number of milliseconds" pos-int?]
-   :delay-ms      ["a whole number of milliseconds from 0 on" nat-int?]
+   :delay-ms      ["a non-negative number of milliseconds" nat-int?]
    :within-ms     ["a positive whole number of milliseconds" pos-int?]
    :heft          ["a function" ifn?]
    :if-revision   revision
    :if-absent?    flag
    :if-exists?    flag
-   :limit         ["a whole number from 1 to 4294967295" #(and (pos-int? %) (<= (long %) 0xffffffff))]
+   :limit         ["an integer from 1 to 4294967295" #(and (pos-int? %) (<= (long %) 0xffffffff))]
    :keys-only?    flag
    :prefix?       flag
    :reverse?      flag
    :from-revision revision
    :revision      revision
-   :seeds         ["a positive whole number" pos-int?]
-   :seed          ["a whole number" int?]})
+   :seeds         ["a positive integer" pos-int?]
+   :seed          ["an integer" int?]})
 
-(defn- shown [x]
+(defn- display [x]
   (binding [*print-length* 8, *print-level* 3] (pr-str x)))
 
 (defn- refuse! [k message]
@@ -51,7 +51,7 @@
 (defn- unknown! [function known k]
   (let [near (when (and (seq known) (or (keyword? k) (string? k)))
                (suggest/nearest k known))]
-    (refuse! k (str (name function) " has no option " (shown k)
+    (refuse! k (str (name function) " has no option " (display k)
                     (cond
                       near        (str "; perhaps you mean " near)
                       (seq known) (str "; its options are " (str/join ", " (sort known))))
@@ -66,30 +66,32 @@
     (log/warn "A write with :if-revision nil is unconditional; to require a missing key, use :if-absent? true.")))
 
 (defn- checked
-  "`opts`, without `k` if its value `v` is nil, which counts as absent. Throws if `k` or `v` is wrong."
+  "Validates option `k`, and removes it from `opts` if `v` is nil."
   [function known opts k v]
   (when-not (contains? known k)
     (unknown! function known k))
-  ;; `acquire!` gives nil for a lock that is not free; the write would happen without it.
+  ;; `acquire!` returns nil if the lock is taken; ignoring that would leave the write unfenced.
   (when (and (= :while k) (not v))
-    (refuse! k (str ":while must be a grant of quorate.locks, not " (shown v) "; leave it out to write without a lock.")))
-  ;; Not refused: programs for release 31e8860 may pass nil on purpose.
+    (refuse! k (str ":while must be a grant from quorate.locks, not " (display v)
+                    "; omit it to write without a lock.")))
+  ;; Only a warning, because programs written for 0.2.0 may pass nil deliberately.
   (when (and (= :if-revision k) (nil? v))
     (warn-of-nil-revision!))
-  (if-let [[says ok?] (get meanings k)]
+  (if-let [[description ok?] (get meanings k)]
     (cond
       (nil? v) (dissoc opts k)
       (ok? v)  opts
-      :else    (refuse! k (str k " must be " says ", not " (shown v) ".")))
+      :else    (refuse! k (str k " must be " description ", not " (display v) ".")))
     opts))
 
 (defn check!
-  "The user's options `opts` for `function`, a symbol, which takes the options `known`, a set of keywords. Returns a Clojure map, also
-  for a java.util.Map, whose keys may be strings, or nil for nil. A nil value counts as absent, except for `:while`. Throws ex-info `:raft/invalid`, with the `:key`, for an unknown
-  option, naming the nearest one, for an invalid value, and if `opts` is not a map."
+  "Validates `opts` for `function`, a symbol, against the set of `known` keywords. Returns a Clojure map, or nil for
+  nil. Also accepts a java.util.Map with string keys. A nil value counts as absent, except for `:while`. Throws ex-info
+  `:raft/invalid` with the `:key` for an unknown option, an invalid value, or `opts` that is not a map."
   [function known opts]
   (cond
     (nil? opts)          nil
     (map? opts)          (reduce-kv #(checked function known %1 %2 %3) opts opts)
     (instance? Map opts) (recur function known (from-java/clojure-map meanings opts))
-    :else                (refuse! nil (str "The options of " (name function) " must be a map, not " (shown opts) "."))))
+    :else                (refuse! nil
+                                  (str "The options of " (name function) " must be a map, not " (display opts) "."))))

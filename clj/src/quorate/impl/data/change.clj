@@ -1,6 +1,5 @@
 (ns quorate.impl.data.change
-  "A change of one structure by a function of the user: what it has read and what it writes, and the command that lets the writes take effect only
-  if what was read is still so."
+  "An optimistic update of one structure: its read set, its write set, and the conditional command that commits it."
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.wire :as wire]
@@ -14,19 +13,19 @@
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-;; `old` and `new` are values that may still note what is read of them; `old` is nil unless the function asked for it. `writes` are cells by entry,
-;; nil for a removed entry.
+;; `old` and `new` may still track reads; `old` is nil unless the function read it. `writes` maps entries to cells, with
+;; nil for a deletion.
 (deftype-once Change [old new writes ^Notes notes])
 
-(def same "A function returns this to change nothing." ::same)
+(def same "Returned by an update function to leave the value unchanged." ::same)
 
 (defn change
-  "Calls `(f look)`, where `(look)` returns the value of `cells`, for the new value, and then `(check new)`, which may refuse it. `own` are
-  writes of the same command that `cells` have already."
+  "Computes a new value with `(f read-value)`, where `(read-value)` returns the value of `cells`, and validates it with
+  `check`. `own` holds earlier writes of the same command, which `cells` already include."
   ^Change [view cells own f check]
   (let [notes (Notes. own)
         seen  (volatile! nil)
-        value (f (fn [] (vreset! seen (view/look view cells notes))))]
+        value (f (fn [] (vreset! seen (view/tracked view cells notes))))]
     (if (identical? same value)
       (Change. @seen @seen {} notes)
       (let [writes (view/changes view cells notes value)]
@@ -34,24 +33,26 @@
         (Change. @seen value writes notes)))))
 
 (defn adding
-  "The function for [[change]] that adds `n` like the store does. It throws ex-info `:data/no-number`."
+  "An update function for [[change]] that mirrors the store's addition. It throws ex-info `:data/no-number`."
   [n]
-  (fn [look]
-    (let [value (look)]
+  (fn [read-value]
+    (let [value (read-value)]
       (if (or (nil? value) (int? value))
         (+ (long (or value 0)) (long n))
-        (throw (errors/error :data/no-number (str "A number can only be added to a whole number of 64 bits, not to " (pr-str value) ".")))))))
+        (throw (errors/error :data/no-number (str "The current value must be a 64-bit integer to add to it, but it is "
+                                                  (pr-str value) ".")))))))
 
 ;; ------------------------------------------------------------------------------------------------------ commands
 
 (defn writes
-  "The writes of a command. Throws ex-info `:raft/unreadable`. Encoding also evaluates what is lazy in a value, and may read more."
+  "Encodes `changes` as writes. This realizes lazy values, which may extend the read set. Throws ex-info
+  `:raft/unreadable`."
   [view encode changes]
-  (let [life (view/life view)]
+  (let [expiry (view/expiry view)]
     (reduce-kv (fn [found entry cell]
                  (let [k (view/key-bytes view entry)]
                    (conj found (if cell
-                                 [:put k (.encoded ^NewCell cell encode) life]
+                                 [:put k (.encoded ^NewCell cell encode) expiry]
                                  [:delete k]))))
                [] changes)))
 
@@ -66,13 +67,13 @@
     [:absent (view/key-bytes view entry)]))
 
 (defn guards
-  "The guards for the entries `read`, from their names to their cells."
+  "Guards for the read set `read`, a map from entry names to cells."
   [view read]
   (reduce-kv (fn [found entry cell]
                (try
                  (conj found (guard view entry cell))
                  (catch clojure.lang.ExceptionInfo e
-                   ;; What cannot be a key is never there.
+                   ;; An invalid key can never exist, so it needs no guard.
                    (if (= :raft/unreadable (:error (ex-data e)))
                      found
                      (throw e)))))
@@ -85,8 +86,9 @@
                  (fn [payload] (kv-op/outcome encoded/coder payload))))
 
 (defn contended
-  "The ex-info for a change that others have always preceded."
+  "The error for an update that conflicted on every attempt."
   [attempts]
   (errors/error :data/contended
-                (str "Others were faster " attempts " times, so nothing was done. Use d/add!, a map instead of an atom, or a longer :timeout-ms.")
+                (str "The update conflicted with other writers " attempts
+                     " times, so nothing was done. Use d/add!, a map instead of an atom, or a longer :timeout-ms.")
                 {:attempts attempts}))

@@ -1,11 +1,11 @@
 (ns quorate.impl.data.encoded
-  "Keys and values as bytes, for operations of the store."
+  "Store operations on keys and values that are already encoded."
   (:require [quorate.impl.codec.kv-op :as kv-op]))
 
 (set! *warn-on-reflection* true)
 
 (def coder
-  "The coder for keys, prefixes and values that are encoded, and stay so."
+  "A coder that passes bytes through unchanged."
   (reify kv-op/Coder
     (key-bytes [_ k] k)
     (prefix-bytes [_ prefix] prefix)

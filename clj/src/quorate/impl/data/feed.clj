@@ -1,6 +1,7 @@
 (ns quorate.impl.data.feed
-  "The changes of a structure for a program that asks for them, one after the other, and waits in between."
+  "Blocking consumption of a structure's changes."
   (:require [quorate.impl.codec.errors :as errors]
+            [quorate.impl.data.blocking :as blocking]
             [quorate.impl.data.cache :as cache]
             [quorate.impl.data.observer :as observer]
             [quorate.impl.node :as node]
@@ -8,70 +9,49 @@
             [quorate.impl.threads.runner :as runner])
   (:import (clojure.lang IReduceInit Seqable)
            (java.io Closeable)
-           (java.util Iterator NoSuchElementException)
            (java.util.concurrent Semaphore TimeUnit)
            (java.util.concurrent.atomic AtomicBoolean)
-           (quorate.impl.data.cache Picture)))
+           (quorate.impl.data.cache Cache)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-(def ^:private ^:const look-ms "How long a waiting thread may not notice that its feed was closed." 100)
+(def ^:private ^:const poll-ms "How often a blocked consumer checks whether its feed has been closed." 100)
 
 (defn- next-change!
-  "The next change, `[old new]`; waits for it. Nil when the feed or the store is closed."
-  [^Picture p o ^AtomicBoolean closed]
+  "Blocks for the next change and returns `[[old new]]`, or nil once the feed or the store is closed."
+  [^Cache cache o ^AtomicBoolean closed]
   (loop []
-    (when-not (or (.get closed) (node/closed? (.-rt p)))
-      (if-let [[old new] (observer/take! o look-ms)]
-        [(cache/value old) (cache/value new)]
+    (when-not (or (.get closed) (node/closed? (.-rt cache)))
+      (if-let [[old new] (observer/take! o poll-ms)]
+        [[(cache/value old) (cache/value new)]]
         (recur)))))
 
-(defn- each-change [p o closed]
-  (let [ahead (volatile! nil)]
-    (reify Iterator
-      (hasNext [_]
-        (some? (or @ahead (vreset! ahead (next-change! p o closed)))))
-      (next [this]
-        (if (.hasNext this)
-          (let [change @ahead]
-            (vreset! ahead nil)
-            change)
-          (throw (NoSuchElementException.)))))))
-
-(deftype-once Feed [p source observer ^AtomicBoolean closed]
+(deftype-once Feed [cache source observer ^AtomicBoolean closed]
   IReduceInit
   (reduce [_ f init]
-    (loop [result init]
-      (if-let [change (next-change! p observer closed)]
-        (let [result (f result change)]
-          (if (reduced? result)
-            @result
-            (recur result)))
-        result)))
+    (blocking/reduce-source #(next-change! cache observer closed) f init (fn [])))
+
   Iterable
-  (iterator [_] (each-change p observer closed))
+  (iterator [_]
+    (blocking/iterator #(next-change! cache observer closed)))
+
   Seqable
-  ;; One by one: the seq of an Iterable would wait for 32 changes.
-  (seq [this]
-    (let [changes (.iterator this)]
-      (seq ((fn step []
-              (lazy-seq
-               (when (.hasNext changes)
-                 (cons (.next changes) (step)))))))))
+  (seq [_]
+    (blocking/unchunked-seq #(next-change! cache observer closed)))
+
   Closeable
   (close [_]
     (.set closed true)
-    (cache/ignore! p source observer)))
+    (cache/ignore! cache source observer)))
 
 (defn feed
-  "The changes of `source` from now on. Only one thread at a time may use them."
-  ^Feed [p source]
-  (Feed. p source (cache/observe! p source (fn [_])) (AtomicBoolean.)))
+  "A feed of future changes to `source`. Not thread-safe."
+  ^Feed [cache source]
+  (Feed. cache source (cache/observe! cache source (fn [_])) (AtomicBoolean.)))
 
-(defn pour!
-  "Puts each change on the core.async channel `ch`, when the one before has been taken. Closing the channel ends the feed, and the end of the
-  feed closes the channel."
+(defn pipe!
+  "Pipes `feed` into the core.async channel `ch` with backpressure. Closing either closes the other."
   [^Feed feed ch]
   (let [put!   (requiring-resolve 'clojure.core.async/>!!)
         close! (requiring-resolve 'clojure.core.async/close!)]
@@ -82,17 +62,17 @@
                                (close! ch)))))))
 
 (defn- next-state!
-  "The next state that the observer `o` sees; nil if there is none before the deadline. Throws ex-info `:raft/shutdown`."
-  [^Picture p o ^long deadline-ns]
+  "Blocks for the observer's next state, or returns nil at the deadline. Throws ex-info `:raft/shutdown`."
+  [^Cache cache o ^long deadline-ns]
   (loop []
     (let [left-ms (quot (- deadline-ns (System/nanoTime)) 1000000)]
       (cond
-        (node/closed? (.-rt p)) (throw (errors/error :raft/shutdown "The store was closed."))
-        (pos? left-ms)          (or (second (observer/take! o (min left-ms (long look-ms))))
-                                    (recur))))))
+        (node/closed? (.-rt cache)) (throw (errors/error :raft/shutdown "The store was closed."))
+        (pos? left-ms)              (or (second (observer/take! o (min left-ms (long poll-ms))))
+                                        (recur))))))
 
-(defn wait-for-present
-  "[[wait-for]] for any reference with watches. It looks at the present value after each change, so it may miss one that did not last."
+(defn wait-for-ref
+  "[[wait-for]] for any watchable reference. Rereads it after each change, so it may miss a short-lived value."
   [ref pred timeout-ms default]
   (let [deadline-ns (+ (System/nanoTime) (* 1000000 (long timeout-ms)))
         changed     (Semaphore. 0)]
@@ -113,18 +93,18 @@
         (remove-watch ref changed)))))
 
 (defn wait-for
-  "The first value of `source` from now on that satisfies `pred`; `default` if there is none within `timeout-ms`. Throws ex-info
+  "Blocks until the value of `source` satisfies `pred` and returns it, or `default` after `timeout-ms`. Throws ex-info
   `:raft/shutdown`."
-  [p source pred timeout-ms default]
+  [cache source pred timeout-ms default]
   (let [deadline-ns (+ (System/nanoTime) (* 1000000 (long timeout-ms)))
-        o           (cache/observe! p source (fn [_]))]
+        o           (cache/observe! cache source (fn [_]))]
     (try
       (loop [state (observer/seen o)]
         (if state
           (let [value (cache/value state)]
             (if (pred value)
               value
-              (recur (next-state! p o deadline-ns))))
+              (recur (next-state! cache o deadline-ns))))
           default))
       (finally
-        (cache/ignore! p source o)))))
+        (cache/ignore! cache source o)))))

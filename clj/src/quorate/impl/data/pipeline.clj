@@ -1,10 +1,10 @@
 (ns quorate.impl.data.pipeline
-  "The changes of one structure by this process, outside of transactions.
+  "Batches this process's non-transactional updates to one structure.
 
-  One command of a structure is on its way at a time. What is changed meanwhile happens in memory, on the values that this command will leave,
-  and goes out together when it is answered. So the threads of one process do not compete with each other, and many changes cost one write.
-  When a command is refused, because another process changed what it depends on, everything that builds on it must happen again; each
-  thread does that itself, with the new values."
+  At most one command per structure is in flight. Meanwhile, further updates are applied speculatively on top of it,
+  and are sent as one batch when it completes. Threads of one process therefore do not conflict with each other, and
+  many updates cost a single write. If a command conflicts with another process, every update built on it is discarded
+  and retried by its own thread."
   (:require [quorate.impl.data.cache :as cache]
             [quorate.impl.data.change :as change]
             [quorate.impl.data.view :as view]
@@ -14,38 +14,38 @@
            (quorate.impl Answer)
            (quorate.impl.data NewCell Notes)
            (quorate.impl.data.change Change)
-           (quorate.impl.data.cache Picture Source State)))
+           (quorate.impl.data.cache Cache Source State)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-(def ^:private ^:const bytes-max "Bytes of writes that go out together; a single change may have more." (* 1024 1024))
+(def ^:private ^:const bytes-max "Maximum size of a batch. A single update may exceed it." (* 1024 1024))
 
-;; Changes that go out as one command: the answers that their threads wait for, what they read and wrote together, by entry, and the longest of
-;; their timeouts. `landed` completes after the command was answered.
-(deftype-once Batch [answers reads writes ^long size ^long timeout-ms ^Answer landed])
+;; Updates sent as one command: their callers' futures, their combined reads and writes by entry, and their longest
+;; timeout. `settled` completes after the command does.
+(deftype-once Batch [answers reads writes ^long size ^long timeout-ms ^Answer settled])
 
-;; What a line is doing: `flying` is on its way, `waiting` comes next; nil if there is none. `cells` are those that both will leave if nobody
-;; else changes `base`, the state in the picture. With `turn` nothing new may enter until that completes.
-(deftype-once Line [^Batch flying ^Batch waiting base cells ^Answer turn])
+;; `in-flight` has been sent and `waiting` is next; either may be nil. `cells` is the result of applying both to the
+;; cached state `base`. While `gate` is set, new updates wait for it to complete.
+(deftype-once Pipeline [^Batch in-flight ^Batch waiting base cells ^Answer gate])
 
-(def ^:private idle (Line. nil nil nil nil nil))
+(def ^:private idle (Pipeline. nil nil nil nil nil))
 
-(defn line
-  "The line of a new structure."
+(defn pipeline
+  "An idle pipeline for a new structure."
   []
   (AtomicReference. idle))
 
-(defn- place ^AtomicReference [^Source source]
-  (.-line source))
+(defn- slot ^AtomicReference [^Source source]
+  (.-pipeline source))
 
 (defn deadline-ns
-  "The time of `System/nanoTime` in `timeout-ms`."
+  "The `System/nanoTime` deadline `timeout-ms` from now."
   ^long [timeout-ms]
   (+ (System/nanoTime) (* 1000000 (long timeout-ms))))
 
 (defn past?
-  "Whether a [[deadline-ns]] is over."
+  "True if the deadline has passed."
   [^long deadline-ns]
   (neg? (- deadline-ns (System/nanoTime))))
 
@@ -53,7 +53,7 @@
   (max 1 (quot (- deadline-ns (System/nanoTime)) 1000000)))
 
 (defn- await!
-  "Waits for `future`, until the deadline at most. Returns nil."
+  "Waits for `future` or the deadline. Returns nil."
   [^Answer future deadline-ns]
   (deref future (left-ms deadline-ns) nil)
   nil)
@@ -63,17 +63,17 @@
 (defn- writes-of [^Batch batch]
   (if batch (.-writes batch) {}))
 
-(defn- present
-  "The cells after all changes in `line`, with `base`, the present state in the picture."
-  [^Line line ^State base]
-  (if (identical? base (.-base line))
-    (.-cells line)
+(defn- speculative-cells
+  "The cells that result from applying all pending updates to the cached state `base`."
+  [^Pipeline pipeline ^State base]
+  (if (identical? base (.-base pipeline))
+    (.-cells pipeline)
     (-> (.-cells base)
-        (view/with-changes (writes-of (.-flying line)))
-        (view/with-changes (writes-of (.-waiting line))))))
+        (view/with-changes (writes-of (.-in-flight pipeline)))
+        (view/with-changes (writes-of (.-waiting pipeline))))))
 
 (defn- size-of
-  "The bytes of `changes`. Encodes them, so that each caller gets the exception for its own value."
+  "The encoded size of `changes`. Encoding here raises any error on the thread that supplied the value."
   ^long [view encode changes]
   (reduce-kv (fn [^long sum entry cell]
                (+ sum
@@ -81,8 +81,8 @@
                   (long (if cell (alength ^bytes (.encoded ^NewCell cell encode)) 0))))
              0 changes))
 
-(defn- joined
-  "`batch`, which may be nil, with one more change."
+(defn- add-to-batch
+  "Adds an update to `batch`, which may be nil."
   ^Batch [^Batch batch answer reads writes size timeout-ms]
   (if batch
     (Batch. (conj (.-answers batch) answer)
@@ -90,51 +90,51 @@
             (merge (.-writes batch) writes)
             (+ (.-size batch) (long size))
             (max (.-timeout-ms batch) (long timeout-ms))
-            (.-landed batch))
+            (.-settled batch))
     (Batch. [answer] reads writes size timeout-ms (Answer.))))
 
-(defn- departing
-  "`line` with what waits on its way, if nothing else is."
-  ^Line [^Line line]
-  (if (.-flying line)
-    line
-    (Line. (.-waiting line) nil (.-base line) (.-cells line) (.-turn line))))
+(defn- promote-waiting
+  "Marks the waiting batch as in flight, unless another one is."
+  ^Pipeline [^Pipeline pipeline]
+  (if (.-in-flight pipeline)
+    pipeline
+    (Pipeline. (.-waiting pipeline) nil (.-base pipeline) (.-cells pipeline) (.-gate pipeline))))
 
 ;; ------------------------------------------------------------------------------------------------------ commands
 
-(declare landed!)
+(declare settle!)
 
-(defn- send! [^Picture p ^Source source ^Batch batch]
+(defn- send! [^Cache cache ^Source source ^Batch batch]
   (let [view (.-view source)]
     (try
-      (.whenComplete (change/send! (.-rt p) :swap
+      (.whenComplete (change/send! (.-rt cache) :swap
                                    (change/guards view (.-reads batch))
-                                   (change/writes view (.-encode p) (.-writes batch))
+                                   (change/writes view (.-encode cache) (.-writes batch))
                                    (.-timeout-ms batch))
                      (reify BiConsumer
                        (accept [_ outcome failure]
-                         ;; Without a majority, a structure that is being loaded never gets ready.
+                         ;; Report failures at once: without a quorum, a reload never finishes.
                          (if failure
-                           (landed! p source batch nil failure)
-                           (cache/when-ready source (fn [] (landed! p source batch outcome nil)))))))
+                           (settle! cache source batch nil failure)
+                           (cache/when-ready source (fn [] (settle! cache source batch outcome nil)))))))
       (catch Throwable t
-        (landed! p source batch nil t)))))
+        (settle! cache source batch nil t)))))
 
 (defn- next!
-  "Takes the command on its way out of the line, which was answered, and sends what waits."
-  [p source]
-  (let [^Line before (.get (place source))
-        after (departing (Line. nil (.-waiting before) (.-base before) (.-cells before) (.-turn before)))]
-    (if (.compareAndSet (place source) before after)
-      (when-let [flying (.-flying after)]
-        (send! p source flying))
-      (recur p source))))
+  "Retires the completed batch and sends the waiting one."
+  [cache source]
+  (let [^Pipeline before (.get (slot source))
+        after     (promote-waiting (Pipeline. nil (.-waiting before) (.-base before) (.-cells before) (.-gate before)))]
+    (if (.compareAndSet (slot source) before after)
+      (when-let [in-flight (.-in-flight after)]
+        (send! cache source in-flight))
+      (recur cache source))))
 
-(defn- emptied!
-  "Takes all out of the line. Returns what waited."
+(defn- clear!
+  "Empties the pipeline and returns the batch that was waiting."
   [source]
-  (let [^Line before (.get (place source))]
-    (if (.compareAndSet (place source) before (Line. nil nil nil nil (.-turn before)))
+  (let [^Pipeline before (.get (slot source))]
+    (if (.compareAndSet (slot source) before (Pipeline. nil nil nil nil (.-gate before)))
       (.-waiting before)
       (recur source))))
 
@@ -143,52 +143,52 @@
     (doseq [answer (.-answers batch)]
       (.complete ^Answer answer x))))
 
-(defn- landed!
-  "The command of `batch` was answered. Its threads get `:done`, or `:refused` if others were faster, or they fail. Those that wait must
-  try again; they get `:refused`, or the exception as a value."
-  [p source ^Batch batch {:keys [succeeded? revision]} failure]
+(defn- settle!
+  "Handles the outcome of `batch`. Its callers get `:done`, `:refused` on a conflict, or the failure. Unless it
+  succeeded, callers in the waiting batch must retry; they get `:refused` or the exception as a value."
+  [cache source ^Batch batch {:keys [succeeded? revision]} failure]
   (cond
     succeeded? (do (doseq [cell (vals (.-writes batch)) :when cell]
                      (.acknowledged ^NewCell cell revision))
-                   (next! p source)
+                   (next! cache source)
                    (answer! batch :done))
-    failure    (let [waited (emptied! source)]
+    failure    (let [waited (clear! source)]
                  (doseq [answer (.-answers batch)]
                    (.completeExceptionally ^Answer answer failure))
                  (answer! waited failure))
-    :else      (let [waited (emptied! source)]
+    :else      (let [waited (clear! source)]
                  (answer! batch :refused)
                  (answer! waited :refused)))
-  (.complete ^Answer (.-landed batch) true))
+  (.complete ^Answer (.-settled batch) true))
 
 ;; ------------------------------------------------------------------------------------------------------- changes
 
-(defn- enter!
-  "Puts the change `made` into `line`, if that is still the source's; returns the answer to wait for, or nil."
-  [^Picture p ^Source source ^Line line base cells ^Change made reads size timeout-ms]
+(defn- enqueue!
+  "Enqueues the update `made` and returns its future, or nil if `pipeline` is stale."
+  [^Cache cache ^Source source ^Pipeline pipeline base cells ^Change made reads size timeout-ms]
   (let [answer (Answer.)
         writes (.-writes made)
-        after  (departing (Line. (.-flying line)
-                                 (joined (.-waiting line) answer reads writes size timeout-ms)
-                                 base (view/with-changes cells writes) nil))]
-    (when (.compareAndSet (place source) line after)
-      (when-not (.-flying line)
-        (send! p source (.-flying after)))
+        after  (promote-waiting (Pipeline. (.-in-flight pipeline)
+                                           (add-to-batch (.-waiting pipeline) answer reads writes size timeout-ms)
+                                           base (view/with-changes cells writes) nil))]
+    (when (.compareAndSet (slot source) pipeline after)
+      (when-not (.-in-flight pipeline)
+        (send! cache source (.-in-flight after)))
       answer)))
 
 (defn- attempt!
-  "Makes the change once. Returns it with the answer to wait for, or with `:done` if there is nothing to send, or with `:whole` if the function
-  has read all entries. Nil if another thread was faster, or the line had no room."
-  [^Picture p ^Source source f check timeout-ms deadline-ns]
-  (let [^Line line (.get (place source))]
-    (if-let [turn (.-turn line)]
-      (await! turn deadline-ns)
+  "Attempts the update once. Returns `[change result]`, where the result is a future, `:done` if there is nothing to
+  send, or `:whole` if the function read every entry. Returns nil if it lost a race or the pipeline was full."
+  [^Cache cache ^Source source f check timeout-ms deadline-ns]
+  (let [^Pipeline pipeline (.get (slot source))]
+    (if-let [gate (.-gate pipeline)]
+      (await! gate deadline-ns)
       (let [view         (.-view source)
             base         (cache/state source)
-            cells        (present line base)
-            ^Batch next  (.-waiting line)
+            cells        (speculative-cells pipeline base)
+            ^Batch next  (.-waiting pipeline)
             made         (change/change view cells (writes-of next) f check)
-            size         (size-of view (.-encode p) (.-writes made))
+            size         (size-of view (.-encode cache) (.-writes made))
             ^Notes notes (doto ^Notes (.-notes made) .close)
             reads        (.read notes)]
         (cond
@@ -199,28 +199,30 @@
           [made :done]
 
           (and next (> (+ (.-size next) size) bytes-max))
-          (await! (.-landed ^Batch (.-flying line)) deadline-ns)
+          (await! (.-settled ^Batch (.-in-flight pipeline)) deadline-ns)
 
           :else
-          (when-let [answer (enter! p source line base cells made reads size timeout-ms)]
+          (when-let [answer (enqueue! cache source pipeline base cells made reads size timeout-ms)]
             [made answer]))))))
 
-(defn- too-late
-  "The exception for a change that has no time for another attempt. `failure` is that of the command that it waited for, or nil."
+(defn- timeout-error
+  "The error for an update that ran out of time. `failure` is that of the batch it was queued behind, or nil."
   [failure refused]
   (if (contains? #{:raft/unavailable :raft/shutdown} (:error (ex-data failure)))
     failure
     (change/contended refused)))
 
 (defn change!
-  "Changes `source` by `f` and `check`, see [[change/change]]. Returns `[old new]` when the change is on the disks of a majority, or `:whole`, and
-  has done nothing, if `f` reads all entries: that is for a transaction. No attempt begins after `timeout-ms`, and each waits that long for its
-  answer. Throws what the functions throw, and ex-info `:data/contended` if others were always faster, `:raft/unavailable`,
-  `:raft/command-timeout`, `:raft/shutdown`, `:raft/unreadable`, `:raft/too-large`."
-  [p ^Source source f check timeout-ms]
+  "Updates `source` with `f` and `check` (see [[change/change]]) and returns `[old new]` once committed. If `f` reads
+  every entry, does nothing and returns `:whole`; the caller must then use a transaction. No attempt starts after
+  `timeout-ms`, and each may take that long.
+
+  Propagates the functions' exceptions, and throws ex-info `:data/contended`, `:raft/unavailable`,
+  `:raft/command-timeout`, `:raft/shutdown`, `:raft/unreadable` or `:raft/too-large`."
+  [cache ^Source source f check timeout-ms]
   (let [deadline-ns (deadline-ns timeout-ms)]
     (loop [refused 0]
-      (let [[^Change made answer] (attempt! p source f check timeout-ms deadline-ns)
+      (let [[^Change made answer] (attempt! cache source f check timeout-ms deadline-ns)
             outcome (cond
                       (nil? made)       :refused
                       (keyword? answer) answer
@@ -231,42 +233,43 @@
           (let [failure (when (instance? Throwable outcome) outcome)
                 refused (if failure refused (inc refused))]
             (if (past? deadline-ns)
-              (throw (too-late failure refused))
+              (throw (timeout-error failure refused))
               (recur refused))))))))
 
 ;; --------------------------------------------------------------------------------------------------------- turns
 
-(defn- with-turn ^Line [^Line line turn]
-  (Line. (.-flying line) (.-waiting line) (.-base line) (.-cells line) turn))
+(defn- with-gate ^Pipeline [^Pipeline pipeline gate]
+  (Pipeline. (.-in-flight pipeline) (.-waiting pipeline) (.-base pipeline) (.-cells pipeline) gate))
 
-(defn- take-turn!
-  "Lets nothing more enter the line of `source`, and waits until it is empty."
-  [source turn deadline-ns]
+(defn- acquire-gate!
+  "Blocks new updates to `source` and waits for its pipeline to drain."
+  [source gate deadline-ns]
   (loop [waited 0]
     (when (past? deadline-ns)
       (throw (change/contended waited)))
-    (let [^Line line (.get (place source))
-          mine?      (identical? turn (.-turn line))]
-      (when-not (and mine? (nil? (.-flying line)))
+    (let [^Pipeline pipeline (.get (slot source))
+          mine?              (identical? gate (.-gate pipeline))]
+      (when-not (and mine? (nil? (.-in-flight pipeline)))
         (cond
-          mine?         (await! (.-landed ^Batch (.-flying line)) deadline-ns)
-          (.-turn line) (await! (.-turn line) deadline-ns)
-          :else         (.compareAndSet (place source) line (with-turn line turn)))
+          mine?             (await! (.-settled ^Batch (.-in-flight pipeline)) deadline-ns)
+          (.-gate pipeline) (await! (.-gate pipeline) deadline-ns)
+          :else             (.compareAndSet (slot source) pipeline (with-gate pipeline gate)))
         (recur (inc waited))))))
 
-(defn- end-turn! [source turn]
-  (let [^Line line (.get (place source))]
-    (when (and (identical? turn (.-turn line))
-               (not (.compareAndSet (place source) line (with-turn line nil))))
-      (recur source turn))))
+(defn- release-gate! [source gate]
+  (let [^Pipeline pipeline (.get (slot source))]
+    (when (and (identical? gate (.-gate pipeline))
+               (not (.compareAndSet (slot source) pipeline (with-gate pipeline nil))))
+      (recur source gate))))
 
-(defn in-turn
-  "Calls `f` while no other thread of this process changes one of `sources`. These must be in an order that is the same for all callers."
+(defn exclusively
+  "Calls `f` while no other local thread can update `sources`. To avoid deadlock, all callers must pass them in the
+  same order."
   [sources deadline-ns f]
-  (let [turn (Answer.)]
+  (let [gate (Answer.)]
     (try
-      (run! #(take-turn! % turn deadline-ns) sources)
+      (run! #(acquire-gate! % gate deadline-ns) sources)
       (f)
       (finally
-        (run! #(end-turn! % turn) sources)
-        (.complete turn true)))))
+        (run! #(release-gate! % gate) sources)
+        (.complete gate true)))))

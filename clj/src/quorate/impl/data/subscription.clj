@@ -1,9 +1,9 @@
 (ns quorate.impl.data.subscription
-  "Brings the data of the store into the picture, and keeps it up to date.
+  "Loads structures into the local cache and keeps them up to date.
 
-  To load a structure, its watch begins first; then its entries are read, on this node and page by page; then the node catches up with the
-  cluster. The events that came meanwhile are newer than the pages, or as old. The same happens when the engine has dropped events of the
-  watch; until then the structure keeps its former state."
+  A load registers a watch, scans the local replica page by page, and then passes a read barrier. Events received in
+  the meantime are merged in by revision. If the engine drops watch events, the structure is reloaded, and serves its
+  previous state until that finishes."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
@@ -23,94 +23,95 @@
            (java.util.function BiConsumer)
            (quorate.impl Answer)
            (quorate.impl.data Cell)
-           (quorate.impl.data.cache Event Picture Source State)))
+           (quorate.impl.data.cache Event Cache Source State)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-(def ^:private ^:const retry-ms "Pause after a failed attempt to load a structure again." 500)
+(def ^:private ^:const retry-ms "Delay before retrying a failed reload." 500)
 (def ^:private ^:const page-entries "Entries that one read asks for (SCAN_ENTRIES_MAX in limits.rs)." 4096)
 
 ;; ------------------------------------------------------------------------------------------------------- loading
 
-(defn- ask! ^Answer [^Picture p request timeout-ms decode]
-  (node/request! (.-rt p) wire/read-kind :load request timeout-ms decode))
+(defn- read! ^Answer [^Cache cache request timeout-ms decode]
+  (node/request! (.-rt cache) wire/read-kind :load request timeout-ms decode))
 
 (defn- page!
-  "The next entries after `last-key`, as the engine sends them, and the key after which there are more."
-  [p view last-key timeout-ms]
+  "Requests the page after `last-key`. Returns a future of its raw payload and the continuation key."
+  [cache view last-key timeout-ms]
   (let [opts    (cond-> {:limit page-entries} last-key (assoc :after last-key))
-        request (kv-op/scan-request encoded/coder (:local wire/consistencies) (view/place view) opts)]
-    (ask! p request timeout-ms (fn [payload] {:payload payload, :next (kv-op/next-after payload)}))))
+        request (kv-op/scan-request encoded/coder (:local wire/consistencies) (view/location view) opts)]
+    (read! cache request timeout-ms (fn [payload] {:payload payload, :next (kv-op/next-after payload)}))))
 
 (defn- pages!
-  "The entries of the structure, page by page. The engine reads the next one while this one is decoded."
-  [p view timeout-ms]
+  "The structure's pages. Each is prefetched while the previous one is decoded."
+  [cache view timeout-ms]
   (iteration (fn [answer]
                (let [{:keys [next] :as page} @answer]
-                 (cond-> page next (assoc :ahead (page! p view next timeout-ms)))))
+                 (cond-> page next (assoc :ahead (page! cache view next timeout-ms)))))
              :vf :payload
              :kf :ahead
-             :initk (page! p view nil timeout-ms)))
+             :initk (page! cache view nil timeout-ms)))
 
 (defn- with-page
-  "`cells`, which may be transient, with those in `payload`."
-  [^Picture p view put cells payload]
+  "Adds the entries in `payload` to `cells`, which may be transient."
+  [^Cache cache view put cells payload]
   (kv-op/reduce-scanned (fn [cells k revision value]
                           (let [entry (view/entry-name view k)]
                             (if (identical? view/no-entry entry)
                               cells
-                              (put cells entry (Cell. (long revision) value (.-decode p))))))
+                              (put cells entry (Cell. (long revision) value (.-decode cache))))))
                         cells payload))
 
-(defn- all-cells! [p view timeout-ms]
+(defn- all-cells! [cache view timeout-ms]
   (let [none  (view/no-cells view)
-        pages (pages! p view timeout-ms)]
+        pages (pages! cache view timeout-ms)]
     (if (instance? IEditableCollection none)
-      (persistent! (reduce (partial with-page p view assoc!) (transient none) pages))
-      (reduce (partial with-page p view assoc) none pages))))
+      (persistent! (reduce (partial with-page cache view assoc!) (transient none) pages))
+      (reduce (partial with-page cache view assoc) none pages))))
 
 (defn- cells!
-  "The entries of a structure as this node has them."
-  [^Picture p view timeout-ms]
+  "Reads a structure's entries from the local replica."
+  [^Cache cache view timeout-ms]
   (if (view/prefix? view)
-    (all-cells! p view timeout-ms)
-    (let [request (kv-op/get-request encoded/coder (:local wire/consistencies) (view/place view))
-          found   @(ask! p request timeout-ms (fn [payload] (kv-op/get-answer encoded/coder payload)))]
+    (all-cells! cache view timeout-ms)
+    (let [request (kv-op/get-request encoded/coder (:local wire/consistencies) (view/location view))
+          found   @(read! cache request timeout-ms (fn [payload] (kv-op/get-answer encoded/coder payload)))]
       (cond-> (view/no-cells view)
-        found (assoc view/only (Cell. (long (:mod-revision found)) (:value found) (.-decode p)))))))
+        found (assoc view/only (Cell. (long (:mod-revision found)) (:value found) (.-decode cache)))))))
 
 (defn barrier!
-  "A CompletableFuture of the present revision of the partition of `source`, whose changes up to it have arrived then."
-  ^Answer [^Picture p ^Source source timeout-ms]
-  (node/barrier! (.-rt p) {:timeout-ms timeout-ms} (view/place (.-view source))))
+  "A read barrier for the partition of `source`. Returns a CompletableFuture of its current revision, completed once
+  all events up to that revision have arrived."
+  ^Answer [^Cache cache ^Source source timeout-ms]
+  (node/barrier! (.-rt cache) {:timeout-ms timeout-ms} (view/location (.-view source))))
 
 (defn- load!
-  "Reads `source` anew. Throws what the reads throw, such as ex-info `:raft/unavailable`."
-  [^Picture p ^Source source timeout-ms]
+  "Loads `source`. Propagates read errors such as `:raft/unavailable`."
+  [^Cache cache ^Source source timeout-ms]
   (let [begun    (cache/ready source)
-        cells    (cells! p (.-view source) timeout-ms)
-        revision @(barrier! p source timeout-ms)]
-    (if (cache/loaded! p source begun cells revision)
+        cells    (cells! cache (.-view source) timeout-ms)
+        revision @(barrier! cache source timeout-ms)]
+    (if (cache/loaded! cache source begun cells revision)
       (.complete begun true)
-      ;; Events were lost meanwhile.
-      (recur p source timeout-ms))))
+      ;; Events were dropped during the load.
+      (recur cache source timeout-ms))))
 
-(defn- load-again!
-  "Loads `source` until that succeeds or the node is closed."
-  [^Picture p source]
-  (let [{:keys [pool] :as rt} (.-rt p)]
+(defn- reload!
+  "Reloads `source`, retrying until it succeeds or the node is closed."
+  [^Cache cache source]
+  (let [{:keys [pool] :as rt} (.-rt cache)]
     (when-not (node/closed? rt)
       (try
-        (load! p source (node/timeout-of rt nil))
+        (load! cache source (node/timeout-of rt nil))
         (catch Exception e
           (log/debug e "Loading a structure failed; trying again.")
           (Thread/sleep (long retry-ms))
-          ;; Another task, so that a pool that stops need not wait.
-          (task-queues/offer! (task-queues/lane pool) (fn [] (load-again! p source))))))))
+          ;; Retry as a new task, so that the pool can shut down promptly.
+          (task-queues/offer! (task-queues/lane pool) (fn [] (reload! cache source))))))))
 
-(defn- linked!
-  "Completes `former` like `later`."
+(defn- forward!
+  "Propagates the completion of `later` to `former`."
   [^CompletableFuture former ^CompletableFuture later]
   (.whenComplete later (reify BiConsumer
                          (accept [_ _ failure]
@@ -119,78 +120,78 @@
                              (.complete former true))))))
 
 (defn- end-loading!
-  "The node is closed, so no load of `source` will end: lets those go on who wait for one. Their next request fails."
+  "Releases threads waiting for a load that will never finish because the node is closed. Their next request fails."
   [source]
   (.complete (cache/ready source) true))
 
-(defn- lost!
-  "The engine has dropped events of `source`: it must be loaded again."
-  [^Picture p ^Source source]
-  (locking p
+(defn- invalidate!
+  "Schedules a reload of `source` after the engine has dropped events."
+  [^Cache cache ^Source source]
+  (locking cache
     (let [loading? (some? (.deref ^Volatile (.-loading source)))
           former   (cache/ready source)]
       (cache/begin-loading! source)
       (if loading?
-        ;; The load in progress notices that it must begin anew.
-        (linked! former (cache/ready source))
-        (task-queues/offer! (task-queues/lane (:pool (.-rt p))) (fn [] (load-again! p source))))))
-  (when (node/closed? (.-rt p))
+        ;; The load in progress will notice and start over.
+        (forward! former (cache/ready source))
+        (task-queues/offer! (task-queues/lane (:pool (.-rt cache))) (fn [] (reload! cache source))))))
+  (when (node/closed? (.-rt cache))
     (end-loading! source)))
 
 (defn catch-up!
-  "Loads `source` again if it may lack changes up to `revision`, and waits for that."
-  [^Picture p source revision]
+  "Reloads `source`, blocking, if it may be missing changes up to `revision`."
+  [^Cache cache source revision]
   (when (< (.-changed ^State (cache/state source)) (long revision))
-    (lost! p source)
+    (invalidate! cache source)
     (.join (cache/ready source))))
 
 ;; -------------------------------------------------------------------------------------------------------- events
 
-(defn- arrived! [^Picture p ^Source source ^ByteBuffer in revision put?]
+(defn- arrived! [^Cache cache ^Source source ^ByteBuffer in revision put?]
   (let [entry (view/entry-name (.-view source) (wire/take-blob in))]
     (when-not (= view/no-entry entry)
       (let [cell (when put?
                    (.getLong in)
-                   (Cell. (long revision) (wire/take-blob in) (.-decode p)))]
-        (cache/arrived! p (Event. source entry cell revision))))))
+                   (Cell. (long revision) (wire/take-blob in) (.-decode cache)))]
+        (cache/arrived! cache (Event. source entry cell revision))))))
 
 (defn- event!
-  "An event of the watch of `source`, on the events thread, which must not end here. The layout is that of [[kv-op/event]]."
-  [p source ^bytes event]
-  (runner/guarded "An event of a watch could not be read."
+  "Handles a watch event, laid out as in [[kv-op/event]]. Runs on the events thread and must not throw."
+  [cache source ^bytes event]
+  (runner/guarded "Failed to decode a watch event."
     (let [in       (wire/buffer event)
           kind     (long (.get in))
           revision (.getLong in)]
       (case kind
-        1 (arrived! p source in revision true)
-        2 (arrived! p source in revision false)
-        3 (lost! p source)
-        4 (cache/complete! p source)
+        1 (arrived! cache source in revision true)
+        2 (arrived! cache source in revision false)
+        3 (invalidate! cache source)
+        4 (cache/complete! cache source)
         nil))))
 
 (defn- watch!
-  "Begins the watch of `source`; returns its number."
-  [^Picture p ^Source source]
+  "Registers the watch for `source` and returns its id."
+  [^Cache cache ^Source source]
   (let [view (.-view source)
-        {:keys [kv-watches pending] :as rt} (.-rt p)
-        request (kv-op/watch-request encoded/coder 0 (view/prefix? view) true (view/place view))]
+        {:keys [kv-watches pending] :as rt} (.-rt cache)
+        request (kv-op/watch-request encoded/coder 0 (view/prefix? view) true (view/location view))]
     (pending/shared pending
                     (fn []
                       (let [watch (.getLong (wire/buffer (node/control rt wire/op-watch request)))]
-                        (swap! kv-watches assoc watch (fn [event] (event! p source event)))
+                        (swap! kv-watches assoc watch (fn [event] (event! cache source event)))
                         watch)))))
 
 ;; ------------------------------------------------------------------------------------------------------- opening
 
-(defn- follow!
-  "Watches and loads a new source. If that fails, nothing is left of it."
-  [^Picture p source timeout-ms]
-  (let [watch (watch! p source)]
+(defn- subscribe!
+  "Watches and loads a new source, removing the watch on failure."
+  [^Cache cache source timeout-ms]
+  (let [watch (watch! cache source)]
     (try
-      (load! p source timeout-ms)
-      (swap! (:at-close (.-rt p)) conj (fn [] (end-loading! source)))
+      (load! cache source timeout-ms)
+      (swap! (:at-close (.-rt cache)) conj (fn [] (end-loading! source)))
       (catch Throwable t
-        (kv-watches/unwatch! (.-rt p) watch)
+        (kv-watches/unwatch! (.-rt cache) watch)
         (throw t)))))
 
 (defn- not-loaded []
@@ -205,20 +206,21 @@
       (throw (not-loaded)))))
 
 (defn open!
-  "The source for the structure `[kind k form]`, see [[view/view]], with the state that the cluster had when this was called, or a newer one.
-  `line` is a new line, see quorate.impl.data.pipeline. Throws ex-info `:raft/unavailable` without a quorum, `:raft/cross-partition`, and like [[view/view]]."
-  [^Picture p kind k form line timeout-ms]
+  "Returns the source for `[kind k form]` (see [[view/view]]), loading it first if needed. `pipeline` is used if the
+  source is new. Throws ex-info `:raft/unavailable` without a quorum, `:raft/cross-partition`, and the errors of
+  [[view/view]]."
+  [^Cache cache kind k form pipeline timeout-ms]
   (let [view (view/view kind k form)
-        _    (when (view/prefix? view) (partitions/check-whole (.-rt p) (view/place view)))
-        what [kind (vec (view/place view)) form]
-        [source new?] (cache/source! p what view line)
+        _    (when (view/prefix? view) (partitions/check-single-partition (.-rt cache) (view/location view)))
+        id   [kind (vec (view/location view)) form]
+        [source new?] (cache/source! cache id view pipeline)
         ready (cache/ready source)]
     (if new?
       (try
-        (follow! p source timeout-ms)
+        (subscribe! cache source timeout-ms)
         (catch Throwable t
-          (cache/forget! p what)
-          ;; Other threads may wait for the same source, and were not interrupted.
+          (cache/forget! cache id)
+          ;; Do not pass this thread's interrupt on to others waiting for the same source.
           (.completeExceptionally (cache/ready source) (if (instance? InterruptedException t) (not-loaded) t))
           (throw t)))
       (await! ready timeout-ms))

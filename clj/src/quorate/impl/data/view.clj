@@ -1,8 +1,7 @@
 (ns quorate.impl.data.view
-  "What the user sees of a structure's entries: an atom shows the value of one key, a map or a set all keys below its name.
+  "Maps store entries to the value a user sees: one key for an atom, all keys under a prefix for a map or set.
 
-  *Cells* are the entries as this process knows them, a persistent map from the entry's name in the structure to a Cell. An atom has one
-  entry, [[only]]."
+  *Cells* are the cached entries, a persistent map from entry name to Cell. An atom has a single entry, [[only]]."
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.kv-op :as kv-op]
@@ -17,41 +16,41 @@
 (def only "The name of an atom's entry." :value)
 
 (defprotocol-once View
-  (place [_] "The encoded key in the store, or the prefix of all keys.")
-  (prefix? [_] "True if [[place]] is a prefix.")
-  (life [_] "When written entries end by themselves: `{:ttl-ms n}`, `{:while-alive? true}`, or nil.")
-  (entry-name [_ key-bytes] "The name of the entry with this encoded key; [[no-entry]] if that belongs to something else.")
-  (key-bytes [_ entry] "The encoded key of the entry with this name. Throws ex-info `:raft/unreadable`.")
+  (location [_] "The structure's encoded key or key prefix.")
+  (prefix? [_] "True if [[location]] is a prefix.")
+  (expiry [_] "How written entries expire: `{:ttl-ms n}`, `{:while-alive? true}` or nil.")
+  (entry-name [_ key-bytes] "The entry name for an encoded key, or [[no-entry]].")
+  (key-bytes [_ entry] "The encoded key for an entry name. Throws ex-info `:raft/unreadable`.")
   (no-cells [_] "The cells of an empty structure.")
-  (shown [_ cells] "The value of `cells`, for `shown-value`.")
-  (look [_ cells notes] "The value of `cells`, which tells `notes` what is read of it.")
+  (render [_ cells] "The value of `cells`, for `rendered-value`.")
+  (tracked [_ cells notes] "The value of `cells`, recording reads in `notes`.")
   (changes [_ cells notes value]
-    "From the names of the entries that differ in the new `value` to their cells, nil for a removed one. `value` may come from [[look]].
-    Throws ex-info `:raft/invalid` if the structure cannot have it.")
-  (plain [_ value] "`value`, which may come from [[look]], without its notes."))
+    "A map from the entries changed by `value` to their new cells, with nil for a deletion. `value` may derive from
+    [[tracked]]. Throws ex-info `:raft/invalid` if it has the wrong type.")
+  (plain [_ value] "Strips read tracking from `value`."))
 
-(def no-entry "What [[entry-name]] returns for a key that is none of the structure's." ::none)
+(def no-entry "Returned by [[entry-name]] for a key outside the structure." ::none)
 
-(defn shown-value
-  "The value of what [[shown]] returned. An atom's value is decoded here."
+(defn rendered-value
+  "Unwraps a result of [[render]], decoding an atom's value."
   [x]
   (if (instance? Cell x)
     (.value ^Cell x)
     x))
 
-(deftype-once AtomView [encoded life]
+(deftype-once AtomView [encoded expiry]
   View
-  (place [_] encoded)
+  (location [_] encoded)
   (prefix? [_] false)
-  (life [_] life)
+  (expiry [_] expiry)
   (entry-name [_ _] only)
   (key-bytes [_ _] encoded)
   (no-cells [_] {})
-  (shown [_ cells] (get cells only))
-  (look [_ cells notes]
+  (render [_ cells] (get cells only))
+  (tracked [_ cells notes]
     (let [cell (get cells only)]
       (.entry ^Notes notes only cell)
-      (shown-value cell)))
+      (rendered-value cell)))
   (changes [_ _ _ value] {only (NewCell. value)})
   (plain [_ value] value))
 
@@ -62,7 +61,7 @@
       (and (sequential? k) (boolean (some byte-array-in? k)))))
 
 (defn- element-name
-  "The element that the encoded key has after `prefix`, if it is one."
+  "Decodes the single key element after `prefix`, or returns [[no-entry]]."
   [^bytes prefix key-bytes]
   (let [found (keys/decode-last key-bytes (alength prefix) no-entry)]
     (if (byte-array-in? found)
@@ -71,7 +70,8 @@
 
 (defn- element-key ^bytes [structure entry]
   (when (byte-array-in? entry)
-    (throw (errors/error :raft/unreadable "The keys of a map or set cannot be byte arrays, which are equal only to themselves; use quorate.kv.")))
+    (throw (errors/error :raft/unreadable
+                         "Keys of maps and sets cannot be byte arrays, which compare by identity; use quorate.kv.")))
   (keys/encode kv-op/typed-space (conj structure entry)))
 
 (def ^:private by-key
@@ -87,8 +87,8 @@
     (sorted-map-by by-key)
     {}))
 
-(defn- different
-  "The changes that make `value`, a map, of `cells`."
+(defn- diff
+  "The changes that turn `cells` into the map `value`."
   [cells ^Notes notes value]
   (.whole notes)
   (let [written (reduce-kv (fn [found k v]
@@ -105,40 +105,40 @@
                        (str "The value of a " what " must be a " what ", not "
                             (binding [*print-length* 8, *print-level* 3] (pr-str value)) "."))))
 
-(deftype-once MapView [structure prefix sorted? life]
+(deftype-once MapView [structure prefix sorted? expiry]
   View
-  (place [_] prefix)
+  (location [_] prefix)
   (prefix? [_] true)
-  (life [_] life)
+  (expiry [_] expiry)
   (entry-name [_ key-bytes] (element-name prefix key-bytes))
   (key-bytes [_ entry] (element-key structure entry))
   (no-cells [_] (empty-cells sorted?))
-  (shown [_ cells] (EntryMap/of cells nil))
-  (look [_ cells notes] (EntryMap/of cells notes))
+  (render [_ cells] (EntryMap/of cells nil))
+  (tracked [_ cells notes] (EntryMap/of cells notes))
   (changes [_ cells notes value]
     (cond
       (and (instance? EntryMap value) (.isFrom ^EntryMap value notes)) (.changes ^EntryMap value)
-      (map? value) (different cells notes value)
+      (map? value) (diff cells notes value)
       :else        (refuse! "map" value)))
   (plain [_ value]
     (if (instance? EntryMap value)
       (.plain ^EntryMap value)
       value)))
 
-(deftype-once SetView [structure prefix sorted? life]
+(deftype-once SetView [structure prefix sorted? expiry]
   View
-  (place [_] prefix)
+  (location [_] prefix)
   (prefix? [_] true)
-  (life [_] life)
+  (expiry [_] expiry)
   (entry-name [_ key-bytes] (element-name prefix key-bytes))
   (key-bytes [_ entry] (element-key structure entry))
   (no-cells [_] (empty-cells sorted?))
-  (shown [_ cells] (EntrySet/of (EntryMap/of cells nil)))
-  (look [_ cells notes] (EntrySet/of (EntryMap/of cells notes)))
+  (render [_ cells] (EntrySet/of (EntryMap/of cells nil)))
+  (tracked [_ cells notes] (EntrySet/of (EntryMap/of cells notes)))
   (changes [_ cells notes value]
     (cond
       (and (instance? EntrySet value) (.isFrom (.entries ^EntrySet value) notes)) (.changes (.entries ^EntrySet value))
-      (set? value) (different cells notes (zipmap value (repeat true)))
+      (set? value) (diff cells notes (zipmap value (repeat true)))
       :else        (refuse! "set" value)))
   (plain [_ value]
     (if (instance? EntrySet value)
@@ -146,19 +146,19 @@
       value)))
 
 (defn view
-  "The view of `kind` :atom, :map or :set at `k`, a key of the store; for the latter two, what is no vector becomes one. `form` may have
-  `:sorted?`, for the order of the store's keys, and `:life`, see [[life]]. Throws ex-info `:raft/unreadable` if `k` cannot be a key."
-  [kind k {:keys [sorted? life]}]
+  "A view of `kind` (:atom, :map or :set) at the key `k`. For maps and sets, a scalar `k` is wrapped in a vector.
+  Options are `:sorted?` and `:expiry`. Throws ex-info `:raft/unreadable` if `k` is not a valid key."
+  [kind k {:keys [sorted? expiry]}]
   (if (= :atom kind)
-    (AtomView. (keys/encode kv-op/typed-space k) life)
+    (AtomView. (keys/encode kv-op/typed-space k) expiry)
     (let [structure (if (sequential? k) (vec k) [k])
           prefix    (keys/encode-prefix kv-op/typed-space structure)]
       (case kind
-        :map (MapView. structure prefix sorted? life)
-        :set (SetView. structure prefix sorted? life)))))
+        :map (MapView. structure prefix sorted? expiry)
+        :set (SetView. structure prefix sorted? expiry)))))
 
 (defn with-changes
-  "`cells` after `changes`, see [[changes]]."
+  "Applies a result of [[changes]] to `cells`."
   [cells changes]
   (reduce-kv (fn [^IPersistentMap cells k cell]
                (if cell

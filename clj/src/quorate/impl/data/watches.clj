@@ -1,17 +1,17 @@
 (ns quorate.impl.data.watches
-  "Calls functions of the user with each change of a structure, in order. Each has a lane of its own, so that a slow one holds up only itself."
+  "Calls user watches for each change, in order. Each watch has its own lane, so a slow one does not delay others."
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.data.cache :as cache]
             [quorate.impl.data.observer :as observer]
             [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.report :as report]
             [quorate.impl.threads.task-queues :as task-queues])
-  (:import (quorate.impl.data.cache Picture)))
+  (:import (quorate.impl.data.cache Cache)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-(def ^:private ^:const pause-ms "Between two looks whether a full lane has room." 5)
+(def ^:private ^:const pause-ms "Delay before offering a task to a full lane again." 5)
 
 (deftype-once Watch [observer lane])
 
@@ -21,25 +21,26 @@
       (f (cache/value old) (cache/value new)))))
 
 (defn start!
-  "Calls `(f old new)` for each change of `source` from now on. Exceptions go to the node's `:error-fn`, with `where` and the key `k`. Returns a
-  watch."
-  [^Picture p source where k f]
-  (let [rt   (.-rt p)
+  "Starts and returns a watch that calls `(f old new)` for each change to `source`. Exceptions are reported to
+  `:error-fn` with `where` and the key `k`."
+  [^Cache cache source where k f]
+  (let [rt   (.-rt cache)
         lane (task-queues/lane (:pool rt))]
-    ;; A full lane has a task for each change that waits.
-    (Watch. (cache/observe! p source (fn [o] (task-queues/offer! lane (fn [] (call! rt where k o f)))))
+    ;; A full lane already has a task for every queued change.
+    (Watch. (cache/observe! cache source (fn [o] (task-queues/offer! lane (fn [] (call! rt where k o f)))))
             lane)))
 
 (defn stop!
-  "Ends the watch `w`; a call in progress is not interrupted."
-  [p source ^Watch w]
-  (cache/ignore! p source (.-observer w)))
+  "Stops the watch `w` without interrupting a call in progress."
+  [cache source ^Watch w]
+  (cache/ignore! cache source (.-observer w)))
 
 (defn await!
-  "Waits until `w` has seen all changes that are in the picture now."
-  [^Picture p ^Watch w]
-  (when (task-queues/mine? (:pool (.-rt p)))
-    (throw (IllegalStateException. "d/await cannot be called in a watch, for which it would wait; call it on another thread.")))
+  "Waits until `w` has processed every change currently in the cache."
+  [^Cache cache ^Watch w]
+  (when (task-queues/mine? (:pool (.-rt cache)))
+    (throw (IllegalStateException.
+            "d/await cannot be called in a watch, because it would deadlock; call it on another thread.")))
   (let [seen (promise)]
     (loop []
       (case (task-queues/offer! (.-lane w) (fn [] (deliver seen true)))

@@ -67,7 +67,7 @@
           fresh))))
 
 (defn- full [timeout-ms]
-  (errors/error :raft/overloaded (str "The channel took no event for " timeout-ms " ms: " puts-max " are waiting to be taken.")
+  (errors/error :raft/overloaded (str "The channel accepted no event for " timeout-ms " ms: " puts-max " are waiting to be taken.")
                 {:limit puts-max}))
 
 (defn- refuse-all! [callbacks event]

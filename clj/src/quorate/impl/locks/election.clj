@@ -1,5 +1,5 @@
 (ns quorate.impl.locks.election
-  "Campaigns for a role, and who has it."
+  "Leader election on top of locks."
   (:require [quorate.impl.locks.grant :as grant]
             [quorate.impl.locks.wait-queue :as wait-queue]
             [quorate.impl.reloadable :refer [deftype-once]]
@@ -13,12 +13,12 @@
 
 (set! *warn-on-reflection* true)
 
-(def ^:private ^:const wait-ms "How long one attempt stays in line; the next follows at once." 86400000)
-(def ^:private ^:const pause-ms "The pause before a campaign begins again." 1000)
+(def ^:private ^:const wait-ms "Timeout of one attempt to acquire the role." 86400000)
+(def ^:private ^:const pause-ms "Delay before campaigning again." 1000)
 
 ;; ---------------------------------------------------------------------------------------------------- campaigns
 
-;; `term`, an atom, is the grant for which `thread` runs the user's function, :over, or nil.
+;; `term` is an atom holding the grant under which `thread` runs the user's function, :over, or nil.
 (deftype-once Campaign [^Thread thread term]
   Closeable
   (close [_]
@@ -34,7 +34,7 @@
       (.interrupt thread))))
 
 (defn- end-term!
-  "From here on nobody interrupts this thread for `grant`. Returns false if the campaign is over."
+  "Ends the term and clears any interrupt it caused. Returns nil if the campaign is closed."
   [term]
   (locking term
     (when-not (= :over @term)
@@ -43,7 +43,7 @@
       true)))
 
 (defn- begin-term!
-  "From here on the loss of `grant` interrupts this thread. Returns false if the campaign is over."
+  "Starts a term, during which losing `grant` interrupts this thread. Returns nil if the campaign is closed."
   [term grant]
   (locking term
     (when-not (= :over @term)
@@ -51,13 +51,13 @@
       true)))
 
 (defn- lead-once!
-  "Stays in line until this process has the role, and calls `f` then."
+  "Waits to be elected, then calls `f`."
   [store lock-name term f opts]
   (let [grant @(grant/acquire! store lock-name wait-ms opts)]
     (try
       (when (begin-term! term grant)
         (report/reported [(:quorate.raft/runtime store) :lead]
-                         ;; An interrupt is how `f` learns that it must end.
+                         ;; An interrupt is the normal way to stop `f`.
                          (try (f grant) (catch InterruptedException _ nil))))
       (finally
         (grant/release! grant)))))
@@ -82,8 +82,9 @@
                               (fn []
                                 (let [me (Thread/currentThread)]
                                   (try
-                                    (campaign! store lock-name term f (assoc opts :on-lost (fn [grant] (interrupt-if! me term grant))))
-                                    ;; It was closed while it waited.
+                                    (campaign! store lock-name term f
+                                               (assoc opts :on-lost (fn [grant] (interrupt-if! me term grant))))
+                                    ;; Closed while waiting.
                                     (catch InterruptedException _
                                       nil)))))]
     (.start thread)
@@ -91,8 +92,9 @@
 
 ;; ---------------------------------------------------------------------------------------------------- the leader
 
-;; Three atoms: `known` has the line's `:version` and its `:leader`; `inner` the leader that the watches have heard of; `open` is true until it is closed.
-(deftype-once Leader [line known inner open]
+;; Three atoms: `known` holds the latest `:version` and `:leader`, `inner` the leader last passed to the watches, and
+;; `open` is true until close.
+(deftype-once Leader [queue known inner open]
   IDeref
   (deref [_] (:leader @known))
   IRef
@@ -107,42 +109,42 @@
     this)
   Closeable
   (close [this]
-    ;; Leaving twice would take the line from others who use it.
+    ;; The queue is reference-counted, so release it only once.
     (when (compare-and-set! open true false)
-      (wait-queue/unwatch! line this)
-      (wait-queue/leave! line))))
+      (wait-queue/unwatch! queue this)
+      (wait-queue/leave! queue))))
 
-(defn- teller
-  "A function that has the atom `inner` take each leader that it is given, in order. That calls the user's watches, which may wait, even for the lock; so it
-  happens in a lane. A watch that is too slow misses leaders in between."
+(defn- publisher
+  "Returns a function that publishes leaders to the atom `inner` in order. It uses a lane because user watches may
+  block, even on this lock. A slow watch may skip intermediate leaders."
   [rt inner]
-  (let [lane (task-queues/lane (:pool rt))
-        news (ArrayDeque.)
-        tell (fn []
-               (when-let [[leader] (locking news (.pollFirst news))]
-                 (when (not= leader @inner)
-                   (report/reported [rt :watch] (reset! inner leader)))
-                 (recur)))]
+  (let [lane    (task-queues/lane (:pool rt))
+        backlog (ArrayDeque.)
+        drain   (fn []
+                  (when-let [[leader] (locking backlog (.pollFirst backlog))]
+                    (when (not= leader @inner)
+                      (report/reported [rt :watch] (reset! inner leader)))
+                    (recur)))]
     (fn [leader]
-      (locking news
-        (when (<= (long task-queues/lane-max) (.size news))
-          (.pollLast news))
-        (.add news [leader]))
-      (task-queues/offer! lane tell))))
+      (locking backlog
+        (when (<= (long task-queues/lane-max) (.size backlog))
+          (.pollLast backlog))
+        (.add backlog [leader]))
+      (task-queues/offer! lane drain))))
 
 (defn leader
   "See [[quorate.locks/leader]]."
   ^Closeable [store lock-name]
-  (let [line  (wait-queue/use! store lock-name)
-        known (atom {:version -1})
-        inner (atom nil)
-        tell! (teller (:quorate.raft/runtime store) inner)
-        ref   (Leader. line known inner (atom true))]
-    (wait-queue/watch! line ref (fn [version leader]
-                            (locking known
-                              (let [before @known]
-                                (when (> (long version) (long (:version before)))
-                                  (reset! known {:version version, :leader leader})
-                                  (when (not= leader (:leader before))
-                                    (tell! leader)))))))
+  (let [queue    (wait-queue/use! store lock-name)
+        known    (atom {:version -1})
+        inner    (atom nil)
+        publish! (publisher (:quorate.raft/runtime store) inner)
+        ref      (Leader. queue known inner (atom true))]
+    (wait-queue/watch! queue ref (fn [version leader]
+                                   (locking known
+                                     (let [before @known]
+                                       (when (> (long version) (long (:version before)))
+                                         (reset! known {:version version, :leader leader})
+                                         (when (not= leader (:leader before))
+                                           (publish! leader)))))))
     ref))

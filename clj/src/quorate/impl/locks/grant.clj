@@ -1,8 +1,8 @@
 (ns quorate.impl.locks.grant
-  "Getting in line for a lock, holding it, and giving it back.
+  "Acquiring, holding and releasing a lock.
 
-  The commands of a lock have a day to be answered, whatever the caller's timeout is: the engine sends them again until the cluster has
-  decided, so nobody stays in line whose caller has given up."
+  Lock commands use a one-day timeout regardless of the caller's. The engine resends them until their outcome is known,
+  so a caller that gives up never leaves an orphaned key in the wait queue."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
@@ -21,10 +21,13 @@
 
 (set! *warn-on-reflection* true)
 
-(def ^:private ^:const decided-ms "How long the engine tries to get a command decided." 86400000)
-(def ^:private ^:const again-ms "The pause before the next attempt to leave the line." 500)
-(def ^:private ^:const look-ms "How often a grant with :on-lost is checked." 500)
-(def ^:private ^:const begin-ms "How long a session lasts at least after a write that belongs to it: SESSION_MS in `limits.rs`." 10000)
+(def ^:private ^:const command-timeout-ms "How long the engine retries a lock command." 86400000)
+(def ^:private ^:const retry-ms "Delay before retrying a failed command." 500)
+(def ^:private ^:const poll-ms "How often a grant with :on-lost is checked." 500)
+
+(def ^:private ^:const begin-ms
+  "How long a session lasts at least after a write that belongs to it: SESSION_MS in `limits.rs`."
+  10000)
 
 (defn- runtime [store]
   (:quorate.raft/runtime store))
@@ -38,17 +41,18 @@
 ;; --------------------------------------------------------------------------------------------- leaving the line
 
 (defn- delete!
-  "Not by `kv/txn!`, which a transaction refuses: [[held?]] may notice a loss within one."
+  "Bypasses `kv/txn!`, which is not allowed in a transaction, because [[held?]] may detect a loss inside one."
   [store entry guards]
-  (node/request! (runtime store) wire/command :txn (kv-op/command kv-op/typed {:if guards, :then [[:delete entry]]}) decided-ms
+  (node/request! (runtime store) wire/command :txn (kv-op/command kv-op/typed {:if guards, :then [[:delete entry]]})
+                 command-timeout-ms
                  (fn [payload] (kv-op/outcome (::kv/coder store) payload))))
 
 (defn- remove-step! [store entry token ^Answer out]
   (let [failed! (fn [failure]
                   (if (closed? failure)
                     (.completeExceptionally out failure)
-                    (do (log/debug failure "A lock's entry could not be removed yet.")
-                        (runner/later! again-ms (fn [] (remove-step! store entry token out))))))
+                    (do (log/debug failure "Failed to remove a lock key; retrying.")
+                        (runner/later! retry-ms (fn [] (remove-step! store entry token out))))))
         guards  (when token [[:create-revision entry token]])]
     (try
       (when-complete! (delete! store entry guards)
@@ -60,8 +64,8 @@
         (failed! e)))))
 
 (defn- remove!
-  "Removes `entry`, written at the revision `token`, or nil if that is unknown. Returns a future: whether it was there. Only closing the node
-  makes it fail, and that removes the entry, too."
+  "Deletes `entry`, created at revision `token` (nil if unknown). Returns a future of whether it existed. Fails only if
+  the node is closed, which also deletes the entry."
   ^Answer [store entry token]
   (let [out (node/answer (runtime store))]
     (remove-step! store entry token out)
@@ -70,13 +74,13 @@
 ;; ------------------------------------------------------------------------------------------------------- grants
 
 (defn- session-left
-  "How long this process's session certainly lasts, in ms, and the revision at which it began."
+  "Returns `[ms revision]`: a lower bound on the session's remaining time, and the revision at which it started."
   [rt]
   (let [in (wire/buffer (node/control rt wire/op-session-left (byte-array 0)))]
     [(.getLong in) (.getLong in)]))
 
 (defn- certain?
-  "True if the session to which the grant belongs cannot have ended yet."
+  "True if the grant's session cannot have expired yet."
   [{:keys [token inside]}]
   (let [rt    (runtime (:store inside))
         fresh (min (long begin-ms) (long (:session-ms (:config rt) begin-ms)))]
@@ -88,15 +92,15 @@
             false)))))
 
 (defn- end!
-  "Takes the grant out of the line's books, if its state was :held. Returns whether it was."
+  "Moves a held grant to `state` and unregisters it from the wait queue. Returns true if it was held."
   [{:keys [entry inside]} state]
   (when (compare-and-set! (:state inside) :held state)
-    (wait-queue/forget! (:line inside) entry)
-    (wait-queue/leave! (:line inside))
+    (wait-queue/forget! (:queue inside) entry)
+    (wait-queue/leave! (:queue inside))
     true))
 
 (defn- lose!
-  "The grant is over. Its entry may still be there, if only this process cannot tell."
+  "Marks the grant lost. Also deletes its key, which may still exist if this process merely lost contact."
   [{:keys [entry token inside] :as grant}]
   (when (end! grant :lost)
     (remove! (:store inside) entry token)
@@ -128,21 +132,21 @@
 (defmethod print-method Grant [{:keys [name token inside]} ^Writer out]
   (.write out (str "#<quorate.locks/Grant " (pr-str name) " " token " " (clojure.core/name @(:state inside)) ">")))
 
-(defn- watch-over!
-  "Looks from time to time whether the grant is still held, so that :on-lost runs even when no event arrives."
+(defn- monitor!
+  "Polls the grant, so that :on-lost runs even if no event arrives."
   [grant]
-  (runner/later! look-ms (fn []
-                    (when (held? grant)
-                      (watch-over! grant)))))
+  (runner/later! poll-ms (fn []
+                           (when (held? grant)
+                             (monitor! grant)))))
 
 ;; ---------------------------------------------------------------------------------------------- getting in line
 
-(declare enter!)
+(declare enqueue!)
 
-(defn- enter-again! [{:keys [^CompletableFuture turn] :as attempt}]
+(defn- requeue! [{:keys [^CompletableFuture turn] :as attempt}]
   (when-not (.isDone turn)
     (try
-      (enter! attempt)
+      (enqueue! attempt)
       (catch clojure.lang.ExceptionInfo e
         (.completeExceptionally turn e)))))
 
@@ -150,96 +154,99 @@
   (reset! granted grant)
   (cond
     (not (.complete turn grant)) (reset! (:state (:inside grant)) :released)
-    on-lost                      (watch-over! grant)))
+    on-lost                      (monitor! grant)))
 
-(defn- turn!
-  "It is this attempt's turn. So it seems, too, while a session ends: its entries go one after the other, and this one may be the next."
-  [{:keys [store lock-name line on-lost ^CompletableFuture turn] :as attempt} entry token since-ns]
-  (let [grant (->Grant lock-name token entry {:store store, :line line, :state (atom :held), :on-lost on-lost, :since-ns since-ns})]
+(defn- on-turn!
+  "Handles reaching the front of the queue. The session is checked first: an expired session's keys are deleted one by
+  one, so this key may reach the front just before its own deletion."
+  [{:keys [store lock-name queue on-lost ^CompletableFuture turn] :as attempt} entry token since-ns]
+  (let [grant (->Grant lock-name token entry
+                       {:store store, :queue queue, :state (atom :held), :on-lost on-lost, :since-ns since-ns})]
     (cond
       (node/closed? (runtime store)) (.completeExceptionally turn (errors/error :raft/shutdown "The store was closed."))
       (certain? grant)               (grant! attempt grant)
-      :else                          (do (wait-queue/forget! line entry)
+      :else                          (do (wait-queue/forget! queue entry)
                                          (remove! store entry token)
-                                         (enter-again! attempt)))))
+                                         (requeue! attempt)))))
 
-(defn- told! [{:keys [^CompletableFuture turn granted] :as attempt} entry token since-ns what]
+(defn- on-notice! [{:keys [^CompletableFuture turn granted] :as attempt} entry token since-ns what]
   (case what
-    :turn    (turn! attempt entry token since-ns)
+    :turn    (on-turn! attempt entry token since-ns)
     :not-now (.complete turn nil)
     :lost    (if-let [grant @granted]
                (lose! grant)
-               ;; The session ended while it waited.
-               (enter-again! attempt))))
+               ;; The session expired while waiting.
+               (requeue! attempt))))
 
-(defn- entered!
-  "The attempt's entry was written at the revision `token`."
-  [{:keys [store line permits now? ^CompletableFuture turn place granted] :as attempt} entry token since-ns]
-  (reset! place [entry token])
+(defn- on-enqueued!
+  "Handles the creation of the attempt's key at revision `token`."
+  [{:keys [store queue permits now? ^CompletableFuture turn position granted] :as attempt} entry token since-ns]
+  (reset! position [entry token])
   (when-not (.isDone turn)
-    (wait-queue/join! line entry token permits now? (fn [what] (told! attempt entry token since-ns what))))
-  ;; If the time was up before its place was known, nobody else removes it.
+    (wait-queue/join! queue entry token permits now? (fn [what] (on-notice! attempt entry token since-ns what))))
+  ;; If the attempt timed out before its position was known, the key must be removed here.
   (when (and (.isDone turn) (nil? @granted))
-    (wait-queue/forget! line entry)
+    (wait-queue/forget! queue entry)
     (remove! store entry token)))
 
-(defn- enter!
-  "Writes an entry at the end of the line."
+(defn- enqueue!
+  "Appends an ephemeral key to the wait queue."
   [{:keys [store lock-name value ^CompletableFuture turn] :as attempt}]
   (let [entry    (conj (wait-queue/prefix lock-name) (UUID/randomUUID))
         since-ns (System/nanoTime)]
-    (when-complete! (kv/txn! store {:then [[:put entry value {:while-alive? true}]]} {:timeout-ms decided-ms})
+    (when-complete! (kv/txn! store {:then [[:put entry value {:while-alive? true}]]} {:timeout-ms command-timeout-ms})
                     (fn [{:keys [revision]} failure]
                       (cond
                         (nil? failure)
-                        (entered! attempt entry revision since-ns)
+                        (on-enqueued! attempt entry revision since-ns)
 
-                        ;; Refused: this process's former session is still ending.
+                        ;; The previous session is still being cleaned up.
                         (= :raft/unavailable (:error (ex-data failure)))
-                        (runner/later! again-ms (fn [] (enter-again! attempt)))
+                        (runner/later! retry-ms (fn [] (requeue! attempt)))
 
                         :else
                         (do (when-not (closed? failure)
                               (remove! store entry nil))
                             (.completeExceptionally turn failure)))))))
 
-(defn- too-late [{:keys [lock-name place]} wait-ms]
+(defn- timeout-error [{:keys [lock-name position]} wait-ms]
   (errors/error :locks/timeout
                 (str "The lock " (pr-str lock-name) " was not acquired within " wait-ms " ms: "
-                     (if @place
-                       "others hold it."
-                       "the cluster did not answer. The status of the node says why, and whether servers must be upgraded first."))
+                     (if @position
+                       "it is held by others."
+                       "the cluster did not respond; the node's status says why, and whether servers must be upgraded."))
                 {:name lock-name}))
 
 (defn- done!
-  "The attempt is over: passes its result to `out`, or leaves the line."
-  [{:keys [store line place] :as attempt} wait-ms ^Answer out grant failure]
+  "Completes `out` with the attempt's result, leaving the wait queue unless the lock was granted."
+  [{:keys [store queue position] :as attempt} wait-ms ^Answer out grant failure]
   (if grant
-    ;; Not on the thread that tells the line's members, for what depends on `out` may take long.
+    ;; Dependent stages of `out` may be slow, so keep them off the thread that notifies waiters.
     (runner/offer-each! (:callbacks (runtime store))
                         (fn [grant] (when-not (.complete out grant) (release! grant)))
                         [grant])
-    (do (when-let [[entry token] @place]
-          (wait-queue/forget! line entry)
+    (do (when-let [[entry token] @position]
+          (wait-queue/forget! queue entry)
           (remove! store entry token))
-        (wait-queue/leave! line)
+        (wait-queue/leave! queue)
         (if failure
-          (.completeExceptionally out (if (instance? TimeoutException failure) (too-late attempt wait-ms) failure))
+          (.completeExceptionally out (if (instance? TimeoutException failure) (timeout-error attempt wait-ms) failure))
           (.complete out nil)))))
 
 (defn acquire!
-  "See [[quorate.locks/acquire!]]. `wait-ms` is how long to wait; with `now?` it bounds only the cluster's answer."
+  "See [[quorate.locks/acquire!]]. With `now?`, `wait-ms` bounds only the round trip to the cluster."
   ^Answer [store lock-name wait-ms {:keys [permits note on-lost now?] :or {permits 1}}]
   (let [rt      (runtime store)
         turn    (CompletableFuture.)
         out     (Answer/claim)
-        line    (wait-queue/use! store lock-name)
-        attempt {:store store, :lock-name lock-name, :line line, :permits permits, :now? now?, :on-lost on-lost, :turn turn,
-                 :value {:server (:this-server rt), :note note}, :place (atom nil), :granted (atom nil)}]
+        queue   (wait-queue/use! store lock-name)
+        attempt {:store store, :lock-name lock-name, :queue queue, :permits permits, :now? now?, :on-lost on-lost,
+                 :turn turn,
+                 :value {:server (:this-server rt), :note note}, :position (atom nil), :granted (atom nil)}]
     (try
-      (enter! attempt)
+      (enqueue! attempt)
       (catch Throwable t
-        (wait-queue/leave! line)
+        (wait-queue/leave! queue)
         (throw t)))
     (.orTimeout turn wait-ms TimeUnit/MILLISECONDS)
     (when-complete! out (fn [_ failure]

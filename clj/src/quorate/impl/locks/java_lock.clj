@@ -1,5 +1,5 @@
 (ns quorate.impl.locks.java-lock
-  "A lock of the cluster as a java.util.concurrent.locks.Lock."
+  "Adapts a distributed lock to java.util.concurrent.locks.Lock."
   (:require [quorate.impl.locks.grant :as grant]
             [quorate.impl.node :as node]
             [quorate.impl.threads.interrupts :as interrupts])
@@ -8,10 +8,10 @@
 
 (set! *warn-on-reflection* true)
 
-(def ^:private ^:const for-ever-ms "A year." 31536000000)
+(def ^:private ^:const forever-ms "A year." 31536000000)
 
 (defn- acquire
-  "The grant, or nil if the lock is not free within `wait-ms`; with `now?`, if it is not free now."
+  "Returns a grant, or nil if the lock is not free within `wait-ms` (with `now?`, immediately)."
   [store lock-name wait-ms now?]
   (try
     @(grant/acquire! store lock-name (max 1 (long wait-ms)) {:now? now?})
@@ -20,12 +20,13 @@
         (throw e)))))
 
 (defn- acquire-now
-  "The grant if the lock is free."
+  "Returns a grant if the lock is free."
   [store lock-name]
   (acquire store lock-name (node/timeout-of (:quorate.raft/runtime store) nil) true))
 
 (defn- acquire-within
-  "The grant if the lock is free, or gets free within `wait-ms`. A short time may be over before the cluster has answered, so then it asks first."
+  "Returns a grant if the lock becomes free within `wait-ms`. A short timeout could elapse during the round trip, so in
+  that case it first tries without waiting."
   [store lock-name ^long wait-ms]
   (if (< wait-ms (long (node/timeout-of (:quorate.raft/runtime store) nil)))
     (let [began (System/nanoTime)]
@@ -36,7 +37,7 @@
     (acquire store lock-name wait-ms false)))
 
 (defn- check-interrupt!
-  "Lock demands this on entry, also where there is nothing to wait for."
+  "The Lock contract requires this check on entry, even if the lock is free."
   []
   (when (Thread/interrupted)
     (throw (InterruptedException.))))
@@ -44,7 +45,7 @@
 (defn java-lock
   "See [[quorate.locks/lock]]."
   ^Lock [store lock-name]
-  ;; Each thread that holds the lock, and how often. A thread only changes its own entry.
+  ;; Maps each holding thread to its grant and hold count. A thread modifies only its own entry.
   (let [held  (java.util.concurrent.ConcurrentHashMap.)
         me    (fn [] (Thread/currentThread))
         enter (fn [take]
@@ -57,11 +58,11 @@
                     false)))]
     (reify Lock
       (lock [_]
-        (interrupts/uninterrupted (fn [] (enter (fn [] (acquire store lock-name for-ever-ms false)))))
+        (interrupts/uninterrupted (fn [] (enter (fn [] (acquire store lock-name forever-ms false)))))
         nil)
       (lockInterruptibly [_]
         (check-interrupt!)
-        (enter (fn [] (acquire store lock-name for-ever-ms false)))
+        (enter (fn [] (acquire store lock-name forever-ms false)))
         nil)
       (tryLock [_]
         (interrupts/uninterrupted (fn [] (enter (fn [] (acquire-now store lock-name))))))
@@ -70,11 +71,12 @@
         (enter (fn [] (acquire-within store lock-name (max 0 (.toMillis ^TimeUnit unit time))))))
       (unlock [_]
         (let [[grant n] (or (.get held (me))
-                            (throw (IllegalMonitorStateException. (str "This thread does not hold the lock " (pr-str lock-name) "."))))]
+                            (throw (IllegalMonitorStateException. (str "This thread does not hold the lock "
+                                                                       (pr-str lock-name) "."))))]
           (if (= 1 n)
             (do (.remove held (me))
                 (grant/release! grant))
             (.put held (me) [grant (dec (long n))]))
           nil))
       (newCondition [_]
-        (throw (UnsupportedOperationException. "A lock of the cluster has no conditions. Watch a key of the store instead."))))))
+        (throw (UnsupportedOperationException. "Distributed locks do not support conditions. Watch a key instead."))))))

@@ -1,12 +1,12 @@
 (ns quorate.impl.locks.wait-queue
-  "The line for a lock, as this process sees it: one watch for each name, however many threads wait.
+  "The local view of a lock's wait queue. All threads share one watch per lock name.
 
-  The members of a line are keys `[:quorate.locks/line name id]`, which end with the process that wrote them. Their order is that of
-  their revisions. A line is loaded from the watch's beginning on; since no key is written twice, it does not matter in which order pages and
-  events arrive, if those that left meanwhile are remembered.
+  Holders and waiters are ephemeral keys, `[:quorate.locks/line name id]`, ordered by creation revision. The queue is
+  scanned after its watch is registered. No key is written twice, so pages and events can be merged in any order as
+  long as deletions during the scan are remembered.
 
-  A command may be answered before the watch has told of earlier ones. So nothing is decided for a member until all is known that happened
-  before it came."
+  A write can be acknowledged before the watch has delivered earlier events, so no decision is made for a waiter until
+  the view has caught up with its revision."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.node.kv-watches :as kv-watches]
             [quorate.impl.reloadable :refer [deftype-once]]
@@ -17,195 +17,200 @@
 
 (set! *warn-on-reflection* true)
 
-(def ^:private ^:const again-ms "The pause after a page could not be read." 500)
+(def ^:private ^:const retry-ms "Delay before retrying a failed scan." 500)
 
-(def ^:private ^:const page-ms "How long reading one page may take." 10000)
+(def ^:private ^:const page-ms "Timeout for reading one page." 10000)
 
 (defn prefix
-  "What the keys of all members of the line `lock-name` begin with."
+  "The key prefix of the wait queue for `lock-name`."
   [lock-name]
   [:quorate.locks/line lock-name])
 
-;; `state`, an atom, is only changed under the monitor of the line:
-;;   :order    sorted map, revision -> {:key k, :value v}
-;;   :places   key -> revision
-;;   :seen     revision up to which all changes are known, once the line is loaded
-;;   :left     keys that left while the line is being loaded; nil when it is loaded
-;;   :load     number of the last load
-;;   :members  key -> {:revision n, :permits n, :now? bool, :tell f, :has-turn? bool}, those of this process
-;;   :watchers functions of the line's first member, by key
-;;   :users    how many need this line
-(deftype-once Line [store lock-name state watch])
+;; `state` is an atom, updated only under the queue's monitor:
+;;     :order      sorted map, revision -> {:key k, :value v}
+;;     :revisions  key -> revision
+;;     :seen       the revision up to which the loaded view is complete
+;;     :deleted    keys deleted during the current load; nil once loaded
+;;     :load       sequence number of the latest load
+;;     :waiters    this process's keys -> {:revision n, :permits n, :now? bool, :notify f, :has-turn? bool}
+;;     :watchers   key -> function called with the head of the queue
+;;     :users      reference count
+(deftype-once WaitQueue [store lock-name state watch])
 
-(def ^:private empty-line {:order (sorted-map), :places {}, :seen 0, :left #{}, :load 0, :members {}, :watchers {}, :users 0, :version 0})
+(def ^:private empty-queue
+  {:order (sorted-map), :revisions {}, :seen 0, :deleted #{}, :load 0, :waiters {}, :watchers {}, :users 0, :version 0})
 
 ;; ------------------------------------------------------------------------------------------------ pure changes
 
-(defn- joined [{:keys [left] :as state} k revision value]
-  (if (contains? left k)
+(defn- joined [{:keys [deleted] :as state} k revision value]
+  (if (contains? deleted k)
     state
     (-> state
         (assoc-in [:order revision] {:key k, :value value})
-        (assoc-in [:places k] revision))))
+        (assoc-in [:revisions k] revision))))
 
-(defn- without [{:keys [places] :as state} k]
+(defn- without [{:keys [revisions] :as state} k]
   (cond-> (-> state
-              (update :order dissoc (get places k))
-              (update :places dissoc k))
-    (:left state) (update :left conj k)))
+              (update :order dissoc (get revisions k))
+              (update :revisions dissoc k))
+    (:deleted state) (update :deleted conj k)))
 
 (defn- seen [state revision]
   (update state :seen max revision))
 
 (defn- settled
-  "`state` and what its members must be told, `[f what]`: `:turn`, `:lost`, `:not-now`."
-  [{:keys [order places left members] known :seen :as state}]
-  (if (or left (empty? members))
+  "Returns `[state notices]`. Each notice is `[f what]`, where `what` is `:turn`, `:lost` or `:not-now`."
+  [{:keys [order revisions deleted waiters] known :seen :as state}]
+  (if (or deleted (empty? waiters))
     [state nil]
-    (let [most  (transduce (map :permits) max 0 (vals members))
+    (let [most  (transduce (map :permits) max 0 (vals waiters))
           ahead (zipmap (map :key (take most (vals order))) (range))]
-      (reduce-kv (fn [[state news] k {:keys [revision permits now? tell has-turn?]}]
-                   (let [place (get ahead k)]
+      (reduce-kv (fn [[state notices] k {:keys [revision permits now? notify has-turn?]}]
+                   (let [position (get ahead k)]
                      (cond
                        (< (long known) (long revision))
-                       [state news]
+                       [state notices]
 
-                       (not (contains? places k))
-                       [(update state :members dissoc k) (conj news [tell :lost])]
+                       (not (contains? revisions k))
+                       [(update state :waiters dissoc k) (conj notices [notify :lost])]
 
-                       (and (not has-turn?) place (< (long place) (long permits)))
-                       [(assoc-in state [:members k :has-turn?] true) (conj news [tell :turn])]
+                       (and (not has-turn?) position (< (long position) (long permits)))
+                       [(assoc-in state [:waiters k :has-turn?] true) (conj notices [notify :turn])]
 
                        (and now? (not has-turn?))
-                       [(update state :members dissoc k) (conj news [tell :not-now])]
+                       [(update state :waiters dissoc k) (conj notices [notify :not-now])]
 
-                       :else [state news])))
+                       :else [state notices])))
                  [state []]
-                 members))))
+                 waiters))))
 
-(defn- first-of [{:keys [order left]}]
-  (when-not left
+(defn- first-of [{:keys [order deleted]}]
+  (when-not deleted
     (when-let [[revision {:keys [value]}] (first order)]
       (assoc value :token revision))))
 
 ;; ----------------------------------------------------------------------------------------------------- changes
 
 (defn- change!
-  "Changes the line's state by `f`, then tells its members and watchers what follows."
-  [^Line line f]
-  (let [[news version watchers leader]
-        (locking line
-          (let [[state news] (settled (update (f @(.-state line)) :version inc))]
-            (reset! (.-state line) state)
-            [news (:version state) (when-not (:left state) (vals (:watchers state))) (first-of state)]))]
-    (doseq [[tell what] news]
-      (tell what))
+  "Updates the state with `f`, then notifies waiters and watchers."
+  [^WaitQueue queue f]
+  (let [[notices version watchers leader]
+        (locking queue
+          (let [[state notices] (settled (update (f @(.-state queue)) :version inc))]
+            (reset! (.-state queue) state)
+            [notices (:version state) (when-not (:deleted state) (vals (:watchers state))) (first-of state)]))]
+    (doseq [[notify what] notices]
+      (notify what))
     (doseq [watcher watchers]
       (watcher version leader))))
 
 (declare load!)
 
-(defn- event! [line {:keys [type key value revision create-revision]}]
+(defn- event! [queue {:keys [type key value revision create-revision]}]
   (case type
-    :put       (change! line #(-> % (joined key create-revision value) (seen revision)))
-    :delete    (change! line #(-> % (without key) (seen revision)))
-    :compacted (load! line)
+    :put       (change! queue #(-> % (joined key create-revision value) (seen revision)))
+    :delete    (change! queue #(-> % (without key) (seen revision)))
+    :compacted (load! queue)
     nil))
 
-(defn- load-page! [^Line line number after]
+(defn- load-page! [^WaitQueue queue number after]
   (let [opts (cond-> {:consistency :local, :timeout-ms page-ms} after (assoc :after after))]
     (.whenComplete
-     ^Answer (kv/scan (.-store line) (prefix (.-lock-name line)) opts)
+     ^Answer (kv/scan (.-store queue) (prefix (.-lock-name queue)) opts)
      (reify BiConsumer
        (accept [_ page failure]
          (cond
-           (not= number (:load @(.-state line)))
+           (not= number (:load @(.-state queue)))
            nil
 
            failure
-           (do (log/debug failure "A lock's line could not be read.")
-               (runner/later! again-ms (fn [] (load! line))))
+           (do (log/debug failure "Failed to read a lock's wait queue; retrying.")
+               (runner/later! retry-ms (fn [] (load! queue))))
 
            :else
-           (do (change! line (fn [state]
-                               (cond-> (reduce (fn [state {:keys [key value create-revision]}] (joined state key create-revision value))
-                                               state (:entries page))
-                                 ;; What came after the first page may be missing in it.
-                                 (nil? after)        (seen (:revision page))
-                                 (not (:more? page)) (assoc :left nil))))
+           (do (change! queue (fn [state]
+                                (cond-> (reduce (fn [state {:keys [key value create-revision]}]
+                                                  (joined state key create-revision value))
+                                                state (:entries page))
+                                  ;; The scan is complete only up to the first page's revision.
+                                  (nil? after)        (seen (:revision page))
+                                  (not (:more? page)) (assoc :deleted nil))))
                (when (:more? page)
-                 (load-page! line number (:next page))))))))))
+                 (load-page! queue number (:next page))))))))))
 
 (defn- load!
-  "Reads the whole line again."
-  [^Line line]
-  (when-not (:closed? @(.-state line))
-    (let [number (locking line
-                   (:load (swap! (.-state line) #(-> %
-                                                     (merge (select-keys empty-line [:order :places :left]))
-                                                     (update :load inc)))))]
+  "Reloads the whole queue."
+  [^WaitQueue queue]
+  (when-not (:closed? @(.-state queue))
+    (let [number (locking queue
+                   (:load (swap! (.-state queue) #(-> %
+                                                      (merge (select-keys empty-queue [:order :revisions :deleted]))
+                                                      (update :load inc)))))]
       (try
-        (load-page! line number nil)
+        (load-page! queue number nil)
         (catch clojure.lang.ExceptionInfo e
           (when-not (= :raft/shutdown (:error (ex-data e)))
-            (runner/later! again-ms (fn [] (load! line)))))))))
+            (runner/later! retry-ms (fn [] (load! queue)))))))))
 
 ;; ------------------------------------------------------------------------------------------------ using a line
 
-(defn- lines-of
-  "The atom with the lines that this process uses of `store`, by name."
+(defn- queues-of
+  "An atom of the wait queues in use, by lock name."
   [store]
-  (:lines (:quorate.raft/runtime store)))
+  (:wait-queues (:quorate.raft/runtime store)))
 
-(defn- open-line [store lock-name]
-  (let [line (Line. store lock-name (atom empty-line) (atom nil))]
-    (reset! (.-watch line) (kv-watches/watch! (:quorate.raft/runtime store) (::kv/coder store) (prefix lock-name) true 0
-                                              (fn [event] (event! line event))))
-    (load! line)
-    line))
+(defn- open-queue [store lock-name]
+  (let [queue (WaitQueue. store lock-name (atom empty-queue) (atom nil))]
+    (reset! (.-watch queue)
+            (kv-watches/watch! (:quorate.raft/runtime store) (::kv/coder store) (prefix lock-name) true 0
+                               (fn [event] (event! queue event))))
+    (load! queue)
+    queue))
 
 (defn use!
-  "The line for `lock-name`, until [[leave!]]. Throws ex-info `:raft/overloaded` when the node has too many watches."
-  ^Line [store lock-name]
-  (let [lines (lines-of store)]
-    (locking lines
-      (let [^Line line (or (get @lines lock-name) (open-line store lock-name))]
-        (locking line
-          (swap! (.-state line) update :users inc))
-        (swap! lines assoc lock-name line)
-        line))))
+  "Retains the wait queue for `lock-name` until [[leave!]]. Throws ex-info `:raft/overloaded` if the node has too many
+  watches."
+  ^WaitQueue [store lock-name]
+  (let [queues (queues-of store)]
+    (locking queues
+      (let [^WaitQueue queue (or (get @queues lock-name) (open-queue store lock-name))]
+        (locking queue
+          (swap! (.-state queue) update :users inc))
+        (swap! queues assoc lock-name queue)
+        queue))))
 
 (defn leave!
-  "Ends a [[use!]]."
-  [^Line line]
-  (let [lines (lines-of (.-store line))]
-    (locking lines
-      (when (zero? (long (:users (locking line (swap! (.-state line) update :users dec)))))
-        (swap! lines dissoc (.-lock-name line))
-        (locking line (swap! (.-state line) assoc :closed? true))
+  "Releases a queue retained by [[use!]]."
+  [^WaitQueue queue]
+  (let [queues (queues-of (.-store queue))]
+    (locking queues
+      (when (zero? (long (:users (locking queue (swap! (.-state queue) update :users dec)))))
+        (swap! queues dissoc (.-lock-name queue))
+        (locking queue (swap! (.-state queue) assoc :closed? true))
         (try
-          (kv/unwatch! (.-store line) @(.-watch line))
+          (kv/unwatch! (.-store queue) @(.-watch queue))
           (catch clojure.lang.ExceptionInfo e
-            (log/debug e "The node was closed before a lock's watch.")))))))
+            (log/debug e "Could not remove a lock's watch because the node is closed.")))))))
 
 (defn join!
-  "This process wrote the member `k` at `revision`. Calls `(tell what)` without blocking: `:turn` when fewer than `permits` are before it, `:lost`
-  when it is no longer in the line; with `now?`, `:not-now` instead of waiting."
-  [line k revision permits now? tell]
-  (change! line #(assoc-in % [:members k] {:revision revision, :permits permits, :now? now?, :tell tell, :has-turn? false})))
+  "Registers the local waiter `k`, created at `revision`. `notify` must not block. It receives `:turn` once fewer than
+  `permits` keys are ahead, `:lost` if the key is deleted, or, with `now?`, `:not-now` if it would have to wait."
+  [queue k revision permits now? notify]
+  (change! queue #(assoc-in % [:waiters k]
+                            {:revision revision, :permits permits, :now? now?, :notify notify, :has-turn? false})))
 
 (defn forget!
-  "Tells the member `k` nothing more."
-  [^Line line k]
-  (locking line
-    (swap! (.-state line) update :members dissoc k)))
+  "Stops notifying the waiter `k`."
+  [^WaitQueue queue k]
+  (locking queue
+    (swap! (.-state queue) update :waiters dissoc k)))
 
 (defn watch!
-  "Calls `(f version leader)` with the first member's value and `:token`, or nil, now and after each change of the line; the highest version is the
-  latest."
-  [line k f]
-  (change! line #(assoc-in % [:watchers k] f)))
+  "Calls `(f version leader)` now and after each change. `leader` is the first key's value with its `:token`, or nil.
+  Calls may be reordered; the highest version is the latest."
+  [queue k f]
+  (change! queue #(assoc-in % [:watchers k] f)))
 
-(defn unwatch! [^Line line k]
-  (locking line
-    (swap! (.-state line) update :watchers dissoc k)))
+(defn unwatch! [^WaitQueue queue k]
+  (locking queue
+    (swap! (.-state queue) update :watchers dissoc k)))

@@ -1,5 +1,5 @@
 (ns quorate.impl.machine.backup-files
-  "Writes the file of a backup."
+  "Writes backup files atomically."
   (:require [clojure.java.io :as io]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.machine.archive :as archive])
@@ -10,31 +10,33 @@
 
 (set! *warn-on-reflection* true)
 
-(defn- check-place [^File file]
+(defn- check-target [^File file]
   (cond (not (some-> file .getParentFile .isDirectory))
-        (throw (errors/error :raft/invalid (str "There is no directory for " file "; make it first.")))
+        (throw (errors/error :raft/invalid (str "There is no directory for " file "; create it first.")))
 
         (and (.exists file) (not (.isFile file)))
-        (throw (errors/error :raft/invalid (str file " is no regular file; name a file for the backup.")))))
+        (throw (errors/error :raft/invalid (str file " is not a regular file; specify a file for the backup.")))))
 
-(defn- check-whole [part file]
+(defn- check-integrity [part file]
   (when-let [{:keys [found]} (first (remove :ok? (archive/verify part)))]
-    (throw (errors/error :raft/corrupt (str "The backup is incomplete or damaged, so " file " is unchanged; take it again, from another server. " found)))))
+    (throw (errors/error :raft/corrupt (str "The backup is incomplete or damaged, so " file
+                                            " is unchanged; retry on another server. " found)))))
 
 (defn write!
-  "Writes the backup in `from` to the file `target`, which only its owner may read. That appears, or is replaced, when the checksums hold and all is on
-  the disk. Throws ex-info `:raft/invalid` if no file can be there, `:raft/corrupt`, or IOException."
+  "Copies the backup stream `from` to the file `target`, readable only by its owner. The file is created or replaced
+  only after the copy has been synced and verified. Throws ex-info `:raft/invalid` for an unusable path,
+  `:raft/corrupt`, or IOException."
   [^InputStream from target]
-  (let [file   (doto (.getCanonicalFile (io/file target)) check-place)
+  (let [file   (doto (.getCanonicalFile (io/file target)) check-target)
         folder (.toPath (.getParentFile file))
         part   (Files/createTempFile folder (.getName file) ".part" (make-array FileAttribute 0))]
     (try
       (with-open [out (FileOutputStream. (.toFile part))]
         (.transferTo from out)
         (.force (.getChannel out) true))
-      (check-whole (.toFile part) file)
+      (check-integrity (.toFile part) file)
       (Files/move part (.toPath file) (into-array CopyOption [StandardCopyOption/ATOMIC_MOVE]))
-      ;; The new name is durable only with its directory (fsync(2)).
+      ;; The rename is durable only once the directory is synced (fsync(2)).
       (with-open [directory (FileChannel/open folder (make-array OpenOption 0))]
         (.force directory true))
       (finally

@@ -69,7 +69,7 @@
       (keep-value! context index state)
       (when-let [t (machine/failure-of #(transfer/ask! @runtime (:server marker) {:ask :installed, :index index} notice-ms))]
         ;; It is only a notice, so its failure does not matter.
-        (log/debug t "The notice of an installed snapshot was not sent.")))))
+        (log/debug t "Failed to announce an installed snapshot.")))))
 
 (defn answer
   "Notifies the user's function that `from` installed the state of `index`, a snapshot of this node. Returns the empty answer."
@@ -78,5 +78,5 @@
     (if (and (:snapshot-xfer context) (= index (:index kept)))
       (when-let [t (machine/failure-of #(tasks/call context :snapshot-xfer value (get (:servers @runtime) from from)))]
         (tasks/report! context t {:index index, :server from}))
-      (log/debug from "installed the snapshot of index" index "which this node does not hold any more."))
+      (log/debug from "installed the snapshot of index" index "which this node no longer has."))
     (byte-array 0)))

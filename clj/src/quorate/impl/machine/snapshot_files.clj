@@ -66,7 +66,7 @@
       (try
         (codec/read-file file)
         (catch Exception e
-          (log/warn e "The list of complete snapshots" (str file) "cannot be read; it counts as empty.")
+          (log/warn e "The list of complete snapshots" (str file) "cannot be read; treating it as empty.")
           []))
       [])))
 

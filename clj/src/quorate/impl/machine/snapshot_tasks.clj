@@ -78,14 +78,14 @@
   (let [where (:where (ex-data t) :snapshot)]
     (if (and (news? context [where (machine/said t)]) (not (closed? context)))
       (report/report! @runtime where (or (when (:where (ex-data t)) (ex-cause t)) t) data)
-      (log/debug "Not reported again:" (machine/said t)))))
+      (log/debug "Suppressed a repeated error:" (machine/said t)))))
 
 ;; ----------------------------------------------------------------------------------------------------- deadline
 
 (defn- too-late [{:keys [timeout-ms]} index]
   (failure :snapshot-write
            (str ":snapshot-write did not finish the snapshot of index " index " within " timeout-ms
-                " ms (:snapshot-timeout-ms). It is retried later.")))
+                " ms (:snapshot-timeout-ms). It will be retried.")))
 
 (defn- ended! [{:keys [pending] :as context} index ^Throwable t conclude! finish!]
   (let [failure (cond

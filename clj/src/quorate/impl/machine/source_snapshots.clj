@@ -114,7 +114,7 @@
       (throw (tasks/failure :snapshot-xfer
                             (str "The snapshot of index " (:index marker) " could not be read here, and "
                                  (if (seq servers) "no other server sent it" "there is no other server to fetch it from")
-                                 ". This is retried."))))
+                                 ". Retrying."))))
     (reify! context index)
     (files/note-complete! directory index term)
     found))

@@ -69,7 +69,7 @@
 
 (defn- parsed [^bytes answer]
   (when (< (alength answer) answer-head)
-    (throw (failure "The answer to a snapshot request is too short.")))
+    (throw (failure "The snapshot response is too short.")))
   (let [^ByteBuffer in (wire/buffer answer)
         kind    (long (.get in))
         head    {:parts (.getInt in), :index (.getLong in), :term (.getLong in), :instant (.getLong in)}]
@@ -77,7 +77,7 @@
       1 (assoc head :data (codec/decode (wire/take-bytes in (.remaining in))))
       2 (assoc head :data (wire/take-bytes in (.remaining in)))
       3 (assoc head :newer? true)
-      (throw (failure (str "The answer has kind " kind ", which this version of Quorate does not know."))))))
+      (throw (failure (str "The response has kind " kind ", which this version of Quorate does not know."))))))
 
 (defn part!
   "Requests a part from `server`. Returns `{:parts :index :term :instant :data}`, or with `:newer? true` instead of `:data`. Throws ex-info."
@@ -161,7 +161,7 @@
     (catch Exception e
       (when-not (closed?)
         ;; The other node has timed out or is gone. It will ask again.
-        (log/debug e "The answer to a request was too late.")))))
+        (log/debug e "A snapshot response was sent too late.")))))
 
 (defn- refuse! [rt ticket message]
   (answer! rt ticket false (wire/utf-8 message)))

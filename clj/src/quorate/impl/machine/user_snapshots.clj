@@ -150,7 +150,7 @@
   [m]
   (when-let [{:keys [restored timeout-ms]} (context-of m)]
     (when (= ::not-yet (deref restored timeout-ms ::not-yet))
-      (log/warn "Reading the newest snapshot takes long; the node starts before it is done."))))
+      (log/warn "The newest snapshot is still loading; the node is starting without waiting for it."))))
 
 (defn answer-to
   "The function `(fn [from question] bytes)` that answers other nodes' requests for snapshots of `m`; nil if `m` has none. It calls the user's

@@ -1,5 +1,5 @@
 (ns quorate.impl.node.answers
-  "Answers waiters on the callbacks thread, and sends what their callbacks submit together."
+  "Completes waiters on the callback thread and batches the submissions their callbacks make."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.wire :as wire]
@@ -14,14 +14,17 @@
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-(def ^:private ^:const bundled-min "The shortest series of callbacks that uses bundles, which take two calls of the engine at least." 32)
+(def ^:private ^:const bundled-min
+  "Minimum number of callbacks for bundling, which costs at least two engine calls."
+  32)
+
 (def ^:private ^:const no-ticket "Tickets begin at 1." 0)
 
 ;; The outcome of a failed submission.
 (deftype-once Failed [ticket code message])
 
 (defn answer!
-  "Gives `waiter` its `outcome`, a result or a [[Failed]], on this thread. Logs what that throws."
+  "Passes `outcome`, a result or a [[Failed]], to `waiter` on this thread. Logs exceptions."
   [^Waiter waiter outcome]
   (runner/guarded "A callback threw."
     (if (instance? Failed outcome)
@@ -29,17 +32,16 @@
       (.done! waiter outcome))))
 
 (defn- gather!
-  "Starts to collect the submissions of this thread if `body` is [[wire/gather-begins]]; sends them together if it is
-  [[wire/gather-ends]]."
+  "Starts ([[wire/gather-begins]]) or flushes ([[wire/gather-ends]]) a batch of this thread's submissions."
   [{:keys [handle]} body]
   (try
     (session/control handle wire/op-gather body)
     (catch clojure.lang.ExceptionInfo e
       ;; This is only an optimisation, and fails when the node is closed.
-      (log/debug e "Submissions are sent one by one."))))
+      (log/debug e "Batching failed; sending submissions individually."))))
 
 (defn together!
-  "Runs `submissions`, and sends what they submit to `node` in one batch."
+  "Runs `submissions` and sends everything it submits to `node` as one batch."
   [node ^Runnable submissions]
   (gather! node wire/gather-begins)
   (try
@@ -48,7 +50,7 @@
       (gather! node wire/gather-ends))))
 
 (defn- refuse!
-  "Answers `waiters`, whose bundle was not submitted, with `failure`."
+  "Fails the `waiters` of a bundle that could not be submitted."
   [{:keys [callbacks pending]} waiters failure]
   (let [data    (ex-data failure)
         outcome (Failed. no-ticket (errors/code (:error data :raft/internal)) (or (:reason data) (ex-message failure)))]
@@ -70,12 +72,12 @@
                                  (.getLong in)))
                              waiters)
       (catch Throwable t
-        ;; The entries are only known to have no effect while the engine has not answered.
+        ;; Once the engine has accepted the bundle, its entries may take effect and must not be reported as rejected.
         (if (nil? @room?) (refuse! node waiters t) (throw t))))
     (and (true? @room?) (< (pending/waiting pending) (quot pending/waiting-max 2)))))
 
 (defn- bundling!
-  "Calls `f`, whose entries go through the node's Outbox."
+  "Calls `f`, routing its submissions through the node's Outbox."
   [{:keys [pending] :as node} f]
   (let [outbox (pending/outbox pending)]
     (.begin outbox (reify Outbox$Engine
@@ -86,7 +88,7 @@
         (.end outbox)))))
 
 (defn- answer-all!
-  "Answers the waiters in `batch`, alternating waiters and outcomes, whose `items` this thread can claim."
+  "Completes the `items` that this thread can claim from `batch`, an array of alternating waiters and outcomes."
   [{:keys [pending] :as node} ^objects batch items]
   (let [all! (fn []
                (runner/each-item [i items]
@@ -99,7 +101,8 @@
       :else                                  (all!))))
 
 (defn settle!
-  "Answers `outcomes`, alternating waiters and outcomes, in order, on the callbacks thread; on this thread if that has ended."
+  "Delivers `outcomes`, a list of alternating waiters and outcomes, in order on the callback thread, or on this thread
+  if that has stopped."
   [{:keys [callbacks] :as node} ^ArrayList outcomes]
   (when-not (.isEmpty outcomes)
     (let [batch (.toArray outcomes)]

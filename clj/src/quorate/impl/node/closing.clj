@@ -150,7 +150,7 @@
        (user-transport/stop! (:courier rt) join-ms)
        (stop-transfers! rt)
        (answer-the-rest! rt)
-       (run! (fn [f] (runner/guarded "Ending what waits failed." (f))) @(:at-close rt))
+       (run! (fn [f] (runner/guarded "A close hook failed." (f))) @(:at-close rt))
        (registered/stop! (:registered rt) (partial node/pass! rt))
        (monitor/stop! (:monitor rt))
        (let [result (if abruptly? :closed (closed-by-user rt))]

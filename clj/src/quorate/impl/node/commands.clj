@@ -99,7 +99,7 @@
   (let [ch         (get-in stub [:config :command-chan])
         timeout-ms (if (nil? timeout) stub-timeout-ms timeout)]
     (when (nil? ch)
-      (throw (errors/error :raft/invalid (str "This is not a node of quorate.raft: " (pr-str (class stub)) "."))))
+      (throw (errors/error :raft/invalid (str "Expected a quorate.raft node, not " (pr-str (class stub)) "."))))
     (node/check-timeout timeout-ms)
     (check-callback callback)
     (channels/put! ch [:new-command command persist] timeout-ms [persist callback])))

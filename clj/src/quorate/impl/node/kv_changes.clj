@@ -1,5 +1,5 @@
 (ns quorate.impl.node.kv-changes
-  "Changes of keys for clients that ask again and again, such as those of HTTP: nothing stays open between two calls."
+  "Long polling for key changes, as used over HTTP. No state is kept between calls."
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.split-keys :as split-keys]
@@ -13,30 +13,32 @@
 
 (set! *warn-on-reflection* true)
 
-(def ^:private ^:const changes-max "An answer ends with the transaction with which it has so many changes." 1000)
+(def ^:private ^:const changes-max "A response ends at the first transaction boundary after this many changes." 1000)
 
-(def ^:private ^:const past-ms "How long past changes may take to come from the leader of a partition, which may die meanwhile." 1000)
+(def ^:private ^:const replay-ms
+  "Extra time for a partition's leader to replay past changes; it may fail while doing so."
+  1000)
 
 (defn check-prefix
   "Throws ex-info `:raft/cross-partition` unless the keys that begin with the byte array `prefix` are in one partition."
   [rt prefix]
-  (when-let [border (partitions/border-within rt (kv-op/prefix-bytes kv-op/raw prefix))]
+  (when-let [split-key (partitions/split-key-within rt (kv-op/prefix-bytes kv-op/raw prefix))]
     (throw (errors/error :raft/cross-partition
-                         (str "Each partition has revisions of its own, "
+                         (str "Revisions are per partition, "
                               (if (seq prefix)
-                                (str "and this prefix reaches over the border " (pr-str (split-keys/readable border)))
+                                (str "and this prefix spans the split key " (pr-str (split-keys/readable split-key)))
                                 "so changes need a prefix")
-                              ": give one whose keys are in one partition.")))))
+                              ": use a prefix within one partition.")))))
 
 (defn- watched!
-  "[[since!]] on a node that has applied everything up to `index`, which is not less than `after`."
+  "Implements [[since!]] once this node has applied `index`, which is at least `after`."
   ^CompletableFuture [rt prefix after wait-ms index]
   (let [out     (node/answer rt)
-        ;; Only used on the thread of this watch.
+        ;; Confined to the watch's thread.
         found   (volatile! [])
-        ;; If there is a past, the engine sends it first, and then progress. Until then nobody knows whether there are changes.
-        past?   (< (long after) (long index))
-        state   (atom {:upto after, :known? (not past?), :late? false})
+        ;; The engine replays past changes before reporting progress. An empty response must wait for that report.
+        replay? (< (long after) (long index))
+        state   (atom {:upto after, :known? (not replay?), :late? false})
         answer! (fn [changes revision] (.complete ^Answer out {:changes changes, :next revision}))
         change! (fn [{:keys [revision] :as change}]
                   (let [changes @found, last-revision (:revision (peek changes))]
@@ -50,24 +52,26 @@
                                          (:put :delete) (change! event)
                                          :progress      (if (seq @found)
                                                           (answer! @found revision)
-                                                          (when (:late? (swap! state assoc :upto revision, :known? true))
+                                                          (when (:late? (swap! state assoc :upto revision,
+                                                                               :known? true))
                                                             (answer! [] revision)))
-                                         :compacted     (.complete ^Answer out {:changes [], :compacted? true, :next (dec (long oldest))})
+                                         :compacted     (.complete ^Answer out {:changes [], :compacted? true,
+                                                                                :next (dec (long oldest))})
                                          nil))))
         timer   (runner/later! wait-ms (fn []
-                                          (let [{:keys [upto known?]} (swap! state assoc :late? true)]
-                                            (when known?
-                                              (answer! [] upto)))))]
+                                         (let [{:keys [upto known?]} (swap! state assoc :late? true)]
+                                           (when known?
+                                             (answer! [] upto)))))]
     (when (partitions/partitioned? rt)
-      (.completeOnTimeout out {:changes [], :next after} (+ (long wait-ms) past-ms) TimeUnit/MILLISECONDS))
+      (.completeOnTimeout out {:changes [], :next after} (+ (long wait-ms) replay-ms) TimeUnit/MILLISECONDS))
     (.whenComplete out (reify BiConsumer
                          (accept [_ _ _]
                            (.cancel ^CompletableFuture timer false)
                            (kv-watches/unwatch! rt watch))))
     out))
 
-(defn- unless-cut-off
-  "`answer`, a future. Without changes it needs a quorum for the key `stored`: a node that is cut off hears of none."
+(defn- require-quorum
+  "Confirms an empty `answer` with a read barrier for the key `stored`, because an isolated node also sees no changes."
   ^CompletableFuture [^CompletableFuture answer rt stored timeout-ms]
   (.thenCompose answer
                 (reify Function
@@ -78,15 +82,17 @@
                                   (reify Function (apply [_ _] found))))))))
 
 (defn since!
-  "A CompletableFuture of the changes of keys that begin with the byte array `prefix` after the revision `after`, as [[kv-op/event]] has them, and the revision for
-  the next call: `{:changes [..] :next n}`. Transactions are whole. Waits up to `wait-ms` for the first change. `:compacted? true` says that the store no longer
-  knows all changes after `after`; it does from `:next` on. So it does if the cluster, asked within `timeout-ms`, has not reached `after`: it was
-  restored from a backup, or is another one. Fails instead of reporting no changes if this node has no quorum."
+  "Returns a CompletableFuture of `{:changes [..] :next n}`: the changes (see [[kv-op/event]]) under the byte array
+  `prefix` after revision `after`, and the revision for the next call. Transactions are never split. Waits up to
+  `wait-ms` for the first change.
+
+  `:compacted? true` means that history is only available from `:next`. It is also set if `after` is ahead of the
+  cluster, for example after a restore. Without a quorum, fails within `timeout-ms` rather than reporting no changes."
   ^CompletableFuture [rt prefix after wait-ms timeout-ms]
   (let [stored (when (partitions/partitioned? rt) (kv-op/prefix-bytes kv-op/raw prefix))
-        ;; The index in the status is not that of a partition.
+        ;; The status reports the root group's index, not the partition's.
         index  (when-not stored (:index (node/live-status rt)))
-        watch! #(unless-cut-off (watched! rt prefix after wait-ms %) rt stored timeout-ms)]
+        watch! #(require-quorum (watched! rt prefix after wait-ms %) rt stored timeout-ms)]
     (if (and index (<= (long after) (long index)))
       (watch! index)
       (.thenCompose (node/barrier! rt {:timeout-ms timeout-ms} stored)

@@ -1,6 +1,6 @@
 (ns quorate.impl.node.kv-entries
-  "The entries of a range in one state, part by part. The engine keeps what changes meanwhile, until the last part was taken or the walk
-  is ended."
+  "Paged iteration over a consistent snapshot of a key range. The engine retains overwritten values until the scan
+  finishes or is closed."
   (:require [quorate.impl.reloadable :refer [deftype-once]])
   (:import (clojure.lang IReduceInit)
            (java.io Closeable)
@@ -8,7 +8,7 @@
 
 (set! *warn-on-reflection* true)
 
-(deftype-once Cursor [part! end! open ^:unsynchronized-mutable ^Iterator entries ^:unsynchronized-mutable walk]
+(deftype-once Cursor [fetch-page! end! open ^:unsynchronized-mutable ^Iterator entries ^:unsynchronized-mutable walk]
   Iterator
   (hasNext [_]
     (cond
@@ -19,12 +19,12 @@
       false
 
       :else
-      (let [part (part! walk)]
-        (if (:walk part)
-          (swap! open conj (:walk part))
+      (let [page (fetch-page! walk)]
+        (if (:walk page)
+          (swap! open conj (:walk page))
           (swap! open disj walk))
-        (set! walk (:walk part))
-        (set! entries (.iterator ^Iterable (:entries part)))
+        (set! walk (:walk page))
+        (set! entries (.iterator ^Iterable (:entries page)))
         (recur))))
   (next [this]
     (when-not (.hasNext this)
@@ -36,10 +36,10 @@
       (swap! open disj walk)
       (end! walk))))
 
-(deftype-once Entries [part! end! open]
+(deftype-once Entries [fetch-page! end! open]
   IReduceInit
   (reduce [_ f init]
-    (with-open [^Cursor cursor (Cursor. part! end! open nil nil)]
+    (with-open [^Cursor cursor (Cursor. fetch-page! end! open nil nil)]
       (loop [acc init]
         (cond
           (reduced? acc)    @acc
@@ -47,15 +47,15 @@
           :else             acc))))
   Iterable
   (iterator [_]
-    (Cursor. part! end! open nil nil))
+    (Cursor. fetch-page! end! open nil nil))
   Closeable
   (close [_]
     (let [[walks _] (swap-vals! open empty)]
       (run! end! walks))))
 
 (defn entries
-  "A reducible, Iterable and Closeable of the entries that `(part! walk)` returns: `{:entries [..] :walk id}`, without `:walk` when there are
-  no more. `walk` is nil for the first part; each reduction or iteration begins anew. `(end! walk)` is called for those that are not read to
-  their end, at the latest by `close`."
-  ^Closeable [part! end!]
-  (Entries. part! end! (atom #{})))
+  "Returns a reducible, Iterable and Closeable view of a scan. `(fetch-page! walk)` takes the scan id (nil at first)
+  and returns `{:entries [..] :walk id}`, omitting `:walk` on the last page. Each traversal starts a new scan.
+  `(end! walk)` releases an unfinished scan, on `close` at the latest."
+  ^Closeable [fetch-page! end!]
+  (Entries. fetch-page! end! (atom #{})))

@@ -1,8 +1,8 @@
 (ns quorate.impl.node.kv-probes
-  "Tells a program when its watches are cut off, which would otherwise look as if nothing changed.
+  "Reports watch outages, which would otherwise be indistinguishable from an absence of changes.
 
-  Each partition with watches has one probe, a periodic read barrier. `:kv-probes` of the runtime maps the partition to
-  its watches, and each of those to whether the current outage has been reported for it."
+  Each watched partition is probed with a periodic read barrier. The runtime's `:kv-probes` maps partition to watch to
+  whether the current outage has been reported."
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.node :as node]
@@ -15,25 +15,26 @@
 
 (def ^:private probe-ms 1000)
 
-(defn- cut-off [number failure]
+(defn- outage-error [number failure]
   (errors/error :raft/unavailable
                 (str "This server cannot reach, or lags behind, a majority"
                      (when (pos? (long number)) (str " of partition " number))
-                     ", so its watches get no changes; they resume by themselves, or watch on another server. "
+                     ", so its watches receive no changes. "
+                     "They resume automatically, or you can watch on another server. "
                      (:reason (ex-data failure) (ex-message failure)))
                 nil failure))
 
 (defn- record!
   "Records the result of a probe; reports a `failure` once per watch and outage."
   [{:keys [kv-probes] :as rt} number failure]
-  ;; These two say nothing about the cluster.
+  ;; These errors are local and do not indicate an outage.
   (when-not (contains? #{:raft/overloaded :raft/shutdown} (:error (ex-data failure)))
     (let [[before] (swap-vals! kv-probes update number update-vals (constantly (some? failure)))]
       (when-let [watches (and failure (keys (remove val (before number))))]
-        (report/report! rt :watch-outage (cut-off number failure) {:watches (set watches)})))))
+        (report/report! rt :watch-outage (outage-error number failure) {:watches (set watches)})))))
 
 (defn- probe!
-  "Probes the partition `number`, which has `stored-key`, until it has no watches."
+  "Probes partition `number`, which contains `stored-key`, for as long as it has watches."
   [{:keys [kv-probes] :as rt} number stored-key]
   (let [probes (swap! kv-probes #(cond-> % (empty? (% number)) (dissoc number)))
         finish (fn [failure]
@@ -47,11 +48,11 @@
           (finish refusal))))))
 
 (defn add!
-  "Reports outages of `watch`, which follows the key or prefix `k`."
+  "Starts reporting outages for `watch` on the key or prefix `k`."
   [{:keys [kv-probes] :as rt} watch coder k prefix?]
   (doseq [stored-key (if prefix?
                        (let [prefix (kv-op/prefix-bytes coder k)]
-                         (map first (partitions/pieces rt [prefix (kv-op/after-prefix prefix)])))
+                         (map first (partitions/split-range rt [prefix (kv-op/after-prefix prefix)])))
                        [(kv-op/key-bytes coder k)])
           :let [number   (partitions/owner rt stored-key)
                 [before] (swap-vals! kv-probes assoc-in [number watch] false)]

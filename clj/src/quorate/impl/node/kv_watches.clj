@@ -85,7 +85,7 @@
   ([rt coder k prefix? from-revision f] (watch! rt coder k prefix? from-revision false f))
   ([rt coder k prefix? from-revision progress? f]
    (let [request (kv-op/watch-request coder from-revision prefix? progress? k)
-         f       (cond-> f (and prefix? (partitions/border-within rt (kv-op/prefix-bytes coder k))) merged)
+         f       (cond-> f (and prefix? (partitions/split-key-within rt (kv-op/prefix-bytes coder k))) merged)
          others  (when prefix? (kv-op/others coder k))]
      (pending/shared (:pending rt)
                      (fn []

@@ -36,7 +36,7 @@
           (config/refuse! :address
                           (if stated
                             (str (pr-str stated) " is not an address; it must be \"host:port\".")
-                            (str "The server " (pr-str server) " has no address; give one, \"host:port\".")))))))
+                            (str "The server " (pr-str server) " has no address; specify it as \"host:port\".")))))))
 
 (defn change!
   "Requests the change `operation` (:add :add-learner :remove :transfer) for `server`, at `address` or \"\". Returns a
@@ -53,7 +53,7 @@
 (defn- move-refusal [rt number servers]
   (cond
     (not (partitions/partitioned? rt))
-    "This store has no partitions to move: every server has all keys. A new store gets them by :replicas and :split-at."
+    "This store has no partitions to move: every server has all keys. Set :replicas and :split-at when creating a store."
 
     (not (and (pos-int? number) (<= (long number) (long (partitions/highest rt)))))
     (str "There is no partition " (pr-str number) "; give a number from 1 to " (partitions/highest rt) ".")

@@ -5,7 +5,6 @@
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.config :as config]
             [quorate.impl.fluree.monitor :as monitor]
-            [quorate.impl.fluree.raft-state :as raft-state]
             [quorate.impl.fluree.registered :as registered]
             [quorate.impl.fluree.user-transport :as user-transport]
             [quorate.impl.fluree.watches :as watches]
@@ -147,8 +146,8 @@
              :last-raft-state (atom nil)
              :kv-watches      (atom {})
              :kv-probes       (atom {})
-             :picture         (atom nil)   ; of quorate.impl.data.cache
-             :lines           (atom {})
+             :cache           (atom nil)   ; of quorate.impl.data.cache
+             :wait-queues     (atom {})
              :queues          (atom {})
              :gauges          (atom {})    ; from [metric help labels] to functions that return the value
              :groups          (atom (sorted-map))   ; from names to nodes

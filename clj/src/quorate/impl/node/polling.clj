@@ -129,7 +129,7 @@
     (catch Exception e
       (when-not (closed?)
         ;; The engine has timed out, and will ask again.
-        (log/debug e "The engine did not take the answer to a snapshot request.")))))
+        (log/debug e "The engine rejected the response to a snapshot request.")))))
 
 (defn- log-failure
   "Logs a warning, with a stack trace only if the failure is not an ex-info of ours. Failures of a user's function were reported before, so
@@ -221,5 +221,5 @@
     (doto (runner/daemon (str "quorate-apply-" (:name node))
                          (fn []
                            (when-not (survives! node "apply" (fn [] (noted! problem #(poll-applies! node outcomes sink))))
-                             (swap! problem #(or % "Applying entries stopped after an internal error of Quorate, see the log. Restart the node.")))))
+                             (swap! problem #(or % "Applying entries stopped after an internal Quorate error; see the log. Restart the node.")))))
       (.start))))

@@ -1,5 +1,5 @@
 (ns quorate.impl.node.submissions
-  "Submits entries that return a future."
+  "Submits entries and returns futures of their results."
   (:require [quorate.impl.node.commands :as commands]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.node :as node])
@@ -8,20 +8,20 @@
 (set! *warn-on-reflection* true)
 
 (defn- failure?
-  "True for an ex-info of Quorate, which callbacks get instead of a result."
+  "True if `x` is a Quorate error, which callbacks receive in place of a result."
   [x]
   (let [error (:error (ex-data x))]
     (and (qualified-keyword? error)
          (= "raft" (namespace error)))))
 
 (defn submit!
-  "Submits `entry`, with the user's `id` unless that is nil. Returns a CompletableFuture of its result. `command-of` is for the monitor.
-  Throws like [[commands/submit!]], and `:raft/shutdown`."
+  "Submits `entry`, with the user's `id` unless that is nil. Returns a CompletableFuture of its result. `command-of` is
+  for the monitor. Throws like [[commands/submit!]], and `:raft/shutdown`."
   ^Answer [rt entry id timeout-ms command-of]
-  (let [answer (node/answer rt)
-        shut   #(errors/from-code 1 "The node is closed.")]
+  (let [answer       (node/answer rt)
+        closed-error #(errors/from-code 1 "The node is closed.")]
     (when (node/closed? rt)
-      (throw (shut)))
+      (throw (closed-error)))
     (commands/submit! rt entry id
                       (fn [result]
                         (if (failure? result)
@@ -34,5 +34,5 @@
                       timeout-ms command-of)
     ;; With `:compat :strict` a node that was closed meanwhile silently ignores the entry.
     (when (and (node/strict? rt) (node/closed? rt))
-      (.completeExceptionally answer (shut)))
+      (.completeExceptionally answer (closed-error)))
     answer))

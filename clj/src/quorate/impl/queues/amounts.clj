@@ -12,12 +12,13 @@
   (let [x (if (instance? Map x) (from-java/clojure-map x) x)]
     (when-not (and (map? x) (every? (fn [[what n]] (and (contains? known what) (pos-int? n))) x))
       (throw (errors/error :raft/invalid
-                           (str k " of " (name function) " must be a map of " (str/join ", " (sort known)) " to positive whole numbers, not " (pr-str x) ".")
+                           (str k " of " (name function) " must be a map of " (str/join ", " (sort known))
+                                " to positive integers, not " (pr-str x) ".")
                            {:key k})))
     (not-empty x)))
 
 (defn check!
-  "[[options/check!]] where `amounts` maps some options to the keys that their maps may have."
+  "Like [[options/check!]], but also validates map-valued options. `amounts` maps each to its allowed keys."
   [function known amounts opts]
   (let [opts  (if (instance? Map opts) (from-java/clojure-map opts) opts)
         given (when (map? opts) (into {} (remove (comp nil? val)) (select-keys opts (keys amounts))))]

@@ -1,5 +1,5 @@
 (ns quorate.impl.queues.append
-  "Adding an entry to a queue or a log that may be full. Then the write waits for room, until its time is up."
+  "Appends to a queue or log, waiting for capacity up to the timeout if it is full."
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.data.transaction :as transaction]
             [quorate.impl.node :as node]
@@ -14,23 +14,29 @@
 (set! *unchecked-math* :warn-on-boxed)
 
 (defn full
-  "The ex-info for a write that found no room. `what` is \"queue\" or \"log\"."
-  [what place-name data]
+  "The `:queues/full` error. `what` is \"queue\" or \"log\"."
+  [what target-name data]
   (errors/error :queues/full
-                (str "The " what " " (pr-str place-name) " was full all the time, so nothing was written. "
+                (str "The " what " " (pr-str target-name) " is full, so nothing was written. "
                      (if-let [slowest (:slowest data)]
-                       (str "Its slowest reader, " (pr-str slowest) ", is " (:behind data) " entries behind; if it is gone for good, use forget!.")
-                       "Let more be taken out, or raise its :limit."))
-                (assoc data :name place-name)))
+                       (str "Its slowest reader, " (pr-str slowest) ", is " (:behind data)
+                            " entries behind; if it is no longer used, remove it with forget!.")
+                       "Consume entries faster or raise its :limit."))
+                (assoc data :name target-name)))
 
-;; An addition: `:writes`; `:limits`, a function that returns guards, which may change; `:check`, nil or `[[:absent k] f]`, where `(f)` is the result if
-;; the key is there, and `:there?`, a function that tells whether this process has it; `:result`, a function of the outcome; `:why-full`, one that returns the ex-info when the time is up.
+;; An append request is a map:
+;;     :writes     the encoded writes
+;;     :limits     returns the current capacity guards
+;;     :check      for deduplication: nil or `[[:absent k] f]`, where `(f)` is the result if k exists
+;;     :there?     returns whether k exists on the local replica
+;;     :result     maps the outcome to the result
+;;     :why-full   returns the error to raise on timeout
 
 (defn- attempt!
-  "Submits the addition once. Completes `out`, or calls `(no-room seen)`, see [[backpressure/seen]]."
-  [rt room timeout-ms {:keys [writes limits check result]} ^Answer out no-room]
+  "Submits the request once. Completes `out`, or calls `(on-full seen)`; see [[backpressure/seen]]."
+  [rt backpressure timeout-ms {:keys [writes limits check result]} ^Answer out on-full]
   (try
-    (let [seen   (backpressure/seen room)
+    (let [seen   (backpressure/seen backpressure)
           guards (into (if check [(first check)] []) (limits))]
       (.whenComplete (entries/submit! rt :append guards writes timeout-ms)
                      (reify BiConsumer
@@ -39,40 +45,40 @@
                            (cond failure                                   (.completeExceptionally out failure)
                                  (:succeeded? outcome)                     (.complete out (result outcome))
                                  (and check (= 0 (:failed-guard outcome))) (.complete out ((second check)))
-                                 :else                                     (no-room seen))
+                                 :else                                     (on-full seen))
                            (catch Throwable t
                              (.completeExceptionally out t)))))))
     (catch Throwable t
       (.completeExceptionally out t))))
 
 (defn- limited!
-  "An addition that may have to wait. No attempt begins after `timeout-ms`, and each waits that long for its answer: while one is on its way, nobody can say
-  that nothing was written."
-  ^Answer [rt room timeout-ms {:keys [why-full] :as addition}]
+  "Appends subject to a limit. No attempt starts after `timeout-ms`, but one in flight may take that long again,
+  because its outcome must be known before reporting that nothing was written."
+  ^Answer [rt backpressure timeout-ms {:keys [why-full] :as request}]
   (let [out   (node/answer rt)
-        phase (atom :waiting) ; or :flying, or :late
+        phase (atom :waiting) ; or :in-flight or :late
         full! (fn [] (.completeExceptionally out (try (why-full) (catch Throwable t t))))
-        again (fn again []
-                (when (and (not (.isDone out)) (compare-and-set! phase :waiting :flying))
-                  (attempt! rt room timeout-ms addition out
+        retry (fn retry []
+                (when (and (not (.isDone out)) (compare-and-set! phase :waiting :in-flight))
+                  (attempt! rt backpressure timeout-ms request out
                             (fn [seen]
-                              (if (compare-and-set! phase :flying :waiting)
-                                (do (backpressure/wait! room seen again)
-                                    (when (.isDone out) (backpressure/leave! room again)))
-                                ;; Not on this thread, which answers: `why-full` may wait for a read.
+                              (if (compare-and-set! phase :in-flight :waiting)
+                                (do (backpressure/wait! backpressure seen retry)
+                                    (when (.isDone out) (backpressure/leave! backpressure retry)))
+                                ;; `why-full` may block on a read, so leave the callback thread.
                                 (runner/later! 0 full!))))))]
-    (again)
+    (retry)
     (let [timer (runner/later! timeout-ms (fn []
                                             (when (= :waiting (first (reset-vals! phase :late)))
                                               (full!))))]
       (.whenComplete out (reify BiConsumer
                            (accept [_ _ _]
                              (.cancel ^CompletableFuture timer false)
-                             (backpressure/leave! room again)))))
+                             (backpressure/leave! backpressure retry)))))
     out))
 
 (defn- plain!
-  "An addition that never waits."
+  "Appends without a limit."
   ^Answer [rt timeout-ms {:keys [writes check result]}]
   (let [out (node/answer rt)]
     (.whenComplete (entries/submit! rt :append (if check [(first check)] []) writes timeout-ms)
@@ -85,20 +91,20 @@
     out))
 
 (defn- join!
-  "Makes the addition a part of the transaction `t`. If there is no room, the transaction fails."
+  "Enlists the request in the transaction `t`, which fails if the target is full."
   [t rt {:keys [writes limits check there? why-full]}]
-  (let [again (fn [_] nil)]
+  (let [retry (fn [_] nil)]
     (if (and check (there?))
-      (transaction/join! t rt {:guards [(into [:exists] (rest (first check)))], :refused again})
+      (transaction/join! t rt {:guards [(into [:exists] (rest (first check)))], :refused retry})
       (do (when check
-            (transaction/join! t rt {:guards [(first check)], :refused again}))
+            (transaction/join! t rt {:guards [(first check)], :refused retry}))
           (transaction/join! t rt {:guards (limits), :writes writes, :refused (fn [_] (throw (why-full)))})))))
 
 (defn add!
-  "Submits an addition. Returns a CompletableFuture of its result; nil in a transaction."
-  ^Answer [rt room timeout-ms addition]
+  "Submits an append request. Returns a CompletableFuture of its result, or nil in a transaction."
+  ^Answer [rt backpressure timeout-ms request]
   (if-let [t (transaction/running-here)]
-    (join! t rt addition)
-    (if (seq ((:limits addition)))
-      (limited! rt room timeout-ms addition)
-      (plain! rt timeout-ms addition))))
+    (join! t rt request)
+    (if (seq ((:limits request)))
+      (limited! rt backpressure timeout-ms request)
+      (plain! rt timeout-ms request))))

@@ -1,6 +1,6 @@
 (ns quorate.impl.queues.backpressure
-  "Writes that wait because a queue or log has reached its limit. When something has left, some of them are tried again; the cluster decides whether
-  there is room, never this process."
+  "Parks writes to a full queue or log, and retries a batch of them when capacity may have been freed. Only the cluster
+  decides whether a write fits."
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.task-queues :as task-queues])
@@ -9,78 +9,84 @@
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-(def ^:private ^:const waiting-max "Writes of one process that wait for room." 65536)
-(def ^:private ^:const at-once "Writes that are tried again when something has left." 64)
+(def ^:private ^:const waiting-max "Maximum parked writes per queue or log in this process." 65536)
+(def ^:private ^:const batch-size "Writes retried per signal." 64)
 
-;; `waiting` are functions without arguments. `state`, an atom, has `:unhang!`, the result of `(hang! ring)`, after which `ring` is called whenever something
-;; has left, until that is called, `:rings`, how often it was, and `:closed?`. Both are used under the monitor of the room.
-(deftype-once Room [^LinkedHashSet waiting state hang! lane])
+;; `waiting` holds retry functions. The atom `state` has `:unsubscribe!` while subscribed, a count of `:signals`, and
+;; `:closed?`. Both are guarded by this object's monitor.
+(deftype-once Backpressure [^LinkedHashSet waiting state subscribe! lane])
 
 (defn- close!
-  "The node is closed: all try again, and so learn that."
-  [^Room room]
-  (run! (fn [again] (again))
-        (locking room
-          (swap! (.-state room) assoc :closed? true)
-          (vec (.toArray ^LinkedHashSet (.-waiting room))))))
+  "Retries all parked writes after the node has closed, so that they fail."
+  [^Backpressure backpressure]
+  (run! (fn [retry] (retry))
+        (locking backpressure
+          (swap! (.-state backpressure) assoc :closed? true)
+          (vec (.toArray ^LinkedHashSet (.-waiting backpressure))))))
 
-(defn room
-  "`(hang! ring)` begins to call `ring` when something leaves, and returns a function that ends that."
-  [rt hang!]
-  (let [room (Room. (LinkedHashSet.) (atom {:rings 0}) hang! (task-queues/lane (:pool rt)))]
-    (swap! (:at-close rt) conj (fn [] (close! room)))
-    room))
+(defn backpressure
+  "`(subscribe! notify)` must arrange for `notify` to be called when capacity is freed, and return a function that
+  unsubscribes."
+  [rt subscribe!]
+  (let [backpressure (Backpressure. (LinkedHashSet.) (atom {:signals 0}) subscribe! (task-queues/lane (:pool rt)))]
+    (swap! (:at-close rt) conj (fn [] (close! backpressure)))
+    backpressure))
 
 (defn seen
-  "For [[wait!]]: to be read before an attempt."
-  [^Room room]
-  (:rings @(.-state room)))
+  "The signal count. Read it before an attempt and pass it to [[wait!]]."
+  [^Backpressure backpressure]
+  (:signals @(.-state backpressure)))
 
-(defn- next-ones!
-  "Some of those that wait. If there are none, nobody needs to know any more when something leaves."
-  [^Room room]
-  (locking room
-    (let [^LinkedHashSet waiting (.-waiting room)
-          {:keys [unhang!]}   (swap! (.-state room) update :rings inc)]
-      (when (and unhang! (.isEmpty waiting))
-        (swap! (.-state room) dissoc :unhang!)
-        (unhang!))
-      (let [found (into [] (take at-once) waiting)]
+(defn- next-batch!
+  "Dequeues the next writes to retry, and unsubscribes if there are none."
+  [^Backpressure backpressure]
+  (locking backpressure
+    (let [^LinkedHashSet waiting (.-waiting backpressure)
+          {:keys [unsubscribe!]}   (swap! (.-state backpressure) update :signals inc)]
+      (when (and unsubscribe! (.isEmpty waiting))
+        (swap! (.-state backpressure) dissoc :unsubscribe!)
+        (unsubscribe!))
+      (let [found (into [] (take batch-size) waiting)]
         (run! #(.remove waiting %) found)
         found))))
 
-(defn ring!
-  "Something has left, or may have."
-  [^Room room]
-  (task-queues/offer! (.-lane room) (fn [] (run! (fn [again] (again)) (next-ones! room)))))
+(defn signal!
+  "Signals that capacity may have been freed."
+  [^Backpressure backpressure]
+  (task-queues/offer! (.-lane backpressure) (fn [] (run! (fn [retry] (retry)) (next-batch! backpressure)))))
 
 (defn wait!
-  "Calls `again` when there may be room: now, if something has left since [[seen]] returned `seen-before`. Throws ex-info `:raft/overloaded`."
-  [^Room room seen-before again]
-  (let [now? (locking room
-               (let [{:keys [unhang! rings closed?]} @(.-state room)]
+  "Calls `retry` once there may be capacity, immediately if there has been a signal since `seen-before`. Throws ex-info
+  `:raft/overloaded`."
+  [^Backpressure backpressure seen-before retry]
+  (let [now? (locking backpressure
+               (let [{:keys [unsubscribe! signals closed?]} @(.-state backpressure)]
                  (cond
                    closed?
                    true
 
-                   (nil? unhang!)
-                   (swap! (.-state room) assoc :unhang! ((.-hang! room) (fn [] (ring! room))))
+                   (nil? unsubscribe!)
+                   (swap! (.-state backpressure) assoc :unsubscribe!
+                          ((.-subscribe! backpressure) (fn [] (signal! backpressure))))
 
-                   (not= rings seen-before)
+                   (not= signals seen-before)
                    true
 
-                   (>= (.size ^LinkedHashSet (.-waiting room)) (long waiting-max))
-                   (throw (errors/error :raft/overloaded (str waiting-max " writes wait for room already. Wait for some to finish, then retry.")
+                   (>= (.size ^LinkedHashSet (.-waiting backpressure)) (long waiting-max))
+                   (throw (errors/error :raft/overloaded
+                                        (str waiting-max
+                                             " writes are already waiting for capacity. "
+                                             "Wait for some to finish, then retry.")
                                         {:limit waiting-max}))
 
                    :else
-                   (do (.add ^LinkedHashSet (.-waiting room) again)
+                   (do (.add ^LinkedHashSet (.-waiting backpressure) retry)
                        false))))]
     (when now?
-      (again))))
+      (retry))))
 
 (defn leave!
-  "`again` waits no longer, so it must not take the turn of those behind it."
-  [^Room room again]
-  (locking room
-    (.remove ^LinkedHashSet (.-waiting room) again)))
+  "Unparks an abandoned write, so that it does not use up a retry slot."
+  [^Backpressure backpressure retry]
+  (locking backpressure
+    (.remove ^LinkedHashSet (.-waiting backpressure) retry)))

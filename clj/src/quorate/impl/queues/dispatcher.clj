@@ -1,10 +1,10 @@
 (ns quorate.impl.queues.dispatcher
-  "Hands the jobs of one queue to the threads of this process that wait for one. They share each take: it asks for as many jobs as there are threads for
-  which no other take is on its way.
+  "Dispatches a queue's jobs to local consumers. Polls are shared: each requests one job per waiting consumer that is
+  not already covered by a poll in flight.
 
-  If there are too few, a bell tells when to ask again. It is hung up before the last look, so nothing that comes in between is missed.
-
-  A taker is told that there is no job only after a take that was sent after its call has found too few, however short its timeout."
+  When the queue runs dry, a watch triggers the next poll. The watch is registered before the final poll, so no job is
+  missed. However short its timeout, a consumer is told that the queue is empty only after a poll sent after its call
+  has come up short."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.node :as node]
@@ -22,201 +22,212 @@
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-(def ^:private ^:const waiting-max "Takes of one process that wait for a job." 65536)
-(def ^:private ^:const take-max "Jobs that one command asks for." 1024)
-(def ^:private ^:const flights-max "Takes on their way: who comes a moment late need not wait until the one before is answered." 8)
-(def ^:private ^:const again-ms "The pause after a take has failed." 500)
+(def ^:private ^:const waiting-max "Maximum waiting consumers per queue in this process." 65536)
+(def ^:private ^:const take-max "Maximum jobs per poll." 1024)
+(def ^:private ^:const in-flight-max "Maximum concurrent polls. Allowing several saves late arrivals a round trip." 8)
+(def ^:private ^:const retry-ms "Delay after a failed poll." 500)
 
-;; `sent` takes were sent before its call. `looked` completes when a later one has found too few jobs.
-(deftype-once Taker [^Answer out within-ms ^long sent ^CompletableFuture looked])
+;; `sent` counts the polls sent before this consumer arrived. `found-empty` completes when a later one comes up short.
+(deftype-once Taker [^Answer out within-ms ^long sent ^CompletableFuture found-empty])
 
-;; `waiting` are takers. `state`, an atom, has `:flights`, how many takes are on their way; `:asked`, for how many jobs; `:sent`, how many takes so far;
-;; `:rung?`, something came after the last take was sent; `:bell`, the number of the bell, or nil. Both are used under the monitor of the desk.
-(deftype-once Desk [queue ^ArrayDeque waiting state lane])
+;; `waiting` holds Takers. The atom `state` has `:in-flight` (outstanding polls), `:asked` (the jobs they request),
+;; `:sent` (total polls), `:notified?` (a job arrived since the last poll) and `:watch` (an id or nil). Both are guarded
+;; by the dispatcher's monitor.
+(deftype-once Dispatcher [queue ^ArrayDeque waiting state lane])
 
-(defn- runtime [^Desk desk]
-  (:rt (.-queue desk)))
+(defn- runtime [^Dispatcher dispatcher]
+  (:rt (.-queue dispatcher)))
 
-(declare ask!)
+(declare poll!)
 
-(defn- ring! [^Desk desk]
-  (when-not (:rung? @(.-state desk))
+(defn- notify! [^Dispatcher dispatcher]
+  (when-not (:notified? @(.-state dispatcher))
     ;; The events thread must not wait for the monitor.
-    (task-queues/offer! (.-lane desk) (fn []
-                                        (locking desk
-                                          (swap! (.-state desk) assoc :rung? true))
-                                        (ask! desk)))))
+    (task-queues/offer! (.-lane dispatcher) (fn []
+                                              (locking dispatcher
+                                                (swap! (.-state dispatcher) assoc :notified? true))
+                                              (poll! dispatcher)))))
 
-(defn- remove-bell! [^Desk desk]
-  (when-let [hung (:bell @(.-state desk))]
-    (swap! (.-state desk) dissoc :bell)
-    (notifier/remove! (runtime desk) hung)))
+(defn- remove-watch! [^Dispatcher dispatcher]
+  (when-let [watch (:watch @(.-state dispatcher))]
+    (swap! (.-state dispatcher) dissoc :watch)
+    (notifier/remove! (runtime dispatcher) watch)))
 
-(defn- gone [^Taker taker]
+(defn- done? [^Taker taker]
   (.isDone ^Answer (.-out taker)))
 
-(defn- begin!
-  "`[jobs number]`: how many jobs to ask for, and the number of that take. Nil if nobody waits, or takes for all are on their way."
-  [^Desk desk]
-  (locking desk
-    (let [^ArrayDeque waiting (.-waiting desk)
-          {:keys [flights asked sent]} @(.-state desk)]
-      (.removeIf waiting (reify Predicate (test [_ taker] (gone taker))))
+(defn- begin-poll!
+  "Reserves a poll and returns `[job-count poll-number]`, or nil if none is needed or allowed."
+  [^Dispatcher dispatcher]
+  (locking dispatcher
+    (let [^ArrayDeque waiting (.-waiting dispatcher)
+          {:keys [in-flight asked sent]} @(.-state dispatcher)]
+      (.removeIf waiting (reify Predicate (test [_ taker] (done? taker))))
       (if (.isEmpty waiting)
-        (do (remove-bell! desk)
+        (do (remove-watch! dispatcher)
             nil)
         (let [n (min (- (.size waiting) (long asked)) (long take-max))]
-          (when (and (pos? n) (< (long flights) (long flights-max)))
-            (swap! (.-state desk) assoc :flights (inc (long flights)), :asked (+ (long asked) n), :sent (inc (long sent)), :rung? false)
+          (when (and (pos? n) (< (long in-flight) (long in-flight-max)))
+            (swap! (.-state dispatcher) assoc :in-flight (inc (long in-flight)), :asked (+ (long asked) n), :sent
+                   (inc (long sent)), :notified? false)
             [n (inc (long sent))]))))))
 
-(defn- landed!
-  "A take of `asked` jobs is over."
-  [^Desk desk asked]
-  (locking desk
-    (swap! (.-state desk) #(-> %
-                               (update :flights dec)
-                               (update :asked - asked)))))
+(defn- end-poll!
+  "Releases the reservation of a poll for `asked` jobs."
+  [^Dispatcher dispatcher asked]
+  (locking dispatcher
+    (swap! (.-state dispatcher) #(-> %
+                                     (update :in-flight dec)
+                                     (update :asked - asked)))))
 
 (defn- next-taker!
-  "The next who still waits, or nil."
-  ^Taker [^Desk desk]
-  (let [taker (locking desk (.pollFirst ^ArrayDeque (.-waiting desk)))]
-    (if (and taker (gone taker))
-      (recur desk)
+  "Dequeues the next consumer that is still waiting, or returns nil."
+  ^Taker [^Dispatcher dispatcher]
+  (let [taker (locking dispatcher (.pollFirst ^ArrayDeque (.-waiting dispatcher)))]
+    (if (and taker (done? taker))
+      (recur dispatcher)
       taker)))
 
 (defn- hand-over!
-  "Gives `job` to `taker`; if that is nil, or waits no longer, to the next, or back to the queue."
-  [desk job ^Taker taker]
+  "Gives `job` to `taker`, or to the next consumer if it has given up. Requeues the job if there is none."
+  [dispatcher job ^Taker taker]
   (if taker
-    ;; The time runs first: completing may call a function that works on the job.
+    ;; Start the visibility timeout first, because completing the future may process the job synchronously.
     (do (when-let [ms (.-within-ms taker)]
-          (job/end-within! job ms))
+          (job/start-timeout! job ms))
         (when-not (.complete ^Answer (.-out taker) job)
-          (job/forget-time! job)
-          (recur desk job (next-taker! desk))))
+          (job/cancel-timeout! job)
+          (recur dispatcher job (next-taker! dispatcher))))
     (job/give-back-unseen! job)))
 
 (defn- deliver!
-  "Hands out what was taken, each job in a callback of its own, so that no taker holds up the others. What was taken too often without an end is dead."
-  [^Desk desk {:keys [revision results]}]
-  (let [queue (.-queue desk)
+  "Delivers each job in its own callback, so that consumers do not block each other. Dead-letters jobs that have
+  exhausted their attempts."
+  [^Dispatcher dispatcher {:keys [revision results]}]
+  (let [queue (.-queue dispatcher)
         jobs  (mapv #(job/job queue revision %) (:entries (first results)))
         dead? (fn [{:keys [attempt]}] (> (long attempt) (long (:attempts queue))))]
-    (runner/offer-each! (:callbacks (runtime desk))
-                        (fn [[job taker]] (hand-over! desk job taker))
-                        (mapv (fn [job] [job (next-taker! desk)]) (remove dead? jobs)))
+    (runner/offer-each! (:callbacks (runtime dispatcher))
+                        (fn [[job taker]] (hand-over! dispatcher job taker))
+                        (mapv (fn [job] [job (next-taker! dispatcher)]) (remove dead? jobs)))
     (doseq [job (filter dead? jobs)]
-      (job/dead! job "It was given back, or its process ended, at each attempt."))))
+      (job/dead! job "On every attempt, the job was released or its process exited."))))
 
 (defn- too-few!
-  "The take `number` has found too few jobs. Returns whether somebody came after it was sent, and no other take is on its way."
-  [^Desk desk ^long number]
-  (let [[waiting flights] (locking desk [(vec (.toArray ^ArrayDeque (.-waiting desk))) (:flights @(.-state desk))])
-        later?            (fn [^Taker taker] (<= number (.-sent taker)))]
+  "Records that poll `number` came up short. Returns true if a consumer arrived after it and no poll is in flight."
+  [^Dispatcher dispatcher ^long number]
+  (let [[waiting in-flight] (locking dispatcher
+                              [(vec (.toArray ^ArrayDeque (.-waiting dispatcher))) (:in-flight @(.-state dispatcher))])
+        later?              (fn [^Taker taker] (<= number (.-sent taker)))]
     (doseq [^Taker taker (remove later? waiting)]
-      (.complete ^CompletableFuture (.-looked taker) nil))
-    (and (zero? (long flights)) (some later? waiting))))
+      (.complete ^CompletableFuture (.-found-empty taker) nil))
+    (and (zero? (long in-flight)) (some later? waiting))))
 
-(defn- again?
-  "Whether to ask again now, after a take that found `enough?` jobs or not."
-  [^Desk desk enough?]
-  (locking desk
-    (let [{:keys [bell rung?]} @(.-state desk)]
+(defn- poll-again?
+  "True if another poll should be sent now. Registers the watch if the last poll did not find `enough?` jobs."
+  [^Dispatcher dispatcher enough?]
+  (locking dispatcher
+    (let [{:keys [watch notified?]} @(.-state dispatcher)]
       (cond
-        (or rung? enough?) true
-        bell               false
-        :else              (do (swap! (.-state desk) assoc
-                                      :bell (notifier/hang! (runtime desk) (:ready (.-queue desk)) false (fn [] (ring! desk)))
-                                      ;; Another take must begin after this.
-                                      :rung? true)
-                               true)))))
+        (or notified? enough?) true
+        watch                  false
+        :else                  (do (swap! (.-state dispatcher) assoc
+                                          :watch (notifier/register! (runtime dispatcher) (:ready (.-queue dispatcher))
+                                                                     false (fn [] (notify! dispatcher)))
+                                          ;; Poll once more after registering.
+                                          :notified? true)
+                                   true)))))
 
 (defn- closed []
   (errors/error :raft/shutdown "The store was closed."))
 
-(defn- fail-all! [desk failure]
-  (when-let [taker (next-taker! desk)]
+(defn- fail-all! [dispatcher failure]
+  (when-let [taker (next-taker! dispatcher)]
     (.completeExceptionally ^Answer (.-out taker) failure)
-    (recur desk failure)))
+    (recur dispatcher failure)))
 
 (defn- failed!
-  "Nothing was taken: this process's former session is still ending, for example."
-  [^Desk desk failure]
-  (if (or (node/closed? (runtime desk)) (= :raft/shutdown (:error (ex-data failure))))
-    (fail-all! desk failure)
+  "Handles a failed poll, for example while the previous session is being cleaned up."
+  [^Dispatcher dispatcher failure]
+  (if (or (node/closed? (runtime dispatcher)) (= :raft/shutdown (:error (ex-data failure))))
+    (fail-all! dispatcher failure)
     (do (log/debug failure "Taking jobs failed; trying again.")
-        (runner/later! again-ms (fn [] (ask! desk))))))
+        (runner/later! retry-ms (fn [] (poll! dispatcher))))))
 
-(defn- answered! [desk [asked number] outcome failure]
+(defn- answered! [dispatcher [asked number] outcome failure]
   (let [failure (or failure
                     (try
-                      (deliver! desk outcome)
+                      (deliver! dispatcher outcome)
                       nil
                       (catch Throwable t t)))]
-    (landed! desk asked)
+    (end-poll! dispatcher asked)
     (try
       (if failure
-        (failed! desk failure)
+        (failed! dispatcher failure)
         (let [enough?  (= asked (count (:entries (first (:results outcome)))))
-              unasked? (and (not enough?) (too-few! desk number))]
-          (when (or (again? desk enough?) unasked?)
-            (ask! desk))))
+              unasked? (and (not enough?) (too-few! dispatcher number))]
+          (when (or (poll-again? dispatcher enough?) unasked?)
+            (poll! dispatcher))))
       (catch Throwable t
-        (failed! desk t)))))
+        (failed! dispatcher t)))))
 
-(defn- ask!
-  "Takes as many jobs as are waited for, unless that is under way."
-  [^Desk desk]
-  (when-let [[asked :as flight] (begin! desk)]
+(defn- poll!
+  "Polls for the waiting consumers that are not covered yet."
+  [^Dispatcher dispatcher]
+  (when-let [[asked :as poll] (begin-poll! dispatcher)]
     (try
-      (let [{:keys [rt ready held]} (.-queue desk)]
-        (.whenComplete (entries/submit! rt :take [] [[:take ready held asked]] job/decided-ms)
-                       (reify BiConsumer (accept [_ outcome failure] (answered! desk flight outcome failure)))))
+      (let [{:keys [rt ready held]} (.-queue dispatcher)]
+        (.whenComplete (entries/submit! rt :take [] [[:take ready held asked]] job/background-timeout-ms)
+                       (reify BiConsumer (accept [_ outcome failure] (answered! dispatcher poll outcome failure)))))
       (catch Throwable t
-        (landed! desk asked)
-        (failed! desk t)))))
+        (end-poll! dispatcher asked)
+        (failed! dispatcher t)))))
 
-(defn desk
-  "The desk of `queue`. Who waits there fails when the node is closed."
+(defn dispatcher
+  "Creates the dispatcher for `queue`. Waiting consumers fail when the node closes."
   [{:keys [rt] :as queue}]
-  (let [desk (Desk. queue (ArrayDeque.) (atom {:flights 0, :asked 0, :sent 0}) (task-queues/lane (:pool rt)))]
-    (swap! (:at-close rt) conj (fn [] (fail-all! desk (closed))))
-    desk))
+  (let [dispatcher (Dispatcher. queue (ArrayDeque.) (atom {:in-flight 0, :asked 0, :sent 0})
+                                (task-queues/lane (:pool rt)))]
+    (swap! (:at-close rt) conj (fn [] (fail-all! dispatcher (closed))))
+    dispatcher))
 
-(defn- line-up! ^Taker [^Desk desk out within-ms]
-  (locking desk
-    (when (>= (.size ^ArrayDeque (.-waiting desk)) (long waiting-max))
-      (throw (errors/error :raft/overloaded (str waiting-max " threads wait for jobs of this queue already. Wait for some to finish, then retry.")
+(defn- enqueue! ^Taker [^Dispatcher dispatcher out within-ms]
+  (locking dispatcher
+    (when (>= (.size ^ArrayDeque (.-waiting dispatcher)) (long waiting-max))
+      (throw (errors/error :raft/overloaded
+                           (str waiting-max
+                                " consumers are already waiting on this queue. Wait for some to finish, then retry.")
                            {:limit waiting-max})))
-    (let [taker (Taker. out within-ms (:sent @(.-state desk)) (CompletableFuture.))]
-      (.add ^ArrayDeque (.-waiting desk) taker)
+    (let [taker (Taker. out within-ms (:sent @(.-state dispatcher)) (CompletableFuture.))]
+      (.add ^ArrayDeque (.-waiting dispatcher) taker)
       taker)))
 
 (defn- unless-answered!
-  "Calls `f` after `ms`, unless `taker` has its answer by then."
+  "Calls `f` after `ms` unless `taker` has completed."
   [^Taker taker ms f]
   (let [timer (runner/later! ms f)]
     (.whenComplete ^Answer (.-out taker) (reify BiConsumer (accept [_ _ _] (.cancel timer false))))))
 
-(defn- time-is-over!
-  "Answers nil as soon as the queue is known to have no job for `taker`. Fails if that is still unknown after `left-ms`."
+(defn- on-timeout!
+  "Completes `taker` with nil once the queue is known to be empty, or fails it after `left-ms`."
   [^Taker taker ^long left-ms]
   (let [^Answer out (.-out taker)]
-    (.thenRun ^CompletableFuture (.-looked taker) (fn [] (.complete out nil)))
+    (.thenRun ^CompletableFuture (.-found-empty taker) (fn [] (.complete out nil)))
     (when-not (.isDone out)
       (unless-answered! taker (max 0 left-ms)
-                        #(.completeExceptionally out (errors/error :raft/command-timeout "The cluster did not tell in time whether there is a job; try again."))))))
+                        #(.completeExceptionally out
+                                                 (errors/error :raft/command-timeout
+                                                               "Timed out polling for a job; try again."))))))
 
 (defn take!
   "See [[quorate.queues/take!]]."
-  ^Answer [^Desk desk {:keys [timeout-ms within-ms]}]
-  (let [rt (runtime desk)]
+  ^Answer [^Dispatcher dispatcher {:keys [timeout-ms within-ms]}]
+  (let [rt (runtime dispatcher)]
     (when (node/closed? rt)
       (throw (closed)))
-    (let [taker (line-up! desk (Answer/claim) within-ms)]
+    (let [taker (enqueue! dispatcher (Answer/claim) within-ms)]
       (when timeout-ms
-        (unless-answered! taker timeout-ms #(time-is-over! taker (- (long (:timeout-ms (.-queue desk))) (long timeout-ms)))))
-      (ask! desk)
+        (unless-answered! taker timeout-ms
+                          #(on-timeout! taker (- (long (:timeout-ms (.-queue dispatcher))) (long timeout-ms)))))
+      (poll! dispatcher)
       (.-out taker))))

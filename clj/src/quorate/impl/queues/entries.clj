@@ -1,16 +1,16 @@
 (ns quorate.impl.queues.entries
-  "Where queues and logs keep their entries, and how they write them.
+  "The key layout of queues and logs, and low-level access to it.
 
-      [:quorate.queues/queue name :ready r p & id]   a job, appended at the revision r as write p of its transaction, with the id that the user gave it
-      [:quorate.queues/queue name :held r p & id]    the same while a process has it
-      [:quorate.queues/queue name :later r p & id]   the same while it waits for its time
-      [:quorate.queues/id name id]                   true while such a job is there
-      [:quorate.queues/log name r p]                 an entry of a log
-      [:quorate.queues/reader name reader]           how far a reader has come, see `quorate.impl.queues.reader`
-      [:quorate.queues/readers name]                 how many readers there are
-      [:quorate.queues/old name]                     the revision before which entries are older than :keep allows
+      [:quorate.queues/queue name :ready r p & id]   a job, written at revision r as write p, with an optional id
+      [:quorate.queues/queue name :held r p & id]    a job held by a consumer
+      [:quorate.queues/queue name :later r p & id]   a delayed job
+      [:quorate.queues/id name id]                   true while a job with this id exists
+      [:quorate.queues/log name r p]                 a log entry
+      [:quorate.queues/reader name reader]           a reader's position; see `quorate.impl.queues.reader`
+      [:quorate.queues/readers name]                 the number of readers
+      [:quorate.queues/old name]                     the revision up to which entries are past their retention time
 
-  Keys and values are bytes here, as `quorate.impl.data.encoded` has them."
+  Keys and values are passed as bytes; see `quorate.impl.data.encoded`."
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.keys :as keys]
@@ -26,35 +26,35 @@
 (set! *unchecked-math* :warn-on-boxed)
 
 (defn key-bytes
-  "The bytes of the key `k`. Throws ex-info `:raft/unreadable`."
+  "Encodes the key `k`. Throws ex-info `:raft/unreadable`."
   ^bytes [k]
   (keys/encode kv-op/typed-space k))
 
 (defn prefix-bytes
-  "What the bytes of all keys begin with that begin with the elements of `k`. Throws ex-info `:raft/unreadable`."
+  "Encodes the vector `k` as a key prefix. Throws ex-info `:raft/unreadable`."
   ^bytes [k]
   (keys/encode-prefix kv-op/typed-space k))
 
-(defn key-end
-  "The end of a key that has `ids` as its last elements."
+(defn key-suffix
+  "Encodes `ids` as the last elements of a vector key."
   ^bytes [ids]
   (let [whole (key-bytes (vec ids))]
-    ;; After the space and the tag of the vector.
+    ;; Skip the key space byte and the vector tag.
     (Arrays/copyOfRange whole 2 (alength whole))))
 
-(defn moved
-  "The key `k`, which begins with `from`, with `to` in place of that."
+(defn replace-prefix
+  "Replaces the prefix `from` of the key `k` with `to`."
   ^bytes [^bytes k ^bytes from ^bytes to]
   (let [rest-bytes (- (alength k) (alength from))
         out        (Arrays/copyOf to (int (+ (alength to) rest-bytes)))]
     (System/arraycopy k (alength from) out (alength to) rest-bytes)
     out))
 
-(defn place-of
+(defn position-of
   "The elements of the key `k` after the prefix `from`: revision, position, and an id if there is one."
   [^bytes k ^bytes from]
-  ;; The rest of a vector's key is that of a shorter vector.
-  (keys/decode (moved k from (byte-array [kv-op/typed-space 0x30]))))
+  ;; The remaining elements decode as a vector of their own.
+  (keys/decode (replace-prefix k from (byte-array [kv-op/typed-space 0x30]))))
 
 (defn submit!
   "Submits `writes` under `guards`. Returns a CompletableFuture of the outcome, see [[kv-op/outcome]]."
@@ -62,7 +62,7 @@
   (change/send! rt operation guards writes timeout-ms))
 
 (defn declare!!
-  "Lets the store count what is below `prefix`. Waits for the cluster."
+  "Makes the store maintain totals for `prefix`. Blocks."
   [rt prefix timeout-ms]
   @(submit! rt :declare [] [[:declare prefix]] timeout-ms))
 
@@ -72,18 +72,19 @@
   (node/request! rt wire/read-kind :queues request timeout-ms decode))
 
 (defn total!
-  "A CompletableFuture of what the store counts below the declared `prefix`: `{:revision :count :bytes :appended {:count :bytes :weight}}`, where
-  `:revision` is that of the store, and `:declared`, the revision of the declaration or of the last restore."
+  "A CompletableFuture of the totals for a declared `prefix`:
+  `{:revision :declared :count :bytes :appended {:count :bytes :weight}}`. `:revision` is the store's; `:declared` is
+  that of the declaration or the last restore."
   ^Answer [rt consistency prefix timeout-ms]
   (ask! rt (kv-op/total-request encoded/coder (get wire/consistencies consistency) prefix) timeout-ms
         (fn [payload]
           (let [{:keys [revision create-revision value]} (kv-op/get-answer encoded/coder payload)]
             (when-not value
-              (throw (errors/error :raft/internal "The store does not count the entries of this queue or log.")))
+              (throw (errors/error :raft/internal "The store has no totals for this queue or log.")))
             (assoc (codec/decode value) :revision revision :declared create-revision)))))
 
 (defn scan!
-  "A CompletableFuture of the first entries below `prefix`, after the key `after` unless that is nil, as this process has them: see
+  "Scans one page under `prefix` on the local replica, after the key `after` if given. Returns a CompletableFuture; see
   [[kv-op/scan-answer]]."
   ^Answer [rt prefix after limit keys-only? timeout-ms]
   (ask! rt

@@ -1,7 +1,8 @@
 (ns quorate.impl.queues.job
-  "A job that this process has: until it is done, dead, or given back, or the process ends.
+  "A job held by this process until it is acknowledged, dead-lettered or released, or the process exits.
 
-  Each ending is one command that depends on the entry being as it was taken. So a job that went back meanwhile, and is another's, is left alone."
+  Each of these is one command, guarded by the revision at which the job was taken, so it cannot affect a job that has
+  since been redelivered."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
@@ -18,12 +19,13 @@
 
 (set! *warn-on-reflection* true)
 
-(def ^:const decided-ms "How long the engine tries to get a command decided on which nobody waits." 86400000)
-(def ^:private ^:const pause-max-ms "The longest pause before another attempt." 3600000)
+(def ^:const background-timeout-ms "How long the engine retries a command that no caller is waiting for." 86400000)
+(def ^:private ^:const backoff-max-ms "Maximum retry backoff." 3600000)
 
 (defn- lost [{:keys [id inside]}]
   (errors/error :queues/lost
-                (str "The job " (pr-str id) " is no longer this process's: it was finished before, or went back to the queue. Nothing was written.")
+                (str "The job " (pr-str id)
+                     " is no longer held by this process: it was already finished or requeued. Nothing was written.")
                 {:queue (:name (:queue inside)), :id id}))
 
 (defn- guards [{:keys [inside]}]
@@ -35,18 +37,18 @@
 
 (declare close!)
 
-(defn forget-time!
-  "Undoes [[end-within!]]."
+(defn cancel-timeout!
+  "Cancels the visibility timeout."
   [{:keys [inside]}]
   (when-let [timer @(:timer inside)]
     (.cancel ^CompletableFuture timer false)))
 
 (defn- ended!
-  "The command that ended the job was answered."
+  "Handles the outcome of [[end!]]."
   [{:keys [inside] :as job} ^Answer out outcome failure]
   (let [{:keys [state closed]} inside]
     (when-not failure
-      (forget-time! job))
+      (cancel-timeout! job))
     (cond
       failure               (do (reset! state :held)
                                 (when @closed (close! job))
@@ -57,7 +59,7 @@
                                 (.completeExceptionally out (lost job))))))
 
 (defn- end!
-  "Ends this process's turn by `writes`, which replace the job's entry. Returns a CompletableFuture of true; in a transaction nil."
+  "Replaces the held entry with `writes`. Returns a CompletableFuture of true, or nil in a transaction."
   ([job operation writes] (end! job operation writes (:timeout-ms (:queue (:inside job)))))
   ([{:keys [inside] :as job} operation writes timeout-ms]
    (let [{:keys [queue state held]} inside
@@ -71,7 +73,7 @@
                                              (reset! state :lost)
                                              (throw (lost job)))
                                   :done    (fn []
-                                             (forget-time! job)
+                                             (cancel-timeout! job)
                                              (reset! state :ended))})
          (throw (lost job)))
        (if (compare-and-set! state :held :ending)
@@ -86,13 +88,13 @@
          (failed rt (lost job)))))))
 
 (defn- free-id
-  "Writes that let the user's id of the job be used again."
+  "The writes that release the job's deduplication id."
   [{:keys [inside]}]
   (when-let [k (:id-key inside)]
     [[:delete k]]))
 
-(defn- home ^bytes [{:keys [held queue]} prefix]
-  (entries/moved held (:held queue) (get queue prefix)))
+(defn- key-in ^bytes [{:keys [held queue]} prefix]
+  (entries/replace-prefix held (:held queue) (get queue prefix)))
 
 (defn done!
   "See [[quorate.queues/done!]]."
@@ -107,49 +109,49 @@
     (end! job :dead (conj (vec (free-id job))
                           [:append (:dead-ready queue) (codec/encode (:types queue) letter)]))))
 
-(defn- pause-ms
-  "The pause after the attempt `n`: twice as long as the one before."
+(defn- backoff-ms
+  "The exponential backoff after attempt `n`."
   [{:keys [retry-ms]} n]
-  (long (min (double pause-max-ms) (* (double retry-ms) (Math/pow 2 (dec (long n)))))))
+  (long (min (double backoff-max-ms) (* (double retry-ms) (Math/pow 2 (dec (long n)))))))
 
 (defn retry!
-  "See [[quorate.queues/retry!]]. `reason` is for the dead letter after the last attempt."
+  "See [[quorate.queues/retry!]]. `reason` is recorded if the job is dead-lettered."
   ^Answer [{:keys [attempt inside] :as job} {:keys [delay-ms]} reason]
   (let [{:keys [queue raw]} inside
-        ms (or delay-ms (pause-ms queue attempt))]
+        ms (or delay-ms (backoff-ms queue attempt))]
     (cond
       (>= (long attempt) (long (:attempts queue)))
       (dead! job reason)
 
       (zero? (long ms))
-      (end! job :retry [[:put (home inside :ready) raw]])
+      (end! job :retry [[:put (key-in inside :ready) raw]])
 
       :else
-      (end! job :retry [[:put (home inside :later) raw {:ttl-ms ms, :home (home inside :ready)}]]))))
+      (end! job :retry [[:put (key-in inside :later) raw {:ttl-ms ms, :home (key-in inside :ready)}]]))))
 
-(defn mine?
-  "Whether nothing has ended the job yet."
+(defn held?
+  "True if the job has not been finished or released."
   [job]
   (= :held @(:state (:inside job))))
 
 (defn close!
-  "Gives the job back to its old place, unless it has ended."
+  "Requeues the job at its original position if it is still held."
   [{:keys [inside] :as job}]
   (transaction/check-outside "Closing a job")
   (reset! (:closed inside) true)
-  (when (and (mine? job) (not (node/closed? (:rt (:queue inside)))))
+  (when (and (held? job) (not (node/closed? (:rt (:queue inside)))))
     (try
-      (.whenComplete ^Answer (end! job :give-back [[:put (home inside :ready) (:raw inside)]] decided-ms)
+      (.whenComplete ^Answer (end! job :give-back [[:put (key-in inside :ready) (:raw inside)]] background-timeout-ms)
                      (reify BiConsumer
                        (accept [_ _ failure]
                          (when failure
-                           (log/debug failure "A job was not given back.")))))
+                           (log/debug failure "Failed to requeue a job.")))))
       (catch clojure.lang.ExceptionInfo e
         (when-not (= :raft/shutdown (:error (ex-data e)))
           (throw e))))))
 
 (defn give-back-unseen!
-  "Gives back a job that nobody has got: this was no attempt."
+  "Requeues an undelivered job without counting an attempt."
   [job]
   (close! (update-in job [:inside :raw] codec/less-taken)))
 
@@ -162,25 +164,26 @@
     nil))
 
 (defmethod print-method Job [{:keys [id attempt inside]} ^Writer out]
-  (.write out (str "#<quorate.queues/Job " (pr-str id) " of " (pr-str (:name (:queue inside))) ", attempt " attempt ", " (name @(:state inside)) ">")))
+  (.write out (str "#<quorate.queues/Job " (pr-str id) " of " (pr-str (:name (:queue inside))) ", attempt " attempt ", "
+                   (name @(:state inside)) ">")))
 
 (defn- id-of
-  "The id of the job at the place `[revision position & id]`."
+  "The id of the job whose key ends in `[revision position & id]`."
   [[revision position & given]]
   (cond
-    (seq given)       (first given)
+    (seq given) (first given)
     (= 0 position) revision
-    :else             [revision position]))
+    :else       [revision position]))
 
 (defn job
-  "The job that was taken at the revision `token`. Its entry is now `{:key :value}`."
+  "Creates a job from the held entry `{:key :value}`, taken at revision `token`."
   [{:keys [types held] :as queue} token {k :key, raw :value}]
-  (let [place (entries/place-of k held)
+  (let [position (entries/position-of k held)
         [taken] (codec/numbers raw)]
-    (->Job (id-of place) (or taken 1)
+    (->Job (id-of position) (or taken 1)
            {:queue  queue
             :held   k
-            :id-key (when (< 2 (count place)) (entries/key-bytes [:quorate.queues/id (:name queue) (peek place)]))
+            :id-key (when (< 2 (count position)) (entries/key-bytes [:quorate.queues/id (:name queue) (peek position)]))
             :token  token
             :raw    raw
             :value  (delay (codec/decode types raw))
@@ -189,14 +192,14 @@
             :timer  (atom nil)})))
 
 (defn hold-for!
-  "Replaces the entry of `job`, which this process has just taken, by `writes`, so that it no longer depends on this process. Returns a CompletableFuture of the new
-  revision. Fails with ex-info `:queues/lost`."
+  "Detaches a newly taken `job` from this process's session by replacing its entry with `writes`. Returns a
+  CompletableFuture of the new revision. Fails with ex-info `:queues/lost`."
   ^Answer [{:keys [inside] :as job} writes]
   (let [{:keys [queue state]} inside
         {:keys [rt timeout-ms]} queue
         out     (node/answer rt)
         failed! (fn [failure]
-                  ;; Otherwise it would stay this process's, which nobody knows.
+                  ;; Requeue it, or it would stay held with no consumer.
                   (reset! state :held)
                   (close! job)
                   (.completeExceptionally out failure))]
@@ -213,7 +216,7 @@
         (failed! t)))
     out))
 
-(defn end-within!
-  "Gives `job` back after `ms`, if it has not ended until then."
+(defn start-timeout!
+  "Starts a visibility timeout: requeues `job` unless it is finished within `ms`."
   [{:keys [inside] :as job} ms]
   (reset! (:timer inside) (runner/later! ms (fn [] (close! job)))))

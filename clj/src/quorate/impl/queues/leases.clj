@@ -1,7 +1,6 @@
 (ns quorate.impl.queues.leases
-  "Jobs for clients that are no processes of the cluster, such as those of HTTP: they have a job for a time, and end it on any server, by its *ticket*.
-
-  A ticket is the end of the job's key and the revision of its entry, as text for URLs."
+  "Jobs for external clients, such as HTTP clients. A client leases a job with a visibility timeout and can finish it
+  on any server by presenting its *ticket*, a URL-safe encoding of the job's key suffix and revision."
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.wire :as wire]
@@ -16,32 +15,33 @@
 (set! *warn-on-reflection* true)
 
 (defn- ticket [{:keys [^bytes held]} ^bytes k revision]
-  (str (.encodeToString (.withoutPadding (Base64/getUrlEncoder)) (Arrays/copyOfRange k (alength held) (alength k))) "." revision))
+  (str (.encodeToString (.withoutPadding (Base64/getUrlEncoder)) (Arrays/copyOfRange k (alength held) (alength k))) "."
+       revision))
 
 (defn- parsed
-  "`[key revision]` of a ticket, or nil."
+  "Parses a ticket into `[key revision]`, or returns nil."
   [{:keys [^bytes held]} ^String text]
-  (when-let [[_ place revision] (re-matches #"([A-Za-z0-9_-]{1,4096})\.([0-9]{1,18})" text)]
+  (when-let [[_ suffix revision] (re-matches #"([A-Za-z0-9_-]{1,4096})\.([0-9]{1,18})" text)]
     (try
-      (let [^bytes place (.decode (Base64/getUrlDecoder) ^String place)
-            k            (Arrays/copyOf held (int (+ (alength held) (alength place))))]
-        (System/arraycopy place 0 k (alength held) (alength place))
+      (let [^bytes suffix (.decode (Base64/getUrlDecoder) ^String suffix)
+            k             (Arrays/copyOf held (int (+ (alength held) (alength suffix))))]
+        (System/arraycopy suffix 0 k (alength held) (alength suffix))
         [k (parse-long revision)])
       (catch IllegalArgumentException _ nil))))
 
 (defn lease!
-  "Lets the holder of `job`, which this process has just taken, keep it for `ms`, whatever becomes of this process. Returns a CompletableFuture of the ticket. Fails with
-  ex-info `:queues/lost`."
+  "Leases a newly taken `job` for `ms`, independently of this process. Returns a CompletableFuture of the ticket. Fails
+  with ex-info `:queues/lost`."
   ^CompletableFuture [{:keys [inside] :as job} ms]
   (let [{:keys [queue ^bytes held raw]} inside
-        home (entries/moved held (:held queue) (:ready queue))]
+        home (entries/replace-prefix held (:held queue) (:ready queue))]
     (.thenApply ^Answer (job/hold-for! job [[:put held raw {:ttl-ms ms, :home home}]])
                 (reify Function
                   (apply [_ revision] (ticket queue held revision))))))
 
-(defn- gone [{:keys [name]}]
+(defn- lost-error [{:keys [name]}]
   (errors/error :queues/lost
-                "Nobody has this job under this ticket: it was ended before, or went back to the queue when its time was up."
+                "This ticket is not valid: the job was already finished, or was requeued when its lease expired."
                 {:queue name}))
 
 (defn job!
@@ -54,5 +54,5 @@
                   (apply [_ {:keys [value mod-revision]}]
                     (if (= revision mod-revision)
                       (job/job queue revision {:key k, :value value})
-                      (throw (gone queue))))))
-    (CompletableFuture/failedFuture (gone queue))))
+                      (throw (lost-error queue))))))
+    (CompletableFuture/failedFuture (lost-error queue))))

@@ -1,8 +1,8 @@
 (ns quorate.impl.queues.pages
-  "Pages of a log for clients that keep their own place, such as those of HTTP.
+  "Paged log reads for clients that track their own position, such as HTTP clients.
 
-  A *place* is `[number revision position]`: the number of the last entry that was seen, and where that was. Entries are numbered without gaps, so a missing one
-  cannot be overlooked."
+  A cursor, `[number revision position]`, identifies the last entry read. Entries are numbered consecutively, so gaps
+  are always detected."
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.wire :as wire]
@@ -21,114 +21,119 @@
 
 (set! *warn-on-reflection* true)
 
-(def start "The place before the first entry." [0 0 0])
+(def start "The cursor before the first entry." [0 0 0])
 
 (defn- key-after ^bytes [{:keys [name]} [_ revision position]]
   (entries/key-bytes [:quorate.queues/log name revision position]))
 
 (defn newest!
-  "A CompletableFuture of the place after which nothing has been appended yet."
+  "A CompletableFuture of the cursor at the end of the log."
   ^CompletableFuture [{{:keys [rt prefix timeout-ms]} :inside}]
   (.thenApply ^Answer (entries/total! rt :linearizable prefix timeout-ms)
               (reify Function
                 (apply [_ {:keys [revision appended]}]
                   [(:count appended) revision 65535]))))
 
-(defn- shown [{:keys [prefix types]} {k :key, value :value}]
-  (let [[revision position] (entries/place-of k prefix)]
+(defn- decode-entry [{:keys [prefix types]} {k :key, value :value}]
+  (let [[revision position] (entries/position-of k prefix)]
     {:place [(codec/number value) revision position]
      :value (codec/decode types value)}))
 
 (defn- scan!
-  ^CompletableFuture [{{:keys [rt prefix] :as log} :inside} [number :as place] limit]
-  (.thenApply ^Answer (entries/scan! rt prefix (when (not= start place) (key-after log place)) limit false the-log/look-ms)
+  ^CompletableFuture [{{:keys [rt prefix] :as log} :inside} [number :as cursor] limit]
+  (.thenApply ^Answer (entries/scan! rt prefix (when (not= start cursor) (key-after log cursor)) limit false
+                                     the-log/read-timeout-ms)
               (reify Function
                 (apply [_ {:keys [entries]}]
-                  (let [found (mapv #(shown log %) entries)]
+                  (let [found (mapv #(decode-entry log %) entries)]
                     {:entries found
                      :missed  (if-let [[[found-number] & _] (seq (map :place found))]
                                 (max 0 (- (long found-number) (long number) 1))
                                 0)
-                     :next    (:place (peek found) place)})))))
+                     :next    (:place (peek found) cursor)})))))
 
 (defn- compose ^CompletableFuture [^CompletableFuture future f]
   (.thenCompose future (reify Function (apply [_ x] (f x)))))
 
 (defn- may-be-lost?
-  "Whether `place` is older than the last restore, and no restored entry in `page` continues it."
-  [[number revision :as place] {:keys [declared]} page]
+  "Whether `cursor` is older than the last restore, and no restored entry in `page` continues it."
+  [[number revision :as cursor] {:keys [declared]} page]
   (let [[next-number next-revision] (:place (first (:entries page)))]
-    (and (not= start place)
+    (and (not= start cursor)
          (< (long revision) (long declared))
          (not (and next-number (< (long next-revision) (long declared)) (< (long number) (long next-number)))))))
 
-(defn- check-place!
-  "A CompletableFuture of `page`, marked as `:restored?` unless the entry at `place` exists."
-  [{{:keys [rt] :as log} :inside} place {:keys [revision appended]} page]
-  (entries/ask! rt (kv-op/get-request encoded/coder (:local wire/consistencies) (key-after log place)) the-log/look-ms
+(defn- check-cursor!
+  "A CompletableFuture of `page`, marked as `:restored?` unless the entry at `cursor` exists."
+  [{{:keys [rt] :as log} :inside} cursor {:keys [revision appended]} page]
+  (entries/ask! rt (kv-op/get-request encoded/coder (:local wire/consistencies) (key-after log cursor))
+                the-log/read-timeout-ms
                 (fn [payload]
                   (cond (kv-op/get-answer encoded/coder payload) page
                         (seq (:entries page))                    (assoc page :restored? true)
                         :else (assoc page :restored? true :next [(:count appended) revision 65535])))))
 
 (defn page!
-  "A CompletableFuture of the next entries after `place` as this process has them:
-  `{:entries [{:place p :value x} ..] :missed n :next p}`. `:missed` is how many entries before them were removed, and
-  `:next` the place after them. `:restored? true` says that a restore or recovery may have rolled the log back to before
-  `place`; `:missed` may then be too low."
-  ^CompletableFuture [{{:keys [rt prefix]} :inside :as log} place limit]
-  ;; The total first, so that a place made from it skips no entry.
-  (compose (entries/total! rt :local prefix the-log/look-ms)
+  "Reads the entries after `cursor` from the local replica. Returns a CompletableFuture of
+  `{:entries [{:place cursor :value x} ..] :missed n :next cursor}`. `:missed` counts entries trimmed before they were
+  read. `:restored? true` means that a restore or recovery may have rolled the log back past `cursor`, in which case
+  `:missed` may be too low."
+  ^CompletableFuture [{{:keys [rt prefix]} :inside :as log} cursor limit]
+  ;; Read the totals first, so that a cursor derived from them skips nothing.
+  (compose (entries/total! rt :local prefix the-log/read-timeout-ms)
            (fn [total]
-             (compose (scan! log place limit)
+             (compose (scan! log cursor limit)
                       (fn [page]
-                        (if (may-be-lost? place total page)
-                          (check-place! log place total page)
+                        (if (may-be-lost? cursor total page)
+                          (check-cursor! log cursor total page)
                           (CompletableFuture/completedFuture page)))))))
 
 (defn await-page!
-  "[[page!]], but waits up to `wait-ms` for the first entry."
-  ^CompletableFuture [{{:keys [rt prefix]} :inside :as log} place limit wait-ms]
-  (let [out     (node/answer rt)
-        lane    (task-queues/lane (:pool rt))
-        looking (AtomicBoolean.)
-        rung    (AtomicBoolean. true)
-        look!   (fn look! []
-                  (when (and (not (.isDone out)) (.get rung) (.compareAndSet looking false true))
-                    (.set rung false)
-                    (.whenComplete (page! log place limit)
-                                   (reify BiConsumer
-                                     (accept [_ page failure]
-                                       (.set looking false)
-                                       (cond
-                                         failure              (.completeExceptionally out failure)
-                                         (seq (:entries page)) (.complete out page)
-                                         (:restored? page)     (.complete out page)
-                                         ;; Something may have come meanwhile.
-                                         :else                (look!)))))))
-        ;; The events thread must not wait.
-        hung    (notifier/hang! rt prefix false (fn []
-                                              (.set rung true)
-                                              (task-queues/offer! lane look!)))
-        timer   (runner/later! wait-ms (fn [] (.complete out {:entries [], :missed 0, :next place})))]
+  "Like [[page!]], but waits up to `wait-ms` for the first entry."
+  ^CompletableFuture [{{:keys [rt prefix]} :inside :as log} cursor limit wait-ms]
+  (let [out      (node/answer rt)
+        lane     (task-queues/lane (:pool rt))
+        polling  (AtomicBoolean.)
+        notified (AtomicBoolean. true)
+        poll!    (fn poll! []
+                   (when (and (not (.isDone out)) (.get notified) (.compareAndSet polling false true))
+                     (.set notified false)
+                     (.whenComplete (page! log cursor limit)
+                                    (reify BiConsumer
+                                      (accept [_ page failure]
+                                        (.set polling false)
+                                        (cond
+                                          failure (.completeExceptionally out failure)
+                                          (seq (:entries page)) (.complete out page)
+                                          (:restored? page)     (.complete out page)
+                                          ;; An entry may have arrived during the read.
+                                          :else   (poll!)))))))
+        ;; The events thread must not block.
+        watch    (notifier/register! rt prefix false (fn []
+                                                       (.set notified true)
+                                                       (task-queues/offer! lane poll!)))
+        timer    (runner/later! wait-ms (fn [] (.complete out {:entries [], :missed 0, :next cursor})))]
     (.whenComplete out (reify BiConsumer
                          (accept [_ _ _]
                            (.cancel ^CompletableFuture timer false)
-                           (notifier/remove! rt hung))))
-    (look!)
+                           (notifier/remove! rt watch))))
+    (poll!)
     out))
 
 (defn remove!
-  "Removes the entries up to `place`. Returns a CompletableFuture of how many."
-  ^CompletableFuture [{{:keys [rt prefix timeout-ms] :as log} :inside} place]
-  (let [^bytes last-key (key-after log place)
+  "Deletes entries up to and including `cursor`. Returns a CompletableFuture of the number deleted."
+  ^CompletableFuture [{{:keys [rt prefix timeout-ms] :as log} :inside} cursor]
+  (let [^bytes last-key (key-after log cursor)
         range           [prefix (Arrays/copyOf last-key (inc (alength last-key)))]
-        part!           (fn [] (node/request! rt wire/command :trim (kv-op/delete-range-command range encoded/coder []) timeout-ms
+        part!           (fn [] (node/request! rt wire/command :trim (kv-op/delete-range-command range encoded/coder [])
+                                              timeout-ms
                                               (fn [payload] (first (:results (kv-op/outcome encoded/coder payload))))))
         step            (fn step [removed]
                           (.thenCompose ^CompletableFuture (part!)
                                         (reify Function
                                           (apply [_ {:keys [count more?]}]
                                             (let [removed (+ (long removed) (long count))]
-                                              (if more? (step removed) (CompletableFuture/completedFuture removed)))))))]
+                                              (if more?
+                                                (step removed)
+                                                (CompletableFuture/completedFuture removed)))))))]
     (step 0)))

@@ -1,5 +1,5 @@
 (ns quorate.impl.queues.queue
-  "Queues: putting jobs in, and what there is."
+  "Opening and inspecting queues, and enqueuing jobs."
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.wire :as wire]
@@ -17,24 +17,25 @@
 
 (set! *warn-on-reflection* true)
 
-(def ^:private ^:const look-ms "How long reading this process's own data may take." 10000)
-(def ^:private yes "What is stored under an id." (codec/encode true))
+(def ^:private ^:const read-timeout-ms "Timeout for reads from the local replica." 10000)
+(def ^:private id-marker "The value stored under a deduplication id." (codec/encode true))
 
 ;; ------------------------------------------------------------------------------------------------ what there is
 
 (defn- count-below [rt prefix]
-  (entries/ask! rt (kv-op/count-request encoded/coder (:local wire/consistencies) prefix) look-ms kv-op/count-answer))
+  (entries/ask! rt (kv-op/count-request encoded/coder (:local wire/consistencies) prefix) read-timeout-ms
+                kv-op/count-answer))
 
 (defn- oldest
-  "The revision of the first job that waits, or nil."
+  "The revision of the first ready job, or nil."
   [{:keys [rt ready]}]
-  (when-let [found (first (:entries @(entries/scan! rt ready nil 1 true look-ms)))]
-    (first (entries/place-of (:key found) ready))))
+  (when-let [found (first (:entries @(entries/scan! rt ready nil 1 true read-timeout-ms)))]
+    (first (entries/position-of (:key found) ready))))
 
 (defn state
   "See [[quorate.queues/queue]]."
   [{:keys [rt whole held dead-whole limit] :as queue}]
-  (let [total @(entries/total! rt :local whole look-ms)
+  (let [total @(entries/total! rt :local whole read-timeout-ms)
         held  (count-below rt held)
         dead  (count-below rt dead-whole)]
     (cond-> {:count (:count total), :bytes (:bytes total), :oldest (oldest queue), :held @held, :dead @dead}
@@ -56,52 +57,54 @@
   (entries/prefix-bytes [:quorate.queues/queue queue-name]))
 
 (defn queue
-  "See [[quorate.queues/queue]]. `rt` is the node, `timeout-ms` how long its commands may take."
-  [rt queue-name timeout-ms {:keys [limit attempts retry-ms dead] :or {attempts 5, retry-ms 1000, dead [queue-name :dead]}}]
+  "See [[quorate.queues/queue]]. `timeout-ms` applies to the queue's commands."
+  [rt queue-name timeout-ms
+   {:keys [limit attempts retry-ms dead] :or {attempts 5, retry-ms 1000, dead [queue-name :dead]}}]
   (let [held   (part queue-name :held)
-        inside {:rt         rt
-                :name       queue-name
-                :timeout-ms timeout-ms
-                :types      (codec/types (:config rt))
-                :limit      limit
-                :attempts   attempts
-                :retry-ms   retry-ms
-                :whole      (whole queue-name)
-                :ready      (part queue-name :ready)
-                :held       held
-                :later      (part queue-name :later)
-                :dead-whole (whole dead)
-                :dead-ready (part dead :ready)
-                :room       (backpressure/room rt (fn [ring]
-                                            (let [hung (notifier/hang! rt held true ring)]
-                                              (fn [] (notifier/remove! rt hung)))))}]
+        inside {:rt           rt
+                :name         queue-name
+                :timeout-ms   timeout-ms
+                :types        (codec/types (:config rt))
+                :limit        limit
+                :attempts     attempts
+                :retry-ms     retry-ms
+                :whole        (whole queue-name)
+                :ready        (part queue-name :ready)
+                :held         held
+                :later        (part queue-name :later)
+                :dead-whole   (whole dead)
+                :dead-ready   (part dead :ready)
+                :backpressure (backpressure/backpressure rt (fn [notify]
+                                                              (let [watch (notifier/register! rt held true notify)]
+                                                                (fn [] (notifier/remove! rt watch)))))}]
     (transaction/check-outside "Opening a queue")
     (entries/declare!! rt (:whole inside) timeout-ms)
-    (->Queue queue-name (assoc inside :desk (dispatcher/desk inside)))))
+    (->Queue queue-name (assoc inside :dispatcher (dispatcher/dispatcher inside)))))
 
 ;; ------------------------------------------------------------------------------------------------------ putting
 
 (defn- limits
-  "Guards that hold while there is room for one more."
+  "Guards that hold while one more job fits."
   [{:keys [whole limit]}]
   (for [[measure most] limit]
     [:at-most whole measure (dec (long most))]))
 
 (defn- there? [{:keys [rt]} k]
-  (some? @(entries/ask! rt (kv-op/get-request encoded/coder (:local wire/consistencies) k) look-ms
+  (some? @(entries/ask! rt (kv-op/get-request encoded/coder (:local wire/consistencies) k) read-timeout-ms
                         (fn [payload] (kv-op/get-answer encoded/coder payload)))))
 
 (defn put!
   "See [[quorate.queues/put!]]."
-  ^Answer [{{:keys [rt name types ready later room] :as queue} :inside} x timeout-ms {:keys [delay-ms id] :as opts}]
+  ^Answer [{{:keys [rt name types ready later backpressure] :as queue} :inside} x timeout-ms
+           {:keys [delay-ms id] :as opts}]
   (let [id?    (contains? opts :id)
         id-key (when id? (entries/key-bytes [:quorate.queues/id name id]))
         append [:append ready (codec/encode types x)
                 (cond-> {}
-                  id?      (assoc :end (entries/key-end [id]))
+                  id?      (assoc :end (entries/key-suffix [id]))
                   delay-ms (assoc :ttl-ms delay-ms, :aside later))]]
-    (append/add! rt room timeout-ms
-                 {:writes   (if id? [append [:put id-key yes]] [append])
+    (append/add! rt backpressure timeout-ms
+                 {:writes   (if id? [append [:put id-key id-marker]] [append])
                   :limits   (fn [] (limits queue))
                   :check    (when id? [[:absent id-key] (constantly id)])
                   :there?   (fn [] (there? queue id-key))

@@ -1,15 +1,17 @@
 (ns quorate.impl.queues.reader
-  "Reads a log from where a reader of that name has been, in whichever process.
+  "Named log readers with durable positions, which any process can resume.
 
-  A reader's place is `{:at [revision position], :seen {:count :bytes :weight}}`: the last entry that was seen, and the sums of the log with it. It is written
-  while the reader has its lock, so only one process goes on at a time. The entries are numbered, so a missing one cannot be overlooked.
+  A position, `{:at [revision write], :seen {:count :bytes :weight}}`, holds the last consumed entry and the running
+  totals up to it. Commits are fenced by the reader's lock, so only one process advances it at a time. Entries are
+  numbered consecutively, so gaps are always detected.
 
-  Pages are read from this process's own data: entries get their keys in the order of revisions, so what comes later is always behind."
+  Pages come from the local replica. That is safe because keys are ordered by revision: new entries always sort last."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.data.blocking :as blocking]
             [quorate.impl.data.encoded :as encoded]
             [quorate.impl.data.transaction :as transaction]
             [quorate.impl.locks.grant :as grant]
@@ -22,7 +24,6 @@
             [quorate.impl.threads.runner :as runner])
   (:import (clojure.lang IReduceInit Seqable)
            (java.io Closeable)
-           (java.util Iterator NoSuchElementException)
            (java.util.concurrent Semaphore TimeUnit)
            (java.util.concurrent.atomic AtomicBoolean)
            (java.util.function BiConsumer Consumer Function)
@@ -30,96 +31,101 @@
 
 (set! *warn-on-reflection* true)
 
-(def ^:private ^:const note-ms "How long a place may be known to this process only." 100)
-(def ^:private ^:const look-ms "How long a waiting thread may not notice that its reader was closed or lost its lock." 100)
+(def ^:private ^:const commit-ms "The auto-commit interval." 100)
+(def ^:private ^:const poll-ms "How often a blocked reader checks whether it has been closed or lost its lock." 100)
 (def ^:private ^:const page-entries "Entries that one read asks for (SCAN_ENTRIES_MAX in limits.rs)." 4096)
-(def ^:private ^:const last-position "No transaction has more writes." 65535)
+(def ^:private ^:const last-write "An upper bound on a write's index within its transaction." 65535)
 
-;; The part of a reader that its own thread changes, and that which is under the monitor of the cursor:
-;;   entry    the last one that was handed out, `{:key :value}`, or nil
-;;   page     those that come next; ahead: the Answer with the page after them, or nil
-;;   number   that of the entry that was handed out or, at the beginning, seen before
-;;   grant    the turn of this process, or nil
-;;   place    the place that was or is being written
-;;   noted    the last place that was seen, perhaps not written yet
-(deftype-once Cursor [entry page ahead number grant place noted ^AtomicBoolean noting])
+;; A reader's mutable state, updated by its own thread or under the cursor's monitor:
+;;     entry      the last entry returned, `{:key :value}`, or nil
+;;     page       the rest of the current page
+;;     ahead      a future of the prefetched page, or nil
+;;     number     the sequence number of the last entry returned or, initially, committed
+;;     grant      the reader's lock, or nil
+;;     position   the last position submitted for commit
+;;     consumed   the last entry consumed, possibly not committed yet
+(deftype-once Cursor [entry page ahead number grant position consumed ^AtomicBoolean commit-scheduled])
 
 ;; ------------------------------------------------------------------------------------------------------- places
 
 (defn- reader-key ^bytes [log reader]
   (entries/key-bytes [:quorate.queues/reader (:name log) reader]))
 
-(defn- place-of
-  "The place of who has seen `entry`."
+(defn- position-after
+  "The reader's position after `entry`."
   [{:keys [prefix]} {k :key, value :value}]
-  {:at (entries/place-of k prefix), :seen (the-log/numbers value)})
+  {:at (entries/position-of k prefix), :seen (the-log/totals value)})
 
-(defn- stored-place
-  "The place that the cluster knows of the reader, or nil."
+(defn- stored-position
+  "The reader's committed position, or nil."
   [{:keys [rt timeout-ms]} k]
   (some-> @(entries/ask! rt (kv-op/get-request encoded/coder (:linearizable wire/consistencies) k) timeout-ms
                          (fn [payload] (kv-op/get-answer encoded/coder payload)))
           :value
           codec/decode))
 
-(defn- after-place
-  "The key of the log after which the entries come that are not seen, or nil for all."
+(defn- position-key
+  "The key to resume scanning after, or nil to start at the beginning."
   [{:keys [name]} {:keys [at]}]
   (when at
     (entries/key-bytes (into [:quorate.queues/log name] at))))
 
 (defn- before-entry
-  "The place before `entry`, with `at` as the last seen one."
+  "The position just before `entry`, with `at` as the last consumed location."
   [log at entry]
-  {:at at, :seen (the-log/numbers-before log entry)})
+  {:at at, :seen (the-log/totals-before log entry)})
 
-(defn- place-at
-  "The place of a reader that begins with the offset `from`. If entries from there on are gone already, it lacks them."
-  [{:keys [rt prefix] :as log} from first-one total]
-  (let [at    [(dec (long from)) last-position]
-        found (first (:entries @(entries/scan! rt prefix (after-place log {:at at}) 1 false the-log/look-ms)))]
+(defn- position-at
+  "The position for starting at offset `from`. If entries may have been trimmed since, it leaves a gap for the first
+  read to report."
+  [{:keys [rt prefix] :as log} from oldest total]
+  (let [at    [(dec (long from)) last-write]
+        found (first (:entries @(entries/scan! rt prefix (position-key log {:at at}) 1 false the-log/read-timeout-ms)))]
     (cond
       (nil? found)
       {:at at, :seen (:appended total)}
 
-      (and (= (vec (:key found)) (vec (:key first-one)))
-           (< (long from) (long (first (entries/place-of (:key found) prefix))))
-           (< 1 (long (:count (the-log/numbers (:value found))))))
+      (and (= (vec (:key found)) (vec (:key oldest)))
+           (< (long from) (long (first (entries/position-of (:key found) prefix))))
+           (< 1 (long (:count (the-log/totals (:value found))))))
       (update-in (before-entry log at found) [:seen :count] dec)
 
       :else
       (before-entry log at found))))
 
-(defn- first-place
-  "The place of a new reader."
-  [{:keys [rt prefix timeout-ms] :as log} from first-one]
+(defn- initial-position
+  "The position of a new reader."
+  [{:keys [rt prefix timeout-ms] :as log} from oldest]
   (let [{:keys [revision appended] :as total} @(entries/total! rt :linearizable prefix timeout-ms)]
     (case from
-      :now   {:at [revision last-position], :seen appended}
-      :start (if first-one
-               (before-entry log nil first-one)
+      :now   {:at [revision last-write], :seen appended}
+      :start (if oldest
+               (before-entry log nil oldest)
                {:at nil, :seen appended})
-      (place-at log from first-one total))))
+      (position-at log from oldest total))))
 
 (defn- register!
-  "Makes sure that the reader has a place. The first entry is still there then, so a new reader misses nothing that it could have seen."
+  "Creates the reader's position if it has none. The write requires the oldest entry to still exist, so it cannot race
+  with trimming."
   [{:keys [rt name timeout-ms] :as log} k from]
-  (when-not (stored-place log k)
-    (let [entry  (the-log/oldest log)
-          place  (first-place log from entry)
-          guards (cond-> [[:absent k]] entry (conj [:exists (:key entry)]))]
-      (when-not (:succeeded? @(entries/submit! rt :reader guards [[:put k (codec/encode place)] [:add (the-log/readers-key name) 1]] timeout-ms))
+  (when-not (stored-position log k)
+    (let [entry    (the-log/oldest log)
+          position (initial-position log from entry)
+          guards   (cond-> [[:absent k]] entry (conj [:exists (:key entry)]))]
+      (when-not (:succeeded? @(entries/submit! rt :reader guards [[:put k (codec/encode position)]
+                                                                  [:add (the-log/readers-key name) 1]] timeout-ms))
         (recur log k from)))))
 
 ;; ------------------------------------------------------------------------------------------------- writing places
 
 (defn- lost [log reader]
   (errors/error :queues/lost
-                (str "The reader " (pr-str reader) " of the log " (pr-str (:name log)) " goes on in another process, or was forgotten. Its place was not written.")
+                (str "The reader " (pr-str reader) " of the log " (pr-str (:name log))
+                     " was taken over by another process or removed. Its position was not committed.")
                 {:name (:name log), :reader reader}))
 
 (defn- guards
-  "Guards that hold while the reader exists, and this process has its turn."
+  "Guards that hold while the reader exists and this process holds its lock."
   [k grant]
   [[:exists k]
    [:create-revision (entries/key-bytes (:entry grant)) (:token grant)]])
@@ -128,67 +134,69 @@
   (> (long (:count (:seen a))) (long (:count (:seen b)))))
 
 (defn- write!
-  "Writes `place` unless a newer one was or is being written; the same one only with `again?`, for a caller that needs an answer of its own. Returns the answer, or nil.
-  Under one monitor, so that places are sent in their order."
-  ^Answer [{:keys [rt] :as log} k ^Cursor cursor place again? timeout-ms]
+  "Commits `position` unless a newer one has been submitted. The same position is resubmitted only with `again?`, for
+  callers that need an acknowledgement. Returns a future or nil. The monitor keeps commits in order."
+  ^Answer [{:keys [rt] :as log} k ^Cursor cursor position again? timeout-ms]
   (locking cursor
     (let [grant @(.-grant cursor)
-          sent  @(.-place cursor)]
-      (when (and grant place (or (nil? sent) (if again? (not (newer? sent place)) (newer? place sent))))
-        (vreset! (.-place cursor) place)
-        (entries/submit! rt :seen (guards k grant) [[:put k (codec/encode place)]] timeout-ms)))))
+          sent  @(.-position cursor)]
+      (when (and grant position (or (nil? sent) (if again? (not (newer? sent position)) (newer? position sent))))
+        (vreset! (.-position cursor) position)
+        (entries/submit! rt :seen (guards k grant) [[:put k (codec/encode position)]] timeout-ms)))))
 
-(defn- end-turn!
-  "The turn with `grant` is over."
+(defn- release-lock!
+  "Releases `grant` and clears it from the cursor."
   [^Cursor cursor grant]
   (locking cursor
     (when (identical? grant @(.-grant cursor))
       (vreset! (.-grant cursor) nil)))
   (grant/release! grant))
 
-(defn- write-noted!
-  "Writes the last place that was seen. If that is refused, this process has no turn any more, or the reader was forgotten."
+(defn- commit-consumed!
+  "Commits the last consumed position. A failed guard means that the lock was lost or the reader was removed."
   [log k ^Cursor cursor]
-  (.set ^AtomicBoolean (.-noting cursor) false)
+  (.set ^AtomicBoolean (.-commit-scheduled cursor) false)
   (when-not (node/closed? (:rt log))
-    (when-let [entry @(.-noted cursor)]
+    (when-let [entry @(.-consumed cursor)]
       (let [grant @(.-grant cursor)]
-        (some-> (write! log k cursor (place-of log entry) false job/decided-ms)
+        (some-> (write! log k cursor (position-after log entry) false job/background-timeout-ms)
                 (.whenComplete (reify BiConsumer
                                  (accept [_ outcome failure]
                                    (cond
-                                     failure                     (log/debug failure "A reader's place was not written.")
-                                     (not (:succeeded? outcome)) (end-turn! cursor grant))))))))))
+                                     failure                     (log/debug failure
+                                                                            "Failed to commit a reader's position.")
+                                     (not (:succeeded? outcome)) (release-lock! cursor grant))))))))))
 
-(defn- note!
-  "The entry that was handed out last has been seen."
+(defn- mark-consumed!
+  "Marks the last returned entry as consumed and schedules a commit."
   [log k ^Cursor cursor]
   (when-let [entry @(.-entry cursor)]
-    (vreset! (.-noted cursor) entry)
+    (vreset! (.-consumed cursor) entry)
     (vreset! (.-entry cursor) nil)
-    (when (.compareAndSet ^AtomicBoolean (.-noting cursor) false true)
-      (runner/later! note-ms (fn [] (write-noted! log k cursor))))))
+    (when (.compareAndSet ^AtomicBoolean (.-commit-scheduled cursor) false true)
+      (runner/later! commit-ms (fn [] (commit-consumed! log k cursor))))))
 
 ;; ------------------------------------------------------------------------------------------------------ its turn
 
-(defn- begin!
-  "This process has its turn, with `grant`: goes on where the reader was."
+(defn- resume!
+  "Resumes from the committed position after acquiring `grant`."
   [log reader k ^Cursor cursor grant]
-  (let [place (or (stored-place log k) (throw (lost log reader)))]
+  (let [position (or (stored-position log k) (throw (lost log reader)))]
     (locking cursor
       (vreset! (.-entry cursor) nil)
-      (vreset! (.-noted cursor) nil)
-      (vreset! (.-place cursor) place)
+      (vreset! (.-consumed cursor) nil)
+      (vreset! (.-position cursor) position)
       (vreset! (.-page cursor) nil)
-      (vreset! (.-number cursor) (:count (:seen place)))
-      (vreset! (.-ahead cursor) (entries/scan! (:rt log) (:prefix log) (after-place log place) page-entries false the-log/look-ms))
+      (vreset! (.-number cursor) (:count (:seen position)))
+      (vreset! (.-ahead cursor) (entries/scan! (:rt log) (:prefix log) (position-key log position) page-entries false
+                                               the-log/read-timeout-ms))
       (vreset! (.-grant cursor) grant))))
 
-(defn- use-turn!
-  "[[begin!]], unless that fails or the reader is `closed` meanwhile: then the turn is the next one's. Returns whether it has begun."
+(defn- resume-or-release!
+  "Calls [[resume!]], releasing the lock if that fails or the reader has been closed. Returns true if it resumed."
   [log reader k ^Cursor cursor ^AtomicBoolean closed grant]
   (try
-    (begin! log reader k cursor grant)
+    (resume! log reader k cursor grant)
     (catch Throwable t
       (grant/release! grant)
       (throw t)))
@@ -196,34 +204,35 @@
       (do (grant/release! grant)
           false)))
 
-(defn- turn!
-  "Waits until this process has its turn. False when `closed`."
+(defn- ensure-lock!
+  "Blocks until this process holds the reader's lock. Returns false if closed."
   [{:keys [store] :as log} reader k ^Cursor cursor ^AtomicBoolean closed]
-  (let [present @(.-grant cursor)]
-    (if (and present (grant/held? present))
+  (let [current @(.-grant cursor)]
+    (if (and current (grant/held? current))
       true
       (let [_ (locking cursor (vreset! (.-grant cursor) nil))
-            ^Answer coming (grant/acquire! store [:quorate.queues/reader (:name log) reader] job/decided-ms {})]
+            ^Answer acquiring (grant/acquire! store [:quorate.queues/reader (:name log) reader]
+                                              job/background-timeout-ms {})]
         (loop []
           (if (or (.get closed) (node/closed? (:rt log)))
-            (do (.cancel coming true)
-                ;; The turn may have come just now.
-                (.thenAccept coming (reify Consumer (accept [_ grant] (grant/release! grant))))
+            (do (.cancel acquiring true)
+                ;; The lock may have been granted just before the cancellation.
+                (.thenAccept acquiring (reify Consumer (accept [_ grant] (grant/release! grant))))
                 false)
-            (if-let [grant (deref coming look-ms nil)]
-              (use-turn! log reader k cursor closed grant)
+            (if-let [grant (deref acquiring poll-ms nil)]
+              (resume-or-release! log reader k cursor closed grant)
               (recur))))))))
 
 ;; ------------------------------------------------------------------------------------------------------- reading
 
 (defn- scan-after! [{:keys [rt prefix]} last-key]
-  (entries/scan! rt prefix last-key page-entries false the-log/look-ms))
+  (entries/scan! rt prefix last-key page-entries false the-log/read-timeout-ms))
 
-(defn- turn-page!
-  "Takes the page ahead, and begins to read the one after it. False if there is nothing more yet."
+(defn- next-page!
+  "Advances to the next page and prefetches the one after it. Returns false if there are no new entries."
   [log ^Cursor cursor after]
   (let [ahead (or @(.-ahead cursor) (scan-after! log after))
-        ;; A read that fails is made anew at the next attempt.
+        ;; Cleared first, so that the next call retries a failed read.
         _     (vreset! (.-ahead cursor) nil)
         {:keys [entries more?]} @ahead]
     (vreset! (.-ahead cursor) (when more? (scan-after! log (:key (peek entries)))))
@@ -233,44 +242,45 @@
 (defn- last-key
   "The key after which the next page begins."
   [log ^Cursor cursor]
-  (if-let [entry (or @(.-entry cursor) @(.-noted cursor))]
+  (if-let [entry (or @(.-entry cursor) @(.-consumed cursor))]
     (:key entry)
-    (after-place log @(.-place cursor))))
+    (position-key log @(.-position cursor))))
 
 (defn- await-entries!
-  "Waits for new entries, or for a moment."
+  "Blocks until there are new entries, the reader is closed, or its lock is lost."
   [{:keys [rt prefix] :as log} ^Cursor cursor ^AtomicBoolean closed]
-  (let [came (Semaphore. 0)
-        hung (notifier/hang! rt prefix false (fn [] (.release came)))]
+  (let [signal (Semaphore. 0)
+        watch  (notifier/register! rt prefix false (fn [] (.release signal)))]
     (try
       (loop []
-        (when-not (or (turn-page! log cursor (last-key log cursor))
+        (when-not (or (next-page! log cursor (last-key log cursor))
                       (.get closed)
                       (node/closed? rt)
                       (not (some-> @(.-grant cursor) grant/held?)))
-          (.tryAcquire came look-ms TimeUnit/MILLISECONDS)
-          (.drainPermits came)
+          (.tryAcquire signal poll-ms TimeUnit/MILLISECONDS)
+          (.drainPermits signal)
           (recur)))
       (finally
-        (notifier/remove! rt hung)))))
+        (notifier/remove! rt watch)))))
 
 (defn- trimmed
-  "Entries between the last one and `entry` are missing. Notes that this was told, and returns the ex-info."
+  "Returns the error for a gap before `entry`, and commits past the gap so that it is reported only once."
   [{:keys [name prefix] :as log} reader k ^Cursor cursor entry]
-  (let [at     (:at (if-let [noted @(.-noted cursor)] (place-of log noted) @(.-place cursor)))
-        place  (before-entry log at entry)
-        offset (first (entries/place-of (:key entry) prefix))]
-    (vreset! (.-number cursor) (:count (:seen place)))
-    (some-> (write! log k cursor place false (:timeout-ms log)) deref)
+  (let [at       (:at (if-let [consumed @(.-consumed cursor)] (position-after log consumed) @(.-position cursor)))
+        position (before-entry log at entry)
+        offset   (first (entries/position-of (:key entry) prefix))]
+    (vreset! (.-number cursor) (:count (:seen position)))
+    (some-> (write! log k cursor position false (:timeout-ms log)) deref)
     (errors/error :queues/trimmed
                   (str "The reader " (pr-str reader) " of the log " (pr-str name)
-                       " missed entries, which :keep did not keep for it. It goes on at the offset " offset ".")
+                       " missed entries that were removed by :keep. It resumes at offset " offset ".")
                   {:name name, :reader reader, :from (inc (long (or (first at) 0))), :to offset})))
 
 (defn- next-entry!
-  "The next entry, after the last one was seen; waits for it. Nil when `closed`. Throws ex-info `:queues/trimmed`."
+  "Marks the previous entry as consumed and blocks for the next. Returns nil if closed. Throws ex-info
+  `:queues/trimmed`."
   [log reader k ^Cursor cursor ^AtomicBoolean closed]
-  (note! log k cursor)
+  (mark-consumed! log k cursor)
   (loop []
     (if-let [page (when (and @(.-grant cursor) (not (.get closed))) @(.-page cursor))]
       (let [entry  (first page)
@@ -281,13 +291,13 @@
         (vreset! (.-number cursor) number)
         (vreset! (.-entry cursor) entry)
         entry)
-      (when (and (not (.get closed)) (not (node/closed? (:rt log))) (turn! log reader k cursor closed))
-        (or (turn-page! log cursor (last-key log cursor))
+      (when (and (not (.get closed)) (not (node/closed? (:rt log))) (ensure-lock! log reader k cursor closed))
+        (or (next-page! log cursor (last-key log cursor))
             (await-entries! log cursor closed))
         (recur)))))
 
 (defn- next-value!
-  "A vector of the next entry's value; nil when the reader or the store is closed."
+  "The next value wrapped in a vector, or nil if the reader or the store is closed."
   [log reader k cursor closed]
   (when-let [entry (try
                      (next-entry! log reader k cursor closed)
@@ -296,43 +306,23 @@
                          (throw e))))]
     [(codec/decode (:types log) (:value entry))]))
 
-(defn- each-value [log reader k cursor closed]
-  (let [ahead (volatile! nil)]
-    (reify Iterator
-      (hasNext [_]
-        (some? (or @ahead (vreset! ahead (next-value! log reader k cursor closed)))))
-      (next [this]
-        (if (.hasNext this)
-          (let [[value] @ahead]
-            (vreset! ahead nil)
-            value)
-          (throw (NoSuchElementException.)))))))
-
 (deftype-once Reader [log reader k cursor ^AtomicBoolean closed]
   IReduceInit
   (reduce [_ f init]
-    (loop [result init]
-      (if-let [[value] (next-value! log reader k cursor closed)]
-        (let [result (f result value)]
-          (if (reduced? result)
-            (do (note! log k cursor)
-                @result)
-            (recur result)))
-        result)))
+    (blocking/reduce-source #(next-value! log reader k cursor closed) f init #(mark-consumed! log k cursor)))
+
   Iterable
-  (iterator [_] (each-value log reader k cursor closed))
+  (iterator [_]
+    (blocking/iterator #(next-value! log reader k cursor closed)))
+
   Seqable
-  ;; One by one: the seq of an Iterable would wait for 32 entries.
-  (seq [this]
-    (let [values (.iterator this)]
-      (seq ((fn step []
-              (lazy-seq
-               (when (.hasNext values)
-                 (cons (.next values) (step)))))))))
+  (seq [_]
+    (blocking/unchunked-seq #(next-value! log reader k cursor closed)))
+
   Closeable
   (close [_]
     (when (.compareAndSet closed false true)
-      (write-noted! log k cursor)
+      (commit-consumed! log k cursor)
       (some-> @(.-grant ^Cursor cursor) grant/release!)
       nil)))
 
@@ -341,11 +331,13 @@
   ^Reader [{log :inside} reader-name {:keys [from] :or {from :start}}]
   (transaction/check-outside "Opening a reader")
   (when-not (or (contains? #{:start :now} from) (nat-int? from))
-    (throw (errors/error :raft/invalid (str ":from must be :start, :now or an offset, not " (pr-str from) ".") {:key :from})))
+    (throw (errors/error :raft/invalid (str ":from must be :start, :now or an offset, not " (pr-str from) ".")
+                         {:key :from})))
   (let [k (reader-key log reader-name)]
     (register! log k from)
     (Reader. log reader-name k
-             (Cursor. (volatile! nil) (volatile! nil) (volatile! nil) (volatile! 0) (volatile! nil) (volatile! nil) (volatile! nil) (AtomicBoolean.))
+             (Cursor. (volatile! nil) (volatile! nil) (volatile! nil) (volatile! 0) (volatile! nil) (volatile! nil)
+                      (volatile! nil) (AtomicBoolean.))
              (AtomicBoolean.))))
 
 (defn seen!
@@ -353,27 +345,27 @@
   ^Answer [^Reader reader]
   (let [{:keys [rt timeout-ms] :as log} (.-log reader)
         ^Cursor cursor (.-cursor reader)
-        entry  (or @(.-entry cursor) @(.-noted cursor))
-        grant  @(.-grant cursor)
-        gone   (fn [] (throw (lost log (.-reader reader))))
-        t      (transaction/running-here)]
+        entry (or @(.-entry cursor) @(.-consumed cursor))
+        grant @(.-grant cursor)
+        gone  (fn [] (throw (lost log (.-reader reader))))
+        t     (transaction/running-here)]
     (cond
       (nil? entry) (when-not t
                      (doto ^Answer (node/answer rt) (.complete true)))
       (nil? grant) (gone)
 
       t
-      (let [place (place-of log entry)]
-        ;; From here on no older place is written.
+      (let [position (position-after log entry)]
+        ;; Prevent an auto-commit from overwriting this with an older position.
         (locking cursor
-          (when (newer? place @(.-place cursor))
-            (vreset! (.-place cursor) place)))
+          (when (newer? position @(.-position cursor))
+            (vreset! (.-position cursor) position)))
         (transaction/join! t rt {:guards  (guards (.-k reader) grant)
-                                 :writes  [[:put (.-k reader) (codec/encode place)]]
+                                 :writes  [[:put (.-k reader) (codec/encode position)]]
                                  :refused (fn [_] (gone))}))
 
       :else
-      (if-let [^Answer written (write! log (.-k reader) cursor (place-of log entry) true timeout-ms)]
+      (if-let [^Answer written (write! log (.-k reader) cursor (position-after log entry) true timeout-ms)]
         (.thenApply written (reify Function
                               (apply [_ outcome]
                                 (or (:succeeded? outcome) (gone)))))

@@ -1,27 +1,27 @@
 (ns quorate.impl.queues.registry
-  "The queues and logs that this process has opened, so that opening one again costs nothing."
+  "Caches open queues and logs, so that reopening one is cheap."
   (:require [quorate.impl.queues.log :as log]
             [quorate.impl.queues.trimming :as trimming]))
 
 (set! *warn-on-reflection* true)
 
-(defn opened!
-  "What was opened as `what`, or else the result of `open!`."
-  [{:keys [queues]} what open!]
-  (or (get @queues what)
+(defn intern!
+  "Returns the object cached under `id`, calling `open!` to create it if needed."
+  [{:keys [queues]} id open!]
+  (or (get @queues id)
       (locking queues
-        (or (get @queues what)
-            (let [new-one (open!)]
-              (swap! queues assoc what new-one)
-              new-one)))))
+        (or (get @queues id)
+            (let [opened (open!)]
+              (swap! queues assoc id opened)
+              opened)))))
 
-(defn opened-log!
-  "The log with these `opts`; a new function `:heft` replaces the one before."
+(defn intern-log!
+  "Returns the cached log for `opts`. A new `:heft` function replaces the previous one."
   [store log-name timeout-ms opts]
-  (let [found (opened! (:quorate.raft/runtime store) [:log log-name (dissoc opts :heft)]
-                       #(let [new-one (log/log store log-name timeout-ms opts)]
-                          (trimming/start! (:inside new-one))
-                          new-one))]
+  (let [found (intern! (:quorate.raft/runtime store) [:log log-name (dissoc opts :heft)]
+                       #(let [opened (log/log store log-name timeout-ms opts)]
+                          (trimming/start! (:inside opened))
+                          opened))]
     (when-let [f (:heft opts)]
       (reset! (:heft (:inside found)) f))
     found))

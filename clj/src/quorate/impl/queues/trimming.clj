@@ -1,9 +1,8 @@
 (ns quorate.impl.queues.trimming
-  "Removes the entries of a log that nobody needs any more. Every process that has the log open looks once a second; what one of them has removed, the
-  others do not find.
+  "Log retention. Every process with the log open checks once a second; trimming is idempotent.
 
-  `:keep` by age needs no clock here: from time to time a mark with the present revision is written, which the store moves to
-  `[:quorate.queues/old name]` when it is old enough."
+  Retention by age does not use the local clock. Instead, a marker holding the current revision is written periodically
+  with a TTL, and the store moves it to `[:quorate.queues/old name]` when it expires."
   (:require [clojure.string :as str]
             [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
@@ -20,24 +19,24 @@
 
 (set! *warn-on-reflection* true)
 
-(def ^:private ^:const look-every-ms "The pause between two looks at a log." 1000)
-(def ^:private ^:const marks "Marks within the time that entries are kept: they go that much later." 100)
+(def ^:private ^:const interval-ms "The interval between retention checks." 1000)
+(def ^:private ^:const marks "Markers per retention period, which determines its precision." 100)
 (def ^:private ^:const page-entries "Entries that one command removes (DELETE_RANGE_MAX in limits.rs)." 4096)
-(def ^:private ^:const warn-from "The part of a limit from which on the log warns." 8/10)
+(def ^:private ^:const warn-ratio "The utilization at which a warning is logged." 8/10)
 
 (defn- local-entry [rt k]
-  @(entries/ask! rt (kv-op/get-request encoded/coder (:local wire/consistencies) k) the-log/look-ms
+  @(entries/ask! rt (kv-op/get-request encoded/coder (:local wire/consistencies) k) the-log/read-timeout-ms
                  (fn [payload] (kv-op/get-answer encoded/coder payload))))
 
 ;; ------------------------------------------------------------------------------------------------ what can go
 
 (defn- old-revision
-  "Entries up to this revision are older than `:keep` allows; nil if there are none."
+  "The revision up to which entries are past their retention time, or nil."
   [{:keys [rt name]}]
   (some-> (local-entry rt (entries/key-bytes [:quorate.queues/old name])) :value codec/decode))
 
 (defn- known-readers
-  "Guards that hold while the readers are those that this process knows; nil if it does not know them all yet."
+  "Guards that hold while the set of readers matches the local cache, or nil if the cache is behind."
   [{:keys [rt name readers]}]
   (let [k     (the-log/readers-key name)
         found (local-entry rt k)]
@@ -45,47 +44,49 @@
       [[:mod-revision k (:mod-revision found)]])))
 
 (defn- removable
-  "A function that tells whether an entry, `{:key :value}`, can go; if so, those before it can, too. Nil if none can."
+  "A predicate for entries, `{:key :value}`, that may be removed, or nil if none may. It holds for a prefix of the
+  log."
   [{:keys [keep name prefix readers] :as log} {:keys [appended]}]
   (if keep
-    (let [old   (when (:ms keep) (old-revision log))
-          gone  (fn [what] (when-let [most (get keep what)] (- (long (get appended what)) (long most))))
-          [n bytes] [(gone :count) (gone :bytes)]]
+    (let [old    (when (:ms keep) (old-revision log))
+          excess (fn [what] (when-let [most (get keep what)] (- (long (get appended what)) (long most))))
+          [n bytes] [(excess :count) (excess :bytes)]]
       (fn [{k :key, value :value}]
-        (let [sums (the-log/numbers value)]
-          (or (and old (<= (long (first (entries/place-of k prefix))) (long old)))
+        (let [sums (the-log/totals value)]
+          (or (and old (<= (long (first (entries/position-of k prefix))) (long old)))
               (and n (<= (long (:count sums)) (long n)))
               (and bytes (<= (long (:bytes sums)) (long bytes)))))))
-    (let [places (map :at (vals @readers))]
-      (when (and (seq places) (every? some? places))
-        (let [^bytes seen (entries/key-bytes (into [:quorate.queues/log name] (first (sort places))))]
+    (let [positions (map :at (vals @readers))]
+      (when (and (seq positions) (every? some? positions))
+        (let [^bytes seen (entries/key-bytes (into [:quorate.queues/log name] (first (sort positions))))]
           (fn [{k :key}]
             (<= (Arrays/compareUnsigned ^bytes k seen) 0)))))))
 
 ;; --------------------------------------------------------------------------------------------------- removing
 
 (defn- remove-range!
-  "Removes the entries from the key `from` to the key `to`, both included. Returns whether the guards held."
+  "Deletes the keys from `from` to `to` inclusive. Returns true if the guards held."
   [{:keys [rt timeout-ms]} guards from ^bytes to]
   (:succeeded? @(node/request! rt wire/command :trim
-                               (kv-op/delete-range-command [from (Arrays/copyOf to (inc (alength to)))] encoded/coder guards) timeout-ms
+                               (kv-op/delete-range-command [from (Arrays/copyOf to (inc (alength to)))] encoded/coder
+                                                           guards) timeout-ms
                                (fn [payload] (kv-op/outcome encoded/coder payload)))))
 
 (defn- trim!
-  "Removes what can go, page by page, while `guards` hold."
-  [{:keys [rt prefix keep] :as log} guards can-go?]
+  "Deletes removable entries page by page while `guards` hold."
+  [{:keys [rt prefix keep] :as log} guards removable?]
   (loop [after nil]
-    (let [{:keys [entries more?]} @(entries/scan! rt prefix after page-entries (nil? keep) the-log/look-ms)
-          going    (into [] (take-while can-go?) entries)
-          last-key (:key (peek going))]
+    (let [{:keys [entries more?]} @(entries/scan! rt prefix after page-entries (nil? keep) the-log/read-timeout-ms)
+          expired  (into [] (take-while removable?) entries)
+          last-key (:key (peek expired))]
       (when (and last-key
-                 (remove-range! log guards (:key (first going)) last-key)
+                 (remove-range! log guards (:key (first expired)) last-key)
                  more?
-                 (= (count going) (count entries)))
+                 (= (count expired) (count entries)))
         (recur last-key)))))
 
 (defn- mark!
-  "Writes a mark if there are new entries since the last one, and it was some time ago."
+  "Writes a marker if one is due and entries have been appended since the last."
   [{:keys [rt name timeout-ms] {:keys [ms]} :keep} {:keys [revision appended]} last-mark]
   (let [{at :at, n :count} @last-mark
         now (System/nanoTime)]
@@ -98,50 +99,51 @@
       (reset! last-mark {:at now, :count (:count appended)}))))
 
 (defn- warn!
-  "Says once that the log is filling up, and again when it had been emptier meanwhile."
+  "Logs a warning each time utilization crosses [[warn-ratio]]."
   [{:keys [name used]} warned?]
   (let [used  (double @used)
-        full? (>= used (double warn-from))]
+        full? (>= used (double warn-ratio))]
     (when (and full? (not @warned?))
       (log/warn (str "The log " (pr-str name) " has used " (long (* 100 used))
-                     " % of its limit. At 100 % appends wait for its slowest reader.")))
+                     " % of its limit. At 100 %, appends block until its slowest reader catches up.")))
     (reset! warned? full?)))
 
-(defn- look! [{:keys [rt prefix keep limit room used] :as log} last-mark warned?]
-  (let [total  @(entries/total! rt :local prefix the-log/look-ms)
-        ;; Before the readers' places are looked at.
+(defn- check! [{:keys [rt prefix keep limit backpressure used] :as log} last-mark warned?]
+  (let [total  @(entries/total! rt :local prefix the-log/read-timeout-ms)
+        ;; Must be read before the readers' positions.
         guards (if keep [] (known-readers log))]
     (when (:ms keep)
       (mark! log total last-mark))
     (when limit
-      (reset! used (double (the-log/fullness log total)))
+      (reset! used (double (the-log/utilization log total)))
       (warn! log warned?))
-    (when-let [can-go? (when guards (removable log total))]
-      (when (some-> (the-log/oldest log) can-go?)
-        (trim! log guards can-go?)))
+    (when-let [removable? (when guards (removable log total))]
+      (when (some-> (the-log/oldest log) removable?)
+        (trim! log guards removable?)))
     (when (and limit (the-log/refresh-start! log))
-      (backpressure/ring! room))))
+      (backpressure/signal! backpressure))))
 
 (defn- label
-  "The log's name as the label of a metric."
+  "The log's name as a metric label."
   [{:keys [name]}]
   (str "log=\"" (str/escape (if (string? name) name (pr-str name)) {\\ "\\\\", \" "\\\"", \newline "\\n"}) "\""))
 
 (defn start!
-  "Looks after `log` until its node is closed."
+  "Runs retention for `log` until its node is closed."
   [{:keys [rt limit used] :as log}]
   (when limit
-    (swap! (:gauges rt) assoc ["quorate_log_used_ratio" "Part of its limit that a log of quorate.queues uses." (label log)] (fn [] @used)))
+    (swap! (:gauges rt) assoc ["quorate_log_used_ratio" "Fraction of its limit that a quorate.queues log uses."
+                               (label log)] (fn [] @used)))
   (let [last-mark (atom nil)
         warned?   (atom false)
         lane      (task-queues/lane (:pool rt))]
-    (letfn [(look-again! []
-              (runner/later! look-every-ms (fn [] (task-queues/offer! lane look-once!))))
-            (look-once! []
+    (letfn [(schedule! []
+              (runner/later! interval-ms (fn [] (task-queues/offer! lane tick!))))
+            (tick! []
               (when-not (node/closed? rt)
                 (try
-                  (look! log last-mark warned?)
+                  (check! log last-mark warned?)
                   (catch Exception e
-                    (log/debug e "A log was not trimmed; trying again.")))
-                (look-again!)))]
-      (look-again!))))
+                    (log/debug e "Failed to trim a log; retrying.")))
+                (schedule!)))]
+      (schedule!))))

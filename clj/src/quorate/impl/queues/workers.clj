@@ -1,5 +1,5 @@
 (ns quorate.impl.queues.workers
-  "Threads that take jobs and call a function of the user with each."
+  "Worker threads that take jobs and pass them to a user function."
   (:require [quorate.impl.queues.dispatcher :as dispatcher]
             [quorate.impl.queues.job :as job]
             [quorate.impl.reloadable :refer [deftype-once]]
@@ -12,48 +12,49 @@
 
 (set! *warn-on-reflection* true)
 
-(def ^:private ^:const patience-ms "How long closing lets the functions run on, before it interrupts them." 10000)
-(def ^:private ^:const pause-ms "The pause after taking a job has failed." 500)
+(def ^:private ^:const grace-ms "How long close waits for running jobs before interrupting them." 10000)
+(def ^:private ^:const pause-ms "Delay after a failed take." 500)
 
 (defn- reason [^Throwable failure]
   (str (.getName (class failure)) (when-let [message (ex-message failure)] (str ": " message))))
 
-(defn- work-on!
-  "Calls `f` with `job`, and ends the job unless `f` has done so."
+(defn- process!
+  "Calls `(f job)`, then acknowledges or retries the job unless `f` already has."
   [rt f job]
   (try
     (f job)
-    (when (job/mine? job)
+    (when (job/held? job)
       @(job/done! job))
     (catch InterruptedException e
-      ;; The workers are being closed, or `f` has interrupted itself: the job goes back.
+      ;; The workers are closing, or `f` interrupted itself. The job is requeued.
       (throw e))
     (catch Throwable t
       (report/report! rt :work t {:key (:id job)})
-      (when (job/mine? job)
+      (when (job/held? job)
         (report/reported [rt :work {:key (:id job)}]
           @(job/retry! job nil (reason t)))))
     (finally
       (job/close! job))))
 
 (defn- next-job!
-  "Waits for a job; nil when `closed`. `asking` holds what it waits for."
-  [queue within-ms ^AtomicBoolean closed asking]
-  (let [taking (dispatcher/take! (:desk queue) {:within-ms within-ms})]
-    (reset! asking taking)
+  "Blocks for a job, or returns nil if `closed`. Publishes its future in `pending-take`, so that close can end the
+  wait."
+  [queue within-ms ^AtomicBoolean closed pending-take]
+  (let [taking (dispatcher/take! (:dispatcher queue) {:within-ms within-ms})]
+    (reset! pending-take taking)
     (when (.get closed)
       (.complete taking nil))
     @taking))
 
 (defn- work!
-  "What one thread does until `closed`."
-  [{:keys [rt] :as queue} f within-ms ^AtomicBoolean closed asking]
-  ;; An interrupt that `f` has left is not meant for the next job. Closing sets `closed` before it interrupts.
+  "A worker's main loop."
+  [{:keys [rt] :as queue} f within-ms ^AtomicBoolean closed pending-take]
+  ;; Clear any interrupt left by the previous job. Close sets `closed` before interrupting, so it is not missed.
   (Thread/interrupted)
   (when-not (.get closed)
     (when (try
-            (when-let [job (next-job! queue within-ms closed asking)]
-              (work-on! rt f job))
+            (when-let [job (next-job! queue within-ms closed pending-take)]
+              (process! rt f job))
             true
             (catch InterruptedException _
               (not (.get closed)))
@@ -62,32 +63,32 @@
                 (report/report! rt :work e)
                 (Thread/sleep (long pause-ms))
                 true)))
-      (recur queue f within-ms closed asking))))
+      (recur queue f within-ms closed pending-take))))
 
-;; `threads` are pairs of a thread and an atom with the Answer that it waits for.
+;; `threads` holds `[thread pending-take]` pairs.
 (deftype-once Workers [threads ^AtomicBoolean closed]
   Closeable
   (close [_]
     (.set closed true)
-    (doseq [[_ asking] threads]
-      (some-> ^Answer @asking (.complete nil)))
+    (doseq [[_ pending-take] threads]
+      (some-> ^Answer @pending-take (.complete nil)))
     (let [others (remove #(identical? % (Thread/currentThread)) (map first threads))
-          end    (+ (System/nanoTime) (* 1000000 (long patience-ms)))]
+          end    (+ (System/nanoTime) (* 1000000 (long grace-ms)))]
       (doseq [^Thread thread others]
         (interrupts/join! thread (max 1 (quot (- end (System/nanoTime)) 1000000)))
         (when (.isAlive thread)
           (.interrupt thread)))
       (run! interrupts/join! others))))
 
-(defn work-off!
+(defn start!
   "See [[quorate.queues/work!]]."
   ^Closeable [{queue :inside, queue-name :name} f {:keys [threads within-ms] :or {threads 1}}]
   (let [closed (AtomicBoolean.)
         all    (mapv (fn [n]
-                       (let [asking (atom nil)]
+                       (let [pending-take (atom nil)]
                          [(runner/daemon (str "quorate-work-" queue-name "-" n)
-                                         (fn [] (work! queue f within-ms closed asking)))
-                          asking]))
+                                         (fn [] (work! queue f within-ms closed pending-take)))
+                          pending-take]))
                      (range threads))]
     (doseq [[^Thread thread _] all]
       (.start thread))

@@ -1,8 +1,8 @@
 (ns quorate.impl.replay.history
-  "The entries that took effect, read back from the log of a node, or of a stopped node's directory.
+  "Reads applied entries from the log of a running or stopped node. Each page carries a continuation token, so the
+  engine keeps no state between pages.
 
-  The engine sends page after page; each ends with what it needs to go on, so nothing stays open in between. A *source* is
-  `{:using (fn [f] ..) :config map}`, where `:using` calls `f` with the handle of an engine."
+  A *source* is `{:using (fn [f] ..) :config map}`, where `:using` calls `f` with an engine handle."
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.wire :as wire]
@@ -25,28 +25,30 @@
   {:using (fn [f] (f handle)), :config config})
 
 (defn- of-directory
-  "The source for the data directory `dir` of a stopped node. `config` has the `:reducer`, `:initial-state` and `:readers` of that node, as far as they
-  are needed."
+  "The source for a stopped node's directory. `config` supplies its `:reducer`, `:initial-state` and `:readers` as
+  needed."
   [dir config]
   {:using (partial archive/using dir), :config config})
 
 (defn source
-  "The source for a node, or for the data directory of a stopped one, for which `config` is needed."
+  "The source for a running node, or for a stopped node's directory and its `config`."
   [node config]
   (if-let [rt (:quorate.raft/runtime node)]
     (if (seq config)
-      (throw (errors/error :raft/invalid (str "A node knows its " (first (keys config)) "; only the directory of a stopped node needs it.")))
+      (throw (errors/error :raft/invalid (str "A running node already has its " (first (keys config))
+                                              "; pass it only with a stopped node's directory.")))
       (of-node rt))
     (if (or (string? node) (instance? File node))
       (of-directory node config)
-      (throw (errors/error :raft/invalid "The history is that of a node, or of a path to the data directory of a stopped one.")))))
+      (throw (errors/error :raft/invalid "Expected a node or the path of a stopped node's data directory.")))))
 
 (defn check-range
   "Throws ex-info `:raft/invalid` unless `from` and `to` are indexes or nil."
   [from to]
   (doseq [[k x] {:from from, :to to}]
     (when-not (or (nil? x) (pos-int? x))
-      (throw (errors/error :raft/invalid (str k " must be an index, a whole number from 1 on, not " (pr-str x) ".") {:key k})))))
+      (throw (errors/error :raft/invalid (str k " must be an index (a positive integer), not " (pr-str x) ".")
+                           {:key k})))))
 
 ;; ------------------------------------------------------------------------------------------------------- entries
 
@@ -64,7 +66,8 @@
     (Entry. index term time-ms seed false node incarnation number (Span. payload from (+ from size)))))
 
 (defn- page!
-  "The next entries, and the `:state` for the request after that unless these are the last. The layouts are those of `native/engine/src/node/apply/history.rs`."
+  "Reads a page of `:entries`, with a continuation `:state` unless it is the last. See
+  `native/engine/src/node/apply/history.rs` for the format."
   [handle from to state]
   (let [request (-> (wire/sink) (wire/u64! from) (wire/u64! to) (wire/blob! state) wire/built)
         payload (session/control handle wire/op-history request)
@@ -73,18 +76,19 @@
     {:state   (when (pos? (alength state)) state)
      :entries (vec (repeatedly (.getInt in) (fn [] (entry payload in))))}))
 
-(def ^:private ^:const beginnings-max "How often a reading begins before a purge of the log is reported." 3)
+(def ^:private ^:const attempts-max "Attempts to read the first page before reporting compaction." 3)
 
 (defn- first-page!
-  "A purge may take the place at which the engine began to read. No entry was passed on yet, so this begins again, at what is left."
+  "Reads the first page, retrying if the log is compacted concurrently. That is safe because nothing has been returned
+  yet."
   [handle from to]
-  (loop [beginnings 1]
+  (loop [attempts 1]
     (or (try
           (page! handle from to (byte-array 0))
           (catch clojure.lang.ExceptionInfo e
-            (when-not (and (= :raft/compacted (:error (ex-data e))) (< beginnings beginnings-max))
+            (when-not (and (= :raft/compacted (:error (ex-data e))) (< attempts attempts-max))
               (throw e))))
-        (recur (inc beginnings)))))
+        (recur (inc attempts)))))
 
 (defn- reduce-pages [handle from to f init]
   (loop [acc init, state nil]
@@ -97,8 +101,8 @@
         :else          acc))))
 
 (defn entries
-  "A reducible of the [[Entry]]s with the indexes `from` to `to`, both included; nil for the first that there is, and for no end. Reducing it throws
-  ex-info `:raft/compacted` if `from` is no longer in the log."
+  "A reducible of the entries from `from` to `to` inclusive; nil means unbounded. Reducing it throws ex-info
+  `:raft/compacted` if `from` is no longer in the log."
   ^IReduceInit [{:keys [using]} from to]
   (reify IReduceInit
     (reduce [_ f init]
@@ -107,7 +111,7 @@
         (using (fn [handle] (reduce-pages handle (or from 0) (or to Long/MAX_VALUE) f init)))))))
 
 (defn shown
-  "The entry as users see it. The value of an entry of the key-value store is its encoded transaction."
+  "The public form of an entry. For a key-value store, `:entry` is the encoded transaction."
   [types kv? ^Entry e]
   (let [^Span body (.-body e)]
     {:index   (.-index e)
@@ -121,10 +125,11 @@
 ;; -------------------------------------------------------------------------------------------------------- states
 
 (defn- state-before!
-  "Writes the newest state that a snapshot has up to `index` to `file`; returns its index, or nil if there is none."
+  "Writes the newest snapshot state at or before `index` to `file`. Returns its index, or nil if there is none."
   [handle index ^File file]
-  (let [path    (.getBytes (.getAbsolutePath file) StandardCharsets/UTF_8)
-        answer  (session/control handle wire/op-state-before (-> (wire/sink) (wire/u64! index) (wire/raw! path) wire/built))]
+  (let [path   (.getBytes (.getAbsolutePath file) StandardCharsets/UTF_8)
+        answer (session/control handle wire/op-state-before
+                                (-> (wire/sink) (wire/u64! index) (wire/raw! path) wire/built))]
     (when (pos? (alength answer))
       (.getLong (wire/buffer answer)))))
 
@@ -136,7 +141,7 @@
         (.delete file)))))
 
 (defn- oldest-snapshot
-  "The lowest index from `least` on whose state a snapshot has, or nil."
+  "The index of the oldest snapshot at or after `least`, or nil."
   [handle ^long least]
   (with-temporary
     (fn [file]
@@ -147,7 +152,7 @@
             oldest))))))
 
 (defn- newest-snapshot
-  "The index of the newest snapshot; 0 without any."
+  "The index of the newest snapshot, or 0."
   ^long [{:keys [using]}]
   (long (or (with-temporary (fn [file] (using #(state-before! % Long/MAX_VALUE file)))) 0)))
 
@@ -158,7 +163,8 @@
             (newest-snapshot source))))
 
 (defn first-state
-  "The lowest index for which [[machine-at]] works. The log may reach further back: of older snapshots only the bookkeeping stays."
+  "The lowest index for which [[machine-at]] works. The log may go back further, since older snapshots retain only
+  metadata."
   ^long [{:keys [using] :as source}]
   (let [before (reduce (fn [_ ^Entry e] (reduced (dec (.-index e)))) nil (entries source nil nil))]
     (long (cond (nil? before) (newest-snapshot source)
@@ -166,25 +172,29 @@
                 :else         (or (using #(oldest-snapshot % (long before))) 0)))))
 
 (defn- apply-from!
-  "Lets `m`, with the state after `base`, apply the entries up to `index`. Returns the last index that there was."
+  "Applies the entries after `base`, up to `index`, to the machine `m`. Returns the last index applied."
   ^long [m source base index]
   (try
     (long (reduce (fn [_ ^Entry e] (machine/step! m e) (.-index e)) base (entries source (inc (long base)) index)))
     (catch clojure.lang.ExceptionInfo e
       (throw (if (= :raft/compacted (:error (ex-data e)))
-               (errors/error :raft/compacted (str "This server has no snapshot any more from which its log leads to the state after entry " index
-                                                  ". To keep more, set :keep-history.")
+               (errors/error :raft/compacted
+                             (str
+                              "This server no longer has the snapshot and log needed to rebuild the state after entry "
+                              index
+                              ". To keep more, set :keep-history.")
                              {:index index} e)
                e)))))
 
 (defn- check-reducer [{:keys [reducer]}]
   (when-not reducer
     (throw (errors/error :raft/invalid
-                         "Former states can only be shown for a :reducer. For the directory of a stopped node, give its :reducer in the options."))))
+                         (str "Past states require a :reducer. "
+                              "For a stopped node's directory, pass its :reducer as an option.")))))
 
 (defn machine-at
-  "A state machine with the state after the entry `index`, 0 for the initial one. Throws ex-info `:raft/invalid` if there is no reducer, or no such entry yet,
-  `:raft/compacted` if the log does not reach back to the last snapshot before it."
+  "A state machine holding the state after entry `index`, or the initial state for 0. Throws ex-info `:raft/invalid` if
+  there is no reducer or no such entry, and `:raft/compacted` if the log no longer reaches the preceding snapshot."
   [{:keys [using config] :as source} index]
   (check-reducer config)
   (let [{:keys [reducer initial-state]} config
@@ -195,5 +205,6 @@
                                     base)))
         reached (apply-from! m source (or base 0) index)]
     (when (< reached (long index))
-      (throw (errors/error :raft/invalid (str "There is no entry " index " yet; the last one is " reached ".") {:index index, :last reached})))
+      (throw (errors/error :raft/invalid (str "There is no entry " index " yet; the last one is " reached ".")
+                           {:index index, :last reached})))
     m))

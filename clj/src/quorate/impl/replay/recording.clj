@@ -1,19 +1,21 @@
 (ns quorate.impl.replay.recording
-  "Recordings: entries in a file, with what a reducer made of them.
+  "The recording file format: entries, with hashes of the reducer's results and states.
 
-      file  := \"quorrec\" · version u8 (1) · the rest, compressed with gzip, whose checksum shows damage
+      file  := \"quorrec\" · version u8 (1) · the rest, compressed with gzip, whose checksum detects corruption
       rest  := from u64 · state length u64 · the state before the entry `from`, as in a snapshot · item*
       item  := 1 u8 · index u64 · term u64 · time_ms u64 · seed u64 · node u64 · incarnation u64 · sequence u64
-               · body length u32 · body · hash of the result u64 · with state u8 · if that is 1, hash of the state after it u64
+               · body length u32 · body · hash of the result u64
+               · with state u8 · if that is 1, hash of the state after it u64
              | 0 u8, the end
 
-  Numbers are big-endian. The state is not hashed after each entry if that would take longer than applying them."
+  Numbers are big-endian. State hashes are skipped when they would take longer than applying the entries."
   (:require [clojure.java.io :as io]
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.digests :as digests])
-  (:import (java.io BufferedInputStream BufferedOutputStream DataInputStream DataOutputStream EOFException File FileInputStream FileOutputStream
+  (:import (java.io BufferedInputStream BufferedOutputStream DataInputStream DataOutputStream EOFException File
+                    FileInputStream FileOutputStream
                     OutputStream)
            (java.nio.charset StandardCharsets)
            (java.nio.file CopyOption Files StandardCopyOption)
@@ -29,15 +31,15 @@
 (def ^:private ^:const buffer-bytes 65536)
 
 (defn rules
-  "What [[digests/result-hash]] needs to know of `config`."
+  "The parts of `config` that [[digests/result-hash]] needs."
   [{:keys [writers] :as config}]
   {:types (codec/machine-types config), :writers writers})
 
 ;; ----------------------------------------------------------------------------------------------------- comparing
 
 (defn pacer
-  "A function that calls `(hash-state)` and returns its value, or nil when all calls together already took longer than everything else since the
-  pacer was made."
+  "Returns a throttle: a function that calls `(hash-state)`, or returns nil if hashing has already used more than half
+  of the elapsed time."
   []
   (let [began (System/nanoTime)
         spent (volatile! 0)]
@@ -54,7 +56,8 @@
   (let [^Span body (.-body e)
         size       (- (.to body) (.from body))]
     (.writeByte out 1)
-    (run! #(.writeLong out (long %)) [(.-index e) (.-term e) (.-time_ms e) (.-seed e) (.-node e) (.-incarnation e) (.-sequence e)])
+    (run! #(.writeLong out (long %))
+          [(.-index e) (.-term e) (.-time_ms e) (.-seed e) (.-node e) (.-incarnation e) (.-sequence e)])
     (.writeInt out size)
     (.write out ^bytes (.bytes body) (.from body) size)
     (.writeLong out (long result-hash))
@@ -72,7 +75,7 @@
         (.delete file)))))
 
 (defn- write-all!
-  "Lets `m` apply `entries`, which begin after its state, and writes them. Returns how many there were, and the last index."
+  "Applies `entries` to `m` and records them. Returns `[count last-index]`."
   [^DataOutputStream out from {:keys [types writers] :as rules} m entries]
   (.writeLong out (long from))
   (write-state! out types (machine/current m))
@@ -88,8 +91,8 @@
     found))
 
 (defn write!
-  "Writes a recording to `file`, which is complete or absent: the state of the machine `m`, then `entries`, the first of which has the index `from`.
-  Returns their number and the last index. Throws IOException, and what reading the entries throws."
+  "Atomically writes a recording to `file`: the state of `m`, then `entries`, starting at index `from`. Returns
+  `[count last-index]`. Throws IOException and any error from reading the entries."
   [file from rules m entries]
   (let [target  (.toPath (io/file file))
         partial (io/file (str file ".tmp"))]
@@ -104,7 +107,8 @@
                       (.finish zipped)
                       (.force (.getChannel raw) true)
                       found))]
-        (Files/move (.toPath partial) target (into-array CopyOption [StandardCopyOption/REPLACE_EXISTING StandardCopyOption/ATOMIC_MOVE]))
+        (Files/move (.toPath partial) target
+                    (into-array CopyOption [StandardCopyOption/REPLACE_EXISTING StandardCopyOption/ATOMIC_MOVE]))
         found)
       (finally
         (.delete partial)))))
@@ -112,16 +116,18 @@
 ;; ------------------------------------------------------------------------------------------------------- reading
 
 (defn- damaged [file]
-  (errors/error :raft/corrupt (str "The recording " file " is damaged, or cut off. Record it again.") {:file (str file)}))
+  (errors/error :raft/corrupt (str "The recording " file " is damaged or truncated. Record it again.")
+                {:file (str file)}))
 
 (defn- check-head! [^FileInputStream raw file]
   (let [head (byte-array (alength magic))]
     (when-not (and (= (alength magic) (.read raw head)) (java.util.Arrays/equals head magic))
-      (throw (errors/error :raft/invalid (str file " is no recording of quorate.replay.") {:file (str file)})))
+      (throw (errors/error :raft/invalid (str file " is not a quorate.replay recording.") {:file (str file)})))
     (let [found (.read raw)]
       (when (> found (long version))
         (throw (errors/error :raft/refused
-                             (str "The recording " file " has format " found ", but this version of Quorate knows " version ": use a newer one.")
+                             (str "The recording " file " has format " found
+                                  ", but this version of Quorate supports only " version "; upgrade Quorate.")
                              {:file (str file)}))))))
 
 (defn- read-state [^DataInputStream in types]
@@ -155,8 +161,9 @@
        :state-hash  (when (= 1 (.readByte in)) (.readLong in))})))
 
 (defn reading
-  "Calls `(f state next-item)` with the state before the first entry in `file`, and a function that returns the next item, see [[read-item]]. Throws ex-info
-  `:raft/invalid` when the file is no recording, `:raft/refused` when it is of a newer format, `:raft/corrupt` when it is damaged, and IOException."
+  "Calls `(f state next-item)` with the recording's initial state and a function that returns the next item; see
+  [[read-item]]. Throws IOException, or ex-info `:raft/invalid` if the file is not a recording, `:raft/refused` if its
+  format is newer, or `:raft/corrupt`."
   [file types f]
   (with-open [raw (FileInputStream. (io/file file))]
     (check-head! raw file)
@@ -165,7 +172,8 @@
         (try
           (.readLong in)
           (f (read-state in types) (fn [] (read-item in)))
-          ;; GZIPInputStream checks its sum only when it is read beyond the end, and damage explains whatever was found or thrown before.
+          ;; GZIPInputStream verifies its checksum only at EOF. Corruption takes precedence over any earlier result or
+          ;; error.
           (finally
             (.transferTo in (OutputStream/nullOutputStream)))))
       (catch EOFException _ (throw (damaged file)))

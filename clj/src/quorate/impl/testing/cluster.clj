@@ -1,5 +1,5 @@
 (ns quorate.impl.testing.cluster
-  "A cluster of real nodes in this JVM, with a network between them that tests can cut."
+  "An in-process cluster of real nodes, connected by a network that tests can partition."
   (:require [clojure.java.io :as io]
             [clojure.string :as str]
             [quorate.impl.codec.errors :as errors]
@@ -20,25 +20,25 @@
 (set! *unchecked-math* :warn-on-boxed)
 
 (def ^:private ^:const servers-max 9)
-(def ^:private ^:const form-ms "How long the nodes may take to become a cluster; on an idle machine it is well below a second." 60000)
-(def ^:private ^:const look-ms 5)
-(def ^:private ^:const port-tries "Attempts to start a node, since another program may take the port that was free." 10)
+(def ^:private ^:const bootstrap-ms "Timeout for bootstrapping the cluster." 60000)
+(def ^:private ^:const poll-ms 5)
+(def ^:private ^:const port-tries "Retries when starting a node, since another process may grab the chosen port." 10)
 
 (def ^:private defaults
-  "Short times, so that tests are quick, and a small log, since its files are written when it is created."
+  "Short timeouts keep tests fast. The log is small because its files are preallocated."
   {:timeout-ms              300
    :heartbeat-ms            50
    :default-command-timeout 10000
    :log-bytes               (* 1024 1024)
    :log-level               :error})
 
-(def ^:private own-keys
-  "What the cluster itself decides."
+(def ^:private reserved-keys
+  "Configuration keys that the test cluster sets."
   [:this-server :servers :addresses :listen :log-directory :transport :send-rpc-fn :tls :join?])
 
 (declare close!)
 
-;; `nodes` is an atom of the running nodes, or stores, by server; `gates` of promises by server, for which the state machines wait.
+;; `nodes` is an atom of running nodes by server. `gates` is an atom of promises that block paused state machines.
 (defrecord Cluster [servers network directory config-of nodes gates]
   Closeable
   (close [cluster] (close! cluster)))
@@ -47,7 +47,7 @@
   (throw (errors/error :raft/invalid message)))
 
 (defn server
-  "`server`, if it belongs to the cluster. Throws ex-info `:raft/invalid`."
+  "Returns `server`, or throws ex-info `:raft/invalid` if it is not in the cluster."
   ^String [{:keys [servers]} server]
   (or (some #{server} servers)
       (refuse! (str "There is no server " (pr-str server) "; this cluster has " (str/join ", " servers) "."))))
@@ -59,7 +59,7 @@
     (.getLocalPort socket)))
 
 (defn- gated
-  "The state machine `f`, which waits while the server is paused."
+  "Wraps the state machine `f` so that it blocks while the server is paused."
   [gates server f]
   (let [pass! (fn [] @(get @gates server))]
     (fn
@@ -68,8 +68,8 @@
 
 (defn- checked-config [config]
   (let [config (config/from-java config)]
-    (when-let [k (some #(when (contains? config %) %) own-keys)]
-      (refuse! (str "The test cluster chooses " k " itself; leave it out.")))
+    (when-let [k (some #(when (contains? config %) %) reserved-keys)]
+      (refuse! (str "The test cluster chooses " k " itself; remove it.")))
     config))
 
 (defn- node-config [{:keys [servers network directory config-of gates]} server port]
@@ -106,12 +106,12 @@
         (recur (dec (long tries)))))))
 
 (defn- start-all!
-  "Starts all nodes at once: those that are there found the cluster, and one that comes later would have to join it."
+  "Starts all nodes concurrently, so that all take part in the bootstrap instead of joining later."
   [{:keys [servers] :as cluster}]
   ;; Not `future`, whose threads keep a JVM from exiting for a minute.
   (let [started (mapv (fn [server] (FutureTask. ^Callable (bound-fn [] (start! cluster server)))) servers)]
     (run! #(.start (runner/daemon "quorate-test-start" %)) started)
-    ;; Waits for all, also when one fails: whoever closes the cluster must find them.
+    ;; Wait for every node even if one fails, so that close can find them all.
     (run! #(try @% (catch Exception _)) started)
     (try
       (run! deref started)
@@ -127,14 +127,15 @@
     (loop []
       (or (f)
           (when (< (System/nanoTime) end)
-            (Thread/sleep (long look-ms))
+            (Thread/sleep (long poll-ms))
             (recur))))))
 
 (defn- settled? [{:keys [leader joining leaving]}]
   (and leader (empty? joining) (empty? leaving)))
 
 (defn- formed?
-  "True if every node knows a leader, and has all servers as voters, and no partition moves. Before that the cluster cannot spare one."
+  "True once every node sees a leader and all servers as voters, and no partition is moving. Only then can the cluster
+  tolerate a failure."
   [{:keys [servers nodes]}]
   (every? (fn [node]
             (let [{:keys [leader members partitions]} (raft/status node)]
@@ -145,7 +146,7 @@
           (vals @nodes)))
 
 (defn- leads?
-  "True if `server` leads, and a majority of the members follows it and can reach it."
+  "True if `server` is the leader and is connected to a majority that follows it."
   [{:keys [network nodes]} server]
   (let [nodes @nodes
         {:keys [role term members]} (some-> (nodes server) raft/status)
@@ -163,10 +164,11 @@
   (some #(when (leads? cluster %) %) servers))
 
 (defn until-leader
-  "Waits for [[leader]], `timeout-ms` at most. Throws ex-info `:raft/unavailable`."
+  "Waits up to `timeout-ms` for a [[leader]]. Throws ex-info `:raft/unavailable`."
   [cluster timeout-ms]
   (or (until timeout-ms #(leader cluster))
-      (throw (errors/error :raft/unavailable (str "No server leads a majority after " timeout-ms " ms: " (pr-str cluster) ".")))))
+      (throw (errors/error :raft/unavailable
+                           (str "No server leads a majority after " timeout-ms " ms: " (pr-str cluster) ".")))))
 
 ;; -------------------------------------------------------------------------------------------------------- faults
 
@@ -181,7 +183,7 @@
   nil)
 
 (defn- stop!
-  "Takes the node of `server` out of the cluster, and ends it with `(end! node)`."
+  "Unregisters the node of `server` and stops it with `(end! node)`."
   [{:keys [nodes] :as cluster} server end!]
   (when-let [node (get @nodes server)]
     (swap! nodes dissoc server)
@@ -190,7 +192,7 @@
   nil)
 
 (defn kill!
-  "Ends the node of `server` as abruptly as possible: first its connections break, so that nothing of its end reaches the others."
+  "Simulates a crash. Connections are cut first, so that peers see nothing of the shutdown."
   [{:keys [network] :as cluster} server]
   (network/down! network server)
   (stop! cluster server #(closing/close! (:quorate.raft/runtime %) true)))
@@ -207,7 +209,7 @@
   (.delete file))
 
 (defn close!
-  "Closes the nodes, the network and the directory, whatever of it is left."
+  "Closes the nodes and the network, and deletes the directory. Idempotent."
   [{:keys [network directory nodes servers] :as cluster}]
   (try
     (doseq [server servers]
@@ -218,9 +220,10 @@
       (reset! nodes {}))))
 
 (defn- new-directory
-  "A temporary directory; its name has the process id, so that one that a killed JVM left can be told from those in use."
+  "Creates a temporary directory. Its name includes the process id, to identify leftovers from a killed JVM."
   ^File []
-  (.toFile (Files/createTempDirectory (str "quorate-test-" (.pid (ProcessHandle/current)) "-") (make-array FileAttribute 0))))
+  (.toFile (Files/createTempDirectory (str "quorate-test-" (.pid (ProcessHandle/current)) "-")
+                                      (make-array FileAttribute 0))))
 
 (defn- names [n]
   (when-not (and (int? n) (<= 1 (long n) (long servers-max)))
@@ -228,14 +231,14 @@
   (mapv #(str (char (+ (int \a) (long %)))) (range n)))
 
 (defn open
-  "Starts `n` nodes, with `(config-of server)`, and waits until they are one cluster. Closes all again if that fails."
+  "Starts `n` nodes configured by `(config-of server)` and waits for them to form a cluster. Cleans up on failure."
   [n config-of]
   (let [servers (names n)
         cluster (->Cluster servers (network/network servers) (new-directory) config-of (atom {}) (atom {}))]
     (try
       (start-all! cluster)
-      (when-not (until form-ms #(formed? cluster))
-        (throw (errors/error :raft/unavailable (str "The nodes did not become a cluster: " (pr-str cluster) "."))))
+      (when-not (until bootstrap-ms #(formed? cluster))
+        (throw (errors/error :raft/unavailable (str "The nodes did not form a cluster: " (pr-str cluster) "."))))
       cluster
       (catch Throwable t
         (close! cluster)

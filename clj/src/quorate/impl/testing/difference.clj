@@ -6,10 +6,10 @@
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-(def absent "Stands for the value of a key that a map lacks, or of an index beyond a vector's end." :quorate.test/absent)
+(def absent "Placeholder for a missing map key or an out-of-range index." :quorate.test/absent)
 
 (defn- kind
-  "What two collections must have in common to be compared part by part."
+  "The kind of collection. Only collections of the same kind are compared element by element."
   [x]
   (cond
     (instance? UnknownRecord x) nil
@@ -29,13 +29,13 @@
 (defn- in-sequences [same? a b]
   (loop [i 0, a (seq a), b (seq b)]
     (cond
-      (and (nil? a) (nil? b))                         nil
-      (and a b (same? (first a) (first b)))           (recur (inc i) (next a) (next b))
+      (and (nil? a) (nil? b))               nil
+      (and a b (same? (first a) (first b))) (recur (inc i) (next a) (next b))
       :else [i (if a (first a) absent) (if b (first b) absent)])))
 
 (defn first-difference
-  "`[path one other]`: the path, as for `get-in`, to the innermost part in which `a` and `b` differ first, and its two values. Of two sets, the
-  elements that only one has. `same?` tells whether two parts are equal."
+  "Returns `[path one other]`: the `get-in` path to the first innermost difference between `a` and `b` according to
+  `same?`, and the two values there. For sets, the values are the elements unique to each."
   [same? a b]
   (loop [path [], a a, b b]
     (let [[k one other :as found] (when (and (kind a) (= (kind a) (kind b)))

@@ -1,10 +1,9 @@
 (ns quorate.impl.testing.network
-  "The network between the nodes of a test cluster: a proxy on loopback in front of each node, through which the others reach it.
+  "A test cluster's network: one loopback proxy in front of each node.
 
-  A proxy learns from the first frame of a connection, HELLO, which node connects (`docs/formats.md`, *Handshake*). In a direction that is cut,
-  bytes wait, as in a network that loses packets for a while. The connections of a node that is down are closed.
-
-  Each connection has two threads, which end with it."
+  A proxy identifies the connecting node from the HELLO frame (see `docs/formats.md`). On a partitioned link, bytes are
+  delayed, as TCP does during packet loss. Connections to a node that is down are closed. Each connection uses two
+  threads."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.threads.interrupts :as interrupts]
@@ -17,24 +16,28 @@
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-(def ^:private ^:const hello-bytes-max "HANDSHAKE_FRAME_BYTES_MAX in limits.rs, and the length." (+ 4096 4))
+(def ^:private ^:const hello-bytes-max "The largest handshake frame, including its length prefix." (+ 4096 4))
 (def ^:private ^:const chunk-bytes (* 64 1024))
-(def ^:private ^:const hold-ms "A new connection waits this long for a cut direction; nodes wait 2 s for an answer (DIAL in slot.rs)." 3000)
+
+(def ^:private ^:const hold-ms
+  "How long a new connection waits on a partitioned link. Exceeds the engine's dial timeout."
+  3000)
+
 (def ^:private ^:const connect-ms 2000)
 (def ^:private ^:const join-ms "How long closing waits for each thread." 5000)
 
-;; `state` is an atom of `{:ports {server port}, :down #{server}, :paused #{server}, :groups [#{server} ...], :closed? bool}`; `links` are the open
-;; sockets with their `[from to]`. Threads that wait for a change of the state wait for the monitor `bell`.
-(defrecord Network [^ConcurrentHashMap listeners state ^ConcurrentHashMap links ^Set threads bell])
+;; `state` is an atom of `{:ports {server port}, :down #{server}, :paused #{server}, :groups [#{server} ...], :closed?
+;; bool}`; changes are signalled on `monitor`. `links` maps open sockets to `[from to]`.
+(defrecord Network [^ConcurrentHashMap listeners state ^ConcurrentHashMap links ^Set threads monitor])
 
 ;; -------------------------------------------------------------------------------------------------------- state
 
-(defn- ring! [{:keys [bell]}]
-  (locking bell (.notifyAll ^Object bell)))
+(defn- notify-all! [{:keys [monitor]}]
+  (locking monitor (.notifyAll ^Object monitor)))
 
 (defn- change! [{:keys [state] :as net} f & args]
   (apply swap! state f args)
-  (ring! net))
+  (notify-all! net))
 
 (defn connected?
   "True if messages pass between the servers `a` and `b`; each is connected with itself, unless it is down or paused."
@@ -43,28 +46,28 @@
     (not (or closed? (down a) (down b) (paused a) (paused b)
              (some #(not= (contains? % a) (contains? % b)) groups)))))
 
-(defn- over? [{:keys [state]} [from to]]
+(defn- dead? [{:keys [state]} [from to]]
   (let [{:keys [closed? down]} @state]
     (or closed? (down from) (down to))))
 
 (defn- await-open
-  "Waits until the direction of `link` is open, for `wait-ms` at most (0: for any time). Returns false if it is not, or never will be."
-  [{:keys [bell] :as net} [from to :as link] wait-ms]
+  "Waits up to `wait-ms` (forever if 0) for `link` to open. Returns false on timeout or if the link is dead."
+  [{:keys [monitor] :as net} [from to :as link] wait-ms]
   (let [end (+ (System/currentTimeMillis) (long wait-ms))]
-    (locking bell
+    (locking monitor
       (loop []
         (let [left (if (zero? (long wait-ms)) 0 (- end (System/currentTimeMillis)))]
           (cond
-            (connected? net from to)                                 true
-            (or (over? net link) (neg? left))                        false
-            (and (zero? left) (pos? (long wait-ms)))                 false
-            :else (do (.wait ^Object bell left)
+            (connected? net from to)                 true
+            (or (dead? net link) (neg? left))        false
+            (and (zero? left) (pos? (long wait-ms))) false
+            :else (do (.wait ^Object monitor left)
                       (recur))))))))
 
 ;; -------------------------------------------------------------------------------------------------- connections
 
 (defn- spawn!
-  "Runs `f` on a thread that `close` waits for. An IOException ends it: a connection that broke or was closed."
+  "Runs `f` on a thread that close joins. An IOException just means that the connection ended."
   [{:keys [^Set threads]} thread-name f]
   (let [body (fn []
                (try
@@ -83,14 +86,15 @@
         length (Integer/reverseBytes (.readInt in))
         size   (+ 4 length)]
     (when-not (<= 4 size (long hello-bytes-max))
-      (throw (IOException. "This is not a frame of the handshake.")))
+      (throw (IOException. "Invalid handshake frame.")))
     (let [frame (byte-array size)]
       (.putInt (wire/buffer frame) length)
       (.readFully in frame 4 length)
       frame)))
 
 (defn- sender
-  "The name in the frame HELLO: after length u32, kind u8, group u16, \"QRTP\", min u16, max u16, cluster (u8, and 16 bytes unless 0), node u64."
+  "The sender's name in a HELLO frame. It follows length u32, kind u8, group u16, \"QRTP\", min u16, max u16, cluster
+  (u8, then 16 bytes unless 0) and node u64."
   ^String [^bytes hello]
   (let [in (wire/buffer hello)]
     (.position in 15)
@@ -100,7 +104,7 @@
     (String. (wire/take-blob in) java.nio.charset.StandardCharsets/UTF_8)))
 
 (defn- pump!
-  "Copies from one socket to the other, while the direction of `link` is open, until either ends; then closes both."
+  "Copies bytes between sockets, pausing while `link` is partitioned. Closes both when either ends."
   [net link ^Socket from ^Socket to]
   (with-open [_ from, _ to]
     (let [in (.getInputStream from), out (.getOutputStream to), chunk (byte-array chunk-bytes)]
@@ -110,25 +114,26 @@
             (.write out chunk 0 n)
             (recur)))))))
 
-(defn- belongs!
-  "Notes that `socket` carries `link`. Closes it if that is over: `down!` and `close!` may just have closed all sockets that they found."
+(defn- register!
+  "Registers `socket` for `link`, and closes it if a concurrent `down!` or `close!` may have missed it."
   [{:keys [^ConcurrentHashMap links] :as net} ^Socket socket link]
   (.put links socket link)
-  (when (over? net link)
+  (when (dead? net link)
     (.close socket)))
 
 (defn- connect!
   "Connects `socket` to the node of `server`."
   [{:keys [state]} ^Socket socket server]
-  (.connect socket (InetSocketAddress. (InetAddress/getLoopbackAddress) (int (get-in @state [:ports server]))) (int connect-ms))
+  (.connect socket (InetSocketAddress. (InetAddress/getLoopbackAddress) (int (get-in @state [:ports server])))
+            (int connect-ms))
   (.setTcpNoDelay socket true))
 
 (defn- forget! [{:keys [^ConcurrentHashMap links]} ^Socket socket]
   (.close socket)
   (.remove links socket))
 
-(defn- carry!
-  "Carries the connection `caller` to the server `to`."
+(defn- proxy!
+  "Proxies the connection `caller` to the server `to`."
   [net to ^Socket caller]
   (let [called (Socket.)]
     (try
@@ -136,9 +141,9 @@
       (let [hello (read-hello (.getInputStream caller))
             from  (sender hello)
             link  [from to]]
-        (belongs! net caller link)
+        (register! net caller link)
         (when (await-open net link hold-ms)
-          (belongs! net called link)
+          (register! net called link)
           (connect! net called to)
           (.write (.getOutputStream called) hello)
           (spawn! net (str to "-" from) (fn [] (pump! net [to from] called caller)))
@@ -150,8 +155,8 @@
 (defn- accept! [net to ^ServerSocket listener]
   (loop []
     (let [caller (.accept listener)]
-      (belongs! net caller [nil to])
-      (spawn! net (str "to-" to) (fn [] (carry! net to caller)))
+      (register! net caller [nil to])
+      (spawn! net (str "to-" to) (fn [] (proxy! net to caller)))
       (recur))))
 
 (defn- close-links!
@@ -191,7 +196,7 @@
   (close-links! net (fn [link] (some #{server} link))))
 
 (defn pause!
-  "Cuts `server` off from all others; nothing is lost."
+  "Isolates `server` without dropping data."
   [net server]
   (change! net update :paused conj server))
 
@@ -199,7 +204,7 @@
   (change! net update :paused disj server))
 
 (defn partition!
-  "Cuts the directions between servers of which only one is in a set of `groups`; these replace the present ones."
+  "Replaces the current partition with `groups`, a collection of sets of servers."
   [net groups]
   (change! net assoc :groups groups))
 

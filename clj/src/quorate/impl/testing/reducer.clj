@@ -11,14 +11,14 @@
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-(def ^:private ^:const tries "How often a difference that chance decides is looked for, before it counts as absent." 10)
-(def ^:private ^:const repeats "Runs that tell a state outside the reducer's from a clock or random numbers." 12)
+(def ^:private ^:const tries "Attempts to reproduce a nondeterministic difference." 10)
+(def ^:private ^:const repeats "Runs used to distinguish external state from clocks and randomness." 12)
 (def ^:private ^:const second-ms "Long enough for a clock that is read in seconds to advance." 1100)
 
 ;; ------------------------------------------------------------------------------------------------------ finding
 
 (defn- differs
-  "The first difference of `variant`. Lets the clock advance before, so that no two replicas read the same time."
+  "The first difference under `variant`. Sleeps first, so that the replicas see different clock values."
   [reference variant]
   (when (= :again variant)
     (Thread/sleep 1))
@@ -28,7 +28,8 @@
   (mapv #(codec/encode (:entry-types rules) %) entries))
 
 (defn- found-by
-  "The difference that `variant` shows for `entries`, or nil. Chance may decide it with `:again`, so that gets up to `times` runs."
+  "The difference that `variant` exposes for `entries`, or nil. `:again` is nondeterministic, so it runs up to `times`
+  times."
   ([rules seed entries variant] (found-by rules seed entries variant tries))
   ([rules seed entries variant times]
    (let [bodies (encoded rules entries)]
@@ -36,22 +37,22 @@
            (range (if (= :again variant) times 1))))))
 
 (defn- first-difference
-  "`[variant difference]` for the first variant that shows a difference, or nil. Their order matters: a reducer that reads a clock differs in each
-  of them."
+  "`[variant difference]` for the first variant that shows a difference, or nil. Their order matters: a reducer that
+  reads a clock differs in each of them."
   [reference]
   (some (fn [variant]
           (when-let [found (differs reference variant)]
             [variant found]))
         [:again :reordered :restored]))
 
-(defn- shortened
-  "The shortest part of `entries` for which `variant` shows a difference, and that difference. If it does not show again, as with a clock that is
-  read in seconds, or a state outside that has changed for good, all entries up to the difference `found` stay."
+(defn- minimize
+  "Shrinks `entries` and returns `[entries difference]`. If the difference cannot be reproduced, as with a coarse clock
+  or a one-off change to external state, keeps all entries up to `found`."
   [rules seed entries variant found]
   (let [entries (subvec entries 0 (inc (long (:at found))))
         shrunk  (fn [entries times]
                   (shrink/shortest #(some? (found-by rules seed % variant times)) entries))
-        ;; One run for each of many sequences first, which is quick; then several for each of the few that are left.
+        ;; Shrink cheaply with one run per candidate, then thoroughly on what remains.
         less    (cond-> (shrunk entries 1)
                   (= :again variant) (shrunk tries))]
     (if-let [again (found-by rules seed less variant)]
@@ -61,7 +62,7 @@
 ;; --------------------------------------------------------------------------------------------------- explaining
 
 (defn- amount
-  "A number that shows whether `x` grows evenly from call to call: itself, the number in a text, or the size of a collection."
+  "A magnitude for detecting steady growth: an integer itself, the first number in a string, or a collection's size."
   [x]
   (cond
     (int? x)    x
@@ -85,8 +86,8 @@
           value path))
 
 (defn- outside?
-  "True if a state that the reducer keeps somewhere else explains the difference `found` at `path`: it changes with each run, but not with the
-  time between two runs, as a clock does."
+  "True if external state explains the difference at `path`: the value depends on the number of runs, not on the time
+  between them."
   [rules seed entries {:keys [at part]} path]
   (let [bodies (encoded rules entries)
         after  (fn [ms]
@@ -96,13 +97,15 @@
     (and (steady? values)
          (steady? (conj values (after second-ms))))))
 
-(def ^:private said
-  {:clock-or-random "It probably uses a clock or random numbers: use :time-ms and :seed of its context."
-   :outside-state   "It probably keeps something outside its state, such as an atom, or changes a value in place: the state must hold all that it needs."
+(def ^:private diagnoses
+  {:clock-or-random "It probably uses a clock or random numbers: use :time-ms and :seed from its context instead."
+   :outside-state
+   "It probably uses something outside its state, such as an atom, or mutates a value; keep all data in the state."
    :order           "It depends on the order of a map or set: sort the keys, or keep a vector."
-   :record          "A record in the state does not come back as that record from a snapshot: look at its :writers and :readers."
-   :changed         "A part of the state comes back from a snapshot as something else: look at its :writers and :readers."
-   :lost            "It uses something that a snapshot does not keep, such as metadata, or the class of a number or a sequence."})
+   :record          "A record in the state does not survive a snapshot round trip; check its :writers and :readers."
+   :changed         "Part of the state changes in a snapshot round trip; check its :writers and :readers."
+   :lost
+   "It uses something that a snapshot does not keep, such as metadata, or the class of a number or a sequence."})
 
 (defn- mistake [rules seed entries variant {:keys [at-once?] :as found} [path one]]
   (case variant
@@ -120,7 +123,7 @@
       (catch Exception _ (= a b)))))
 
 (defn- explained
-  "The keys that tell what is wrong, from a difference that `variant` showed."
+  "Diagnoses a difference exposed by `variant`."
   [rules seed entries variant {:keys [part values refusal] :as found}]
   (if refusal
     (let [{:keys [path] c :class} (ex-data refusal)]
@@ -130,12 +133,12 @@
     (let [[path one other :as where] (difference/first-difference (same-as rules) (first values) (second values))
           mistake (mistake rules seed entries variant found where)]
       {:mistake    mistake
-       :message    (said mistake)
+       :message    (diagnoses mistake)
        :difference (into [part] path)
        :values     [one other]})))
 
 (defn- confirmed
-  "The variant that shows a difference again. `variant` may have shown it by chance, if a clock advanced or a random number was another one."
+  "The variant that reproduces the difference. `variant` may have hit it by chance, through a clock or randomness."
   [rules seed entries variant]
   (if (found-by rules seed entries :again)
     :again
@@ -143,14 +146,14 @@
 
 (defn- report [rules seed entries variant found]
   (let [variant         (confirmed rules seed entries variant)
-        [entries found] (shortened rules seed entries variant found)]
+        [entries found] (minimize rules seed entries variant found)]
     (merge {:ok? false, :seed seed, :entries entries}
            (explained rules seed entries variant found))))
 
 ;; -------------------------------------------------------------------------------------------------------- whole
 
 (defn- run
-  "Adds the run of a seed to `so-far`; ends with a report of the first difference."
+  "A reducing function that checks one seed, stopping with a report at the first difference."
   [rules entries-of {:keys [sound?] :as so-far} seed]
   (let [entries   (entries-of seed)
         reference (replica/reference rules seed (encoded rules entries))]
@@ -161,21 +164,22 @@
          :failure   (or (:failure so-far) failure)
          :sound?    (or sound? results?)}))))
 
-(defn- looked-at-again
-  "A report if the first run gives something else at the end of the check: then a clock has advanced that is read in seconds."
+(defn- recheck
+  "Repeats the first run at the end of the check, to catch clocks read in whole seconds. Returns a report or nil."
   [rules {:keys [seed entries reference]}]
   (when-let [found (some-> reference (differs :again))]
     (report rules seed entries :again found)))
 
 (defn check
-  "Checks the reducer of `rules`, see [[replica/reference]], with the entries of each of `seeds`. `entries-of` is from [[entries/source]].
-  `:entry-types` in `rules` are [[codec/types]]. Returns what `quorate.test/check-reducer` does."
+  "Checks the reducer of `rules`, see [[replica/reference]], with the entries of each of `seeds`. `entries-of` is from
+  [[entries/source]]. `:entry-types` in `rules` are [[codec/types]]. Returns what `quorate.test/check-reducer` does."
   [rules entries-of seeds]
   (let [{:keys [ok? first-run failure sound?] :as found} (reduce (partial run rules entries-of) nil seeds)]
     (if (false? ok?)
       found
       (do
         (when (and failure (not sound?))
-          (log/warn "The reducer failed for every entry, so the check says little. The first failure:" (machine/said failure)))
-        (or (looked-at-again rules first-run)
+          (log/warn "The reducer failed for every entry, so the check is inconclusive. First failure:"
+                    (machine/said failure)))
+        (or (recheck rules first-run)
             {:ok? true})))))

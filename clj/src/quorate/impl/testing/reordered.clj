@@ -1,7 +1,6 @@
 (ns quorate.impl.testing.reordered
-  "Equal values whose unsorted maps and sets have the opposite order.
-
-  Members of a cluster do see different orders: a small map keeps the order in which its keys were added, or read from a snapshot."
+  "Reverses the iteration order of unsorted maps and sets while preserving equality. Real replicas can see different
+  orders, because small maps keep insertion order."
   (:import (clojure.lang IPersistentMap IPersistentSet PersistentArrayMap PersistentHashSet PersistentQueue)
            (java.lang.reflect Constructor)
            (quorate.impl UnknownRecord)))
@@ -10,12 +9,11 @@
 (set! *unchecked-math* :warn-on-boxed)
 
 (def ^:private ^:const ordered-max
-  "Larger maps and sets stay as they are: an ordered one takes time in proportion to its size for each access."
+  "Larger collections are not reordered, because ordered ones have linear lookup time."
   1000)
 
 (defn- ordered-map
-  "A map with the keys and values of `kvs`, in this order, whatever their number. The constructor of PersistentArrayMap keeps the array; keys
-  must be distinct."
+  "An array map of any size, in the order of `kvs`. Keys must be distinct."
   ^IPersistentMap [kvs]
   (PersistentArrayMap. (object-array kvs)))
 
@@ -38,16 +36,16 @@
   (reduce-kv (fn [m k v] (assoc m k (reordered v))) m m))
 
 (defn reordered
-  "`x` with the opposite order of its unsorted maps and sets, at any depth; not inside keys and elements. Metadata stay."
+  "Recursively reverses the unsorted maps and sets in `x`, except inside keys and set elements. Preserves metadata."
   [x]
   (cond
-    (instance? UnknownRecord x)                        x
-    (or (record? x) (and (map? x) (sorted? x)))        (with-reordered-values x)
-    (and (map? x) (<= (count x) (long ordered-max)))   (with-meta (reordered-map x) (meta x))
-    (map? x)                                           (with-reordered-values x)
+    (instance? UnknownRecord x)                      x
+    (or (record? x) (and (map? x) (sorted? x)))      (with-reordered-values x)
+    (and (map? x) (<= (count x) (long ordered-max))) (with-meta (reordered-map x) (meta x))
+    (map? x)                                         (with-reordered-values x)
     (and (instance? IPersistentSet x) (not (sorted? x))
-         (<= (count x) (long ordered-max)))            (with-meta (ordered-set (reverse (seq x))) (meta x))
-    (vector? x)                                        (with-meta (mapv reordered x) (meta x))
-    (instance? PersistentQueue x)                      (with-meta (into PersistentQueue/EMPTY (map reordered x)) (meta x))
-    (list? x)                                          (with-meta (apply list (map reordered x)) (meta x))
-    :else                                              x))
+         (<= (count x) (long ordered-max)))          (with-meta (ordered-set (reverse (seq x))) (meta x))
+    (vector? x)                                      (with-meta (mapv reordered x) (meta x))
+    (instance? PersistentQueue x)                    (with-meta (into PersistentQueue/EMPTY (map reordered x)) (meta x))
+    (list? x)                                        (with-meta (apply list (map reordered x)) (meta x))
+    :else                                            x))

@@ -1,9 +1,9 @@
 (ns quorate.impl.testing.replica
-  "Runs a reducer as a node does, without an engine: the node's own state machine applies encoded entries, and its state goes through
-  snapshots in memory.
+  "Runs a reducer as a node would, but without an engine: encoded entries go through the real state machine, and
+  snapshots are kept in memory.
 
-  A *reference* replica applies all entries. Another one applies them after it; between entries its state is replaced by one that must make no
-  difference, see [[variants]]. Both are compared with the hash by which the members of a cluster compare their states."
+  A *reference* replica applies all entries. A second replica repeats them while its state is perturbed in ways that
+  must not matter; see [[variants]]. The two are compared with the hash that clusters use to detect divergence."
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.digests :as digests]
@@ -16,15 +16,18 @@
 (set! *unchecked-math* :warn-on-boxed)
 
 (def ^:const state-bytes-max "Largest state, as EDN, that a check accepts." (* 16 1024 1024))
-(def ^:private ^:const looks-max "Entries after which states and results are compared. In longer sequences the seed chooses them." 64)
+
+(def ^:private ^:const checkpoints-max
+  "Maximum comparison points. In longer sequences, they are sampled using the seed."
+  64)
 
 ;; ----------------------------------------------------------------------------------------------------- entries
 
 (def ^:private ^:const first-time-ms "The leader's clock at the first entry, 2024-01-01." 1704067200000)
 
 (defn- committed
-  "The encoded entries `bodies` as a node gets them from its engine. The seed determines terms, times and submitters. A new leader's clock may
-  be behind the last one's."
+  "The encoded entries `bodies` as a node gets them from its engine. The seed determines terms, times and submitters. A
+  new leader's clock may be behind the last one's."
   [^long seed bodies]
   (let [random (Random. seed)]
     (loop [index 1, term 1, time-ms (long first-time-ms), bodies (seq bodies), found (transient [])]
@@ -37,13 +40,13 @@
           (recur (inc index) term time-ms more (conj! found entry)))
         (persistent! found)))))
 
-(defn- looks
-  "The positions of the entries after which states and results are compared: the last one, and [[looks-max]] others at most."
+(defn- checkpoints
+  "The positions at which replicas are compared: the last entry and up to [[checkpoints-max]] others."
   [^long seed ^long n]
-  (if (<= n (long looks-max))
+  (if (<= n (long checkpoints-max))
     (set (range n))
     (let [random (Random. seed)]
-      (into #{(dec n)} (repeatedly looks-max #(.nextInt random (int n)))))))
+      (into #{(dec n)} (repeatedly checkpoints-max #(.nextInt random (int n)))))))
 
 ;; ---------------------------------------------------------------------------------------------------- comparing
 
@@ -57,10 +60,10 @@
   (digests/state-hash state writers))
 
 (def variants
-  "What happens to the state of the other replica after an entry. Each of these must make no difference."
-  {:again     (fn [_ state] state)                       ; only time passes, and the reducer has been called before
-   :reordered (fn [_ state] (reordered/reordered state)) ; another order of maps and sets
-   :restored  snapshot})                                 ; written to a snapshot, and read back
+  "Perturbations applied to the second replica's state after an entry."
+  {:again     (fn [_ state] state)                       ; a plain rerun
+   :reordered (fn [_ state] (reordered/reordered state)) ; reversed maps and sets
+   :restored  snapshot})                                 ; a snapshot round trip
 
 (defn- machine-with [{:keys [reducer types]} state]
   (machine/reducer-machine "test" reducer state types (fn [_ _])))
@@ -68,23 +71,24 @@
 ;; ----------------------------------------------------------------------------------------------------- replicas
 
 (defn- step
-  "What the replica did at the entry `i`, with hashes of the state and the result if they are compared there; or the difference, if a snapshot
-  cannot hold the state."
-  [{:keys [rules entries look?]} machine i]
+  "Applies entry `i`. Returns the state and result, with their hashes at a checkpoint, or a difference if the state
+  cannot be serialized."
+  [{:keys [rules entries checkpoint?]} machine i]
   (let [result (machine/step! machine (nth entries i))
         state  (machine/current machine)
         done   {:state state, :result result}]
-    (if (look? i)
+    (if (checkpoint? i)
       (try
         (assoc done :state-hash (checked-hash rules state), :result-hash (digests/result-hash rules result))
         (catch Exception e {:at i, :part :state, :refusal e}))
       done)))
 
 (defn reference
-  "Applies `entries`, encoded by [[codec/encode]], with the context that follows from `seed`. Returns what [[difference]] needs. If a snapshot
-  cannot hold the state, it has the `:difference`. `rules`: `:reducer :initial-state`, `:types`, [[codec/machine-types]], and `:writers`."
+  "Applies the encoded `entries` with contexts derived from `seed`. Returns the input for [[difference]], which
+  includes a `:difference` if the state cannot be serialized. `rules` has `:reducer`, `:initial-state`, `:writers` and
+  `:types` (see [[codec/machine-types]])."
   [{:keys [initial-state] :as rules} seed entries]
-  (let [run     {:rules rules, :entries (committed seed entries), :look? (looks seed (count entries))}
+  (let [run     {:rules rules, :entries (committed seed entries), :checkpoint? (checkpoints seed (count entries))}
         machine (machine-with rules initial-state)]
     (loop [i 0, steps []]
       (if (= i (count entries))
@@ -102,31 +106,31 @@
     (not= (:result-hash one) (:result-hash other)) {:at i, :part :result, :values [(:result one) (:result other)]}))
 
 (defn- changed-state
-  "`[state' difference]`: the state as `variant` leaves it, and the difference if its hash is another one."
+  "Applies `variant` and returns `[state' difference]`; the difference is nil if the hash is unchanged."
   [{:keys [writers] :as rules} variant i {:keys [state state-hash]}]
   (let [state' ((variants variant) rules state)]
     [state' (when (not= state-hash (digests/state-hash state' writers))
               {:at i, :part :state, :values [state state'], :at-once? true})]))
 
 (defn difference
-  "Lets another replica apply the entries of `reference`, with the `variant` of [[variants]]. Returns the first difference: a map of `:at`, the
-  position of the entry, `:part`, `:state` or `:result`, and `:values`, those of the two replicas; `:at-once? true` if the variant itself
-  changed the state. Instead of `:values` there is the `:refusal`, an ex-info, of a state that no snapshot can hold. nil if all is the same."
-  [{:keys [rules steps look?] :as reference} variant]
+  "Replays `reference` on a second replica under `variant`. Returns nil or the first difference: `:at` (the entry's
+  position), `:part` (`:state` or `:result`), both `:values`, and `:at-once? true` if the variant itself changed the
+  state. If the state cannot be serialized, `:refusal`, an ex-info, replaces `:values`."
+  [{:keys [rules steps checkpoint?] :as reference} variant]
   (or (:difference reference)
       (loop [i 0, machine (machine-with rules (:initial-state rules))]
         (when (< i (count steps))
           (let [own   (step reference machine i)
                 found (if (:refusal own) own (differs i (nth steps i) own))]
             (cond
-              found                                   found
-              (or (= :again variant) (not (look? i))) (recur (inc i) machine)
+              found                                         found
+              (or (= :again variant) (not (checkpoint? i))) (recur (inc i) machine)
               :else (let [[state found] (changed-state rules variant i own)]
                       (or found
                           (recur (inc i) (machine-with rules state))))))))))
 
 (defn failures
-  "`:failure`, the first result of `reference` that is an exception of the reducer, and `:results?`, true if there are others."
+  "Returns the reducer's first `:failure`, and `:results?`, which is true if any entry succeeded."
   [reference]
   (let [results (map :result (:steps reference))]
     {:failure  (first (filter machine/failure? results))

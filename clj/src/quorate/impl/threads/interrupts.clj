@@ -1,10 +1,10 @@
 (ns quorate.impl.threads.interrupts
-  "Waiting that an interrupt must not end. Programs close things on interrupted threads, on their way out, and what is closed half-way is never closed.")
+  "Uninterruptible waits. Programs often close resources on interrupted threads, and an aborted close would leak them.")
 
 (set! *warn-on-reflection* true)
 
 (defn uninterrupted
-  "The value of `(f)`, which is called again whenever an interrupt ends it. The thread is interrupted again afterwards if it was before or meanwhile."
+  "Calls `f`, retrying on InterruptedException, and restores the thread's interrupt status afterwards."
   [f]
   (let [interrupted? (volatile! (Thread/interrupted))]
     (try
@@ -19,6 +19,6 @@
           (.interrupt (Thread/currentThread)))))))
 
 (defn join!
-  "Waits until `thread` has ended, [[uninterrupted]]; with `ms`, which is positive, that long at most after the last interrupt."
+  "Joins `thread` uninterruptibly. The optional positive timeout `ms` restarts after each interrupt."
   ([^Thread thread] (uninterrupted (fn [] (.join thread))))
   ([^Thread thread ms] (uninterrupted (fn [] (.join thread (long ms))))))

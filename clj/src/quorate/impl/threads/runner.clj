@@ -100,11 +100,6 @@
   ^long [^Runner r]
   (.backlog r))
 
-(defn stopping?
-  "True if the runner accepts no more tasks."
-  [^Runner r]
-  (.isStopping r))
-
 (defn mine?
   "True on the runner's own threads."
   [^Runner r]

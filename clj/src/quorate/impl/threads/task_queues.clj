@@ -66,7 +66,7 @@
     (.execute ^ExecutorService (.-executor ^Pool (.-pool lane)) ^Runnable (fn [] (drain! lane)))
     true
     (catch RejectedExecutionException e
-      (log/trace e "A task came after the end.")
+      (log/trace e "A task was submitted after shutdown.")
       (.set ^AtomicBoolean (.-running lane) false)
       false)))
 
