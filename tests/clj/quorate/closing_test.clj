@@ -8,7 +8,8 @@
             [quorate.kv :as kv]
             [quorate.locks :as l]
             [quorate.queues :as q]
-            [quorate.raft :as raft])
+            [quorate.raft :as raft]
+            [quorate.test :as qt])
   (:import (clojure.lang ExceptionInfo)
            (java.io Closeable)))
 
@@ -108,3 +109,56 @@
       (round!))
     ;; Other tests may have left something that opens a file now and then.
     (is (< (long (open-files)) (+ (long before) rounds)))))
+
+(deftest closing-a-store-stops-its-workers-and-campaigns
+  (with-store
+    (fn [store]
+      (let [[worker leader] (repeatedly promise)
+            hang            (fn [thread] (fn [_] (deliver thread (Thread/currentThread)) @(promise)))]
+        (q/work! (doto (q/queue store :mail) (q/put!! 1)) (hang worker))
+        (l/lead! store :role (hang leader))
+        (let [threads (mapv #(deref % 30000 nil) [worker leader])]
+          (kv/close store)
+          (is (= [false false] (map #(.isAlive ^Thread %) threads))))))))
+
+(deftest workers-can-close-their-store
+  (with-store
+    (fn [store]
+      (let [results [(promise) (promise)]
+            running (java.util.concurrent.CountDownLatch. 2)]
+        (q/work! (doto (q/queue store :mail) (q/put!! 0) (q/put!! 1))
+                 (fn [job]
+                   (doto running .countDown .await)
+                   (deliver (results @job) [(kv/close store) (Thread/interrupted)]))
+                 {:threads 2})
+        (is (= [[:closed false] [:closed false]] (map #(deref % 30000 :stuck) results)))))))
+
+(deftest a-reader-drops-its-buffered-entries-when-the-store-closes
+  (with-store
+    (fn [store]
+      (let [reader (q/reader (doto (q/log store :events) (q/append!! 1) (q/append!! 2)) :reader)]
+        (is (= [1] (reduce (fn [seen x] (kv/close store) (conj seen x)) [] reader)))))))
+
+(deftest no-timer-retains-a-closed-store
+  (let [closed (promise)]
+    (with-store
+      (fn [store]
+        (q/take!! (doto (q/queue store :mail) (q/put!! 1)) {:within-ms 3600000})
+        (l/acquire!! store :lock {:on-lost identity})
+        (q/log store :events)
+        (deliver closed (java.lang.ref.WeakReference. (:closing (:quorate.raft/runtime store))))))
+    (is (eventually (fn []
+                      (System/gc)
+                      (Thread/sleep 200)
+                      (nil? (.get ^java.lang.ref.Reference @closed)))))))
+
+(deftest closing-without-a-quorum-ends-locks-and-their-waiters
+  (with-open [cluster (qt/cluster 2)]
+    (let [store   (qt/node cluster "a")
+          grant   (l/acquire!! store :lock)
+          outcome (waiting #(l/acquire!! store :lock {:timeout-ms 600000}))]
+      (is (eventually #(= 2 (kv/count-keys!! store [:quorate.locks/line]))))
+      (qt/kill! cluster "b")
+      (kv/close store)
+      (is (not (l/held? grant)))
+      (is (= :raft/shutdown (deref outcome 10000 :still-waiting))))))

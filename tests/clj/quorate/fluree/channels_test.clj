@@ -152,3 +152,10 @@
               :kept {:a 1, :b 2}, :closed :closed}
              (read-string (str @out " nil")))
           (slurp errors)))))
+
+(deftest core-async-is-found-under-any-context-class-loader
+  (let [found (promise)]
+    (doto (Thread. ^Runnable (fn [] (deliver found (#'channels/found))))
+      (.setContextClassLoader (ClassLoader/getPlatformClassLoader))
+      .start)
+    (is (= #'async/chan (:chan (deref found 30000 nil))))))

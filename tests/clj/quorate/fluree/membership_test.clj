@@ -204,3 +204,25 @@
             (is (= [:d] (:other-servers (raft/raft-state node))))
             (finally (raft/close fourth))))
         (finally (raft/close node))))))
+
+;; A new node asks to join as soon as it starts, which races with the operator's :add-server.
+(deftest add-server-succeeds-once-whether-or-not-the-node-joined-first
+  (with-three {:heartbeat-ms 50, :timeout-ms 300, :default-command-timeout 30000}
+    (fn [nodes _]
+      (let [node (nodes/leader nodes)
+            add! #(let [answer (promise)] (raft/invoke-rpc node :add-server % (partial deliver answer)) answer)]
+        ;; Each round also reuses the name of a server that was removed through another node.
+        (doseq [joins-first? [true false true]]
+          (in-directory [directory]
+            (let [early  (when-not joins-first? (add! "d"))
+                  fourth (nodes/joiner nodes (first (clusters/free-addresses 1)) directory {:join? false})]
+              (try
+                (is (eventually 30 #(contains? (voters node) "d")))
+                (is (= [:add "d"] ((juxt :op :server) (deref (or early (add! "d")) 30000 nil))) joins-first?)
+                (is (eventually 30 #(not (:pending-server (raft/raft-state node)))))
+                (doseq [server ["a" "b" "c" "d"]]
+                  (is (= (str server " already exists in our network configuration.")
+                         (ex-message (deref (add! server) 30000 nil)))))
+                (finally (raft/close fourth))))
+            (is (true? @(raft/remove-server! (first (nodes/followers nodes)) "d" {:timeout-ms 30000})))
+            (is (eventually 30 #(= #{"a" "b" "c"} (member-names node))))))))))

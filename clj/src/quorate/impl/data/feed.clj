@@ -4,9 +4,10 @@
             [quorate.impl.data.blocking :as blocking]
             [quorate.impl.data.cache :as cache]
             [quorate.impl.data.observer :as observer]
+            [quorate.impl.fluree.channels :as channels]
             [quorate.impl.node :as node]
             [quorate.impl.reloadable :refer [deftype-once]]
-            [quorate.impl.threads.runner :as runner])
+            [quorate.impl.threads.background :as background])
   (:import (clojure.lang IReduceInit Seqable)
            (java.io Closeable)
            (java.util.concurrent Semaphore TimeUnit)
@@ -53,13 +54,15 @@
 (defn pipe!
   "Pipes `feed` into the core.async channel `ch` with backpressure. Closing either closes the other."
   [^Feed feed ch]
-  (let [put!   (requiring-resolve 'clojure.core.async/>!!)
-        close! (requiring-resolve 'clojure.core.async/close!)]
-    (.start (runner/daemon "quorate-feed"
-                           (fn []
-                             (with-open [feed feed]
-                               (reduce (fn [_ change] (when-not (put! ch change) (reduced nil))) nil feed)
-                               (close! ch)))))))
+  (let [put!   (channels/function :>!!)
+        close! (channels/function :close!)]
+    (background/start-thread! (.-rt ^Cache (.-cache feed)) "quorate-feed"
+                              (fn []
+                                (try
+                                  (reduce (fn [_ change] (when-not (put! ch change) (reduced nil))) nil feed)
+                                  (finally
+                                    (.close feed)
+                                    (close! ch)))))))
 
 (defn- next-state!
   "Blocks for the observer's next state, or returns nil at the deadline. Throws ex-info `:raft/shutdown`."

@@ -2,9 +2,9 @@
   "fluree's two channels, for programs that put events there directly.
 
   core.async is optional: this namespace looks for it on the class path when a channel is first needed."
-  (:require [clojure.java.io :as io]
-            [clojure.tools.logging :as log]
+  (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
+            [quorate.impl.optional :as optional]
             [quorate.impl.threads.runner :as runner])
   (:import (java.util Collections Map WeakHashMap)
            (java.util.concurrent Semaphore TimeUnit)))
@@ -17,19 +17,16 @@
 
 ;; ----------------------------------------------------------------------------------------------------- core.async
 
-(defn- present? []
-  (some io/resource ["clojure/core/async.clj" "clojure/core/async__init.class"]))
-
 (defn- found []
-  (when (present?)
-    (try
+  (try
+    (when (optional/resolve-var 'clojure.core.async/chan)
       (into {}
-            (map (fn [s] [(keyword (name s)) (requiring-resolve s)]))
+            (map (fn [s] [(keyword (name s)) (optional/resolve-var s)]))
             '[clojure.core.async/chan clojure.core.async/promise-chan clojure.core.async/put! clojure.core.async/<!!
-              clojure.core.async/close!])
-      (catch Throwable t
-        (log/warn t "core.async is on the class path but failed to load, so channels are not available.")
-        nil))))
+              clojure.core.async/>!! clojure.core.async/close!]))
+    (catch Throwable t
+      (log/warn t "core.async is on the class path but failed to load, so channels are not available.")
+      nil)))
 
 (def ^:private async (delay (found)))
 
@@ -38,10 +35,14 @@
   []
   (some? @async))
 
+(defn function
+  "The core.async function named by the keyword `k`. Throws ex-info `:raft/invalid` without core.async."
+  [k]
+  (or (get @async k)
+      (throw (errors/error :raft/invalid "This needs org.clojure/core.async on the class path."))))
+
 (defn- call [k & args]
-  (if-let [f (get @async k)]
-    (apply f args)
-    (throw (errors/error :raft/invalid "This needs org.clojure/core.async on the class path."))))
+  (apply (function k) args))
 
 (defn promise-chan
   "A channel that keeps the first value. Throws ex-info `:raft/invalid` without core.async."

@@ -2,10 +2,11 @@
   "Leader election on top of locks."
   (:require [quorate.impl.locks.grant :as grant]
             [quorate.impl.locks.wait-queue :as wait-queue]
+            [quorate.impl.node :as node]
             [quorate.impl.reloadable :refer [deftype-once]]
+            [quorate.impl.threads.background :as background]
             [quorate.impl.threads.interrupts :as interrupts]
             [quorate.impl.threads.report :as report]
-            [quorate.impl.threads.runner :as runner]
             [quorate.impl.threads.task-queues :as task-queues])
   (:import (clojure.lang IDeref IRef)
            (java.io Closeable)
@@ -70,25 +71,17 @@
             (when-not (contains? #{:raft/shutdown :locks/timeout} (:error (ex-data e)))
               (report/report! (:quorate.raft/runtime store) :lead e))
             (not= :raft/shutdown (:error (ex-data e)))))
-    (when (end-term! term)
+    (when (and (end-term! term) (not (node/closed? (:quorate.raft/runtime store))))
       (Thread/sleep (long pause-ms))
       (recur store lock-name term f opts))))
 
 (defn lead!
   "See [[quorate.locks/lead!]]."
   ^Closeable [store lock-name f opts]
-  (let [term   (atom nil)
-        thread (runner/daemon (str "quorate-lead-" lock-name)
-                              (fn []
-                                (let [me (Thread/currentThread)]
-                                  (try
-                                    (campaign! store lock-name term f
-                                               (assoc opts :on-lost (fn [grant] (interrupt-if! me term grant))))
-                                    ;; Closed while waiting.
-                                    (catch InterruptedException _
-                                      nil)))))]
-    (.start thread)
-    (Campaign. thread term)))
+  (let [term (atom nil)
+        run  #(let [on-lost (partial interrupt-if! (Thread/currentThread) term)]
+                (campaign! store lock-name term f (assoc opts :on-lost on-lost)))]
+    (Campaign. (background/start-thread! (:quorate.raft/runtime store) (str "quorate-lead-" lock-name) run) term)))
 
 ;; ---------------------------------------------------------------------------------------------------- the leader
 

@@ -10,12 +10,13 @@
             [quorate.impl.locks.wait-queue :as wait-queue]
             [quorate.impl.node :as node]
             [quorate.impl.reloadable :refer [defrecord-once]]
+            [quorate.impl.threads.background :as background]
             [quorate.impl.threads.report :as report]
             [quorate.impl.threads.runner :as runner]
             [quorate.kv :as kv])
   (:import (java.io Closeable Writer)
            (java.util UUID)
-           (java.util.concurrent CancellationException CompletableFuture TimeoutException TimeUnit)
+           (java.util.concurrent CancellationException CompletableFuture)
            (java.util.function BiConsumer)
            (quorate.impl Answer)))
 
@@ -52,7 +53,7 @@
                   (if (closed? failure)
                     (.completeExceptionally out failure)
                     (do (log/debug failure "Failed to remove a lock key; retrying.")
-                        (runner/later! retry-ms (fn [] (remove-step! store entry token out))))))
+                        (background/later! (runtime store) retry-ms (fn [] (remove-step! store entry token out))))))
         guards  (when token [[:create-revision entry token]])]
     (try
       (when-complete! (delete! store entry guards)
@@ -111,7 +112,7 @@
   "See [[quorate.locks/held?]]."
   [{:keys [inside] :as grant}]
   (and (= :held @(:state inside))
-       (or (certain? grant)
+       (or (and (not (node/closed? (runtime (:store inside)))) (certain? grant))
            (do (lose! grant)
                false))))
 
@@ -135,9 +136,7 @@
 (defn- monitor!
   "Polls the grant, so that :on-lost runs even if no event arrives."
   [grant]
-  (runner/later! poll-ms (fn []
-                           (when (held? grant)
-                             (monitor! grant)))))
+  (background/later! (runtime (:store (:inside grant))) poll-ms #(when (held? grant) (monitor! grant))))
 
 ;; ---------------------------------------------------------------------------------------------- getting in line
 
@@ -202,7 +201,7 @@
 
                         ;; The previous session is still being cleaned up.
                         (= :raft/unavailable (:error (ex-data failure)))
-                        (runner/later! retry-ms (fn [] (requeue! attempt)))
+                        (background/later! (runtime store) retry-ms (fn [] (requeue! attempt)))
 
                         :else
                         (do (when-not (closed? failure)
@@ -214,12 +213,17 @@
                 (str "The lock " (pr-str lock-name) " was not acquired within " wait-ms " ms: "
                      (if @position
                        "it is held by others."
-                       "the cluster did not respond; the node's status says why, and whether servers must be upgraded."))
+                       "the cluster did not respond; the node's status says why, and if servers must be upgraded."))
                 {:name lock-name}))
+
+(defn- time-out! [{:keys [store ^CompletableFuture turn] :as attempt} wait-ms]
+  (.completeExceptionally turn (if (node/closed? (runtime store))
+                                 (errors/error :raft/shutdown "The store was closed.")
+                                 (timeout-error attempt wait-ms))))
 
 (defn- done!
   "Completes `out` with the attempt's result, leaving the wait queue unless the lock was granted."
-  [{:keys [store queue position] :as attempt} wait-ms ^Answer out grant failure]
+  [{:keys [store queue position]} ^Answer out grant failure]
   (if grant
     ;; Dependent stages of `out` may be slow, so keep them off the thread that notifies waiters.
     (runner/offer-each! (:callbacks (runtime store))
@@ -230,7 +234,7 @@
           (remove! store entry token))
         (wait-queue/leave! queue)
         (if failure
-          (.completeExceptionally out (if (instance? TimeoutException failure) (timeout-error attempt wait-ms) failure))
+          (.completeExceptionally out failure)
           (.complete out nil)))))
 
 (defn acquire!
@@ -241,20 +245,15 @@
         out     (Answer/claim)
         queue   (wait-queue/use! store lock-name)
         attempt {:store store, :lock-name lock-name, :queue queue, :permits permits, :now? now?, :on-lost on-lost,
-                 :turn turn,
-                 :value {:server (:this-server rt), :note note}, :position (atom nil), :granted (atom nil)}]
+                 :turn turn, :value {:server (:this-server rt), :note note}, :position (atom nil), :granted (atom nil)}]
     (try
       (enqueue! attempt)
       (catch Throwable t
         (wait-queue/leave! queue)
         (throw t)))
-    (.orTimeout turn wait-ms TimeUnit/MILLISECONDS)
+    (runner/cancel-with! turn (background/later! rt wait-ms #(time-out! attempt wait-ms)))
     (when-complete! out (fn [_ failure]
                           (when (instance? CancellationException failure)
                             (.cancel turn true))))
-    (when-complete! turn (fn [grant failure]
-                           (if (instance? TimeoutException failure)
-                             ;; The JVM has one thread for all timeouts, where callers' functions must not run.
-                             (runner/later! 0 (fn [] (done! attempt wait-ms out nil failure)))
-                             (done! attempt wait-ms out grant failure))))
+    (when-complete! turn (partial done! attempt out))
     out))

@@ -10,7 +10,7 @@
   (:require [clojure.tools.logging :as log]
             [quorate.impl.node.kv-watches :as kv-watches]
             [quorate.impl.reloadable :refer [deftype-once]]
-            [quorate.impl.threads.runner :as runner]
+            [quorate.impl.threads.background :as background]
             [quorate.kv :as kv])
   (:import (java.util.function BiConsumer)
            (quorate.impl Answer)))
@@ -125,7 +125,7 @@
 
            failure
            (do (log/debug failure "Failed to read a lock's wait queue; retrying.")
-               (runner/later! retry-ms (fn [] (load! queue))))
+               (background/later! (:quorate.raft/runtime (.-store queue)) retry-ms (fn [] (load! queue))))
 
            :else
            (do (change! queue (fn [state]
@@ -150,7 +150,7 @@
         (load-page! queue number nil)
         (catch clojure.lang.ExceptionInfo e
           (when-not (= :raft/shutdown (:error (ex-data e)))
-            (runner/later! retry-ms (fn [] (load! queue)))))))))
+            (background/later! (:quorate.raft/runtime (.-store queue)) retry-ms (fn [] (load! queue)))))))))
 
 ;; ------------------------------------------------------------------------------------------------ using a line
 

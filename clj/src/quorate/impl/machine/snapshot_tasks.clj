@@ -9,8 +9,9 @@
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.machine :as machine]
-            [quorate.impl.threads.report :as report])
-  (:import (java.util.concurrent CompletableFuture TimeUnit TimeoutException)
+            [quorate.impl.threads.report :as report]
+            [quorate.impl.threads.runner :as runner])
+  (:import (java.util.concurrent CompletableFuture TimeoutException)
            (java.util.function BiConsumer)))
 
 (set! *warn-on-reflection* true)
@@ -107,7 +108,7 @@
     (let [index   (index-of context)
           outcome (CompletableFuture.)]
       (reset! pending index)
-      (.orTimeout outcome (long timeout-ms) TimeUnit/MILLISECONDS)
+      (runner/cancel-with! outcome (runner/later! timeout-ms #(.completeExceptionally outcome (TimeoutException.))))
       (.whenComplete outcome (reify BiConsumer
                                (accept [_ _ t]
                                  (machine/apart! server (fn [] (ended! context index t conclude! finish!))))))

@@ -10,6 +10,7 @@
             [quorate.impl.machine.session :as session]
             [quorate.impl.node :as node]
             [quorate.impl.node.commands :as commands]
+            [quorate.impl.threads.background :as background]
             [quorate.impl.threads.interrupts :as interrupts]
             [quorate.impl.threads.pending :as pending]
             [quorate.impl.threads.report :as report]
@@ -21,6 +22,8 @@
 (set! *warn-on-reflection* true)
 
 (def ^:private ^:const join-ms "How long close waits for each thread." 5000)
+(def ^:private ^:const grace-ms "How long close waits for queue workers before it interrupts them." 2000)
+
 (defn- join-threads! [rt]
   (doseq [^Thread thread @(:threads rt)
           :when (not (identical? thread (Thread/currentThread)))]
@@ -122,8 +125,8 @@
 
 (defn- mine?
   "True on a thread that close waits for."
-  [{:keys [callbacks watches pool]}]
-  (or (runner/mine? callbacks) (runner/mine? watches) (task-queues/mine? pool)))
+  [{:keys [callbacks watches pool] :as rt}]
+  (or (background/mine? rt) (runner/mine? callbacks) (runner/mine? watches) (task-queues/mine? pool)))
 
 (declare close!)
 
@@ -151,13 +154,17 @@
        (stop-transfers! rt)
        (answer-the-rest! rt)
        (run! (fn [f] (runner/guarded "A close hook failed." (f))) @(:at-close rt))
+       (background/fire-timers! rt)
+       (background/stop-threads! rt (if abruptly? 0 grace-ms) join-ms)
        (registered/stop! (:registered rt) (partial node/pass! rt))
        (monitor/stop! (:monitor rt))
        (let [result (if abruptly? :closed (closed-by-user rt))]
          (stop-runners! rt)
+         ;; Again, for timers set by the last callbacks.
+         (background/fire-timers! rt)
          (Running/remove (:closing rt))
          (deliver ended result)
          result))
      (if (mine? rt)
        (if (realized? ended) @ended :closed)
-       (interrupts/uninterrupted (fn [] (deref ended (+ (snapshot-timeout-ms rt) (* 7 (long join-ms))) :closed)))))))
+       (interrupts/uninterrupted (fn [] (deref ended (+ (snapshot-timeout-ms rt) (* 9 (long join-ms))) :closed)))))))

@@ -6,8 +6,9 @@
             [quorate.impl.node :as node]
             [quorate.impl.node.kv-watches :as kv-watches]
             [quorate.impl.node.partitions :as partitions]
+            [quorate.impl.threads.background :as background]
             [quorate.impl.threads.runner :as runner])
-  (:import (java.util.concurrent CompletableFuture TimeUnit)
+  (:import (java.util.concurrent CompletableFuture)
            (java.util.function BiConsumer Function)
            (quorate.impl Answer)))
 
@@ -58,12 +59,12 @@
                                          :compacted     (.complete ^Answer out {:changes [], :compacted? true,
                                                                                 :next (dec (long oldest))})
                                          nil))))
-        timer   (runner/later! wait-ms (fn []
-                                         (let [{:keys [upto known?]} (swap! state assoc :late? true)]
-                                           (when known?
-                                             (answer! [] upto)))))]
+        timer   (background/later! rt wait-ms (fn []
+                                                (let [{:keys [upto known?]} (swap! state assoc :late? true)]
+                                                  (when known?
+                                                    (answer! [] upto)))))]
     (when (partitions/partitioned? rt)
-      (.completeOnTimeout out {:changes [], :next after} (+ (long wait-ms) replay-ms) TimeUnit/MILLISECONDS))
+      (runner/cancel-with! out (background/later! rt (+ (long wait-ms) replay-ms) #(answer! [] after))))
     (.whenComplete out (reify BiConsumer
                          (accept [_ _ _]
                            (.cancel ^CompletableFuture timer false)

@@ -7,8 +7,8 @@
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.node :as node]
             [quorate.impl.node.partitions :as partitions]
-            [quorate.impl.threads.report :as report]
-            [quorate.impl.threads.runner :as runner])
+            [quorate.impl.threads.background :as background]
+            [quorate.impl.threads.report :as report])
   (:import (java.util.function BiConsumer)))
 
 (set! *warn-on-reflection* true)
@@ -39,7 +39,7 @@
   (let [probes (swap! kv-probes #(cond-> % (empty? (% number)) (dissoc number)))
         finish (fn [failure]
                  (record! rt number failure)
-                 (runner/later! probe-ms #(probe! rt number stored-key)))]
+                 (background/later! rt probe-ms #(probe! rt number stored-key)))]
     (when (and (contains? probes number) (not (node/closed? rt)))
       (try
         (.whenComplete (node/barrier! rt {} (when (partitions/partitioned? rt) stored-key))
@@ -57,7 +57,7 @@
           :let [number   (partitions/owner rt stored-key)
                 [before] (swap-vals! kv-probes assoc-in [number watch] false)]
           :when (not (contains? before number))]
-    (runner/later! probe-ms #(probe! rt number stored-key))))
+    (background/later! rt probe-ms #(probe! rt number stored-key))))
 
 (defn remove!
   "Stops reporting outages of `watch`."

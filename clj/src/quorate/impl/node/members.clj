@@ -1,12 +1,13 @@
 (ns quorate.impl.node.members
   "Membership changes, requested by functions that return futures, or by fluree's operations."
   (:require [clojure.string :as str]
-            [quorate.impl.config :as config]
             [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.wire :as wire]
+            [quorate.impl.config :as config]
             [quorate.impl.node :as node]
             [quorate.impl.node.partitions :as partitions]
-            [quorate.impl.threads.report :as report]
-            [quorate.impl.codec.wire :as wire])
+            [quorate.impl.threads.background :as background]
+            [quorate.impl.threads.report :as report])
   (:import (java.util List UUID)
            (java.util.concurrent CompletableFuture)
            (java.util.function BiFunction)))
@@ -38,6 +39,31 @@
                             (str (pr-str stated) " is not an address; it must be \"host:port\".")
                             (str "The server " (pr-str server) " has no address; specify it as \"host:port\".")))))))
 
+;; A new node joins by itself, whereas in fluree/raft it waits for :add-server. Being a member therefore does not make
+;; that request a duplicate; being *declared* does, in this node's :servers or by an earlier request to this node.
+;; `:declared` maps names to Raft ids, so that a new server can reuse the name of a removed one.
+
+(defn- member
+  "The member named `server`, or nil. During a replacement there are two, and the learner is the new one."
+  [rt server]
+  (->> (:members (node/status rt))
+       (filter #(= (config/server-text server) (config/server-text (:name %))))
+       (sort-by :voter)
+       first))
+
+(defn declare-configured!
+  "Declares the members listed in `:servers`, each under the id it is first seen with."
+  [{:keys [declared servers] :as rt}]
+  (let [ids (into {} (map (juxt (comp config/server-text :name) :id)) (:members (node/status rt)))]
+    (swap! declared #(merge (select-keys ids (keys servers)) %))))
+
+(defn- declare! [rt server]
+  (swap! (:declared rt) assoc (config/server-text server) (:id (member rt server))))
+
+(defn- declared? [rt server]
+  (when-let [{:keys [id]} (member rt server)]
+    (= id (get (declare-configured! rt) (config/server-text server)))))
+
 (defn change!
   "Requests the change `operation` (:add :add-learner :remove :transfer) for `server`, at `address` or \"\". Returns a
   CompletableFuture of true. Throws like a submission."
@@ -45,7 +71,10 @@
   (node/request! rt wire/membership operation
                  (wire/membership-body operation (config/server-text server) address)
                  timeout-ms
-                 (constantly true)))
+                 (fn [_]
+                   (when (#{:add :add-learner} operation)
+                     (declare! rt server))
+                   true)))
 
 (defn- server-name? [x]
   (or (keyword? x) (and (string? x) (not (str/blank? x)))))
@@ -103,7 +132,7 @@
       (and (not= :leader role) (not (:forward? (:config rt))))
       (refused :raft/not-leader "Server is not currently leader.")
 
-      (and (= :add op) member?)
+      (and (= :add op) (declared? rt server))
       (refused kind (str server " already exists in our network configuration."))
 
       (and (= :remove op) (not member?))
@@ -124,31 +153,52 @@
   (when (and failure (not (node/closed? rt)))
     (report/report! rt (case op :add :add-server, :remove :remove-server) failure {:key server})))
 
+(def ^:private ^:const join-poll-ms "How often :add-server checks whether a server without an address has joined." 50)
+
+(defn- submit! [rt op server address]
+  (.handle (change! rt op server address (if (partitions/partitioned? rt) moving-ms operation-ms))
+           (reify BiFunction
+             (apply [_ _done failure] (over! rt op server failure)))))
+
+(defn- add! [rt server address]
+  (let [joined (member rt server)
+        target (if (and joined (nil? address)) (:address joined) (address-of rt server address))]
+    (if (and (:voter joined) (= target (:address joined)))
+      (do (declare! rt server)
+          (over! rt :add server nil))
+      (submit! rt :add server target))))
+
 (defn- begin!
-  "Starts the change, unless another one that was requested by an operation is in progress. Throws ex-info if it cannot start."
-  [rt op {:keys [server address command-id]}]
-  (let [target (if (= :add op) (address-of rt server address) "")
-        claim  {:id server, :op op, :command-id command-id}]
-    (when-not (compare-and-set! (:pending-server rt) nil claim)
-      (throw (refused (refusal-of op) (pending-sentence @(:pending-server rt)))))
-    (try
-      (.handle (change! rt op server target (if (partitions/partitioned? rt) moving-ms operation-ms))
-               (reify BiFunction
-                 (apply [_ _done failure] (over! rt op server failure))))
-      (catch Throwable t
-        (reset! (:pending-server rt) nil)
-        (throw t)))))
+  "Starts the change that holds `:pending-server`, and calls `pass!` with the answer. If the server's address is
+  unknown, waits until `deadline-ns` for it to join, which reveals the address."
+  [rt op {:keys [server address command-id] :as asked} deadline-ns pass!]
+  (let [failure  (try
+                   (if (= :add op) (add! rt server address) (submit! rt op server ""))
+                   nil
+                   (catch Throwable t t))
+        address? (= :raft/config (:error (ex-data failure)))]
+    (cond
+      (nil? failure)
+      (pass! {:op op, :server server, :command-id command-id, :message (message op server)})
+
+      (and address? (nil? address) (not (node/closed? rt)) (pos? (- (long deadline-ns) (System/nanoTime))))
+      (background/later! rt join-poll-ms #(begin! rt op asked deadline-ns pass!))
+
+      :else
+      (do (reset! (:pending-server rt) nil)
+          (pass! (if address? (refused (refusal-of op) (ex-message failure) failure) failure))))))
+
+(defn- claim!
+  "Reserves `:pending-server` and returns nil, or returns an ex-info if another operation holds it."
+  [rt op {:keys [server command-id]}]
+  (when-let [other (first (swap-vals! (:pending-server rt) #(or % {:id server, :op op, :command-id command-id})))]
+    (refused (refusal-of op) (pending-sentence other))))
 
 (defn operate!
-  "Carries out fluree's operation `:add-server` or `:remove-server` (`op` is :add or :remove). Calls `pass!` at once, with
-  `{:op :server :command-id :message}` if the change has started, else an ex-info. The result shows in the members; a failure is reported."
+  "Carries out fluree's operation `:add-server` or `:remove-server` (`op` is :add or :remove). Calls `pass!` with
+  `{:op :server :command-id :message}` once the change has started, or with an ex-info. A later failure is reported."
   [rt op data pass!]
-  (let [{:keys [server command-id] :as asked} (asked data)]
-    (pass! (or (refusal rt op asked)
-               (try
-                 (begin! rt op asked)
-                 {:op op, :server server, :command-id command-id, :message (message op server)}
-                 (catch clojure.lang.ExceptionInfo e
-                   (if (= :raft/config (:error (ex-data e)))
-                     (refused (refusal-of op) (ex-message e) e)
-                     e)))))))
+  (let [asked (asked data)]
+    (if-let [error (or (refusal rt op asked) (claim! rt op asked))]
+      (pass! error)
+      (begin! rt op asked (+ (System/nanoTime) (* 1000000 (long (node/timeout-of rt nil)))) pass!))))

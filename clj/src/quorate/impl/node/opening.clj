@@ -15,7 +15,9 @@
             [quorate.impl.machine.user-snapshots :as user-snapshots]
             [quorate.impl.node :as node]
             [quorate.impl.node.closing :as closing]
+            [quorate.impl.node.members :as members]
             [quorate.impl.node.polling :as polling]
+            [quorate.impl.threads.background :as background]
             [quorate.impl.threads.pending :as pending]
             [quorate.impl.threads.report :as report]
             [quorate.impl.threads.runner :as runner]
@@ -53,6 +55,7 @@
         old     @last-raft-state
         new     (merge (node/raft-state rt)
                        {:status (:role change), :term (:term change), :leader (:new-leader change)})]
+    (members/declare-configured! rt)
     (swap! leadership changed-by change)
     (reset! last-raft-state new)
     (watches/notify! rt watchers (watches/leader-event change old new))
@@ -152,12 +155,14 @@
              :gauges          (atom {})    ; from [metric help labels] to functions that return the value
              :groups          (atom (sorted-map))   ; from names to nodes
              :at-close        (atom [])    ; functions without arguments, for what waits for events and not for an answer
+             :background      (background/registry)
              :callbacks       callbacks
              :asides          (AtomicLong.)
              :pool            pool
              :registered      (registered/registered (str "quorate-timers-" text))
              :monitor         (monitor/slot)
              :pending-server  (atom nil)
+             :declared        (atom {})    ; see quorate.impl.node.members
              :watches         (runner/relay (str "quorate-watches-" text) watch-tasks-max)
              :transfers       (delay (runner/runner (str "quorate-transfer-" text) transfer/questions-max))
              :threads         (atom [])}))))

@@ -5,6 +5,7 @@
             [quorate.impl.node :as node]
             [quorate.impl.queues.backpressure :as backpressure]
             [quorate.impl.queues.entries :as entries]
+            [quorate.impl.threads.background :as background]
             [quorate.impl.threads.runner :as runner])
   (:import (java.util.concurrent CompletableFuture)
            (java.util.function BiConsumer)
@@ -68,9 +69,9 @@
                                 ;; `why-full` may block on a read, so leave the callback thread.
                                 (runner/later! 0 full!))))))]
     (retry)
-    (let [timer (runner/later! timeout-ms (fn []
-                                            (when (= :waiting (first (reset-vals! phase :late)))
-                                              (full!))))]
+    (let [timer (background/later! rt timeout-ms (fn []
+                                                   (when (= :waiting (first (reset-vals! phase :late)))
+                                                     (full!))))]
       (.whenComplete out (reify BiConsumer
                            (accept [_ _ _]
                              (.cancel ^CompletableFuture timer false)

@@ -12,6 +12,7 @@
             [quorate.impl.queues.job :as job]
             [quorate.impl.queues.notifier :as notifier]
             [quorate.impl.reloadable :refer [deftype-once]]
+            [quorate.impl.threads.background :as background]
             [quorate.impl.threads.runner :as runner]
             [quorate.impl.threads.task-queues :as task-queues])
   (:import (java.util ArrayDeque)
@@ -152,7 +153,7 @@
   (if (or (node/closed? (runtime dispatcher)) (= :raft/shutdown (:error (ex-data failure))))
     (fail-all! dispatcher failure)
     (do (log/debug failure "Taking jobs failed; trying again.")
-        (runner/later! retry-ms (fn [] (poll! dispatcher))))))
+        (background/later! (runtime dispatcher) retry-ms (fn [] (poll! dispatcher))))))
 
 (defn- answered! [dispatcher [asked number] outcome failure]
   (let [failure (or failure
@@ -205,8 +206,7 @@
 (defn- unless-answered!
   "Calls `f` after `ms` unless `taker` has completed."
   [^Taker taker ms f]
-  (let [timer (runner/later! ms f)]
-    (.whenComplete ^Answer (.-out taker) (reify BiConsumer (accept [_ _ _] (.cancel timer false))))))
+  (runner/cancel-with! (.-out taker) (runner/later! ms f)))
 
 (defn- on-timeout!
   "Completes `taker` with nil once the queue is known to be empty, or fails it after `left-ms`."

@@ -10,7 +10,7 @@
             [quorate.impl.node :as node]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.reloadable :refer [defrecord-once]]
-            [quorate.impl.threads.runner :as runner])
+            [quorate.impl.threads.background :as background])
   (:import (clojure.lang IDeref)
            (java.io Closeable Writer)
            (java.util.concurrent CompletableFuture)
@@ -219,4 +219,4 @@
 (defn start-timeout!
   "Starts a visibility timeout: requeues `job` unless it is finished within `ms`."
   [{:keys [inside] :as job} ms]
-  (reset! (:timer inside) (runner/later! ms (fn [] (close! job)))))
+  (reset! (:timer inside) (background/later! (:rt (:queue inside)) ms (fn [] (close! job)))))

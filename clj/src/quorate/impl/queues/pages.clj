@@ -11,7 +11,7 @@
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.log :as the-log]
             [quorate.impl.queues.notifier :as notifier]
-            [quorate.impl.threads.runner :as runner]
+            [quorate.impl.threads.background :as background]
             [quorate.impl.threads.task-queues :as task-queues])
   (:import (java.util Arrays)
            (java.util.concurrent CompletableFuture)
@@ -112,7 +112,7 @@
         watch    (notifier/register! rt prefix false (fn []
                                                        (.set notified true)
                                                        (task-queues/offer! lane poll!)))
-        timer    (runner/later! wait-ms (fn [] (.complete out {:entries [], :missed 0, :next cursor})))]
+        timer    (background/later! rt wait-ms (fn [] (.complete out {:entries [], :missed 0, :next cursor})))]
     (.whenComplete out (reify BiConsumer
                          (accept [_ _ _]
                            (.cancel ^CompletableFuture timer false)

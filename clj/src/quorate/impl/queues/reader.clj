@@ -21,7 +21,7 @@
             [quorate.impl.queues.log :as the-log]
             [quorate.impl.queues.notifier :as notifier]
             [quorate.impl.reloadable :refer [deftype-once]]
-            [quorate.impl.threads.runner :as runner])
+            [quorate.impl.threads.background :as background])
   (:import (clojure.lang IReduceInit Seqable)
            (java.io Closeable)
            (java.util.concurrent Semaphore TimeUnit)
@@ -174,7 +174,7 @@
     (vreset! (.-consumed cursor) entry)
     (vreset! (.-entry cursor) nil)
     (when (.compareAndSet ^AtomicBoolean (.-commit-scheduled cursor) false true)
-      (runner/later! commit-ms (fn [] (commit-consumed! log k cursor))))))
+      (background/later! (:rt log) commit-ms (fn [] (commit-consumed! log k cursor))))))
 
 ;; ------------------------------------------------------------------------------------------------------ its turn
 
@@ -282,7 +282,7 @@
   [log reader k ^Cursor cursor ^AtomicBoolean closed]
   (mark-consumed! log k cursor)
   (loop []
-    (if-let [page (when (and @(.-grant cursor) (not (.get closed))) @(.-page cursor))]
+    (if-let [page (when (and @(.-grant cursor) (not (.get closed)) (not (node/closed? (:rt log)))) @(.-page cursor))]
       (let [entry  (first page)
             number (codec/number (:value entry))]
         (when (> number (inc (long @(.-number cursor))))

@@ -13,7 +13,7 @@
             [quorate.impl.queues.backpressure :as backpressure]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.log :as the-log]
-            [quorate.impl.threads.runner :as runner]
+            [quorate.impl.threads.background :as background]
             [quorate.impl.threads.task-queues :as task-queues])
   (:import (java.util Arrays UUID)))
 
@@ -138,7 +138,7 @@
         warned?   (atom false)
         lane      (task-queues/lane (:pool rt))]
     (letfn [(schedule! []
-              (runner/later! interval-ms (fn [] (task-queues/offer! lane tick!))))
+              (background/later! rt interval-ms (fn [] (task-queues/offer! lane tick!))))
             (tick! []
               (when-not (node/closed? rt)
                 (try

@@ -1,11 +1,12 @@
 (ns quorate.impl.queues.workers
   "Worker threads that take jobs and pass them to a user function."
-  (:require [quorate.impl.queues.dispatcher :as dispatcher]
+  (:require [quorate.impl.node :as node]
+            [quorate.impl.queues.dispatcher :as dispatcher]
             [quorate.impl.queues.job :as job]
             [quorate.impl.reloadable :refer [deftype-once]]
+            [quorate.impl.threads.background :as background]
             [quorate.impl.threads.interrupts :as interrupts]
-            [quorate.impl.threads.report :as report]
-            [quorate.impl.threads.runner :as runner])
+            [quorate.impl.threads.report :as report])
   (:import (java.io Closeable)
            (java.util.concurrent.atomic AtomicBoolean)
            (quorate.impl Answer)))
@@ -18,19 +19,24 @@
 (defn- reason [^Throwable failure]
   (str (.getName (class failure)) (when-let [message (ex-message failure)] (str ": " message))))
 
+(defn- unfinished?
+  "True if the worker must still finish `job`. Closing the store has already requeued it."
+  [rt job]
+  (and (job/held? job) (not (node/closed? rt))))
+
 (defn- process!
   "Calls `(f job)`, then acknowledges or retries the job unless `f` already has."
   [rt f job]
   (try
     (f job)
-    (when (job/held? job)
+    (when (unfinished? rt job)
       @(job/done! job))
     (catch InterruptedException e
       ;; The workers are closing, or `f` interrupted itself. The job is requeued.
       (throw e))
     (catch Throwable t
       (report/report! rt :work t {:key (:id job)})
-      (when (job/held? job)
+      (when (unfinished? rt job)
         (report/reported [rt :work {:key (:id job)}]
           @(job/retry! job nil (reason t)))))
     (finally
@@ -72,24 +78,17 @@
     (.set closed true)
     (doseq [[_ pending-take] threads]
       (some-> ^Answer @pending-take (.complete nil)))
-    (let [others (remove #(identical? % (Thread/currentThread)) (map first threads))
-          end    (+ (System/nanoTime) (* 1000000 (long grace-ms)))]
-      (doseq [^Thread thread others]
-        (interrupts/join! thread (max 1 (quot (- end (System/nanoTime)) 1000000)))
-        (when (.isAlive thread)
-          (.interrupt thread)))
-      (run! interrupts/join! others))))
+    (let [running (interrupts/join-all! (map first threads) grace-ms)]
+      (run! #(.interrupt ^Thread %) running)
+      (run! interrupts/join! running))))
 
 (defn start!
   "See [[quorate.queues/work!]]."
   ^Closeable [{queue :inside, queue-name :name} f {:keys [threads within-ms] :or {threads 1}}]
   (let [closed (AtomicBoolean.)
-        all    (mapv (fn [n]
-                       (let [pending-take (atom nil)]
-                         [(runner/daemon (str "quorate-work-" queue-name "-" n)
-                                         (fn [] (work! queue f within-ms closed pending-take)))
-                          pending-take]))
-                     (range threads))]
-    (doseq [[^Thread thread _] all]
-      (.start thread))
-    (Workers. all closed)))
+        worker (fn [n]
+                 (let [pending-take (atom nil)]
+                   [(background/start-thread! (:rt queue) (str "quorate-work-" queue-name "-" n)
+                                              #(work! queue f within-ms closed pending-take))
+                    pending-take]))]
+    (Workers. (mapv worker (range threads)) closed)))

@@ -22,3 +22,11 @@
   "Joins `thread` uninterruptibly. The optional positive timeout `ms` restarts after each interrupt."
   ([^Thread thread] (uninterrupted (fn [] (.join thread))))
   ([^Thread thread ms] (uninterrupted (fn [] (.join thread (long ms))))))
+
+(defn join-all!
+  "Joins `threads`, except the current one, for `ms` in total. Returns those that are still running."
+  [threads ms]
+  (let [deadline (+ (System/nanoTime) (* 1000000 (long ms)))
+        others   (into [] (remove #{(Thread/currentThread)}) threads)]
+    (run! #(join! % (max 1 (quot (- deadline (System/nanoTime)) 1000000))) others)
+    (filterv #(.isAlive ^Thread %) others)))

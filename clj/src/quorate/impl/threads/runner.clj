@@ -4,7 +4,9 @@
   Exceptions of a task are logged. The queue for callbacks is limited by `quorate.impl.threads.pending`, all others by their capacity."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.threads.interrupts :as interrupts])
-  (:import (java.util.concurrent CompletableFuture ForkJoinPool ForkJoinPool$ForkJoinWorkerThreadFactory TimeUnit)
+  (:import (java.util.concurrent CompletableFuture ForkJoinPool ForkJoinPool$ForkJoinWorkerThreadFactory
+                                 ScheduledThreadPoolExecutor ThreadFactory TimeUnit)
+           (java.util.function BiConsumer)
            (quorate.impl Items Runner)))
 
 (set! *warn-on-reflection* true)
@@ -24,16 +26,34 @@
   (doto (Thread. f thread-name)
     (.setDaemon true)))
 
-(def ^:private timers
-  "The threads of [[later!]], which come and go as needed. Not the JVM's common pool: an application may keep that busy for any time."
-  (delay (ForkJoinPool. Runner/HELD_UP_MAX
-                        (reify ForkJoinPool$ForkJoinWorkerThreadFactory
-                          (newThread [_ pool]
-                            (doto (.newThread ForkJoinPool/defaultForkJoinWorkerThreadFactory pool)
-                              (.setName "quorate-timer"))))
-                        nil true)))
+(def ^:private ^:const idle-ms "Idle timer threads exit after this time, releasing Quorate's class loader." 2000)
 
-(defn- run-due! [f]
+(def ^:private ^ClassLoader own-loader (.getClassLoader Runner))
+
+(def ^:private ^ScheduledThreadPoolExecutor scheduler
+  "Replaces CompletableFuture's delay scheduler, whose thread never exits and pins the class loader that started it."
+  (doto (ScheduledThreadPoolExecutor. 1 (reify ThreadFactory
+                                          (newThread [_ task]
+                                            (doto (daemon "quorate-scheduler" task)
+                                              (.setContextClassLoader own-loader)))))
+    (.setRemoveOnCancelPolicy true)
+    (.setKeepAliveTime idle-ms TimeUnit/MILLISECONDS)
+    (.allowCoreThreadTimeOut true)))
+
+(def ^:private ^ForkJoinPool timers
+  "Runs the tasks of [[later!]]. Not the common pool, which an application may keep busy indefinitely."
+  (ForkJoinPool. Runner/HELD_UP_MAX
+                 (reify ForkJoinPool$ForkJoinWorkerThreadFactory
+                   (newThread [_ pool]
+                     (doto (.newThread ForkJoinPool/defaultForkJoinWorkerThreadFactory pool)
+                       (.setName "quorate-timer")
+                       (.setContextClassLoader own-loader))))
+                 ;; Apart from FIFO mode and the keepalive, these are the JDK's defaults.
+                 nil true 0 0x7fff 1 nil idle-ms TimeUnit/MILLISECONDS))
+
+(defn run-due!
+  "Calls a timer's function `f` and logs what it throws."
+  [f]
   (try
     (f)
     (catch Throwable t
@@ -46,8 +66,16 @@
   before then leaves `f` out."
   ^CompletableFuture [ms f]
   (let [due (CompletableFuture.)]
-    (.thenRunAsync due ^Runnable (fn [] (run-due! f)) ^ForkJoinPool @timers)
-    (.completeOnTimeout due nil ms TimeUnit/MILLISECONDS)))
+    (.thenRunAsync due ^Runnable (fn [] (run-due! f)) timers)
+    (let [^Runnable fire (fn [] (.complete due nil))
+          scheduled      (.schedule scheduler fire (long ms) TimeUnit/MILLISECONDS)]
+      (.whenComplete due (reify BiConsumer (accept [_ _ _] (.cancel scheduled false)))))
+    due))
+
+(defn cancel-with!
+  "Cancels `timer`, a result of [[later!]], when `future` completes."
+  [^CompletableFuture future ^CompletableFuture timer]
+  (.whenComplete future (reify BiConsumer (accept [_ _ _] (.cancel timer false)))))
 
 (defn- started [thread-name capacity meanwhile]
   (Runner/start thread-name (int capacity) meanwhile
