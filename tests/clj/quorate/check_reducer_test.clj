@@ -1,5 +1,5 @@
 (ns quorate.check-reducer-test
-  "check-reducer finds mistakes that are planted here, and nothing in reducers without one."
+  "check-reducer finds deliberately planted bugs and passes correct reducers."
   (:require [clojure.string :as str]
             [clojure.test :refer [deftest is testing]]
             [clojure.test.check.generators :as gen]
@@ -10,12 +10,12 @@
 (set! *warn-on-reflection* true)
 
 (defn- orders
-  "Twenty orders, from a function of a random source."
+  "Generates twenty orders from a Random."
   [^Random random]
   (vec (repeatedly 20 (fn [] {:op (nth [:add :remove :pay] (.nextInt random 3)), :id (.nextInt random 10)}))))
 
 (defn- found
-  "The report about `reducer`, after a look at what every report must have."
+  "Checks `reducer` and returns the report, asserting the keys that every report must have."
   [reducer opts]
   (let [{:keys [ok? seed entries difference message]
          :as report} (qt/check-reducer reducer (merge {:entries orders, :initial-state {}} opts))]

@@ -1,6 +1,5 @@
 (ns quorate.closing-test
-  "Everything that can be closed can be closed twice, and after its store; everybody who waits learns that the store is
-  closed."
+  "Closing is idempotent and works after the store is closed. Closing a store releases its waiters and threads."
   (:require [clojure.java.io :as io]
             [clojure.test :refer [deftest is]]
             [quorate.clusters :as clusters :refer [eventually]]
@@ -59,7 +58,7 @@
         (is (l/held? @waiting))))))
 
 (defn- waiting
-  "Calls `f` on a thread of its own, and returns when that waits: a promise of its value, or of the `:error`."
+  "Runs `f` on a new thread until it blocks. Returns a promise of its value or `:error`."
   [f]
   (let [outcome (promise)
         thread  (doto (Thread. ^Runnable (fn []
@@ -87,14 +86,14 @@
                              [:reader [] #(into [] (first readers))]
                              [:next-reader [] #(into [] (second readers))]
                              [:changes [] #(into [] (d/changes number))]])]
-        ;; Until their commands are answered, closing would end them anyway.
+        ;; Let their commands complete first; close fails in-flight commands anyway.
         (Thread/sleep 500)
         (kv/close store)
         (doseq [[kind expected outcome] all]
           (is (= expected (deref outcome 10000 :still-waiting)) kind))))))
 
 (defn- open-files
-  "How many this process has; 0 where the system does not tell."
+  "The number of open file descriptors, or 0 if the system does not report it."
   []
   (count (.list (io/file "/dev/fd"))))
 

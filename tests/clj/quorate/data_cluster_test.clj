@@ -1,5 +1,5 @@
 (ns quorate.data-cluster-test
-  "quorate.data on three nodes in one JVM, some of which are lost."
+  "quorate.data on three in-process nodes, with failures."
   (:require [clojure.java.io :as io]
             [clojure.test :refer [deftest is testing]]
             [quorate.clusters :as clusters :refer [eventually]]
@@ -99,8 +99,7 @@
                 (is (= (if (= :applied outcome) 61 60) (deref a 30000 :late)))))))))))
 
 (deftest what-a-node-missed-is-one-change
-  ;; It was away for so long that the others have purged the entries that it lacks, so it gets a snapshot, and its
-  ;; watches have lost events.
+  ;; The others have compacted the entries it missed, so it installs a snapshot and its watches lose events.
   (with-network
     (fn [{:keys [cut]} nodes]
       (let [[leader away & _ :as servers] (sort-by #(not (raft/leader? (nodes %))) (keys nodes))

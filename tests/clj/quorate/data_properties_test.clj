@@ -1,5 +1,5 @@
 (ns quorate.data-properties-test
-  "The functions of clojure.core do the same with references of quorate.data as with Clojure's own atoms."
+  "quorate.data references behave like Clojure atoms under the functions of clojure.core."
   (:require [clojure.test :refer [deftest is use-fixtures]]
             [clojure.test.check :as check]
             [clojure.test.check.generators :as gen]
@@ -47,7 +47,7 @@
 (defn- resets [value]
   (gen/one-of [(gen/fmap (fn [x] [['reset! x] #(reset! % x)]) value)
                (gen/fmap (fn [x] [['reset-vals! x] #(reset-vals! % x)]) value)
-               ;; Clojure's own compares identity, so it gets the very value that it has.
+               ;; A Clojure atom compares by identity, so pass its current value.
                (gen/fmap (fn [x] [['compare-and-set! x] #(compare-and-set! % @% x)]) value)]))
 
 (def ^:private small-map (gen/map some-key some-value {:max-elements 4}))

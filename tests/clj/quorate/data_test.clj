@@ -1,6 +1,5 @@
 (ns quorate.data-test
-  "quorate.data with the real engine: one store in this JVM. What needs several servers is in
-  `quorate.data-cluster-test`."
+  "quorate.data on a single real store. See `quorate.data-cluster-test` for multi-node tests."
   (:require [clojure.core.async :as async]
             [clojure.string :as str]
             [clojure.test :refer [deftest is testing use-fixtures]]
@@ -14,7 +13,7 @@
 
 (set! *warn-on-reflection* true)
 
-(def ^:private errors "What the store's `:error-fn` got." (atom []))
+(def ^:private errors "The errors reported to the store's `:error-fn`." (atom []))
 
 (def ^:private ^:dynamic *store* nil)
 
@@ -36,7 +35,7 @@
   `(try ~@body nil (catch ExceptionInfo e# (:error (ex-data e#)))))
 
 (defmacro ^:private in-parallel
-  "Evaluates `body` on `n` threads with `i` from 0 on, and returns the values."
+  "Evaluates `body` on `n` threads, binding `i` to each index, and returns the values."
   [[i n] & body]
   `(mapv deref (mapv (fn [~i] (future ~@body)) (range ~n))))
 
@@ -249,7 +248,7 @@
     (is (pos? @log))))
 
 (deftest a-transaction-gets-its-turn
-  ;; The threads that only swap always have a command on its way, and each one changes what the transaction has read.
+  ;; The swapping threads always have a command in flight, and each one conflicts with the transaction.
   (let [a    (d/atom *store* :busy 0)
         b    (d/atom *store* :busy-too 0)
         m    (d/map *store* :busy-map)
@@ -506,7 +505,7 @@
     (is (= {"s" {:note {:zone 1}}} (update-vals @members #(dissoc % :since))))
     (is (nat-int? (get-in @members ["s" :since])))
     (kv/delete!! *store* [:quorate/members "s"])
-    (is (eventually #(contains? @members "s")) "it lives, so it comes back")
+    (is (eventually #(contains? @members "s")) "a live member rejoins")
     (let [test-thread (Thread/currentThread)
           refusals    (atom 2)]
       (set-validator! members #(when (or (identical? test-thread (Thread/currentThread))
@@ -519,7 +518,7 @@
       (set-validator! members nil))))
 
 (deftest closing-a-store-with-members-is-no-error
-  ;; Its own entry ends then, and must not be written again.
+  ;; Its own entry is deleted then and must not be rewritten.
   (clusters/with-directory
    (fn [directory]
      (reset! errors [])

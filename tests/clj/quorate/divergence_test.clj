@@ -1,5 +1,5 @@
 (ns quorate.divergence-test
-  "One of three nodes has another reducer. All nodes name it, and on request it takes over the others' state."
+  "One of three nodes runs a different reducer. All nodes report it as diverged, and it can be rebuilt."
   (:require [clojure.string :as str]
             [clojure.test :refer [deftest is]]
             [quorate.backup :as backup]

@@ -1,5 +1,5 @@
 (ns quorate.futures-test
-  "A function that depends on a future may wait, also for another one of the same kind, and holds up nobody."
+  "A dependent stage may block, even on a similar future, without delaying others."
   (:require [clojure.test :refer [deftest is]]
             [quorate.clusters :as clusters :refer [eventually]]
             [quorate.data :as d]
@@ -24,7 +24,7 @@
     out))
 
 (defn- meet?
-  "Whether functions that depend on `futures` all run at the same time, once `(go!)` has let those complete."
+  "True if the dependent stages of `futures` run concurrently once `(go!)` completes them."
   [futures go!]
   (let [all (CountDownLatch. (count futures))
         met (mapv #(after % (fn [] (.countDown all) (.await all 10 TimeUnit/SECONDS))) futures)]

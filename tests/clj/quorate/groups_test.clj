@@ -1,5 +1,5 @@
 (ns quorate.groups-test
-  "Named groups beside nodes: state machines that live apart on the same servers."
+  "Named groups: independent state machines on the same servers."
   (:require [clojure.java.io :as io]
             [clojure.string :as str]
             [clojure.test :refer [deftest is testing]]
@@ -78,8 +78,8 @@
          (is (= "group-stock" (.getName (.getParentFile (.getParentFile ^java.io.File (raft/logfile group)))))))))))
 
 (defn- with-three
-  "`(f nodes orders)` with three nodes under `directory` and their groups \"orders\". With `join?`, only the first may
-  found a cluster."
+  "Calls `(f nodes orders)` with three nodes under `directory` and their \"orders\" groups. With `join?`, only the
+  first may bootstrap a cluster."
   [directory join? f]
   (let [servers (zipmap ["a" "b" "c"] (clusters/free-addresses 3))
         start   #(raft/start (merge sums {:this-server %, :servers servers, :log-directory (io/file directory %),

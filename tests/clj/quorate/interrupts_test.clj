@@ -1,5 +1,5 @@
 (ns quorate.interrupts-test
-  "What an interrupted thread leaves behind: no lock, no job, no node that is half closed."
+  "An interrupted thread leaks no lock, job or half-closed node."
   (:require [clojure.test :refer [deftest is testing]]
             [quorate.clusters :as clusters :refer [eventually]]
             [quorate.impl.node.opening :as opening]
@@ -96,7 +96,7 @@
             (is (= "one" (next-entry reader)) read)))))))
 
 (defn- slow-to-end
-  "A function that tells `begun`, waits for `go` or an interrupt, and tells `ended` a moment later."
+  "A function that signals `begun`, waits for `go` or an interrupt, and signals `ended` shortly after."
   [begun go ended]
   (fn [_]
     (deliver begun true)

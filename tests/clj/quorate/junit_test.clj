@@ -42,7 +42,7 @@
     (.getSummary listener)))
 
 (defn- outcome
-  "`[succeeded failures]` of the JUnit tests in the class `tests`; none of their nodes may be left."
+  "Runs the JUnit class `tests` and returns `[succeeded failures]`. Asserts that no node is left running."
   [tests]
   (let [before  (raft/running)
         summary (run-by-junit tests)]

@@ -1,5 +1,5 @@
 (ns quorate.locks-test
-  "quorate.locks with the real engine, and keys that end by themselves."
+  "quorate.locks, TTLs and ephemeral keys on the real engine."
   (:require [clojure.test :refer [deftest is testing]]
             [quorate.clusters :as clusters :refer [eventually]]
             [quorate.impl.locks.grant :as grant]
@@ -220,7 +220,7 @@
       (with-open [_ (l/lead! store :role (fn [_]) {:note inc})]
         (is (eventually #(= :lead (:where (:last-error (raft/status store))))))))))
 
-;; The second holder knew that it was in line before its watch had told it of the first one.
+;; Regression: the second waiter's write was acknowledged before its watch had delivered the first holder.
 (deftest a-process-whose-watches-are-late-does-not-take-a-lock-that-is-held
   (with-stores ["a" "b"]
     (fn [a b]

@@ -1,5 +1,5 @@
 (ns quorate.partitions-test
-  "A store in partitions on four nodes. In the shared cluster, \"d\" has no replica of the partitions 2 and 3."
+  "A partitioned store on four nodes. In the shared cluster, \"d\" has no replica of partitions 2 and 3."
   (:require [clojure.test :refer [deftest is testing use-fixtures]]
             [quorate.backup :as backup]
             [quorate.clusters :refer [eventually]]
@@ -51,7 +51,7 @@
     (is (= k (:key (failure (configuration/checked (merge {:this-server "a", :servers ["a"], :machine :kv} more)))))))
   (is (= :replicas (:key (failure (raft/start-group (on "a") "more" {:machine :kv, :replicas 1}))))))
 
-(deftest borders-are-read-as-they-were-written
+(deftest split-keys-round-trip
   (doseq [k ["" "a\u0000" :k 0 256 1.5 false [] [:users] [["a"] 0]]]
     (is (= k (split-keys/readable (split-keys/typed k)))))
   (is (= [-1] (vec (split-keys/readable (split-keys/raw (byte-array [-1]))))))
@@ -74,7 +74,7 @@
   (->> (iteration #(kv/scan!! store prefix (cond-> {:limit 7} % (assoc :after %))) :vf :entries :kf :next)
        (into [] (comp cat (map :key)))))
 
-(deftest ranges-reach-over-borders
+(deftest ranges-span-split-keys
   (let [store (on "d")
         all   (mapv #(vector :wide %) (range 40 60))
         other [(keyword "wide\u0000") 1]
@@ -90,7 +90,7 @@
     (is (true? (eventually #(= (sort @seen) (for [type [:delete :put], k all] [type k])))))
     (kv/unwatch! store watch)))
 
-(deftest a-refusal-names-keys-and-border
+(deftest an-error-names-the-keys-and-the-split-key
   (let [store   (on "d")
         refused (failure (kv/txn! store {:then [[:put "key/z" 1] [:put "key/a" 1]]}))]
     (is (= [["key/a" "key/z"] "key/m"] ((juxt :keys :border) refused)))
@@ -98,7 +98,7 @@
     (is (crossing? #"border \"k\""
                    (failure (kv/raw-txn! store {:then [[:delete (.getBytes "a")] [:delete (.getBytes "z")]]}))))
     (is (crossing? #"\[:wide 50\]" (failure (kv/watch! store [:wide] {:prefix? true, :from-revision 1} identity))))
-    (is (crossing? #"\[:wide\] has the border \[:wide 50\]" (failure (d/map store :wide))))))
+    (is (crossing? #"\[:wide\] spans the split key \[:wide 50\]" (failure (d/map store :wide))))))
 
 ;; -------------------------------------------------------------------------------------------------- structures
 
@@ -107,7 +107,7 @@
         left  (d/atom store [:left] 1)
         right (d/atom store [:right] 2)]
     (doseq [body [#(+ @left @right) #(do (d/add! left 1) (d/add! right 1)) #(swap! left (fn [n] (+ n @right)))]]
-      (is (crossing? #"\[:left\] and \[:right\].* border \[:n\]" (failure (d/transact store nil body)))))
+      (is (crossing? #"\[:left\] and \[:right\].* split key \[:n\]" (failure (d/transact store nil body)))))
     (is (= [1 2] (map #(deref % 10000 nil) [left right])))))
 
 (deftest progress-of-one-partition-completes-nothing-in-another
@@ -121,7 +121,7 @@
       (cache/complete! p of-left)
       (is (nil? @left)))))
 
-;; A request for changes stays open for a heartbeat, and knows nothing of a watch that begins meanwhile.
+;; A remote poll stays open for one heartbeat and does not cover watches added in the meantime.
 (deftest structures-that-were-just-opened-change-together
   (with-open [cluster (qt/cluster 1 {:replicas 1, :heartbeat-ms 400, :timeout-ms 1000})]
     (dotimes [i 3]
@@ -131,7 +131,7 @@
             two        (d/atom store [i 2])
             seen       (promise)
             [p source] (ref/inside one)]
-        ;; Unlike a watch, this runs at the very moment of the change.
+        ;; Unlike a watch, an observer runs synchronously with the change.
         (cache/observe! p source (fn [_] (deliver seen (d/dosync store [@one @two]))))
         (kv/txn!! store {:then [[:put [i 1] 1] [:put [i 2] 1]]})
         (is (= [1 1] (deref seen 20000 nil)))))))

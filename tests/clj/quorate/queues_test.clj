@@ -206,7 +206,7 @@
         (is (= #{:queues/full} (set (map #(error-of @%) (mapv #(q/put! queue % {:timeout-ms 2000}) (range 500))))))
         (let [patient (q/put! queue :patient {:timeout-ms 60000})
               job     (q/take!! queue)]
-          ;; By the end of this one, the patient one waits.
+          ;; By the time this take ends, the long-running one is waiting.
           (is (= :queues/full (error-of (q/put!! queue :hasty {:timeout-ms 2000}))))
           (q/done!! job)
           (is (int? (deref patient 20000 :late))))))))

@@ -70,7 +70,7 @@
                   (state-of (io/file directory "fluree") (fluree-machine state (io/file directory "fluree-snapshots"))
                             (fn [_] [(count @state) (:k49 @state)]))))))))))
 
-(deftest a-backup-of-a-released-version-founds-a-cluster
+(deftest a-backup-of-a-released-version-bootstraps-a-cluster
   (clusters/with-directory
    (fn [directory]
      (unpack (io/file "tests/released/31e8860") directory)

@@ -1,6 +1,5 @@
 (ns quorate.reload-test
-  "A node lives on when the namespaces that it was started by are loaded again or removed, as at a REPL. In a JVM of
-  its own: it changes what all other tests use."
+  "A node survives reloading or removing its namespaces, as at a REPL. Runs in a separate JVM to isolate other tests."
   (:require [clojure.edn :as edn]
             [clojure.java.io :as io]
             [clojure.test :refer [deftest is]]
@@ -10,7 +9,7 @@
 (set! *warn-on-reflection* true)
 
 (def ^:private program
-  "Prints a map. `directory` is put before it."
+  "A program that prints a map. The definition of `directory` is prepended."
   '[(require '[quorate.raft :as raft] '[quorate.kv :as kv])
     (defn entry! [node entry]
       (let [p (promise)]
@@ -41,7 +40,7 @@
     (def again (with-open [node (raft/start (config "node"))] (raft/sync node) (entry! node 4)))
     (def threads (do (Thread/sleep 500)
                      (filter #(re-find #"^quorate" %) (map #(.getName ^Thread %) (keys (Thread/getAllStackTraces))))))
-    ;; Open to the end, with a callback that never returns.
+    ;; Left open, with a callback that never returns.
     (def stuck (let [p (promise)]
                  (raft/new-entry (raft/start (config "stuck")) 1 (fn [_] (deliver p :stuck) @(promise)))
                  (deref p 20000 :never)))
@@ -50,14 +49,13 @@
     (shutdown-agents)])
 
 (defn- class-path
-  "That of this JVM. With compiled namespaces it is that of `lein repl`, whose user.clj has them reloaded from their
-  sources."
+  "This JVM's class path. With AOT classes it mirrors `lein repl`, whose user.clj reloads from source."
   []
   (cond-> (System/getProperty "java.class.path")
     (io/resource "quorate/kv__init.class") (str java.io.File/pathSeparator "clj/dev")))
 
 (defn- run-program
-  "What `program` prints, in a JVM as this one."
+  "Runs `program` in a JVM configured like this one and returns its output."
   [directory]
   (let [file    (io/file directory "program.clj")
         out     (io/file directory "out")

@@ -1,5 +1,5 @@
 (ns quorate.replay-test
-  "History, former states and recordings, with the real engine."
+  "History, past states and recordings on the real engine."
   (:require [clojure.java.io :as io]
             [clojure.test :refer [deftest is testing]]
             [quorate.clusters :as clusters :refer [eventually]]
@@ -175,8 +175,7 @@
        (testing "damage"
          (let [whole (Files/readAllBytes (.toPath (io/file part)))
                hurt  (io/file directory "hurt")]
-           ;; After the heads of the file and of gzip, and not in the last byte of the compressed data, which may have
-           ;; unused bits.
+           ;; Skip the file and gzip headers, and the last compressed byte, which may have unused bits.
            (doseq [at (concat (range 18 (- (alength whole) 9) 37) [(- (alength whole) 8)])]
              (io/copy (doto (aclone whole) (aset-byte at (bit-xor 4 (aget whole at)))) hurt)
              (is (= :raft/corrupt (error-of (replay/run hurt adding))) at)))

@@ -1,5 +1,5 @@
 (ns quorate.restore-test
-  "What clients remember from before a restore or recovery never matches anything written after it."
+  "Revisions and positions from before a restore or recovery never match later writes."
   (:require [clojure.java.shell :as shell]
             [clojure.test :refer [deftest is testing]]
             [quorate.backup :as backup]

@@ -1,5 +1,5 @@
 (ns quorate.test-cluster-test
-  "The clusters of quorate.test: what each fault does, and that nothing is left of them."
+  "quorate.test clusters: fault injection and cleanup."
   (:require [clojure.java.io :as io]
             [clojure.string :as str]
             [clojure.test :refer [deftest is testing]]
@@ -107,7 +107,7 @@
         (keys (Thread/getAllStackTraces))))
 
 (defn- directories
-  "Those of this process; other tests may run meanwhile."
+  "Only this process's directories, since other tests may run concurrently."
   []
   (let [ours (str "quorate-test-" (.pid (ProcessHandle/current)) "-")]
     (set (filter #(str/starts-with? % ours) (.list (io/file (System/getProperty "java.io.tmpdir")))))))

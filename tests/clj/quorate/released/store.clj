@@ -112,8 +112,8 @@
     (.halt (Runtime/getRuntime) 0)))
 
 (defn -main
-  "Writes to the folder `root`: a key-value store that was closed in good order, a reducer, a state machine with
-  snapshots of its own, structures with their backups, groups, and two stores whose process was killed, this one."
+  "Writes fixtures to `root`: a cleanly closed store, a reducer, a state machine with user snapshots, structures and
+  their backups, groups, and two stores left open when this process is killed."
   [root]
   (closed-store root)
   (reducer root)
