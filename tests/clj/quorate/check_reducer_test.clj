@@ -173,7 +173,7 @@
                           #"must be a sequence" {:entries 5}
                           #"`take`"             {:entries (range)}
                           #"perhaps you mean"   {:entries [], :seedz 5}
-                          #"positive whole"     {:entries [], :seeds 0}}]
+                          #"positive integer"   {:entries [], :seeds 0}}]
     (is (thrown-with-msg? clojure.lang.ExceptionInfo pattern (qt/check-reducer (fn [s _ _] [s s]) opts))))
   (is (thrown-with-msg? clojure.lang.ExceptionInfo #"cannot be read back"
                         (qt/check-reducer (fn [s _ _] [s s]) {:entries [inc]}))))

@@ -283,7 +283,7 @@
   (testing "what would make replicas differ is refused"
     (is (thrown-with-msg? ExceptionInfo #"comparator" (via-file {:a (sorted-map-by > 1 2)})))
     (doseq [kind [(priority-map :a 2 :b 1) (java.util.LinkedHashMap. {:a 1}) (java.util.TreeSet. [2 1])]]
-      (is (thrown-with-msg? ExceptionInfo #"at \[:a 0\]; read back it would be an ordinary one" (via-file {:a [kind]})))
+      (is (thrown-with-msg? ExceptionInfo #"at \[:a 0\]; it would lose its order" (via-file {:a [kind]})))
       (is (= kind (there-and-back kind)) "in an entry it is the same for every node"))
     (is (= {:a {:b 1}} (via-file {:a (java.util.HashMap. {:b 1})}) (via-file {:a (LazyMap. identity {:b 1})})))
     (is (thrown-with-msg? ExceptionInfo #"read back" (via-file (hash-set Double/NaN (Double/valueOf "NaN")))))))

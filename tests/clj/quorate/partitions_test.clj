@@ -94,8 +94,8 @@
   (let [store   (on "d")
         refused (failure (kv/txn! store {:then [[:put "key/z" 1] [:put "key/a" 1]]}))]
     (is (= [["key/a" "key/z"] "key/m"] ((juxt :keys :border) refused)))
-    (is (crossing? #"\"key/a\" and \"key/z\".* border \"key/m\"" refused))
-    (is (crossing? #"border \"k\""
+    (is (crossing? #"\"key/a\" and \"key/z\".* split key \"key/m\"" refused))
+    (is (crossing? #"split key \"k\""
                    (failure (kv/raw-txn! store {:then [[:delete (.getBytes "a")] [:delete (.getBytes "z")]]}))))
     (is (crossing? #"\[:wide 50\]" (failure (kv/watch! store [:wide] {:prefix? true, :from-revision 1} identity))))
     (is (crossing? #"\[:wide\] spans the split key \[:wide 50\]" (failure (d/map store :wide))))))

@@ -120,7 +120,7 @@
            (doseq [i (range 1 851)]
              (raft/submit!! node {:k (mod i 7), :n i}))
            (is (eventually #(< 1 (first-of) (- (long (:snapshot-index (raft/status node))) 100))))
-           (is (thrown-with-msg? ExceptionInfo #"no snapshot any more" (raft/state-at node (first-of))))
+           (is (thrown-with-msg? ExceptionInfo #"no longer has the snapshot" (raft/state-at node (first-of))))
            (is (= 850 @(raft/snapshot! node {:timeout-ms 30000})))
            (fill! node 851 860)
            (is (= :raft/compacted (error-of (replay/record! node file {:to 800}))) "not an empty recording")

@@ -18,7 +18,6 @@
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.wire :as wire]
-            [quorate.impl.config.layout :as layout]
             [quorate.impl.fluree.monitor :as monitor]
             [quorate.impl.fluree.raft-state :as raft-state]
             [quorate.impl.fluree.user-transport :as user-transport]
@@ -44,9 +43,20 @@
 
 (defn runtime
   "The map `m` as a runtime."
-  [{:keys [config] :as m}]
-  (map->Inside (assoc m :validate (:validate config), :strict? (= :strict (:compat config)), :types (codec/types config)
-                      :routes (some-> (layout/encoded-split-keys config) partitions/routes))))
+  [{:keys [config handle] :as m}]
+  (let [parameters (when (and (= :kv (:machine config)) (not= :echo (:engine config)))
+                     (codec/read-text (session/control handle wire/op-parameters (byte-array 0))))]
+    (map->Inside (assoc m
+                        :validate   (:validate config)
+                        :strict?    (= :strict (:compat config))
+                        :types      (codec/types config)
+                        :parameters parameters
+                        :routes     (not-empty (into (sorted-map) (:routes parameters)))))))
+
+(defn limit
+  "The engine's limit `k` for a store; see `native/engine/src/node/report/parameters.rs`."
+  ^long [rt k]
+  (long (get (:parameters rt) k)))
 
 (defn not-a-store
   "The error for an argument `x` that should have been a store."

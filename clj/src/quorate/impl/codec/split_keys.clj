@@ -66,7 +66,7 @@
       (str "0x" (hex k))
       (pr-str k))))
 
-(def ^:private key-in-message #"(split key |border )?#x((?:[0-9a-f]{2})*)")
+(def ^:private key-in-message #"(split key )?#x((?:[0-9a-f]{2})*)")
 
 (defn in-words
   "Replaces the hex keys in an engine `message` with readable ones."

@@ -25,7 +25,7 @@
                       " is one of Quorate's own keys, which are never partitioned; remove it.")))
     text))
 
-(defn encoded-split-keys
+(defn- encoded-split-keys
   "The distinct split keys of `config`, in hex and sorted, or nil if it is not partitioned. Throws ex-info
   `:raft/config`."
   [{:keys [replicas split-at raw-split-at]}]

@@ -29,7 +29,6 @@
 (set! *unchecked-math* :warn-on-boxed)
 
 (def ^:private ^:const retry-ms "Delay before retrying a failed reload." 500)
-(def ^:private ^:const page-entries "Entries that one read asks for (SCAN_ENTRIES_MAX in limits.rs)." 4096)
 
 ;; ------------------------------------------------------------------------------------------------------- loading
 
@@ -39,7 +38,7 @@
 (defn- page!
   "Requests the page after `last-key`. Returns a future of its raw payload and the continuation key."
   [cache view last-key timeout-ms]
-  (let [opts    (cond-> {:limit page-entries} last-key (assoc :after last-key))
+  (let [opts    (cond-> {:limit (node/limit (.-rt ^Cache cache) :scan-entries-max)} last-key (assoc :after last-key))
         request (kv-op/scan-request encoded/coder (:local wire/consistencies) (view/location view) opts)]
     (read! cache request timeout-ms (fn [payload] {:payload payload, :next (kv-op/next-after payload)}))))
 

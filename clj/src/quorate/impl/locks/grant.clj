@@ -26,10 +26,6 @@
 (def ^:private ^:const retry-ms "Delay before retrying a failed command." 500)
 (def ^:private ^:const poll-ms "How often a grant with :on-lost is checked." 500)
 
-(def ^:private ^:const begin-ms
-  "How long a session lasts at least after a write that belongs to it: SESSION_MS in `limits.rs`."
-  10000)
-
 (defn- runtime [store]
   (:quorate.raft/runtime store))
 
@@ -84,7 +80,8 @@
   "True if the grant's session cannot have expired yet."
   [{:keys [token inside]}]
   (let [rt    (runtime (:store inside))
-        fresh (min (long begin-ms) (long (:session-ms (:config rt) begin-ms)))]
+        ;; A write keeps its session alive for at least this long.
+        fresh (min (node/limit rt :session-ms) (long (:session-ms (:config rt) Long/MAX_VALUE)))]
     (or (< (- (System/nanoTime) (long (:since-ns inside))) (* 1000000 fresh))
         (try
           (let [[left began] (session-left rt)]

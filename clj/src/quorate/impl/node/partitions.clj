@@ -6,14 +6,6 @@
 
 (set! *warn-on-reflection* true)
 
-(defn routes
-  "The `:routes` of a runtime with the borders `all`: a sorted map from the first key of each range, in hex, to its
-  partition."
-  [all]
-  (let [ends  (map #(split-keys/hex (kv-op/after-prefix (split-keys/stored %))) split-keys/everywhere)
-        owner (fn [k] (if (split-keys/everywhere? k) 0 (inc (count (remove #(pos? (compare % k)) all)))))]
-    (into (sorted-map) (map (juxt identity owner)) (concat [""] all split-keys/everywhere ends))))
-
 (defn partitioned?
   "True if the store is partitioned."
   [rt]

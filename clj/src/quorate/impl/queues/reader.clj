@@ -33,7 +33,6 @@
 
 (def ^:private ^:const commit-ms "The auto-commit interval." 100)
 (def ^:private ^:const poll-ms "How often a blocked reader checks whether it has been closed or lost its lock." 100)
-(def ^:private ^:const page-entries "Entries that one read asks for (SCAN_ENTRIES_MAX in limits.rs)." 4096)
 (def ^:private ^:const last-write "An upper bound on a write's index within its transaction." 65535)
 
 ;; A reader's mutable state, updated by its own thread or under the cursor's monitor:
@@ -178,6 +177,9 @@
 
 ;; ------------------------------------------------------------------------------------------------------ its turn
 
+(defn- scan-after! [{:keys [rt prefix]} last-key]
+  (entries/scan! rt prefix last-key (node/limit rt :scan-entries-max) false the-log/read-timeout-ms))
+
 (defn- resume!
   "Resumes from the committed position after acquiring `grant`."
   [log reader k ^Cursor cursor grant]
@@ -188,8 +190,7 @@
       (vreset! (.-position cursor) position)
       (vreset! (.-page cursor) nil)
       (vreset! (.-number cursor) (:count (:seen position)))
-      (vreset! (.-ahead cursor) (entries/scan! (:rt log) (:prefix log) (position-key log position) page-entries false
-                                               the-log/read-timeout-ms))
+      (vreset! (.-ahead cursor) (scan-after! log (position-key log position)))
       (vreset! (.-grant cursor) grant))))
 
 (defn- resume-or-release!
@@ -224,9 +225,6 @@
               (recur))))))))
 
 ;; ------------------------------------------------------------------------------------------------------- reading
-
-(defn- scan-after! [{:keys [rt prefix]} last-key]
-  (entries/scan! rt prefix last-key page-entries false the-log/read-timeout-ms))
 
 (defn- next-page!
   "Advances to the next page and prefetches the one after it. Returns false if there are no new entries."

@@ -21,7 +21,6 @@
 
 (def ^:private ^:const interval-ms "The interval between retention checks." 1000)
 (def ^:private ^:const marks "Markers per retention period, which determines its precision." 100)
-(def ^:private ^:const page-entries "Entries that one command removes (DELETE_RANGE_MAX in limits.rs)." 4096)
 (def ^:private ^:const warn-ratio "The utilization at which a warning is logged." 8/10)
 
 (defn- local-entry [rt k]
@@ -76,7 +75,8 @@
   "Deletes removable entries page by page while `guards` hold."
   [{:keys [rt prefix keep] :as log} guards removable?]
   (loop [after nil]
-    (let [{:keys [entries more?]} @(entries/scan! rt prefix after page-entries (nil? keep) the-log/read-timeout-ms)
+    (let [{:keys [entries more?]} @(entries/scan! rt prefix after (node/limit rt :delete-range-max) (nil? keep)
+                                                  the-log/read-timeout-ms)
           expired  (into [] (take-while removable?) entries)
           last-key (:key (peek expired))]
       (when (and last-key
