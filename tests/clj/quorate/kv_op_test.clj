@@ -29,13 +29,6 @@
                                                    [:mod-revision (b 65) 513] [:create-revision (b 65) 3]]
                                             :then [[:put (b) (b)] [:delete (b 66)]]})))))
 
-(deftest a-plain-put-is-that-transaction
-  (doseq [[k v] [[(b) (b)] [(b 65 66) (byte-array 300 (byte 7))]]]
-    (is (= (numbers (kv-op/command kv-op/raw {:then [[:put k v]]})) (numbers (kv-op/plain-put kv-op/raw k v)))))
-  (is (= :raft/too-large (try (kv-op/plain-put kv-op/raw (b 65) (byte-array (* 8 1024 1024)))
-                              (catch ExceptionInfo e (:error (ex-data e))))))
-  (is (= 513 (kv-op/revision (b 1, 1 2 0 0 0 0 0 0, 0xff 0xff, 1 0, 1 0)))))
-
 (deftest an-add-in-bytes
   (let [k (numbers (kv-op/key-bytes kv-op/typed :n))]
     (is (= (concat [1, 0 0, 1 0, 3, (count k) 0 0 0] k [254 255 255 255 255 255 255 255, 0 0])

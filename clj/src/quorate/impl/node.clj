@@ -31,7 +31,7 @@
   (:import (java.nio.charset StandardCharsets)
            (java.util.concurrent.atomic AtomicBoolean AtomicLong)
            (quorate.impl Answer Outbox)
-           (quorate.impl.threads.pending Immediate Pending)))
+           (quorate.impl.threads.pending Pending)))
 
 (set! *warn-on-reflection* true)
 
@@ -285,12 +285,6 @@
                                      (write-failure rt ticket code message {:operation operation})
                                      (errors/from-code code message {:operation operation})))))
 
-(deftype-once ImmediateWaiter [waiter]
-  Immediate
-  pending/Waiter
-  (done! [_ payload] (pending/done! waiter payload))
-  (failed! [_ ticket code message] (pending/failed! waiter ticket code message)))
-
 (defn answer
   "A new, incomplete [[Answer]] of the node `_rt`."
   ^Answer [_rt]
@@ -302,14 +296,6 @@
   ^Answer [rt kind operation ^bytes body timeout-ms decode]
   (let [answer (answer rt)]
     (register! rt kind body timeout-ms (RequestWaiter. rt kind operation answer decode))
-    answer))
-
-(defn command-at-once!
-  "[[request!]] of a command, whose future completes on the thread that polls the engine: what depends on it must neither block nor call the
-  user's functions."
-  ^Answer [rt operation ^bytes body timeout-ms decode]
-  (let [answer (answer rt)]
-    (register! rt wire/command body timeout-ms (ImmediateWaiter. (RequestWaiter. rt wire/command operation answer decode)))
     answer))
 
 (defn timeout-of

@@ -251,16 +251,6 @@
     (each! out "writes" else #(write! coder out %))
     (wire/built out)))
 
-(defn plain-put
-  "The [[command]] `{:then [[:put k v]]}`, made faster."
-  ^bytes [coder k v]
-  (let [^bytes k (key-bytes coder k)
-        ^bytes v (value-bytes coder v)
-        ;; Version, no guards, one write: a put. 16 is the size of all numbers.
-        out      (-> (wire/sink (+ 16 (alength k) (alength v))) (wire/u8! 1) (wire/u16! 0) (wire/u16! 1) (wire/u8! 1) (wire/blob! k) (wire/blob! v))]
-    (check-size out)
-    (wire/built (wire/u16! out 0))))
-
 (defn- flag [^ByteBuffer in]
   (not (zero? (.get in))))
 
@@ -302,11 +292,6 @@
       {:succeeded? succeeded?, :revision revision, :results (results coder in)}
       (let [current (found coder in)]
         {:succeeded? succeeded?, :revision revision, :failed-guard failed, :current current, :results (results coder in)}))))
-
-(defn revision
-  "Only the `:revision` of an [[outcome]]."
-  [payload]
-  (.getLong (wire/buffer payload) 1))
 
 (defn after-prefix
   "The smallest bytes greater than all that begin with `prefix`, whose first byte is a space."

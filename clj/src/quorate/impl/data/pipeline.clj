@@ -236,7 +236,7 @@
               (throw (timeout-error failure refused))
               (recur refused))))))))
 
-;; --------------------------------------------------------------------------------------------------------- turns
+;; ---------------------------------------------------------------------------------------------- exclusive access
 
 (defn- with-gate ^Pipeline [^Pipeline pipeline gate]
   (Pipeline. (.-in-flight pipeline) (.-waiting pipeline) (.-base pipeline) (.-cells pipeline) gate))

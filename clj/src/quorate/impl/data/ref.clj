@@ -20,7 +20,7 @@
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-;; --------------------------------------------------------------------------------------------------- what it does
+;; ----------------------------------------------------------------------------------------------------- operations
 
 (defn- validate
   "Throws IllegalStateException if `validator`, which may be nil, rejects `value`, as Clojure's references do."

@@ -35,7 +35,7 @@
 (defn- closed? [failure]
   (= :raft/shutdown (:error (ex-data failure))))
 
-;; --------------------------------------------------------------------------------------------- leaving the line
+;; ------------------------------------------------------------------------------------------------ removing keys
 
 (defn- delete!
   "Bypasses `kv/txn!`, which is not allowed in a transaction, because [[held?]] may detect a loss inside one."
@@ -135,7 +135,7 @@
   [grant]
   (background/later! (runtime (:store (:inside grant))) poll-ms #(when (held? grant) (monitor! grant))))
 
-;; ---------------------------------------------------------------------------------------------- getting in line
+;; ---------------------------------------------------------------------------------------------------- acquiring
 
 (declare enqueue!)
 

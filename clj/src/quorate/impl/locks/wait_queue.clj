@@ -40,7 +40,7 @@
 (def ^:private empty-queue
   {:order (sorted-map), :revisions {}, :seen 0, :deleted #{}, :load 0, :waiters {}, :watchers {}, :users 0, :version 0})
 
-;; ------------------------------------------------------------------------------------------------ pure changes
+;; -------------------------------------------------------------------------------------------- pure transitions
 
 (defn- joined [{:keys [deleted] :as state} k revision value]
   (if (contains? deleted k)
@@ -152,7 +152,7 @@
           (when-not (= :raft/shutdown (:error (ex-data e)))
             (background/later! (:quorate.raft/runtime (.-store queue)) retry-ms (fn [] (load! queue)))))))))
 
-;; ------------------------------------------------------------------------------------------------ using a line
+;; ------------------------------------------------------------------------------------------------------ public
 
 (defn- queues-of
   "An atom of the wait queues in use, by lock name."

@@ -40,12 +40,12 @@
       ;; This is only an optimisation, and fails when the node is closed.
       (log/debug e "Batching failed; sending submissions individually."))))
 
-(defn together!
+(defn- batched!
   "Runs `submissions` and sends everything it submits to `node` as one batch."
-  [node ^Runnable submissions]
+  [node submissions]
   (gather! node wire/gather-begins)
   (try
-    (.run submissions)
+    (submissions)
     (finally
       (gather! node wire/gather-ends))))
 
@@ -96,8 +96,8 @@
                    (answer! (aget batch at) (aget batch (inc at)))
                    (pending/settled! pending 1))))]
     (cond
-      (>= (alength batch) (* 2 bundled-min)) (together! node #(bundling! node all!))
-      (> (alength batch) 2)                  (together! node all!)
+      (>= (alength batch) (* 2 bundled-min)) (batched! node #(bundling! node all!))
+      (> (alength batch) 2)                  (batched! node all!)
       :else                                  (all!))))
 
 (defn settle!

@@ -74,5 +74,3 @@
   (assoc status
          :partitions (mapv (partial partition-status server) partitions (concat (map :from (rest partitions)) [nil]))
          :draining   (mapv server draining)))
-
-(def divided? partitioned?)

@@ -20,7 +20,7 @@
 (def ^:private ^:const read-timeout-ms "Timeout for reads from the local replica." 10000)
 (def ^:private id-marker "The value stored under a deduplication id." (codec/encode true))
 
-;; ------------------------------------------------------------------------------------------------ what there is
+;; --------------------------------------------------------------------------------------------------- statistics
 
 (defn- count-below [rt prefix]
   (entries/ask! rt (kv-op/count-request encoded/coder (:local wire/consistencies) prefix) read-timeout-ms

@@ -45,7 +45,7 @@
 ;;     consumed   the last entry consumed, possibly not committed yet
 (deftype-once Cursor [entry page ahead number grant position consumed ^AtomicBoolean commit-scheduled])
 
-;; ------------------------------------------------------------------------------------------------------- places
+;; ---------------------------------------------------------------------------------------------------- positions
 
 (defn- reader-key ^bytes [log reader]
   (entries/key-bytes [:quorate.queues/reader (:name log) reader]))
@@ -115,7 +115,7 @@
                                                                   [:add (the-log/readers-key name) 1]] timeout-ms))
         (recur log k from)))))
 
-;; ------------------------------------------------------------------------------------------------- writing places
+;; ----------------------------------------------------------------------------------------------------- committing
 
 (defn- lost [log reader]
   (errors/error :queues/lost
@@ -162,8 +162,9 @@
                 (.whenComplete (reify BiConsumer
                                  (accept [_ outcome failure]
                                    (cond
-                                     failure                     (log/debug failure
-                                                                            "Failed to commit a reader's position.")
+                                     failure
+                                     (log/debug failure "Failed to commit a reader's position.")
+
                                      (not (:succeeded? outcome)) (release-lock! cursor grant))))))))))
 
 (defn- mark-consumed!
@@ -175,7 +176,7 @@
     (when (.compareAndSet ^AtomicBoolean (.-commit-scheduled cursor) false true)
       (background/later! (:rt log) commit-ms (fn [] (commit-consumed! log k cursor))))))
 
-;; ------------------------------------------------------------------------------------------------------ its turn
+;; ------------------------------------------------------------------------------------------------------ the lock
 
 (defn- scan-after! [{:keys [rt prefix]} last-key]
   (entries/scan! rt prefix last-key (node/limit rt :scan-entries-max) false the-log/read-timeout-ms))

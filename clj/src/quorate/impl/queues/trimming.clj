@@ -27,7 +27,7 @@
   @(entries/ask! rt (kv-op/get-request encoded/coder (:local wire/consistencies) k) the-log/read-timeout-ms
                  (fn [payload] (kv-op/get-answer encoded/coder payload))))
 
-;; ------------------------------------------------------------------------------------------------ what can go
+;; -------------------------------------------------------------------------------------------- retention rules
 
 (defn- old-revision
   "The revision up to which entries are past their retention time, or nil."
