@@ -121,7 +121,7 @@
                                                :log-level :error}))]
        (let [refused (fn [name config] (failure-of (raft/start-group node name (merge sums config))))]
          (is (= [:raft/config
-                 ":timeout-ms belongs to the node; its groups use the same. Leave it out of the group's configuration."]
+                 ":timeout-ms is inherited from the node; remove it from the group's configuration."]
                 (refused "orders" {:timeout-ms 900})))
          (is (= :raft/config (first (refused "orders" {:servers []}))))
          (is (= :raft/invalid (first (refused "orders" {:servers ["s" "unknown"]}))))

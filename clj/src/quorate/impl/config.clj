@@ -361,7 +361,7 @@
   (let [config (from-java config)
         text   (server-text group)]
     (when-let [k (some #(when (some? (get (dissoc config :servers) %)) %) (conj of-the-node :listen :log-directory))]
-      (refuse! k (str k " belongs to the node and is inherited by its groups. Remove it from the group's configuration.")))
+      (refuse! k (str k " is inherited from the node; remove it from the group's configuration.")))
     (checked (merge (select-keys node [:default-command-timeout :forward?])
                     config
                     (select-keys node of-the-node)

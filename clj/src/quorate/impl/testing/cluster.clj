@@ -202,7 +202,7 @@
   (network/down! network server)
   (start! cluster server))
 
-;; -------------------------------------------------------------------------------------------------- the check
+;; -------------------------------------------------------------------------------------------------- lifecycle
 
 (defn- delete-tree! [^File file]
   (run! delete-tree! (.listFiles file))

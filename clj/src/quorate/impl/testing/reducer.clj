@@ -150,7 +150,7 @@
     (merge {:ok? false, :seed seed, :entries entries}
            (explained rules seed entries variant found))))
 
-;; ---------------------------------------------------------------------------------------------------- lifecycle
+;; ---------------------------------------------------------------------------------------------------- the check
 
 (defn- run
   "A reducing function that checks one seed, stopping with a report at the first difference."
