@@ -5,7 +5,8 @@
   status, metrics, membership and backups. While no tokens exist, only direct connections from loopback are served."
   (:require [quorate.ring.embedded :as embedded]
             [quorate.ring.mount :as mount]
-            [quorate.ring.options :as options]))
+            [quorate.ring.options :as options])
+  (:import (quorate.impl Vars)))
 
 (set! *warn-on-reflection* true)
 
@@ -50,4 +51,4 @@
   the certificate cannot be used."
   ^java.io.Closeable [store opts]
   ;; Loaded on demand, so that `handler` works beside any version of Jetty, or none.
-  ((requiring-resolve 'quorate.ring.embedded-server/start) store (options/for-server opts)))
+  ((Vars/resolve "quorate.ring.embedded-server" "start") store (options/for-server opts)))

@@ -6,7 +6,7 @@
             [quorate.impl.version :as version]
             [quorate.ring.address :as address]
             [quorate.ring.certificates :as certificates]
-            [quorate.ring.futures :refer [then then-compose]]
+            [quorate.ring.futures :refer [complete-after then then-compose]]
             [quorate.ring.split-keys :as split-keys])
   (:import (java.io InputStream)
            (java.net URI)
@@ -14,7 +14,7 @@
            (java.nio.charset StandardCharsets)
            (java.time Duration)
            (java.util UUID)
-           (java.util.concurrent CompletableFuture TimeUnit)
+           (java.util.concurrent CompletableFuture)
            (java.util.function Function)))
 
 (set! *warn-on-reflection* true)
@@ -57,7 +57,7 @@
         (.thenApply (reify Function (apply [_ response] (parse-report response))))
         (.exceptionally (reify Function (apply [_ _] nil)))
         ;; The request's timeout does not cover the body.
-        (.completeOnTimeout nil (* 2 (long timeout-ms)) TimeUnit/MILLISECONDS))))
+        (complete-after nil (* 2 (long timeout-ms))))))
 
 (defn reachable
   "The first of the `peers`, in their order, that answers with a report; nil if none does."

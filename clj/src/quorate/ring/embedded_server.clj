@@ -3,12 +3,11 @@
   (:require [clojure.tools.logging :as log]
             [quorate.ring.address :as address]
             [quorate.ring.embedded :as embedded]
-            [quorate.ring.futures :refer [then]]
+            [quorate.ring.futures :refer [daemon-threads then]]
             [quorate.ring.server :as server])
   (:import (clojure.lang ExceptionInfo)
            (java.io Closeable)
-           (java.util.concurrent CompletableFuture)
-           (java.util.function Consumer)))
+           (java.util.concurrent CompletableFuture)))
 
 (set! *warn-on-reflection* true)
 
@@ -28,12 +27,12 @@
 (defn- detach-on-failure
   "A library must not exit the JVM. Closing the port makes the failure visible to a liveness probe."
   [http detach]
-  (.thenAcceptAsync (server/ended http)
-                    (reify Consumer
-                      (accept [_ failure]
-                        (when failure
-                          (log/error failure "The HTTP server failed and is stopping; call serve again or restart.")
-                          (detach))))))
+  (then (server/ended http)
+        (fn [failure]
+          (when failure
+            (log/error failure "The HTTP server failed and is stopping; call serve again or restart.")
+            ;; This is one of the threads that stopping waits for.
+            (.start (.newThread (daemon-threads "http-stop") detach))))))
 
 (defn start
   "See `quorate.ring/serve`."

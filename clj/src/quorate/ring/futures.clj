@@ -1,8 +1,9 @@
 (ns quorate.ring.futures
   "Helpers for CompletableFutures and their threads."
-  (:import (java.util.concurrent CompletableFuture ThreadFactory)
+  (:import (java.util.concurrent CompletableFuture ScheduledThreadPoolExecutor ThreadFactory TimeUnit
+                                 TimeoutException)
            (java.util.concurrent.atomic AtomicLong)
-           (java.util.function Function)))
+           (java.util.function BiConsumer Function)))
 
 (set! *warn-on-reflection* true)
 
@@ -34,3 +35,26 @@
       (newThread [_ task]
         (doto (Thread. task (str "quorate-" thread-name "-" (.incrementAndGet number)))
           (.setDaemon true))))))
+
+(def ^:private ^ScheduledThreadPoolExecutor timer
+  "Its thread ends when idle. The one behind `orTimeout` never does, and would pin an application's class loader."
+  (doto (ScheduledThreadPoolExecutor. 1 (daemon-threads "http-timer"))
+    (.setRemoveOnCancelPolicy true)
+    (.setKeepAliveTime 1 TimeUnit/SECONDS)
+    (.allowCoreThreadTimeOut true)))
+
+(defn- unless-done [^CompletableFuture future ms ^Runnable action]
+  (when-not (.isDone future)
+    (let [task (.schedule timer action (long ms) TimeUnit/MILLISECONDS)]
+      (.whenComplete future (reify BiConsumer (accept [_ _ _] (.cancel task false))))))
+  future)
+
+(defn fail-after
+  "Returns `future`, and fails it with a TimeoutException if it is still pending after `ms`."
+  ^CompletableFuture [^CompletableFuture future ms]
+  (unless-done future ms #(.completeExceptionally future (TimeoutException.))))
+
+(defn complete-after
+  "Returns `future`, and completes it with `value` if it is still pending after `ms`."
+  ^CompletableFuture [^CompletableFuture future value ms]
+  (unless-done future ms #(.complete future value)))

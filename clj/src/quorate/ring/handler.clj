@@ -7,7 +7,7 @@
             [clojure.tools.logging :as log]
             [quorate.ring.access :as access]
             [quorate.ring.conditions :as conditions]
-            [quorate.ring.futures :refer [done otherwise then then-compose]]
+            [quorate.ring.futures :refer [done fail-after otherwise then then-compose]]
             [quorate.ring.keys :as keys]
             [quorate.ring.limits :as limits]
             [quorate.ring.members :as members]
@@ -23,7 +23,7 @@
             [quorate.ring.values :as values]
             [quorate.ring.writes :as writes])
   (:import (java.io Closeable)
-           (java.util.concurrent CompletableFuture Executor Semaphore TimeUnit)
+           (java.util.concurrent CompletableFuture Executor Semaphore)
            (java.util.concurrent.atomic AtomicBoolean)
            (java.util.function BiConsumer Function)))
 
@@ -44,7 +44,7 @@
   "`answer`, a response or a future of one, as a future that fails if the store does not answer in time."
   ^CompletableFuture [{:keys [command-timeout-ms]} answer]
   (if (instance? CompletableFuture answer)
-    (.orTimeout (.copy ^CompletableFuture answer) (+ (long command-timeout-ms) (long grace-ms)) TimeUnit/MILLISECONDS)
+    (fail-after (.copy ^CompletableFuture answer) (+ (long command-timeout-ms) (long grace-ms)))
     (done answer)))
 
 ;; --- access

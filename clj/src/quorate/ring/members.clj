@@ -1,14 +1,13 @@
 (ns quorate.ring.members
   "Membership changes, under `/_members/`."
   (:require [clojure.string :as str]
-            [quorate.ring.futures :refer [done then then-compose]]
+            [quorate.ring.futures :refer [complete-after done then then-compose]]
             [quorate.ring.removal :as removal]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
             [quorate.ring.routes :as routes]
             [quorate.ring.store :as store])
-  (:import (java.util.concurrent CompletableFuture TimeUnit)
-           (java.util.function Supplier)))
+  (:import (java.util.concurrent CompletableFuture)))
 
 (set! *warn-on-reflection* true)
 
@@ -71,9 +70,7 @@
   ^CompletableFuture [store server deadline]
   (cond (votes? store server)              (done true)
         (< (long deadline) (System/nanoTime)) (done false)
-        :else (then-compose (CompletableFuture/supplyAsync (reify Supplier (get [_] nil))
-                                                           (CompletableFuture/delayedExecutor poll-ms
-                                                                                              TimeUnit/MILLISECONDS))
+        :else (then-compose (complete-after (CompletableFuture.) nil poll-ms)
                             (fn [_] (voting store server deadline)))))
 
 (defn replace!

@@ -1,7 +1,7 @@
 (ns quorate.ring.pages
   "Health, status, metrics, backups and the status page."
   (:require [clojure.java.io :as io]
-            [quorate.ring.futures :refer [then]]
+            [quorate.ring.futures :refer [fail-after then]]
             [quorate.ring.metrics :as metrics]
             [quorate.ring.openapi :as openapi]
             [quorate.ring.request :as request]
@@ -10,7 +10,7 @@
             [quorate.ring.text :as text])
   (:import (java.nio.channels FileChannel)
            (java.nio.charset StandardCharsets)
-           (java.util.concurrent CompletableFuture TimeUnit)
+           (java.util.concurrent CompletableFuture)
            (java.util.function BiFunction)))
 
 (set! *warn-on-reflection* true)
@@ -47,7 +47,7 @@
   [{:keys [store command-timeout-ms]} _]
   (let [ms (min (long health-ms) (long command-timeout-ms))]
     (-> (.copy (confirm store ms))
-        (.orTimeout (+ ms 100) TimeUnit/MILLISECONDS)
+        (fail-after (+ ms 100))
         (.handle (reify BiFunction
                    (apply [_ _ thrown]
                      (if thrown (unhealthy store ms) (with-quorum store))))))))

@@ -2,11 +2,12 @@
   "Parses requests: key, query and body. Pure, except for reading the body.
 
   A bad request throws an ex-info with `:error :ring/request`, `:status`, and a message of one sentence."
-  (:require [clojure.string :as str])
+  (:require [clojure.string :as str]
+            [quorate.ring.futures :refer [fail-after]])
   (:import (java.io ByteArrayOutputStream InputStream IOException)
            (java.nio ByteBuffer)
            (java.nio.charset CharacterCodingException CodingErrorAction StandardCharsets)
-           (java.util.concurrent CompletableFuture CompletionException TimeUnit TimeoutException)
+           (java.util.concurrent CompletableFuture CompletionException TimeoutException)
            (java.util.concurrent.atomic AtomicLong)
            (java.util.function BiFunction)))
 
@@ -284,7 +285,7 @@
         within? (fn [n] (and (not (neg? (.addAndGet room (- (long n)))))
                              (taken? n)))
         read    (if read-body (read-body within?) (stream-body request within? body-ms))]
-    (-> (.orTimeout ^CompletableFuture read (long body-ms) TimeUnit/MILLISECONDS)
+    (-> (fail-after read body-ms)
         (.handle (reify BiFunction
                    (apply [_ octets thrown]
                      (cond thrown              (late thrown body-ms)

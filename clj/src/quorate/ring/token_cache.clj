@@ -6,12 +6,12 @@
   afterwards is admitted by an older copy, yet a busy server pays for only two reads per lease."
   (:require [quorate.kv :as kv]
             [quorate.ring.access :as access]
-            [quorate.ring.futures :refer [done otherwise then then-compose]]
+            [quorate.ring.futures :refer [complete-after done otherwise then then-compose]]
             [quorate.ring.request :as request]
             [quorate.ring.text :as text]
             [quorate.ring.tokens :as tokens]
             [quorate.spi :as spi])
-  (:import (java.util.concurrent CompletableFuture TimeUnit)))
+  (:import (java.util.concurrent CompletableFuture)))
 
 (set! *warn-on-reflection* true)
 
@@ -122,7 +122,7 @@
                       leader                                  patience-ms
                       :else                                   0)]
     (-> (otherwise asked (constantly nil))
-        (.completeOnTimeout nil (long wait-ms) TimeUnit/MILLISECONDS)
+        (complete-after nil (long wait-ms))
         (then-compose (fn [grants]
                         (when (and (nil? grants) (pos? (long wait-ms)))
                           (swap! state assoc :outage (now)))

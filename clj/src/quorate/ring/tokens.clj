@@ -4,7 +4,7 @@
   (:require [clojure.string :as str]
             [clojure.tools.logging :as log]
             [quorate.ring.access :as access]
-            [quorate.ring.futures :refer [done then then-compose]]
+            [quorate.ring.futures :refer [complete-after done then then-compose]]
             [quorate.ring.json :as json]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
@@ -13,7 +13,7 @@
             [quorate.ring.values :as values])
   (:import (java.security SecureRandom)
            (java.util Arrays Base64)
-           (java.util.concurrent CompletableFuture TimeUnit)))
+           (java.util.concurrent CompletableFuture)))
 
 (set! *warn-on-reflection* true)
 
@@ -73,7 +73,7 @@
 (defn- after-leases
   "A future of `answer` once no server can rely on the previous tokens."
   [answer]
-  (.completeOnTimeout (CompletableFuture.) answer (+ (long lease-ms) (long drift-ms)) TimeUnit/MILLISECONDS))
+  (complete-after (CompletableFuture.) answer (+ (long lease-ms) (long drift-ms))))
 
 (defn- named [grants token-name]
   (first (filter #(= token-name (:name %)) (vals grants))))

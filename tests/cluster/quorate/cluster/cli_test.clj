@@ -45,7 +45,7 @@
         content #(vec (Files/readAllBytes (.toPath file)))]
     (is (re-matches #"There is no directory for .*\n" (last (run "backup" (str file)))))
     (io/make-parents file)
-    (is (re-matches #".* is no regular file; .*\n" (last (run "backup" (.getParent file)))))
+    (is (re-matches #".* is not a regular file; .*\n" (last (run "backup" (.getParent file)))))
     (is (= 0 (first (run "backup" (str file)))))
     (let [whole (content)]
       (doseq [broken [[] (pop whole) (update whole 5000 bit-xor 1)]]

@@ -49,7 +49,7 @@
   (is (re-find #"^200 .*\"revision\":\d" (said (post a "/_keys" {:key "g", :value "1"} {:key "h", :value "1"}))))
   (is (re-find #"^200 \{\"succeeded\":true"
                (said (post a "/_txn" {:if [{:key "g", :value "1"}], :then [{:delete "h"}]}))))
-  (is (re-find #"^400 .*\"f\" and \"h\".* border \"g\""
+  (is (re-find #"^400 .*\"f\" and \"h\".* split key \"g\""
                (said (post a "/_txn" {:then [{:put "f", :value "1"} {:put "h", :value "1"}]}))))
   (is (= 404 (:status (http/fetch b "/f")) (:status (http/fetch b "/h")))))
 
@@ -67,7 +67,7 @@
     (is (re-find #"event: put"
                  (:text (http/fetch a path :headers {"Accept" "text/event-stream", "Last-Event-ID" (str start)}))))
     (is (get (data a (str path "&after=999999")) "compacted")))
-  (is (re-find #"^400 .* border \"n/5\"" (said (http/fetch a "/_changes?prefix=n/"))))
+  (is (re-find #"^400 .* split key \"n/5\"" (said (http/fetch a "/_changes?prefix=n/"))))
   (is (re-find #"need a prefix" (last (quorate (:port a) "watch")))))
 
 (defn- queues [a b]
@@ -100,7 +100,7 @@
           "pinned" true, "problems" []}
          (dissoc (get-in (data server "/_cluster") ["partitions" 3]) "keys" "revision")))
   (is (str/includes? (second (run "add" "d")) " --replicas 1 --split-at g,n/5,t%2Cu"))
-  (is (not (str/includes? (:text (http/fetch server "/_node")) "n/5")) "borders need a token")
+  (is (not (str/includes? (:text (http/fetch server "/_node")) "n/5")) "split keys need a token")
   (is (= 0 (first (run "unpin" "1")))))
 
 (defn- other-partitions-do-not-join [folder ports]
