@@ -14,7 +14,7 @@ import java.util.stream.Stream;
 
 /**
  * Runs Quorate in its own class loader, as an application server does. Linux only.
- * Usage: ClassLoaders foreign|redeploy CLASSPATH, which starts with the library's jar and includes FirstUse.
+ * Usage: ClassLoaders foreign|redeploy CLASSPATH, which starts with Quorate's two jars and includes FirstUse.
  */
 public final class ClassLoaders {
     private ClassLoaders() {}
@@ -42,21 +42,30 @@ public final class ClassLoaders {
 
     /** No thread's context class loader can see Quorate. */
     private static void foreign(String[] classpath) throws Exception {
-        try (var loader = loader(classpath); var jar = new JarFile(classpath[0])) {
+        try (var loader = loader(classpath);
+                var library = new JarFile(classpath[0]);
+                var server = new JarFile(classpath[1])) {
             run(loader);
-            var resolve = loader.loadClass("quorate.impl.Vars").getMethod("resolve", String.class, String.class);
-            resolve.invoke(null, "quorate.test", "check-reducer");
-            resolve.invoke(null, "quorate.backup", "verify");
+            List<String> classes = Stream.concat(library.stream(), server.stream())
+                    .map(JarEntry::getName)
+                    .filter(file -> file.matches("quorate/(?!cli|load|java/junit).*\\.class"))
+                    .map(file -> file.replaceFirst("\\.class$", "").replace('/', '.'))
+                    .toList();
+            var require = loader.loadClass("quorate.impl.Vars").getDeclaredMethod("require", String.class);
+            require.setAccessible(true);
+            for (String name : classes) {
+                if (name.endsWith("__init")) {
+                    require.invoke(null, name.replace("__init", "").replace('_', '-'));
+                }
+            }
             // An inner function's class is initialized on first use, and looks up its class constants through the
             // context class loader. This covers the functions that the run did not reach.
             List<String> failures = new ArrayList<>();
-            for (String file : jar.stream().map(JarEntry::getName).toList()) {
-                if (file.matches("quorate/(?!ring|cli|load|spi|java/junit).*\\$.*\\.class")) {
-                    try {
-                        Class.forName(file.replaceFirst("\\.class$", "").replace('/', '.'), true, loader);
-                    } catch (LinkageError e) {
-                        failures.add(file + ": " + e.getCause());
-                    }
+            for (String name : classes) {
+                try {
+                    Class.forName(name, true, loader);
+                } catch (LinkageError e) {
+                    failures.add(name + ": " + e.getCause());
                 }
             }
             check(failures.isEmpty(), "Move the class constants of these to the top level: " + failures);

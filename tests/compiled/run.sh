@@ -96,17 +96,24 @@ class_loaders() {
     in_empty_folder
     mkdir tmp
     java -Djava.io.tmpdir="$PWD/tmp" -XX:SoftRefLRUPolicyMSPerMB=0 -Djava.util.concurrent.ForkJoinPool.common.parallelism=2 \
-        -cp "$work/programs" ClassLoaders "$1" "$library:$dependencies$work/programs" 2>&1 | tee said
+        -cp "$work/programs" ClassLoaders "$1" "$library:$server:$dependencies${2:-}$work/programs" 2>&1 | tee said
     rmdir tmp
     ! grep -E 'NoClassDefFoundError|ClassNotFoundException' said
 }
 
 on_the_module_path() {
     in_empty_folder
-    { echo 'package app;'; cat "$OLDPWD/tests/packages/FirstUse.java"; } >FirstUse.java
+    local file
+    for file in FirstUse.java Serves.java; do
+        { echo 'package app;'; cat "$OLDPWD/tests/packages/$file"; } >$file
+    done
     echo 'module app { requires quorate; }' >module-info.java
     javac --module-path "$library:${dependencies%:}" -d app ./*.java
-    java --module-path "$library:$server:${dependencies}app" --module app/app.FirstUse | grep -x 'stored Ada'
+    java --module-path "$library:${dependencies}app" --module app/app.FirstUse | grep -x 'stored Ada'
+    java --module-path "$library:$server:$(jars '/(jetty|slf4j|jackson)')${dependencies}app" \
+        --add-modules ALL-MODULE-PATH --module app/app.Serves | grep -x 'HTTP 200'
+    if java --module-path "$library:${dependencies}app" --module app/app.Serves 2>said; then return 1; fi
+    grep 'Add the dependency quorate:quorate-server' said
 }
 
 fluree_program() {
@@ -172,7 +179,8 @@ check "a program with the jar opens a store, with the native library inside and 
 javac -cp "$library:$dependencies" -d "$work/programs" tests/packages/{Hello,FirstUse}.java tests/compiled/*.java
 check "a Java program logs to java.util.logging" java_logs_by_jul
 check "with SLF4J it logs there" java_logs_by_slf4j
-check "first use works concurrently and under any context class loader" class_loaders foreign
+check "first use works concurrently and under any context class loader" \
+    class_loaders foreign "$(jars '/(jetty|slf4j|jackson|tools.cli)')"
 check "redeploying leaks no class loader, native library or file" class_loaders redeploy
 check "a module that requires quorate runs" on_the_module_path
 check "a fluree/raft program runs with quorate-fluree" fluree_program

@@ -30,7 +30,7 @@
   "The methods that the compiler generated for a function of class `c`."
   [^Class c]
   (->> (iterate (fn [^Class k] (.getSuperclass k)) c)
-       (take-while #(not (or (nil? %) (identical? AFunction %) (identical? RestFn %))))
+       (take-while (complement (some-fn nil? #{AFunction RestFn})))
        (mapcat (fn [^Class k] (.getDeclaredMethods k)))))
 
 (defn arities
