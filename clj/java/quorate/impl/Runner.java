@@ -90,11 +90,6 @@ public final class Runner {
         return tasks.size();
     }
 
-    /** True if the runner accepts no more tasks. */
-    public boolean isStopping() {
-        return stopping.get();
-    }
-
     /** True on the runner's own threads. */
     public boolean isMine() {
         return Thread.currentThread() instanceof Worker mine && mine.runner() == this;
