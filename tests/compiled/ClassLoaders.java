@@ -8,6 +8,7 @@ import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.FutureTask;
+import java.util.concurrent.TimeUnit;
 import java.util.jar.JarEntry;
 import java.util.jar.JarFile;
 import java.util.stream.Stream;
@@ -45,6 +46,13 @@ public final class ClassLoaders {
         try (var loader = loader(classpath);
                 var library = new JarFile(classpath[0]);
                 var server = new JarFile(classpath[1])) {
+            // Class initializers must not wait for a thread that is loading a namespace.
+            Class.forName("quorate.java.Clj", true, loader);
+            synchronized (loader.loadClass("clojure.lang.RT").getField("REQUIRE_LOCK").get(null)) {
+                var initialize = new FutureTask<>(() -> Class.forName("quorate.java.KvStore", true, loader));
+                new Thread(initialize).start();
+                initialize.get(1, TimeUnit.MINUTES);
+            }
             run(loader);
             List<String> classes = Stream.concat(library.stream(), server.stream())
                     .map(JarEntry::getName)

@@ -38,7 +38,12 @@ public final class Vars {
         // Before the first use of RT, whose initializer loads clojure.core through the context class loader.
         thread.setContextClassLoader(own);
         try {
-            synchronized (RT.REQUIRE_LOCK) {
+            Object lock = RT.REQUIRE_LOCK;
+            if (namespace.equals("clojure.core")) {
+                // Initializing RT has loaded it.
+                return;
+            }
+            synchronized (lock) {
                 Var.pushThreadBindings(RT.map(Compiler.LOADER, own));
                 try {
                     RT.var("clojure.core", "require").invoke(Symbol.intern(namespace));

@@ -32,12 +32,12 @@ final class Clj {
 
     private Clj() {}
 
-    /** Resolves a function, loading its namespace if necessary. */
+    /** Returns a function whose namespace is loaded on its first call. */
     static IFn function(String namespace, String name) {
         if (namespace.equals("quorate.ring") && Clj.class.getClassLoader().getResource(SERVER_RESOURCE) == null) {
             throw QuorateException.invalid("The HTTP API is not installed. Add the dependency quorate:quorate-server.");
         }
-        return Vars.resolve(namespace, name);
+        return new LazyFunction(namespace, name);
     }
 
     static IPersistentVector vector(Object... items) {

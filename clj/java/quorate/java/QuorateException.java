@@ -96,7 +96,7 @@ public final class QuorateException extends RuntimeException {
                     Reason.INTERRUPTED,
                     "",
                     null,
-                    "Interrupted while waiting. The operation may still take effect, so check before retrying.",
+                    "The wait was interrupted. The operation may still take effect, so check before retrying.",
                     failure);
         }
         if (failure instanceof ExceptionInfo info && info.getData().valAt(Clj.key("error")) instanceof Keyword error) {

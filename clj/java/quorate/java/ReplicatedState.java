@@ -163,7 +163,6 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
             Args.given(examples, "examples");
             IPersistentMap config = config();
             Codec<C> commands = codec.commands();
-            // Not a constant: only tests need that namespace.
             IFn check = Clj.function("quorate.test", "check-reducer");
             Object report = Clj.call(() -> check.invoke(
                     config.valAt(Clj.key("reducer")),

@@ -8,10 +8,7 @@ import java.util.function.Supplier;
 final class Transactions {
     private static final ThreadLocal<Boolean> RUNNING = ThreadLocal.withInitial(() -> false);
 
-    /** Loads {@code quorate.data} on first use. */
-    private static final class Loaded {
-        static final IFn TRANSACT = Clj.function("quorate.data", "transact");
-    }
+    private static final IFn TRANSACT = Clj.function("quorate.data", "transact");
 
     private Transactions() {}
 
@@ -32,7 +29,7 @@ final class Transactions {
     @SuppressWarnings("unchecked")
     static <T> T run(Object store, Grant grant, Supplier<T> body) {
         return (T) Clj.call(() ->
-                Loaded.TRANSACT.invoke(store, grant == null ? null : Clj.map("while", grant.inner()), new AFn() {
+                TRANSACT.invoke(store, grant == null ? null : Clj.map("while", grant.inner()), new AFn() {
                     @Override
                     public Object invoke() {
                         boolean nested = running();

@@ -5,7 +5,6 @@ import java.io.IOException;
 import java.io.InputStream;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.nio.file.StandardCopyOption;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Locale;
@@ -143,7 +142,10 @@ public final class NativeLibrary {
         Path copy = Files.createTempFile("quorate-", "-" + fileName()).toAbsolutePath();
         copy.toFile().deleteOnExit();
         try {
-            Files.copy(in, copy, StandardCopyOption.REPLACE_EXISTING);
+            // Files.copy would replace the private file with one that follows the umask.
+            try (var out = Files.newOutputStream(copy)) {
+                in.transferTo(out);
+            }
             checkExecutable(copy.toFile());
             SharedCopy.share(copy);
             loadFile(copy.toFile());

@@ -35,9 +35,12 @@ final class SharedCopy {
             return;
         }
         try {
-            if (!linkToKept(copy)) {
-                keep(copy);
-                deleteOrphans(copy);
+            // A string constant is the same object in every class loader.
+            synchronized (PROPERTY) {
+                if (!linkToKept(copy)) {
+                    keep(copy);
+                    deleteOrphans(copy);
+                }
             }
         } catch (IOException | DirectoryIteratorException | UnsupportedOperationException e) {
             System.getLogger("quorate.jni")

@@ -56,10 +56,14 @@ class MisuseTest {
     }
 
     @Test
-    void aMissingResultFieldIsAnErrorAndNotZeroOrFalse() {
-        assertEquals(new Written(false, 0), Written.of(Clj.map("succeeded?", false, "revision", 0L)));
-        assertThrows(IllegalStateException.class, () -> Written.of(Clj.map("succeeded?", true)));
-        assertThrows(IllegalStateException.class, () -> Written.of(Clj.map("revision", 1L)));
+    void aMissingResultFieldIsAnErrorAndNotZeroOrFalse() throws ReflectiveOperationException {
+        var convert = Written.class.getDeclaredMethod("of", Object.class);
+        convert.setAccessible(true);
+        assertEquals(new Written(false, 0), convert.invoke(null, Clojure.read("{:succeeded? false, :revision 0}")));
+        for (String result : List.of("{:succeeded? true}", "{:revision 1}")) {
+            var thrown = assertThrows(Exception.class, () -> convert.invoke(null, Clojure.read(result)));
+            assertEquals(IllegalStateException.class, thrown.getCause().getClass());
+        }
     }
 
     private static void refused(String words, Executable... calls) {
