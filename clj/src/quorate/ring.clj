@@ -2,7 +2,9 @@
   "The HTTP API and status page for an embedded node: [[serve]] starts a server, and [[handler]] mounts them in yours.
 
   A store from `quorate.kv/open` gets all routes. A node with its own state machine gets the operational ones: health,
-  status, metrics, membership and backups. While no tokens exist, only direct connections from loopback are served."
+  status, metrics, membership and backups.
+
+  While no tokens exist, [[serve]] admits only loopback clients, and [[handler]] admits no one unless you opt in."
   (:require [quorate.ring.embedded :as embedded]
             [quorate.ring.mount :as mount]
             [quorate.ring.options :as options])
@@ -18,6 +20,7 @@
     :url                the URL to advertise to other members, including the prefix
     :admin-token        an admin token for this handler, of at least 16 characters; turns off anonymous access
     :allowed-hosts      more names to accept in the Host header of anonymous requests
+    :allow-local?       serve anonymous loopback clients while no tokens exist; unsafe behind a local proxy
     :insecure?          serve anonymous remote and proxied clients while no tokens exist
     :assume-no-tokens?  need no quorum to confirm that no tokens exist
     :timeout-ms         how long a request waits for the cluster; by default the node's command timeout

@@ -94,10 +94,11 @@
 (defn run-blocking!
   "A future of `(f)`, which runs on one of the node's threads and may block."
   ^CompletableFuture [node f]
-  (let [result (CompletableFuture.)]
-    (task-queues/offer! (task-queues/lane (:pool (runtime node)))
-                        #(try (.complete result (f))
-                              (catch Throwable thrown (.completeExceptionally result thrown))))
+  (let [result (CompletableFuture.)
+        task   #(try (.complete result (f))
+                     (catch Throwable thrown (.completeExceptionally result thrown)))]
+    (when-not (= :taken (task-queues/offer! (task-queues/lane (:pool (runtime node))) task))
+      (.completeExceptionally result (errors/error :raft/shutdown "This node is closed; use another server.")))
     result))
 
 ;; --- backups

@@ -27,7 +27,7 @@
      (fn [directory]
        (with-open [store (kv/open {:this-server "a", :servers ["a"], :log-directory (io/file directory "a")
                                    :log-level :error, :default-command-timeout 30000})]
-         (let [app            (-> (ring/handler store {:prefix "/ops/kv"})
+         (let [app            (-> (ring/handler store {:prefix "/ops/kv", :allow-local? true})
                                   wrap-keyword-params wrap-params wrap-content-type wrap-not-modified wrap-head
                                   outermost)
                ^Server server (jetty/run-jetty app {:host "127.0.0.1", :port 0, :join? false, :async? async?})]

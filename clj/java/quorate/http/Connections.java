@@ -72,6 +72,22 @@ final class Connections implements Connection.Listener {
             };
         }
 
+        /** Returns false if the connection has been evicted. */
+        synchronized boolean beginRequest() {
+            enter(Phase.HANDLING);
+            return open.containsKey(connection);
+        }
+
+        private void closeIfIdle() {
+            synchronized (this) {
+                if (!awaitsRequest()) {
+                    return;
+                }
+                open.remove(connection);
+            }
+            close();
+        }
+
         private void close() {
             open.remove(connection);
             EndPoint end = connection.getEndPoint();
@@ -129,7 +145,7 @@ final class Connections implements Connection.Listener {
                 .map(client -> new Candidate(client, client.since()))
                 .sorted(Comparator.comparingLong(Candidate::since))
                 .limit(Math.max(surplus, Math.max(1, limits.connections() / EVICT_ONE_IN)))
-                .forEach(candidate -> candidate.client().close());
+                .forEach(candidate -> candidate.client().closeIfIdle());
         }
     }
 
@@ -138,7 +154,7 @@ final class Connections implements Connection.Listener {
         long deadline = System.nanoTime() + TimeUnit.MILLISECONDS.toNanos(graceMs);
         try {
             while (!open.isEmpty() && System.nanoTime() < deadline) {
-                open.values().stream().filter(Client::awaitsRequest).forEach(Client::close);
+                open.values().forEach(Client::closeIfIdle);
                 Thread.sleep(10);
             }
         } finally {

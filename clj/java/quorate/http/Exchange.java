@@ -41,7 +41,6 @@ final class Exchange {
         this.client = client;
         body = new RequestBody(request);
         awaitsContinue = request.getHeaders().contains(HttpHeader.EXPECT);
-        client.enter(Phase.HANDLING);
         // A client that waits for the cluster is not idle.
         request.addIdleTimeoutListener(timeout -> false);
     }

@@ -105,11 +105,18 @@ public final class JettyServer {
      */
     public void stop(long graceMs) throws Exception {
         ended.complete(null);
+        // An interrupt would abort the stop halfway and leak the selectors.
+        boolean interrupted = Thread.interrupted();
         try {
             connector.shutdown();
             connections.close(graceMs);
+        } catch (InterruptedException e) {
+            interrupted = true;
         } finally {
             server.stop();
+            if (interrupted) {
+                Thread.currentThread().interrupt();
+            }
         }
     }
 

@@ -45,7 +45,7 @@ final class RingAdapter extends Handler.Abstract.NonBlocking {
     @Override
     public boolean handle(Request request, Response response, Callback callback) {
         Connections.Client client = connections.of(request.getConnectionMetaData().getConnection());
-        if (client == null) {
+        if (client == null || !client.beginRequest()) {
             callback.failed(new Request.Handler.AbortException(new EofException("Evicted")));
             return true;
         }

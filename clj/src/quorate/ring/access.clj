@@ -110,12 +110,14 @@
 
 (defn- without-token
   "The refusal of a request without a token while there are none, or nil."
-  [{:keys [anybody? sites operations-only?]} {:keys [remote-addr] :as request}]
-  (if (or anybody? (nil? remote-addr) (address/loopback? (str/replace remote-addr #"^::ffff:" "")))
+  [{:keys [anybody? sites embedded?]} {:keys [remote-addr] :as request}]
+  (if (or anybody? (nil? remote-addr) (= "127.0.0.1" remote-addr)
+          (address/loopback? (str/replace remote-addr #"^::ffff:" "")))
     (sites/host-refusal sites request)
-    (response/sentence 403 (str "There are no tokens yet, so only clients on this server's own machine are served; "
-                                (if operations-only?
-                                  "start the server with an admin token."
+    (response/sentence 403 (if embedded?
+                             (str "There are no tokens yet, and this client may not connect anonymously; set "
+                                  ":admin-token, or :allow-local? for direct connections from this machine.")
+                             (str "There are no tokens yet, so only clients on this server's own machine are served; "
                                   "create the first one there with quorate token NAME --admin.")))))
 
 (defn- with-token [grant k request]

@@ -9,20 +9,23 @@
             [quorate.ring.store :as store]
             [quorate.ring.trends :as trends])
   (:import (java.io File)
-           (java.util.concurrent ArrayBlockingQueue RejectedExecutionHandler ThreadPoolExecutor TimeUnit)))
+           (java.util.concurrent ArrayBlockingQueue BlockingQueue RejectedExecutionHandler SynchronousQueue
+                                 ThreadPoolExecutor TimeUnit)))
 
 (set! *warn-on-reflection* true)
 
 (def ^:private threads "For requests that may take a while, such as listings and pages." 16)
 
 (defn- executor
-  "Queues one task per connection. When it is full or shut down, the caller runs the task, so every request ends."
-  ^ThreadPoolExecutor [connections-max]
-  (doto (ThreadPoolExecutor. (int threads) (int threads) 30 TimeUnit/SECONDS
-                             (ArrayBlockingQueue. (* 2 (int connections-max)))
-                             (daemon-threads "answers")
-                             (reify RejectedExecutionHandler (rejectedExecution [_ task _] (.run task))))
-    (.allowCoreThreadTimeOut true)))
+  "Has room for two tasks per connection: in its queue, or as threads if tasks may block on a client, as in other Ring
+  adapters. When it is full or shut down, the caller runs the task, so every request ends."
+  ^ThreadPoolExecutor [connections-max blocking-io?]
+  (let [room                 (* 2 (long connections-max))
+        ^BlockingQueue queue (if blocking-io? (SynchronousQueue.) (ArrayBlockingQueue. room))]
+    (doto (ThreadPoolExecutor. (int threads) (int (if blocking-io? room threads)) 30 TimeUnit/SECONDS queue
+                               (daemon-threads "answers")
+                               (reify RejectedExecutionHandler (rejectedExecution [_ task _] (.run task))))
+      (.allowCoreThreadTimeOut true))))
 
 (defn- disk
   "The space on the data directory's disk; nil if it is unknown."
@@ -38,11 +41,11 @@
   [{:keys [http data-dir] :as config} client store-now]
   (let [registry (metrics/registry)
         samples  (trends/start registry store-now)
-        pool     (executor (:connections-max http))
+        pool     (executor (:connections-max http) (:blocking-io? config))
         status   #(some-> (store-now) store/status (assoc :disk (disk data-dir)))]
     {:handler (handler/handler
                (merge (kv-store/access-options store-now config)
-                      (select-keys config [:anybody? :operations-only? :waiting-for :command-timeout-ms])
+                      (select-keys config [:anybody? :embedded? :operations-only? :waiting-for :command-timeout-ms])
                       (select-keys http [:body-bytes-max :body-ms])
                       {:store-now store-now
                        :members   #(cluster/members client config (status) (kv-store/member-reports (store-now)))

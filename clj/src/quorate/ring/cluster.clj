@@ -139,7 +139,8 @@
   "A server's entry in `/_cluster`: its HTTP report, which includes disk space, or else what it reported over Raft."
   [reports {server :name, :keys [urls reachable status]}]
   (if-let [{:keys [url raft-port version status]} (first (filter #(= server (:name %)) (map reports urls)))]
-    {:name server, :url url, :raft-port raft-port, :reachable true, :version version, :status status}
+    {:name server, :url (when (re-find #"^https?://" (str url)) url), :raft-port raft-port, :reachable true
+     :version version, :status status}
     (cond status    {:name server, :url (first urls), :reachable true, :version (:version status)
                      :status (dissoc status :partitions :draining)}
           reachable {:name server, :url nil, :reachable true}
@@ -201,6 +202,8 @@
                           :let  [member (merge member (heard name))]]
                       [name (assoc member :urls (places config member))])
              others (vals (into {} others)) ; a server that is being replaced is listed twice
-             asked  (ask-all listed (mapcat :urls others))]
+             ;; Without HTTPS this server has no CA to check a member's certificate against.
+             usable (if (= "https" (:scheme config)) any? #(re-find #"^http:" %))
+             asked  (ask-all listed (filter usable (mapcat :urls others)))]
          (then (CompletableFuture/allOf (into-array CompletableFuture (vals asked)))
                (fn [_] (overview config status others (update-vals asked deref)))))))))

@@ -4,8 +4,10 @@
             [quorate.ring.address :as address]
             [quorate.ring.app :as app]
             [quorate.ring.cluster :as cluster]
+            [quorate.ring.handler :as handler]
             [quorate.ring.kv-store :as kv-store]
             [quorate.ring.mount :as mount]
+            [quorate.ring.response :as response]
             [quorate.spi :as spi]))
 
 (set! *warn-on-reflection* true)
@@ -15,9 +17,16 @@
     (merge {:scheme "http"} settings opts
            {:raft-port          (address/port-of address)
             :operations-only?   (not kv?)
+            :embedded?          true
             :anybody?           (:insecure? opts)
             :http               (:limits opts)
             :command-timeout-ms (:timeout-ms opts timeout-ms)})))
+
+(defn- until-stopped [handler stopped]
+  (fn [request respond raise]
+    (if (realized? stopped)
+      (respond (handler/negotiate (response/unavailable "This node is closed; use another server.") request))
+      (handler request respond raise))))
 
 (defn attach
   "Returns the asynchronous `:handler` for `node` and an idempotent `:detach` function, which first calls `on-detach`.
@@ -27,12 +36,14 @@
         client (cluster/client config)
         store  (kv-store/attach (cond-> node (:kv? config) kv/attach) config)
         api    (app/start config client (constantly store))
-        stop   (delay (try (on-detach)
+        ended  (promise)
+        stop   (delay (try (deliver ended true)
+                           (on-detach)
                            (finally ((:stop api))
                                     (kv-store/detach store))))]
     (try
       (let [deregister (spi/register! node (:url config) #(force stop))]
-        {:handler (mount/wrap (:handler api) (:prefix config))
+        {:handler (mount/wrap (until-stopped (:handler api) ended) config)
          :detach  (fn [] (deregister) (force stop))})
       (catch Throwable thrown
         (force stop)
@@ -41,7 +52,7 @@
 (defn handler
   "See `quorate.ring/handler`."
   [node opts]
-  (let [handle (:handler (attach node opts (fn [])))]
+  (let [handle (:handler (attach node (assoc opts :blocking-io? true) (fn [])))]
     (fn
       ([request]
        (let [outcome (promise)]

@@ -3,7 +3,7 @@
   (:require [clojure.tools.logging :as log]
             [quorate.ring.address :as address]
             [quorate.ring.embedded :as embedded]
-            [quorate.ring.futures :refer [daemon-threads then]]
+            [quorate.ring.futures :refer [daemon-threads otherwise then]]
             [quorate.ring.server :as server])
   (:import (clojure.lang ExceptionInfo)
            (java.io Closeable)
@@ -19,7 +19,7 @@
   "The handler needs the port, which is known only after binding, so early requests wait for it."
   [^CompletableFuture handler opts]
   (try
-    (server/start (fn [request respond raise] (then handler #(% request respond raise)))
+    (server/start (fn [request respond raise] (otherwise (then handler #(% request respond raise)) raise))
                   (assoc opts :http (:limits opts)))
     (catch ExceptionInfo e
       (throw (ex-info (ex-message e) {:error :raft/config} e)))))

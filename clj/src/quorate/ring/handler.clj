@@ -116,6 +116,7 @@
                     :none-match (response/empty-body 304)
                     nil         (response/answer 200 "application/octet-stream" value))
                   (response/header "Cache-Control" "no-cache")
+                  (response/header "X-Content-Type-Options" "nosniff")
                   (response/header "ETag" (conditions/etag revision))))))))
 
 (defn- written
@@ -178,7 +179,8 @@
         condition (conditions/of-headers headers)
         life      (some->> (request/ttl-ms query-string) (hash-map :ttl-ms))
         put       (fn [] (with-body context request #(put-value context k condition life %)))]
-    (if (and condition (request/expects-continue? headers))
+    ;; In other adapters reading blocks, which the thread that completes the check must not do.
+    (if (and condition (:read-body request) (request/expects-continue? headers))
       (then-compose (within context (store/fetch store k :linearizable))
                     (fn [{:keys [revision]}]
                       (if-let [failed (conditions/failed condition revision)]
@@ -292,6 +294,11 @@
     (values/events [{:event "unavailable", :data sentence}] (* 1000 (long response/retry-after-seconds)))
     answer))
 
+(defn negotiate
+  "`answer` in the form that the client of `request` accepts."
+  [answer request]
+  (response/as-asked (keep-streaming answer request) (:headers request)))
+
 (defn- quick?
   "Whether a request is for a key, so that it may be handled on a thread that must not block."
   [^String uri]
@@ -314,20 +321,20 @@
 
 (defn- send-answer
   "Writes the response. A client that disconnected is not an error of this server."
-  [answer respond raise]
-  (try (respond answer)
+  [answer request respond raise]
+  (try (respond (negotiate answer request))
        (catch Throwable thrown
          (log/debug "A response could not be sent:" (str thrown))
          (raise thrown))))
 
 (defn- handle
   "Answers one request."
-  [{:keys [store-now registry executor] :as options} {:keys [request-method uri headers read-body] :as request} respond raise]
+  [{:keys [store-now registry executor] :as options} {:keys [request-method uri read-body] :as request} respond raise]
   (let [began   (metrics/began! registry)
         context (assoc options :store (store-now))
         finish  (fn [answer]
                   (metrics/ended! registry request-method (:status answer) began (data? uri))
-                  (send-answer (response/as-asked (keep-streaming answer request) headers) respond raise))
+                  (send-answer answer request respond raise))
         answer  (try (route context request)
                      (catch Throwable thrown (response/failure thrown)))]
     (if (instance? CompletableFuture answer)

@@ -1,11 +1,12 @@
 (ns quorate.ring.kv-store
   "The ring server's store on `quorate.kv`: a node of this process, replicated and durable."
-  (:require [quorate.kv :as kv]
+  (:require [clojure.tools.logging :as log]
+            [quorate.kv :as kv]
             [quorate.queues :as queues]
             [quorate.raft :as raft]
             [quorate.ring.access :as access]
             [quorate.ring.address :as address]
-            [quorate.ring.futures :refer [then]]
+            [quorate.ring.futures :refer [done otherwise then then-compose]]
             [quorate.ring.store :as store]
             [quorate.ring.token-cache :as token-cache]
             [quorate.spi :as spi])
@@ -87,9 +88,12 @@
   (some-> (:token-cache store) token-cache/close))
 
 (defn member-reports
-  "See `quorate.spi/member-reports!`."
+  "See `quorate.spi/member-reports!`. Empty if the engine fails: the status matters most at such times."
   [store]
-  (spi/member-reports! (:kv store) reports-ms))
+  (-> (then-compose (done (:kv store)) #(spi/member-reports! % reports-ms))
+      (otherwise (fn [thrown]
+                   (log/warn "The other members could not be queried over Raft:" (ex-message thrown))
+                   []))))
 
 (defn open
   "Opens the node of the configuration; `:servers` maps names to raft addresses. Throws an ex-info with `:error` and a message of

@@ -23,15 +23,16 @@
     remote-addr))
 
 (defn wrap
-  "Mounts the asynchronous `handler` at `prefix`, or at each request's `:context` if that is nil."
-  [handler prefix]
+  "Mounts the asynchronous `handler` at `prefix`, or at each request's `:context` if that is nil. No client counts as
+  local without `allow-local?`, because a proxy need not announce itself."
+  [handler {:keys [prefix allow-local?]}]
   (fn [{:keys [uri headers context] :as request} respond raise]
     (let [prefix (or prefix (when (string? context) context) "")]
       (cond (under? prefix uri)
             (handler (assoc request
                             :uri         (subs uri (count prefix))
                             :prefix      prefix
-                            :remote-addr (client-address request)
+                            :remote-addr (if allow-local? (client-address request) "unknown")
                             :body        (::body request (:body request)))
                      respond raise)
 

@@ -29,6 +29,7 @@
    :url               ["a URL such as \"https://app.example/quorate\"" address/base-url]
    :admin-token       ["a string of at least 16 characters, without spaces" (matching #"\S{16,}")]
    :allowed-hosts     ["a collection such as [\"kv.example\" \"kv.example:8443\"]" hosts?]
+   :allow-local?      flag
    :insecure?         flag
    :assume-no-tokens? flag
    :timeout-ms        (between 50 600000)
@@ -81,5 +82,5 @@
     (when-not (or tls insecure? (every? address/loopback? [host listen]))
       (refuse :host "Plain HTTP is restricted to loopback; set :tls, or :insecure? true on a trusted network."))
     (assoc opts
-           :host host, :listen listen, :port (:port opts 3000)
+           :host host, :listen listen, :port (:port opts 3000), :allow-local? (:allow-local? opts true)
            :scheme (if tls "https" "http"), :tls (some-> tls (update-vals str)))))

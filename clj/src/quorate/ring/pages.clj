@@ -114,7 +114,7 @@
   requests."
   {"_health"        {:page health :store? true}
    "_alive"         {:page alive}
-   "_cluster"       {:page cluster :store? true}
+   "_cluster"       {:page cluster :store? true :slow? true}
    "_node"          {:page own-report}
    "_backup"        {:page backup :store? true :slow? true}
    "_explain"       {:page explain :store? true}

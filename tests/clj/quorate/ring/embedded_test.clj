@@ -74,7 +74,7 @@
   (with-open [cluster (qt/cluster 1)]
     (let [node   (qt/node cluster "a")
           local  {:request-method :get, :uri "/_keys", :remote-addr "127.0.0.1", :headers {"host" "localhost"}}
-          strict (ring/handler node)
+          strict (ring/handler node {:allow-local? true})
           open   (ring/handler node {:insecure? true})
           remote (assoc local :remote-addr "192.0.2.1")]
       (are [expected changes] (= expected (:status (strict (merge local changes))))
@@ -86,13 +86,32 @@
         403 {:headers {"x-forwarded-for" "127.0.0.1"}}
         403 {:headers {"host" "other.example"}}
         415 {:request-method :put, :uri "/k", :body {"parsed" "json"}})
+      (is (= 403 (:status ((ring/handler node) local))) "a bare proxy_pass looks exactly like this")
       (is (= 200 (:status (open remote))))
       (is (= 201 (:status (strict (assoc local :request-method :post, :uri "/_tokens"
                                          :body (io/input-stream (.getBytes "{\"name\":\"ops\",\"admin\":true}")))))))
       (is (= [401 401] (map :status [(open remote) ((ring/handler node) local)])))
       (qt/kill! cluster "a")
-      (is (eventually #(= 503 (:status (strict local)))))
-      (is (= 503 (:status (strict (assoc local :uri "/_health"))))))))
+      (doseq [uri ["/k" "/_queues/q" "/_health" "/_alive"]]
+        (is (= 503 (:status (strict (assoc local :uri uri)))) uri)))))
+
+(deftest slow-clients-of-a-blocking-adapter-stall-no-one-else
+  (with-open [cluster (qt/cluster 1)]
+    (let [handler (ring/handler (qt/node cluster "a") {:insecure? true})
+          writing (atom 0)
+          release (promise)]
+      (dotimes [_ 40]
+        (handler {:request-method :get, :uri "/k", :headers {}} (fn [_] (swap! writing inc) @release) identity))
+      (is (eventually #(= 40 @writing)))
+      (deliver release true))))
+
+(deftest an-interrupted-thread-can-close-a-server
+  (with-open [cluster (qt/cluster 1)
+              server  (ring/serve (qt/node cluster "a") any-port)]
+    (is (= 200 (status "GET" (str (:url server) "/_alive"))))
+    (.interrupt (Thread/currentThread))
+    (try (.close server)
+         (finally (is (Thread/interrupted))))))
 
 (deftest invalid-options-are-rejected
   (with-open [cluster (qt/cluster 1)
