@@ -33,7 +33,7 @@
         (testing "an old member replaces nobody"
           (let [[status _ said] (quorate port "replace" dead (first (remove #{dead} ["a" "b" "c"])))]
             (is (= 1 status))
-            (is (re-find #"^Only 2 of 3 servers would be left.* --force " said) said)
+            (is (re-find #"^Only 2 of 3 servers would remain.* --force " said) said)
             (is (= ["a" "b" "c"] (sort (names port))))))
         (nodes/start (nodes/named folder ports "d" "JOIN" "true"))
         (is (= [0 (str "d replaced " dead ".\n") ""] (quorate port "replace" dead "d")))
@@ -80,7 +80,7 @@
           (is (re-find #"Tokens revoked since .* are valid again" text))
           (is (= 0 status))
           (is (str/includes? text (str left " has the data of the server c, up to log entry ")))
-          (is (str/includes? text "repeat this with --force")))
+          (is (str/includes? text "rerun with --force")))
         (is (= 0 (first (quorate 0 "verify" left))))
         (is (str/includes? (second (quorate 0 "log" left)) "put 0x026b \"v\""))
         (is (= 0 (first (quorate 0 "recover" left "--force"))))

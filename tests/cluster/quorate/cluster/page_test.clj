@@ -170,17 +170,17 @@
     (is (process/eventually 60 #(= 200 (:status (http/fetch server "/_trends"
                                                             :headers {"Authorization" (str "Bearer " shop)})))))
     (enter! b "token" "wrong\u2026")
-    (press! b "access" "Use it")
+    (press! b "access" "Sign in")
     (is (shows? b "message" "copy it again"))
     (enter! b "token" shop)
-    (press! b "access" "Use it")
-    (is (shows? b "found" "does not allow"))
+    (press! b "access" "Sign in")
+    (is (shows? b "found" "is not allowed"))
     (enter! b "key" "orders/1")
     (press! b "edit" "Save")
     (is (shows? b "revision" "Saved.") "although it may not list keys")
     (press! b "top" "Forget the token")
     (enter! b "token" admin)
-    (press! b "access" "Use it")
+    (press! b "access" "Sign in")
     (is (shows? b "found" "orders/1"))))
 
 (def ^:private evil "<img src=x onerror=\"window.hacked=1\">")
@@ -197,7 +197,7 @@
         (browser/with-browser 1100 1750
           (fn [b]
             (browser/open b (str "http://localhost:" (ports "a") "/"))
-            (is (shows? b "summary" "3 of 3 servers answer"))
+            (is (shows? b "summary" "3 of 3 servers reachable"))
             (testing "what is stored stays text"
               (is (shows? b "found" evil))
               (press! b "found" (str "colours/" evil))
@@ -250,7 +250,7 @@
             (picture! b "page")
             (testing "a server dies"
               (process/kill-9 (last servers))
-              (is (shows? b "summary" "2 of 3 servers answer"))
+              (is (shows? b "summary" "2 of 3 servers reachable"))
               (is (shows? b "members" "no answer"))
               (browser/style! b "dark")
               (picture! b "page-dark"))
@@ -268,14 +268,14 @@
             (testing "what loses the majority must be said twice, and the refusal is in sight"
               (press! b "members" "Remove b")
               (answer! b "Yes")
-              (is (shows? b "question" "no majority"))
+              (is (shows? b "question" "not a quorum"))
               (answer! b "No")
               (is (holds? b "(scrollTo(0, 9999), at('message').getBoundingClientRect().top > 0)")))
             (testing "the dead server is taken out"
               (nodes/wait-ready [server])
               (press! b "members" "Remove c")
               (answer! b "Yes")
-              (is (shows? b "summary" "2 of 2 servers answer")))
+              (is (shows? b "summary" "2 of 2 servers reachable")))
             (a-token-with-few-rights b server)
             (testing "a server that hangs is not shown as well"
               (browser/js b "const timeout = AbortSignal.timeout;

@@ -115,9 +115,9 @@
     (is (process/eventually 30 #(re-find #"^503 .*no leader.*: 2, 4\." (said (http/fetch a "/_health")))))
     (is (= 200 (:status (http/fetch a "/_alive")) (:status (http/fetch a "/b/1x"))))
     (is (str/includes? (second (run "status")) "c, partition 2, 4: "))
-    (is (re-find #"^202 c gives up" (said (http/delete a "/_members/c"))))
+    (is (re-find #"^202 c is draining" (said (http/delete a "/_members/c"))))
     (is (= ["c"] (get (data a "/_cluster") "draining")))
-    (is (re-find #"^503 The first 0 keys are written, and perhaps" (said @loading)))))
+    (is (re-find #"^503 The first 0 keys were written, and possibly" (said @loading)))))
 
 (defn- tokens [a b]
   (let [before (pages b)
