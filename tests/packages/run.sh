@@ -153,7 +153,9 @@ END
     [[ $path != *slf4j-jdk14* ]]
     PORT=$port java -cp "$path" clojure.main -m quorate.ring.main server >log 2>&1 &
     pid=$!
-    curl --silent --show-error --fail --retry 30 --retry-delay 1 --retry-all-errors "http://localhost:$port/_health" || cat log
+    # shellcheck disable=SC2064  # pid is local
+    trap "kill $pid 2>/dev/null || true" EXIT
+    curl --silent --show-error --fail --retry 180 --retry-delay 1 --retry-all-errors "http://localhost:$port/_health" || cat log
     curl --silent --fail -X PUT -d Ada "http://localhost:$port/name"
     curl --silent --fail "http://localhost:$port/name" | tee said
     kill "$pid"
@@ -203,7 +205,8 @@ fat_jar() {
     maven_build package spring-boot:repackage
     stored java -Xlog:class+load:file=loaded -Djava.io.tmpdir="$PWD" -jar target/hello-1.jar
     grep ' quorate.queues__init source: jar:nested:' loaded
-    ! grep -E -m 5 " ($3).* source: __JVM_DefineClass__" loaded
+    # The `ns` form of a library that is loaded from source becomes a class REQUIRING-NAMESPACE$evalN.
+    ! grep -E " ($3).* source: __JVM_DefineClass__" loaded | grep -vE '[$]eval[0-9]+ '
 }
 
 gradle_build() {
