@@ -174,8 +174,8 @@
 
   First, if entries were applied since the last snapshot, the state of a `:reducer` is written to a new one. A node that is started
   again with a new reducer then applies only new entries with it. When the snapshot fails, or takes longer than `:snapshot-timeout-ms`
-  (60000), the node logs a warning and closes without it. Everything else takes seconds at most: queue workers that
-  are still running get two seconds, and are then interrupted. The snapshot functions of a
+  (60000), the node logs a warning and closes without it. Everything else takes seconds at most. Before the node stops serving,
+  `lead!` functions are interrupted, and queue workers get two seconds to finish their jobs. The snapshot functions of a
   `:state-machine` are not called: call [[snapshot!]] before, while their resources are still open."
   [node]
   (closing/close! (runtime node)))

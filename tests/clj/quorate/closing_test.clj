@@ -1,9 +1,11 @@
 (ns quorate.closing-test
   "Closing is idempotent and works after the store is closed. Closing a store releases its waiters and threads."
-  (:require [clojure.java.io :as io]
+  (:require [clojure.core.async :as async]
+            [clojure.java.io :as io]
             [clojure.test :refer [deftest is]]
             [quorate.clusters :as clusters :refer [eventually]]
             [quorate.data :as d]
+            [quorate.impl.threads.background :as background]
             [quorate.kv :as kv]
             [quorate.locks :as l]
             [quorate.queues :as q]
@@ -161,3 +163,76 @@
       (kv/close store)
       (is (not (l/held? grant)))
       (is (= :raft/shutdown (deref outcome 10000 :still-waiting))))))
+
+(deftest workers-and-leaders-stop-while-the-store-still-works
+  (with-open [cluster (qt/cluster 1)]
+    (let [store   (qt/node cluster "a")
+          options {:retry-ms 3600000}
+          mail    (q/queue store :mail options)
+          running (java.util.concurrent.CountDownLatch. 4)
+          held    (promise)
+          hang    #(try @(promise) (catch InterruptedException e e))]
+      (run! #(q/put!! mail %) [:finishes :throws :returns])
+      (l/lead! store :role (fn [grant] (.countDown running) (hang) (deliver held (l/held? grant))))
+      (q/work! mail
+               (fn [job]
+                 (.countDown running)
+                 (case @job
+                   :finishes @held
+                   :throws   (throw (RuntimeException. ^Throwable (hang)))
+                   :returns  (hang)))
+               {:threads 3})
+      (q/put!! mail :untouched)
+      (is (eventually #(zero? (.getCount running))))
+      (let [mail (q/queue (qt/restart! cluster "a") :mail options)]
+        (is (true? (deref held 0 nil)))
+        (is (nil? @(:last-error (:quorate.raft/runtime store))))
+        (is (= {:throws 2, :returns 2, :untouched 1}
+               (into {} (repeatedly 3 #(some-> (q/take!! mail {:timeout-ms 10000}) ((juxt deref :attempt)))))))))))
+
+(deftest a-handler-that-finds-its-store-closed-is-not-reported
+  (with-store
+    (fn [store]
+      (let [worker (promise)]
+        (q/work! (doto (q/queue store :mail) (q/put!! 1))
+                 (fn [_] (deliver worker (Thread/currentThread)) (kv/close store) (kv/put!! store :k 1)))
+        (.join ^Thread (deref worker 30000 nil) 30000)
+        (is (nil? @(:last-error (:quorate.raft/runtime store))))))))
+
+(deftest close-waits-for-on-lost
+  (doseq [lost-earlier? [false true]]
+    (with-store
+      (fn [store]
+        (let [[began ended] (repeatedly promise)
+              closed        (:ended (:quorate.raft/runtime store))
+              on-lost       (fn [_] (deliver began true) (deliver ended (deref closed 1000 :before-close-returned)))
+              grant         (l/acquire!! store :lock {:on-lost on-lost})]
+          (when lost-earlier?
+            (kv/delete!! store (:entry grant))
+            (is (deref began 30000 false)))
+          (kv/close store)
+          (is (= :before-close-returned (deref ended 0 nil))))))))
+
+(deftest a-timer-set-after-close-fires-at-once
+  (with-store
+    (fn [store]
+      (let [fired (promise)]
+        (kv/close store)
+        (is (.isDone (background/later! (:quorate.raft/runtime store) 3600000 #(deliver fired true))))
+        (is (realized? fired))))))
+
+(deftest a-blocked-feed-gets-no-grace-period
+  (with-store
+    (fn [store]
+      (let [rt      (:quorate.raft/runtime store)
+            number  (d/atom store :number 0)
+            _       (d/chan (d/changes number) (async/chan))
+            feed    ^Thread (first (keys (:threads (:background rt))))
+            [working outlived] (repeatedly promise)]
+        (swap! number inc)
+        (is (eventually #(= Thread$State/WAITING (.getState feed))))
+        (q/work! (doto (q/queue store :mail) (q/put!! 1))
+                 (fn [_] (deliver working true) (.join feed) (deliver outlived @(:phase (:background rt)))))
+        (is (deref working 30000 false))
+        (kv/close store)
+        (is (= :draining (deref outlived 0 nil)))))))

@@ -119,7 +119,7 @@
     (catch ConnectException _ false)))
 
 (defn- nothing-is-left [threads-before directories-before ports]
-  (is (eventually 10 #(= threads-before (threads))) (pr-str (remove threads-before (threads))))
+  (is (eventually 10 #(every? threads-before (threads))) (pr-str (remove threads-before (threads))))
   (is (= directories-before (directories)))
   (is (not-any? open? ports)))
 

@@ -72,7 +72,7 @@
       (throw (not-a-store store)))))
 
 (defn closed?
-  "True from the call of close on."
+  "True once close has drained the workers and campaigns."
   [^Inside rt]
   (.get ^AtomicBoolean (.-closing rt)))
 

@@ -7,7 +7,9 @@
             [quorate.clusters :as clusters :refer [eventually]]
             [quorate.fluree.nodes :as nodes :refer [config entry! error-of got in-directory ready! with-single]]
             [quorate.impl.fluree.channels :as channels]
-            [quorate.raft :as raft])
+            [quorate.impl.optional :as optional]
+            [quorate.raft :as raft]
+            [quorate.test :as qt])
   (:import (java.io File)
            (java.util.concurrent TimeUnit)))
 
@@ -159,3 +161,21 @@
       (.setContextClassLoader (ClassLoader/getPlatformClassLoader))
       .start)
     (is (= #'async/chan (:chan (deref found 30000 nil))))))
+
+(deftest a-loaded-library-is-resolved-without-the-require-lock
+  (locking clojure.lang.RT/REQUIRE_LOCK
+    (is (= #'str/join (deref (future (optional/resolve-var `str/join)) 10000 :deadlock)))))
+
+(deftest a-failure-to-find-core-async-is-not-cached
+  (with-redefs [channels/cached (atom nil)]
+    (with-redefs [optional/resolve-var (constantly nil)]
+      (is (not (channels/available?))))
+    (is (channels/available?))))
+
+(deftest a-test-cluster-loads-core-async-on-the-calling-thread
+  (let [threads     (atom #{})
+        resolve-var optional/resolve-var]
+    (with-redefs [channels/cached      (atom nil)
+                  optional/resolve-var (fn [sym] (swap! threads conj (Thread/currentThread)) (resolve-var sym))]
+      (with-open [_ (qt/cluster 1 {:reducer (fn [_ entry _] [entry nil])})]
+        (is (= #{(Thread/currentThread)} @threads))))))

@@ -226,3 +226,31 @@
                 (finally (raft/close fourth))))
             (is (true? @(raft/remove-server! (first (nodes/followers nodes)) "d" {:timeout-ms 30000})))
             (is (eventually 30 #(= #{"a" "b" "c"} (member-names node))))))))))
+
+(deftest add-server-neither-changes-a-member-nor-trusts-a-stale-view
+  (with-three {:heartbeat-ms 50, :timeout-ms 300, :default-command-timeout 1500}
+    (fn [nodes _]
+      (in-directory [directory]
+        (let [node                (nodes/leader nodes)
+              rt                  (::raft/runtime node)
+              [address elsewhere] (clusters/free-addresses 2)
+              fourth              (nodes/joiner nodes address directory {})
+              add!                (fn [data]
+                                    ;; As after a restart.
+                                    (swap! (:declared rt) dissoc "d")
+                                    (got #(raft/invoke-rpc node :add-server data %)))
+              duplicate           "d already exists in our network configuration."]
+          (try
+            (is (eventually 30 #(contains? (voters node) "d")))
+            @(raft/add-server! node "d" address {:learner? true, :timeout-ms 30000})
+            (is (eventually #(not (contains? (voters node) "d"))))
+            (is (= duplicate (ex-message (add! "d"))))
+            (is (not (contains? (voters node) "d")))
+            @(raft/add-server! node "d" address {:timeout-ms 30000})
+            (is (= duplicate (ex-message (add! ["id" "d" elsewhere]))))
+            (#'members/declare! rt "unknown")
+            (is (not (contains? @(:declared rt) "unknown")))
+            (run! raft/close (vals (dissoc nodes (:this-server node))))
+            (is (#{:raft/unavailable :raft/command-timeout} (:error (ex-data (add! "d")))))
+            (is (nil? (:pending-server (raft/raft-state node))))
+            (finally (raft/close fourth))))))))

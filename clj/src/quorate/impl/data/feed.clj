@@ -62,7 +62,8 @@
                                   (reduce (fn [_ change] (when-not (put! ch change) (reduced nil))) nil feed)
                                   (finally
                                     (.close feed)
-                                    (close! ch)))))))
+                                    (close! ch))))
+                              #(.interrupt ^Thread %))))
 
 (defn- next-state!
   "Blocks for the observer's next state, or returns nil at the deadline. Throws ex-info `:raft/shutdown`."

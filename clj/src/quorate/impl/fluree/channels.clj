@@ -28,17 +28,21 @@
       (log/warn t "core.async is on the class path but failed to load, so channels are not available.")
       nil)))
 
-(def ^:private async (delay (found)))
+;; Not a delay, which would cache a failure and hold its own lock while waiting for the require lock.
+(def ^:private cached (atom nil))
+
+(defn- async []
+  (or @cached (some->> (found) (reset! cached))))
 
 (defn available?
   "True if core.async is on the class path."
   []
-  (some? @async))
+  (some? (async)))
 
 (defn function
   "The core.async function named by the keyword `k`. Throws ex-info `:raft/invalid` without core.async."
   [k]
-  (or (get @async k)
+  (or (get (async) k)
       (throw (errors/error :raft/invalid "This needs org.clojure/core.async on the class path."))))
 
 (defn- call [k & args]

@@ -19,13 +19,16 @@
 
 ;; ---------------------------------------------------------------------------------------------------- campaigns
 
+(defn- resign! [term ^Thread thread]
+  (locking term
+    (reset! term :over)
+    (.interrupt thread)))
+
 ;; `term` is an atom holding the grant under which `thread` runs the user's function, :over, or nil.
 (deftype-once Campaign [^Thread thread term]
   Closeable
   (close [_]
-    (locking term
-      (reset! term :over)
-      (.interrupt thread))
+    (resign! term thread)
     (when-not (identical? thread (Thread/currentThread))
       (interrupts/join! thread))))
 
@@ -81,7 +84,9 @@
   (let [term (atom nil)
         run  #(let [on-lost (partial interrupt-if! (Thread/currentThread) term)]
                 (campaign! store lock-name term f (assoc opts :on-lost on-lost)))]
-    (Campaign. (background/start-thread! (:quorate.raft/runtime store) (str "quorate-lead-" lock-name) run) term)))
+    (Campaign. (background/start-thread! (:quorate.raft/runtime store) (str "quorate-lead-" lock-name) run
+                                         (partial resign! term))
+               term)))
 
 ;; ---------------------------------------------------------------------------------------------------- the leader
 

@@ -103,7 +103,8 @@
   (when (end! grant :lost)
     (remove! (:store inside) entry token)
     (when-let [on-lost (:on-lost inside)]
-      (runner/later! 0 (fn [] (report/reported [(runtime (:store inside)) :on-lost] (on-lost grant)))))))
+      (let [rt (runtime (:store inside))]
+        (background/later! rt 0 (fn [] (report/reported [rt :on-lost] (on-lost grant))))))))
 
 (defn held?
   "See [[quorate.locks/held?]]."

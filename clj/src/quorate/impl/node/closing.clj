@@ -139,8 +139,12 @@
   With `abruptly?`, for tests and after a failed start, it neither writes the state nor calls `:close-fn`, as when the process dies."
   ([rt] (close! rt false))
   ([{:keys [ended] :as rt} abruptly?]
-   (if (.compareAndSet ^AtomicBoolean (:closing rt) false true)
+   (if (background/begin-close! rt)
      (do
+       ;; First, so that workers can still acknowledge their jobs and leaders stop before losing their locks.
+       (when-not abruptly?
+         (background/drain! rt grace-ms))
+       (.set ^AtomicBoolean (:closing rt) true)
        (.end (pending/outbox (:pending rt)))
        (close-groups! rt abruptly?)
        (channels/close! (:config rt))
@@ -154,17 +158,14 @@
        (stop-transfers! rt)
        (answer-the-rest! rt)
        (run! (fn [f] (runner/guarded "A close hook failed." (f))) @(:at-close rt))
-       (background/fire-timers! rt)
-       (background/stop-threads! rt (if abruptly? 0 grace-ms) join-ms)
+       (background/end! rt join-ms)
        (registered/stop! (:registered rt) (partial node/pass! rt))
        (monitor/stop! (:monitor rt))
        (let [result (if abruptly? :closed (closed-by-user rt))]
          (stop-runners! rt)
-         ;; Again, for timers set by the last callbacks.
-         (background/fire-timers! rt)
          (Running/remove (:closing rt))
          (deliver ended result)
          result))
      (if (mine? rt)
        (if (realized? ended) @ended :closed)
-       (interrupts/uninterrupted (fn [] (deref ended (+ (snapshot-timeout-ms rt) (* 9 (long join-ms))) :closed)))))))
+       (interrupts/uninterrupted (fn [] (deref ended (+ (snapshot-timeout-ms rt) (* 11 (long join-ms))) :closed)))))))

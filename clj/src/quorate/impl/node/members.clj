@@ -58,7 +58,9 @@
     (swap! declared #(merge (select-keys ids (keys servers)) %))))
 
 (defn- declare! [rt server]
-  (swap! (:declared rt) assoc (config/server-text server) (:id (member rt server))))
+  ;; A lagging follower may not know the member yet.
+  (when-let [{:keys [id]} (member rt server)]
+    (swap! (:declared rt) assoc (config/server-text server) id)))
 
 (defn- declared? [rt server]
   (when-let [{:keys [id]} (member rt server)]
@@ -116,6 +118,9 @@
 
 (def ^:private refusal-of {:add :raft/cannot-add-server, :remove :raft/cannot-remove-server})
 
+(defn- duplicate [server]
+  (refused :raft/cannot-add-server (str server " already exists in our network configuration.")))
+
 (defn- pending-sentence [{:keys [op id]}]
   (str "Cannot have two configuration changes pending at once. Currently attempting to " (name op) " " id "."))
 
@@ -133,7 +138,7 @@
       (refused :raft/not-leader "Server is not currently leader.")
 
       (and (= :add op) (declared? rt server))
-      (refused kind (str server " already exists in our network configuration."))
+      (duplicate server)
 
       (and (= :remove op) (not member?))
       (refused kind (str server " is not in our network configuration. Cannot remove."))
@@ -153,40 +158,56 @@
   (when (and failure (not (node/closed? rt)))
     (report/report! rt (case op :add :add-server, :remove :remove-server) failure {:key server})))
 
-(def ^:private ^:const join-poll-ms "How often :add-server checks whether a server without an address has joined." 50)
+(def ^:private ^:const join-poll-ms "How often :add-server checks whether a server has joined." 50)
 
 (defn- submit! [rt op server address]
   (.handle (change! rt op server address (if (partitions/partitioned? rt) moving-ms operation-ms))
            (reify BiFunction
              (apply [_ _done failure] (over! rt op server failure)))))
 
-(defn- add! [rt server address]
-  (let [joined (member rt server)
-        target (if (and joined (nil? address)) (:address joined) (address-of rt server address))]
-    (if (and (:voter joined) (= target (:address joined)))
-      (do (declare! rt server)
-          (over! rt :add server nil))
-      (submit! rt :add server target))))
+(defn- address-error? [failure]
+  (= :raft/config (:error (ex-data failure))))
+
+(defn- add!
+  "Adds `server`, or accepts that it has joined by itself; never changes an existing member. Returns :started, :wait
+  (only if `wait?`) or :sync (unless `synced?`). Throws a refusal."
+  [rt {:keys [server address]} wait? synced?]
+  (if-let [joined (member rt server)]
+    (cond
+      (and address (not= (address-of rt server address) (:address joined))) (throw (duplicate server))
+      ;; A joining server gets its vote unaided, whereas one that was added as a learner must remain one.
+      (not (:voter joined)) (if wait? :wait (throw (duplicate server)))
+      ;; The local view is stale on a lagging follower or a deposed leader.
+      (not synced?)         :sync
+      :else                 (do (declare! rt server)
+                                (over! rt :add server nil)
+                                :started))
+    (try
+      (submit! rt :add server (address-of rt server address))
+      :started
+      (catch clojure.lang.ExceptionInfo e
+        ;; Joining reveals the address.
+        (if (and wait? (nil? address) (address-error? e)) :wait (throw e))))))
 
 (defn- begin!
-  "Starts the change that holds `:pending-server`, and calls `pass!` with the answer. If the server's address is
-  unknown, waits until `deadline-ns` for it to join, which reveals the address."
-  [rt op {:keys [server address command-id] :as asked} deadline-ns pass!]
-  (let [failure  (try
-                   (if (= :add op) (add! rt server address) (submit! rt op server ""))
-                   nil
-                   (catch Throwable t t))
-        address? (= :raft/config (:error (ex-data failure)))]
-    (cond
-      (nil? failure)
-      (pass! {:op op, :server server, :command-id command-id, :message (message op server)})
-
-      (and address? (nil? address) (not (node/closed? rt)) (pos? (- (long deadline-ns) (System/nanoTime))))
-      (background/later! rt join-poll-ms #(begin! rt op asked deadline-ns pass!))
-
-      :else
-      (do (reset! (:pending-server rt) nil)
-          (pass! (if address? (refused (refusal-of op) (ex-message failure) failure) failure))))))
+  "Starts the change that holds `:pending-server`, and calls `pass!` with the answer. Waits until `deadline-ns` for a
+  server that may be joining. `synced?` is true right after a linearizable barrier."
+  [rt op {:keys [server command-id] :as asked} deadline-ns synced? pass!]
+  (let [wait?  (and (not (node/closed? rt)) (pos? (- (long deadline-ns) (System/nanoTime))))
+        again! #(begin! rt op asked deadline-ns % pass!)
+        fail!  (fn [failure]
+                 (reset! (:pending-server rt) nil)
+                 (pass! (if (address-error? failure) (refused (refusal-of op) (ex-message failure) failure) failure)))
+        result (try
+                 (case (if (= :add op) (add! rt asked wait? synced?) (do (submit! rt op server "") :started))
+                   :started :started
+                   :wait    (background/later! rt join-poll-ms #(again! false))
+                   :sync    (.handle (node/barrier! rt nil)
+                                     (reify BiFunction
+                                       (apply [_ _index failure] (if failure (fail! failure) (again! true))))))
+                 (catch Throwable t (fail! t) :failed))]
+    (when (= :started result)
+      (pass! {:op op, :server server, :command-id command-id, :message (message op server)}))))
 
 (defn- claim!
   "Reserves `:pending-server` and returns nil, or returns an ex-info if another operation holds it."
@@ -201,4 +222,4 @@
   (let [asked (asked data)]
     (if-let [error (or (refusal rt op asked) (claim! rt op asked))]
       (pass! error)
-      (begin! rt op asked (+ (System/nanoTime) (* 1000000 (long (node/timeout-of rt nil)))) pass!))))
+      (begin! rt op asked (+ (System/nanoTime) (* 1000000 (long (node/timeout-of rt nil)))) false pass!))))

@@ -1,6 +1,7 @@
 (ns quorate.impl.queues.workers
   "Worker threads that take jobs and pass them to a user function."
-  (:require [quorate.impl.node :as node]
+  (:require [clojure.tools.logging :as log]
+            [quorate.impl.node :as node]
             [quorate.impl.queues.dispatcher :as dispatcher]
             [quorate.impl.queues.job :as job]
             [quorate.impl.reloadable :refer [deftype-once]]
@@ -19,10 +20,18 @@
 (defn- reason [^Throwable failure]
   (str (.getName (class failure)) (when-let [message (ex-message failure)] (str ": " message))))
 
-(defn- unfinished?
-  "True if the worker must still finish `job`. Closing the store has already requeued it."
-  [rt job]
-  (and (job/held? job) (not (node/closed? rt))))
+(defn- aborted?
+  "True if closing the store has cut running jobs short. The engine requeues them, however their handlers end."
+  [rt]
+  (or (background/aborting? rt) (node/closed? rt)))
+
+(defn- unfinished? [rt job]
+  (and (job/held? job) (not (aborted? rt))))
+
+(defn- report-failure! [rt job failure]
+  (if (aborted? rt)
+    (log/debug failure "Closing the store aborted the job" (:id job))
+    (report/report! rt :work failure {:key (:id job)})))
 
 (defn- process!
   "Calls `(f job)`, then acknowledges or retries the job unless `f` already has."
@@ -35,12 +44,16 @@
       ;; The workers are closing, or `f` interrupted itself. The job is requeued.
       (throw e))
     (catch Throwable t
-      (report/report! rt :work t {:key (:id job)})
+      (report-failure! rt job t)
       (when (unfinished? rt job)
-        (report/reported [rt :work {:key (:id job)}]
-          @(job/retry! job nil (reason t)))))
+        (try
+          @(job/retry! job nil (reason t))
+          (catch Throwable failure
+            (report-failure! rt job failure)))))
     (finally
-      (job/close! job))))
+      ;; Otherwise another consumer of the closing store could take the job and use up a second attempt.
+      (when-not (aborted? rt)
+        (job/close! job)))))
 
 (defn- next-job!
   "Blocks for a job, or returns nil if `closed`. Publishes its future in `pending-take`, so that close can end the
@@ -71,13 +84,16 @@
                 true)))
       (recur queue f within-ms closed pending-take))))
 
+(defn- stop-taking! [^AtomicBoolean closed pending-take]
+  (.set closed true)
+  (some-> ^Answer @pending-take (.complete nil)))
+
 ;; `threads` holds `[thread pending-take]` pairs.
 (deftype-once Workers [threads ^AtomicBoolean closed]
   Closeable
   (close [_]
-    (.set closed true)
     (doseq [[_ pending-take] threads]
-      (some-> ^Answer @pending-take (.complete nil)))
+      (stop-taking! closed pending-take))
     (let [running (interrupts/join-all! (map first threads) grace-ms)]
       (run! #(.interrupt ^Thread %) running)
       (run! interrupts/join! running))))
@@ -89,6 +105,7 @@
         worker (fn [n]
                  (let [pending-take (atom nil)]
                    [(background/start-thread! (:rt queue) (str "quorate-work-" queue-name "-" n)
-                                              #(work! queue f within-ms closed pending-take))
+                                              #(work! queue f within-ms closed pending-take)
+                                              (fn [_] (stop-taking! closed pending-take)))
                     pending-take]))]
     (Workers. (mapv worker (range threads)) closed)))

@@ -4,6 +4,7 @@
             [clojure.string :as str]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.config :as config]
+            [quorate.impl.fluree.channels :as channels]
             [quorate.impl.node.closing :as closing]
             [quorate.impl.testing.network :as network]
             [quorate.impl.threads.runner :as runner]
@@ -72,8 +73,8 @@
       (refuse! (str "The test cluster chooses " k " itself; remove it.")))
     config))
 
-(defn- node-config [{:keys [servers network directory config-of gates]} server port]
-  (let [config (merge defaults (checked-config (config-of server)))]
+(defn- node-config [{:keys [servers network directory gates]} server config port]
+  (let [config (merge defaults config)]
     (cond-> (assoc config
                    :this-server   server
                    :servers       (into {} (map (fn [s] [s (network/address network s)])) servers)
@@ -87,15 +88,24 @@
     (raft/start config)
     (kv/open (dissoc config :machine))))
 
+(defn- prepare!
+  "Returns the user's configuration of `server`. Also loads core.async if the node will use it: the caller may hold the
+  require lock, which a thread that it waits for could never get."
+  [{:keys [config-of]} server]
+  (let [config (checked-config (config-of server))]
+    (when (or (:reducer config) (:state-machine config))
+      (channels/available?))
+    config))
+
 (defn- start!
   "Starts the node of `server`, and returns it."
-  [{:keys [network nodes gates] :as cluster} server]
+  [{:keys [network nodes gates] :as cluster} server config]
   (swap! gates assoc server (doto (promise) (deliver true)))
   (loop [tries port-tries]
     (let [port (free-port)
           node (try
                  (network/up! network server port)
-                 (open-node (node-config cluster server port))
+                 (open-node (node-config cluster server config port))
                  (catch clojure.lang.ExceptionInfo e
                    (network/down! network server)
                    (when-not (and (= :raft/address-in-use (:error (ex-data e))) (pos? (long tries)))
@@ -109,7 +119,9 @@
   "Starts all nodes concurrently, so that all take part in the bootstrap instead of joining later."
   [{:keys [servers] :as cluster}]
   ;; Not `future`, whose threads keep a JVM from exiting for a minute.
-  (let [started (mapv (fn [server] (FutureTask. ^Callable (bound-fn [] (start! cluster server)))) servers)]
+  (let [started (mapv (fn [server config] (FutureTask. ^Callable (bound-fn [] (start! cluster server config))))
+                      servers
+                      (mapv #(prepare! cluster %) servers))]
     (run! #(.start (runner/daemon "quorate-test-start" %)) started)
     ;; Wait for every node even if one fails, so that close can find them all.
     (run! #(try @% (catch Exception _)) started)
@@ -200,7 +212,7 @@
 (defn restart! [{:keys [network] :as cluster} server]
   (stop! cluster server raft/close)
   (network/down! network server)
-  (start! cluster server))
+  (start! cluster server (prepare! cluster server)))
 
 ;; -------------------------------------------------------------------------------------------------- lifecycle
 

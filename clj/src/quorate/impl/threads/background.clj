@@ -4,53 +4,109 @@
   (:require [clojure.tools.logging :as log]
             [quorate.impl.threads.interrupts :as interrupts]
             [quorate.impl.threads.runner :as runner])
-  (:import (java.util Map Set)
+  (:import (java.util Map)
            (java.util.concurrent CancellationException CompletableFuture ConcurrentHashMap)
            (java.util.function BiConsumer)))
 
 (set! *warn-on-reflection* true)
 
 (defn registry
-  "The `:background` of a new runtime."
+  "The `:background` of a new runtime. `:phase` advances from :open through :draining and :aborting to :ended."
   []
-  {:timers (ConcurrentHashMap.), :threads (ConcurrentHashMap/newKeySet)})
+  {:timers (ConcurrentHashMap.), :threads (ConcurrentHashMap.), :phase (atom :open)})
 
-(defn later!
-  "Like [[runner/later!]], but `f` is called early if the node closes. It must not reschedule itself then."
-  ^CompletableFuture [{{:keys [^Map timers]} :background} ms f]
-  (let [timer (runner/later! ms f)]
-    (.put timers timer f)
-    (.whenComplete timer (reify BiConsumer (accept [_ _ _] (.remove timers timer))))
-    timer))
+(defn begin-close!
+  "Returns true for the first caller, which must then close the node."
+  [{{:keys [phase]} :background}]
+  (compare-and-set! phase :open :draining))
 
-(defn fire-timers!
-  "Runs all pending timers now, as callbacks. Merely cancelling them would strand the callers that wait for them."
-  [{{:keys [timers]} :background, :keys [callbacks]}]
+(defn aborting?
+  "True once the grace period of a closing node is over."
+  [{{:keys [phase]} :background}]
+  (contains? #{:aborting :ended} @phase))
+
+;; ------------------------------------------------------------------------------------------------------- timers
+
+(defn- fire!
+  "Runs those of `timers` that are still pending as callbacks. Merely cancelling them would strand their waiters."
+  [{:keys [callbacks]} timers]
   ;; Unlike cancel, completeExceptionally returns false for a timer that was already cancelled.
-  (let [claim (fn [[^CompletableFuture timer f]] (when (.completeExceptionally timer (CancellationException.)) f))]
+  (let [claim (fn [[^CompletableFuture timer {:keys [f]}]]
+                (when (.completeExceptionally timer (CancellationException.)) f))]
     (runner/offer-each! callbacks runner/run-due! (into [] (keep claim) timers))))
 
+(defn later!
+  "Like [[runner/later!]], but `f` is called early if the node closes, and at once, possibly on this thread, if it has
+  closed. It must not reschedule itself then."
+  ^CompletableFuture [{{:keys [^Map timers phase]} :background, :as rt} ms f]
+  (let [done (CompletableFuture.)
+        task {:f f, :done done, :thread (volatile! nil)}
+        run  (fn []
+               (vreset! (:thread task) (Thread/currentThread))
+               (try (f) (finally (.complete done nil))))
+        ^CompletableFuture timer (if (= :ended @phase) (CompletableFuture.) (runner/later! ms run))]
+    (.put timers timer task)
+    (.thenRun done (fn [] (.remove timers timer)))
+    (.whenComplete timer (reify BiConsumer (accept [_ _ cancelled] (when cancelled (.complete done nil)))))
+    ;; Checked after registering, so either this call or close sees the timer.
+    (when (= :ended @phase)
+      (fire! rt {timer task}))
+    timer))
+
+(defn- running-here? [task]
+  (identical? (Thread/currentThread) @(:thread task)))
+
+(defn- await-timers! [timers ms]
+  (let [all (CompletableFuture/allOf (into-array CompletableFuture (map :done (remove running-here? (vals timers)))))]
+    (when (= ::busy (interrupts/uninterrupted #(deref all ms ::busy)))
+      (log/warn "A timer's callback is still running; the node is closing without waiting for it."))))
+
+;; ------------------------------------------------------------------------------------------------------ threads
+
 (defn start-thread!
-  "Starts and returns a daemon thread that calls `f`, which should return once the node is closed or it is interrupted."
-  ^Thread [{{:keys [^Set threads]} :background} thread-name f]
+  "Starts and returns a daemon thread that calls `f`. When the node starts closing, `(stop! thread)` asks `f` to return;
+  it must be idempotent and must not block."
+  ^Thread [{{:keys [^Map threads phase]} :background} thread-name f stop!]
   (let [thread (runner/daemon thread-name
                               (fn []
                                 (try
                                   (f)
                                   (catch InterruptedException _ nil)
                                   (finally (.remove threads (Thread/currentThread))))))]
-    (.add threads thread)
-    (doto thread .start)))
+    (.put threads thread stop!)
+    (.start thread)
+    (when-not (= :open @phase)
+      (stop! thread))
+    thread))
 
 (defn mine?
-  "True on a thread started by [[start-thread!]]."
-  [{{:keys [^Set threads]} :background}]
-  (.contains threads (Thread/currentThread)))
+  "True on a thread started by [[start-thread!]], or in a timer."
+  [{{:keys [^Map threads timers]} :background}]
+  (or (.containsKey threads (Thread/currentThread)) (boolean (some running-here? (vals timers)))))
 
-(defn stop-threads!
-  "Waits `grace-ms` for the node's threads other than this one, interrupts the rest, and waits `join-ms` for those."
-  [{{:keys [threads]} :background} grace-ms join-ms]
-  (let [running (interrupts/join-all! threads grace-ms)]
-    (run! #(.interrupt ^Thread %) running)
-    (doseq [^Thread thread (interrupts/join-all! running join-ms)]
-      (log/warn "The thread" (.getName thread) "ignored an interrupt; the node is closing without waiting for it."))))
+(defn- others [threads]
+  (dissoc (into {} threads) (Thread/currentThread)))
+
+(defn- interrupt-and-join! [threads ms]
+  (run! #(.interrupt ^Thread %) threads)
+  (interrupts/join-all! threads ms))
+
+(defn drain!
+  "Asks the node's other threads to stop while the engine still runs. Interrupts those left after `grace-ms`, and waits
+  as long again."
+  [{{:keys [threads phase]} :background} grace-ms]
+  (let [stopping (others threads)]
+    (doseq [[thread stop!] stopping]
+      (stop! thread))
+    (let [running (interrupts/join-all! (keys stopping) grace-ms)]
+      (reset! phase :aborting)
+      (interrupt-and-join! running grace-ms))))
+
+(defn end!
+  "Fires the timers and interrupts any remaining threads once the engine has closed. Waits `join-ms` for each kind."
+  [{{:keys [threads timers phase]} :background, :as rt} join-ms]
+  (reset! phase :ended)
+  (fire! rt timers)
+  (doseq [^Thread thread (interrupt-and-join! (keys (others threads)) join-ms)]
+    (log/warn "The thread" (.getName thread) "ignored an interrupt; the node is closing without waiting for it."))
+  (await-timers! timers join-ms))
