@@ -107,7 +107,7 @@ fn a_handover_to_a_member_out_of_reach_ends() {
 /// rounds of pre-votes led to an election, and none was won in 30 s. Therefore votes have a whole election timeout, and a node
 /// that lost a round leaves the others more time (`node::elections`). Such a network is slower than supported (the election
 /// timeout must be twice the round trip), and the status says so. Seeds 2792 and 5115. The leader seldom has a lease
-/// there, so one attempt a second did not get it out of the joint configuration (`membership::finish_changes`).
+/// there, so one attempt a second did not finish the replacement of a server (`membership::continue_change`).
 #[test]
 fn a_leader_is_found_where_a_vote_takes_almost_an_election_timeout() {
     hold("slow-votes", |plan| {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver;
-use openraft::errors::{ChangeMembershipError, ClientWriteError, Fatal, RaftError};
+use openraft::errors::{ChangeMembershipError, ClientWriteError, Fatal, ForwardReason, RaftError};
 use tokio::time::Instant;
 
 use crate::base::error::{Code, Failure};
@@ -36,8 +36,9 @@ const CATCH_UP_PATIENCE: Duration = Duration::from_secs(20);
 const CATCH_UP_LOOK: Duration = Duration::from_millis(20);
 /// How often a leader looks for a change that was left half-way.
 const HALF_WAY_LOOK: Duration = Duration::from_secs(1);
-/// How soon it tries again if it had no lease.
-const LEASE_RETRY: Duration = Duration::from_millis(50);
+/// How often, and for how long, a change is retried while the leader has no lease.
+const LEASE_RETRY: Duration = Duration::from_millis(10);
+const LEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Carries out `change` on the leader. Fails with `NotLeader` and as [`change`]. A change that was begun is
 /// finished even when the caller stops waiting: half-way, the cluster needs two majorities.
@@ -87,10 +88,9 @@ async fn carry_out(core: &Arc<Core>, raft: &RaftNode, change: Change) -> Result<
 
 /// Completes changes that a former leader left half-way, whenever this node leads. Runs until dropped.
 pub async fn finish_changes(core: Arc<Core>, raft: RaftNode) {
-    let (mut told, mut lapsed) = (false, false);
+    let mut told = false;
     loop {
-        // openraft refuses a change while the leader's lease has lapsed, which on a slow network is most of the time.
-        tokio::time::sleep(if std::mem::take(&mut lapsed) { LEASE_RETRY } else { HALF_WAY_LOOK }).await;
+        tokio::time::sleep(HALF_WAY_LOOK).await;
         if core.leadership.borrow().leader != Some(Leader::Me) {
             told = false;
             continue;
@@ -108,9 +108,7 @@ pub async fn finish_changes(core: Arc<Core>, raft: RaftNode) {
             tracing::warn!("A former leader left a membership change unfinished; completing it.");
         }
         let nothing_new = ChangeMembers::AddVoterIds(BTreeSet::new());
-        let outcome = raft.change_membership(nothing_new, false).await.map_err(refused);
-        lapsed = outcome.as_ref().is_err_and(|failure| failure.code == Code::NotLeader);
-        if let Err(failure) = outcome
+        if let Err(failure) = continue_change(&raft, nothing_new).await
             && !told
         {
             tracing::warn!("Cannot complete the membership change yet: {failure}");
@@ -132,7 +130,7 @@ async fn finish_replacement(core: &Arc<Core>, raft: &RaftNode) {
     let finished = match runs {
         Ok(id) if id == voter => {
             let leaves = ChangeMembers::RemoveNodes([learner].into());
-            raft.change_membership(leaves, false).await.map(drop).map_err(refused)
+            continue_change(raft, leaves).await
         }
         Ok(id) if id == learner => match as_learner(core, &member, false).await {
             Ok(stays) => join(core, raft, learner, member.clone(), !stays).await,
@@ -296,7 +294,21 @@ async fn promote(raft: &RaftNode, id: u64, voter: bool, former: Vec<u64>) -> Res
     if changes.is_empty() {
         return Ok(());
     }
-    raft.change_membership(ChangeMembers::Batch(changes), false).await.map(drop).map_err(refused)
+    continue_change(raft, ChangeMembers::Batch(changes)).await
+}
+
+/// Commits the next step of a change that has begun. openraft refuses it while the leader's lease has expired, which on
+/// a slow network is most of the time. `step` is idempotent, so repeating it also leaves a joint configuration.
+async fn continue_change(raft: &RaftNode, step: ChangeMembers<u64, Member>) -> Result<(), Failure> {
+    let deadline = Instant::now() + LEASE_TIMEOUT;
+    loop {
+        match raft.change_membership(step.clone(), false).await {
+            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))
+                if forward.reason == ForwardReason::LeaseExpired && Instant::now() < deadline => {}
+            outcome => return outcome.map(drop).map_err(refused),
+        }
+        tokio::time::sleep(LEASE_RETRY).await;
+    }
 }
 
 async fn catch_up(raft: &RaftNode, id: u64) -> Result<(), Failure> {
