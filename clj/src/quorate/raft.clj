@@ -424,7 +424,7 @@
       :time-ms  when, in ms since 1970
       :term     the Raft term
       :event    :election :majority :members :connection :disk :pause :problem or :refused
-      :text     one or two sentences, such as \"b is not followed any more: nothing was heard from it for 612 ms.\""
+      :text     one or two sentences, such as \"b is no longer the leader: nothing was heard from it for 612 ms.\""
   [node]
   (codec/read-text (node/control (runtime node) wire/op-explain (byte-array 0))))
 

@@ -28,7 +28,7 @@
         (process/kill-9 gone)
         (is (process/eventually 20 #(= 0 (first (quorate port "put" "k" "w")))))
         (is (str/includes? (second (quorate port "explain"))
-                           (str dead " is not followed any more: nothing was heard from it for ")))
+                           (str dead " is no longer the leader: nothing was heard from it for ")))
         (is (str/includes? (second (quorate port "add" "d")) "quorate serve --name d --join true --cluster "))
         (testing "an old member replaces nobody"
           (let [[status _ said] (quorate port "replace" dead (first (remove #{dead} ["a" "b" "c"])))]
