@@ -12,8 +12,6 @@
 
 (set! *warn-on-reflection* true)
 
-(defn- closing ^Closeable [x] x)
-
 (defn- with-stores [names f]
   (clusters/with-nodes names kv/open kv/close (fn [stores] (apply f (map stores names)))))
 

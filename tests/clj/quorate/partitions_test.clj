@@ -1,7 +1,6 @@
 (ns quorate.partitions-test
   "A partitioned store on four nodes. In the shared cluster, \"d\" has no replica of partitions 2 and 3."
   (:require [clojure.test :refer [deftest is testing use-fixtures]]
-            [quorate.backup :as backup]
             [quorate.clusters :refer [eventually]]
             [quorate.data :as d]
             [quorate.impl.codec.split-keys :as split-keys]

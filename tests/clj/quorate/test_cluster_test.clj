@@ -19,9 +19,6 @@
 (defn- state [cluster server]
   (raft/state (qt/node cluster server) {:consistency :linearizable}))
 
-(defn- others [cluster server]
-  (remove #{server} (qt/servers cluster)))
-
 (deftest a-killed-server-applies-again-what-no-snapshot-has
   (let [applied (atom []), closed (atom [])]
     (with-open [cluster (qt/cluster 3 (fn [server]

@@ -238,7 +238,7 @@
     "/_txn"    (str/join (repeat 50000 "["))                                                 "depth"
     "/_txn"    "{'then':['bad']}"                                                            "Expected an object"
     "/_txn"    "{'if':[{'key':'bad','exists':true}],'if':[],'then':[{'put':'bad','value':''}]}" "Duplicate"
-    "/_keys"   "{'key':'bad','value':''}\n{'key':'bad','value':''} {'key':'b','value':''}"   "Line 2: Unexpected content"
+    "/_keys"   "{'key':'bad','value':''}\n{'key':'bad','value':''} {'key':'b','value':''}" "Line 2: Unexpected content"
     "/_keys"   "{'key':'bad\\ud800','value':''}"                                             "surrogate"
     "/_keys"   "{'key':'bad','value':'1','base64':'Mg=='}"                                   "not both"
     "/_keys"   "{'key':'bad','value':'','ttl':99999999999999999}"                            "ttl"
