@@ -42,7 +42,8 @@
 
 (defn serve
   "Starts an HTTP server for `store` and advertises its URL. Returns a Closeable with the keys `:url` and `:port`;
-  closing the node stops the server too. Takes the options of [[handler]], and:
+  closing the node stops the server too. Its threads are daemons, so it does not keep the JVM alive.
+  Takes the options of [[handler]], and:
 
     :port    3000 by default; 0 picks a free port
     :host    the address at which others reach this server, 127.0.0.1 by default

@@ -130,7 +130,8 @@
 
 (defn changes!
   "A future of `{:changes :next :compacted?}` for the keys under `prefix` since the revision `after`. Waits up to
-  `wait-ms` for the first change. An empty result needs a quorum within `timeout-ms`."
+  `wait-ms` for the first change. An empty result needs a quorum within `timeout-ms`. Completing or cancelling the
+  future ends the wait."
   ^CompletableFuture [node prefix after wait-ms timeout-ms]
   (changes/since! (runtime node) prefix after wait-ms timeout-ms))
 

@@ -12,7 +12,8 @@ record ProtocolErrors(Limits limits) implements Request.Handler {
     static final String INTERNAL = "The request failed because of an internal error; see this server's log.";
     /** Jetty keeps neither the path nor the rule that it broke. */
     private static final String BAD_PATH = "The path cannot be decoded: it must start with a slash, be UTF-8 with two "
-        + "hexadecimal digits other than 00 after each %, and not lead above the root by .., escaped or not.";
+        + "hexadecimal digits other than 00 after each %, and not climb above the root with a .. segment "
+        + "(including %2E%2E and ..;x).";
 
     @Override
     public boolean handle(Request request, Response response, Callback callback) {

@@ -9,6 +9,7 @@ import java.util.List;
 /**
  * Serves the HTTP API and the status page from an embedded node, so that the {@code quorate} command can manage it.
  * Requires the {@code quorate-server} artifact. The server stops when it, or its node, is closed.
+ * Its threads are daemons, so it does not keep the JVM alive.
  */
 public final class HttpApi implements AutoCloseable {
     private final Object server;
@@ -147,6 +148,16 @@ public final class HttpApi implements AutoCloseable {
         public Builder allowedHosts(String... hosts) {
             Args.given(hosts, "hosts");
             return set("allowed-hosts", List.of(hosts));
+        }
+
+        /**
+         * Sets whether anonymous loopback clients are admitted while no tokens exist.
+         *
+         * @param allow true by default
+         * @return this
+         */
+        public Builder allowLocal(boolean allow) {
+            return set("allow-local?", allow);
         }
 
         /**

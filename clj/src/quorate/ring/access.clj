@@ -108,15 +108,30 @@
   "The response to a wrong or revoked token."
   (unauthorized "The token is invalid or has been revoked."))
 
+(defn proxy-header
+  "The name of a header that marks a request as proxied, or nil. Its address cannot be trusted then: a reverse proxy on
+  this machine makes every client look local, and middleware may have copied a forged header."
+  [headers]
+  (cond (contains? headers "forwarded")       "Forwarded"
+        (contains? headers "x-forwarded-for") "X-Forwarded-For"
+        (contains? headers "x-real-ip")       "X-Real-IP"
+        (contains? headers "via")             "Via"))
+
+(defn- why-not-anonymous [{:keys [allow-local?]} {:keys [headers]}]
+  (if-let [header (when allow-local? (proxy-header headers))]
+    (str "the " header " header marks this request as proxied; connect directly, or set :admin-token and send it.")
+    (if allow-local?
+      "only clients on loopback may connect anonymously; set :admin-token and send it."
+      "anonymous access is off; set :admin-token, or :allow-local? for direct connections from this machine.")))
+
 (defn- without-token
   "The refusal of a request without a token while there are none, or nil."
-  [{:keys [anybody? sites embedded?]} {:keys [remote-addr] :as request}]
+  [{:keys [anybody? sites embedded?] :as context} {:keys [remote-addr] :as request}]
   (if (or anybody? (nil? remote-addr) (= "127.0.0.1" remote-addr)
           (address/loopback? (str/replace remote-addr #"^::ffff:" "")))
     (sites/host-refusal sites request)
     (response/sentence 403 (if embedded?
-                             (str "There are no tokens yet, and this client may not connect anonymously; set "
-                                  ":admin-token, or :allow-local? for direct connections from this machine.")
+                             (str "There are no tokens yet, and " (why-not-anonymous context request))
                              (str "There are no tokens yet, so only clients on this server's own machine are served; "
                                   "create the first one there with quorate token NAME --admin.")))))
 

@@ -4,6 +4,7 @@
             [quorate.ring.futures :refer [daemon-threads]]
             [quorate.ring.handler :as handler]
             [quorate.ring.kv-store :as kv-store]
+            [quorate.ring.long-polls :as long-polls]
             [quorate.ring.metrics :as metrics]
             [quorate.ring.sites :as sites]
             [quorate.ring.store :as store]
@@ -36,16 +37,19 @@
       {:free-bytes (.getUsableSpace directory), :total-bytes total})))
 
 (defn start
-  "Returns the asynchronous `:handler` and a `:stop` function. `config` is like that of `quorate.ring.config/from-env`,
-  plus the handler's `:anybody?`, `:operations-only?` and `:waiting-for`. `(store-now)` is nil until the store opens."
+  "Returns the asynchronous `:handler` and two functions: call `:drain` before the HTTP server stops, and `:stop` after.
+  `config` is like that of `quorate.ring.config/from-env`, plus the handler's `:anybody?`, `:operations-only?` and
+  `:waiting-for`. `(store-now)` is nil until the store opens."
   [{:keys [http data-dir] :as config} client store-now]
   (let [registry (metrics/registry)
+        polls    (long-polls/registry)
         samples  (trends/start registry store-now)
         pool     (executor (:connections-max http) (:blocking-io? config))
         status   #(some-> (store-now) store/status (assoc :disk (disk data-dir)))]
     {:handler (handler/handler
                (merge (kv-store/access-options store-now config)
-                      (select-keys config [:anybody? :embedded? :operations-only? :waiting-for :command-timeout-ms])
+                      (select-keys config [:anybody? :embedded? :allow-local? :operations-only? :waiting-for
+                                           :command-timeout-ms])
                       (select-keys http [:body-bytes-max :body-ms])
                       {:store-now store-now
                        :members   #(cluster/members client config (status) (kv-store/member-reports (store-now)))
@@ -53,7 +57,9 @@
                        :registry  registry
                        :trends    (:trends samples)
                        :sites     (sites/allowed config)
+                       :polls     polls
                        :executor  pool}))
+     :drain   #(long-polls/end! polls)
      :stop    (fn []
                 ((:stop samples))
                 (.shutdown pool))}))

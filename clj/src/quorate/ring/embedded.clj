@@ -38,6 +38,7 @@
         api    (app/start config client (constantly store))
         ended  (promise)
         stop   (delay (try (deliver ended true)
+                           ((:drain api))
                            (on-detach)
                            (finally ((:stop api))
                                     (kv-store/detach store))))]

@@ -10,6 +10,7 @@
             [quorate.ring.futures :refer [done fail-after otherwise then then-compose]]
             [quorate.ring.keys :as keys]
             [quorate.ring.limits :as limits]
+            [quorate.ring.long-polls :as long-polls]
             [quorate.ring.members :as members]
             [quorate.ring.metrics :as metrics]
             [quorate.ring.pages :as pages]
@@ -59,10 +60,15 @@
   (when tokens-fn
     (if store (tokens-fn) :unknown)))
 
-(defn- tokens-later ^CompletableFuture [{:keys [tokens-known tokens-offline] :as context} k request]
+(defn- queue-or-log? [k]
+  (or (str/starts-with? k "_queues/") (str/starts-with? k "_logs/")))
+
+(defn- tokens-later ^CompletableFuture [{:keys [tokens-known tokens-offline polls] :as context} k request]
   (if-let [purpose (when tokens-offline (access/offline-purpose k request))]
     (tokens-offline purpose)
-    (within context (tokens-known))))
+    (cond->> (within context (tokens-known))
+      ;; Without a quorum, this is where long polls wait.
+      (or (= "_changes" k) (queue-or-log? k)) (long-polls/track polls))))
 
 (defn- admit
   "`(proceed context k request)` with the client's grant in the context, or a refusal; perhaps as a future."
@@ -223,9 +229,6 @@
   {:deprecated "0.4.0"}
   [])
 
-(defn- queue-or-log? [k]
-  (or (str/starts-with? k "_queues/") (str/starts-with? k "_logs/")))
-
 (defn- serve-list
   "Keys or their changes; the latter may be waited for. `others` are the methods of that path besides."
   [{:keys [store] :as context} listing others {:keys [request-method] :as request}]
@@ -264,7 +267,7 @@
         (tokens/mine? k)                (serve-service tokens/route context request)
         (transactions/mine? k request)  (serve-service transactions/route context request)
         (= "_keys" k)                   (serve-list context keys/listing ["POST"] request)
-        (= "_changes" k)                (serve-list context keys/changes [] request)
+        (= "_changes" k)                (serve-list context (partial keys/changes (:polls context)) [] request)
         :else                           (serve-key context k request)))
 
 (defn- serve-operations
@@ -355,6 +358,7 @@
     :operations-only?    optional: the node has no key-value store
     :members             a function: a CompletableFuture of the content of `/_cluster`
     :report              a function: the content of `/_node` for other servers, EDN
+    :polls               optional: a `quorate.ring.long-polls/registry`
     :registry            counters of `quorate.ring.metrics`
     :trends              a function: the content of `/_trends`, see `quorate.ring.trends`
     :command-timeout-ms  how long a request may wait for the store

@@ -2,6 +2,7 @@
   "Lists of keys and of their changes, as `/_keys` and `/_changes`."
   (:require [clojure.string :as str]
             [quorate.ring.futures :refer [done then then-compose]]
+            [quorate.ring.long-polls :as long-polls]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
             [quorate.ring.store :as store]
@@ -91,14 +92,14 @@
 
 (defn changes
   "The answer to `GET /_changes`, a future."
-  [store {:keys [query-string headers]}]
+  [polls store {:keys [query-string headers]}]
   (let [{:strs [prefix after wait]} (request/parameters query-string ["prefix" "after" "wait"])
         sse?   (values/event-stream? headers)
         after  (or (get headers "last-event-id") after)
         prefix (request/key-bytes (or prefix ""))
         wait   (request/whole "wait" wait 0 values/wait-seconds-max (if sse? values/wait-seconds-max 0))
         after  (when after (request/whole "after" after 0 Long/MAX_VALUE 0))]
-    (then (store/changes store prefix after (* 1000 (long wait)))
+    (then (long-polls/track polls (store/changes store prefix after (* 1000 (long wait))))
           (fn [{:keys [compacted? next] :as found}]
             (if sse?
               (as-events (update found :changes (partial remove internal?)))

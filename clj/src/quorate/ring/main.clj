@@ -89,7 +89,7 @@
       (let [http (server/start (:handler api) config)]
         (try
           (reset! opened (open-store client config waiting))
-          {:http http, :store opened, :stop-api (:stop api)}
+          {:http http, :store opened, :drain-api (:drain api), :stop-api (:stop api)}
           (catch Throwable thrown
             (server/stop http)
             (throw thrown))))
@@ -99,7 +99,8 @@
 
 (defn stop
   "Stops what `start` returned: HTTP first, then the node."
-  [{:keys [http store stop-api]}]
+  [{:keys [http store drain-api stop-api]}]
+  (drain-api)
   (server/stop http)
   (stop-api)
   (kv-store/close @store))

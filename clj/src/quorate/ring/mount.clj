@@ -1,6 +1,7 @@
 (ns quorate.ring.mount
   "Adapts the API to an application's surroundings: a path prefix, proxies and other middleware."
   (:require [clojure.string :as str]
+            [quorate.ring.access :as access]
             [quorate.ring.response :as response])
   (:import (java.io InputStream)))
 
@@ -15,24 +16,19 @@
   (cond-> request
     (and body (under? prefix uri) (not (::body request))) (assoc ::body body, :body (InputStream/nullInputStream))))
 
-(defn- client-address
-  "A reverse proxy on this machine makes every client look local, and middleware may have copied a forged header."
-  [{:keys [remote-addr headers]}]
-  (if (or (nil? remote-addr) (some #(contains? headers %) ["forwarded" "x-forwarded-for" "x-real-ip" "via"]))
-    "unknown"
-    remote-addr))
-
 (defn wrap
   "Mounts the asynchronous `handler` at `prefix`, or at each request's `:context` if that is nil. No client counts as
   local without `allow-local?`, because a proxy need not announce itself."
   [handler {:keys [prefix allow-local?]}]
-  (fn [{:keys [uri headers context] :as request} respond raise]
+  (fn [{:keys [uri headers context remote-addr] :as request} respond raise]
     (let [prefix (or prefix (when (string? context) context) "")]
       (cond (under? prefix uri)
             (handler (assoc request
                             :uri         (subs uri (count prefix))
                             :prefix      prefix
-                            :remote-addr (if allow-local? (client-address request) "unknown")
+                            :remote-addr (if (and allow-local? remote-addr (not (access/proxy-header headers)))
+                                           remote-addr
+                                           "unknown")
                             :body        (::body request (:body request)))
                      respond raise)
 

@@ -8,6 +8,7 @@
             [quorate.impl.queues.pages :as pages]
             [quorate.queues :as queues]
             [quorate.ring.futures :refer [otherwise then then-compose]]
+            [quorate.ring.long-polls :as long-polls]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
             [quorate.ring.routes :as routes]
@@ -27,11 +28,12 @@
 
 (defn- unless-cut-off
   "`result`, a future. If it is `nothing?`, it fails without a quorum: a server that is cut off hears of nothing."
-  [store nothing? result]
+  [{:keys [store polls]} nothing? result]
   (then-compose result
                 #(if (nothing? %)
                    ;; Unlike `store/confirm`, this does not depend on the partitions, which hold no queues or logs.
-                   (then (store/fetch store (request/key-bytes "_health") :linearizable) (constantly %))
+                   (long-polls/track polls (then (store/fetch store (request/key-bytes "_health") :linearizable)
+                                                 (constantly %)))
                    (CompletableFuture/completedFuture %))))
 
 ;; --- queues
@@ -69,15 +71,15 @@
   (some-> taken job/give-back-unseen!)
   (request/refuse 400 "No job was taken because the client closed the connection; keep it open while waiting."))
 
-(defn- take! [{:keys [store readmit]} queue queue-path {:keys [query-string when-gone gone?]}]
+(defn- take! [{:keys [polls readmit] :as context} queue queue-path {:keys [query-string when-gone gone?]}]
   (let [{:strs [wait for]} (request/parameters query-string ["wait" "for"])
         wait    (request/whole "wait" wait 0 values/wait-seconds-max 0)
         seconds (request/whole "for" for 1 lease-seconds-max lease-seconds)
-        ^CompletableFuture taking (queues/take! queue {:timeout-ms (max 1 (* 1000 (long wait)))})]
+        taking  (long-polls/track polls (queues/take! queue {:timeout-ms (max 1 (* 1000 (long wait)))}))]
     ;; A job handed to a disconnected worker would wait out its visibility timeout and lose an attempt.
     (when (and when-gone (pos? (long wait)))
       (when-gone #(.complete taking ::gone)))
-    (then-compose (unless-cut-off store nil? taking)
+    (then-compose (unless-cut-off context nil? taking)
                   (fn [taken]
                     (cond (= ::gone taken)                              (abandon nil)
                           (and taken gone? (pos? (long wait)) (gone?)) (abandon taken)
@@ -135,20 +137,21 @@
     (response/json 200 (cond-> {:entries (mapv shown entries), :missed missed, :next (place-text next)}
                          restored? (assoc :restored true)))))
 
-(defn- read-log [store log {:keys [query-string headers]}]
+(defn- read-log [{:keys [polls] :as context} log {:keys [query-string headers]}]
   (let [{:strs [after limit wait]} (request/parameters query-string ["after" "limit" "wait"])
         sse?  (values/event-stream? headers)
         limit (request/whole "limit" limit 1 limit-max limit-default)
         wait  (request/whole "wait" wait 0 values/wait-seconds-max (if sse? values/wait-seconds-max 0))
         after (or (get headers "last-event-id") after)
         place (if (= "last" after)
-                (pages/newest! log)
+                (long-polls/track polls (pages/newest! log))
                 (CompletableFuture/completedFuture (if (str/blank? after) pages/start (place-of after))))]
     (then (->> (then-compose place (fn [place]
                                      (if (zero? (long wait))
                                        (pages/page! log place limit)
-                                       (pages/await-page! log place limit (* 1000 (long wait))))))
-               (unless-cut-off store (comp empty? :entries)))
+                                       (->> (pages/await-page! log place limit (* 1000 (long wait)))
+                                            (long-polls/track polls)))))
+               (unless-cut-off context (comp empty? :entries)))
           (if sse? events listing))))
 
 (defn- trim! [log {:keys [query-string]}]
@@ -177,10 +180,10 @@
               nil)
             (routes/by-method method))))
 
-(defn- log-route [{:keys [store]} [log-name & more] method request]
+(defn- log-route [{:keys [store] :as context} [log-name & more] method request]
   (let [log! (fn [f] (then-compose (store/log store log-name) f))]
     (when-not more
-      (routes/by-method {:get    {:answer #(log! (fn [log] (read-log store log request)))}
+      (routes/by-method {:get    {:answer #(log! (fn [log] (read-log context log request)))}
                   :post   {:body #(log! (fn [log] (append! log request %)))}
                   :delete {:answer #(log! (fn [log] (trim! log request)))}}
                  method))))

@@ -76,7 +76,7 @@
     (subs uri 1)))
 
 (defn- above-root?
-  "Whether `..`, escaped or not, leads above the root."
+  "Whether `..` segments lead above the root, as a proxy would read them. An escaped slash separates no segments."
   [path]
   (->> (rest (str/split path #"/" -1))
        (map #(str/replace (str/replace % #";.*" "") #"(?i)%2e" "."))
@@ -96,7 +96,8 @@
         "Illegal character in the path: escape control characters and # with %."
 
         (above-root? path)
-        "A key must not lead above the root by .., escaped or not, because clients and proxies would change the path; use another key."))
+        (str "A path must not climb above the root with a .. segment (including %2E%2E and ..;x), because clients and "
+             "proxies would rewrite it; use another key, or escape its slashes and semicolons.")))
 
 (defn check-path
   "Rejects a path that no client should send."

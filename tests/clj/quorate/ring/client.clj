@@ -13,7 +13,7 @@
 (def ^:private client (delay (.build (.version (HttpClient/newBuilder) HttpClient$Version/HTTP_1_1))))
 
 (defn request
-  "Returns `{:status :text :location}`."
+  "Returns `{:status :text :location :retry-after}`."
   [method url & {:keys [body headers token chunked?]}]
   (let [content (cond-> (HttpRequest$BodyPublishers/ofString (str body))
                   chunked? HttpRequest$BodyPublishers/fromPublisher)
@@ -21,9 +21,10 @@
     (doseq [[k v] (cond-> headers token (assoc "Authorization" (str "Bearer " token)))]
       (.header builder k v))
     (let [response (.send ^HttpClient @client (.build builder) (HttpResponse$BodyHandlers/ofString))]
-      {:status   (.statusCode response)
-       :text     (.body response)
-       :location (.orElse (.firstValue (.headers response) "Location") nil)})))
+      {:status      (.statusCode response)
+       :text        (.body response)
+       :location    (.orElse (.firstValue (.headers response) "Location") nil)
+       :retry-after (.orElse (.firstValue (.headers response) "Retry-After") nil)})))
 
 (defn status [& arguments]
   (:status (apply request arguments)))

@@ -139,6 +139,26 @@
                                   [nil secret secret] ["v" "v" "long"])))
         (is (thrown-with-msg? QuorateException #"Cannot listen" (.serve builder (.port api))))))))
 
+(deftest an-anonymous-client-learns-why-it-is-refused
+  (with-open [cluster (TestCluster/start 1 (reify Function (apply [_ server] (Quorate/kv server))))]
+    (doseq [[allow? headers reason] [[true {"Via" "x"} "the Via header"] [false {} "anonymous access is off"]]]
+      (with-open [api (-> (HttpApi/of ^KvStore (.node cluster "a"))
+                          (.allowLocal (boolean allow?)) (.timeout (Duration/ofSeconds 30)) (.serve 0))]
+        (let [{:keys [status text]} (request "GET" (str (.url api) "/f") :headers headers)]
+          (is (= 403 status))
+          (is (str/includes? text reason))
+          (is (not= allow? (str/includes? text ":allow-local?"))))))))
+
+(deftest only-dot-segments-climb-above-the-root
+  (with-open [cluster (qt/cluster 1)
+              server  (ring/serve (qt/node cluster "a") any-port)]
+    (doseq [path ["/../z" "/%2E%2e/z" "/..;/z" "/..;x/z"]
+            :let [{:keys [status text]} (request "PUT" (str (:url server) path))]]
+      (is (= 400 status) path)
+      (is (str/includes? text "with a .. segment (including %2E%2E and ..;x)") path))
+    (doseq [path ["/..%2Fx" "/..%3B/z" "/a/..;/z"]]
+      (is (= 201 (status "PUT" (str (:url server) path))) path))))
+
 (deftest restore-prints-the-layout-and-warns-about-tokens
   (doseq [[layout advice] {{:replicas 2, :raw-split-at ["n" "a,b"]} "--replicas 2 --split-at a%2Cb,n\n"
                            {:split-at [[:users 5]]}                 ":replicas 3, :split-at [[:users 5]]"}]

@@ -106,11 +106,11 @@
   (are [sentence target] (str/includes? (http/raw *server* (.getBytes (str "PUT " target " HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: 0\r\n\r\n")
                                                                       "ISO-8859-1"))
                                         sentence)
-    "by .., escaped or not"  "/../x"
-    "by .., escaped or not"  "/%2e%2E"
-    "by .., escaped or not"  "/a/../../b"
-    "by .., escaped or not"  "/..;p/x"
-    "by .., escaped or not"  "http://localhost/../x"
+    "with a .. segment"      "/../x"
+    "with a .. segment"      "/%2e%2E"
+    "with a .. segment"      "/a/../../b"
+    "with a .. segment"      "/..;p/x"
+    "with a .. segment"      "http://localhost/../x"
     "cannot be decoded"      "/%00"
     "cannot be decoded"      "/%zz"
     "cannot be decoded"      "/\u00ff"

@@ -85,7 +85,7 @@
 (defn since!
   "Returns a CompletableFuture of `{:changes [..] :next n}`: the changes (see [[kv-op/event]]) under the byte array
   `prefix` after revision `after`, and the revision for the next call. Transactions are never split. Waits up to
-  `wait-ms` for the first change.
+  `wait-ms` for the first change; completing or cancelling the future ends the wait.
 
   `:compacted? true` means that history is only available from `:next`. It is also set if `after` is ahead of the
   cluster, for example after a restore. Without a quorum, fails within `timeout-ms` rather than reporting no changes."
@@ -93,12 +93,19 @@
   (let [stored (when (partitions/partitioned? rt) (kv-op/prefix-bytes kv-op/raw prefix))
         ;; The status reports the root group's index, not the partition's.
         index  (when-not stored (:index (node/live-status rt)))
-        watch! #(require-quorum (watched! rt prefix after wait-ms %) rt stored timeout-ms)]
-    (if (and index (<= (long after) (long index)))
-      (watch! index)
-      (.thenCompose (node/barrier! rt {:timeout-ms timeout-ms} stored)
-                    (reify Function
-                      (apply [_ index]
-                        (if (<= (long after) (long index))
-                          (watch! index)
-                          (CompletableFuture/completedFuture {:changes [], :compacted? true, :next index}))))))))
+        ended  (CompletableFuture.)
+        watch! (fn [index]
+                 (let [wait (watched! rt prefix after wait-ms index)]
+                   (runner/cancel-with! ended wait)
+                   (require-quorum wait rt stored timeout-ms)))
+        result (if (and index (<= (long after) (long index)))
+                 (watch! index)
+                 (.thenCompose (node/barrier! rt {:timeout-ms timeout-ms} stored)
+                               (reify Function
+                                 (apply [_ index]
+                                   (if (<= (long after) (long index))
+                                     (watch! index)
+                                     (CompletableFuture/completedFuture
+                                      {:changes [], :compacted? true, :next index}))))))]
+    (.whenComplete ^CompletableFuture result (reify BiConsumer (accept [_ _ _] (.complete ended nil))))
+    result))

@@ -1,0 +1,34 @@
+(ns quorate.ring.long-polls
+  "Ends long polls when the server stops. A proxy turns a dropped connection into a 502, which ends an EventSource."
+  (:import (java.util Set)
+           (java.util.concurrent CompletableFuture ConcurrentHashMap)
+           (java.util.function BiConsumer)))
+
+(set! *warn-on-reflection* true)
+
+(defn registry
+  "The pending waits of one server; its connection limit bounds them."
+  []
+  {:waits (ConcurrentHashMap/newKeySet), :ended? (atom false)})
+
+(defn- fail! [^CompletableFuture wait]
+  (.completeExceptionally wait (ex-info "This server is stopping; retry, or use another server."
+                                        {:error :raft/shutdown})))
+
+(defn track
+  "Returns `wait`, which [[end!]] fails. Pass the future that owns the watch or claims the job: failing one derived
+  from it would leave the wait running. Does nothing if the registry is nil."
+  ^CompletableFuture [{:keys [^Set waits ended?]} ^CompletableFuture wait]
+  (when waits
+    (.add waits wait)
+    (.whenComplete wait (reify BiConsumer (accept [_ _ _] (.remove waits wait))))
+    ;; Checked after adding, so either this call or `end!` sees the wait.
+    (when @ended?
+      (fail! wait)))
+  wait)
+
+(defn end!
+  "Fails all current and future waits with `:raft/shutdown`."
+  [{:keys [waits ended?]}]
+  (reset! ended? true)
+  (run! fail! waits))
