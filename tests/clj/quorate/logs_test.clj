@@ -7,8 +7,7 @@
             [quorate.kv :as kv]
             [quorate.queues :as q]
             [quorate.raft :as raft])
-  (:import (clojure.lang ExceptionInfo)
-           (java.io Closeable)))
+  (:import (clojure.lang ExceptionInfo)))
 
 (set! *warn-on-reflection* true)
 
