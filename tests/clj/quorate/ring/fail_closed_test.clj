@@ -129,6 +129,8 @@
   (with-open [cluster (qt/cluster 4)]
     (let [[a d] (mapv #(server (qt/node cluster %)) ["a" "d"])]
       (is (= 201 (status d :put "/key" :body "secret")))
+      ;; The election after c is killed must not make d believe that it is a member again.
+      @(raft/transfer-leader! (qt/node cluster "a") "c")
       @(raft/remove-server! (qt/node cluster "a") "d")
       (is (eventually #(= :waiting (:role (raft/status (qt/node cluster "d"))))))
       (qt/kill! cluster "c")

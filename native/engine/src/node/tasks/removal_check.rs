@@ -25,6 +25,7 @@ const TWICE_LASTS: Duration = Duration::from_secs(15);
 
 /// Reports when this node was removed, and when it is a member again, until dropped.
 pub async fn watch(core: &Arc<Core>, raft: &RaftNode) {
+    let mut last_append = core.diagnostics.arrivals.last();
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         core.problems.settle(Problem::Twice, TWICE_LASTS);
@@ -37,11 +38,13 @@ pub async fn watch(core: &Arc<Core>, raft: &RaftNode) {
                     tracing::warn!("{failure}");
                 }
                 core.problems.set(Problem::TakenOut, failure);
+                last_append = core.diagnostics.arrivals.last();
                 leadership::refresh(core, raft);
             }
             // Without answers, nothing changes.
             None if forgotten => {}
-            None if core.problems.has(Problem::TakenOut) => {
+            // A removed node also learns of new terms, from the replies to its pre-votes. Only members get appends.
+            None if core.problems.has(Problem::TakenOut) && core.diagnostics.arrivals.last() != last_append => {
                 core.problems.clear(Problem::TakenOut);
                 leadership::refresh(core, raft);
             }
