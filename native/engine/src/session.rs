@@ -56,7 +56,7 @@ pub enum Kind {
     Snapshot = 5,
     /// Ask the host of a member (possibly this one): `server (u32 length, UTF-8) · question`. The question has at
     /// most [`crate::base::limits::ASK_QUESTION_BYTES_MAX`] bytes. Completes with that host's answer. Fails with
-    /// `Unavailable` (no such member, unreachable, or its host takes no questions), `Timeout`, `StateMachine` (the
+    /// `Unavailable` (no such member, unreachable, or its application does not accept peer requests), `Timeout`, `StateMachine` (the
     /// host refused, with its message), `TooLarge` (the answer), and at once with `Overloaded` when
     /// [`crate::base::limits::ASKS_MAX`] are open.
     Ask = 6,

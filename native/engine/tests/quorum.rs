@@ -221,7 +221,7 @@ fn a_leader_does_not_hand_over_to_somebody_out_of_reach() {
     let others: Vec<&str> = names.into_iter().filter(|name| *name != leader).collect();
     network.part(&others[..1]);
     let told = block_on(network.nodes[&leader].transfer_leader(others[0], LONG)).unwrap_err();
-    assert!(told.message.contains("The leader stays"), "{told}");
+    assert!(told.message.contains("Leadership was not transferred"), "{told}");
     network.write(&leader, LONG).unwrap();
     network.write(others[1], LONG).unwrap();
 }

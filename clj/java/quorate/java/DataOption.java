@@ -11,12 +11,12 @@ public final class DataOption extends Option {
     /**
      * Gives each entry a TTL, counted from its last write. Expiry may be a few seconds late.
      *
-     * @param life must be positive
+     * @param ttl must be positive
      * @return the option
      */
-    public static DataOption expiresAfter(Duration life) {
-        Args.given(life, "life");
-        return new DataOption("expiresAfter", "ttl-ms", Args.positiveMillis(life));
+    public static DataOption expiresAfter(Duration ttl) {
+        Args.given(ttl, "ttl");
+        return new DataOption("expiresAfter", "ttl-ms", Args.positiveMillis(ttl));
     }
 
     /**

@@ -36,7 +36,7 @@ public final class KvStore implements AutoCloseable {
 
     /** Configures a store. */
     public static final class Builder extends ServerOptions<KvStore, Builder> {
-        private final List<Object> borders = new ArrayList<>();
+        private final List<Object> splitKeys = new ArrayList<>();
 
         Builder(String name) {
             super(name);
@@ -73,13 +73,13 @@ public final class KvStore implements AutoCloseable {
             return split(names, "names", List::of);
         }
 
-        private Builder split(String[] texts, String argument, Function<String, Object> border) {
+        private Builder split(String[] texts, String argument, Function<String, Object> splitKey) {
             Args.given(texts, argument);
             for (String text : texts) {
                 Args.given(text, argument);
-                borders.add(border.apply(text));
+                splitKeys.add(splitKey.apply(text));
             }
-            return set("split-at", List.copyOf(borders));
+            return set("split-at", List.copyOf(splitKeys));
         }
 
         /**

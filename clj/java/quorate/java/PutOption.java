@@ -50,12 +50,12 @@ public final class PutOption extends Option {
     /**
      * Gives the key a TTL. Expiry may be a few seconds late.
      *
-     * @param life must be positive
+     * @param ttl must be positive
      * @return the option
      */
-    public static PutOption expiresAfter(Duration life) {
-        Args.given(life, "life");
-        return new PutOption("expiresAfter", "ttl-ms", Args.positiveMillis(life));
+    public static PutOption expiresAfter(Duration ttl) {
+        Args.given(ttl, "ttl");
+        return new PutOption("expiresAfter", "ttl-ms", Args.positiveMillis(ttl));
     }
 
     /**

@@ -117,7 +117,7 @@
         peers))
 
 (defn own-report
-  "This server's report for the others. `status` is nil while it starts. It needs no token, so it lacks the partitions, whose borders are keys."
+  "This server's report for the others. `status` is nil while it starts. It needs no token, so it lacks the partitions, whose split keys are user data."
   [{:keys [name url raft-port layout] :as config} status]
   (cond-> {:name (:name status name), :url url, :raft-port raft-port, :process this-process
            :version version/current, :status (dissoc status :partitions :draining)}

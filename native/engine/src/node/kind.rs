@@ -62,7 +62,7 @@ pub fn check_restored(books: &Books, config: &NodeConfig) -> Result<(), Failure>
         return Ok(());
     }
     Err(Failure::invalid(match layout {
-        Some(_) => "This backup has partitions: give the :replicas and :split-at that verifying the backup shows.",
+        Some(_) => "This backup has partitions: set :replicas and :split-at as reported when you verify it.",
         None => "This backup has no partitions and cannot be partitioned: leave out :replicas and :split-at.",
     }))
 }

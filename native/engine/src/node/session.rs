@@ -119,7 +119,7 @@ impl Observer for Events {
         if self.queue.offer(encoded) {
             return Ok(());
         }
-        Err(Failure::new(Code::Unavailable, "Too many events wait for this server's host."))
+        Err(Failure::new(Code::Unavailable, "This server's event queue is full. Try again later."))
     }
 }
 

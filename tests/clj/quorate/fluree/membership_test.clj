@@ -244,7 +244,7 @@
             (is (eventually 30 #(contains? (voters node) "d")))
             @(raft/add-server! node "d" address {:learner? true, :timeout-ms 30000})
             (is (eventually #(not (contains? (voters node) "d"))))
-            (is (= duplicate (ex-message (add! "d"))))
+            (is (re-find #"member without a vote" (ex-message (add! "d"))))
             (is (not (contains? (voters node) "d")))
             @(raft/add-server! node "d" address {:timeout-ms 30000})
             (is (= duplicate (ex-message (add! ["id" "d" elsewhere]))))

@@ -121,6 +121,11 @@
 (defn- duplicate [server]
   (refused :raft/cannot-add-server (str server " already exists in our network configuration.")))
 
+(defn- still-learner [server]
+  (refused :raft/cannot-add-server
+           (str server " is a member without a vote. If it is joining, it gets one when it has caught up;"
+                " otherwise promote it with quorate.raft/add-server!.")))
+
 (defn- pending-sentence [{:keys [op id]}]
   (str "Cannot have two configuration changes pending at once. Currently attempting to " (name op) " " id "."))
 
@@ -176,7 +181,7 @@
     (cond
       (and address (not= (address-of rt server address) (:address joined))) (throw (duplicate server))
       ;; A joining server gets its vote unaided, whereas one that was added as a learner must remain one.
-      (not (:voter joined)) (if wait? :wait (throw (duplicate server)))
+      (not (:voter joined)) (if wait? :wait (throw (still-learner server)))
       ;; The local view is stale on a lagging follower or a deposed leader.
       (not synced?)         :sync
       :else                 (do (declare! rt server)

@@ -78,7 +78,7 @@ pub async fn pin(core: &Arc<Core>, number: u16, servers: Vec<String>, deadline: 
         if partition.servers != servers {
             let now = partition.servers.join(", ");
             return Err(refused(format!(
-                "Partition {number} goes to {now} instead: a server failed, or it was moved again."
+                "Partition {number} was reassigned to {now}: a server failed, or it was moved again."
             )));
         }
         let late = format!("Partition {number} has not finished moving. The move continues; see the status.");

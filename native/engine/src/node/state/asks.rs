@@ -34,7 +34,7 @@ impl Asks {
     /// Reserves a place for a question that this node asks, until it is dropped. Fails with `Overloaded`.
     pub fn begin(&self) -> Result<OwnedSemaphorePermit, Failure> {
         self.asking.clone().try_acquire_owned().map_err(|_| {
-            let message = format!("Too many questions in flight ({ASKS_MAX}). Wait for some answers, then retry.");
+            let message = format!("Too many peer requests in flight ({ASKS_MAX}). Wait for some answers, then retry.");
             Failure::new(Code::Overloaded, message)
         })
     }
@@ -43,7 +43,8 @@ impl Asks {
     /// gets too.
     pub fn answered(&self, ticket: u64, outcome: Outcome) -> Result<(), Failure> {
         let asked = self.answering.lock().open.remove(&ticket);
-        let asked = asked.ok_or_else(|| Failure::invalid(format!("No question {ticket} waits for an answer.")))?;
+        let asked =
+            asked.ok_or_else(|| Failure::invalid(format!("No pending peer request has the ticket {ticket}.")))?;
         let len = outcome.as_ref().map_or_else(|failure| failure.message.len(), Bytes::len);
         let checked =
             if len <= ASK_ANSWER_BYTES_MAX { Ok(()) } else { Err(too_large("answer", len, ASK_ANSWER_BYTES_MAX)) };
@@ -66,7 +67,7 @@ impl Asks {
             return Err(Failure::closed());
         }
         if state.open.len() >= ASKS_MAX {
-            let message = format!("This server's host has {ASKS_MAX} unanswered questions. Try again later.");
+            let message = format!("This server's host has {ASKS_MAX} pending peer requests. Try again later.");
             return Err(Failure::new(Code::Unavailable, message));
         }
         let ticket = state.next;

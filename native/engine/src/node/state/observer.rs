@@ -68,7 +68,7 @@ pub trait Observer: Send + Sync {
     /// The host of `from` asks this one; its answer goes to [`crate::node::Node::answer`] under `ticket`. An error rejects the
     /// question and says why. By default, all questions are rejected.
     fn asked(&self, _ticket: u64, _from: &str, _question: Bytes) -> Result<(), Failure> {
-        Err(Failure::new(Code::Unavailable, "This server's host takes no questions."))
+        Err(Failure::new(Code::Unavailable, "This server's application does not accept peer requests."))
     }
 
     /// Sends `datagram` to the server `to`, whose host passes it to [`crate::node::Node::deliver`]. False if it was dropped,

@@ -108,7 +108,7 @@ pub async fn finish_changes(core: Arc<Core>, raft: RaftNode) {
             tracing::warn!("A former leader left a membership change unfinished; completing it.");
         }
         let nothing_new = ChangeMembers::AddVoterIds(BTreeSet::new());
-        if let Err(failure) = continue_change(&raft, nothing_new).await
+        if let Err(failure) = continue_change(&raft, nothing_new, false).await
             && !told
         {
             tracing::warn!("Cannot complete the membership change yet: {failure}");
@@ -130,7 +130,7 @@ async fn finish_replacement(core: &Arc<Core>, raft: &RaftNode) {
     let finished = match runs {
         Ok(id) if id == voter => {
             let leaves = ChangeMembers::RemoveNodes([learner].into());
-            continue_change(raft, leaves).await
+            continue_change(raft, leaves, false).await
         }
         Ok(id) if id == learner => match as_learner(core, &member, false).await {
             Ok(stays) => join(core, raft, learner, member.clone(), !stays).await,
@@ -272,7 +272,7 @@ async fn take_vote(raft: &RaftNode, id: u64) -> Result<(), Failure> {
     if raft.voter_ids().count() == 1 {
         return Err(Failure::new(Code::Membership, "The only voter of a cluster cannot become a learner."));
     }
-    raft.change_membership(ChangeMembers::RemoveVoters([id].into()), true).await.map_err(refused)?;
+    continue_change(raft, ChangeMembers::RemoveVoters([id].into()), true).await?;
     // openraft lets a leader without a vote lead on (`step_down_watcher.rs`).
     match most_caught_up(raft, id) {
         Some(heir) if id == *raft.node_id() => raft.trigger().transfer_leader(heir).await.map_err(stopped),
@@ -294,15 +294,15 @@ async fn promote(raft: &RaftNode, id: u64, voter: bool, former: Vec<u64>) -> Res
     if changes.is_empty() {
         return Ok(());
     }
-    continue_change(raft, ChangeMembers::Batch(changes)).await
+    continue_change(raft, ChangeMembers::Batch(changes), false).await
 }
 
 /// Commits the next step of a change that has begun. openraft refuses it while the leader's lease has expired, which on
 /// a slow network is most of the time. `step` is idempotent, so repeating it also leaves a joint configuration.
-async fn continue_change(raft: &RaftNode, step: ChangeMembers<u64, Member>) -> Result<(), Failure> {
+async fn continue_change(raft: &RaftNode, step: ChangeMembers<u64, Member>, retain: bool) -> Result<(), Failure> {
     let deadline = Instant::now() + LEASE_TIMEOUT;
     loop {
-        match raft.change_membership(step.clone(), false).await {
+        match raft.change_membership(step.clone(), retain).await {
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))
                 if forward.reason == ForwardReason::LeaseExpired && Instant::now() < deadline => {}
             outcome => return outcome.map(drop).map_err(refused),
@@ -414,7 +414,10 @@ async fn transfer(core: &Arc<Core>, raft: &RaftNode, name: &str) -> Result<(), F
     // A leader that hands over takes no writes until somebody else is elected.
     let heir = present.get_node(&id).map_or("", |member| core.config.reach(&member.name, &member.address));
     about(core, heir).await.map_err(|failure| {
-        Failure::new(Code::Membership, format!("The leader stays: the server {name:?} does not answer. {failure}"))
+        Failure::new(
+            Code::Membership,
+            format!("Leadership was not transferred: the server {name:?} does not answer. {failure}"),
+        )
     })?;
     let mut leadership = core.leadership.subscribe();
     let term = leadership.borrow().term;

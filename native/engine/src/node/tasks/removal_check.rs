@@ -30,6 +30,7 @@ pub async fn watch(core: &Arc<Core>, raft: &RaftNode) {
         tokio::time::sleep(POLL_INTERVAL).await;
         core.problems.settle(Problem::Twice, TWICE_LASTS);
         let Some(forgotten) = hears_nobody(core, raft).await else { return std::future::pending().await };
+        let before_asking = core.diagnostics.arrivals.last();
         let members = if forgotten { members_without(core, raft).await } else { None };
         match members {
             Some(members) => {
@@ -38,7 +39,7 @@ pub async fn watch(core: &Arc<Core>, raft: &RaftNode) {
                     tracing::warn!("{failure}");
                 }
                 core.problems.set(Problem::TakenOut, failure);
-                last_append = core.diagnostics.arrivals.last();
+                last_append = before_asking;
                 leadership::refresh(core, raft);
             }
             // Without answers, nothing changes.
@@ -64,9 +65,9 @@ pub fn removed_error(core: &Core, members: &str) -> Failure {
     let message = match (&core.config.partitions, replaced) {
         (Some(_), true) => format!(
             "{cause} Stop this server and use the other directory, but keep {directory}: it may hold the only \
-             up-to-date replica of a partition. If partition N has been unavailable ever since, stop both servers, \
-             replace group-partition-N in the other directory with a copy of the one here, and run \
-             `quorate confirm-copy OTHER-DIRECTORY --force`."
+             up-to-date replica of a partition. If partitions have been unavailable ever since, stop both servers. \
+             For every one of them, replace group-partition-N in the other directory with a copy of the one here. \
+             Then run `quorate confirm-copy OTHER-DIRECTORY --force`, which confirms them all."
         ),
         (Some(_), false) => format!(
             "{cause} Stop it, or move its data directory {directory} aside and restart it to join again. Do not delete \

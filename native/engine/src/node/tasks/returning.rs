@@ -132,7 +132,7 @@ async fn resume(core: &Arc<Core>, former: &Former, answers: &[Answer]) -> Result
         let members = former.membership.nodes().map(|(id, member)| (*id, member.clone()));
         survivor::force_single_voter(core, *node, members.collect()).await?;
     }
-    tracing::info!("The copy lacks nothing that the other members know of: {name} continues with it.");
+    tracing::info!("The copy is up to date; {name} is resuming from it.");
     // In this order, see `bootstrap::settle`.
     let mut data = core.data.lock();
     let mut identity = core.identity.write();
