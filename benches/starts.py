@@ -19,6 +19,8 @@ from pathlib import Path
 PATIENCE_SECONDS = 60
 LOOK_SECONDS = 0.02
 RAFT_PORT_OFFSET = 10000
+# bin/quorate keeps its class data sharing archive below HOME.
+ENVIRONMENT = {name: os.environ[name] for name in ["PATH", "HOME"]}
 HELLO = Path(__file__).parent.parent / "tests/packages/Hello.java"
 
 
@@ -41,7 +43,7 @@ def is_ready(port: int) -> bool:
 def started(command: list[str]) -> Iterator[subprocess.Popen[str]]:
     """The process, in an empty folder, and without the caller's variables, which could name a real cluster."""
     with (tempfile.TemporaryDirectory() as folder,
-          subprocess.Popen(command, cwd=folder, env={"PATH": os.environ["PATH"]}, text=True, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process):
+          subprocess.Popen(command, cwd=folder, env=ENVIRONMENT, text=True, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process):
         try:
             yield process
         finally:
@@ -81,6 +83,8 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as classes:
         classpath = os.pathsep.join([classes, str(options.jar.resolve()), *libraries])
         subprocess.run(["javac", "-cp", classpath, "-d", classes, str(HELLO)], check=True)
+        # The first run creates the archive.
+        until_first_line([quorate, "help"])
         programs: dict[str, Callable[[], float]] = {
             "Clojure alone": lambda: until_first_line(["java", "-cp", classpath, "clojure.main", "-e", "1"]),
             "quorate help": lambda: until_first_line([quorate, "help"]),

@@ -2,8 +2,6 @@
 # Options for the JVMs of tests and checks, which mostly load classes and end after some seconds: half of the processor time. Without
 # MetaspaceSize, loading classes causes full collections.
 short_jvm="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:MetaspaceSize=256m"
-# A tenth less by fewer page faults. Where Linux has no huge pages, the JVM would print a warning.
 short_jvm+=" -XX:MaxNewSize=24m"
-if grep -qsF '[madvise]' /sys/kernel/mm/transparent_hugepage/enabled; then short_jvm+=" -XX:+UseTransparentHugePages"; fi
 # A fifth less for each start of Leiningen, which would load clojure.spec to check its own sources.
 export LEIN_JVM_OPTS=${LEIN_JVM_OPTS:-$short_jvm -Dclojure.spec.skip-macros=true}
