@@ -213,6 +213,9 @@ fi
 if [ "$failed" -ne 0 ]; then
     printf '\n=== Failures\n'
     cat "$failures"
+    # CI services often show only the end of the output.
+    printf '\n=== Failures in brief\n'
+    grep -E '^(FAIL|ERROR in|error|  actual:)|FAILED$|panicked at|: error:' "$failures" | cut -c1-200 | head -n 16
 fi
 printf '\n%d passed, %d failed, %d skipped\n' "$passed" "$failed" "$skipped"
 [ "$failed" -eq 0 ]

@@ -43,7 +43,7 @@ pub enum Measure {
 }
 
 impl Condition {
-    /// See [`Write::cluster_version`].
+    /// See [`Write::level`].
     fn level(&self) -> u16 {
         matches!(self, Condition::Unchanged(_) | Condition::AtMost(..)).into()
     }
