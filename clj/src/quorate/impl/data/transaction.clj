@@ -98,12 +98,18 @@
 (defn join!
   "Enlists a participant, such as a queue operation on the store `rt`, in the transaction. `part` has encoded `:guards`
   and `:writes`; `:refused`, which receives what a failed guard found and either throws or returns to request a retry;
-  and optionally `:done`, called with no arguments after commit."
+  and optionally `:done`, called with no arguments after commit. If one of its writes exceeds a limit, `:refused`
+  receives the total. Participants keep their order, except that those with `:first?` precede the others."
   [^Transaction t rt part]
   (when-not (identical? rt (.-rt ^Cache (.-cache t)))
     (throw (IllegalStateException. "All operations in a d/dosync must use the same store.")))
   (.add ^ArrayList (.-participants t) part)
   nil)
+
+(defn participants
+  "The participants that have joined this attempt so far, oldest first."
+  [^Transaction t]
+  (vec (.-participants t)))
 
 ;; -------------------------------------------------------------------------------------------------------- commit
 
@@ -144,24 +150,27 @@
   (let [outcome @(change/send! (.-rt cache) :dosync (if grant (with-fence grant guards) guards) writes timeout-ms)]
     (if grant (fence/outcome outcome) outcome)))
 
+(defn- owned
+  "A vector of `[(owner x) operation]` for each of the `(operations x)` of each `x` in `xs`."
+  [owner operations xs]
+  (vec (for [x xs, operation (operations x)] [(owner x) operation])))
+
 (defn- commit!
   "Commits the transaction, or returns false on a conflict. A read-only one completes locally unless `confirmed?`."
   [^Cache cache ^Transaction t confirmed? grant timeout-ms]
-  (let [drafts       (vec (.-drafts t))
+  (let [drafts (vec (.-drafts t))
+        parts  (sort-by (complement :first?) (participants t))
         ;; Encode the writes before the guards, because encoding may extend the read set.
-        participants (vec (.-participants t))
-        writes       (-> []
-                         (into (mapcat #(source-writes cache %)) drafts)
-                         (into (mapcat :writes) participants))
-        guards       (-> []
-                         (into (mapcat (fn [used] (map #(vector (key used) %) (source-guards t used)))) drafts)
-                         (into (mapcat (fn [part] (map #(vector part %) (:guards part)))) participants))]
+        writes (into (owned key #(source-writes cache %) drafts) (owned identity :writes parts))
+        guards (into (owned key #(source-guards t %) drafts) (owned identity :guards parts))]
     (or (and (empty? writes) (or (not confirmed?) (empty? guards)))
-        (let [{:keys [succeeded? failed-guard current]} (command! cache grant (mapv second guards) writes timeout-ms)]
+        (let [{:keys [succeeded? failed-guard current]}
+              (command! cache grant (mapv second guards) (mapv second writes) timeout-ms)]
           (run! #(.join (cache/ready (key %))) drafts)
           (if succeeded?
-            (run! (fn [{:keys [done]}] (when done (done))) participants)
-            (let [[owner _ :as failed] (nth guards failed-guard)]
+            (run! (fn [{:keys [done]}] (when done (done))) parts)
+            ;; An index beyond the guards identifies a write that exceeded a limit.
+            (let [[owner _ :as failed] (nth (into guards writes) failed-guard)]
               (if (map? owner)
                 ((:refused owner) current)
                 (prepare-retry! cache failed current timeout-ms))))
