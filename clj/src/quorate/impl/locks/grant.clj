@@ -7,6 +7,7 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.locks.lease :as lease]
             [quorate.impl.locks.wait-queue :as wait-queue]
             [quorate.impl.node :as node]
             [quorate.impl.reloadable :refer [defrecord-once]]
@@ -25,6 +26,8 @@
 (def ^:private ^:const command-timeout-ms "How long the engine retries a lock command." 86400000)
 (def ^:private ^:const retry-ms "Delay before retrying a failed command." 500)
 (def ^:private ^:const poll-ms "How often a grant with :on-lost is checked." 500)
+
+(def no-deadline "As the `wait-ms` of [[acquire!]], disables the timeout." Long/MAX_VALUE)
 
 (defn- runtime [store]
   (:quorate.raft/runtime store))
@@ -70,24 +73,8 @@
 
 ;; ------------------------------------------------------------------------------------------------------- grants
 
-(defn- session-left
-  "Returns `[ms revision]`: a lower bound on the session's remaining time, and the revision at which it started."
-  [rt]
-  (let [in (wire/buffer (node/control rt wire/op-session-left (byte-array 0)))]
-    [(.getLong in) (.getLong in)]))
-
-(defn- certain?
-  "True if the grant's session cannot have expired yet."
-  [{:keys [token inside]}]
-  (let [rt    (runtime (:store inside))
-        ;; A write keeps its session alive for at least this long.
-        fresh (min (node/limit rt :session-ms) (long (:session-ms (:config rt) Long/MAX_VALUE)))]
-    (or (< (- (System/nanoTime) (long (:since-ns inside))) (* 1000000 fresh))
-        (try
-          (let [[left began] (session-left rt)]
-            (and (pos? (long left)) (>= (long token) (long began))))
-          (catch clojure.lang.ExceptionInfo _
-            false)))))
+(defn- certain? [{:keys [token inside]}]
+  (lease/alive? (runtime (:store inside)) token (:since-ns inside)))
 
 (defn- end!
   "Moves a held grant to `state` and unregisters it from the wait queue. Returns true if it was held."

@@ -1,0 +1,30 @@
+(ns quorate.impl.locks.lease
+  "Tells whether this node's session, which owns its locks, jobs and ephemeral keys, is certain to be alive."
+  (:require [quorate.impl.codec.wire :as wire]
+            [quorate.impl.node :as node]))
+
+(set! *warn-on-reflection* true)
+(set! *unchecked-math* :warn-on-boxed)
+
+(defn- recent?
+  "A write keeps its session alive for a while, which covers the time until the first keepalive."
+  [rt ^long sent-ns]
+  (let [ms (min (node/limit rt :session-ms) (long (:session-ms (:config rt) Long/MAX_VALUE)))]
+    (< (- (System/nanoTime) sent-ns) (* 1000000 ms))))
+
+(defn- renewed? [rt ^long revision]
+  (try
+    (let [in      (wire/buffer (node/control rt wire/op-session-left (byte-array 0)))
+          left-ms (.getLong in)
+          began   (.getLong in)]
+      (and (pos? left-ms) (>= revision began)))
+    (catch clojure.lang.ExceptionInfo _
+      ;; The engine has closed or failed, so it sends no keepalives.
+      false)))
+
+(defn alive?
+  "True if the session that owns the write at `revision` cannot have expired yet. `sent-ns` is `System/nanoTime` from
+  before that write was submitted. Never blocks. The result can turn true again if the session survives an outage."
+  [rt revision sent-ns]
+  (and (not (node/closed? rt))
+       (or (recent? rt (long sent-ns)) (renewed? rt (long revision)))))
