@@ -7,8 +7,9 @@
       2  a plain byte array
       3  the user's id, then the entry: `u32` length (little-endian) · the id as EDN text · a value of format 1 or 2
       4  numbers that the key-value store puts before an appended value, see [[numbers]], then a value of format 1 or 2
+      5  a dead letter made by the engine, see `quorate.impl.codec.dead-letter`
 
-  Numbers 5 and up are reserved for later versions; reading one is an error that says so.
+  Numbers 6 and up are reserved for later versions; reading one is an error that says so.
 
   Each node can add types to EDN, see [[types]]; by default the functions here only know the plain ones."
   (:require [clojure.java.io :as io]
@@ -33,6 +34,10 @@
 (def ^:const format-command "The user's id, and the entry." 3)
 
 (def ^:const format-numbered "Numbers of the key-value store, and a value." 4)
+
+(def ^:const format-dead-letter "A dead letter made by the engine." 5)
+
+(def ^:private ^:const taken-mask "The top two bits of `taken` are the engine's flags." 0x3fffffff)
 
 (def ^:private ^:const numbers-bytes "Bytes before the value: the format, u32, three times u64." 29)
 
@@ -138,7 +143,7 @@
   [^bytes bytes]
   (when (and (>= (alength bytes) (long numbers-bytes)) (= (long format-numbered) (long (aget bytes 0))))
     (let [in (.order (ByteBuffer/wrap bytes) ByteOrder/LITTLE_ENDIAN)]
-      [(bit-and (.getInt in 1) 0xffffffff) (.getLong in 5) (.getLong in 13) (.getLong in 21)])))
+      [(bit-and (.getInt in 1) taken-mask) (.getLong in 5) (.getLong in 13) (.getLong in 21)])))
 
 (defn number
   "The second of the [[numbers]] in `bytes`, or 0: fast, for each entry that is read."

@@ -3,10 +3,12 @@
   `native/engine/src/kv/op.rs`. A *coder* converts keys and values to bytes: typed values, or plain byte arrays."
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.instants :as instants]
             [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.reloadable :refer [defprotocol-once]])
   (:import (java.nio ByteBuffer)
+           (java.time Instant)
            (java.util Arrays List Map)))
 
 (set! *warn-on-reflection* true)
@@ -72,7 +74,7 @@
   "guard: [:exists k], [:absent k], [:value k v], [:mod-revision k n], [:create-revision k n], [:unchanged prefix n] or [:at-most prefix what n]")
 
 (def ^:private write-forms
-  "write: [:put k v], [:put k v {:ttl-ms n}], [:delete k], [:add k n], [:get k], [:append prefix v], [:take prefix aside n] or [:declare prefix]")
+  "write: [:put k v], [:put k v {:ttl-ms n}], [:delete k], [:add k n], [:get k], [:append prefix v], [:take prefix aside n], [:declare prefix] or [:undeclare prefix]")
 
 (defn- items
   "The elements of `x`, a Clojure or Java list or vector; nil for anything else."
@@ -128,23 +130,71 @@
     (bad "write: raw values do not support :add" write))
   (wire/u64! out n))
 
+(def expiry-options
+  "The options of :put and :add that determine when the key expires."
+  #{:ttl-ms :expires-at :while-alive? :keep-ttl?})
+
+(defn check-expiry
+  "Throws ex-info `:raft/invalid` if the [[expiry-options]] in `opts` contradict each other."
+  [{:keys [ttl-ms expires-at while-alive?] :as opts}]
+  (when (if ttl-ms (or expires-at while-alive?) (and expires-at while-alive?))
+    (let [[one other] (filter opts [:ttl-ms :expires-at :while-alive?])]
+      (throw (errors/error :raft/invalid (str "A key has only one expiry: use either " one " or " other ", not both.")
+                           {:key other})))))
+
+(defn- check-options [known opts write]
+  (when-not (or (nil? opts) (and (map? opts) (every? known (clojure.core/keys opts))))
+    (bad "write: its options are :ttl-ms, :expires-at, :while-alive? and :keep-ttl?" write))
+  (check-expiry opts))
+
+(defn- expires? [{:keys [ttl-ms expires-at while-alive?]}]
+  (or ttl-ms expires-at while-alive?))
+
+(defn- life! [out {:keys [ttl-ms expires-at while-alive?]} write]
+  (cond
+    while-alive?      (wire/u8! out 1)
+    expires-at        (if (instants/instant expires-at)
+                        (-> out (wire/u8! 3) (wire/u64! (instants/epoch-ms expires-at)))
+                        (bad (str "write: :expires-at is " instants/description) write))
+    (nil? ttl-ms)     (wire/u8! out 0)
+    (pos-int? ttl-ms) (-> out (wire/u8! 2) (wire/u64! ttl-ms))
+    :else             (bad "write: :ttl-ms is a positive whole number of milliseconds" write)))
+
+(def ^:private put-options (conj expiry-options :home))
+
 (defn- put!
-  "A put; with `:ttl-ms` or `:while-alive?` in `life` one that ends by itself, or, with `:home`, gets that key then."
-  [coder out k v {:keys [ttl-ms while-alive? home] :as life} write]
-  (when-not (or (nil? life) (and (map? life) (every? #{:ttl-ms :while-alive? :home} (clojure.core/keys life))))
-    (bad write-forms write))
-  (wire/u8! out (cond home 10, (or ttl-ms while-alive?) 9, :else 1))
+  "A put with the [[expiry-options]] in `life`. With `:home`, the entry moves to that key instead of expiring."
+  [coder out k v {:keys [ttl-ms keep-ttl? home] :as life} write]
+  (check-options put-options life write)
+  (wire/u8! out (cond home 10, keep-ttl? 12, (expires? life) 9, :else 1))
   (wire/blob! out (key-bytes coder k))
   (wire/blob! out (value-bytes coder v))
   (cond
-    home                      (if (and (pos-int? ttl-ms) (not while-alive?))
-                                (-> out (wire/u64! ttl-ms) (wire/blob! (key-bytes coder home)))
-                                (bad "write: with :home it needs :ttl-ms, a positive whole number of milliseconds" write))
-    (and ttl-ms while-alive?) (bad "write: use either :ttl-ms or :while-alive?, not both" write)
-    while-alive?              (wire/u8! out 1)
-    (nil? ttl-ms)             nil
-    (pos-int? ttl-ms)         (-> out (wire/u8! 2) (wire/u64! ttl-ms))
-    :else                     (bad "write: :ttl-ms is a positive whole number of milliseconds" write)))
+    home (if (and (pos-int? ttl-ms) (not keep-ttl?))
+           (-> out (wire/u64! ttl-ms) (wire/blob! (key-bytes coder home)))
+           (bad "write: with :home it needs :ttl-ms, a positive whole number of milliseconds" write))
+    (or keep-ttl? (expires? life) (false? ttl-ms)) (life! out life write)))
+
+(defn- add! [coder out k n {:keys [keep-ttl?] :as life} write]
+  (check-options expiry-options life write)
+  (let [plain? (not (or keep-ttl? (expires? life)))]
+    (wire/u8! out (if plain? 3 13))
+    (wire/blob! out (key-bytes coder k))
+    (number! coder out n write)
+    (when-not plain?
+      (wire/u8! out (if keep-ttl? 1 0))
+      (life! out life write))))
+
+(defn version-2-feature
+  "Names what `write` needs cluster version 2 for, or returns nil. Does not look into `[:raw bytes]`."
+  [write]
+  (let [[kind _ _ life] (items write)]
+    (cond
+      (= :undeclare kind)                 "The write :undeclare"
+      (not (map? life))                   nil
+      (:expires-at life)                  "The option :expires-at"
+      (:keep-ttl? life)                   "The option :keep-ttl?"
+      (and (= :add kind) (expires? life)) "Adding to a key with :ttl-ms or :while-alive?")))
 
 (def ^:private vector-end "What the key of a vector ends with." (byte-array 1))
 
@@ -184,16 +234,17 @@
 
 (defn- key-write! [coder out write]
   (let [found           (items write)
-        [kind k v life] (if (and (= 4 (count found)) (= :put (nth found 0)))
+        [kind k v life] (if (and (= 4 (count found)) (#{:put :add} (nth found 0)))
                           found
-                          (parts write-forms write #{:delete :get :declare} 3))]
+                          (parts write-forms write #{:delete :get :declare :undeclare :raw} 3))]
     (case kind
       :put    (put! coder out k v life write)
       :delete (do (wire/u8! out 2)
                   (wire/blob! out (key-bytes coder k)))
-      :add    (do (wire/u8! out 3)
-                  (wire/blob! out (key-bytes coder k))
-                  (number! coder out v write))
+      :add    (add! coder out k v life write)
+      :raw    (if (bytes? k) (wire/raw! out k) (bad write-forms write))
+      :undeclare (do (wire/u8! out 11)
+                     (wire/blob! out (prefix-bytes coder k)))
       :declare (do (wire/u8! out 7)
                    (wire/blob! out (prefix-bytes coder k)))
       :get    (do (wire/u8! out 8)
@@ -262,6 +313,10 @@
           changed (.getLong in)]
       {:value (value-of coder (wire/take-blob in)), :create-revision created, :mod-revision changed})))
 
+(defn- taken [coder ^ByteBuffer in]
+  (vec (repeatedly (.getInt in) (fn [] {:key   (key-of coder (wire/take-blob in))
+                                        :value (value-of coder (wire/take-blob in))}))))
+
 (defn- result [coder ^ByteBuffer in]
   (case (long (.get in))
     1 {:existed? (flag in)}
@@ -269,8 +324,9 @@
     3 {:count (.getInt in), :more? (flag in)}
     4 (found coder in)
     5 {:key (key-of coder (wire/take-blob in))}
-    6 {:entries (vec (repeatedly (.getInt in) (fn [] {:key   (key-of coder (wire/take-blob in))
-                                                     :value (value-of coder (wire/take-blob in))})))}))
+    6 {:entries (taken coder in)}
+    7 (let [again? (flag in)]
+        {:entries (taken coder in), :again? again?})))
 
 (defn- results [coder ^ByteBuffer in]
   (let [n (bit-and (.getShort in) 0xffff)]
@@ -353,6 +409,25 @@
   ^bytes [coder consistency prefix]
   (-> (wire/sink) (wire/u8! consistency) (wire/u8! 7) (wire/blob! (prefix-bytes coder prefix)) wire/built))
 
+(defn ttl-request
+  "Asks when `k` expires; see [[ttl-answer]]."
+  ^bytes [coder consistency k]
+  (-> (wire/sink) (wire/u8! consistency) (wire/u8! 9) (wire/blob! (key-bytes coder k)) wire/built))
+
+(defn ttl-answer
+  "nil for a missing key, else `{}`, `{:ttl-ms left}`, `{:expires-at Instant}` or `{:ephemeral? true}`."
+  [payload]
+  (let [{:keys [expires-at] :as expiry} (:value (get-answer typed payload))]
+    (cond-> expiry expires-at (assoc :expires-at (Instant/ofEpochMilli expires-at)))))
+
+(defn declared-request
+  "Lists up to `limit` declared prefixes (0: as many as fit) that begin with the encoded `prefix` and, unless it is nil,
+  follow the encoded prefix `after`; see [[declared-answer]]."
+  ^bytes [consistency prefix after limit]
+  (let [out (-> (wire/sink) (wire/u8! consistency) (wire/u8! 8) (wire/blob! prefix) (wire/u8! (if after 1 0)))]
+    (some->> after (wire/blob! out))
+    (-> out (wire/u32! limit) wire/built)))
+
 (defn scan-request ^bytes [coder consistency prefix {:keys [after limit keys-only?] :as opts}]
   (let [out (wire/sink)]
     (-> out (wire/u8! consistency) (wire/u8! 2) (wire/blob! (prefix-bytes coder prefix)))
@@ -389,6 +464,16 @@
    (let [{:keys [entries more?] :as answer} (scanned-all coder (wire/buffer payload) keys-only? others)]
      (cond-> answer
        (and more? (seq entries)) (assoc :next (:key (peek entries)))))))
+
+(def ^:private totals
+  (reify Coder
+    (key-of [_ bytes] bytes)
+    (value-of [_ bytes] (value-of typed bytes))))
+
+(defn declared-answer
+  "As [[scan-answer]]; each `:key`, and `:next`, is an encoded prefix, and each `:value` the map of its totals."
+  [payload]
+  (scan-answer totals false payload))
 
 (defn next-after
   "The last key in the `payload` of a scan with more behind it, else nil. The scan must be one with values. Decodes nothing, so that the next

@@ -3,9 +3,11 @@
   (:require [clojure.string :as str]
             [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.instants :as instants]
             [quorate.impl.config.from-java :as from-java]
             [quorate.impl.config.suggest :as suggest])
-  (:import (java.util Map)))
+  (:import (java.time ZoneId)
+           (java.util Map)))
 
 (set! *warn-on-reflection* true)
 
@@ -15,6 +17,8 @@
 
 (def ^:private revision ["a revision (a non-negative integer)" nat-int?])
 
+(def ^:private instant [instants/description instants/instant])
+
 (def ^:private meanings
   "A description and a predicate for each option's valid values. Unlisted options accept anything, including nil."
   {:timeout-ms    ["a positive whole number of milliseconds" pos-int?]
@@ -22,6 +26,17 @@
    :learner?      flag
    :ttl-ms        ["a positive whole number of milliseconds" pos-int?]
    :while-alive?  flag
+   :expires-at    instant
+   :keep-ttl?     flag
+   :at            instant
+   :start-at      instant
+   :every-ms      ["a whole number of milliseconds, at least 1000" #(and (int? %) (<= 1000 (long %)))]
+   :cron          ["a cron expression, such as \"0 3 * * *\"" string?]
+   :zone          ["a ZoneId or its name, such as \"Europe/Paris\"" #(or (string? %) (instance? ZoneId %))]
+   :replace?      flag
+   :state         [":ready, :delayed or :held" #{:ready :delayed :held}]
+   :grace-ms      ["a non-negative number of milliseconds" nat-int?]
+   :auto-commit?  flag
    :permits       ["a positive integer" pos-int?]
    :on-lost       ["a function" ifn?]
    :attempts      ["a positive integer" pos-int?]

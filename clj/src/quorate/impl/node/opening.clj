@@ -149,6 +149,7 @@
              :last-raft-state (atom nil)
              :kv-watches      (atom {})
              :kv-probes       (atom {})
+             :cluster-version (atom {:version 0})
              :cache           (atom nil)   ; of quorate.impl.data.cache
              :wait-queues     (atom {})
              :queues          (atom {})

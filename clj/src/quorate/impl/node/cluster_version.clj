@@ -1,0 +1,78 @@
+(ns quorate.impl.node.cluster-version
+  "The cluster version as this node sees it. The engine holds back commands that the cluster does not support yet, so
+  safety never depends on these functions: they choose between old and new commands, and fail early."
+  (:require [clojure.string :as str]
+            [quorate.impl.codec.errors :as errors]
+            [quorate.impl.node :as node]))
+
+(set! *warn-on-reflection* true)
+
+(def ^:const latest "The highest cluster version that this release supports." 2)
+
+(def ^:private releases {1 "0.3.0", 2 "0.4.0"})
+
+(def ^:private ^:const poll-ms 5)
+
+(def ^:private ^:const grace-ns "How long a leader gets to raise the version." 5000000000)
+
+(defn- observe!
+  "Refreshes and returns the runtime's `:cluster-version`. `:since` is when the rest of it last changed."
+  [{:keys [cluster-version] :as rt}]
+  (let [{:keys [level level-behind leader] :or {level 0}} (node/status rt)
+        now (System/nanoTime)]
+    (swap! cluster-version
+           (fn [old]
+             (let [new (assoc old
+                              :version (max (long level) (long (:version old)))
+                              :behind  level-behind
+                              :leader? (some? leader))]
+               (cond-> new (not= old new) (assoc :since now)))))))
+
+(defn- reached? [state version]
+  (<= (long version) (long (:version state))))
+
+(defn- held-back?
+  "True if the version is not about to rise. The members of a new cluster, at version 0, count as behind until they
+  first answer."
+  [{:keys [version behind leader? since]}]
+  (and leader?
+       (or (and (seq behind) (pos? (long version)))
+           (< grace-ns (- (System/nanoTime) (long since))))))
+
+(defn at-least?
+  "True if the cluster is known to have reached `version`. Never blocks."
+  [rt version]
+  (or (reached? @(:cluster-version rt) version) (reached? (observe! rt) version)))
+
+(defn require!
+  "Throws ex-info `:raft/unavailable`, in a sentence that begins with `what`, if members keep the cluster below
+  `version`. Never blocks: while the version is still unknown it returns, and the engine holds the command back."
+  [rt version what]
+  (when-not (at-least? rt version)
+    (let [{:keys [behind] :as state} @(:cluster-version rt)]
+      (when (and (held-back? state) (not (reached? state version)))
+        (throw (errors/error :raft/unavailable
+                             (str what " needs cluster version " version ", but the cluster stays at version "
+                                  (:version state) " until every member runs Quorate " (releases version) " or later"
+                                  (when (seq behind) (str "; upgrade, start or remove " (str/join ", " behind)))
+                                  ".")
+                             {:cluster-version (:version state), :required-version version, :behind (vec behind)}))))))
+
+(defn await-known!
+  "Waits until the cluster has the [[latest]] version or members hold it back, for at most `timeout-ms`. Returns true
+  if it has that version."
+  [rt timeout-ms]
+  (let [start (System/nanoTime)]
+    (loop []
+      (cond
+        (at-least? rt latest)
+        true
+
+        (or (held-back? @(:cluster-version rt))
+            (node/closed? rt)
+            (<= (long timeout-ms) (quot (- (System/nanoTime) start) 1000000)))
+        false
+
+        :else
+        (do (Thread/sleep (long poll-ms))
+            (recur))))))
