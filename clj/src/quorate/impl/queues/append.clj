@@ -5,11 +5,10 @@
             [quorate.impl.node :as node]
             [quorate.impl.queues.backpressure :as backpressure]
             [quorate.impl.queues.entries :as entries]
+            [quorate.impl.queues.futures :as futures]
             [quorate.impl.threads.background :as background]
             [quorate.impl.threads.runner :as runner])
-  (:import (java.util.concurrent CompletableFuture)
-           (java.util.function BiConsumer)
-           (quorate.impl Answer)))
+  (:import (quorate.impl Answer)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -26,86 +25,75 @@
                 (assoc data :name target-name)))
 
 ;; An append request is a map:
-;;     :writes     the encoded writes
-;;     :limits     returns the current capacity guards
-;;     :check      for deduplication: nil or `[[:absent k] f]`, where `(f)` is the result if k exists
-;;     :there?     returns whether k exists on the local replica
-;;     :result     maps the outcome to the result
-;;     :why-full   returns the error to raise on timeout
+;;     :writes       the encoded writes
+;;     :result       maps the outcome to the result
+;;     :why-full     returns the error to raise on timeout; may block
+;;     :subscribe!   see [[backpressure/wait!]]
+;;     :while        optional: a grant that fences the write
+;; Before cluster version 2, the client supplies the guards:
+;;     :limits       returns the current capacity guards, or a future of them
+;;     :check        `[guard result]`: if the guard fails, the append is a duplicate with that result
+
+(defn- limit-guards ^Answer [{:keys [limits]}]
+  (futures/then (futures/completed nil) (fn [_] (when limits (limits)))))
+
+(defn- submit! [{:keys [rt]} timeout-ms {:keys [writes limits check] :as request}]
+  (let [send! #(entries/submit! rt :append (into (if check [(first check)] []) %) writes timeout-ms (:while request))]
+    (if limits
+      (futures/then (limit-guards request) send!)
+      (send! nil))))
 
 (defn- attempt!
   "Submits the request once. Completes `out`, or calls `(on-full seen)`; see [[backpressure/seen]]."
-  [rt backpressure timeout-ms {:keys [writes limits check result]} ^Answer out on-full]
-  (try
-    (let [seen   (backpressure/seen backpressure)
-          guards (into (if check [(first check)] []) (limits))]
-      (.whenComplete (entries/submit! rt :append guards writes timeout-ms)
-                     (reify BiConsumer
-                       (accept [_ outcome failure]
-                         (try
-                           (cond failure                                   (.completeExceptionally out failure)
-                                 (:succeeded? outcome)                     (.complete out (result outcome))
-                                 (and check (= 0 (:failed-guard outcome))) (.complete out ((second check)))
-                                 :else                                     (on-full seen))
-                           (catch Throwable t
-                             (.completeExceptionally out t)))))))
-    (catch Throwable t
-      (.completeExceptionally out t))))
+  [target timeout-ms {:keys [check result] :as request} ^Answer out on-full]
+  (let [seen (backpressure/seen target)]
+    (futures/on-complete! (submit! target timeout-ms request)
+                          (fn [outcome failure]
+                            (try
+                              (cond failure                                   (.completeExceptionally out failure)
+                                    (:succeeded? outcome)                     (.complete out (result outcome))
+                                    (and check (= 0 (:failed-guard outcome))) (.complete out (second check))
+                                    :else                                     (on-full seen))
+                              (catch Throwable t
+                                (.completeExceptionally out t)))))))
 
-(defn- limited!
-  "Appends subject to a limit. No attempt starts after `timeout-ms`, but one in flight may take that long again,
-  because its outcome must be known before reporting that nothing was written."
-  ^Answer [rt backpressure timeout-ms {:keys [why-full] :as request}]
-  (let [out   (node/answer rt)
-        phase (atom :waiting) ; or :in-flight or :late
-        full! (fn [] (.completeExceptionally out (try (why-full) (catch Throwable t t))))
-        retry (fn retry []
-                (when (and (not (.isDone out)) (compare-and-set! phase :waiting :in-flight))
-                  (attempt! rt backpressure timeout-ms request out
-                            (fn [seen]
-                              (if (compare-and-set! phase :in-flight :waiting)
-                                (do (backpressure/wait! backpressure seen retry)
-                                    (when (.isDone out) (backpressure/leave! backpressure retry)))
-                                ;; `why-full` may block on a read, so leave the callback thread.
-                                (runner/later! 0 full!))))))]
-    (retry)
-    (let [timer (background/later! rt timeout-ms (fn []
-                                                   (when (= :waiting (first (reset-vals! phase :late)))
-                                                     (full!))))]
-      (.whenComplete out (reify BiConsumer
-                           (accept [_ _ _]
-                             (.cancel ^CompletableFuture timer false)
-                             (backpressure/leave! backpressure retry)))))
-    out))
-
-(defn- plain!
-  "Appends without a limit."
-  ^Answer [rt timeout-ms {:keys [writes check result]}]
-  (let [out (node/answer rt)]
-    (.whenComplete (entries/submit! rt :append (if check [(first check)] []) writes timeout-ms)
-                   (reify BiConsumer
-                     (accept [_ outcome failure]
-                       (cond
-                         failure               (.completeExceptionally out failure)
-                         (:succeeded? outcome) (.complete out (result outcome))
-                         :else                 (.complete out ((second check)))))))
-    out))
-
-(defn- join!
-  "Enlists the request in the transaction `t`, which fails if the target is full."
-  [t rt {:keys [writes limits check there? why-full]}]
-  (let [retry (fn [_] nil)]
-    (if (and check (there?))
-      (transaction/join! t rt {:guards [(into [:exists] (rest (first check)))], :refused retry})
-      (do (when check
-            (transaction/join! t rt {:guards [(first check)], :refused retry}))
-          (transaction/join! t rt {:guards (limits), :writes writes, :refused (fn [_] (throw (why-full)))})))))
+(defn- await-capacity!
+  "Retries a refused request. No attempt starts after `left-ms`, but one in flight may finish, because its outcome must
+  be known before reporting that nothing was written."
+  [{:keys [rt] :as target} timeout-ms left-ms {:keys [why-full subscribe!] :as request} ^Answer out seen]
+  (let [phase (atom :in-flight)] ; or :waiting or :late
+    (letfn [(full! []
+              (.completeExceptionally out (if (node/closed? rt)
+                                            (errors/error :raft/shutdown "The store was closed.")
+                                            (try (why-full) (catch Throwable t t)))))
+            (park! [seen]
+              (if (compare-and-set! phase :in-flight :waiting)
+                (do (backpressure/wait! target subscribe! seen retry)
+                    (when (.isDone out) (backpressure/leave! target retry false)))
+                ;; `why-full` may block on a read, so leave the callback thread.
+                (background/later! rt 0 full!)))
+            (retry []
+              (when (and (not (.isDone out)) (compare-and-set! phase :waiting :in-flight))
+                (try
+                  (attempt! target timeout-ms request out park!)
+                  (catch Throwable t
+                    (.completeExceptionally out t)))))]
+      (runner/cancel-with! out (background/later! rt left-ms #(when (= :waiting (first (reset-vals! phase :late)))
+                                                                (full!))))
+      (futures/on-complete! out (fn [_ failure] (backpressure/leave! target retry (nil? failure))))
+      (park! seen))))
 
 (defn add!
-  "Submits an append request. Returns a CompletableFuture of its result, or nil in a transaction."
-  ^Answer [rt backpressure timeout-ms request]
+  "Submits an append request to `target`; see `catalog/target`. Returns a CompletableFuture of its result. In a
+  transaction it returns nil, and the transaction fails if the target is full."
+  ^Answer [{:keys [rt] :as target} timeout-ms {:keys [writes why-full] :as request}]
   (if-let [t (transaction/running-here)]
-    (join! t rt request)
-    (if (seq ((:limits request)))
-      (limited! rt backpressure timeout-ms request)
-      (plain! rt timeout-ms request))))
+    (entries/join! t rt (:while request)
+                   {:guards @(limit-guards request), :writes writes, :refused (fn [_] (throw (why-full)))})
+    (let [out   (node/answer rt)
+          start (System/nanoTime)]
+      (attempt! target timeout-ms request out
+                (fn [seen]
+                  (let [left-ms (- (long timeout-ms) (quot (- (System/nanoTime) start) 1000000))]
+                    (await-capacity! target timeout-ms (max 0 left-ms) request out seen))))
+      out)))

@@ -4,7 +4,9 @@
       [:quorate.queues/queue name :ready r p & id]   a job, written at revision r as write p, with an optional id
       [:quorate.queues/queue name :held r p & id]    a job held by a consumer
       [:quorate.queues/queue name :later r p & id]   a delayed job
-      [:quorate.queues/id name id]                   true while a job with this id exists
+      [:quorate.queues/id name id]                   [r p] of the job with this id (0.3.0: true)
+      [:quorate.queues/options kind name]            stored options; see `quorate.impl.queues.catalog`
+      [:quorate.queues/schedule name id]             a recurring job
       [:quorate.queues/log name r p]                 a log entry
       [:quorate.queues/reader name reader]           a reader's position; see `quorate.impl.queues.reader`
       [:quorate.queues/readers name]                 the number of readers
@@ -12,18 +14,22 @@
 
   Keys and values are passed as bytes; see `quorate.impl.data.encoded`."
   (:require [quorate.impl.codec :as codec]
-            [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.data.change :as change]
             [quorate.impl.data.encoded :as encoded]
-            [quorate.impl.node :as node])
+            [quorate.impl.data.transaction :as transaction]
+            [quorate.impl.locks.fence :as fence]
+            [quorate.impl.node :as node]
+            [quorate.impl.queues.futures :as futures])
   (:import (java.util Arrays)
            (quorate.impl Answer)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
+
+(def no-bytes "An empty field of a command." (byte-array 0))
 
 (defn key-bytes
   "Encodes the key `k`. Throws ex-info `:raft/unreadable`."
@@ -56,10 +62,37 @@
   ;; The remaining elements decode as a vector of their own.
   (keys/decode (replace-prefix k from (byte-array [kv-op/typed-space 0x30]))))
 
+(defn element-bytes
+  "Encodes `x` as one element of a key."
+  ^bytes [x]
+  (let [suffix (key-suffix [x])]
+    (Arrays/copyOf suffix (dec (alength suffix)))))
+
+(defn element-of
+  "Decodes [[element-bytes]]."
+  [^bytes element]
+  (first (position-of (Arrays/copyOf element (inc (alength element))) no-bytes)))
+
+(defn- fence-guard [grant]
+  (let [[[kind entry token]] (:if (fence/guarded nil grant))]
+    [kind (key-bytes entry) token]))
+
 (defn submit!
-  "Submits `writes` under `guards`. Returns a CompletableFuture of the outcome, see [[kv-op/outcome]]."
-  ^Answer [rt operation guards writes timeout-ms]
-  (change/send! rt operation guards writes timeout-ms))
+  "Submits `writes` under `guards`, fenced by `grant` unless it is nil. Returns a CompletableFuture of the outcome, see
+  [[kv-op/outcome]]. Fails with ex-info `:locks/lost`."
+  (^Answer [rt operation guards writes timeout-ms]
+   (change/send! rt operation guards writes timeout-ms))
+  (^Answer [rt operation guards writes timeout-ms grant]
+   (if grant
+     (futures/then (submit! rt operation (into [(fence-guard grant)] guards) writes timeout-ms) fence/outcome)
+     (submit! rt operation guards writes timeout-ms))))
+
+(defn join!
+  "Like [[transaction/join!]], but fences the transaction by `grant` unless it is nil."
+  [t rt grant part]
+  (when grant
+    (transaction/join! t rt {:guards [(fence-guard grant)], :refused (fn [_] (fence/outcome {:failed-guard 0}))}))
+  (transaction/join! t rt part))
 
 (defn declare!!
   "Makes the store maintain totals for `prefix`. Blocks."
@@ -71,17 +104,22 @@
   ^Answer [rt request timeout-ms decode]
   (node/request! rt wire/read-kind :queues request timeout-ms decode))
 
+(defn get!
+  "A CompletableFuture of the entry at the key `k`, or of nil; see [[kv-op/get-answer]]."
+  ^Answer [rt consistency k timeout-ms]
+  (ask! rt (kv-op/get-request encoded/coder (get wire/consistencies consistency) k) timeout-ms
+        (fn [payload] (kv-op/get-answer encoded/coder payload))))
+
 (defn total!
-  "A CompletableFuture of the totals for a declared `prefix`:
+  "A CompletableFuture of the totals for `prefix`, or of nil if it is not declared:
   `{:revision :declared :count :bytes :appended {:count :bytes :weight}}`. `:revision` is the store's; `:declared` is
   that of the declaration or the last restore."
   ^Answer [rt consistency prefix timeout-ms]
   (ask! rt (kv-op/total-request encoded/coder (get wire/consistencies consistency) prefix) timeout-ms
         (fn [payload]
           (let [{:keys [revision create-revision value]} (kv-op/get-answer encoded/coder payload)]
-            (when-not value
-              (throw (errors/error :raft/internal "The store has no totals for this queue or log.")))
-            (assoc (codec/decode value) :revision revision :declared create-revision)))))
+            (when value
+              (assoc (codec/decode value) :revision revision :declared create-revision))))))
 
 (defn scan!
   "Scans one page under `prefix` on the local replica, after the key `after` if given. Returns a CompletableFuture; see

@@ -1,0 +1,17 @@
+(ns quorate.impl.queues.active
+  "A node's registry of queue and log state that is in use, such as waiting consumers. Entries are maps with `:close!`,
+  which is called once the engine has closed. Owners remove their entries when idle, and check `node/closed?` after
+  adding one.")
+
+(defn lookup [rt id]
+  (get @(:queues rt) id))
+
+(defn intern!
+  "The entry for `id`, which `(create)` supplies if there is none. `create` must have no side effects."
+  [rt id create]
+  (or (lookup rt id)
+      (get (swap! (:queues rt) update id #(or % (create))) id)))
+
+(defn remove! [rt id]
+  (swap! (:queues rt) dissoc id)
+  nil)

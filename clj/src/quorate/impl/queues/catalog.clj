@@ -1,0 +1,161 @@
+(ns quorate.impl.queues.catalog
+  "Which queues and logs exist, and their stored options.
+
+  A *target* identifies a queue or log; see [[target]]. Options are stored *flat*, as the engine reads them:
+  `{:limit {:count 5}}` becomes `{:limit-count 5}`."
+  (:require [clojure.tools.logging :as log]
+            [quorate.impl.codec :as codec]
+            [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.codec.wire :as wire]
+            [quorate.impl.data.encoded :as encoded]
+            [quorate.impl.queues.entries :as entries]
+            [quorate.impl.queues.futures :as futures])
+  (:import (java.nio ByteBuffer)
+           (java.util Arrays)
+           (quorate.impl Answer)))
+
+(set! *warn-on-reflection* true)
+(set! *unchecked-math* :warn-on-boxed)
+
+(def ^:private roots {:queue :quorate.queues/queue, :log :quorate.queues/log})
+
+(defn target
+  "Identifies the `kind` (:queue or :log) called `target-name`. `:id` is equal for names that encode alike."
+  [rt kind target-name timeout-ms]
+  (let [prefix (entries/prefix-bytes [(roots kind) target-name])]
+    {:rt          rt
+     :kind        kind
+     :name        target-name
+     :timeout-ms  timeout-ms
+     :id          (ByteBuffer/wrap prefix)
+     :prefix      prefix
+     :element     (entries/element-bytes target-name)
+     :options-key (entries/key-bytes [:quorate.queues/options kind target-name])}))
+
+;; ------------------------------------------------------------------------------------------------------ options
+
+(def ^:private paths
+  {:attempts    [:attempts]
+   :retry-ms    [:retry-ms]
+   :dead        [:dead]
+   :limit-count [:limit :count]
+   :limit-bytes [:limit :bytes]
+   :limit-heft  [:limit :heft]
+   :keep-ms     [:keep :ms]
+   :keep-count  [:keep :count]
+   :keep-bytes  [:keep :bytes]})
+
+(defn- name->hex [x]
+  (apply str (map #(format "%02x" %) (entries/element-bytes x))))
+
+(defn- hex->name [text]
+  (entries/element-of (byte-array (map #(unchecked-byte (Long/parseLong % 16)) (re-seq #".." text)))))
+
+(defn- merged
+  "Applies `changes` to the `flat` options. Keys that a later release stored are kept."
+  [flat changes]
+  (reduce-kv (fn [flat k path]
+               (if-some [x (get-in changes path)]
+                 (assoc flat k (if (= :dead k) (name->hex x) x))
+                 (cond-> flat (contains? changes (first path)) (dissoc k))))
+             (or flat {}) paths))
+
+(defn- nested [flat]
+  (reduce-kv (fn [opts k x]
+               (cond-> opts (paths k) (assoc-in (paths k) (if (= :dead k) (hex->name x) x))))
+             {} flat))
+
+(defn storable
+  "Those of `opts` that are stored, or nil if there are none."
+  [opts]
+  (not-empty (select-keys opts [:attempts :retry-ms :dead :limit :keep])))
+
+(defn options-bytes
+  "The `options` field of a command that may create a queue or log."
+  ^bytes [opts]
+  (if (storable opts) (codec/encode (merged nil opts)) entries/no-bytes))
+
+(defn options!
+  "A future of the stored options, without defaults, or of nil if none have been stored."
+  ^Answer [{:keys [rt options-key timeout-ms]} consistency]
+  (futures/then (entries/get! rt consistency options-key timeout-ms) #(some-> % :value codec/decode nested)))
+
+(defn- log-change! [{:keys [kind] :as target} before after]
+  (when (and before (not= before after))
+    (log/info (str "Changed the options of the " (name kind) " " (pr-str (:name target)) " from "
+                   (pr-str (nested before)) " to " (pr-str (nested after)) "."))))
+
+(defn- swap-options!
+  "One compare-and-set against `entry`. A future of the reduced options, or of the entry that was found instead."
+  [{:keys [rt prefix options-key timeout-ms] :as target} changes writes entry]
+  (let [before (some-> entry :value codec/decode)
+        after  (merged before changes)]
+    (futures/then (entries/submit! rt :configure
+                                   [(if entry [:mod-revision options-key (:mod-revision entry)] [:absent options-key])]
+                                   (into [[:declare prefix] [:put options-key (codec/encode after)]] writes)
+                                   timeout-ms)
+                  (fn [{:keys [succeeded? current]}]
+                    (if succeeded?
+                      (do (log-change! target before after)
+                          (reduced (nested after)))
+                      current)))))
+
+(defn configure!
+  "Creates the target if necessary and merges `changes` into its options: each top-level key is replaced, or reset by
+  nil. `writes` follow in the same command. Returns a future of the stored options."
+  ^Answer [{:keys [rt options-key timeout-ms] :as target} changes writes]
+  (let [start (System/nanoTime)
+        step  (fn [entry]
+                (futures/then (swap-options! target changes writes entry)
+                              #(if (or (reduced? %) (< (quot (- (System/nanoTime) start) 1000000) (long timeout-ms)))
+                                 %
+                                 (throw (errors/error :data/contended
+                                                      "Other processes kept changing these options; try again.")))))]
+    (futures/then (entries/get! rt :local options-key timeout-ms) #(futures/iterate! step %))))
+
+(defn open!!
+  "Stores the `opts` that a handle was opened with, unless the local replica has them already. Blocks."
+  [target opts writes]
+  (when-let [changes (storable opts)]
+    (let [before (some->> @(options! target :local) (merged nil))]
+      (when-not (= before (merged before changes))
+        @(configure! target changes writes)))))
+
+;; ---------------------------------------------------------------------------------------------------- existence
+
+(defn exists?
+  "True if the target's prefix is declared. Linearizable; blocks."
+  [{:keys [rt prefix timeout-ms]}]
+  (some? @(entries/total! rt :linearizable prefix timeout-ms)))
+
+(defn- declared-page [rt prefix after timeout-ms]
+  (let [out (-> (wire/sink) (wire/u8! (:linearizable wire/consistencies)) (wire/u8! 8) (wire/blob! prefix))]
+    (if after
+      (-> out (wire/u8! 1) (wire/blob! after))
+      (wire/u8! out 0))
+    @(entries/ask! rt (wire/built (wire/u32! out 1024)) timeout-ms #(kv-op/scan-answer encoded/coder true %))))
+
+(defn names
+  "The names of all queues or logs, in key order. Linearizable; blocks."
+  [rt kind timeout-ms]
+  (let [root (entries/prefix-bytes [(roots kind)])]
+    (into []
+          (comp (mapcat :entries)
+                ;; A prefix lacks the zero byte that ends a vector.
+                (map (fn [{^bytes k :key}] (entries/position-of (Arrays/copyOf k (inc (alength k))) root)))
+                (filter #(= 1 (count %)))
+                (map first))
+          (iteration #(declared-page rt root % timeout-ms) :kf :next))))
+
+(defn remove-all!
+  "Repeats `write`, whose result is `{:count :more?}`, until it is finished. Returns a future of the total count. Each
+  command is fenced by `grant`, if given."
+  (^Answer [target operation write] (remove-all! target operation write nil))
+  (^Answer [{:keys [rt timeout-ms]} operation write grant]
+   (futures/iterate! (fn [total]
+                       (futures/then (entries/submit! rt operation [] [write] timeout-ms grant)
+                                     (fn [{[{n :count, more? :more?}] :results}]
+                                       (let [total (+ (long total) (long n))]
+                                         (if more? total (reduced total))))))
+                     0)))
