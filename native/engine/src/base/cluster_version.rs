@@ -4,4 +4,5 @@
 /// Increment it in each release that adds a kind of command, log entry or snapshot, or a call that peers must know.
 ///
 /// Version 1 adds cluster versions themselves, control commands and the partition map.
-pub const CLUSTER_VERSION: u16 = 1;
+/// Version 2 adds the commands on queues and logs, wall-clock expiry, writes that keep a TTL, and undeclaring.
+pub const CLUSTER_VERSION: u16 = 2;

@@ -116,6 +116,12 @@ pub const DELETE_RANGE_MAX: usize = 4_096;
 pub const LIVES_ENDED_MAX: usize = 4_096;
 /// Bytes of values that go to another key with one tick, when their time is up; the last one may have more. Members must agree on it.
 pub const LIVES_MOVED_BYTES: usize = 16 << 20;
+/// Bytes of jobs and log entries that one command loads to move or remove them. Members must agree on it.
+pub const QUEUE_WORK_BYTES_MAX: usize = 64 << 20;
+/// Bytes of a dead letter: the largest job, its key, and a reason. Members must agree on it.
+pub const LETTER_BYTES_MAX: usize = ENTRY_BYTES_MAX + 2 * KEY_BYTES_MAX;
+/// Bytes of a stored value, including the header and the expiry mark that the store adds.
+pub const STORED_BYTES_MAX: usize = LETTER_BYTES_MAX + 1_024;
 /// How long the session of a node lasts after it wrote an entry that ends with it, in milliseconds. Members must agree on it.
 pub const SESSION_MS: u64 = 10_000;
 /// Prefixes of the key-value store that may be declared. Members must agree on it: another number needs a new level.
@@ -125,9 +131,11 @@ pub const FRONTS_MAX: usize = 1_024;
 /// First keys that it knows of each.
 pub const FRONT_KEYS_MAX: usize = 1_024;
 /// Walks over entries that clients may have open on one node.
-pub const WALKS_MAX: usize = 16;
+pub const WALKS_MAX: usize = 256;
 /// Bytes of previous values kept for one running snapshot, count or walk of the key-value store; at the limit it fails.
 pub const UNDO_BYTES_MAX: usize = 256 << 20;
+/// The same for all of them together; at the limit the largest fails.
+pub const UNDO_TOTAL_BYTES_MAX: usize = 8 * UNDO_BYTES_MAX;
 /// Bytes of pages that sled keeps in its cache, as they are on disk; in memory they are two to three times as large.
 pub const SLED_CACHE_BYTES: u64 = 64 << 20;
 /// Databases that a process may keep open because they could not be closed after a disk error; then it must be

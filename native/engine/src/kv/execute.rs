@@ -5,25 +5,15 @@ use sled::IVec;
 
 use super::expiry;
 use super::number;
-use super::op::{Condition, Entry, FailedGuard, Guard, Txn, TxnOutcome, Upkeep, Write, Written};
+use super::op::{Condition, Entry, FailedGuard, Guard, Life, Txn, TxnOutcome, Upkeep, Write, Written};
 use super::overlay::Overlay;
-use super::queues;
+use super::queues::{self, entries};
 use super::record::Record;
+use super::step::{Abort, Step};
 use super::totals::{self, Total};
 use crate::base::error::{Code, Failure};
-use crate::base::limits::{DELETE_RANGE_MAX, ENTRY_BYTES_MAX};
+use crate::base::limits::ENTRY_BYTES_MAX;
 use crate::base::machine::{Committed, Outcome};
-
-/// The outer error means that the store failed, the inner one that the whole command is refused.
-pub(super) type Refusable<T> = Result<Result<T, Failure>, Failure>;
-
-/// What a command may still do: a small one can cause much work.
-pub(super) struct Budget {
-    /// Keys that delete ranges may remove, and takes move.
-    pub removals: usize,
-    /// Bytes of entries that gets and takes may find.
-    pub found_bytes: usize,
-}
 
 /// One buffer for the small outcomes of a call. Allocated one by one and freed together, they would be more than glibc caches for a
 /// thread (seven of a size, `TCACHE_FILL_COUNT`), and it would cut them out of memory that is in no processor's cache.
@@ -50,7 +40,11 @@ impl Outcomes {
 /// The outcome of `command`, which may be a refusal. `Err` means that the store failed.
 pub(super) fn execute(overlay: &mut Overlay, command: &Committed, outcomes: &mut Outcomes) -> Result<Outcome, Failure> {
     if let Some(upkeep) = Upkeep::decode(&command.body) {
-        return expiry::execute(overlay, &upkeep, command).map(Ok);
+        let outcome = expiry::execute(overlay, &upkeep, command)?;
+        if matches!(upkeep, Upkeep::Tick { .. }) {
+            queues::on_tick(&mut Step::new(overlay, command, 0))?;
+        }
+        return Ok(Ok(outcome));
     }
     let txn = match Txn::decode(command.body.clone()) {
         Ok(txn) => txn,
@@ -60,78 +54,92 @@ pub(super) fn execute(overlay: &mut Overlay, command: &Committed, outcomes: &mut
     let failed = first_failed(overlay, &txn.guards)?;
     let writes = if failed.is_none() { &txn.writes } else { &txn.else_writes };
     let mut results = Vec::with_capacity(writes.len());
-    let mut budget = Budget { removals: DELETE_RANGE_MAX, found_bytes: ENTRY_BYTES_MAX };
+    let mut step = Step::new(overlay, command, writes.len());
     for (position, write) in writes.iter().enumerate() {
-        match perform(overlay, write, position, command, &mut budget)? {
+        step.position = position;
+        match perform(&mut step, write) {
             Ok(result) => results.push(result),
-            Err(refusal) => {
+            Err(Abort::Failed(failure)) => return Err(failure),
+            Err(Abort::Refused(refusal)) => {
                 overlay.undo();
                 return Ok(Err(refusal));
+            }
+            Err(Abort::Full(total)) => {
+                overlay.undo();
+                return Ok(full(txn.guards.len() + position, total, command.index));
             }
         }
     }
     Ok(Ok(outcomes.add(TxnOutcome { revision: command.index, failed, results }.encode())))
 }
 
-fn perform(
-    overlay: &mut Overlay,
-    write: &Write,
-    position: usize,
-    command: &Committed,
-    budget: &mut Budget,
-) -> Refusable<Written> {
-    let revision = command.index;
-    match write {
-        Write::Put { key, value } => Ok(Ok(Written::Existed(overlay.put(key, value, revision)?))),
-        Write::PutFor { key, value, life } => {
-            let mark = match expiry::begin(overlay, *life, command)? {
-                Ok(mark) => mark,
-                Err(refusal) => return Ok(Err(refusal)),
-            };
-            Ok(Ok(Written::Existed(overlay.put_until(key, value, Some(mark), revision)?)))
-        }
-        Write::PutAside { key, value, ms, home } => {
-            let existed = queues::put_aside(overlay, key, value, (*ms, home), command)?;
-            Ok(existed.map(Written::Existed))
-        }
-        Write::Append(append) => queues::append(overlay, append, position, command),
-        Write::Take { prefix, aside, max } => queues::take(overlay, prefix, aside, *max, command, budget),
-        Write::Delete { key } => Ok(Ok(Written::Existed(overlay.delete(key, revision)?))),
-        Write::Add { key, number } => add(overlay, key, *number, revision),
-        Write::DeleteRange { from, to, limit } => {
-            let max = if *limit == 0 { budget.removals } else { budget.removals.min(*limit as usize) };
-            let (count, more) = overlay.delete_range(from, to, max, revision)?;
-            budget.removals -= count;
-            Ok(Ok(Written::Removed { count: count as u32, more }))
-        }
-        Write::Declare { prefix } => Ok(overlay.declare(prefix, revision)?.map(Written::Existed)),
-        Write::Get { key } => {
-            let found = overlay.get(key)?;
-            let bytes = found.as_ref().map_or(0, |stored| stored.len());
-            if bytes > budget.found_bytes {
-                let message = format!(
-                    "The entries read by one transaction exceed {ENTRY_BYTES_MAX} bytes. Read them one by one."
-                );
-                return Ok(Err(Failure::new(Code::TooLarge, message)));
-            }
-            budget.found_bytes -= bytes;
-            Ok(Ok(Written::Found(found.as_ref().map(entry).transpose()?)))
-        }
-    }
+/// Reports a full queue or log like a failed guard, so that the client learns which write did not fit.
+fn full(index: usize, found: Option<Entry>, revision: u64) -> Outcome {
+    let Some(index) = u16::try_from(index).ok().filter(|index| *index < u16::MAX) else {
+        return Err(Failure::new(Code::Overloaded, "A queue or log is full, so nothing was written. Try again later."));
+    };
+    Ok(TxnOutcome { revision, failed: Some(FailedGuard { index, found }), results: Vec::new() }.encode().into())
 }
 
-fn add(overlay: &mut Overlay, key: &[u8], number: i64, revision: u64) -> Refusable<Written> {
-    let refused = |why| Ok(Err(Failure::new(Code::NoNumber, format!("{why} Nothing was changed."))));
-    let stored = overlay.get(key)?;
-    let record = stored.as_deref().map(Record::parse).transpose()?;
-    let Some(former) = record.map_or(Some(0), |record| number::parse(record.value)) else {
+fn perform(step: &mut Step, write: &Write) -> Result<Written, Abort> {
+    let revision = step.command.index;
+    Ok(match write {
+        Write::Put { key, value } => Written::Existed(step.put(key, value)?),
+        Write::PutFor { key, value, life } => Written::Existed(step.put_for(key, value, Some(*life))?),
+        Write::PutKeeping { key, value, life } => Written::Existed(put(step, key, value, true, *life)?),
+        Write::PutAside { key, value, ms, home } => {
+            Written::Existed(step.put_aside(key, value, Life::Ttl(*ms), home)?)
+        }
+        Write::Append(append) => entries::append(step, append)?,
+        Write::Take { prefix, aside, max } => entries::take(step, prefix, aside, *max)?,
+        Write::Queue { name, op } => queues::queue(step, name, op)?,
+        Write::Log { name, op } => queues::log(step, name, op)?,
+        Write::Delete { key } => Written::Existed(step.delete(key)?),
+        Write::Add { key, number } => add(step, key, *number, false, None)?,
+        Write::AddFor { key, number, keep, life } => add(step, key, *number, *keep, *life)?,
+        Write::DeleteRange { from, to, limit } => {
+            let max = if *limit == 0 { step.budget.removals } else { step.budget.removals.min(*limit as usize) };
+            let (count, more) = step.overlay.delete_range(from, to, max, revision)?;
+            step.budget.removals -= count;
+            Written::Removed { count: count as u32, more }
+        }
+        Write::Declare { prefix } => Written::Existed(step.overlay.declare(prefix, revision)?.map_err(Abort::Refused)?),
+        Write::Undeclare { prefix } => Written::Existed(step.overlay.undeclare(prefix)?),
+        Write::Get { key } => get(step, key)?,
+    })
+}
+
+/// With `keep`, an existing key keeps its expiry and only a new one gets `life`. Returns whether the key existed.
+fn put(step: &mut Step, key: &[u8], value: &[u8], keep: bool, life: Option<Life>) -> Result<bool, Abort> {
+    if keep && let Some(stored) = step.overlay.get(key)? {
+        expiry::overwrite(step.overlay, key, &stored, value, step.command.index)?;
+        return Ok(true);
+    }
+    step.put_for(key, value, life)
+}
+
+fn get(step: &mut Step, key: &[u8]) -> Result<Written, Abort> {
+    let found = step.overlay.get(key)?;
+    let bytes = found.as_ref().map_or(0, |stored| stored.len());
+    if bytes > step.budget.found_bytes {
+        let message =
+            format!("The entries read by one transaction exceed {ENTRY_BYTES_MAX} bytes. Read them one by one.");
+        return Err(Abort::Refused(Failure::new(Code::TooLarge, message)));
+    }
+    step.budget.found_bytes -= bytes;
+    Ok(Written::Found(found.as_ref().map(entry).transpose()?))
+}
+
+fn add(step: &mut Step, key: &[u8], number: i64, keep: bool, life: Option<Life>) -> Result<Written, Abort> {
+    let refused = |why| Err(Abort::Refused(Failure::new(Code::NoNumber, format!("{why} Nothing was changed."))));
+    let Some(former) = step.value(key)?.map_or(Some(0), |value| number::parse(&value)) else {
         return refused("The key's value is not a 64-bit integer, so nothing can be added to it.");
     };
     let Some(sum) = former.checked_add(number) else {
         return refused("The sum would need more than 64 bits.");
     };
-    overlay.put(key, &number::value(sum), revision)?;
-    Ok(Ok(Written::Number(sum)))
+    put(step, key, &number::value(sum), keep, life)?;
+    Ok(Written::Number(sum))
 }
 
 fn first_failed(overlay: &mut Overlay, guards: &[Guard]) -> Result<Option<FailedGuard>, Failure> {

@@ -18,14 +18,14 @@ use sled::IVec;
 use super::layers::{Change, Layer};
 use super::record::Meta;
 use crate::base::error::{Code, Failure};
-use crate::base::limits::{ENTRY_BYTES_MAX, KEY_BYTES_MAX};
+use crate::base::limits::{KEY_BYTES_MAX, STORED_BYTES_MAX};
 
 const NAMES: [&str; 2] = ["layer-0", "layer-1"];
 const MAGIC: &[u8; 4] = b"QKVL";
 const HEAD_BYTES: usize = 12;
 const BUFFER_BYTES: usize = 64 << 10;
 /// A field is an entry with its header, or a note; the largest note is the membership.
-const FIELD_BYTES_MAX: usize = ENTRY_BYTES_MAX + KEY_BYTES_MAX;
+const FIELD_BYTES_MAX: usize = STORED_BYTES_MAX + KEY_BYTES_MAX;
 
 pub(super) struct Journal {
     files: [File; 2],

@@ -12,13 +12,14 @@ use sled::IVec;
 use super::behind::{Behind, Drive};
 use super::database::{Database, Ending};
 use super::execute::{Outcomes, execute};
+use super::expiry;
 use super::layers::{self, Layers};
 use super::merged::{Merged, Order};
 use super::overlay::{Effects, Overlay};
 use super::panics::panic_message;
 use super::queue_heads::QueueHeads;
 use super::reader::KvReader;
-use super::record::{EXPIRY, Meta, NOTE, NOTE_END, fingerprint, key_in};
+use super::record::{Meta, NOTE, NOTE_END, fingerprint, key_in};
 use super::recover::{self, Recovered};
 use super::shared::{Mode, Shared};
 use super::snapshot::KvFrozen;
@@ -130,7 +131,7 @@ impl KvMachine {
             meta.revision = command.index;
         }
         let mut effects = overlay.finish(&mut meta.entries);
-        let lives_changed = effects.changed.iter().any(|(key, _)| key[0] == EXPIRY);
+        let lives_changed = effects.changed.iter().any(|(key, _)| expiry::affects_summary(key));
         effects.changed.extend(self.take_notes(notes, &mut meta));
         self.commit(&mut effects, meta)?;
         self.spent = effects.spent();

@@ -34,6 +34,7 @@ mod seal;
 mod shared;
 mod slots;
 mod snapshot;
+mod step;
 mod store;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
@@ -47,5 +48,6 @@ mod watching;
 pub use expiry::{Lives, SessionId};
 pub use hub::WatchSink;
 pub use machine::KvMachine;
+pub use queues::layout;
 pub use reader::KvReader;
 pub(crate) use snapshot::renumber_snapshot;

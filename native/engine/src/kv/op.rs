@@ -20,9 +20,15 @@
 //!           | 8 u8 · key bytes                          (get: changes nothing)
 //!           | 9 u8 · key bytes · value bytes · life     (put that ends by itself)
 //!           | 10 u8 · key bytes · value bytes · ms u64 · home bytes   (put of an entry that goes to the key `home` after this time)
+//!           | 11 u8 · prefix bytes                      (undeclare)
+//!           | 12 u8 · key bytes · value bytes · (0 u8 | life)        (put; an existing key keeps its expiry)
+//!           | 13 u8 · key bytes · n i64 · keep u8 · (0 u8 | life)    (add with an expiry, or keeping an existing one)
+//!           | 14 u8 · name bytes · queue-op             (see `op::queue`)
+//!           | 15 u8 · name bytes · log-op
 //! delay    := 0 u8 | 1 u8 · aside bytes · ms u64        (for this time the entry has another prefix)
 //! life     := 1 u8                                      (with the session of the node that submits it)
 //!           | 2 u8 · ms u64                             (after this time)
+//!           | 3 u8 · epoch_ms u64                       (at this time of the leader's wall clock)
 //! outcome  := succeeded u8 · revision u64 · failed_guard u16 (0xffff: none) ·
 //!             [when a guard failed: found u8 · (create u64 · mod u64 · value bytes, when found)] ·
 //!             results u16 · result*                     one a write executed
@@ -32,6 +38,7 @@
 //!           | 4 u8 · found u8 · (create u64 · mod u64 · value bytes, when found)   (get)
 //!           | 5 u8 · key bytes                            (append)
 //!           | 6 u8 · n u32 · (key bytes · value bytes)*   (take: the entries with their new keys and values)
+//!           | 7 u8 · again u8 · n u32 · (key bytes · value bytes)*   (claim)
 //!
 //! read     := 1 u8 · key bytes                                                            (get)
 //!           | 2 u8 · prefix bytes · after u8 (0|1) · [key bytes] · limit u32 · keys_only u8   (scan)
@@ -40,6 +47,9 @@
 //!           | 5 u8 · walk u64                                         (its next part)
 //!           | 6 u8 · walk u64                                         (ends it)
 //!           | 7 u8 · prefix bytes                                     (total of a declared prefix)
+//!           | 8 u8 · prefix bytes · after u8 (0|1) · [key bytes] · limit u32   (declared prefixes; answered as a scan)
+//!           | 9 u8 · key bytes                                        (expiry; answered as a get)
+//!           | 10 u8 · key bytes · node u64 · incarnation u64          (start of a session; answered as a count)
 //! answer   := revision u64 · ...
 //!   get, total  … found u8 · (create u64 · mod u64 · value bytes, when found)
 //!   scan   … more u8 · n u32 · (key bytes · create u64 · mod u64 · value bytes)*
@@ -67,12 +77,14 @@
 //!   [`ENTRY_BYTES_MAX`](crate::base::limits::ENTRY_BYTES_MAX), the command is refused whole with `TooLarge`.
 //! - From a declare on, the store keeps the number and size of all keys with the prefix, and the revision of their last change:
 //!   at first that of the declare, which reads them all. At most [`DECLARED_MAX`](crate::base::limits::DECLARED_MAX) prefixes can be
-//!   declared; further commands are refused whole with `Overloaded`.
+//!   declared at a time; further commands are refused whole with `Invalid`.
+//! - If a queue or log is full, the command changes nothing. Its `failed_guard` is the number of guards plus the position
+//!   of the write that did not fit.
 //! - The guard *unchanged* holds when no key with that prefix was changed or removed after the given revision. When it fails, what
 //!   was found has the revisions of the declaration and of the last change, and an empty value; nothing is found when the prefix is
 //!   not declared.
 //! - An entry with a life ends by itself, with an ordinary delete event: never early, and later when very many end at once, or
-//!   while there is no leader. Until then it is there for everybody. Each write of its key, of whatever kind, replaces its life.
+//!   while there is no leader. Until then it is there for everybody. Each write of its key, except 12 and 13, replaces its life.
 //! - The total of a declared prefix is a get's answer with an EDN map, see [`Total`](super::totals::Total). The guard *at most* finds
 //!   the same when it fails. It does not hold for a prefix that is not declared.
 //! - An append writes the key `prefix · revision · position of the write in its command · end`, both numbers as `quorate.kv` has integers
@@ -97,14 +109,18 @@ mod event;
 mod keepalive;
 mod outcome;
 mod query;
+mod queue;
 mod txn;
+mod write;
 
 pub use event::Event;
 pub use keepalive::Upkeep;
 pub use outcome::{Entry, FailedGuard, TxnOutcome, Written};
 pub(in crate::kv) use query::ScanWriter;
 pub use query::{CountAnswer, GetAnswer, Read, ScanAnswer, ScanEntry, WalkAnswer};
-pub use txn::{Append, Condition, Guard, Life, Measure, Txn, Write};
+pub use queue::{Due, Enqueue, JobRef, LogOp, QueueOp, Schedule, Settlement};
+pub use txn::{Condition, Guard, Measure, Txn};
+pub use write::{Append, Life, Write};
 
 use crate::base::error::Failure;
 use crate::base::limits::KEY_BYTES_MAX;

@@ -17,7 +17,7 @@ use super::shared::Shared;
 use super::slots::Slots;
 use super::totals::{Declared, Sums, Total};
 use super::walk::Walk;
-use crate::base::error::{Code, Failure};
+use crate::base::error::Failure;
 use crate::base::limits::{DECLARED_MAX, REUSED_ITEMS_MAX};
 
 /// A key that a command read or wrote.
@@ -98,6 +98,8 @@ impl<'a> Overlay<'a> {
         for (key, former) in self.former.drain(..).rev() {
             if key[0] == TOTAL && former.is_none() {
                 self.declared.remove(&key[1..]);
+            } else if key[0] == TOTAL {
+                self.declared.get_or_insert(&key[1..], key.clone());
             }
             if key[0] == DATA {
                 self.queue_heads.forget(&key);
@@ -261,9 +263,10 @@ impl<'a> Overlay<'a> {
         }
         if self.declared.len() >= DECLARED_MAX {
             let message = format!(
-                "{DECLARED_MAX} prefixes are declared already, and none can be removed. Use one that covers several kinds of keys."
+                "The store already has {DECLARED_MAX} queues, logs and declared prefixes (such as those of shared maps), \
+                 which is the maximum. Delete some that are no longer used."
             );
-            return Ok(Err(Failure::new(Code::Overloaded, message)));
+            return Ok(Err(Failure::invalid(message)));
         }
         let value = self.sum(prefix)?.value();
         let stored = Record { create: revision, modified: revision, value: &value }.store(&mut Vec::new());
@@ -272,6 +275,16 @@ impl<'a> Overlay<'a> {
         self.former.push((full.clone(), former));
         self.declared.get_or_insert(prefix, full);
         Ok(Ok(false))
+    }
+
+    /// Stops keeping a total for `prefix`; returns whether there was one.
+    pub fn undeclare(&mut self, prefix: &[u8]) -> Result<bool, Failure> {
+        let existed = self.total(prefix)?.is_some();
+        if existed {
+            self.set(TOTAL, prefix, None)?;
+            self.declared.remove(prefix);
+        }
+        Ok(existed)
     }
 
     /// What there is below `prefix`: reads it all.

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::execute::entry;
-use super::expiry::Lives;
+use super::expiry::{self, Lives, SessionId};
 use super::merged::{Order, Stored};
-use super::op::{CountAnswer, GetAnswer, Read, ScanWriter};
+use super::op::{CountAnswer, Entry, GetAnswer, Read, ScanWriter};
 use super::panics::panic_message;
 use super::record::{DATA, Record, TOTAL, end_of_prefix, key_in};
 use super::shared::Shared;
@@ -59,7 +59,9 @@ impl KvReader {
         let read = Read::decode(operation)?;
         let answer = catch_unwind(AssertUnwindSafe(|| match &read {
             Read::Get { key } => self.get(key),
-            Read::Scan { prefix, after, limit, keys_only } => self.scan(prefix, after.as_deref(), *limit, *keys_only),
+            Read::Scan { prefix, after, limit, keys_only } => {
+                self.scan(DATA, prefix, after.as_deref(), *limit, *keys_only)
+            }
             Read::Count { prefix } => self.count(prefix),
             Read::Walk { from, to, descending } => self.walk(from, to, *descending),
             Read::Next { walk } => self.walks.next(*walk),
@@ -68,6 +70,11 @@ impl KvReader {
                 Ok(self.revision().to_le_bytes().to_vec())
             }
             Read::Total { prefix } => self.total(prefix),
+            Read::Declared { prefix, after, limit } => self.scan(TOTAL, prefix, after.as_deref(), *limit, false),
+            Read::Expiry { key } => self.expiry(key),
+            Read::Session { node, incarnation, .. } => {
+                self.session(SessionId { node: *node, incarnation: *incarnation })
+            }
         }));
         answer.unwrap_or_else(|panic| {
             Err(Failure::new(Code::Corrupt, format!("Reading the store panicked: {}", panic_message(panic.as_ref()))))
@@ -91,16 +98,39 @@ impl KvReader {
         Ok(GetAnswer { revision, found: stored.as_deref().map(totals::entry).transpose()? }.encode())
     }
 
-    fn scan(&self, prefix: &[u8], after: Option<&[u8]>, limit: u32, keys_only: bool) -> Result<Vec<u8>, Failure> {
+    fn expiry(&self, key: &[u8]) -> Result<Vec<u8>, Failure> {
+        let visible = self.shared.visible.read();
+        let view = visible.view()?;
+        let found = view.get(&key_in(DATA, key))?.map(|stored| {
+            let Record { create, modified, .. } = Record::parse(&stored)?;
+            expiry::describe(&view, &stored).map(|value| Entry { create, modified, value })
+        });
+        Ok(GetAnswer { revision: visible.revision, found: found.transpose()? }.encode())
+    }
+
+    fn session(&self, session: SessionId) -> Result<Vec<u8>, Failure> {
+        let visible = self.shared.visible.read();
+        let count = expiry::session_start(&visible.view()?, session)?;
+        Ok(CountAnswer { revision: visible.revision, count }.encode())
+    }
+
+    fn scan(
+        &self,
+        space: u8,
+        prefix: &[u8],
+        after: Option<&[u8]>,
+        limit: u32,
+        keys_only: bool,
+    ) -> Result<Vec<u8>, Failure> {
         let limit = match limit as usize {
             0 => SCAN_ENTRIES_MAX,
             limit => limit.min(SCAN_ENTRIES_MAX),
         };
-        let prefix = key_in(DATA, prefix);
+        let prefix = key_in(space, prefix);
         let end = end_of_prefix(&prefix);
         let mut from = prefix;
         if let Some(after) = after {
-            let mut next = key_in(DATA, after);
+            let mut next = key_in(space, after);
             next.push(0);
             from = from.max(next);
         }
@@ -158,7 +188,8 @@ fn page(
     for item in found {
         let (key, stored) = item?;
         let Record { create, modified, value } = Record::parse(&stored)?;
-        let value = if keys_only { &[] } else { value };
+        let total = (key[0] == TOTAL).then(|| totals::entry(&stored)).transpose()?;
+        let value = if keys_only { &[] } else { total.as_ref().map_or(value, |total| &total.value) };
         let bytes = entries.bytes() + key.len() + value.len();
         if entries.len() == limit || (bytes > SCAN_BYTES_MAX && entries.len() > 0) {
             return Ok((entries, true));

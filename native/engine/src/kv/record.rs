@@ -53,6 +53,11 @@ impl<'a> Record<'a> {
         Ok(Record { create: stored.get_u64_le() & REVISION_MAX, modified: stored.get_u64_le(), value: stored })
     }
 
+    /// The value of a stored entry, sharing its memory.
+    pub fn shared_value(stored: &IVec) -> Result<IVec, Failure> {
+        Ok(stored.subslice(HEADER_BYTES, Record::parse(stored)?.value.len()))
+    }
+
     /// Encodes the entry; `scratch` is reused memory.
     pub fn store(&self, scratch: &mut Vec<u8>) -> IVec {
         scratch.clear();

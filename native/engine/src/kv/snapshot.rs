@@ -20,7 +20,7 @@ use super::shared::Shared;
 use super::walk::Walk;
 use crate::base::codec::put_bytes;
 use crate::base::error::{Code, Failure};
-use crate::base::limits::{ENTRY_BYTES_MAX, KEY_BYTES_MAX};
+use crate::base::limits::{KEY_BYTES_MAX, STORED_BYTES_MAX};
 use crate::base::machine::Frozen;
 
 const MAGIC: &[u8; 4] = b"QKV1";
@@ -138,7 +138,7 @@ impl<'a> PayloadReader<'a> {
                 let space = DATA + kind - 1;
                 let key = self.bytes(if space == EXPIRY { MARK_BYTES + KEY_BYTES_MAX } else { KEY_BYTES_MAX })?;
                 let header: [u8; HEADER_BYTES] = self.array()?;
-                let stored = [&header[..], &self.bytes(ENTRY_BYTES_MAX)?].concat();
+                let stored = [&header[..], &self.bytes(STORED_BYTES_MAX)?].concat();
                 Ok(Some(Loaded { space, key, stored }))
             }
             [0] => self.end(loaded).map(|()| None),

@@ -39,6 +39,17 @@ pub(super) struct Sums {
     pub weight: u64,
 }
 
+impl Sums {
+    /// Applies `f` to each measure of both.
+    pub fn combine(self, other: Sums, f: fn(u64, u64) -> u64) -> Sums {
+        Sums {
+            count: f(self.count, other.count),
+            bytes: f(self.bytes, other.bytes),
+            weight: f(self.weight, other.weight),
+        }
+    }
+}
+
 const TOTAL_BYTES: usize = 5 * 8;
 
 impl Total {

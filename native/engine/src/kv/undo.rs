@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use sled::IVec;
 
 use crate::base::error::{Code, Failure};
-use crate::base::limits::UNDO_BYTES_MAX;
+use crate::base::limits::{UNDO_BYTES_MAX, UNDO_TOTAL_BYTES_MAX};
 
 /// Memory used by a recorded entry besides its bytes.
 const OVERHEAD_BYTES: usize = 96;
@@ -51,6 +51,7 @@ impl UndoLog {
 
     fn lose(&mut self, why: Failure) {
         self.before.clear();
+        self.bytes = 0;
         self.lost = Some(why);
     }
 }
@@ -61,6 +62,12 @@ impl UndoLogs {
         let mut logs = self.logs.lock();
         for log in &mut logs.running {
             before.iter().for_each(|(key, before)| log.record(key, before));
+        }
+        while logs.running.iter().map(|log| log.bytes).sum::<usize>() > UNDO_TOTAL_BYTES_MAX
+            && let Some(largest) = logs.running.iter_mut().max_by_key(|log| log.bytes)
+        {
+            let message = "Too much changed while many scans were open. Close those that are not needed.";
+            largest.lose(Failure::new(Code::Overloaded, message));
         }
     }
 

@@ -4,9 +4,10 @@
 use bytes::{Buf, BufMut};
 use sled::IVec;
 
-use super::mark::{AT, Mark};
+use super::mark::{AT, Mark, UNTIL};
 use super::{ExpiryBudget, TICK_MAX_MS, sessions};
 use crate::base::error::{Code, Failure};
+use crate::base::machine::Committed;
 use crate::base::planted::{self, Defect};
 use crate::kv::overlay::Overlay;
 use crate::kv::record::{EXPIRY, key_in};
@@ -30,18 +31,35 @@ struct Clock {
 }
 
 /// Advances the clock by `elapsed_ms` and expires what is overdue.
-pub fn tick(overlay: &mut Overlay, term: u64, elapsed_ms: u64, budget: &mut ExpiryBudget) -> Result<(), Failure> {
-    let before = read(overlay)?;
+pub fn tick(
+    overlay: &mut Overlay,
+    command: &Committed,
+    elapsed_ms: u64,
+    budget: &mut ExpiryBudget,
+) -> Result<(), Failure> {
+    let (before, term) = (read(overlay)?, command.term);
     let ticks = if before.term == term { before.ticks + 1 } else { 1 };
     let from = if ticks == 1 && planted::is(Defect::ClockBeginsAnew) { 0 } else { before.ms };
     let clock = Clock { ms: from + elapsed_ms.min(TICK_MAX_MS), term, ticks, ..before };
     write(overlay, clock)?;
     if ticks <= GRACE_TICKS {
-        return Ok(());
+        return expire_by_wall_clock(overlay, command.time_ms, budget);
     }
     // The next tick expires the rest.
     let _all = budget.remove(overlay, &TIMED.0, &key_in(EXPIRY, &Mark::at(clock.ms + 1).key(b"")))?;
-    sessions::end_overdue(overlay, clock.ms, budget)
+    sessions::end_overdue(overlay, clock.ms, budget)?;
+    expire_by_wall_clock(overlay, command.time_ms, budget)
+}
+
+/// `epoch_ms` comes from the log, so it is the same on all members.
+fn expire_by_wall_clock(overlay: &mut Overlay, epoch_ms: u64, budget: &mut ExpiryBudget) -> Result<(), Failure> {
+    let end = key_in(EXPIRY, &Mark::new(UNTIL, epoch_ms.saturating_add(1), 0).key(b""));
+    budget.remove(overlay, &[EXPIRY, UNTIL], &end).map(drop)
+}
+
+/// The time of the `stored` clock. Fails with `Corrupt`.
+pub fn time_of(stored: Option<IVec>) -> Result<u64, Failure> {
+    Ok(stored.map(|stored| Clock::parse(&stored)).transpose()?.unwrap_or_default().ms)
 }
 
 /// The time, in milliseconds.

@@ -1,5 +1,6 @@
 //! The expiry mark, a suffix of a stored entry. The otherwise unused top bit of the create revision flags its presence.
 
+use bytes::Buf;
 use sled::IVec;
 
 use super::summary::SessionId;
@@ -14,6 +15,7 @@ const FLAG: u8 = 0x80;
 
 pub(super) const AT: u8 = 1;
 pub(super) const WITH: u8 = 2;
+pub(super) const UNTIL: u8 = 5;
 
 /// When an entry expires; also the prefix of its key in the expiry index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,9 +39,14 @@ impl Mark {
         Mark(mark)
     }
 
-    /// Whether it is one of [`Mark::at`].
+    /// Whether it depends on time rather than on a session.
     pub fn is_deadline(&self) -> bool {
-        self.0[0] == AT
+        self.0[0] != WITH
+    }
+
+    /// Its kind and its first number, such as the deadline.
+    pub(super) fn parts(&self) -> (u8, u64) {
+        (self.0[0], (&self.0[1..]).get_u64())
     }
 
     /// The mark of a stored entry, if it has one.

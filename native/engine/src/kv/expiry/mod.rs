@@ -10,7 +10,10 @@
 //! 'f' 1 deadline u64 · 0 u64 · key       := 16 zero bytes · requeue key    a TTL
 //! 'f' 2 node u64 · incarnation u64 · key := 16 zero bytes · requeue key    an ephemeral key
 //! 'f' 3 node u64 · incarnation u64       := deadline u64 · began u64       a session and its first revision
-//! 'f' 4                                  := clock u64 · term u64 · ticks in this term u64 · entries with a TTL u64
+//! 'f' 4                                  := clock u64 · term u64 · ticks in this term u64 · deadlines u64
+//! 'f' 5 epoch ms u64 · 0 u64 · key       := 16 zero bytes · requeue key    an expiry by the leader's wall clock
+//! 'f' 6 | 7 deadline u64 · 0 u64 · key   := 16 zero bytes                  a [`Timer`]
+//! 'f' 8 name                             := ...                            see `queues::retention`
 //! ```
 //!
 //! An expired entry moves to its requeue key, or is deleted if that is empty. Integers in keys are big-endian, so keys
@@ -25,25 +28,34 @@ mod sessions;
 mod summary;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
-mod tests;
+pub mod tests;
+mod timers;
 
 use bytes::Bytes;
 use sled::IVec;
 
 use super::op::{Life, Upkeep};
 use super::overlay::Overlay;
-use super::record::{EXPIRY, Record};
+use super::record::{EXPIRY, Record, end_of_prefix, key_in};
+use super::shared::View;
 use crate::base::command::CommandId;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{LIVES_ENDED_MAX, LIVES_MOVED_BYTES};
 use crate::base::machine::Committed;
 use crate::base::planted::{self, Defect};
 
+pub(super) use clock::now;
 pub(super) use mark::{MARK_BYTES, Mark, split};
+pub(super) use sessions::session_start;
+pub(super) use summary::affects_summary;
 pub use summary::{Lives, SessionId};
+pub(super) use timers::Timer;
 
 /// Added to each deadline: a tick may count time from before the write.
-const TICK_MAX_MS: u64 = 1_000;
+pub(super) const TICK_MAX_MS: u64 = 1_000;
+
+/// The first key byte of a log's retention state.
+pub(super) const LOG_STATE: u8 = 8;
 
 /// The record header that snapshots expect at the start of every value.
 const PRESENT: [u8; 16] = [0; 16];
@@ -54,7 +66,7 @@ pub(super) fn execute(overlay: &mut Overlay, upkeep: &Upkeep, command: &Committe
     let mut budget = ExpiryBudget { revision: command.index, left: LIVES_ENDED_MAX, bytes_left: LIVES_MOVED_BYTES };
     match upkeep {
         Upkeep::Tick { term, elapsed_ms } if *term == command.term || planted::is(Defect::LateTickCounts) => {
-            clock::tick(overlay, command.term, *elapsed_ms, &mut budget)?;
+            clock::tick(overlay, command, *elapsed_ms, &mut budget)?;
         }
         // A stale tick: the new leader's ticks account for the time.
         Upkeep::Tick { .. } => {}
@@ -71,6 +83,7 @@ pub(super) fn execute(overlay: &mut Overlay, upkeep: &Upkeep, command: &Committe
 pub(super) fn begin(overlay: &mut Overlay, life: Life, writer: &Committed) -> Result<Result<Mark, Failure>, Failure> {
     match life {
         Life::Ttl(ms) => Ok(Ok(Mark::at(clock::now(overlay)?.saturating_add(ms).saturating_add(TICK_MAX_MS)))),
+        Life::Until(epoch_ms) => Ok(Ok(Mark::new(mark::UNTIL, epoch_ms, 0))),
         Life::Session => {
             let session = session(&writer.id);
             if sessions::begin(overlay, session, writer.index)? {
@@ -110,6 +123,51 @@ pub(super) fn requeue_on_expiry(
     requeue_key: &[u8],
 ) -> Result<(), Failure> {
     overlay.set(EXPIRY, &mark.key(key), Some(IVec::from([&PRESENT[..], requeue_key].concat())))
+}
+
+/// Changes the value of the entry `stored` under `key`, but not when and how it expires.
+pub(super) fn overwrite(
+    overlay: &mut Overlay,
+    key: &[u8],
+    stored: &[u8],
+    value: &[u8],
+    revision: u64,
+) -> Result<(), Failure> {
+    let Some(mark) = Mark::of(stored) else { return overlay.put(key, value, revision).map(drop) };
+    let indexed = overlay.found(EXPIRY, &mark.key(key))?;
+    overlay.put_until(key, value, Some(mark), revision)?;
+    overlay.set(EXPIRY, &mark.key(key), indexed)
+}
+
+/// Whether the entry `stored` belongs to the session that sent `command`.
+pub(super) fn is_owned_by(stored: &[u8], command: &Committed) -> bool {
+    Mark::of(stored) == Some(Mark::with(session(&command.id)))
+}
+
+/// The first keys under `prefix` that belong to the session that sent `command`.
+pub(super) fn owned_keys(
+    overlay: &Overlay,
+    command: &Committed,
+    prefix: &[u8],
+    max: usize,
+) -> Result<Vec<Vec<u8>>, Failure> {
+    let from = key_in(EXPIRY, &Mark::with(session(&command.id)).key(prefix));
+    let found = overlay.keys(&from, &end_of_prefix(&from), max)?;
+    Ok(found.iter().map(|key| key[1 + MARK_BYTES..].to_vec()).collect())
+}
+
+/// When the entry `stored` expires, as an EDN value.
+pub(super) fn describe(view: &View, stored: &[u8]) -> Result<Bytes, Failure> {
+    let fields = match Mark::of(stored).map(|mark| mark.parts()) {
+        Some((mark::AT, deadline)) => {
+            let now = clock::time_of(view.get(&key_in(EXPIRY, clock::CLOCK))?)?;
+            format!(":ttl-ms {}", deadline.saturating_sub(now + TICK_MAX_MS))
+        }
+        Some((mark::UNTIL, epoch_ms)) => format!(":expires-at {epoch_ms}"),
+        Some((mark::WITH, _)) => ":ephemeral? true".into(),
+        _ => String::new(),
+    };
+    Ok(format!("\u{1}{{{fields}}}").into())
 }
 
 fn session(id: &CommandId) -> SessionId {

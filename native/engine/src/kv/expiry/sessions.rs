@@ -10,6 +10,7 @@ use crate::base::error::{Code, Failure};
 use crate::base::limits::SESSION_MS;
 use crate::kv::overlay::Overlay;
 use crate::kv::record::{EXPIRY, end_of_prefix, key_in};
+use crate::kv::shared::View;
 
 const SESSION: u8 = 3;
 const OVER: u64 = 0;
@@ -27,11 +28,12 @@ struct Session {
 /// its keys are still being deleted.
 pub fn begin(overlay: &mut Overlay, session: SessionId, revision: u64) -> Result<bool, Failure> {
     let until = deadline(overlay, SESSION_MS)?;
-    let present = read(overlay, session)?.unwrap_or(Session { deadline: until, began: revision });
-    if present.deadline == OVER {
-        return Ok(false);
-    }
-    write(overlay, session, Some(Session { deadline: until.max(present.deadline), ..present }))?;
+    let began = match read(overlay, session)? {
+        Some(present) if present.deadline == OVER => return Ok(false),
+        Some(present) if present.deadline >= until => return Ok(true),
+        present => present.map_or(revision, |present| present.began),
+    };
+    write(overlay, session, Some(Session { deadline: until, began }))?;
     Ok(true)
 }
 
@@ -103,7 +105,17 @@ fn key(session: SessionId) -> Vec<u8> {
 }
 
 fn read(overlay: &mut Overlay, session: SessionId) -> Result<Option<Session>, Failure> {
-    let Some(stored) = overlay.found(EXPIRY, &key(session))? else { return Ok(None) };
+    parse(overlay.found(EXPIRY, &key(session))?)
+}
+
+/// See [`Read::Session`](crate::kv::op::Read::Session).
+pub fn session_start(view: &View, session: SessionId) -> Result<u64, Failure> {
+    let found = parse(view.get(&key_in(EXPIRY, &key(session)))?)?;
+    Ok(found.map_or(0, |session| if session.deadline == OVER { u64::MAX } else { session.began }))
+}
+
+fn parse(stored: Option<IVec>) -> Result<Option<Session>, Failure> {
+    let Some(stored) = stored else { return Ok(None) };
     if stored.len() != 16 {
         return Err(Failure::new(Code::Corrupt, format!("A session has {} bytes instead of 16.", stored.len())));
     }

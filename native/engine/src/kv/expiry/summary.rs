@@ -32,6 +32,11 @@ impl Lives {
     }
 }
 
+/// Whether [`Lives`] depends on this key, given with its keyspace byte.
+pub fn affects_summary(key: &[u8]) -> bool {
+    key.starts_with(&ALL.0) || key.strip_prefix(&[EXPIRY]) == Some(CLOCK)
+}
+
 impl KvMachine {
     /// Publishes the summary of the current state.
     pub(in crate::kv) fn publish_expiry_summary(&self) -> Result<(), Failure> {

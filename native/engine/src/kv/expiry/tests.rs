@@ -7,7 +7,7 @@ use crate::base::command::CommandId;
 use crate::base::error::Code;
 use crate::base::limits::{LIVES_ENDED_MAX, SESSION_MS};
 use crate::base::machine::{Committed, Outcome, StateMachine};
-use crate::kv::op::{Event, Life, Txn, TxnOutcome, Upkeep, Write};
+use crate::kv::op::{Event, Life, Read, Txn, TxnOutcome, Upkeep, Write};
 use crate::kv::tests::support::{apply_noting, committed, copy_store, count, get, open};
 use crate::kv::{KvMachine, KvReader, WatchSink};
 
@@ -16,6 +16,8 @@ pub struct Store {
     pub machine: KvMachine,
     pub reader: KvReader,
     pub revision: u64,
+    /// The leader's wall clock.
+    pub time_ms: u64,
     term: u64,
 }
 
@@ -23,13 +25,13 @@ impl Store {
     pub fn open(dir: &Path) -> Store {
         let (machine, reader) = open(dir);
         let revision = reader.revision();
-        Store { machine, reader, revision, term: 1 }
+        Store { machine, reader, revision, time_ms: 0, term: 1 }
     }
 
     pub fn run(&mut self, node: u64, incarnation: u64, body: impl Into<bytes::Bytes>) -> Outcome {
         self.revision += 1;
         let id = CommandId { node, incarnation, sequence: self.revision };
-        let command = Committed { id, term: self.term, ..committed(self.revision, body) };
+        let command = Committed { id, term: self.term, time_ms: self.time_ms, ..committed(self.revision, body) };
         apply_noting(&mut self.machine, &[command], &[]).remove(0)
     }
 
@@ -276,4 +278,32 @@ fn an_entry_without_a_life_costs_no_record() {
     store.txn(&Txn::put("k", "w"));
     store.txn(&Txn::delete("k"));
     assert_eq!(store.machine.meta.entries.sum, 0);
+}
+
+#[test]
+fn a_write_can_keep_the_ttl_that_the_key_was_created_with() {
+    let (_dir, mut store) = store();
+    let life = Some(Life::Ttl(3_000));
+    let add = Write::AddFor { key: "n".into(), number: 1, keep: true, life };
+    let txn =
+        Txn { writes: vec![add, Write::PutKeeping { key: "k".into(), value: "v".into(), life }], ..Txn::default() };
+    assert_eq!(txn.level(), 2);
+    store.txn(&txn);
+    store.pass(2_000);
+    store.txn(&txn);
+    let answer = store.reader.read(&Read::Expiry { key: "n".into() }.encode()).unwrap();
+    assert!(answer.ends_with(b"{:ttl-ms 1000}"));
+    store.pass(2_000);
+    assert!(!store.has("n") && !store.has("k") && !store.lives().timed);
+}
+
+#[test]
+fn wall_clock_expiry_counts_the_time_of_an_outage() {
+    let (_dir, mut store) = store();
+    store.put("k", Life::Until(5_000));
+    store.pass(9_000);
+    assert!(store.has("k"));
+    (store.time_ms, store.term) = (5_000, 2);
+    store.tick(0);
+    assert!(!store.has("k") && !store.lives().timed);
 }

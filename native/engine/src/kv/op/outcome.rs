@@ -23,7 +23,7 @@ pub struct Entry {
 /// The first guard that failed, and the entry it found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FailedGuard {
-    /// Its position among the guards, from 0.
+    /// Its position among the guards, from 0. For a full queue or log: the number of guards plus the write's position.
     pub index: u16,
     /// The key's entry at that moment; `None` when it was absent.
     pub found: Option<Entry>,
@@ -49,6 +49,13 @@ pub enum Written {
     Appended(Bytes),
     /// Of a take: the keys and values of the entries, in order, as they are now.
     Taken(Vec<(Bytes, Bytes)>),
+    /// Of a claim.
+    Claimed {
+        /// The keys and values of the held jobs, in order.
+        jobs: Vec<(Bytes, Bytes)>,
+        /// Ready jobs may have been left, so claim again soon instead of waiting for a new job.
+        again: bool,
+    },
 }
 
 /// The result of a command.
@@ -85,11 +92,11 @@ impl Written {
             }
             Written::Taken(entries) => {
                 out.put_u8(6);
-                out.put_u32_le(entries.len() as u32);
-                for (key, value) in entries {
-                    put_bytes(out, key);
-                    put_bytes(out, value);
-                }
+                put_entries(out, entries);
+            }
+            Written::Claimed { jobs, again } => {
+                out.put_slice(&[7, (*again).into()]);
+                put_entries(out, jobs);
             }
         }
     }
@@ -101,18 +108,23 @@ impl Written {
             3 => Ok(Written::Removed { count: reader.u32()?, more: flag(reader.u8()?)? }),
             4 => Ok(Written::Found(Entry::decode_found(reader)?)),
             5 => Ok(Written::Appended(reader.bytes()?)),
-            6 => {
-                let count = reader.u32()? as usize;
-                // Every entry has at least eight bytes, so a false count cannot cause a large allocation.
-                let mut entries = Vec::with_capacity(count.min(reader.remaining() / 8));
-                for _ in 0..count {
-                    entries.push((reader.bytes()?, reader.bytes()?));
-                }
-                Ok(Written::Taken(entries))
-            }
+            6 => Ok(Written::Taken(take_entries(reader)?)),
+            7 => Ok(Written::Claimed { again: flag(reader.u8()?)?, jobs: take_entries(reader)? }),
             other => Err(Failure::invalid(format!("there is no result {other}."))),
         }
     }
+}
+
+fn put_entries(out: &mut Vec<u8>, entries: &[(Bytes, Bytes)]) {
+    out.put_u32_le(entries.len() as u32);
+    for (key, value) in entries {
+        put_bytes(out, key);
+        put_bytes(out, value);
+    }
+}
+
+fn take_entries(reader: &mut Reader) -> Result<Vec<(Bytes, Bytes)>, Failure> {
+    (0..reader.u32()?).map(|_| Ok((reader.bytes()?, reader.bytes()?))).collect()
 }
 
 impl Entry {

@@ -55,6 +55,30 @@ pub enum Read {
         /// The prefix.
         prefix: Bytes,
     },
+    /// Declared prefixes with their totals, in order. Answered by [`ScanAnswer`].
+    Declared {
+        /// Only those that start with this.
+        prefix: Bytes,
+        /// Only those greater than this one: the cursor.
+        after: Option<Bytes>,
+        /// Maximum number; 0 for as many as the caps allow.
+        limit: u32,
+    },
+    /// When an entry expires. Answered by [`GetAnswer`], whose value is an EDN map.
+    Expiry {
+        /// The key.
+        key: Bytes,
+    },
+    /// The revision at which a session began: 0 if there is none, `u64::MAX` while its keys are being removed.
+    /// Answered by [`CountAnswer`].
+    Session {
+        /// Selects the partition.
+        key: Bytes,
+        /// The id under which the node submits there.
+        node: u64,
+        /// Its incarnation.
+        incarnation: u64,
+    },
 }
 
 /// The answer to [`Read::Get`].
@@ -145,6 +169,23 @@ impl Read {
                 out.put_u8(7);
                 put_bytes(&mut out, prefix);
             }
+            Read::Declared { prefix, after, limit } => {
+                out.put_u8(8);
+                put_bytes(&mut out, prefix);
+                out.put_u8(after.is_some().into());
+                after.iter().for_each(|after| put_bytes(&mut out, after));
+                out.put_u32_le(*limit);
+            }
+            Read::Session { key, node, incarnation } => {
+                out.put_u8(10);
+                put_bytes(&mut out, key);
+                out.put_u64_le(*node);
+                out.put_u64_le(*incarnation);
+            }
+            Read::Expiry { key } => {
+                out.put_u8(9);
+                put_bytes(&mut out, key);
+            }
         }
         out
     }
@@ -179,6 +220,13 @@ fn decode_read(mut reader: Reader) -> Result<Read, Failure> {
         5 => Read::Next { walk: reader.u64()? },
         6 => Read::End { walk: reader.u64()? },
         7 => Read::Total { prefix: prefix(&mut reader)? },
+        8 => {
+            let prefix = prefix(&mut reader)?;
+            let after = if flag(reader.u8()?)? { Some(reader.bytes()?) } else { None };
+            Read::Declared { prefix, after, limit: reader.u32()? }
+        }
+        9 => Read::Expiry { key: prefix(&mut reader)? },
+        10 => Read::Session { key: prefix(&mut reader)?, node: reader.u64()?, incarnation: reader.u64()? },
         other => return Err(Failure::invalid(format!("there is no read {other}."))),
     };
     reader.end()?;

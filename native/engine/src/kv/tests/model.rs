@@ -162,7 +162,7 @@ fn declared_prefixes_are_bounded_and_a_refused_declaration_counts_for_nothing() 
     assert_eq!(try_apply(&mut machine, 1, &[refused]), [Err(Code::NoNumber)]);
     apply(&mut machine, 2, &[all((1..=DECLARED_MAX).map(declare).collect())]);
     let outcomes = try_apply(&mut machine, 3, &[all(vec![declare(0)]), all(vec![declare(1)])]);
-    assert_eq!(outcomes[0], Err(Code::Overloaded));
+    assert_eq!(outcomes[0], Err(Code::Invalid));
     assert_eq!(outcomes[1].as_ref().unwrap().results, [Written::Existed(true)]);
 }
 

@@ -108,10 +108,11 @@ impl Model {
                 Written::Existed(existed)
             }
             // Nothing passes time here, so it stays.
-            Write::Put { key, value } | Write::PutFor { key, value, .. } | Write::PutAside { key, value, .. } => {
-                Written::Existed(self.put(key, value.clone(), revision))
-            }
-            Write::Add { key, number } => {
+            Write::Put { key, value }
+            | Write::PutFor { key, value, .. }
+            | Write::PutAside { key, value, .. }
+            | Write::PutKeeping { key, value, .. } => Written::Existed(self.put(key, value.clone(), revision)),
+            Write::Add { key, number } | Write::AddFor { key, number, .. } => {
                 let former = self.entries.get(key).map_or(Some(0), |entry| integer(&entry.value));
                 let sum = former.and_then(|former| former.checked_add(*number)).ok_or(Code::NoNumber)?;
                 self.put(key, format!("\u{1}{sum}").into(), revision);
@@ -159,6 +160,11 @@ impl Model {
                 });
                 Written::Taken(moved.collect())
             }
+            Write::Undeclare { prefix } => {
+                self.appended.remove(prefix);
+                Written::Existed(self.declared.remove(prefix).is_some())
+            }
+            Write::Queue { .. } | Write::Log { .. } => unreachable!("queues and logs have their own tests"),
             Write::Get { key } => Written::Found(self.entries.get(key).cloned()),
             Write::Declare { prefix } => {
                 let existed = self.declared.contains_key(prefix);
@@ -213,6 +219,7 @@ fn random_write(rng: &mut Rng, keys: usize) -> Write {
     let key = random_key(rng, keys);
     match rng.below(6) {
         0 | 1 if rng.one_in(20) => Write::Declare { prefix: random_prefix(rng) },
+        0 | 1 if rng.one_in(60) => Write::Undeclare { prefix: random_prefix(rng) },
         0 | 1 if rng.one_in(9) => {
             Write::DeleteRange { from: key, to: random_key(rng, keys), limit: rng.below(4) as u32 }
         }
@@ -223,6 +230,10 @@ fn random_write(rng: &mut Rng, keys: usize) -> Write {
             max: rng.below(4) as u32,
         },
         0 | 1 => Write::Delete { key },
+        2 if rng.one_in(3) => {
+            Write::AddFor { key, number: random_number(rng), keep: rng.one_in(2), life: Some(Life::Until(9)) }
+        }
+        5 if rng.one_in(4) => Write::PutKeeping { key, value: random_value(rng), life: Some(Life::Ttl(9)) },
         2 => Write::Add { key, number: random_number(rng) },
         3 if rng.one_in(2) => {
             let life = if rng.one_in(2) { Life::Session } else { Life::Ttl(rng.below(3) as u64) };

@@ -1,0 +1,303 @@
+//! Commands on queues and logs. They need cluster version 2.
+//!
+//! ```text
+//! queue-op := 1 u8 · options bytes · id bytes · replace u8 · due · value bytes     (enqueue)
+//!           | 2 u8 · max u32                                                       (claim)
+//!           | 3 u8 · place bytes · settlement                                      (settle)
+//!           | 4 u8 · id bytes · place bytes                                        (cancel)
+//!           | 5 u8 · id bytes · place bytes · due                                  (reschedule)
+//!           | 6 u8 · n u32 · (place bytes)*                                        (release all except these)
+//!           | 7 u8 · purge u8                                                      (0 delete, 1 purge)
+//!           | 8 u8 · options bytes · id bytes · recurrence bytes · value bytes     (schedule)
+//! due        := 0 u8 | 1 u8 · delay_ms u64 | 2 u8 · epoch_ms u64
+//! settlement := 1 u8                                   (done)
+//!             | 2 u8 · delay_ms u64 · reason bytes     (retry; all bits set: after the queue's backoff)
+//!             | 3 u8 · reason bytes                    (dead)
+//!             | 4 u8                                   (release)
+//!             | 5 u8 · ms u64                          (lease)
+//! log-op   := 1 u8 · options bytes · weight u64 · value bytes                      (append)
+//!           | 2 u8 · create u8 · options bytes                                     (refresh)
+//!           | 3 u8                                                                 (delete)
+//! ```
+//!
+//! A name or id is one encoded key element; an empty id means none. A place is the part of a job's key after its
+//! state. `options` are stored only if the command creates the queue or log; empty means the defaults.
+
+use bytes::{BufMut, Bytes};
+
+use super::flag;
+use crate::base::codec::{Reader, put_bytes};
+use crate::base::error::Failure;
+
+/// When a job becomes ready.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Due {
+    /// Immediately.
+    #[default]
+    Now,
+    /// After this many milliseconds of the replicated clock, which stops while there is no leader.
+    After(u64),
+    /// At this time of the leader's wall clock, in milliseconds since 1970.
+    At(u64),
+}
+
+/// See [`QueueOp::Enqueue`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Enqueue {
+    /// The queue's options, if this creates it.
+    pub options: Bytes,
+    /// The deduplication id, or empty.
+    pub id: Bytes,
+    /// Replace a job with this id unless it is held.
+    pub replace: bool,
+    /// When the job becomes ready.
+    pub due: Due,
+    /// The job.
+    pub value: Bytes,
+}
+
+/// Selects the job with `id` or, if there is none, the one at `place`. Either may be empty.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct JobRef {
+    /// The deduplication id.
+    pub id: Bytes,
+    /// The job's key after its state.
+    pub place: Bytes,
+}
+
+/// How a delivery ends.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Settlement {
+    /// Removes the job.
+    Done,
+    /// Requeues the job, or dead-letters it after its last attempt.
+    Retry {
+        /// `None` for the queue's backoff.
+        delay_ms: Option<u64>,
+        /// An encoded value for the dead letter.
+        reason: Bytes,
+    },
+    /// Dead-letters the job with this encoded reason.
+    Dead(Bytes),
+    /// Requeues the job without counting the attempt.
+    Release,
+    /// Keeps the job held for this many milliseconds, independently of the session.
+    Lease(u64),
+}
+
+/// See [`QueueOp::Schedule`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Schedule {
+    /// The queue's options, if this creates it.
+    pub options: Bytes,
+    /// The schedule's id.
+    pub id: Bytes,
+    /// When it ticks, in the encoding of `kv::queues::recurrence`.
+    pub recurrence: Bytes,
+    /// The job to enqueue at each tick.
+    pub value: Bytes,
+}
+
+/// A command on one queue.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum QueueOp {
+    /// Adds a job, creating the queue if needed. The result is 0 (added), 1 (duplicate) or 2 (replaced).
+    Enqueue(Enqueue),
+    /// Gives at most this many ready jobs to the sender's session, and dead-letters those with no attempts left.
+    Claim(u32),
+    /// Ends a delivery. The result is 0 (done), 1 (requeued or leased), 2 (dead-lettered) or -1 (not held).
+    Settle {
+        /// The held job.
+        place: Bytes,
+        /// What becomes of it.
+        settlement: Settlement,
+    },
+    /// Removes a job. The result is its previous state: 0 (none), 1 (ready), 2 (delayed) or 3 (held).
+    Cancel(JobRef),
+    /// Changes when a job is due, unless it is held. The result is that of [`QueueOp::Cancel`].
+    Reschedule(JobRef, Due),
+    /// Releases the sender's jobs except those at these places, after a claim whose result is unknown.
+    ReleaseExcept(Vec<Bytes>),
+    /// Deletes the queue with its jobs, schedules and options. Repeat while the result says that there is more.
+    Delete,
+    /// Removes the ready and delayed jobs. Repeat while the result says that there is more.
+    Purge,
+    /// Creates or replaces a recurring job. The result is the time of its next tick.
+    Schedule(Schedule),
+}
+
+/// A command on one log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LogOp {
+    /// Adds an entry, creating the log if needed.
+    Append {
+        /// The log's options, if this creates it.
+        options: Bytes,
+        /// What the entry counts towards the weight limit.
+        weight: u64,
+        /// The entry.
+        value: Bytes,
+    },
+    /// Applies a change of the log's options or of a reader's position. The result is whether the log existed.
+    Refresh {
+        /// Create the log if needed.
+        create: bool,
+        /// The log's options, if this creates it.
+        options: Bytes,
+    },
+    /// Deletes the log with its readers and options. Repeat while the result says that there is more.
+    Delete,
+}
+
+fn unknown(what: &str, kind: u8) -> Failure {
+    Failure::invalid(format!("there is no {what} {kind}."))
+}
+
+fn put_number(out: &mut Vec<u8>, kind: u8, number: u64) {
+    out.put_u8(kind);
+    out.put_u64_le(number);
+}
+
+fn put_fields(out: &mut Vec<u8>, kind: u8, fields: &[&Bytes]) {
+    out.put_u8(kind);
+    fields.iter().for_each(|field| put_bytes(out, field));
+}
+
+impl Due {
+    fn encode(self, out: &mut Vec<u8>) {
+        match self {
+            Due::Now => out.put_u8(0),
+            Due::After(ms) => put_number(out, 1, ms),
+            Due::At(epoch_ms) => put_number(out, 2, epoch_ms),
+        }
+    }
+
+    fn decode(reader: &mut Reader) -> Result<Due, Failure> {
+        match reader.u8()? {
+            0 => Ok(Due::Now),
+            1 => Ok(Due::After(reader.u64()?)),
+            2 => Ok(Due::At(reader.u64()?)),
+            other => Err(unknown("kind of due time", other)),
+        }
+    }
+}
+
+impl JobRef {
+    fn decode(reader: &mut Reader) -> Result<JobRef, Failure> {
+        Ok(JobRef { id: reader.bytes()?, place: reader.bytes()? })
+    }
+}
+
+impl Settlement {
+    const BACKOFF: u64 = u64::MAX;
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        match self {
+            Settlement::Done => out.put_u8(1),
+            Settlement::Retry { delay_ms, reason } => {
+                put_number(out, 2, delay_ms.unwrap_or(Settlement::BACKOFF));
+                put_bytes(out, reason);
+            }
+            Settlement::Dead(reason) => put_fields(out, 3, &[reason]),
+            Settlement::Release => out.put_u8(4),
+            Settlement::Lease(ms) => put_number(out, 5, *ms),
+        }
+    }
+
+    fn decode(reader: &mut Reader) -> Result<Settlement, Failure> {
+        match reader.u8()? {
+            1 => Ok(Settlement::Done),
+            2 => {
+                let delay_ms = Some(reader.u64()?).filter(|ms| *ms != Settlement::BACKOFF);
+                Ok(Settlement::Retry { delay_ms, reason: reader.bytes()? })
+            }
+            3 => Ok(Settlement::Dead(reader.bytes()?)),
+            4 => Ok(Settlement::Release),
+            5 => Ok(Settlement::Lease(reader.u64()?)),
+            other => Err(unknown("settlement", other)),
+        }
+    }
+}
+
+impl QueueOp {
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        match self {
+            QueueOp::Enqueue(Enqueue { options, id, replace, due, value }) => {
+                put_fields(out, 1, &[options, id]);
+                out.put_u8((*replace).into());
+                due.encode(out);
+                put_bytes(out, value);
+            }
+            QueueOp::Claim(max) => {
+                out.put_u8(2);
+                out.put_u32_le(*max);
+            }
+            QueueOp::Settle { place, settlement } => {
+                put_fields(out, 3, &[place]);
+                settlement.encode(out);
+            }
+            QueueOp::Cancel(JobRef { id, place }) => put_fields(out, 4, &[id, place]),
+            QueueOp::Reschedule(JobRef { id, place }, due) => {
+                put_fields(out, 5, &[id, place]);
+                due.encode(out);
+            }
+            QueueOp::ReleaseExcept(places) => {
+                out.put_u8(6);
+                out.put_u32_le(places.len() as u32);
+                places.iter().for_each(|place| put_bytes(out, place));
+            }
+            QueueOp::Delete => out.put_slice(&[7, 0]),
+            QueueOp::Purge => out.put_slice(&[7, 1]),
+            QueueOp::Schedule(Schedule { options, id, recurrence, value }) => {
+                put_fields(out, 8, &[options, id, recurrence, value]);
+            }
+        }
+    }
+
+    pub(super) fn decode(reader: &mut Reader) -> Result<QueueOp, Failure> {
+        match reader.u8()? {
+            1 => {
+                let (options, id, replace) = (reader.bytes()?, reader.bytes()?, flag(reader.u8()?)?);
+                let (due, value) = (Due::decode(reader)?, reader.bytes()?);
+                Ok(QueueOp::Enqueue(Enqueue { options, id, replace, due, value }))
+            }
+            2 => Ok(QueueOp::Claim(reader.u32()?)),
+            3 => Ok(QueueOp::Settle { place: reader.bytes()?, settlement: Settlement::decode(reader)? }),
+            4 => Ok(QueueOp::Cancel(JobRef::decode(reader)?)),
+            5 => Ok(QueueOp::Reschedule(JobRef::decode(reader)?, Due::decode(reader)?)),
+            6 => (0..reader.u32()?).map(|_| reader.bytes()).collect::<Result<_, _>>().map(QueueOp::ReleaseExcept),
+            7 => Ok(if flag(reader.u8()?)? { QueueOp::Purge } else { QueueOp::Delete }),
+            8 => {
+                let (options, id) = (reader.bytes()?, reader.bytes()?);
+                Ok(QueueOp::Schedule(Schedule { options, id, recurrence: reader.bytes()?, value: reader.bytes()? }))
+            }
+            other => Err(unknown("queue command", other)),
+        }
+    }
+}
+
+impl LogOp {
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        match self {
+            LogOp::Append { options, weight, value } => {
+                put_fields(out, 1, &[options]);
+                out.put_u64_le(*weight);
+                put_bytes(out, value);
+            }
+            LogOp::Refresh { create, options } => {
+                out.put_slice(&[2, (*create).into()]);
+                put_bytes(out, options);
+            }
+            LogOp::Delete => out.put_u8(3),
+        }
+    }
+
+    pub(super) fn decode(reader: &mut Reader) -> Result<LogOp, Failure> {
+        match reader.u8()? {
+            1 => Ok(LogOp::Append { options: reader.bytes()?, weight: reader.u64()?, value: reader.bytes()? }),
+            2 => Ok(LogOp::Refresh { create: flag(reader.u8()?)?, options: reader.bytes()? }),
+            3 => Ok(LogOp::Delete),
+            other => Err(unknown("log command", other)),
+        }
+    }
+}

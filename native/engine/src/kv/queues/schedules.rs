@@ -1,0 +1,104 @@
+//! Recurring jobs. One command enqueues a tick's job and advances the schedule, so each tick is enqueued once.
+//!
+//! ```text
+//! schedule := 2 u8 · next_tick u64 · last_fired u64 · queue name length u32 · recurrence bytes · value bytes
+//! ```
+
+use bytes::{BufMut, Bytes};
+
+use super::entries::BYTE_ARRAY;
+use super::layout::{self, Queue};
+use super::recurrence::Recurrence;
+use super::{catalog, jobs};
+use crate::base::codec::{Reader, put_bytes};
+use crate::base::error::Failure;
+use crate::kv::expiry::Timer;
+use crate::kv::op::{Enqueue, Schedule};
+use crate::kv::step::{Abort, Step};
+
+/// How long a tick waits before it tries a full queue again.
+const RETRY_MS: u64 = 1_000;
+
+struct Stored {
+    next: u64,
+    /// No tick up to this time fires again, even if the clock is set back.
+    last: u64,
+    name_bytes: u32,
+    recurrence: Bytes,
+    value: Bytes,
+}
+
+impl Stored {
+    /// `None` if the key is absent or does not hold a schedule.
+    fn read(step: &mut Step, key: &[u8]) -> Result<Option<Stored>, Failure> {
+        Ok(step.value(key)?.and_then(|value| Stored::decode(value.strip_prefix(&[BYTE_ARRAY])?).ok()))
+    }
+
+    fn decode(fields: &[u8]) -> Result<Stored, Failure> {
+        let mut reader = Reader::new(Bytes::copy_from_slice(fields));
+        let (next, last, name_bytes) = (reader.u64()?, reader.u64()?, reader.u32()?);
+        Ok(Stored { next, last, name_bytes, recurrence: reader.bytes()?, value: reader.bytes()? })
+    }
+
+    fn write(&self, step: &mut Step, key: &[u8], wake_at: u64) -> Result<(), Failure> {
+        let mut out = vec![BYTE_ARRAY];
+        out.put_u64_le(self.next);
+        out.put_u64_le(self.last);
+        out.put_u32_le(self.name_bytes);
+        put_bytes(&mut out, &self.recurrence);
+        put_bytes(&mut out, &self.value);
+        step.overlay.put_until(key, &out, Some(Timer::Schedule.mark(wake_at)), step.command.index).map(drop)
+    }
+}
+
+/// Creates or replaces a schedule and returns its next tick.
+pub fn set(step: &mut Step, queue: Queue, schedule: &Schedule) -> Result<u64, Abort> {
+    let Schedule { options, id, recurrence, value } = schedule.clone();
+    layout::check_length(queue.0, &job_id(&id, u64::MAX)).map_err(Abort::Refused)?;
+    let (key, now) = (queue.schedule(&id), step.command.time_ms);
+    let previous = Stored::read(step, &key)?;
+    let last = previous.as_ref().map_or(0, |previous| previous.last);
+    let Some(upcoming) = Recurrence::decode(recurrence.clone()).map_err(Abort::Refused)?.after(now.max(last)) else {
+        return Err(Abort::Refused(Failure::invalid("This schedule would never run. Check its days and months.")));
+    };
+    // Applications register their schedules at every start, which must not drop a tick that is due.
+    let next = previous.as_ref().map(|previous| previous.next).filter(|next| *next <= now).unwrap_or(upcoming);
+    catalog::create(step, &queue.prefix(), &queue.options(), &options)?;
+    Stored { next, last, name_bytes: queue.0.len() as u32, recurrence, value }.write(step, &key, next)?;
+    Ok(next)
+}
+
+pub fn fire_due(step: &mut Step) -> Result<(), Failure> {
+    // Half of the budget is left for retention.
+    for key in Timer::Schedule.due(step.overlay, step.command.time_ms, step.budget.removals / 2)? {
+        if step.budget.is_spent() {
+            break;
+        }
+        match fire(step, &key)? {
+            Some((schedule, wake_at)) => schedule.write(step, &key, wake_at)?,
+            None => step.delete(&key).map(drop)?,
+        }
+    }
+    Ok(())
+}
+
+/// Enqueues one job for all ticks that are due. Returns the schedule and when to look at it again, unless it has no
+/// further tick or was overwritten with something else.
+fn fire(step: &mut Step, key: &[u8]) -> Result<Option<(Stored, u64)>, Failure> {
+    let Some(schedule) = Stored::read(step, key)? else { return Ok(None) };
+    let Some((name, id)) = layout::split_schedule(key, schedule.name_bytes as usize) else { return Ok(None) };
+    let Ok(recurrence) = Recurrence::decode(schedule.recurrence.clone()) else { return Ok(None) };
+    step.budget.spend(schedule.value.len());
+    step.position = step.extra_position();
+    let now = step.command.time_ms;
+    let job = Enqueue { id: job_id(id, schedule.next).into(), value: schedule.value.clone(), ..Enqueue::default() };
+    match jobs::enqueue(step, Queue(name), &job) {
+        Ok(_) => Ok(recurrence.after(now).map(|next| (Stored { next, last: now, ..schedule }, next))),
+        Err(Abort::Full(_) | Abort::Refused(_)) => Ok(Some((schedule, now.saturating_add(RETRY_MS)))),
+        Err(Abort::Failed(failure)) => Err(failure),
+    }
+}
+
+fn job_id(schedule: &[u8], tick: u64) -> Vec<u8> {
+    layout::pair(schedule, &layout::integer(tick))
+}
