@@ -20,79 +20,121 @@
 
       (d/dosync store (swap! totals add-up @job) (q/done! job))
 
-  `put!`, `append!`, `done!`, `retry!`, `dead!` and `seen!` can be used in transactions, where they return nil.
+  Writes that concern a single job or entry can be used in transactions, where they return nil and see the
+  transaction's earlier writes. Those with options also take `:timeout-ms`, and `:while grant`, which fences the write
+  with a lock from `quorate.locks` and fails with `:locks/lost`.
 
   **A reader** has its own durable offset in a log, from which any process can resume.
 
   `store` is a `quorate.kv` store, and a name can be any key. Functions ending in `!` return a CompletableFuture; those
-  ending in `!!` block. Failures are ex-infos with `:error`: `:queues/full`, `:queues/lost`, `:queues/trimmed`, and
-  those of `quorate.kv`."
+  ending in `!!` block, as do reads. Failures are ex-infos with `:error`: `:queues/full`, `:queues/lost`,
+  `:queues/trimmed`, and those of `quorate.kv`."
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.config.options :as options]
             [quorate.impl.data.transaction :as transaction]
             [quorate.impl.node :as node]
             [quorate.impl.queues.amounts :as amounts]
+            [quorate.impl.queues.catalog :as catalog]
+            [quorate.impl.queues.dead-letters :as dead-letters]
             [quorate.impl.queues.dispatcher :as dispatcher]
+            [quorate.impl.queues.inspection :as inspection]
             [quorate.impl.queues.job :as job]
+            [quorate.impl.queues.layout :as layout]
             [quorate.impl.queues.log :as log]
             [quorate.impl.queues.queue :as queue]
             [quorate.impl.queues.reader :as reader]
-            [quorate.impl.queues.registry :as registry]
+            [quorate.impl.queues.schedules :as schedules]
             [quorate.impl.queues.workers :as workers]))
 
 (set! *warn-on-reflection* true)
+
+(defn- expect [what ok? x]
+  (if (ok? x)
+    x
+    (throw (errors/error :raft/invalid
+                         (str "Expected " what " from quorate.queues, not " (pr-str (class x)) ".")))))
+
+(defn- a-queue [x] (expect "a queue" queue/queue? x))
+(defn- a-job [x] (expect "a job" job/job? x))
+(defn- a-log [x] (expect "a log" log/log? x))
 
 (defn- timeout [{{:keys [rt timeout-ms]} :inside} opts]
   (if (:timeout-ms opts)
     (node/timeout-of rt opts)
     timeout-ms))
 
+(defn- inside
+  ([queue] (:inside (a-queue queue)))
+  ([queue opts] (assoc (inside queue) :timeout-ms (timeout queue opts))))
+
+(defmacro ^:private blocking [what call]
+  `(do (transaction/check-outside ~what)
+       (deref ~call)))
+
+(def ^:private write-options #{:timeout-ms :while})
+(def ^:private put-options (conj write-options :delay-ms :at :id :replace?))
+(def ^:private queue-amounts {:limit #{:count :bytes}})
+
 ;; -------------------------------------------------------------------------------------------------------- queues
 
 (defn queue
-  "Opens the queue `name`, blocking on the cluster the first time. Use the same `opts` in every process:
+  "Returns a handle for the queue `name`; it needs no closing. Options are stored with the queue: those given are merged
+  over the stored ones, and opening by name alone adopts them and creates nothing. `opts`:
 
       :limit {:count n :bytes n}   maximum unfinished jobs; at the limit, [[put!]] waits (backpressure)
       :attempts n                  attempts before a job is dead-lettered (5)
       :retry-ms n                  the initial retry backoff (1000), doubled after each failure
       :dead name                   the dead-letter queue ([name :dead])
-      :timeout-ms n                the command timeout (the node's :default-command-timeout)
+      :timeout-ms n                this handle's command timeout (the node's :default-command-timeout); not stored
 
   `@queue` returns statistics from the local replica: the `:count` and `:bytes` of unfinished jobs, the number `:held`
   by consumers, the revision of the `:oldest` ready job, the number of `:dead` letters, and the `:limit`."
   ([store name] (queue store name nil))
   ([store name opts]
    (let [rt   (node/store-runtime store)
-         opts (amounts/check! `queue #{:attempts :retry-ms :dead :timeout-ms} {:limit #{:count :bytes}} opts)]
-     (registry/intern! rt [:queue name opts] #(queue/queue rt name (node/timeout-of rt opts) opts)))))
+         opts (amounts/check! `queue #{:attempts :retry-ms :dead :timeout-ms} queue-amounts opts)]
+     (queue/open rt name (node/timeout-of rt opts) (cond-> opts (nil? (:dead opts)) (dissoc :dead))))))
 
 (defn put!
   "Enqueues `x`, any `quorate.kv` value. Returns a CompletableFuture of the job's id, which is `:id` if given and
   otherwise the store revision. `opts`:
 
-      :delay-ms n     delays delivery
+      :delay-ms n     delays delivery; time without a leader does not count
+      :at t           delays delivery until a wall-clock time: an Instant, Date, ZonedDateTime or OffsetDateTime
       :id k           a deduplication key: the put is idempotent while a job with this id exists
+      :replace? b     replaces the job with this :id instead, unless a consumer holds it
+      :while grant    fences the put with a lock
       :timeout-ms n   overrides the queue's timeout
 
   If the queue is full, waits for capacity and fails with ex-info `:queues/full` at the timeout; an attempt already in
   flight is allowed to finish. Waiting puts may be reordered."
   ([queue x] (put! queue x nil))
   ([queue x opts]
-   (let [opts (options/check! `put! #{:delay-ms :id :timeout-ms} opts)]
-     (queue/put! queue x (timeout queue opts) opts))))
+   (let [opts (options/check! `put! put-options opts)]
+     (queue/enqueue! (inside queue opts) x opts :id))))
 
 (defn put!!
   "Blocking [[put!]]: returns the id or throws."
-  ([queue x] (put!! queue x nil))
+  ([queue x] (blocking "q/put!!" (put! queue x)))
+  ([queue x opts] (blocking "q/put!!" (put! queue x opts))))
+
+(defn offer!
+  "Like [[put!]], but the result is `{:id id :status s}`, where s is :added, :duplicate or :replaced."
+  ([queue x] (offer! queue x nil))
   ([queue x opts]
-   (transaction/check-outside "q/put!!")
-   @(put! queue x opts)))
+   (let [opts (options/check! `offer! put-options opts)]
+     (queue/enqueue! (inside queue opts) x opts identity))))
+
+(defn offer!!
+  "Blocking [[offer!]]: returns `{:id :status}` or throws."
+  ([queue x] (blocking "q/offer!!" (offer! queue x)))
+  ([queue x opts] (blocking "q/offer!!" (offer! queue x opts))))
 
 (defn take!
   "Takes the first ready job and returns a CompletableFuture of it. `@job` is its value, `(:id job)` its id, and
-  `(:attempt job)` counts from 1. This process holds it until [[done!]], [[retry!]] or [[dead!]]. If the job is closed
-  or the process exits first, it is requeued at its original position. To stop waiting, cancel the future or interrupt
-  a thread blocked on it. `opts`:
+  `(:attempt job)` counts from 1. This process holds it until [[done!]], [[retry!]], [[dead!]] or [[release!]]. If the
+  job is closed or the process crashes first, the attempt has failed and the job is requeued at its original position.
+  To stop waiting, cancel the future or interrupt a thread blocked on it. `opts`:
 
       :timeout-ms n   yields nil if no job arrives in time; by default, waits forever
       :within-ms n    an optional visibility timeout: requeues the job unless it is finished in time
@@ -102,7 +144,7 @@
   ([queue] (take! queue nil))
   ([queue opts]
    (transaction/check-outside "q/take!")
-   (dispatcher/take! (:dispatcher (:inside queue)) (options/check! `take! #{:timeout-ms :within-ms} opts))))
+   (dispatcher/take! (inside queue) (options/check! `take! #{:timeout-ms :within-ms} opts))))
 
 (defn take!!
   "Blocking [[take!]]: returns the job or nil, or throws."
@@ -113,70 +155,225 @@
 (defn done!
   "Acknowledges (acks) and removes `job`. Returns a CompletableFuture of true. Fails with ex-info `:queues/lost` if
   this process no longer holds the job; it may then have been redelivered, and an enclosing transaction writes
-  nothing."
-  [job]
-  (job/done! job))
+  nothing. After a timeout, call it again, or close the job to keep trying in the background. `opts`: `:while` and
+  `:timeout-ms`."
+  ([job] (done! job nil))
+  ([job opts]
+   (job/settle! (a-job job) job/done (options/check! `done! write-options opts))))
 
 (defn done!!
   "Blocking [[done!]]: returns true or throws."
-  [job]
-  (transaction/check-outside "q/done!!")
-  @(done! job))
+  ([job] (blocking "q/done!!" (done! job)))
+  ([job opts] (blocking "q/done!!" (done! job opts))))
 
 (defn retry!
   "Requeues (nacks) `job` for another attempt after `:delay-ms`, or by default the queue's backoff. After its last
-  attempt, the job is dead-lettered instead. Returns and fails like [[done!]]."
+  attempt, the job is dead-lettered instead. Otherwise like [[done!]]."
   ([job] (retry! job nil))
   ([job opts]
-   (job/retry! job (options/check! `retry! #{:delay-ms} opts) "A retry was requested after the last attempt.")))
+   (let [opts (options/check! `retry! (conj write-options :delay-ms) opts)]
+     (job/settle! (a-job job) (job/retry job (:delay-ms opts) "A retry was requested after the last attempt.") opts))))
 
 (defn retry!!
   "Blocking [[retry!]]: returns true or throws."
-  ([job] (retry!! job nil))
-  ([job opts]
-   (transaction/check-outside "q/retry!!")
-   @(retry! job opts)))
+  ([job] (blocking "q/retry!!" (retry! job)))
+  ([job opts] (blocking "q/retry!!" (retry! job opts))))
 
 (defn dead!
   "Moves `job` to the dead-letter queue as `{:job value :reason reason :attempts n :id id :queue name}`. `reason` can
-  be any value. Returns and fails like [[done!]]."
-  [job reason]
-  (job/dead! job reason))
+  be any value, or an exception, which is stored as its class name and message. Otherwise like [[done!]]."
+  ([job reason] (dead! job reason nil))
+  ([job reason opts]
+   (job/settle! (a-job job) (job/dead job reason) (options/check! `dead! write-options opts))))
 
 (defn dead!!
   "Blocking [[dead!]]: returns true or throws."
-  [job reason]
-  (transaction/check-outside "q/dead!!")
-  @(dead! job reason))
+  ([job reason] (blocking "q/dead!!" (dead! job reason)))
+  ([job reason opts] (blocking "q/dead!!" (dead! job reason opts))))
+
+(defn release!
+  "Requeues `job` at its original position without counting the attempt. Otherwise like [[done!]]."
+  ([job] (release! job nil))
+  ([job opts]
+   (job/settle! (a-job job) job/release (options/check! `release! write-options opts))))
+
+(defn release!!
+  "Blocking [[release!]]: returns true or throws."
+  ([job] (blocking "q/release!!" (release! job)))
+  ([job opts] (blocking "q/release!!" (release! job opts))))
+
+(defn held?
+  "True if this process may keep working on a job or reader. Never blocks. It is false while the session may have
+  expired, and shortly after a job is cancelled. Poll it in work that does not respond to interrupts."
+  [job-or-reader]
+  (if (job/job? job-or-reader)
+    (job/held? job-or-reader)
+    (reader/held? (expect "a job or reader" reader/reader? job-or-reader))))
 
 (defn work!
   "Starts worker threads that call `(f job)` for each job. When `f` returns, the job is acknowledged unless `f` has
-  already finished it. If `f` throws, the exception goes to `:error-fn` and the job is retried (see [[retry!]]), and
-  eventually dead-lettered with the exception as its reason.
+  already finished it; the acknowledgement outlasts an outage. If `f` throws, the exception goes to `:error-fn` and the
+  job is retried (see [[retry!]]), and eventually dead-lettered with the exception as its reason. `opts`:
 
-  `opts`: `:threads` (1) and `:within-ms`, the visibility timeout; see [[take!]].
+      :threads n     the number of workers (1)
+      :within-ms n   a visibility timeout, after which the job is retried with backoff
+      :grace-ms n    how long running jobs get when the workers (10000) or the store (2000) are closed
 
-  Closing the result stops taking jobs and waits for running ones; after ten seconds, they are interrupted and
-  requeued. Closing the store also stops the workers, but requeues their running jobs, so close the workers first for a
-  graceful shutdown."
+  If a job times out, is cancelled or deleted, or the session may have expired, its thread is interrupted and
+  `:error-fn` gets ex-info `:queues/lost`.
+
+  Closing the result or the store stops taking jobs. Jobs still running after the grace period are interrupted and
+  requeued without counting the attempt."
   (^java.io.Closeable [queue f] (work! queue f nil))
   (^java.io.Closeable [queue f opts]
-   (workers/start! queue f (options/check! `work! #{:threads :within-ms} opts))))
+   (when-not (ifn? f)
+     (throw (errors/error :raft/invalid (str "work! needs a function of a job, not " (pr-str (class f)) "."))))
+   (workers/start! (inside queue) f (options/check! `work! #{:threads :within-ms :grace-ms} opts))))
+
+;; ------------------------------------------------------------------------------------------------- managing jobs
+
+(defn jobs
+  "Returns a page of jobs, `{:jobs [...] :next cursor}`, without taking them; see [[job]]. `:next` is nil on the last
+  page. Held jobs come first, then delayed and ready ones, each in the order they were enqueued. `opts`:
+
+      :state s        only :ready, :delayed or :held jobs
+      :limit n        the page size (100), capped at 1000
+      :after cursor   the previous page's :next, or a job's :cursor"
+  ([queue] (jobs queue nil))
+  ([queue opts]
+   (transaction/check-outside "q/jobs")
+   (inspection/jobs (inside queue) (options/check! `jobs #{:state :limit :after} opts))))
+
+(defn job
+  "Returns the job `id` as `{:id :state :attempts :value :cursor}`, or nil. A delayed job also has `:due-in-ms` or
+  `:at`. If the value cannot be decoded, `:undecodable` says why."
+  [queue id]
+  (transaction/check-outside "q/job")
+  (inspection/job (inside queue) id))
+
+(defn cancel!
+  "Removes the job `id` in any state, interrupting a worker that is running it. Returns a CompletableFuture of whether
+  it existed. `opts`: `:while` and `:timeout-ms`."
+  ([queue id] (cancel! queue id nil))
+  ([queue id opts]
+   (let [opts (options/check! `cancel! write-options opts)]
+     (queue/cancel! (inside queue opts) id opts))))
+
+(defn cancel!!
+  "Blocking [[cancel!]]: returns a boolean or throws."
+  ([queue id] (blocking "q/cancel!!" (cancel! queue id)))
+  ([queue id opts] (blocking "q/cancel!!" (cancel! queue id opts))))
+
+(defn reschedule!
+  "Makes the job `id` due after `:delay-ms` or `:at` a time; see [[put!]]. Returns a CompletableFuture of true, or of
+  false if the job is missing or held. `opts` may also have `:while` and `:timeout-ms`."
+  [queue id opts]
+  (let [opts (options/check! `reschedule! (conj write-options :delay-ms :at) opts)]
+    (queue/reschedule! (inside queue opts) id opts)))
+
+(defn reschedule!!
+  "Blocking [[reschedule!]]: returns a boolean or throws."
+  [queue id opts]
+  (blocking "q/reschedule!!" (reschedule! queue id opts)))
+
+(defn purge!
+  "Removes all ready and delayed jobs, in batches. Returns a CompletableFuture of their number. `opts`: `:while` and
+  `:timeout-ms`, which apply to each batch."
+  ([queue] (purge! queue nil))
+  ([queue opts]
+   (transaction/check-outside "q/purge!")
+   (let [opts (options/check! `purge! write-options opts)]
+     (queue/purge! (inside queue opts) opts))))
+
+(defn purge!!
+  "Blocking [[purge!]]: returns the number of jobs or throws."
+  ([queue] (blocking "q/purge!!" (purge! queue)))
+  ([queue opts] (blocking "q/purge!!" (purge! queue opts))))
+
+(defn dead-letters
+  "Returns the dead-letter queue of `queue`: an ordinary queue of the maps described at [[dead!]]. If a job cannot be
+  decoded, its letter has `:job nil`, `:undecodable` and the encoded `:bytes`."
+  [queue]
+  (queue/handle @(dead-letters/queue! (inside queue))))
+
+(defn retry-dead!
+  "Moves the dead letters of `queue` back into it with fresh attempts, each atomically. `letter-id` selects one, by its
+  id in [[dead-letters]]. Returns a CompletableFuture of the number moved. A letter stays if it is held or its job's
+  `:id` is in use again. Fails with ex-info `:queues/full`, which has the number `:retried`."
+  ([queue]
+   (transaction/check-outside "q/retry-dead!")
+   (dead-letters/retry! (inside queue)))
+  ([queue letter-id]
+   (transaction/check-outside "q/retry-dead!")
+   (dead-letters/retry! (inside queue) letter-id)))
+
+(defn retry-dead!!
+  "Blocking [[retry-dead!]]: returns the number of letters or throws."
+  ([queue] (blocking "q/retry-dead!!" (retry-dead! queue)))
+  ([queue letter-id] (blocking "q/retry-dead!!" (retry-dead! queue letter-id))))
+
+(defn purge-dead!
+  "Removes the dead letters of `queue`, except held ones. Other queues' letters in a shared dead-letter queue remain.
+  Returns a CompletableFuture of the number removed."
+  [queue]
+  (transaction/check-outside "q/purge-dead!")
+  (dead-letters/purge! (inside queue)))
+
+(defn purge-dead!!
+  "Blocking [[purge-dead!]]: returns the number of letters or throws."
+  [queue]
+  (blocking "q/purge-dead!!" (purge-dead! queue)))
+
+;; ------------------------------------------------------------------------------------------------ recurring jobs
+
+(defn schedule!
+  "Creates or replaces the recurring job `id`: the cluster enqueues `x` once per tick, with the job id
+  `[id tick-epoch-ms]`. Idempotent, so every process can call it at startup. Missed ticks collapse into one job. Returns
+  a CompletableFuture of the next tick, an Instant. `opts` has either :every-ms or :cron:
+
+      :every-ms n   a fixed rate, at least 1000
+      :start-at t   its first tick; by default, ticks are aligned to the epoch
+      :cron s       a five-field cron expression, or a macro such as \"@daily\"
+      :zone z       its time zone, a ZoneId or a name (UTC)"
+  [queue id x opts]
+  (schedules/schedule! (a-queue queue) id x opts))
+
+(defn schedule!!
+  "Blocking [[schedule!]]: returns the next tick or throws."
+  [queue id x opts]
+  (blocking "q/schedule!!" (schedule! queue id x opts)))
+
+(defn unschedule!
+  "Deletes the recurring job `id`; jobs already enqueued remain. Returns a CompletableFuture of whether it existed."
+  [queue id]
+  (schedules/unschedule! (a-queue queue) id))
+
+(defn unschedule!!
+  "Blocking [[unschedule!]]: returns a boolean or throws."
+  [queue id]
+  (blocking "q/unschedule!!" (unschedule! queue id)))
+
+(defn schedules
+  "The recurring jobs of `queue`: maps of `:id`, `:value`, the Instants `:next` and `:last` (nil before the first tick),
+  and the options of [[schedule!]]."
+  [queue]
+  (schedules/schedules (a-queue queue)))
 
 ;; ---------------------------------------------------------------------------------------------------------- logs
 
 (defn log
-  "Opens the log `name`, blocking on the cluster the first time. Use the same `opts` in every process:
+  "Returns a handle for the log `name`; it needs no closing. Options are stored with the log: those given are merged
+  over the stored ones, and opening by name alone adopts them and creates nothing. `opts`:
 
       :keep {:ms n :count n :bytes n}      retention; by default, entries are kept until all readers have seen them
       :limit {:count n :bytes n :heft n}   the slowest reader's maximum lag or, without readers, the maximum size;
                                            at the limit, [[append!]] waits (backpressure)
-      :heft f                              returns a value's weight, a non-negative integer
-      :timeout-ms n                        the command timeout (the node's :default-command-timeout)
+      :heft f                              returns a value's weight, a non-negative integer; not stored
+      :timeout-ms n                        the command timeout (the node's :default-command-timeout); not stored
 
-  `@log` returns statistics from the local replica:
-  `{:count :bytes :oldest :limit :readers {\"billing\" {:behind n :offset n}}}`, where `:oldest` is the first retained
-  offset."
+  `@log` returns statistics from the local replica: `{:count :bytes :oldest :keep :limit :readers}`, where `:oldest` is
+  the first retained offset; see [[readers]]. A log stored by 0.3.0 has `:unconfigured? true`, and is not trimmed, until
+  it is given options."
   ([store name] (log store name nil))
   ([store name opts]
    (let [rt   (node/store-runtime store)
@@ -184,41 +381,47 @@
                               {:keep #{:ms :count :bytes}, :limit #{:count :bytes :heft}} opts)]
      (when (and (:heft (:limit opts)) (not (:heft opts)))
        (throw (errors/error :raft/invalid "A :heft limit also requires a :heft function." {:key :heft})))
-     (registry/intern-log! store name (node/timeout-of rt opts) opts))))
+     (log/log store name (node/timeout-of rt opts) opts))))
 
 (defn append!
   "Appends `x`, any `quorate.kv` value. Returns a CompletableFuture of its offset. Offsets are store revisions: they
-  increase with gaps, and entries from one transaction share an offset. `opts`: `:timeout-ms`.
+  increase with gaps, and entries from one transaction share an offset. `opts`: `:while` and `:timeout-ms`.
 
   If the log is full, waits for capacity and fails at the timeout with ex-info `:queues/full`, which names the
   `:slowest` reader and how far it is `:behind`. Waiting appends may be reordered; wait for each one if order matters."
   ([log x] (append! log x nil))
   ([log x opts]
-   (log/append! log x (timeout log (options/check! `append! #{:timeout-ms} opts)))))
+   (let [opts (options/check! `append! write-options opts)]
+     (log/append! (a-log log) x (timeout log opts) opts))))
 
 (defn append!!
   "Blocking [[append!]]: returns the offset or throws."
-  ([log x] (append!! log x nil))
-  ([log x opts]
-   (transaction/check-outside "q/append!!")
-   @(append! log x opts)))
+  ([log x] (blocking "q/append!!" (append! log x)))
+  ([log x opts] (blocking "q/append!!" (append! log x opts))))
 
 (defn reader
   "Opens the durable consumer `name` of `log`, resuming from its committed offset. Only one reader with a given name is
-  active in the cluster; others stand by until it is closed or its process exits. A new reader starts at `:from` in
-  `opts`: `:start` (the default), `:now` or an offset.
+  active in the cluster; the others stand by. `opts`:
 
-  Reducing or iterating blocks for new entries until the reader or the store is closed. Not thread-safe. An element
-  counts as consumed when the next is requested or the reducing function returns. The offset is committed every 100 ms
-  and when the reader is closed; see also [[seen!]].
+      :from x           where a new reader starts: :start (the default), :now or an offset
+      :auto-commit? b   if false, only [[seen!]] commits, and every traversal starts after the last [[seen!]] (true)
+      :on-lost f        called with the reader if it loses ownership or is deleted
+
+  Reducing or iterating blocks for new entries until the reader or the store is closed. Not thread-safe. An entry is
+  consumed when the reducing function returns; if that throws, or the entry cannot be decoded, it is redelivered until
+  you [[skip!]] it. A seq or iterator cannot see exceptions, so there an entry is consumed when the next is requested.
+  Consumed entries are committed every 100 ms and on close.
+
+  A reader that loses ownership stops delivering and stands by; without auto-commit, it first throws ex-info
+  `:queues/lost` once. It always throws that after [[forget!]] or [[delete!]].
 
   If unread entries were trimmed, throws ex-info `:queues/trimmed` once, with the missing offsets `:from` (inclusive)
   and `:to` (exclusive). The reader remains usable and resumes at `:to`."
   (^java.io.Closeable [log name] (reader log name nil))
   (^java.io.Closeable [log name opts]
-   (let [{:keys [from] :as opts} (options/check! `reader #{:from} opts)]
+   (let [{:keys [from] :as opts} (options/check! `reader #{:from :auto-commit? :on-lost} opts)]
      ;; Java passes "now" and "start" as strings.
-     (reader/reader log name (cond-> opts (string? from) (assoc :from (keyword from)))))))
+     (reader/reader (a-log log) name (cond-> opts (string? from) (assoc :from (keyword from)))))))
 
 (defn seen!
   "Commits the reader's offset up to and including the current element. Returns a CompletableFuture of true. Fails with
@@ -226,8 +429,92 @@
   [reader]
   (reader/seen! reader))
 
+(defn seen!!
+  "Blocking [[seen!]]: returns true or throws."
+  [reader]
+  (blocking "q/seen!!" (seen! reader)))
+
+(defn skip!
+  "Skips the entry last delivered to `reader`, typically one that its handler threw on or that cannot be decoded.
+  Returns a CompletableFuture of whether there was an unconsumed entry to skip. Fails like [[seen!]]."
+  [reader]
+  (reader/skip! reader))
+
+(defn skip!!
+  "Blocking [[skip!]]: returns a boolean or throws."
+  [reader]
+  (blocking "q/skip!!" (skip! reader)))
+
+(defn readers
+  "The readers of `log` on the local replica: `{name {:behind n :offset n}}`. `:behind` counts the retained entries
+  after the committed `:offset`."
+  [log]
+  (log/readers (a-log log)))
+
 (defn forget!
   "Deletes the reader `name`, so that it no longer holds up appends or retention. Returns a CompletableFuture of
   whether it existed."
   [log name]
-  (log/forget! log name))
+  (log/forget! (a-log log) name))
+
+(defn forget!!
+  "Blocking [[forget!]]: returns a boolean or throws."
+  [log name]
+  (blocking "q/forget!!" (forget! log name)))
+
+;; -------------------------------------------------------------------------------------- managing queues and logs
+
+(defn queues
+  "The names of the queues in `store`, in key order. Find dead-letter queues with [[dead-letters]]."
+  [store]
+  (let [rt (node/store-runtime store)]
+    (catalog/names rt :queue (node/timeout-of rt nil))))
+
+(defn logs
+  "The names of the logs in `store`, in key order."
+  [store]
+  (log/names (node/store-runtime store)))
+
+(defn exists?
+  "True if the queue or log has been written to or given options, and has not been deleted since."
+  [queue-or-log]
+  (if (log/log? queue-or-log)
+    (log/exists? queue-or-log)
+    @(inspection/exists! (inside queue-or-log))))
+
+(defn options
+  "The options in effect for a queue or log; see [[queue]] and [[log]]."
+  [queue-or-log]
+  (if (log/log? queue-or-log)
+    (log/options queue-or-log)
+    @(layout/options! (inside queue-or-log) :linearizable)))
+
+(defn configure!
+  "Changes the stored options of a queue or log for all processes, creating it if necessary. Each key of `opts` replaces
+  that option, and nil resets it. Returns a CompletableFuture of the new [[options]]."
+  [queue-or-log opts]
+  (transaction/check-outside "q/configure!")
+  (if (log/log? queue-or-log)
+    (log/configure! queue-or-log opts)
+    (queue/configure! (inside queue-or-log)
+                      (amounts/check-changes! `configure! #{:attempts :retry-ms :dead} queue-amounts opts))))
+
+(defn configure!!
+  "Blocking [[configure!]]: returns the options or throws."
+  [queue-or-log opts]
+  (blocking "q/configure!!" (configure! queue-or-log opts)))
+
+(defn delete!
+  "Deletes a queue with its jobs, schedules, options and default dead-letter queue, or a log with its entries, readers
+  and options. Returns a CompletableFuture of whether it existed. Large ones are deleted in batches, so repeat the call
+  if it fails. Handles remain valid: a later write creates the queue or log again."
+  [queue-or-log]
+  (transaction/check-outside "q/delete!")
+  (if (log/log? queue-or-log)
+    (log/delete! queue-or-log)
+    (queue/delete! (inside queue-or-log))))
+
+(defn delete!!
+  "Blocking [[delete!]]: returns a boolean or throws."
+  [queue-or-log]
+  (blocking "q/delete!!" (delete! queue-or-log)))

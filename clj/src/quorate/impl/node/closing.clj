@@ -112,6 +112,15 @@
       (catch Exception e
         (without-snapshot! rt (or (:reason (ex-data e)) (machine/said e)))))))
 
+(defn- drain-queues!
+  "Hands back the jobs that this node holds. Gives up without a leader; they then return when the session ends."
+  [rt]
+  (let [end      (+ (now-ms) (long join-ms))
+        drained? (fn [] (every? true? (mapv (fn [drain!] (drain!)) (keep :drain! (vals @(:queues rt))))))]
+    (runner/guarded "Releasing the node's jobs failed."
+      (while (and (not (drained?)) (< (now-ms) end) (:leader (node/status rt)))
+        (interrupts/uninterrupted (fn [] (Thread/sleep 5)))))))
+
 (defn- stop-transfers! [{:keys [transfers]}]
   (when (realized? transfers)
     (runner/stop! @transfers join-ms)))
@@ -143,7 +152,8 @@
      (do
        ;; First, so that workers can still acknowledge their jobs and leaders stop before losing their locks.
        (when-not abruptly?
-         (background/drain! rt grace-ms))
+         (background/drain! rt grace-ms)
+         (drain-queues! rt))
        ;; A group's workers may use this node. The second call catches groups that were opened meanwhile.
        (close-groups! rt abruptly?)
        (.set ^AtomicBoolean (:closing rt) true)

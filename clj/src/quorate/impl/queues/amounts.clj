@@ -28,3 +28,9 @@
                    checked))
                (options/check! function (into known (keys amounts)) (if given (apply dissoc opts (keys amounts)) opts))
                given)))
+
+(defn check-changes!
+  "Like [[check!]], but keeps the options that are reset, as nil."
+  [function known amounts opts]
+  (let [checked (check! function known amounts opts)]
+    (merge (zipmap (keys (from-java/clojure-map opts)) (repeat nil)) checked)))

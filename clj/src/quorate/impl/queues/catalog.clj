@@ -8,7 +8,6 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.wire :as wire]
-            [quorate.impl.data.encoded :as encoded]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.futures :as futures])
   (:import (java.nio ByteBuffer)
@@ -130,11 +129,8 @@
   (some? @(entries/total! rt :linearizable prefix timeout-ms)))
 
 (defn- declared-page [rt prefix after timeout-ms]
-  (let [out (-> (wire/sink) (wire/u8! (:linearizable wire/consistencies)) (wire/u8! 8) (wire/blob! prefix))]
-    (if after
-      (-> out (wire/u8! 1) (wire/blob! after))
-      (wire/u8! out 0))
-    @(entries/ask! rt (wire/built (wire/u32! out 1024)) timeout-ms #(kv-op/scan-answer encoded/coder true %))))
+  @(entries/ask! rt (kv-op/declared-request (:linearizable wire/consistencies) prefix after 1024) timeout-ms
+                 kv-op/declared-answer))
 
 (defn names
   "The names of all queues or logs, in key order. Linearizable; blocks."

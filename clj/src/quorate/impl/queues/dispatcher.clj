@@ -4,20 +4,26 @@
 
   When the queue runs dry, a watch triggers the next poll. The watch is registered before the final poll, so no job is
   missed. However short its timeout, a consumer is told that the queue is empty only after a poll sent after its call
-  has come up short."
+  has come up short.
+
+  A queue has a dispatcher only while this process waits for or holds its jobs."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.node :as node]
+            [quorate.impl.queues.active :as active]
             [quorate.impl.queues.entries :as entries]
+            [quorate.impl.queues.futures :as futures]
+            [quorate.impl.queues.holdings :as holdings]
             [quorate.impl.queues.job :as job]
             [quorate.impl.queues.notifier :as notifier]
-            [quorate.impl.reloadable :refer [deftype-once]]
+            [quorate.impl.queues.ops :as ops]
+            [quorate.impl.queues.queue-compat :as compat]
             [quorate.impl.threads.background :as background]
             [quorate.impl.threads.runner :as runner]
             [quorate.impl.threads.task-queues :as task-queues])
   (:import (java.util ArrayDeque)
            (java.util.concurrent CompletableFuture)
-           (java.util.function BiConsumer Predicate)
+           (java.util.function Predicate)
            (quorate.impl Answer)))
 
 (set! *warn-on-reflection* true)
@@ -26,208 +32,244 @@
 (def ^:private ^:const waiting-max "Maximum waiting consumers per queue in this process." 65536)
 (def ^:private ^:const take-max "Maximum jobs per poll." 1024)
 (def ^:private ^:const in-flight-max "Maximum concurrent polls. Allowing several saves late arrivals a round trip." 8)
-(def ^:private ^:const retry-ms "Delay after a failed poll." 500)
+(def ^:private ^:const tick-ms "Interval for retrying polls, checking held jobs and retiring when idle." 250)
 
-;; `sent` counts the polls sent before this consumer arrived. `found-empty` completes when a later one comes up short.
-(deftype-once Taker [^Answer out within-ms ^long sent ^CompletableFuture found-empty])
-
-;; `waiting` holds Takers. The atom `state` has `:in-flight` (outstanding polls), `:asked` (the jobs they request),
-;; `:sent` (total polls), `:notified?` (a job arrived since the last poll) and `:watch` (an id or nil). Both are guarded
-;; by the dispatcher's monitor.
-(deftype-once Dispatcher [queue ^ArrayDeque waiting state lane])
-
-(defn- runtime [^Dispatcher dispatcher]
-  (:rt (.-queue dispatcher)))
-
-(declare poll!)
-
-(defn- notify! [^Dispatcher dispatcher]
-  (when-not (:notified? @(.-state dispatcher))
-    ;; The events thread must not wait for the monitor.
-    (task-queues/offer! (.-lane dispatcher) (fn []
-                                              (locking dispatcher
-                                                (swap! (.-state dispatcher) assoc :notified? true))
-                                              (poll! dispatcher)))))
-
-(defn- remove-watch! [^Dispatcher dispatcher]
-  (when-let [watch (:watch @(.-state dispatcher))]
-    (swap! (.-state dispatcher) dissoc :watch)
-    (notifier/remove! (runtime dispatcher) watch)))
-
-(defn- done? [^Taker taker]
-  (.isDone ^Answer (.-out taker)))
-
-(defn- begin-poll!
-  "Reserves a poll and returns `[job-count poll-number]`, or nil if none is needed or allowed."
-  [^Dispatcher dispatcher]
-  (locking dispatcher
-    (let [^ArrayDeque waiting (.-waiting dispatcher)
-          {:keys [in-flight asked sent]} @(.-state dispatcher)]
-      (.removeIf waiting (reify Predicate (test [_ taker] (done? taker))))
-      (if (.isEmpty waiting)
-        (do (remove-watch! dispatcher)
-            nil)
-        (let [n (min (- (.size waiting) (long asked)) (long take-max))]
-          (when (and (pos? n) (< (long in-flight) (long in-flight-max)))
-            (swap! (.-state dispatcher) assoc :in-flight (inc (long in-flight)), :asked (+ (long asked) n), :sent
-                   (inc (long sent)), :notified? false)
-            [n (inc (long sent))]))))))
-
-(defn- end-poll!
-  "Releases the reservation of a poll for `asked` jobs."
-  [^Dispatcher dispatcher asked]
-  (locking dispatcher
-    (swap! (.-state dispatcher) #(-> %
-                                     (update :in-flight dec)
-                                     (update :asked - asked)))))
-
-(defn- next-taker!
-  "Dequeues the next consumer that is still waiting, or returns nil."
-  ^Taker [^Dispatcher dispatcher]
-  (let [taker (locking dispatcher (.pollFirst ^ArrayDeque (.-waiting dispatcher)))]
-    (if (and taker (done? taker))
-      (recur dispatcher)
-      taker)))
-
-(defn- hand-over!
-  "Gives `job` to `taker`, or to the next consumer if it has given up. Requeues the job if there is none."
-  [dispatcher job ^Taker taker]
-  (if taker
-    ;; Start the visibility timeout first, because completing the future may process the job synchronously.
-    (do (when-let [ms (.-within-ms taker)]
-          (job/start-timeout! job ms))
-        (when-not (.complete ^Answer (.-out taker) job)
-          (job/cancel-timeout! job)
-          (recur dispatcher job (next-taker! dispatcher))))
-    (job/give-back-unseen! job)))
-
-(defn- deliver!
-  "Delivers each job in its own callback, so that consumers do not block each other. Dead-letters jobs that have
-  exhausted their attempts."
-  [^Dispatcher dispatcher {:keys [revision results]}]
-  (let [queue (.-queue dispatcher)
-        jobs  (mapv #(job/job queue revision %) (:entries (first results)))
-        dead? (fn [{:keys [attempt]}] (> (long attempt) (long (:attempts queue))))]
-    (runner/offer-each! (:callbacks (runtime dispatcher))
-                        (fn [[job taker]] (hand-over! dispatcher job taker))
-                        (mapv (fn [job] [job (next-taker! dispatcher)]) (remove dead? jobs)))
-    (doseq [job (filter dead? jobs)]
-      (job/dead! job "On every attempt, the job was released or its process exited."))))
-
-(defn- too-few!
-  "Records that poll `number` came up short. Returns true if a consumer arrived after it and no poll is in flight."
-  [^Dispatcher dispatcher ^long number]
-  (let [[waiting in-flight] (locking dispatcher
-                              [(vec (.toArray ^ArrayDeque (.-waiting dispatcher))) (:in-flight @(.-state dispatcher))])
-        later?              (fn [^Taker taker] (<= number (.-sent taker)))]
-    (doseq [^Taker taker (remove later? waiting)]
-      (.complete ^CompletableFuture (.-found-empty taker) nil))
-    (and (zero? (long in-flight)) (some later? waiting))))
-
-(defn- poll-again?
-  "True if another poll should be sent now. Registers the watch if the last poll did not find `enough?` jobs."
-  [^Dispatcher dispatcher enough?]
-  (locking dispatcher
-    (let [{:keys [watch notified?]} @(.-state dispatcher)]
-      (cond
-        (or notified? enough?) true
-        watch                  false
-        :else                  (do (swap! (.-state dispatcher) assoc
-                                          :watch (notifier/register! (runtime dispatcher) (:ready (.-queue dispatcher))
-                                                                     false (fn [] (notify! dispatcher)))
-                                          ;; Poll once more after registering.
-                                          :notified? true)
-                                   true)))))
+;; A dispatcher's `:waiting` holds takers, and its monitor also guards the atom `:state`:
+;;     :in-flight   outstanding commands
+;;     :asked       the jobs they request
+;;     :sent        total polls
+;;     :notified?   a job arrived since the last poll
+;;     :watch       an id or nil
+;;     :retry?      the next tick should poll
+;;     :unknown?    a failed poll may have taken jobs
+;;     :phase       :new, :running, :retired, or :closed with the node
+;; A taker's `:sent` counts the polls before its arrival. Its `:found-empty` completes when a later one comes up short.
 
 (defn- closed []
   (errors/error :raft/shutdown "The store was closed."))
 
-(defn- fail-all! [dispatcher failure]
-  (when-let [taker (next-taker! dispatcher)]
-    (.completeExceptionally ^Answer (.-out taker) failure)
-    (recur dispatcher failure)))
+(defn- done? [taker]
+  (.isDone ^Answer (:out taker)))
 
-(defn- failed!
-  "Handles a failed poll, for example while the previous session is being cleaned up."
-  [^Dispatcher dispatcher failure]
-  (if (or (node/closed? (runtime dispatcher)) (= :raft/shutdown (:error (ex-data failure))))
+(defn- prune! [^ArrayDeque waiting]
+  (.removeIf waiting (reify Predicate (test [_ taker] (done? taker)))))
+
+(defn- next-taker!
+  "Dequeues the next consumer that is still waiting, or returns nil."
+  [{:keys [^ArrayDeque waiting] :as dispatcher}]
+  (let [taker (locking waiting (.pollFirst waiting))]
+    (if (and taker (done? taker))
+      (recur dispatcher)
+      taker)))
+
+(defn- fail-all! [{:keys [rt] :as dispatcher} failure]
+  (runner/offer-each! (:callbacks rt)
+                      #(.completeExceptionally ^Answer (:out %) failure)
+                      (into [] (take-while some?) (repeatedly #(next-taker! dispatcher)))))
+
+;; --------------------------------------------------------------------------------------------------- delivering
+
+(defn- hand-over!
+  "Gives `job` to `taker`, or to the next consumer if it has given up. Releases the job if there is none."
+  [dispatcher job {:keys [^Answer out queue opts] :as taker}]
+  (cond
+    (nil? taker)                                       (job/finish! job job/release)
+    (not (.complete out (job/assign! job queue opts))) (recur dispatcher job (next-taker! dispatcher))))
+
+(defn- deliver!
+  "Delivers each job in its own callback, so that consumers do not block each other."
+  [{:keys [rt queue holdings] :as dispatcher} {:keys [revision results attempts-max]} sent-ns]
+  (let [jobs       (holdings/add! holdings queue (:entries (first results)) revision sent-ns)
+        exhausted? #(and attempts-max (> (long (:attempt %)) (long attempts-max)))]
+    (runner/offer-each! (:callbacks rt)
+                        (fn [[job taker]] (hand-over! dispatcher job taker))
+                        (into [] (comp (remove exhausted?) (map (fn [job] [job (next-taker! dispatcher)]))) jobs))
+    (doseq [job jobs, :when (exhausted? job)]
+      (job/finish! (update job :attempt dec)
+                   (job/dead job "On every attempt, the job was released or its process exited.")))))
+
+;; ------------------------------------------------------------------------------------------------------ polling
+
+(declare poll!)
+
+(defn- notify! [{:keys [waiting state lane] :as dispatcher}]
+  (when-not (:notified? @state)
+    ;; The events thread must not wait for the monitor.
+    (task-queues/offer! lane (fn []
+                               (locking waiting (swap! state assoc :notified? true))
+                               (poll! dispatcher)))))
+
+(defn- must-recover?
+  "Recovery needs cluster version 2. Until then, polling goes on."
+  [{:keys [queue state]}]
+  (and (:unknown? @state) (not (compat/needed? queue))))
+
+(defn- begin-poll!
+  "Reserves a poll and returns `[job-count poll-number]`, or nil if none is needed or allowed."
+  [{:keys [^ArrayDeque waiting state] :as dispatcher}]
+  (locking waiting
+    (prune! waiting)
+    (let [{:keys [^long in-flight ^long asked ^long sent]} @state
+          n (min (- (.size waiting) asked) (long take-max))]
+      (when (and (pos? n) (< in-flight in-flight-max) (not (must-recover? dispatcher)))
+        (swap! state assoc :in-flight (inc in-flight), :asked (+ asked n), :sent (inc sent), :notified? false)
+        [n (inc sent)]))))
+
+(defn- end-command! [{:keys [waiting state]} asked flags]
+  (locking waiting
+    (swap! state #(-> (merge % flags) (update :in-flight dec) (update :asked - asked)))))
+
+(defn- too-few!
+  "Records that poll `number` came up short. Returns true if a consumer arrived after it and no poll is in flight."
+  [{:keys [rt ^ArrayDeque waiting state]} ^long number]
+  (let [[takers in-flight] (locking waiting [(vec (.toArray waiting)) (:in-flight @state)])
+        later?             #(<= number (long (:sent %)))]
+    (runner/offer-each! (:callbacks rt)
+                        #(.complete ^CompletableFuture % nil)
+                        (into [] (comp (remove later?) (keep :found-empty) (remove future-done?)) takers))
+    (and (zero? (long in-flight)) (some later? takers))))
+
+(defn- watch!
+  "Registers the watch if consumers need it. Returns true if a job may have arrived unnoticed by the last poll."
+  [{:keys [rt queue ^ArrayDeque waiting state] :as dispatcher}]
+  (locking waiting
+    (when-not (or (:watch @state) (.isEmpty waiting))
+      (swap! state assoc :notified? true, :watch (notifier/register! rt (:ready queue) false #(notify! dispatcher))))
+    (:notified? @state)))
+
+(defn- failed! [{:keys [rt state] :as dispatcher} failure]
+  (swap! state assoc :retry? true)
+  (if (or (node/closed? rt) (#{:raft/shutdown :raft/invalid :raft/too-large} (:error (ex-data failure))))
     (fail-all! dispatcher failure)
-    (do (log/debug failure "Taking jobs failed; trying again.")
-        (background/later! (runtime dispatcher) retry-ms (fn [] (poll! dispatcher))))))
+    (log/debug failure "Taking jobs failed; trying again.")))
 
-(defn- answered! [dispatcher [asked number] outcome failure]
-  (let [failure (or failure
-                    (try
-                      (deliver! dispatcher outcome)
-                      nil
-                      (catch Throwable t t)))]
-    (end-poll! dispatcher asked)
-    (try
-      (if failure
-        (failed! dispatcher failure)
-        (let [enough?  (= asked (count (:entries (first (:results outcome)))))
-              unasked? (and (not enough?) (too-few! dispatcher number))]
-          (when (or (poll-again? dispatcher enough?) unasked?)
-            (poll! dispatcher))))
-      (catch Throwable t
-        (failed! dispatcher t)))))
+(defn- polled! [dispatcher [asked number] {[{:keys [entries again?]}] :results}]
+  (end-command! dispatcher asked (when again? {:retry? true}))
+  (when (or (= asked (count entries))
+            (and again? (seq entries))
+            (let [unasked? (too-few! dispatcher number)]
+              (or (watch! dispatcher) unasked?)))
+    (poll! dispatcher)))
+
+(defn- claim! [{:keys [rt timeout-ms] :as queue} n]
+  (if (compat/needed? queue)
+    (compat/claim! queue n timeout-ms)
+    (entries/submit! rt :take [] [(ops/claim queue n)] timeout-ms)))
 
 (defn- poll!
   "Polls for the waiting consumers that are not covered yet."
-  [^Dispatcher dispatcher]
+  [{:keys [queue] :as dispatcher}]
   (when-let [[asked :as poll] (begin-poll! dispatcher)]
+    (let [sent-ns (System/nanoTime)]
+      (-> (futures/attempt #(claim! queue asked))
+          (futures/then (fn [outcome] (deliver! dispatcher outcome sent-ns) outcome))
+          (futures/on-complete! (fn [outcome failure]
+                                  (try
+                                    (when failure
+                                      (end-command! dispatcher asked {:unknown? true})
+                                      (throw failure))
+                                    (polled! dispatcher poll outcome)
+                                    (catch Throwable t
+                                      (failed! dispatcher t)))))))))
+
+(defn- recover!
+  "Releases whatever failed polls have taken, once the others have been answered."
+  [{:keys [queue holdings waiting state] :as dispatcher}]
+  (when (locking waiting
+          (and (must-recover? dispatcher) (= 0 (:in-flight @state)) (swap! state assoc :in-flight 1)))
+    (futures/on-complete! (holdings/release-unknown! holdings queue)
+                          (fn [_ failure]
+                            (end-command! dispatcher 0 {:unknown? (some? failure)})
+                            (if failure (failed! dispatcher failure) (poll! dispatcher))))))
+
+;; ---------------------------------------------------------------------------------------------------- lifecycle
+
+(defn- settled? [{:keys [state holdings]}]
+  (and (= 0 (:in-flight @state)) (holdings/none? holdings)))
+
+(defn- retire-if-idle! [{:keys [rt queue ^ArrayDeque waiting state] :as dispatcher}]
+  (locking waiting
+    (prune! waiting)
+    (when (.isEmpty waiting)
+      (some->> (:watch (first (swap-vals! state dissoc :watch))) (notifier/remove! rt))
+      (when (and (settled? dispatcher) (not (:unknown? @state)))
+        (swap! state assoc :phase :retired)
+        (active/remove! rt (:id queue))))))
+
+(defn- tick! [{:keys [rt queue holdings state] :as dispatcher}]
+  (when-not (node/closed? rt)
     (try
-      (let [{:keys [rt ready held]} (.-queue dispatcher)]
-        (.whenComplete (entries/submit! rt :take [] [[:take ready held asked]] job/background-timeout-ms)
-                       (reify BiConsumer (accept [_ outcome failure] (answered! dispatcher poll outcome failure)))))
-      (catch Throwable t
-        (end-poll! dispatcher asked)
-        (failed! dispatcher t)))))
+      (holdings/check! holdings queue)
+      (recover! dispatcher)
+      (when (:retry? (first (swap-vals! state dissoc :retry?)))
+        (poll! dispatcher))
+      (retire-if-idle! dispatcher)
+      (finally
+        (when (= :running (:phase @state))
+          (background/later! rt tick-ms #(tick! dispatcher)))))))
 
-(defn dispatcher
-  "Creates the dispatcher for `queue`. Waiting consumers fail when the node closes."
-  [{:keys [rt] :as queue}]
-  (let [dispatcher (Dispatcher. queue (ArrayDeque.) (atom {:in-flight 0, :asked 0, :sent 0})
-                                (task-queues/lane (:pool rt)))]
-    (swap! (:at-close rt) conj (fn [] (fail-all! dispatcher (closed))))
-    dispatcher))
+(defn- close! [{:keys [waiting state] :as dispatcher}]
+  (locking waiting (swap! state assoc :phase :closed))
+  (fail-all! dispatcher (closed)))
 
-(defn- enqueue! ^Taker [^Dispatcher dispatcher out within-ms]
-  (locking dispatcher
-    (when (>= (.size ^ArrayDeque (.-waiting dispatcher)) (long waiting-max))
-      (throw (errors/error :raft/overloaded
-                           (str waiting-max
-                                " consumers are already waiting on this queue. Wait for some to finish, then retry.")
-                           {:limit waiting-max})))
-    (let [taker (Taker. out within-ms (:sent @(.-state dispatcher)) (CompletableFuture.))]
-      (.add ^ArrayDeque (.-waiting dispatcher) taker)
-      taker)))
+(defn- drain!
+  "Releases all jobs before the session ends, which would count as a failed attempt. Returns true when finished."
+  [{:keys [holdings] :as dispatcher}]
+  (close! dispatcher)
+  (run! #(job/finish! % job/release) (holdings/jobs holdings))
+  (recover! dispatcher)
+  (settled? dispatcher))
 
-(defn- unless-answered!
-  "Calls `f` after `ms` unless `taker` has completed."
-  [^Taker taker ms f]
-  (runner/cancel-with! (.-out taker) (runner/later! ms f)))
+(defn- create [{:keys [rt] :as queue}]
+  (let [dispatcher {:rt       rt
+                    :queue    (assoc queue :timeout-ms job/background-timeout-ms)
+                    :waiting  (ArrayDeque.)
+                    :holdings (holdings/holdings)
+                    :state    (atom {:phase :new, :in-flight 0, :asked 0, :sent 0})
+                    :lane     (task-queues/lane (:pool rt))}]
+    (assoc dispatcher :close! #(close! dispatcher), :drain! #(drain! dispatcher))))
+
+;; ------------------------------------------------------------------------------------------------------- taking
+
+(defn- enqueue!
+  "Adds `taker` to the queue's dispatcher, and returns that."
+  [{:keys [rt id] :as queue} taker]
+  (let [{:keys [^ArrayDeque waiting state] :as dispatcher} (active/intern! rt id #(create queue))]
+    (or (locking waiting
+          (let [{:keys [phase sent]} @state]
+            (when (or (= :closed phase) (node/closed? rt))
+              (throw (closed)))
+            (when (>= (.size waiting) waiting-max)
+              (throw (errors/error :raft/overloaded
+                                   (str waiting-max " consumers are already waiting on this queue. "
+                                        "Wait for some to finish, then retry.")
+                                   {:limit waiting-max})))
+            (when (= :new phase)
+              (swap! state assoc :phase :running)
+              (background/later! rt tick-ms #(tick! dispatcher)))
+            (when-not (= :retired phase)
+              (.add waiting (assoc taker :sent sent))
+              dispatcher)))
+        (recur queue taker))))
+
+(defn- unless-answered! [out ms f]
+  (runner/cancel-with! out (runner/later! ms f)))
 
 (defn- on-timeout!
-  "Completes `taker` with nil once the queue is known to be empty, or fails it after `left-ms`."
-  [^Taker taker ^long left-ms]
-  (let [^Answer out (.-out taker)]
-    (.thenRun ^CompletableFuture (.-found-empty taker) (fn [] (.complete out nil)))
-    (when-not (.isDone out)
-      (unless-answered! taker (max 0 left-ms)
-                        #(.completeExceptionally out
-                                                 (errors/error :raft/command-timeout
-                                                               "Timed out polling for a job; try again."))))))
+  "Completes the taker with nil once the queue is known to be empty, or fails it after `left-ms`."
+  [{:keys [^Answer out found-empty]} ^long left-ms]
+  (futures/then found-empty #(.complete out %))
+  (when-not (.isDone out)
+    (unless-answered! out (max 0 left-ms)
+                      #(.completeExceptionally out (errors/error :raft/command-timeout
+                                                                 "Timed out polling for a job; try again.")))))
 
 (defn take!
-  "See [[quorate.queues/take!]]."
-  ^Answer [^Dispatcher dispatcher {:keys [timeout-ms within-ms]}]
-  (let [rt (runtime dispatcher)]
-    (when (node/closed? rt)
-      (throw (closed)))
-    (let [taker (enqueue! dispatcher (Answer/claim) within-ms)]
-      (when timeout-ms
-        (unless-answered! taker timeout-ms
-                          #(on-timeout! taker (- (long (:timeout-ms (.-queue dispatcher))) (long timeout-ms)))))
-      (poll! dispatcher)
-      (.-out taker))))
+  "See [[quorate.queues/take!]]. Workers also pass `:on-lost`; see [[job/assign!]]."
+  ^Answer [queue {:keys [timeout-ms] :as opts}]
+  (let [out   (Answer/claim)
+        taker {:out out, :queue queue, :opts opts, :found-empty (when timeout-ms (CompletableFuture.))}]
+    (poll! (enqueue! queue taker))
+    (when timeout-ms
+      (unless-answered! out timeout-ms #(on-timeout! taker (- (long (:timeout-ms queue)) (long timeout-ms)))))
+    out))

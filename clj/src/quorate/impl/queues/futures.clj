@@ -55,3 +55,8 @@
                 :else            (on-complete! (attempt #(step state)) continue)))]
       (continue init nil))
     out))
+
+(defn all
+  "A future of the results of `futures`."
+  ^Answer [futures]
+  (then (CompletableFuture/allOf (into-array CompletableFuture futures)) (fn [_] (mapv deref futures))))

@@ -1,222 +1,264 @@
 (ns quorate.impl.queues.job
-  "A job held by this process until it is acknowledged, dead-lettered or released, or the process exits.
+  "A job that this process holds until it is *settled*: acknowledged, retried, dead-lettered or released.
 
-  Each of these is one command, guarded by the revision at which the job was taken, so it cannot affect a job that has
-  since been redelivered."
+  Settling is one command, guarded by the revision at which the job was taken, so it cannot affect a job that has since
+  been redelivered."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
+            [quorate.impl.codec.dead-letter :as dead-letter]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.data.transaction :as transaction]
+            [quorate.impl.locks.lease :as lease]
             [quorate.impl.node :as node]
             [quorate.impl.queues.entries :as entries]
+            [quorate.impl.queues.futures :as futures]
+            [quorate.impl.queues.layout :as layout]
+            [quorate.impl.queues.ops :as ops]
+            [quorate.impl.queues.queue-compat :as compat]
             [quorate.impl.reloadable :refer [defrecord-once]]
             [quorate.impl.threads.background :as background])
   (:import (clojure.lang IDeref)
            (java.io Closeable Writer)
-           (java.util.concurrent CompletableFuture)
-           (java.util.function BiConsumer)
+           (java.nio.charset StandardCharsets)
            (quorate.impl Answer)))
 
 (set! *warn-on-reflection* true)
+(set! *unchecked-math* :warn-on-boxed)
 
 (def ^:const background-timeout-ms "How long the engine retries a command that no caller is waiting for." 86400000)
-(def ^:private ^:const backoff-max-ms "Maximum retry backoff." 3600000)
+(def ^:private ^:const resend-ms "Delay before such a command is resubmitted after a failure." 500)
+(def ^:private ^:const reason-chars-max "Longest description of an exception in a dead letter." 8192)
 
-(defn- lost [{:keys [id inside]}]
-  (errors/error :queues/lost
-                (str "The job " (pr-str id)
-                     " is no longer held by this process: it was already finished or requeued. Nothing was written.")
-                {:queue (:name (:queue inside)), :id id}))
+;; A job's `:state` is an atom of:
+;;     :phase      :held, :ending (a command is in flight), :ended or :lost
+;;     :intent     an action whose command failed, and may or may not have been applied
+;;     :dropped?   the holder has moved on, so a failure of the command in flight must not leave the job held
+;;     :enlisted   :now while a transaction is settling the job, and :earlier afterwards
+;;     :aborted?   its worker is closing
+;;     :timer      the visibility timeout
+;;     :on-lost    a worker's callback, `(fn [job error])`
+
+(defn- state [job] (:state (:inside job)))
+(defn- queue [job] (:queue (:inside job)))
+(defn- runtime [job] (:rt (queue job)))
+
+(defn- lost-error [{:keys [id] :as job} cause text]
+  (let [queue-name (:name (queue job))]
+    (errors/error :queues/lost (str "The job " (pr-str id) " of the queue " (pr-str queue-name) " " text)
+                  {:queue queue-name, :id id, :cause cause})))
+
+(defn- not-held [job]
+  (lost-error job :not-held
+              "is no longer held by this process: it was finished, requeued or cancelled. Nothing was written."))
+
+;; ------------------------------------------------------------------------------------------------------ actions
+
+(def done {:kind :done})
+(def release {:kind :release})
+
+(def closed
+  {:kind :retry, :ms 0, :closed? true, :reason (codec/encode "The job was closed unfinished on its last attempt.")})
+
+(defn- describe [^Throwable failure]
+  (let [text (str (.getName (class failure)) (some->> (ex-message failure) (str ": ")))]
+    ;; The round trip replaces unpaired surrogates, which cannot be stored.
+    (String. (.getBytes (subs text 0 (min (count text) (long reason-chars-max))) StandardCharsets/UTF_8)
+             StandardCharsets/UTF_8)))
+
+(defn- encode-reason [job reason]
+  (codec/encode (:types (queue job)) (if (instance? Throwable reason) (describe reason) reason)))
+
+(defn retry
+  "The action that retries after `ms`, or after the queue's backoff if that is nil."
+  [job ms reason]
+  {:kind :retry, :ms ms, :reason (encode-reason job reason)})
+
+(defn dead [job reason]
+  {:kind :dead, :reason (encode-reason job reason)})
+
+;; ----------------------------------------------------------------------------------------------------- settling
 
 (defn- guards [{:keys [inside]}]
   [[:mod-revision (:held inside) (:token inside)]])
 
-(defn- failed [rt failure]
-  (doto ^Answer (node/answer rt)
-    (.completeExceptionally failure)))
+(defn- writes! ^Answer [job action]
+  (if (compat/needed? (queue job))
+    (compat/settle-writes! job action)
+    (futures/completed [(ops/settle (queue job) (:place (:inside job)) action)])))
 
-(declare close!)
+(defn- submit! ^Answer [job action timeout-ms grant]
+  (futures/then (futures/attempt #(writes! job action))
+                #(entries/submit! (runtime job) (:kind action) (guards job) % timeout-ms grant)))
 
-(defn cancel-timeout!
-  "Cancels the visibility timeout."
-  [{:keys [inside]}]
-  (when-let [timer @(:timer inside)]
-    (.cancel ^CompletableFuture timer false)))
+(defn- begin!
+  "Moves a held job to the phase :ending. Returns its state, or nil if it was not held."
+  [job]
+  (let [[before] (swap-vals! (state job) #(cond-> % (= :held (:phase %)) (assoc :phase :ending)))]
+    (when (= :held (:phase before))
+      before)))
 
-(defn- ended!
-  "Handles the outcome of [[end!]]."
-  [{:keys [inside] :as job} ^Answer out outcome failure]
-  (let [{:keys [state closed]} inside]
-    (when-not failure
-      (cancel-timeout! job))
-    (cond
-      failure               (do (reset! state :held)
-                                (when @closed (close! job))
-                                (.completeExceptionally out failure))
-      (:succeeded? outcome) (do (reset! state :ended)
-                                (.complete out true))
-      :else                 (do (reset! state :lost)
-                                (.completeExceptionally out (lost job))))))
+(defn- end! [job phase]
+  (some-> (:timer (swap! (state job) assoc :phase phase)) future-cancel)
+  (when-let [forget! (:forget! (:inside job))]
+    (forget! job)))
 
-(defn- end!
-  "Replaces the held entry with `writes`. Returns a CompletableFuture of true, or nil in a transaction."
-  ([job operation writes] (end! job operation writes (:timeout-ms (:queue (:inside job)))))
-  ([{:keys [inside] :as job} operation writes timeout-ms]
-   (let [{:keys [queue state held]} inside
-         rt     (:rt queue)
-         writes (into [[:delete held]] writes)]
-     (if-let [t (transaction/running-here)]
-       (if (= :held @state)
-         (transaction/join! t rt {:guards  (guards job)
-                                  :writes  writes
-                                  :refused (fn [_]
-                                             (reset! state :lost)
-                                             (throw (lost job)))
-                                  :done    (fn []
-                                             (cancel-timeout! job)
-                                             (reset! state :ended))})
-         (throw (lost job)))
-       (if (compare-and-set! state :held :ending)
-         (let [out (node/answer rt)]
-           (try
-             (.whenComplete (entries/submit! rt operation (guards job) writes timeout-ms)
-                            (reify BiConsumer (accept [_ outcome failure] (ended! job out outcome failure))))
-             (catch Throwable t
-               (reset! state :held)
-               (throw t)))
-           out)
-         (failed rt (lost job)))))))
+(defn- persist!
+  "Resubmits `action` until it has an outcome or the node closes. If `repeated?`, a job that is no longer held was
+  probably settled by the earlier command."
+  [job action repeated? ^Answer out]
+  (futures/on-complete! (submit! job action background-timeout-ms nil)
+                        (fn [{:keys [succeeded?]} failure]
+                          (if (and failure (not (node/closed? (runtime job))))
+                            (do (log/log (if repeated? :debug :warn) failure
+                                         (str "Failed to settle " (pr-str job) "; retrying."))
+                                (background/later! (runtime job) resend-ms #(persist! job action true out)))
+                            (do (end! job (if succeeded? :ended :lost))
+                                (if (or succeeded? repeated? failure)
+                                  (.complete out nil)
+                                  (.completeExceptionally out (not-held job)))))))
+  out)
 
-(defn- free-id
-  "The writes that release the job's deduplication id."
-  [{:keys [inside]}]
-  (when-let [k (:id-key inside)]
-    [[:delete k]]))
+(defn finish!
+  "Settles `job` for a holder that has moved on, however long that takes. An action that the holder already asked for
+  takes precedence. Returns a future, which fails with ex-info `:queues/lost`, or nil if there is nothing to do."
+  ^Answer [job action]
+  (swap! (state job) assoc :dropped? true)
+  (when-let [{:keys [intent aborted?]} (begin! job)]
+    (persist! job (or intent (if aborted? release action)) (some? intent) (Answer.))))
 
-(defn- key-in ^bytes [{:keys [held queue]} prefix]
-  (entries/replace-prefix held (:held queue) (get queue prefix)))
+(defn- settle-failed! [job {:keys [kind] :as action} grant failure]
+  (let [intent (cond
+                 (#{:lease :release} kind)                            (when-not grant release)
+                 (#{:raft/too-large :raft/invalid :raft/unreadable}
+                  (:error (ex-data failure)))                         nil
+                 (nil? grant)                                         action)]
+    (when (or (:dropped? (swap! (state job) assoc :phase :held, :intent intent)) (= release intent))
+      (finish! job closed))))
 
-(defn done!
-  "See [[quorate.queues/done!]]."
-  ^Answer [job]
-  (end! job :done (free-id job)))
+(defn- enlist! [t job action grant]
+  (let [earlier (some #(when (identical? (state job) (:state (:settles %))) (:action %)) (transaction/participants t))]
+    (when (or (not= :held (:phase @(state job))) (and earlier (not= done earlier action)))
+      (throw (not-held job)))
+    (entries/join! t (runtime job) grant
+                   {:settles (:inside job)
+                    :action  action
+                    :first?  true
+                    :guards  (guards job)
+                    :writes  (when-not earlier @(writes! job action))
+                    :refused (fn [_]
+                               (end! job :lost)
+                               (throw (not-held job)))
+                    :done    #(end! job :ended)
+                    :finally #(swap! (state job) assoc :enlisted :earlier)})
+    (swap! (state job) assoc :enlisted :now)
+    nil))
 
-(defn dead!
-  "See [[quorate.queues/dead!]]."
-  ^Answer [{:keys [id attempt inside] :as job} reason]
-  (let [{:keys [queue value]} inside
-        letter {:job @value, :reason reason, :attempts attempt, :id id, :queue (:name queue)}]
-    (end! job :dead (conj (vec (free-id job))
-                          [:append (:dead-ready queue) (codec/encode (:types queue) letter)]))))
+(defn settle!
+  "Applies `action` to `job`. Returns a future of `(result outcome)`, by default true, or nil in a transaction."
+  (^Answer [job action opts] (settle! job action opts :succeeded?))
+  (^Answer [job action {:keys [timeout-ms], grant :while} result]
+   (if-let [t (transaction/running-here)]
+     (enlist! t job action grant)
+     (if (begin! job)
+       (futures/handle (submit! job action (or timeout-ms (:timeout-ms (queue job))) grant)
+                       (fn [outcome failure]
+                         (cond
+                           failure               (do (settle-failed! job action grant failure) (throw failure))
+                           (:succeeded? outcome) (do (end! job :ended) (result outcome))
+                           :else                 (do (end! job :lost) (throw (not-held job))))))
+       (futures/failed (if (node/closed? (runtime job))
+                         (errors/error :raft/shutdown "The store was closed.")
+                         (not-held job)))))))
 
-(defn- backoff-ms
-  "The exponential backoff after attempt `n`."
-  [{:keys [retry-ms]} n]
-  (long (min (double backoff-max-ms) (* (double retry-ms) (Math/pow 2 (dec (long n)))))))
+;; ---------------------------------------------------------------------------------------------------- ownership
 
-(defn retry!
-  "See [[quorate.queues/retry!]]. `reason` is recorded if the job is dead-lettered."
-  ^Answer [{:keys [attempt inside] :as job} {:keys [delay-ms]} reason]
-  (let [{:keys [queue raw]} inside
-        ms (or delay-ms (backoff-ms queue attempt))]
-    (cond
-      (>= (long attempt) (long (:attempts queue)))
-      (dead! job reason)
-
-      (zero? (long ms))
-      (end! job :retry [[:put (key-in inside :ready) raw]])
-
-      :else
-      (end! job :retry [[:put (key-in inside :later) raw {:ttl-ms ms, :home (key-in inside :ready)}]]))))
+(defn- session-alive? [{{:keys [token sent-ns]} :inside, :as job}]
+  ;; A leased job does not belong to a session.
+  (or (nil? sent-ns) (lease/alive? (runtime job) token sent-ns)))
 
 (defn held?
-  "True if the job has not been finished or released."
+  "See [[quorate.queues/held?]]."
   [job]
-  (= :held @(:state (:inside job))))
+  (let [{:keys [phase aborted?]} @(state job)]
+    (and (= :held phase) (not aborted?) (session-alive? job))))
 
-(defn close!
-  "Requeues the job at its original position if it is still held."
-  [{:keys [inside] :as job}]
-  (transaction/check-outside "Closing a job")
-  (reset! (:closed inside) true)
-  (when (and (held? job) (not (node/closed? (:rt (:queue inside)))))
-    (try
-      (.whenComplete ^Answer (end! job :give-back [[:put (key-in inside :ready) (:raw inside)]] background-timeout-ms)
-                     (reify BiConsumer
-                       (accept [_ _ failure]
-                         (when failure
-                           (log/debug failure "Failed to requeue a job.")))))
-      (catch clojure.lang.ExceptionInfo e
-        (when-not (= :raft/shutdown (:error (ex-data e)))
-          (throw e))))))
-
-(defn give-back-unseen!
-  "Requeues an undelivered job without counting an attempt."
+(defn enlisted?
+  "True if a transaction has tried to settle `job`."
   [job]
-  (close! (update-in job [:inside :raw] codec/less-taken)))
+  (some? (:enlisted @(state job))))
+
+(defn abort!
+  "Makes [[finish!]] refund the attempt, however the holder ends."
+  [job]
+  (swap! (state job) assoc :aborted? true))
+
+(defn- revoke!
+  "Takes `job` from its holder, which is told before the job can be redelivered."
+  [job action error]
+  (swap! (state job) assoc :dropped? true)
+  (when-let [{:keys [on-lost intent aborted?]} (begin! job)]
+    (when on-lost
+      (on-lost job error))
+    (persist! job (or intent (if aborted? release action)) true (Answer.))))
+
+(defn check-session!
+  "Stops the worker on `job` if the cluster may have given it to another. Other holders find out when they settle."
+  [job]
+  (when (and (:on-lost @(state job)) (not (session-alive? job)))
+    (revoke! job release
+             (lost-error job :session (str "was given up because this server lost contact with the cluster and its"
+                                           " session may have expired. It will be redelivered.")))))
+
+(defn gone!
+  "Records that the store no longer has `job` as it was taken, unless a command in flight may explain that."
+  [job]
+  (let [lost?    #(and (= :held (:phase %)) (not= :now (:enlisted %)))
+        [before] (swap-vals! (state job) #(cond-> % (lost? %) (assoc :phase :lost)))]
+    (when (lost? before)
+      (end! job :lost)
+      (when-let [on-lost (:on-lost before)]
+        (on-lost job (lost-error job :revoked (str "is no longer held by this process: it was cancelled, its queue"
+                                                   " was deleted, or this server's session expired.")))))))
+
+(defn- time-out! [job ms worker?]
+  (let [error (lost-error job :timeout (str "exceeded its visibility timeout of " ms
+                                            " ms. Raise :within-ms if jobs need longer."))]
+    (revoke! job (retry job (when-not worker? 0) (ex-message error)) error)))
+
+(defn assign!
+  "Prepares `job` for a consumer with the handle `queue`, replacing any earlier assignment, and returns it."
+  [job queue {:keys [within-ms on-lost]}]
+  (let [timer (when within-ms (background/later! (:rt queue) within-ms #(time-out! job within-ms (some? on-lost))))]
+    (some-> (:timer (first (swap-vals! (state job) assoc :timer timer, :on-lost on-lost))) future-cancel)
+    (assoc-in job [:inside :queue] queue)))
 
 (defrecord-once Job [id attempt inside]
   IDeref
   (deref [_] @(:value inside))
   Closeable
   (close [this]
-    (close! this)
+    (transaction/check-outside "Closing a job")
+    (finish! this closed)
     nil))
 
-(defmethod print-method Job [{:keys [id attempt inside]} ^Writer out]
-  (.write out (str "#<quorate.queues/Job " (pr-str id) " of " (pr-str (:name (:queue inside))) ", attempt " attempt ", "
-                   (name @(:state inside)) ">")))
+(defmethod print-method Job [{:keys [id attempt] :as job} ^Writer out]
+  (.write out (str "#<quorate.queues/Job " (pr-str id) " of " (pr-str (:name (queue job))) ", attempt " attempt ", "
+                   (name (:phase @(state job))) ">")))
 
-(defn- id-of
-  "The id of the job whose key ends in `[revision position & id]`."
-  [[revision position & given]]
-  (cond
-    (seq given) (first given)
-    (= 0 position) revision
-    :else       [revision position]))
+(defn job? [x]
+  (instance? Job x))
 
 (defn job
-  "Creates a job from the held entry `{:key :value}`, taken at revision `token`."
-  [{:keys [types held] :as queue} token {k :key, raw :value}]
-  (let [position (entries/position-of k held)
-        [taken] (codec/numbers raw)]
-    (->Job (id-of position) (or taken 1)
-           {:queue  queue
-            :held   k
-            :id-key (when (< 2 (count position)) (entries/key-bytes [:quorate.queues/id (:name queue) (peek position)]))
-            :token  token
-            :raw    raw
-            :value  (delay (codec/decode types raw))
-            :state  (atom :held)
-            :closed (atom false)
-            :timer  (atom nil)})))
-
-(defn hold-for!
-  "Detaches a newly taken `job` from this process's session by replacing its entry with `writes`. Returns a
-  CompletableFuture of the new revision. Fails with ex-info `:queues/lost`."
-  ^Answer [{:keys [inside] :as job} writes]
-  (let [{:keys [queue state]} inside
-        {:keys [rt timeout-ms]} queue
-        out     (node/answer rt)
-        failed! (fn [failure]
-                  ;; Requeue it, or it would stay held with no consumer.
-                  (reset! state :held)
-                  (close! job)
-                  (.completeExceptionally out failure))]
-    (reset! state :ended)
-    (try
-      (.whenComplete (entries/submit! rt :take (guards job) writes timeout-ms)
-                     (reify BiConsumer
-                       (accept [_ outcome failure]
-                         (cond
-                           failure               (failed! failure)
-                           (:succeeded? outcome) (.complete out (:revision outcome))
-                           :else                 (.completeExceptionally out (lost job))))))
-      (catch Throwable t
-        (failed! t)))
-    out))
-
-(defn start-timeout!
-  "Starts a visibility timeout: requeues `job` unless it is finished within `ms`."
-  [{:keys [inside] :as job} ms]
-  (reset! (:timer inside) (background/later! (:rt (:queue inside)) ms (fn [] (close! job)))))
+  "Creates a job from a held entry. It was taken at revision `token`, by a command sent at `sent-ns`. `(forget! job)`
+  is called once it is settled or lost."
+  [{:keys [types held] :as queue} {k :key, raw :value} {:keys [token sent-ns forget!]}]
+  (->Job (dead-letter/job-id (entries/position-of k held)) (max 1 (layout/attempts raw))
+         {:queue   queue
+          :held    k
+          :place   (layout/suffix-of held k)
+          :token   token
+          :sent-ns sent-ns
+          :forget! forget!
+          :raw     raw
+          :value   (delay (codec/decode types raw))
+          :state   (atom {:phase :held})}))

@@ -1,112 +1,109 @@
 (ns quorate.impl.queues.queue
-  "Opening and inspecting queues, and enqueuing jobs."
+  "Queue handles, and the commands that do not involve a consumer. Functions take a handle's `:inside`; see
+  [[layout/target]]. `quorate.queues` documents them."
   (:require [quorate.impl.codec :as codec]
-            [quorate.impl.codec.kv-op :as kv-op]
-            [quorate.impl.codec.wire :as wire]
-            [quorate.impl.data.encoded :as encoded]
+            [quorate.impl.codec.errors :as errors]
             [quorate.impl.data.transaction :as transaction]
+            [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.queues.append :as append]
-            [quorate.impl.queues.backpressure :as backpressure]
-            [quorate.impl.queues.dispatcher :as dispatcher]
+            [quorate.impl.queues.catalog :as catalog]
             [quorate.impl.queues.entries :as entries]
+            [quorate.impl.queues.futures :as futures]
+            [quorate.impl.queues.inspection :as inspection]
+            [quorate.impl.queues.layout :as layout]
             [quorate.impl.queues.notifier :as notifier]
+            [quorate.impl.queues.ops :as ops]
+            [quorate.impl.queues.queue-compat :as compat]
             [quorate.impl.reloadable :refer [defrecord-once]])
   (:import (clojure.lang IDeref)
            (java.io Writer)
            (quorate.impl Answer)))
 
 (set! *warn-on-reflection* true)
-
-(def ^:private ^:const read-timeout-ms "Timeout for reads from the local replica." 10000)
-(def ^:private id-marker "The value stored under a deduplication id." (codec/encode true))
-
-;; --------------------------------------------------------------------------------------------------- statistics
-
-(defn- count-below [rt prefix]
-  (entries/ask! rt (kv-op/count-request encoded/coder (:local wire/consistencies) prefix) read-timeout-ms
-                kv-op/count-answer))
-
-(defn- oldest
-  "The revision of the first ready job, or nil."
-  [{:keys [rt ready]}]
-  (when-let [found (first (:entries @(entries/scan! rt ready nil 1 true read-timeout-ms)))]
-    (first (entries/position-of (:key found) ready))))
-
-(defn state
-  "See [[quorate.queues/queue]]."
-  [{:keys [rt whole held dead-whole limit] :as queue}]
-  (let [total @(entries/total! rt :local whole read-timeout-ms)
-        held  (count-below rt held)
-        dead  (count-below rt dead-whole)]
-    (cond-> {:count (:count total), :bytes (:bytes total), :oldest (oldest queue), :held @held, :dead @dead}
-      limit (assoc :limit limit))))
+(set! *unchecked-math* :warn-on-boxed)
 
 (defrecord-once Queue [name inside]
   IDeref
-  (deref [_] (state inside)))
+  (deref [_] (inspection/statistics inside)))
 
 (defmethod print-method Queue [{:keys [name]} ^Writer out]
   (.write out (str "#<quorate.queues/Queue " (pr-str name) ">")))
 
-;; ------------------------------------------------------------------------------------------------------ opening
+(defn queue? [x]
+  (instance? Queue x))
 
-(defn- part ^bytes [queue-name part-name]
-  (entries/prefix-bytes [:quorate.queues/queue queue-name part-name]))
+(defn handle [queue]
+  (->Queue (:name queue) queue))
 
-(defn- whole ^bytes [queue-name]
-  (entries/prefix-bytes [:quorate.queues/queue queue-name]))
+(defn open [rt queue-name timeout-ms opts]
+  (let [queue (layout/target rt queue-name timeout-ms opts)]
+    (cluster-version/await-known! rt timeout-ms)
+    (catalog/open!! queue opts nil)
+    (handle queue)))
 
-(defn queue
-  "See [[quorate.queues/queue]]. `timeout-ms` applies to the queue's commands."
-  [rt queue-name timeout-ms
-   {:keys [limit attempts retry-ms dead] :or {attempts 5, retry-ms 1000, dead [queue-name :dead]}}]
-  (let [held   (part queue-name :held)
-        inside {:rt           rt
-                :name         queue-name
-                :timeout-ms   timeout-ms
-                :types        (codec/types (:config rt))
-                :limit        limit
-                :attempts     attempts
-                :retry-ms     retry-ms
-                :whole        (whole queue-name)
-                :ready        (part queue-name :ready)
-                :held         held
-                :later        (part queue-name :later)
-                :dead-whole   (whole dead)
-                :dead-ready   (part dead :ready)
-                :backpressure (backpressure/backpressure rt (fn [notify]
-                                                              (let [watch (notifier/register! rt held true notify)]
-                                                                (fn [] (notifier/remove! rt watch)))))}]
-    (transaction/check-outside "Opening a queue")
-    (entries/declare!! rt (:whole inside) timeout-ms)
-    (->Queue queue-name (assoc inside :dispatcher (dispatcher/dispatcher inside)))))
+(defn configure! ^Answer [queue changes]
+  (futures/then (catalog/configure! queue changes nil) #(layout/with-defaults queue %)))
 
-;; ------------------------------------------------------------------------------------------------------ putting
+;; ---------------------------------------------------------------------------------------------------- enqueuing
 
-(defn- limits
-  "Guards that hold while one more job fits."
-  [{:keys [whole limit]}]
-  (for [[measure most] limit]
-    [:at-most whole measure (dec (long most))]))
+(defn- watch-capacity! [{:keys [rt held]} notify]
+  (let [watch (notifier/register! rt held true notify)]
+    #(notifier/remove! rt watch)))
 
-(defn- there? [{:keys [rt]} k]
-  (some? @(entries/ask! rt (kv-op/get-request encoded/coder (:local wire/consistencies) k) read-timeout-ms
-                        (fn [payload] (kv-op/get-answer encoded/coder payload)))))
+(defn enqueue!
+  "Returns a future of `(view {:id :status})`, or nil in a transaction."
+  ^Answer [{:keys [rt name types timeout-ms] :as queue} x {:keys [at replace?] :as opts} view]
+  (when (and replace? (not (contains? opts :id)))
+    (throw (errors/error :raft/invalid ":replace? needs the :id of the job to replace." {:key :replace?})))
+  (when (or at replace?)
+    (cluster-version/require! rt 2 (if at "A job with :at" "Replacing a job")))
+  (let [value   (codec/encode types x)
+        result  (fn [status outcome] (view {:id (:id opts (:revision outcome)), :status status}))
+        request {:while      (:while opts)
+                 :subscribe! #(watch-capacity! queue %)
+                 :why-full   #(append/full "queue" name (select-keys (inspection/local-options queue) [:limit]))}]
+    (if (and (not at) (not replace?) (compat/needed? queue))
+      (compat/enqueue! queue value timeout-ms opts request result)
+      (append/add! queue timeout-ms
+                   (assoc request
+                          :writes [(ops/enqueue queue value opts)]
+                          :result #(result (nth [:added :duplicate :replaced] (ops/number %)) %))))))
 
-(defn put!
-  "See [[quorate.queues/put!]]."
-  ^Answer [{{:keys [rt name types ready later backpressure] :as queue} :inside} x timeout-ms
-           {:keys [delay-ms id] :as opts}]
-  (let [id?    (contains? opts :id)
-        id-key (when id? (entries/key-bytes [:quorate.queues/id name id]))
-        append [:append ready (codec/encode types x)
-                (cond-> {}
-                  id?      (assoc :end (entries/key-suffix [id]))
-                  delay-ms (assoc :ttl-ms delay-ms, :aside later))]]
-    (append/add! rt backpressure timeout-ms
-                 {:writes   (if id? [append [:put id-key id-marker]] [append])
-                  :limits   (fn [] (limits queue))
-                  :check    (when id? [[:absent id-key] (constantly id)])
-                  :there?   (fn [] (there? queue id-key))
-                  :result   (if id? (constantly id) :revision)
-                  :why-full (fn [] (append/full "queue" name {:limit (:limit queue)}))})))
+;; ----------------------------------------------------------------------------------------------- administration
+
+(defn- change-job!
+  "A future of whether the job was in one of `states` before `write`, or nil in a transaction."
+  [{:keys [rt timeout-ms]} operation write grant states]
+  (if-let [t (transaction/running-here)]
+    (entries/join! t rt grant {:writes [write]})
+    (futures/then (entries/submit! rt operation [] [write] timeout-ms grant)
+                  #(contains? states (nth [nil :ready :delayed :held] (ops/number %))))))
+
+(defn cancel! ^Answer [queue id opts]
+  (cluster-version/require! (:rt queue) 2 "Cancelling a job")
+  (change-job! queue :cancel (ops/cancel queue (entries/element-bytes id) (layout/generated-place id))
+               (:while opts) #{:ready :delayed :held}))
+
+(defn reschedule! ^Answer [queue id opts]
+  (when-not (or (:at opts) (:delay-ms opts))
+    (throw (errors/error :raft/invalid "reschedule! needs :at or :delay-ms; use :delay-ms 0 for now." {:key :at})))
+  (cluster-version/require! (:rt queue) 2 "Rescheduling a job")
+  (change-job! queue :reschedule (ops/reschedule queue (entries/element-bytes id) (layout/generated-place id) opts)
+               (:while opts) #{:ready :delayed}))
+
+(defn purge! ^Answer [queue opts]
+  (cluster-version/require! (:rt queue) 2 "Purging a queue")
+  (catalog/remove-all! queue :purge (ops/purge queue) (:while opts)))
+
+(defn- delete-all! [{:keys [rt timeout-ms]} queues]
+  (futures/iterate! (fn [writes]
+                      (futures/then (entries/submit! rt :delete [] writes timeout-ms)
+                                    #(if (some :more? (:results %)) writes (reduced nil))))
+                    (mapv ops/delete queues)))
+
+(defn delete! ^Answer [queue]
+  (cluster-version/require! (:rt queue) 2 "Deleting a queue")
+  ;; The third queue has the dead letters that failed in turn.
+  (let [queues (take 3 (iterate #(layout/sibling % (layout/default-dead-name %)) queue))]
+    (futures/then (inspection/exists! queue)
+                  (fn [existed?] (futures/then (delete-all! queue queues) (constantly existed?))))))

@@ -9,103 +9,109 @@
             [quorate.impl.threads.interrupts :as interrupts]
             [quorate.impl.threads.report :as report])
   (:import (java.io Closeable)
-           (java.util.concurrent.atomic AtomicBoolean)
            (quorate.impl Answer)))
 
 (set! *warn-on-reflection* true)
 
-(def ^:private ^:const grace-ms "How long close waits for running jobs before interrupting them." 10000)
-(def ^:private ^:const pause-ms "Delay after a failed take." 500)
+(def ^:private ^:const default-grace-ms "How long close waits for running jobs before interrupting them." 10000)
+(def ^:private ^:const pause-ms "Delay after the store failed a worker." 500)
 
-(defn- reason [^Throwable failure]
-  (str (.getName (class failure)) (when-let [message (ex-message failure)] (str ": " message))))
+;; A worker's `:state` is an atom of its pending take (`:taking`), its running `:job`, whether that was `:lost?`, and
+;; whether the worker is `:stopping?` or even `:aborted?`. The atom's monitor keeps an interrupt from hitting the next
+;; job.
 
-(defn- aborted?
-  "True if closing the store has cut running jobs short. The engine requeues them, however their handlers end."
-  [rt]
-  (or (background/aborting? rt) (node/closed? rt)))
-
-(defn- unfinished? [rt job]
-  (and (job/held? job) (not (aborted? rt))))
-
-(defn- report-failure! [rt job failure]
-  (if (aborted? rt)
+(defn- report! [{{:keys [rt name]} :queue} job failure]
+  (if (node/closed? rt)
     (log/debug failure "Closing the store aborted the job" (:id job))
-    (report/report! rt :work failure {:key (:id job)})))
+    (report/report! rt :work failure {:key (:id job), :queue name})))
 
-(defn- process!
-  "Calls `(f job)`, then acknowledges or retries the job unless `f` already has."
-  [rt f job]
-  (try
-    (f job)
-    (when (unfinished? rt job)
-      @(job/done! job))
-    (catch InterruptedException e
-      ;; The workers are closing, or `f` interrupted itself. The job is requeued.
-      (throw e))
-    (catch Throwable t
-      (report-failure! rt job t)
-      (when (unfinished? rt job)
-        (try
-          @(job/retry! job nil (reason t))
-          (catch Throwable failure
-            (report-failure! rt job failure)))))
-    (finally
-      ;; Otherwise another consumer of the closing store could take the job and use up a second attempt.
-      (when-not (aborted? rt)
-        (job/close! job)))))
+(defn- on-lost! [{:keys [state] :as worker} ^Thread thread job error]
+  (locking state
+    (when (identical? (:state (:inside job)) (:state (:inside (:job @state))))
+      (swap! state assoc :lost? true)
+      (.interrupt thread)))
+  (report! worker job error))
+
+(defn- stop! [{:keys [state]}]
+  (some-> ^Answer (:taking (swap! state assoc :stopping? true)) (.complete nil)))
+
+(defn- abort! [{:keys [state]} ^Thread thread]
+  (locking state
+    (some-> (:job (swap! state assoc :aborted? true)) job/abort!)
+    (.interrupt thread)))
+
+(defn- outage?
+  "True if the cluster, rather than the handler, failed the transaction that was to settle `job`."
+  [job failure]
+  (let [{:keys [error operation]} (ex-data failure)]
+    (and (job/enlisted? job) (= :dosync operation) (#{:raft/command-timeout :raft/unavailable} error))))
+
+(defn- handle!
+  "Calls the handler. Returns the action for `job`, in case it is still held."
+  [{:keys [f state] :as worker} job]
+  (let [failure (try (f job) nil (catch Throwable t t))
+        {:keys [lost? aborted?]} @state]
+    (cond
+      (or lost? aborted?)                      (do (log/debug failure "Interrupted the job" (:id job))
+                                                   job/release)
+      (nil? failure)                           job/done
+      (instance? InterruptedException failure) job/closed
+      :else                                    (do (report! worker job failure)
+                                                   (if (outage? job failure)
+                                                     job/release
+                                                     (job/retry job nil failure))))))
+
+(defn- process! [{:keys [state] :as worker} job]
+  (let [{:keys [stopping?]} (locking state (swap! state assoc :job job, :lost? false))
+        settling            (job/finish! job (if (and (not stopping?) (job/held? job))
+                                               (handle! worker job)
+                                               job/release))
+        {:keys [aborted?]}  (locking state
+                              (Thread/interrupted)
+                              (swap! state dissoc :job :taking))]
+    (try
+      ;; Close must not hang in an outage; the job is still settled afterwards.
+      (when settling
+        (if aborted? (deref settling (:timeout-ms (:queue worker)) nil) @settling))
+      (catch clojure.lang.ExceptionInfo e
+        (report! worker job e)))))
 
 (defn- next-job!
-  "Blocks for a job, or returns nil if `closed`. Publishes its future in `pending-take`, so that close can end the
-  wait."
-  [queue within-ms ^AtomicBoolean closed pending-take]
-  (let [taking (dispatcher/take! (:dispatcher queue) {:within-ms within-ms})]
-    (reset! pending-take taking)
-    (when (.get closed)
+  "Blocks for a job, or returns nil if the worker is stopping."
+  [{:keys [queue within-ms state] :as worker}]
+  (let [on-lost (partial on-lost! worker (Thread/currentThread))
+        taking  (dispatcher/take! queue {:within-ms within-ms, :on-lost on-lost})]
+    (when (:stopping? (swap! state assoc :taking taking))
       (.complete taking nil))
     @taking))
 
-(defn- work!
-  "A worker's main loop."
-  [{:keys [rt] :as queue} f within-ms ^AtomicBoolean closed pending-take]
-  ;; Clear any interrupt left by the previous job. Close sets `closed` before interrupting, so it is not missed.
-  (Thread/interrupted)
-  (when-not (.get closed)
-    (when (try
-            (when-let [job (next-job! queue within-ms closed pending-take)]
-              (process! rt f job))
-            true
-            (catch InterruptedException _
-              (not (.get closed)))
-            (catch clojure.lang.ExceptionInfo e
-              (when-not (= :raft/shutdown (:error (ex-data e)))
-                (report/report! rt :work e)
-                (Thread/sleep (long pause-ms))
-                true)))
-      (recur queue f within-ms closed pending-take))))
+(defn- work! [{:keys [state] :as worker}]
+  (while (not (:stopping? @state))
+    (try
+      (some->> (next-job! worker) (process! worker))
+      (catch InterruptedException _ nil)
+      (catch clojure.lang.ExceptionInfo e
+        (if (= :raft/shutdown (:error (ex-data e)))
+          (stop! worker)
+          (do (report! worker nil e)
+              (Thread/sleep (long pause-ms))))))))
 
-(defn- stop-taking! [^AtomicBoolean closed pending-take]
-  (.set closed true)
-  (some-> ^Answer @pending-take (.complete nil)))
-
-;; `threads` holds `[thread pending-take]` pairs.
-(deftype-once Workers [threads ^AtomicBoolean closed]
+(deftype-once Workers [by-thread grace-ms]
   Closeable
   (close [_]
-    (doseq [[_ pending-take] threads]
-      (stop-taking! closed pending-take))
-    (let [running (interrupts/join-all! (map first threads) grace-ms)]
-      (run! #(.interrupt ^Thread %) running)
+    (run! stop! (vals by-thread))
+    (let [running (background/await-threads! (keys by-thread) grace-ms)]
+      (run! #(abort! (by-thread %) %) running)
       (run! interrupts/join! running))))
 
 (defn start!
   "See [[quorate.queues/work!]]."
-  ^Closeable [{queue :inside, queue-name :name} f {:keys [threads within-ms] :or {threads 1}}]
-  (let [closed (AtomicBoolean.)
-        worker (fn [n]
-                 (let [pending-take (atom nil)]
-                   [(background/start-thread! (:rt queue) (str "quorate-work-" queue-name "-" n)
-                                              #(work! queue f within-ms closed pending-take)
-                                              (fn [_] (stop-taking! closed pending-take)))
-                    pending-take]))]
-    (Workers. (mapv worker (range threads)) closed)))
+  ^Closeable [queue f {:keys [threads within-ms grace-ms] :or {threads 1}}]
+  (let [start (fn [n]
+                (let [worker {:queue queue, :f f, :within-ms within-ms, :state (atom {})}]
+                  [(background/start-thread! (:rt queue) (str "quorate-work-" (:name queue) "-" n)
+                                             #(work! worker)
+                                             (fn [_] (stop! worker))
+                                             {:grace-ms grace-ms, :abort! #(abort! worker %)})
+                   worker]))]
+    (Workers. (into {} (map start) (range threads)) (or grace-ms default-grace-ms))))

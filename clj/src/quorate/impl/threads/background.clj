@@ -11,7 +11,7 @@
 (set! *warn-on-reflection* true)
 
 (defn registry
-  "The `:background` of a new runtime. `:phase` advances from :open through :draining and :aborting to :ended."
+  "The `:background` of a new runtime. `:phase` advances from :open through :draining to :ended."
   []
   {:timers (ConcurrentHashMap.), :threads (ConcurrentHashMap.), :phase (atom :open)})
 
@@ -19,11 +19,6 @@
   "Returns true for the first caller, which must then close the node."
   [{{:keys [phase]} :background}]
   (compare-and-set! phase :open :draining))
-
-(defn aborting?
-  "True once the grace period of a closing node is over."
-  [{{:keys [phase]} :background}]
-  (contains? #{:aborting :ended} @phase))
 
 ;; ------------------------------------------------------------------------------------------------------- timers
 
@@ -65,19 +60,26 @@
 
 (defn start-thread!
   "Starts and returns a daemon thread that calls `f`. When the node starts closing, `(stop! thread)` asks `f` to return;
-  it must be idempotent and must not block."
-  ^Thread [{{:keys [^Map threads phase]} :background} thread-name f stop!]
-  (let [thread (runner/daemon thread-name
-                              (fn []
-                                (try
-                                  (f)
-                                  (catch InterruptedException _ nil)
-                                  (finally (.remove threads (Thread/currentThread))))))]
-    (.put threads thread stop!)
-    (.start thread)
-    (when-not (= :open @phase)
-      (stop! thread))
-    thread))
+  it must be idempotent and must not block. `opts` can give the thread its own `:grace-ms`, and an `(abort! thread)`
+  that replaces the interrupt at the end of that period."
+  (^Thread [rt thread-name f stop!] (start-thread! rt thread-name f stop! nil))
+  (^Thread [{{:keys [^Map threads phase]} :background} thread-name f stop! opts]
+   (let [thread (runner/daemon thread-name
+                               (fn []
+                                 (try
+                                   (f)
+                                   (catch InterruptedException _ nil)
+                                   (finally (.remove threads (Thread/currentThread))))))]
+     (.put threads thread (merge {:stop! stop!, :abort! #(.interrupt ^Thread %)} opts))
+     (.start thread)
+     (when-not (= :open @phase)
+       (stop! thread))
+     thread)))
+
+(defn await-threads!
+  "Like [[interrupts/join-all!]], for any `ms` that a user may choose."
+  [threads ms]
+  (interrupts/join-all! threads (min (long ms) (long Integer/MAX_VALUE))))
 
 (defn mine?
   "True on a thread started by [[start-thread!]], or in a timer."
@@ -92,15 +94,17 @@
   (interrupts/join-all! threads ms))
 
 (defn drain!
-  "Asks the node's other threads to stop while the engine still runs. Interrupts those left after `grace-ms`, and waits
-  as long again."
-  [{{:keys [threads phase]} :background} grace-ms]
-  (let [stopping (others threads)]
-    (doseq [[thread stop!] stopping]
+  "Asks the node's other threads to stop while the engine still runs. Aborts each one that outlasts its grace period,
+  by default `grace-ms`, and then waits another `grace-ms`."
+  [{{:keys [threads]} :background} grace-ms]
+  (let [stopping (others threads)
+        start    (System/nanoTime)]
+    (doseq [[thread {:keys [stop!]}] stopping]
       (stop! thread))
-    (let [running (interrupts/join-all! (keys stopping) grace-ms)]
-      (reset! phase :aborting)
-      (interrupt-and-join! running grace-ms))))
+    (doseq [[ms group] (sort-by key (group-by #(or (:grace-ms (stopping %)) grace-ms) (keys stopping)))
+            thread     (await-threads! group (- (long ms) (quot (- (System/nanoTime) start) 1000000)))]
+      ((:abort! (stopping thread)) thread))
+    (interrupts/join-all! (keys stopping) grace-ms)))
 
 (defn end!
   "Fires the timers and interrupts any remaining threads once the engine has closed. Waits `join-ms` for each kind."

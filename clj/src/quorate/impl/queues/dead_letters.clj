@@ -1,0 +1,108 @@
+(ns quorate.impl.queues.dead-letters
+  "Retries and purges a queue's dead letters. Several queues may share a dead-letter queue, so each letter is checked.
+  Letters that a consumer holds are left alone."
+  (:require [clojure.tools.logging :as log]
+            [quorate.impl.codec :as codec]
+            [quorate.impl.codec.dead-letter :as dead-letter]
+            [quorate.impl.codec.errors :as errors]
+            [quorate.impl.node.cluster-version :as cluster-version]
+            [quorate.impl.queues.entries :as entries]
+            [quorate.impl.queues.futures :as futures]
+            [quorate.impl.queues.inspection :as inspection]
+            [quorate.impl.queues.layout :as layout]
+            [quorate.impl.queues.ops :as ops])
+  (:import (java.util Arrays)
+           (quorate.impl Answer)))
+
+(set! *warn-on-reflection* true)
+(set! *unchecked-math* :warn-on-boxed)
+
+(defn queue!
+  "A future of the dead-letter queue of `queue`."
+  ^Answer [queue]
+  (futures/then (layout/options! queue :linearizable) #(layout/sibling queue (:dead %))))
+
+(defn- parse-map
+  "Parses a letter written before cluster version 2. It does not say whether its id was generated, so the id is kept."
+  [{:keys [types name]} payload]
+  (try
+    (let [{:keys [queue job bytes id] :as letter} (codec/decode types payload)]
+      (when (and (map? letter) (contains? letter :job) (contains? letter :queue))
+        {:origin (entries/element-bytes queue), :job (or bytes (codec/encode types job)), :opts {:id id}}))
+    (catch Exception e
+      (log/warn e "Skipped an undecodable entry of the dead-letter queue" (pr-str name) "; remove it with cancel!."))))
+
+(defn- parse
+  "The encoded `:origin` queue and `:job` of a letter, and the `:opts` to enqueue it with. Nil for other values."
+  [dead value]
+  (let [payload (layout/payload value)]
+    (if (= dead-letter/format-byte (first payload))
+      (let [{:keys [queue job], [_ _ & id] :position} (dead-letter/parse payload 0 (alength payload))]
+        {:origin (entries/element-bytes queue), :job job, :opts (when id {:id (first id)})})
+      (parse-map dead payload))))
+
+(defn- letters-of [queue dead entries]
+  (for [entry entries
+        :let  [letter (merge entry (layout/locate dead (:key entry)) (parse dead (:value entry)))]
+        :when (and (not= :held (:state letter)) (Arrays/equals ^bytes (:element queue) ^bytes (:origin letter)))]
+    letter))
+
+(defn- count-letters!
+  "Reduces pages of letters with `(f dead n letters)`. Ignores newer letters, or jobs that keep failing would keep a
+  retry going forever."
+  [queue f]
+  (futures/then (futures/all [(queue! queue) (layout/read! queue :linearizable (:options-key queue))])
+                (fn [[dead {:keys [revision]}]]
+                  (let [old? #(<= (long (first (:position %))) (long revision))]
+                    (layout/reduce-pages! dead :local (:all dead) {:limit 256}
+                                          #(f dead %1 (filter old? (letters-of queue dead %2)))
+                                          0)))))
+
+(defn- full [{:keys [name]} retried]
+  (errors/error :queues/full
+                (str "The queue " (pr-str name) " is full after retrying " retried
+                     " dead letters. Retry the rest once it has room, or raise its :limit.")
+                {:name name, :retried retried}))
+
+(defn- retry-one!
+  "A future of `n`, plus one if the letter was moved. It stays if its id is in use, or its job would be dropped."
+  [{:keys [rt timeout-ms] :as queue} dead n {:keys [key mod-revision place job opts]}]
+  (let [guards (cond-> [[:mod-revision key mod-revision]] opts (conj [:absent (layout/id-key queue (:id opts))]))
+        writes [(ops/enqueue queue job opts) (ops/cancel dead nil place)]]
+    (futures/then (entries/submit! rt :retry-dead guards writes timeout-ms)
+                  (fn [{:keys [succeeded? failed-guard]}]
+                    (cond
+                      succeeded?                             (inc (long n))
+                      (< (long failed-guard) (count guards)) n
+                      :else                                  (throw (full queue n)))))))
+
+(defn- retry-each! [queue dead n letters]
+  (futures/iterate! (fn [[n [letter & more]]]
+                      (if letter
+                        (futures/then (retry-one! queue dead n letter) #(vector % more))
+                        (futures/completed (reduced n))))
+                    [n letters]))
+
+(defn retry!
+  "See [[quorate.queues/retry-dead!]]."
+  (^Answer [queue]
+   (cluster-version/require! (:rt queue) 2 "Retrying dead letters")
+   (count-letters! queue (partial retry-each! queue)))
+  (^Answer [queue letter-id]
+   (cluster-version/require! (:rt queue) 2 "Retrying a dead letter")
+   (futures/then (queue! queue)
+                 (fn [dead]
+                   (futures/then (inspection/find! dead letter-id)
+                                 #(retry-each! queue dead 0 (letters-of queue dead (when % [%]))))))))
+
+(defn- cancel-each! [{:keys [rt timeout-ms] :as dead} n letters]
+  (if (seq letters)
+    (futures/then (entries/submit! rt :purge [] (mapv #(ops/cancel dead nil (:place %)) letters) timeout-ms)
+                  #(+ (long n) (count (filter (comp pos-int? :value) (:results %)))))
+    n))
+
+(defn purge!
+  "See [[quorate.queues/purge-dead!]]."
+  ^Answer [queue]
+  (cluster-version/require! (:rt queue) 2 "Purging dead letters")
+  (count-letters! queue cancel-each!))

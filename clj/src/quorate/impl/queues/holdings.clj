@@ -1,0 +1,59 @@
+(ns quorate.impl.queues.holdings
+  "The jobs of one queue that this process knows it holds, and their reconciliation with the store. Polling the local
+  replica, unlike a watch, costs nothing per job."
+  (:require [quorate.impl.queues.catalog :as catalog]
+            [quorate.impl.queues.futures :as futures]
+            [quorate.impl.queues.job :as job]
+            [quorate.impl.queues.layout :as layout]
+            [quorate.impl.queues.ops :as ops])
+  (:import (java.util LinkedHashMap Map)
+           (quorate.impl Answer)))
+
+(set! *warn-on-reflection* true)
+(set! *unchecked-math* :warn-on-boxed)
+
+(def ^:private ^:const checks-max "Jobs looked up per [[check!]]." 256)
+
+(defn holdings
+  "Jobs by their state atom, least recently checked first."
+  []
+  (LinkedHashMap. 16 (float 0.75) true))
+
+(defn- id [job]
+  (:state (:inside job)))
+
+(defn jobs [^Map holdings]
+  (locking holdings (vec (.toArray (.values holdings)))))
+
+(defn none? [^Map holdings]
+  (locking holdings (.isEmpty holdings)))
+
+(defn add!
+  "Registers and returns the jobs for the claimed `entries`."
+  [^Map holdings queue entries token sent-ns]
+  (let [claim {:token token, :sent-ns sent-ns, :forget! #(locking holdings (.remove holdings (id %)))}
+        jobs  (mapv #(job/job queue % claim) entries)]
+    (locking holdings
+      (run! #(.put holdings (id %) %) jobs))
+    jobs))
+
+(defn check!
+  "Looks for lost jobs in the background. A lookup that fails is repeated by a later check."
+  [^Map holdings queue]
+  (let [all (jobs holdings)]
+    (run! job/check-session! all)
+    (doseq [{{:keys [held token]} :inside, :as job} (take checks-max all)
+            :when (locking holdings (.get holdings (id job)))]
+      (futures/then (futures/attempt #(layout/read! queue :local held))
+                    (fn [{:keys [revision mod-revision]}]
+                      (when (and (>= (long revision) (long token)) (not= token mod-revision))
+                        (job/gone! job)))))))
+
+(defn release-unknown!
+  "Releases the jobs that this session took with a claim whose result never arrived. No claim may be in flight. Tokens
+  identify the known jobs, because that claim may have retaken the place of one that is still registered."
+  ^Answer [holdings {:keys [held] :as queue}]
+  (let [tokens (into #{} (map (comp :token :inside)) (jobs holdings))
+        known  (comp (filter (comp tokens :mod-revision)) (map #(layout/suffix-of held (:key %))))]
+    (futures/then (layout/reduce-pages! queue :linearizable held {:keys-only? true} #(into %1 known %2) [])
+                  #(catalog/remove-all! queue :release (ops/release-except queue %)))))

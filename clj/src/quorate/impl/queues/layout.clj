@@ -1,0 +1,129 @@
+(ns quorate.impl.queues.layout
+  "Where a queue keeps its jobs, and how to read them; see also `quorate.impl.queues.entries`."
+  (:require [quorate.impl.codec :as codec]
+            [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.codec.wire :as wire]
+            [quorate.impl.data.encoded :as encoded]
+            [quorate.impl.queues.catalog :as catalog]
+            [quorate.impl.queues.entries :as entries]
+            [quorate.impl.queues.futures :as futures])
+  (:import (java.util Arrays Base64)
+           (quorate.impl Answer)))
+
+(set! *warn-on-reflection* true)
+(set! *unchecked-math* :warn-on-boxed)
+
+(def ^:private ^:const header-bytes "See [[codec/numbers]]." 29)
+
+(def ^:private ready-element (entries/element-bytes :ready))
+(def ^:private held-element (entries/element-bytes :held))
+(def ^:private delayed-element (entries/element-bytes :later))
+(def ^:private keyword-tag (Arrays/copyOf ^bytes ready-element 1))
+
+(defn key-at ^bytes [prefix suffix]
+  (entries/replace-prefix suffix entries/no-bytes prefix))
+
+(defn suffix-of ^bytes [prefix k]
+  (entries/replace-prefix k prefix entries/no-bytes))
+
+(defn target
+  "A [[catalog/target]] with the prefixes of its `:ready`, `:delayed` and `:held` jobs, and of `:all` of them."
+  [rt queue-name timeout-ms opts]
+  (let [{:keys [prefix] :as target} (catalog/target rt :queue queue-name timeout-ms)]
+    (assoc target
+           :types         (codec/types (:config rt))
+           :options-bytes (catalog/options-bytes opts)
+           :all           (key-at prefix keyword-tag)
+           :ready         (key-at prefix ready-element)
+           :delayed       (key-at prefix delayed-element)
+           :held          (key-at prefix held-element))))
+
+(defn default-dead-name [queue]
+  [(:name queue) :dead])
+
+(defn sibling
+  "The queue `queue-name` in the same store."
+  [{:keys [rt timeout-ms]} queue-name]
+  (target rt queue-name timeout-ms nil))
+
+(defn with-defaults [queue opts]
+  (merge {:attempts 5, :retry-ms 1000, :dead (default-dead-name queue)} opts))
+
+(defn options!
+  "A future of the options in effect."
+  ^Answer [queue consistency]
+  (futures/then (catalog/options! queue consistency) #(with-defaults queue %)))
+
+(defn id-key ^bytes [queue id]
+  (entries/key-bytes [:quorate.queues/id (:name queue) id]))
+
+(defn generated-place
+  "The place of the job whose generated id is `id`, or nil if `id` does not have that form."
+  [id]
+  (cond
+    (pos-int? id)
+    (entries/key-suffix [id 0])
+
+    (and (instance? java.util.List id) (= 2 (count id)) (every? pos-int? id))
+    (entries/key-suffix id)))
+
+(defn locate
+  "The `:state`, `:position` and `:place` of the job with the key `k`."
+  [queue k]
+  (let [[stored & position] (entries/position-of k (:prefix queue))
+        state               (if (= :later stored) :delayed stored)]
+    {:state state, :position position, :place (suffix-of (get queue state) k)}))
+
+(defn attempts
+  "The attempts counted in a job's stored `value`. The top two bits are the engine's flags."
+  ^long [value]
+  (bit-and (long (or (first (codec/numbers value)) 0)) 0x3fffffff))
+
+(defn payload
+  "A job's stored `value` without its header."
+  ^bytes [^bytes value]
+  (if (codec/numbers value) (Arrays/copyOfRange value header-bytes (alength value)) value))
+
+(defn bytes->text [bytes]
+  (.encodeToString (.withoutPadding (Base64/getUrlEncoder)) bytes))
+
+(defn text->bytes
+  "Decodes the URL-safe [[bytes->text]], or returns nil."
+  [text]
+  (when (string? text)
+    (try
+      (.decode (Base64/getUrlDecoder) ^String text)
+      (catch IllegalArgumentException _ nil))))
+
+;; -------------------------------------------------------------------------------------------------------- reads
+
+(defn read!
+  "A future of the entry at `k`. For a missing key, it has only the store's `:revision`."
+  ^Answer [{:keys [rt timeout-ms]} consistency k]
+  (entries/ask! rt (kv-op/get-request encoded/coder (wire/consistencies consistency) k) timeout-ms
+                #(or (kv-op/get-answer encoded/coder %) {:revision (.getLong (wire/buffer %))})))
+
+(defn count! ^Answer [{:keys [rt timeout-ms]} consistency prefix]
+  (entries/ask! rt (kv-op/count-request encoded/coder (wire/consistencies consistency) prefix) timeout-ms
+                kv-op/count-answer))
+
+(defn page!
+  "A future of one page under `prefix`; see [[kv-op/scan-answer]]."
+  ^Answer [{:keys [rt timeout-ms]} consistency prefix {:keys [after keys-only?] :as opts}]
+  (entries/ask! rt
+                (kv-op/scan-request encoded/coder (wire/consistencies consistency) prefix
+                                    (cond-> (merge {:limit 1024} opts) (nil? after) (dissoc :after)))
+                timeout-ms
+                #(kv-op/scan-answer encoded/coder keys-only? %)))
+
+(defn reduce-pages!
+  "A future of reducing the pages under `prefix` with `(f acc entries)`, which may return a future."
+  ^Answer [queue consistency prefix opts f init]
+  (futures/iterate! (fn [[acc after]]
+                      (let [page (page! queue consistency prefix (assoc opts :after after))]
+                        (-> page
+                            (futures/then #(f acc (:entries %)))
+                            (futures/then #(if (and (:next @page) (not (reduced? %)))
+                                             [% (:next @page)]
+                                             (ensure-reduced %))))))
+                    [init nil]))
