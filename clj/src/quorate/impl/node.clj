@@ -340,8 +340,9 @@
   "The engine's metrics and the `:gauges` of this process, in Prometheus' text format."
   [rt]
   (apply str (String. (control rt wire/op-metrics (byte-array 0)) StandardCharsets/UTF_8)
-         (for [[metric gauges] (sort-by key (group-by (comp first key) @(:gauges rt)))]
-           (let [[_ help] (key (first gauges))]
-             (apply str "# HELP " metric " " help "\n# TYPE " metric " gauge\n"
-                    (for [[[_ _ labels] value] gauges]
-                      (str metric "{" labels "} " (value) "\n")))))))
+         (for [[[metric help] sample] (sort-by key @(:gauges rt))
+               :let [samples (sample)]
+               :when (seq samples)]
+           (apply str "# HELP " metric " " help "\n# TYPE " metric " gauge\n"
+                  (for [[labels value] samples]
+                    (str metric "{" labels "} " value "\n"))))))

@@ -153,7 +153,8 @@
              :cache           (atom nil)   ; of quorate.impl.data.cache
              :wait-queues     (atom {})
              :queues          (atom {})
-             :gauges          (atom {})    ; from [metric help labels] to functions that return the value
+             :gauges          (atom {})    ; from [metric help] to functions that return [labels value] pairs
+             :log-notes       (atom {})    ; of quorate.impl.queues.log-notes
              :groups          (atom (sorted-map))   ; from names to nodes
              :at-close        (atom [])    ; functions without arguments, for what waits for events and not for an answer
              :background      (background/registry)

@@ -1,83 +1,47 @@
 (ns quorate.impl.queues.log
-  "Appending to and inspecting logs. See `quorate.impl.queues.reader` for reading and `quorate.impl.queues.trimming`
-  for retention.
-
-  The store stamps each entry with running totals of count, bytes and weight. A reader's position includes the totals
-  it has consumed, so its lag is a subtraction that an append can be guarded by."
-  (:require [quorate.impl.codec :as codec]
+  "Opening, configuring, inspecting, appending to and deleting logs. The engine enforces retention and limits, so a
+  handle holds no resources. See `quorate.impl.queues.reader` for reading."
+  (:require [clojure.tools.logging :as logging]
+            [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
-            [quorate.impl.data.ref :as ref]
             [quorate.impl.data.transaction :as transaction]
+            [quorate.impl.node :as node]
+            [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.queues.append :as append]
-            [quorate.impl.queues.backpressure :as backpressure]
+            [quorate.impl.queues.catalog :as catalog]
             [quorate.impl.queues.entries :as entries]
+            [quorate.impl.queues.futures :as futures]
+            [quorate.impl.queues.log-commands :as commands]
+            [quorate.impl.queues.log-notes :as notes]
+            [quorate.impl.queues.log-reads :as reads]
+            [quorate.impl.queues.log-usage :as usage]
+            [quorate.impl.queues.notifier :as notifier]
             [quorate.impl.reloadable :refer [defrecord-once]])
   (:import (clojure.lang IDeref)
            (java.io Writer)
-           (java.util.function Function)
            (quorate.impl Answer)))
 
 (set! *warn-on-reflection* true)
+(set! *unchecked-math* :warn-on-boxed)
 
-(def ^:const read-timeout-ms "Timeout for reads from the local replica." 10000)
+;; ----------------------------------------------------------------------------------------------------- inspecting
 
-(defn readers-key
-  "The key that counts the log's readers. Trimming is guarded by it, so it cannot race with a new reader."
-  ^bytes [log-name]
-  (entries/key-bytes [:quorate.queues/readers log-name]))
+(defn- reader-states [log]
+  (let [positions                @(reads/positions! log)
+        {:keys [count appended]} @(reads/total! log)]
+    (update-vals positions (fn [{:keys [at seen]}]
+                             {:behind (max 0 (min (long count) (- (long (:count appended)) (long (:count seen)))))
+                              :offset (first at)}))))
 
-;; ------------------------------------------------------------------------------------------------------- numbers
-
-(defn totals
-  "The running totals, `{:count :bytes :weight}`, up to and including the encoded entry `value`."
-  [value]
-  (let [[_ n bytes weight] (codec/numbers value)]
-    {:count (or n 0), :bytes (or bytes 0), :weight (or weight 0)}))
-
-(defn totals-before
-  "The running totals before the entry `{:key :value}`, whose weight is recomputed with the local `:heft`."
-  [{:keys [types heft]} {k :key, value :value}]
-  (let [{:keys [count bytes weight]} (totals value)
-        own (if-let [f @heft] (f (codec/decode types value)) 0)]
-    {:count  (dec (long count))
-     :bytes  (- (long bytes) (alength ^bytes k) (alength ^bytes value))
-     :weight (- (long weight) (long own))}))
-
-(defn oldest
-  "The oldest entry on the local replica, or nil."
-  [{:keys [rt prefix]}]
-  (first (:entries @(entries/scan! rt prefix nil 1 false read-timeout-ms))))
-
-(defn refresh-start!
-  "Refreshes the totals of trimmed entries, used when the log has no readers. Returns true if they changed."
-  [{:keys [rt prefix start] :as log}]
-  (let [found (if-let [entry (oldest log)]
-                (totals-before log entry)
-                (:appended @(entries/total! rt :local prefix read-timeout-ms)))]
-    (not= found (first (reset-vals! start found)))))
-
-(defn- lags
-  "Each reader's lag as `[reader n]`, slowest first."
-  [{:keys [readers]} total]
-  (sort-by (comp - second)
-           (for [[reader {:keys [seen]}] @readers]
-             [reader (- (long (:count (:appended total))) (long (:count seen)))])))
-
-(defn- reader-states [{:keys [readers] :as log} total]
-  (let [positions @readers]
-    (into {}
-          (for [[reader behind] (lags log total)]
-            [reader {:behind behind, :offset (first (:at (get positions reader)))}]))))
-
-(defn state
-  "See [[quorate.queues/log]]."
-  [{:keys [rt prefix limit] :as log}]
-  (let [total @(entries/total! rt :local prefix read-timeout-ms)]
-    (cond-> {:count   (:count total)
-             :bytes   (:bytes total)
-             :oldest  (some-> (oldest log) :key (entries/position-of prefix) first)
-             :readers (reader-states log total)}
-      limit (assoc :limit limit))))
+(defn- state [log]
+  (let [total   @(reads/total! log)
+        options (reads/options log)]
+    (cond-> (merge {:count   (:count total)
+                    :bytes   (:bytes total)
+                    :oldest  (some->> (reads/oldest log) (reads/offset log))
+                    :readers (reader-states log)}
+                   options)
+      (and (:declared total) (nil? options)) (assoc :unconfigured? true))))
 
 (defrecord-once Log [name inside]
   IDeref
@@ -86,89 +50,121 @@
 (defmethod print-method Log [{:keys [name]} ^Writer out]
   (.write out (str "#<quorate.queues/Log " (pr-str name) ">")))
 
-;; ------------------------------------------------------------------------------------------------------ the limit
+(defn log?
+  "True if `x` is a log."
+  [x]
+  (instance? Log x))
 
-(def ^:private measures
-  {:count [:count :appended-count], :bytes [:bytes :appended-bytes], :heft [:weight :appended-weight]})
+(defn readers
+  "See [[quorate.queues/readers]]."
+  [{log :inside}]
+  (reader-states log))
 
-(defn seen-by-all
-  "The totals consumed by every reader or, without readers, those of the trimmed entries."
-  [{:keys [readers start]}]
-  (or (reduce (fn [a b] (if a (merge-with min a b) b)) nil (map :seen (vals @readers)))
-      @start))
+(defn options
+  "See [[quorate.queues/options]]."
+  [{log :inside}]
+  (or @(catalog/options! log :linearizable) {}))
 
-(defn limits
-  "Guards that hold while one more entry fits. Cached reader positions can only lag, so the guards are conservative."
-  [{:keys [prefix limit] :as log}]
-  (when limit
-    (let [seen (seen-by-all log)]
-      (for [[what most] limit
-            :let [[sum measure] (get measures what)]]
-        [:at-most prefix measure (+ (long (get seen sum)) (dec (long most)))]))))
+(defn exists?
+  "See [[quorate.queues/exists?]]."
+  [{log :inside}]
+  (catalog/exists? log))
 
-(defn utilization
-  "The fraction of its limit that the log uses, given `total`."
-  [{:keys [limit] :as log} total]
-  (let [seen (seen-by-all log)]
-    (reduce max 0 (for [[what most] limit
-                        :let [[sum _] (get measures what)]]
-                    (/ (- (long (get-in total [:appended sum])) (long (get seen sum))) (long most))))))
+(defn names
+  "See [[quorate.queues/logs]]."
+  [rt]
+  (catalog/names rt :log (node/timeout-of rt nil)))
 
-(defn- why-full [{:keys [rt name prefix] :as log}]
-  (let [[slowest behind] (first (lags log @(entries/total! rt :local prefix read-timeout-ms)))]
-    (append/full "log" name (cond-> {:limit (:limit log)} behind (assoc :slowest slowest, :behind behind)))))
+;; -------------------------------------------------------------------------------------------------------- opening
 
-;; ------------------------------------------------------------------------------------------------- opening, adding
+(defn- adopt!
+  "Handles this process's first use of an existing log."
+  [{:keys [rt name timeout-ms] :as log} options]
+  (if options
+    ;; The engine does not know options that were stored at cluster version 1.
+    (when-let [writes (commands/refresh log false)]
+      (futures/on-complete! (entries/submit! rt :refresh [] writes timeout-ms)
+                            (fn [_ failure] (when failure (notes/remove! log :opened)))))
+    (logging/warn (str "The log " (pr-str name) " has no stored options because it dates from Quorate 0.3.0, so it"
+                       " is not trimmed. Open it with its options, or call configure! ({} selects the defaults)."))))
 
 (defn log
   "See [[quorate.queues/log]]. `timeout-ms` applies to the log's commands."
-  [store log-name timeout-ms {:keys [limit keep heft]}]
-  (transaction/check-outside "Opening a log")
-  (let [rt      (:quorate.raft/runtime store)
-        prefix  (entries/prefix-bytes [:quorate.queues/log log-name])
-        _       (entries/declare!! rt prefix timeout-ms)
-        readers (ref/ref-to rt :map [:quorate.queues/reader log-name] {:timeout-ms timeout-ms})
-        inside  {:store        store
-                 :rt           rt
-                 :name         log-name
-                 :timeout-ms   timeout-ms
-                 :types        (codec/types (:config rt))
-                 :prefix       prefix
-                 :limit        limit
-                 :keep         keep
-                 :heft         (atom heft)
-                 :readers      readers
-                 :start        (atom nil)
-                 :used         (atom 0.0)
-                 :backpressure (backpressure/backpressure rt (fn [notify]
-                                                               (let [k (Object.)]
-                                                                 (add-watch readers k (fn [_ _ _ _] (notify)))
-                                                                 (fn [] (remove-watch readers k)))))}]
-    (refresh-start! inside)
-    (->Log log-name inside)))
+  [store log-name timeout-ms opts]
+  (let [rt     (node/store-runtime store)
+        log    (assoc (catalog/target rt :log log-name timeout-ms)
+                      :store         store
+                      :types         (:types rt)
+                      :heft          (:heft opts)
+                      :options-bytes (catalog/options-bytes opts))
+        known? (notes/has? log :opened)
+        ;; A linearizable read, so that the local replica is current even just after a restart.
+        found? (and (not known?) (catalog/exists? log))]
+    (when-not known?
+      (cluster-version/await-known! rt timeout-ms))
+    (catalog/open!! log opts (commands/refresh log true))
+    (usage/export! rt)
+    (let [options (reads/options log)]
+      (when (and (or found? options) (notes/add! log :opened) found?)
+        (adopt! log options))
+      ;; Only `log-compat` needs the options.
+      (->Log log-name (assoc log :known-options (atom options))))))
+
+(defn configure!
+  "See [[quorate.queues/configure!]]."
+  ^Answer [{log :inside} changes]
+  (transaction/check-outside "q/configure!")
+  (futures/then (catalog/configure! log changes (commands/refresh log true)) #(reset! (:known-options log) %)))
+
+;; ------------------------------------------------------------------------------------------------------ appending
 
 (defn- weight-of [{:keys [heft]} x]
-  (if-let [f @heft]
-    (let [weight (f x)]
-      (if (nat-int? weight)
-        weight
-        (throw (errors/error :raft/invalid
-                             (str "The :heft function must return a non-negative integer, not " (pr-str weight) ".")))))
-    0))
+  (let [weight (if heft (heft x) 0)]
+    (if (nat-int? weight)
+      weight
+      (throw (errors/error :raft/invalid
+                           (str "The :heft function must return a non-negative integer, not " (pr-str weight) "."))))))
+
+(defn- why-full [log]
+  (let [[slowest {:keys [behind]}] (last (sort-by (comp :behind val) (reader-states log)))]
+    (append/full "log" (:name log)
+                 (cond-> {:limit (:limit (reads/options log))} behind (assoc :slowest slowest, :behind behind)))))
+
+(defn- on-commit!
+  "Calls `notify` whenever a reader commits. Rarer sources of room are left to the periodic retry."
+  [{:keys [rt] :as log} notify]
+  (let [watch (notifier/register! rt (reads/readers-prefix log) false notify)]
+    #(notifier/remove! rt watch)))
 
 (defn append!
   "See [[quorate.queues/append!]]."
-  ^Answer [{{:keys [rt prefix types backpressure] :as log} :inside} x timeout-ms]
-  (append/add! rt backpressure timeout-ms
-               {:writes   [[:append prefix (codec/encode types x) {:weight (weight-of log x)}]]
-                :limits   (fn [] (limits log))
-                :result   :revision
-                :why-full (fn [] (why-full log))}))
+  ^Answer [{log :inside} x timeout-ms opts]
+  (let [out (append/add! log timeout-ms
+                         (assoc (commands/append log (weight-of log x) (codec/encode (:types log) x))
+                                :while      (:while opts)
+                                :result     (fn [outcome] (usage/appended! log) (:revision outcome))
+                                :why-full   #(why-full log)
+                                :subscribe! #(on-commit! log %)))]
+    (when-let [t (transaction/running-here)]
+      (transaction/join! t (:rt log) {:done #(usage/appended! log)}))
+    out))
+
+;; ------------------------------------------------------------------------------------------------------- deleting
 
 (defn forget!
   "See [[quorate.queues/forget!]]."
-  ^Answer [{{:keys [rt name timeout-ms]} :inside} reader]
-  (let [k (entries/key-bytes [:quorate.queues/reader name reader])]
-    (.thenApply (entries/submit! rt :forget [[:exists k]] [[:delete k] [:add (readers-key name) -1]] timeout-ms)
-                (reify Function
-                  (apply [_ outcome] (:succeeded? outcome))))))
+  ^Answer [{{:keys [rt timeout-ms] :as log} :inside} reader-name]
+  (let [k (reads/reader-key log reader-name)]
+    (futures/then (entries/submit! rt :forget [[:exists k]] (commands/remove-reader log k) timeout-ms) :succeeded?)))
+
+(defn delete!
+  "See [[quorate.queues/delete!]]."
+  ^Answer [{{:keys [rt prefix timeout-ms] :as log} :inside}]
+  (transaction/check-outside "q/delete!")
+  (cluster-version/require! rt 2 "Deleting a log")
+  (futures/then (entries/total! rt :linearizable prefix timeout-ms)
+                (fn [total]
+                  (futures/then (catalog/remove-all! log :delete (commands/delete log))
+                                (fn [_]
+                                  (notes/remove! log)
+                                  (some? total))))))

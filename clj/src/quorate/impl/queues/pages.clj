@@ -4,59 +4,53 @@
   A cursor, `[number revision position]`, identifies the last entry read. Entries are numbered consecutively, so gaps
   are always detected."
   (:require [quorate.impl.codec :as codec]
-            [quorate.impl.codec.kv-op :as kv-op]
-            [quorate.impl.codec.wire :as wire]
-            [quorate.impl.data.encoded :as encoded]
             [quorate.impl.node :as node]
+            [quorate.impl.queues.catalog :as catalog]
             [quorate.impl.queues.entries :as entries]
-            [quorate.impl.queues.log :as the-log]
+            [quorate.impl.queues.futures :as futures]
+            [quorate.impl.queues.log-commands :as commands]
+            [quorate.impl.queues.log-reads :as reads]
             [quorate.impl.queues.notifier :as notifier]
             [quorate.impl.threads.background :as background]
             [quorate.impl.threads.task-queues :as task-queues])
-  (:import (java.util Arrays)
-           (java.util.concurrent CompletableFuture)
+  (:import (java.util.concurrent CompletableFuture)
            (java.util.concurrent.atomic AtomicBoolean)
-           (java.util.function BiConsumer Function)
-           (quorate.impl Answer)))
+           (java.util.function BiConsumer)))
 
 (set! *warn-on-reflection* true)
 
 (def start "The cursor before the first entry." [0 0 0])
 
-(defn- key-after ^bytes [{:keys [name]} [_ revision position]]
-  (entries/key-bytes [:quorate.queues/log name revision position]))
+(defn- key-after ^bytes [log cursor]
+  (reads/entry-key log (rest cursor)))
+
+(defn- end-of [{:keys [revision appended]}]
+  [(:count appended) revision reads/last-write])
 
 (defn newest!
   "A CompletableFuture of the cursor at the end of the log."
   ^CompletableFuture [{{:keys [rt prefix timeout-ms]} :inside}]
-  (.thenApply ^Answer (entries/total! rt :linearizable prefix timeout-ms)
-              (reify Function
-                (apply [_ {:keys [revision appended]}]
-                  [(:count appended) revision 65535]))))
+  (futures/then (entries/total! rt :linearizable prefix timeout-ms) #(if % (end-of %) start)))
 
 (defn- decode-entry [{:keys [prefix types]} {k :key, value :value}]
-  (let [[revision position] (entries/position-of k prefix)]
-    {:place [(codec/number value) revision position]
-     :value (codec/decode types value)}))
+  (let [place (into [(codec/number value)] (entries/position-of k prefix))]
+    (try
+      {:place place, :value (codec/decode types value)}
+      (catch clojure.lang.ExceptionInfo e
+        {:place place, :undecodable (ex-message e)}))))
 
-(defn- scan!
-  ^CompletableFuture [{{:keys [rt prefix] :as log} :inside} [number :as cursor] limit]
-  (.thenApply ^Answer (entries/scan! rt prefix (when (not= start cursor) (key-after log cursor)) limit false
-                                     the-log/read-timeout-ms)
-              (reify Function
-                (apply [_ {:keys [entries]}]
+(defn- scan! [log [number :as cursor] limit]
+  (futures/then (reads/scan! log (when (not= start cursor) (key-after log cursor)) limit)
+                (fn [{:keys [entries]}]
                   (let [found (mapv #(decode-entry log %) entries)]
                     {:entries found
-                     :missed  (if-let [[[found-number] & _] (seq (map :place found))]
+                     :missed  (if-let [[found-number] (:place (first found))]
                                 (max 0 (- (long found-number) (long number) 1))
                                 0)
-                     :next    (:place (peek found) cursor)})))))
-
-(defn- compose ^CompletableFuture [^CompletableFuture future f]
-  (.thenCompose future (reify Function (apply [_ x] (f x)))))
+                     :next    (:place (peek found) cursor)}))))
 
 (defn- may-be-lost?
-  "Whether `cursor` is older than the last restore, and no restored entry in `page` continues it."
+  "Whether `cursor` is older than the log's creation or last restore, and no restored entry in `page` continues it."
   [[number revision :as cursor] {:keys [declared]} page]
   (let [[next-number next-revision] (:place (first (:entries page)))]
     (and (not= start cursor)
@@ -65,28 +59,26 @@
 
 (defn- check-cursor!
   "A CompletableFuture of `page`, marked as `:restored?` unless the entry at `cursor` exists."
-  [{{:keys [rt] :as log} :inside} cursor {:keys [revision appended]} page]
-  (entries/ask! rt (kv-op/get-request encoded/coder (:local wire/consistencies) (key-after log cursor))
-                the-log/read-timeout-ms
-                (fn [payload]
-                  (cond (kv-op/get-answer encoded/coder payload) page
-                        (seq (:entries page))                    (assoc page :restored? true)
-                        :else (assoc page :restored? true :next [(:count appended) revision 65535])))))
+  [log cursor total page]
+  (futures/then (reads/get! log :local (key-after log cursor))
+                #(cond %                     page
+                       (seq (:entries page)) (assoc page :restored? true)
+                       :else                 (assoc page :restored? true :next (end-of total)))))
 
 (defn page!
-  "Reads the entries after `cursor` from the local replica. Returns a CompletableFuture of
-  `{:entries [{:place cursor :value x} ..] :missed n :next cursor}`. `:missed` counts entries trimmed before they were
-  read. `:restored? true` means that a restore or recovery may have rolled the log back past `cursor`, in which case
+  "Reads the entries after `cursor` from the local replica; a log that does not exist has none. Returns a
+  CompletableFuture of `{:entries [{:place cursor :value x} ..] :missed n :next cursor}`. An entry that cannot be
+  decoded has `:undecodable`, the reason, instead of `:value`. `:missed` counts entries trimmed before they were read.
+  `:restored? true` means that the log may have been rolled back past `cursor`, or deleted and re-created, in which case
   `:missed` may be too low."
-  ^CompletableFuture [{{:keys [rt prefix]} :inside :as log} cursor limit]
+  ^CompletableFuture [{log :inside} cursor limit]
   ;; Read the totals first, so that a cursor derived from them skips nothing.
-  (compose (entries/total! rt :local prefix the-log/read-timeout-ms)
-           (fn [total]
-             (compose (scan! log cursor limit)
-                      (fn [page]
-                        (if (may-be-lost? cursor total page)
-                          (check-cursor! log cursor total page)
-                          (CompletableFuture/completedFuture page)))))))
+  (futures/then (reads/total! log)
+                (fn [total]
+                  (if (:declared total)
+                    (futures/then (scan! log cursor limit)
+                                  #(if (may-be-lost? cursor total %) (check-cursor! log cursor total %) %))
+                    {:entries [], :missed 0, :next cursor}))))
 
 (defn await-page!
   "Like [[page!]], but waits up to `wait-ms` for the first entry."
@@ -122,18 +114,5 @@
 
 (defn remove!
   "Deletes entries up to and including `cursor`. Returns a CompletableFuture of the number deleted."
-  ^CompletableFuture [{{:keys [rt prefix timeout-ms] :as log} :inside} cursor]
-  (let [^bytes last-key (key-after log cursor)
-        range           [prefix (Arrays/copyOf last-key (inc (alength last-key)))]
-        part!           (fn [] (node/request! rt wire/command :trim (kv-op/delete-range-command range encoded/coder [])
-                                              timeout-ms
-                                              (fn [payload] (first (:results (kv-op/outcome encoded/coder payload))))))
-        step            (fn step [removed]
-                          (.thenCompose ^CompletableFuture (part!)
-                                        (reify Function
-                                          (apply [_ {:keys [count more?]}]
-                                            (let [removed (+ (long removed) (long count))]
-                                              (if more?
-                                                (step removed)
-                                                (CompletableFuture/completedFuture removed)))))))]
-    (step 0)))
+  ^CompletableFuture [{log :inside} cursor]
+  (catalog/remove-all! log :trim (commands/trim log (key-after log cursor))))

@@ -1,0 +1,142 @@
+(ns quorate.impl.queues.reader-delivery
+  "Decides which entry a reader gets next: waits for ownership and for entries, redelivers after a failure, and reports
+  gaps. Runs on the reader's thread."
+  (:require [quorate.impl.codec :as codec]
+            [quorate.impl.codec.errors :as errors]
+            [quorate.impl.queues.log-reads :as reads]
+            [quorate.impl.queues.notifier :as notifier]
+            [quorate.impl.queues.reader-commits :as commits]
+            [quorate.impl.queues.reader-cursor :as cursor]
+            [quorate.impl.queues.reader-ownership :as ownership]
+            [quorate.impl.queues.reader-position :as position])
+  (:import (clojure.lang ExceptionInfo)
+           (java.util.concurrent Semaphore TimeUnit)))
+
+(set! *warn-on-reflection* true)
+(set! *unchecked-math* :warn-on-boxed)
+
+(defn failed!
+  "Records that handling the current entry failed, so that it is redelivered."
+  [reader]
+  (some-> @(:lease reader) :failed? (vreset! true)))
+
+(defn handled!
+  "Consumes the current entry if the reader commits automatically and handling it has not failed."
+  [reader]
+  (when-let [lease (and (:auto-commit? reader) @(:lease reader))]
+    (when-let [entry (and (not @(:failed? lease)) @(:current lease))]
+      (commits/consume! lease entry)
+      (commits/schedule! reader lease))))
+
+(defn begin!
+  "Prepares for a new traversal."
+  [reader]
+  (when-let [{:keys [cursor consumed current skipped] :as lease} @(:lease reader)]
+    (cond
+      ;; Only the stored position can tell whether the transaction committed. Giving up the lock first fences it off,
+      ;; in case it is still on its way.
+      (commits/in-doubt? lease)
+      (ownership/release! reader lease)
+
+      (not (:auto-commit? reader))
+      (let [n (position/number @consumed)]
+        (vreset! current nil)
+        (vreset! skipped (into #{} (filter #(> (long %) n)) @skipped))
+        (when-not (identical? @consumed (cursor/mark cursor))
+          (cursor/seek! cursor @consumed))))))
+
+(defn- report-gap!
+  "Commits past a gap, so that it is reported only once, and throws `:queues/trimmed`. Returns if the lease has ended,
+  because the missing entries may then have been consumed by another process."
+  [{:keys [log name] :as reader} {:keys [cursor consumed] :as lease} {:keys [position to]}]
+  (let [from (inc (long (or (first (:at (position/of log @consumed))) 0)))]
+    (commits/consume! lease position)
+    (cursor/seek! cursor position)
+    (when-not (= :queues/lost (try
+                                (ownership/await! reader (commits/commit! reader lease (:timeout-ms log)))
+                                ;; After any other failure the commit is retried, so the gap must be reported now.
+                                (catch ExceptionInfo e
+                                  (:error (ex-data e)))))
+      (throw (errors/error :queues/trimmed
+                           (str (ownership/describe reader) " missed entries that were removed by :keep. It resumes at"
+                                " offset " to ".")
+                           {:name (:name log), :reader name, :from from, :to to})))))
+
+(defn- await-page!
+  "Blocks until the cursor has entries or the lease has ended."
+  [{:keys [rt log ^Semaphore signal] :as reader} {:keys [cursor] :as lease}]
+  (when-not (cursor/fetch! cursor)
+    (let [watch (notifier/register! rt (:prefix log) false (fn [] (ownership/wake! reader)))]
+      (try
+        (while (and (ownership/held? reader lease) (not (cursor/fetch! cursor)))
+          (when-not (.tryAcquire signal ownership/poll-ms TimeUnit/MILLISECONDS)
+            (ownership/check-exists! reader)
+            (when-let [gap (and (ownership/held? reader lease) (cursor/gap-at-end cursor))]
+              (report-gap! reader lease gap)))
+          (.drainPermits signal))
+        (finally
+          (notifier/remove! rt watch)))))
+  ;; The page might belong to a new log with the same name.
+  (ownership/check-exists! reader))
+
+(defn- stand-by! [reader lease]
+  ;; Whoever commits manually must discard the batch collected so far.
+  (when (and lease (not (:auto-commit? reader)) (compare-and-set! (:state lease) :lost :released))
+    (throw (ownership/lost-error reader)))
+  (ownership/acquire! reader))
+
+(defn- redelivery [lease]
+  (when @(:failed? lease) @(:current lease)))
+
+(defn- step!
+  "Returns the next entry if it is at hand. Otherwise makes progress towards it, and returns nil."
+  [reader lease]
+  (let [cursor (:cursor lease)]
+    (or (redelivery lease)
+        (if-let [entry (cursor/peek-entry cursor)]
+          (if-let [gap (cursor/gap-before cursor entry)]
+            (report-gap! reader lease gap)
+            (if (contains? @(:skipped lease) (position/number entry))
+              (cursor/pass! cursor entry)
+              entry))
+          (do (await-page! reader lease) nil)))))
+
+(defn peek!
+  "Blocks for the next entry without delivering it. Returns nil once the reader or its store is closed. Throws ex-info
+  `:queues/trimmed` or `:queues/lost`."
+  [reader]
+  (handled! reader)
+  (try
+    (loop []
+      (let [lease @(:lease reader)]
+        (cond
+          (ownership/closed? reader)             nil
+          (identical? :deleted @(:state reader)) (throw (ownership/lost-error reader))
+          (ownership/held? reader lease)         (or (step! reader lease) (recur))
+          :else                                  (do (stand-by! reader lease) (recur)))))
+    (catch ExceptionInfo e
+      (let [{:keys [error]} (ex-data e)]
+        (when-not (or (= :raft/shutdown error) (and (= :queues/lost error) (ownership/closed? reader)))
+          (throw e))))))
+
+(defn- undecodable [{:keys [log name] :as reader} entry cause]
+  (let [offset (reads/offset log entry)]
+    (ex-info (str (ownership/describe reader) " cannot decode the entry at offset " offset
+                  ". Fix the store's :readers, or call skip! to move past it. Cause: " (ex-message cause))
+             (merge {:error :raft/undecodable} (ex-data cause) {:name (:name log), :reader name, :offset offset})
+             cause)))
+
+(defn deliver!
+  "Makes `entry`, which [[peek!]] returned last, the current one and returns its value."
+  [reader entry]
+  (let [lease @(:lease reader)]
+    (vreset! (:current lease) entry)
+    (vreset! (:failed? lease) false)
+    (try
+      (let [value (codec/decode (:types (:log reader)) (:value entry))]
+        ;; Only now, because `seen!` must not cover an entry that the caller never received.
+        (cursor/pass! (:cursor lease) entry)
+        value)
+      (catch Throwable t
+        (failed! reader)
+        (throw (if (instance? Exception t) (undecodable reader entry t) t))))))

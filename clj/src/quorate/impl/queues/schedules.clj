@@ -1,0 +1,120 @@
+(ns quorate.impl.queues.schedules
+  "Recurring jobs. This namespace only stores and lists schedules; the engine enqueues their jobs. See
+  `native/engine/src/kv/op.rs` for the layouts."
+  (:require [quorate.impl.codec :as codec]
+            [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.instants :as instants]
+            [quorate.impl.codec.wire :as wire]
+            [quorate.impl.config.options :as options]
+            [quorate.impl.data.transaction :as transaction]
+            [quorate.impl.node.cluster-version :as cluster-version]
+            [quorate.impl.queues.cron :as cron]
+            [quorate.impl.queues.entries :as entries]
+            [quorate.impl.queues.futures :as futures]
+            [quorate.impl.queues.log-reads :as reads])
+  (:import (java.nio ByteBuffer)
+           (java.time DateTimeException Instant Year ZoneId ZoneOffset)
+           (quorate.impl Answer)))
+
+(set! *warn-on-reflection* true)
+(set! *unchecked-math* :warn-on-boxed)
+
+(defn- refuse! [k & message]
+  (throw (errors/error :raft/invalid (apply str message) {:key k})))
+
+;; ---------------------------------------------------------------------------------------------------- recurrences
+
+(defn- zone-of ^ZoneId [zone]
+  (try
+    (ZoneId/of (str (or zone "UTC")))
+    (catch DateTimeException _
+      (refuse! :zone ":zone must be a ZoneId or a name such as \"Europe/Berlin\", not " (pr-str zone) "."))))
+
+(defn- fixed-rate [{:keys [every-ms start-at zone]}]
+  (when zone
+    (refuse! :zone ":zone applies only to :cron; use :start-at to align :every-ms."))
+  ;; Anchoring at the current time would shift the ticks whenever a process starts.
+  (-> (wire/sink) (wire/u8! 1) (wire/u64! every-ms) (wire/u64! (if start-at (instants/epoch-ms start-at) 0))))
+
+(defn- calendar [{expression :cron, :keys [zone start-at]}]
+  (when start-at
+    (refuse! :start-at ":start-at applies only to :every-ms; omit it with :cron."))
+  (let [{:keys [minutes hours days months weekdays either?]} (cron/parse expression)
+        zone                         (zone-of zone)
+        {:keys [offset transitions]} (cron/offsets zone (Year/now ZoneOffset/UTC))
+        out (-> (wire/sink) (wire/u8! 2)
+                (wire/u64! minutes) (wire/u32! hours) (wire/u32! days) (wire/u16! months) (wire/u8! weekdays)
+                (wire/u8! (if either? 1 0)) (wire/u32! offset) (wire/u16! (count transitions)))]
+    (doseq [[at offset] transitions]
+      (-> out (wire/u64! at) (wire/u32! offset)))
+    (wire/blob! out (codec/encode {:cron expression, :zone (.getId zone)}))))
+
+(defn- recurrence ^bytes [{:keys [every-ms cron] :as opts}]
+  (when (= (nil? every-ms) (nil? cron))
+    (refuse! :cron "schedule! needs exactly one of :every-ms and :cron."))
+  (wire/built (if cron (calendar opts) (fixed-rate opts))))
+
+(def ^:private ^:const masks-bytes "A cron recurrence's fields between its tag and its transitions." 24)
+(def ^:private ^:const transition-bytes 12)
+
+(defn- take-instant [^ByteBuffer in]
+  (let [ms (.getLong in)]
+    (when (pos? ms) (Instant/ofEpochMilli ms))))
+
+(defn- recurrence-options [^ByteBuffer in]
+  (if (== 1 (long (.get in)))
+    (let [every-ms (.getLong in)
+          start-at (take-instant in)]
+      (cond-> {:every-ms every-ms} start-at (assoc :start-at start-at)))
+    (do (wire/take-bytes in masks-bytes)
+        (wire/take-bytes in (* transition-bytes (long (.getShort in))))
+        (codec/decode (wire/take-blob in)))))
+
+;; ------------------------------------------------------------------------------------------------------ schedules
+
+(defn- write!
+  "Returns a future of `(f result)`, or nil in a transaction."
+  ^Answer [{:keys [rt timeout-ms]} operation write opts f]
+  (if-let [t (transaction/running-here)]
+    (entries/join! t rt (:while opts) {:writes [write]})
+    (futures/then (entries/submit! rt operation [] [write] (:timeout-ms opts timeout-ms) (:while opts))
+                  #(f (first (:results %))))))
+
+(defn schedule!
+  "See [[quorate.queues/schedule!]]."
+  ^Answer [{{:keys [rt element options-bytes types] :as queue} :inside} id x opts]
+  (let [opts  (options/check! 'schedule! #{:every-ms :start-at :cron :zone :while :timeout-ms} opts)
+        write (-> (wire/sink) (wire/u8! 14) (wire/blob! element) (wire/u8! 8)
+                  (wire/blob! options-bytes)
+                  (wire/blob! (entries/element-bytes id))
+                  (wire/blob! (recurrence opts))
+                  (wire/blob! (codec/encode types x))
+                  wire/built)]
+    (cluster-version/require! rt 2 "Scheduling a recurring job")
+    (write! queue :schedule [:raw write] opts #(Instant/ofEpochMilli (:value %)))))
+
+(defn unschedule!
+  "See [[quorate.queues/unschedule!]]."
+  ^Answer [{queue :inside} id]
+  (write! queue :unschedule [:delete (entries/key-bytes [:quorate.queues/schedule (:name queue) id])] nil :existed?))
+
+(defn- describe [types [id stored]]
+  (let [in        (wire/buffer (codec/decode stored))
+        next-tick (take-instant in)
+        last-tick (take-instant in)
+        _         (.getInt in)
+        options   (recurrence-options (wire/buffer (wire/take-blob in)))
+        value     (wire/take-blob in)]
+    (merge {:id id, :next next-tick, :last last-tick}
+           options
+           (try
+             {:value (codec/decode types value)}
+             (catch clojure.lang.ExceptionInfo e
+               {:undecodable (ex-message e)})))))
+
+(defn schedules
+  "See [[quorate.queues/schedules]]."
+  [{{:keys [rt name types prefix timeout-ms]} :inside}]
+  ;; Brings the local replica up to date.
+  @(entries/total! rt :linearizable prefix timeout-ms)
+  (mapv #(describe types %) @(reads/children! rt (entries/prefix-bytes [:quorate.queues/schedule name]))))
