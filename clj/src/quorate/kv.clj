@@ -3,9 +3,9 @@
 
   - A **store** is the value of `open`: this server's node with the engine's built-in state machine. The functions of
     `quorate.raft` that query a node or change its cluster accept a store, too.
-  - **Keys** are strings, keywords, numbers, any other EDN scalar, byte arrays, and vectors of these. Equal keys are the
+  - **Keys** are strings, keywords, numbers, any other EDN scalar, java.time values, URIs, byte arrays, and vectors of these. Equal keys are the
     same key: `1` and `1N`, `1.0M` and `1.00M`, `[1 2]` and `'(1 2)`. They sort by type, then by value, vectors by element.
-  - **Values** are byte arrays or any EDN value, including records and the types that `:readers` and `:writers` of the configuration
+  - **Values** are byte arrays or any EDN value, including java.time values, URIs, records and the types that `:readers` and `:writers` of the configuration
     add. A record is read back as a record if its class exists here, otherwise as a `tagged-literal`.
   - A **revision** is the index of the entry that made a change: it grows, has gaps, and is the same on every node. Each
     key has the revision of its creation and of its last change.
@@ -25,23 +25,27 @@
 
   Failures are ex-infos with `:error`, see `quorate.raft`: `:raft/command-timeout` (a write may still take effect),
   `:raft/unavailable` (no quorum: nothing was done), `:raft/shutdown`, `:raft/overloaded`. A call that is refused throws at once:
-  `:raft/unreadable` (a key or value that EDN cannot represent), `:raft/too-large`, `:raft/invalid`.
+  `:raft/unreadable` (a key or value that EDN cannot represent), `:raft/too-large`, `:raft/invalid`. Reading a value that
+  `:readers` reject fails with `:raft/undecodable`, its `:key` and its `:tag`.
 
   The `raw-` functions are for servers that store bytes for their clients: keys and values are plain byte arrays. Raw and typed
   keys never collide, because the first byte of each stored key says which kind it is."
   (:refer-clojure :exclude [get])
   (:require [clojure.pprint :as pprint]
-            [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.codec.split-keys :as split-keys]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.config :as config]
             [quorate.impl.config.from-java :as from-java]
             [quorate.impl.config.options :as options]
             [quorate.impl.locks.fence :as fence]
             [quorate.impl.node :as node]
+            [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.node.kv-entries :as kv-entries]
+            [quorate.impl.node.kv-ephemerals :as kv-ephemerals]
             [quorate.impl.node.kv-probes :as kv-probes]
+            [quorate.impl.node.kv-scans :as kv-scans]
             [quorate.impl.node.kv-watches :as kv-watches]
             [quorate.impl.node.members :as members]
             [quorate.impl.node.partitions :as partitions]
@@ -74,7 +78,7 @@
       (throw (errors/error :raft/invalid "A store needs a node that was started with :machine :kv.")))
     (assoc (->Store node false)
            :quorate.raft/runtime rt
-           ::coder (kv-op/typed-with (codec/types (:config rt))))))
+           ::coder (kv-op/typed-with (:types rt)))))
 
 (defn open
   "Starts this server's node and returns the store. `config` is that of `quorate.raft/start`, without a state machine. Throws like
@@ -104,21 +108,34 @@
 ;; Writes accept :consistency without effect, so that programs can use one map of options for all calls.
 (def ^:private txn-options #{:timeout-ms :consistency :while})
 (def ^:private write-options #{:timeout-ms :consistency :while :if-revision :if-absent? :if-exists?})
-(def ^:private put-options (conj write-options :ttl-ms :while-alive?))
-(def ^:private raw-options (disj write-options :while))
+(def ^:private put-options (into write-options kv-op/expiry-options))
+(def ^:private cas-options (into txn-options kv-op/expiry-options))
 (def ^:private read-options #{:timeout-ms :consistency})
 (def ^:private scan-options #{:timeout-ms :consistency :limit :after :keys-only?})
 (def ^:private range-options #{:timeout-ms :while :from :to})
 (def ^:private entries-options #{:timeout-ms :consistency :from :to :reverse?})
 (def ^:private watch-options #{:prefix? :from-revision})
 
+(defn- expiry [opts]
+  (some-> opts (select-keys kv-op/expiry-options)))
+
+(def ^:private deleted-keys "a deleted key has no expiry")
+(def ^:private per-write "pass it to each write, as in [:put k v {:ttl-ms n}]")
+
+(defn- check-without-expiry!
+  "[[options/check!]] for a write that takes no expiry options, for this `reason`."
+  [function known reason opts]
+  (when-let [k (and (instance? Map opts) (some kv-op/expiry-options (keys (from-java/clojure-map opts))))]
+    (throw (errors/error :raft/invalid (str (name function) " has no option " k ": " reason ".") {:key k})))
+  (options/check! function known opts))
+
 ;; ------------------------------------------------------------------------------------------------------ writes
 
-(defn- command! ^Answer [store coder operation command opts]
+(defn- command! ^Answer [store operation command opts decode]
   (in-transaction/check-outside "A quorate.kv write")
   (let [rt (runtime store)]
     (node/request! rt wire/command operation command (node/timeout-of rt opts)
-                   (fn [payload] (kv-op/outcome coder payload)))))
+                   (fn [payload] (decode (kv-op/outcome kv-op/encoded payload))))))
 
 (defn- guards-of
   "The guards for the options of a single write."
@@ -153,10 +170,40 @@
     (proceed! out answer (fn [result] (.complete out (f result))))
     out))
 
+(defn- check-write [rt coder [kind k :as write]]
+  (when (= :raw kind)
+    (throw (errors/error :raft/invalid "There is no write :raw; for raw keys, use raw-txn!.")))
+  (when (and (= :undeclare kind) (split-keys/internal? (kv-op/prefix-bytes coder k)))
+    (throw (errors/error :raft/invalid
+                         (str "The prefix " (errors/brief k) " belongs to a queue or log; use quorate.queues/delete!."))))
+  (when (and (= :add kind) (identical? kv-op/raw coder))
+    (cluster-version/require! rt 2 "Adding to a raw key"))
+  (some->> (kv-op/version-2-feature write) (cluster-version/require! rt 2)))
+
+(defn- fencing-coder
+  "`coder` for guards that include the lock's key, which is typed even in a raw transaction."
+  [coder lock-key]
+  (reify kv-op/Coder
+    (key-bytes [_ k] (kv-op/key-bytes (if (identical? lock-key k) kv-op/typed coder) k))
+    (prefix-bytes [_ prefix] (kv-op/prefix-bytes coder prefix))
+    (value-bytes [_ v] (kv-op/value-bytes coder v))))
+
 (defn- transact! ^Answer [store coder operation txn {grant :while :as opts}]
-  (if grant
-    (then store (command! store coder operation (kv-op/command coder (fence/guarded txn grant)) opts) fence/outcome)
-    (command! store coder operation (kv-op/command coder txn) opts)))
+  (let [rt      (runtime store)
+        command (if grant
+                  (let [fenced (fence/guarded txn grant)]
+                    (kv-op/command coder fenced (fencing-coder coder (second (first (:if fenced))))))
+                  (kv-op/command coder txn))
+        ;; Copied, because a Java caller may reuse its lists before the outcome arrives.
+        copy    (fn [operations] (when operations (mapv vec operations)))
+        txn     {:if (copy (:if txn)), :then (copy (:then txn)), :else (copy (:else txn))}
+        check   #(check-write rt coder %)]
+    (run! check (:then txn))
+    (run! check (:else txn))
+    (command! store operation command opts
+              (fn [outcome]
+                (kv-ephemerals/written! rt coder (if (:succeeded? outcome) (:then txn) (:else txn)) outcome)
+                (kv-op/decoded-outcome coder txn (cond-> outcome grant fence/outcome))))))
 
 (defn- deadline
   "The end of the timeout of `opts`, in nanoseconds of the system's timer."
@@ -181,33 +228,43 @@
   hold, nothing is written: `{:succeeded? false :revision n :current {:value :create-revision :mod-revision}}`, with `:current`
   nil if the key does not exist.
 
-  `:ttl-ms n` sets a TTL: the key expires n ms after this write, never earlier and usually within two more seconds
-  (later while there is no leader). `:while-alive? true` makes it an ephemeral key, deleted when this process closes
-  the store, restarts, or its session times out (see `docs/locks.md`). Expiry produces an ordinary :delete event, and
-  the next write resets or clears it. Both options fail with `:raft/unavailable` until all members support them.
+  Each write replaces the key's expiry, and by default makes the key permanent. Pass at most one of:
+
+      :ttl-ms n            expires n ms after this write; time without a leader does not count
+      :expires-at t        expires at this Instant, Date, ZonedDateTime or OffsetDateTime, by the leader's wall clock
+      :while-alive? true   an ephemeral key, deleted when this process closes the store or restarts, or its session
+                           times out. The last case is reported to the log and to `:error-fn`, with `:where
+                           :ephemeral-keys-lost` and the `:keys`
+
+  With `:keep-ttl? true` an existing key keeps its expiry, and these three apply only to a new key. A key never expires
+  early, and usually within two seconds, with an ordinary :delete event. See [[ttl]]. These options fail with
+  `:raft/unavailable` until all members support them.
 
   `:while grant` fences this or any other write with the fencing token of a `quorate.locks` grant: it fails with
   `:locks/lost` unless the lock is still held."
   ([store key value] (put! store key value nil))
   ([store key value opts]
    (let [opts (options/check! `put! put-options opts)]
-     (write-one! store (typed store) :put key [:put key value (select-keys opts [:ttl-ms :while-alive?])] opts))))
+     (write-one! store (typed store) :put key [:put key value (expiry opts)] opts))))
 
 (defn delete!
-  "Removes `key`. Returns a CompletableFuture of `{:succeeded? true :revision n :existed? bool}`. `opts` as for [[put!]]."
+  "Removes `key`. Returns a CompletableFuture of `{:succeeded? true :revision n :existed? bool}`. `opts`: the conditions of
+  [[put!]], and `:while`."
   ([store key] (delete! store key nil))
   ([store key opts]
-   (write-one! store (typed store) :delete key [:delete key] (options/check! `delete! write-options opts))))
+   (write-one! store (typed store) :delete key [:delete key] (check-without-expiry! `delete! write-options deleted-keys opts))))
 
 (defn add!
   "Adds the whole number `n` to the number of `key`; a key that does not exist counts as 0. Returns a CompletableFuture of `{:succeeded? true
-  :revision n :value number}` with the new number. Never conflicts with other writes. `opts` as for [[put!]].
+  :revision n :value number}` with the new number. Never conflicts with other writes. `opts` as for [[put!]]:
+  `{:ttl-ms 60000, :keep-ttl? true}` counts within a fixed window of one minute.
 
   Fails with ex-info `:data/no-number` if the value is no whole number of 64 bits, or the sum is none; then nothing is changed. Also fails with
   `:raft/unavailable` while a member runs release 0.2.0, which cannot add."
   ([store key n] (add! store key n nil))
   ([store key n opts]
-   (write-one! store (typed store) :add key [:add key n] (options/check! `add! write-options opts))))
+   (let [opts (options/check! `add! put-options opts)]
+     (write-one! store (typed store) :add key [:add key n (expiry opts)] opts))))
 
 (defn- java-operation
   "The guard or write `operation`, a list whose first element may be a string; options are its fourth."
@@ -229,8 +286,10 @@
   "Runs an atomic transaction. `txn` is a map of vectors:
 
       :if    guards: [:exists k] [:absent k] [:value k v] [:mod-revision k n] [:create-revision k n] [:unchanged prefix n]
-      :then  writes if all guards hold: [:put k v] [:delete k] [:add k n] [:get k] [:declare prefix]; [:put k v {:ttl-ms n}] and
-             [:put k v {:while-alive? true}] expire, see [[put!]]; [:append prefix v] writes a new key, the elements of the
+             [:at-most prefix :count n] [:at-most prefix :bytes n]
+      :then  writes if all guards hold: [:put k v] [:delete k] [:add k n] [:get k] [:declare prefix] [:undeclare prefix];
+             [:put k v opts] and [:add k n opts] take the expiry options of [[put!]];
+             [:append prefix v] writes a new key, the elements of the
              vector `prefix` and then those of its revision and place in the transaction, so after all that were appended before
       :else  writes if a guard fails; not with `:while` in `opts`
 
@@ -243,10 +302,11 @@
   `:unchanged` holds if no key that begins with `prefix`, see [[scan]], was written or removed after revision n. For that the prefix must be
   declared, once: from then on the store counts its keys and notes their last change. If the guard fails, `:current` has the revisions of the
   declaration and of the last change; it is nil for a prefix that is not declared. `:declare` reads all keys of the prefix while other writes
-  wait, so declare before there are millions. A declaration stays for ever; there can be 4,096, then `:raft/overloaded`."
+  wait, so declare before there are millions. `:at-most` also needs a declared prefix, and tests its size before the writes.
+  There can be 4,096 declarations at a time, including queues and logs; see [[declared]]."
   ([store txn] (txn! store txn nil))
   ([store txn opts]
-   (transact! store (typed store) :txn (clojure-txn txn) (options/check! `txn! txn-options opts))))
+   (transact! store (typed store) :txn (clojure-txn txn) (check-without-expiry! `txn! txn-options per-write opts))))
 
 (defn- cas-guards [key expected]
   (if (= absent expected)
@@ -270,7 +330,7 @@
   attempt guards by that value's revision."
   [store key expected new opts ^Answer out deadline-ns guards]
   (proceed! out
-            (transact! store (typed store) :cas {:if guards, :then [[:put key new]]} (until deadline-ns opts))
+            (transact! store (typed store) :cas {:if guards, :then [[:put key new (expiry opts)]]} (until deadline-ns opts))
             (fn [{:keys [succeeded? current] :as result}]
               (if (and (not succeeded?) (same-value? expected current))
                 (cas-step! store key expected new opts out deadline-ns [[:mod-revision key (:mod-revision current)]])
@@ -280,23 +340,25 @@
   "Sets `key` to `new` if its value equals `expected` (`=`; byte arrays by content), or, with [[absent]], if the key does not exist.
   Returns a CompletableFuture of `{:succeeded? true :revision n}`, or `{:succeeded? false :revision n :current {:value
   :create-revision :mod-revision}}`, with `:current` nil if the key does not exist. To compare revisions, use [[put!]] with
-  `:if-revision`."
+  `:if-revision`. `opts`: the expiry options of [[put!]], and `:while`."
   ([store key expected new] (cas! store key expected new nil))
   ([store key expected new opts]
-   (let [opts (options/check! `cas! txn-options opts)
+   (let [opts (options/check! `cas! cas-options opts)
          out  (node/answer (runtime store))]
      (cas-step! store key expected new opts out (deadline store opts) (cas-guards key expected))
      out)))
 
-(defn- delete-range-step! [store commands ^Answer out deadline-ns removed]
+(defn- delete-range-step! [store ranges guards ^Answer out deadline-ns removed]
   (proceed! out
-            (command! store (typed store) :delete-range (first commands) (until deadline-ns nil))
-            (fn [outcome]
-              (let [{:keys [revision results]} (fence/outcome outcome)
-                    {:keys [count more?]} (first results)
+            (command! store :delete-range (kv-op/delete-range-command (first ranges) (typed store) guards)
+                      (until deadline-ns nil) fence/outcome)
+            (fn [{:keys [revision results]}]
+              (let [{:keys [count more?]} (first results)
                     removed (+ (long removed) (long count))]
-                (if-let [left (if more? commands (next commands))]
-                  (delete-range-step! store left out deadline-ns removed)
+                (when-not more?
+                  (kv-ephemerals/range-deleted! (runtime store) (first ranges)))
+                (if-let [left (if more? ranges (next ranges))]
+                  (delete-range-step! store left guards out deadline-ns removed)
                   (.complete out {:succeeded? true, :revision revision, :count removed}))))))
 
 (defn delete-range!
@@ -306,14 +368,14 @@
   `opts`: `:from k` (only from this key on), `:to k` (only keys before it), `:timeout-ms` (for all steps), `:while grant`."
   ([store prefix] (delete-range! store prefix nil))
   ([store prefix opts]
-   (let [opts    (options/check! `delete-range! range-options opts)
+   (let [opts    (check-without-expiry! `delete-range! range-options deleted-keys opts)
          coder   (typed store)
          guards  (when-let [grant (:while opts)] (:if (fence/guarded nil grant)))
          whole   (kv-op/key-range coder prefix opts)
          ;; A grant guards no partition: refused as a whole, before anything is removed.
          ranges  (if guards [whole] (partitions/split-range (runtime store) whole))
          out     (node/answer (runtime store))]
-     (delete-range-step! store (mapv #(kv-op/delete-range-command % coder guards) ranges) out (deadline store opts) 0)
+     (delete-range-step! store ranges guards out (deadline store opts) 0)
      out)))
 
 ;; ------------------------------------------------------------------------------------------------------- reads
@@ -324,7 +386,7 @@
 
 (defn- get-with [store coder k opts]
   (read! store :get (kv-op/get-request coder (node/consistency-of opts) k) opts
-         (fn [payload] (kv-op/get-answer coder payload))))
+         (fn [payload] (some-> (kv-op/get-answer kv-op/encoded payload) (update :value #(kv-op/value-at coder k % nil))))))
 
 (defn get
   "Reads `key`. Returns a CompletableFuture of `{:value v :revision n :create-revision n :mod-revision n}`, or of nil if the key does
@@ -332,13 +394,56 @@
   ([store key] (get store key nil))
   ([store key opts] (get-with store (typed store) key (options/check! `get read-options opts))))
 
+(defn- check-new-read
+  "A partition's read may be served by another member, which must know it."
+  [store what]
+  (when (partitions/partitioned? (runtime store))
+    (cluster-version/require! (runtime store) 2 (str what " in a partitioned store"))))
+
+(defn- ttl-with [store coder k opts]
+  (check-new-read store "Reading a TTL")
+  (read! store :ttl (kv-op/ttl-request coder (node/consistency-of opts) k) opts kv-op/ttl-answer))
+
+(defn ttl
+  "Returns a CompletableFuture of the expiry of `key`: `{:ttl-ms remaining}`, `{:expires-at Instant}`, `{:ephemeral?
+  true}`, `{}` if it is permanent, or nil if it does not exist. `opts`: `:consistency :timeout-ms`."
+  ([store key] (ttl store key nil))
+  ([store key opts] (ttl-with store (typed store) key (options/check! `ttl read-options opts))))
+
+(defn- declaration [{^bytes prefix :key, totals :value}]
+  (merge (if (= kv-op/raw-space (first prefix))
+           {:prefix (kv-op/key-of kv-op/raw prefix), :raw? true}
+           {:prefix (split-keys/readable (split-keys/hex prefix))})
+         (select-keys totals [:count :bytes])))
+
+(defn- declared-step! [store opts ^Answer out deadline-ns found after]
+  (proceed! out
+            (read! store :declared (kv-op/declared-request (node/consistency-of opts) (byte-array 0) after 0)
+                   (until deadline-ns opts) kv-op/declared-answer)
+            (fn [page]
+              (let [found (into found (map declaration) (:entries page))]
+                (if (:next page)
+                  (declared-step! store opts out deadline-ns found (:next page))
+                  (.complete out found))))))
+
+(defn declared
+  "Returns a CompletableFuture of the declared prefixes (see [[txn!]]) in order, including those of queues, logs and
+  shared maps: `[{:prefix p :count keys :bytes n} ...]`. Raw prefixes have `:raw? true`. `opts`: `:consistency :timeout-ms`."
+  ([store] (declared store nil))
+  ([store opts]
+   (let [opts (options/check! `declared read-options opts)
+         out  (node/answer (runtime store))]
+     (check-new-read store "Listing declared prefixes")
+     (declared-step! store opts out (deadline store opts) [] nil)
+     out)))
+
 (defn- update-step!
   "One attempt to change `current`, the entry of `key` or nil. If it is no longer that, the next attempt takes what was found."
   [store key f opts ^Answer out deadline-ns attempt current]
   (let [value (f (:value current))
         guard (if current [:mod-revision key (:mod-revision current)] [:absent key])]
     (proceed! out
-              (transact! store (typed store) :update {:if [guard], :then [[:put key value]]} opts)
+              (transact! store (typed store) :update {:if [guard], :then [[:put key value (expiry opts)]]} opts)
               (fn [{:keys [succeeded? revision current]}]
                 (cond
                   succeeded?
@@ -357,16 +462,20 @@
   again with the new value; so it must have no effects. No attempt begins after `:timeout-ms`. Returns a CompletableFuture of `{:succeeded? true
   :revision n :value v}` with the new value.
 
-  `opts`, the last argument as everywhere, so `f` takes the value only: `:timeout-ms`, and `:consistency` of the first read (a stale one costs
+  `opts`, the last argument as everywhere, so `f` takes the value only: the expiry options of [[put!]], `:while`,
+  `:timeout-ms`, and `:consistency` of the first read (a stale one costs
   another attempt). Fails with what `f` throws, and with `:data/contended` if others were always faster; then nothing is written. `f` runs on
   the callbacks thread of the node."
   ([store key f] (update! store key f nil))
   ([store key f opts]
    (in-transaction/check-outside "kv/update!")
-   (let [opts        (options/check! `update! txn-options opts)
+   (let [opts        (options/check! `update! cas-options opts)
          deadline-ns (deadline store opts)
          out         (node/answer (runtime store))]
-     (proceed! out (get store key (dissoc opts :while)) (fn [current] (update-step! store key f opts out deadline-ns 1 current)))
+     (kv-op/check-expiry opts)
+     (proceed! out (get store key (select-keys opts read-options)) (fn [current] (update-step! store key f opts out deadline-ns 1 current)))
+     ;; While `f` runs, there is no request for close to fail.
+     (node/fail-on-close! (runtime store) out)
      out)))
 
 (def ^:private ^:const scan-limit 1000)
@@ -395,26 +504,32 @@
   one state of each.
 
   The result works with `reduce`, `into`, `transduce`, `run!`, `seq`, and in Java as an Iterable. It reads nothing before, and each use reads
-  the state of its own beginning. A `reduce` always cleans up; if an iteration or a `seq` is not read to its end, `close` the result:
+  the state of its own beginning. A `reduce` always cleans up. An unfinished `seq` or iterator ends when it is garbage
+  collected, or evicted because the node has more than 32 of them. To end it at once, `close` the result:
 
       (with-open [users (entries store [:user])]
         (first (filter admin? (seq users))))
 
   `opts`: `:from k` (only from this key on), `:to k` (only keys before it), `:reverse? true` (the last key first), `:consistency`, `:timeout-ms`
-  (for each part). Throws like `@` of a [[scan]], and ex-info `:raft/overloaded` if 16 uses of this node are unfinished, or if more than 256 MiB
-  were overwritten since the beginning."
+  (for each part). Throws like `@` of a [[scan]], ex-info `:raft/compacted` if the scan was ended, and
+  `:raft/overloaded` if 256 scans are unfinished or more than 256 MiB were overwritten since the beginning."
   (^java.io.Closeable [store prefix] (entries store prefix nil))
   (^java.io.Closeable [store prefix opts]
    (let [opts  (options/check! `entries entries-options opts)
          coder (typed store)
          begin (kv-op/walk-request (node/consistency-of opts) (kv-op/key-range coder prefix opts) (:reverse? opts))]
-     (kv-entries/entries
-      (fn [walk]
-        @(read! store :entries (if walk (kv-op/next-request walk) begin) opts (fn [payload] (kv-op/walk-answer coder payload))))
-      (fn [walk]
-        ;; Nobody needs the answer; a closed node has no walks.
-        (when-not (node/closed? (runtime store))
-          (read! store :entries (kv-op/end-request walk) opts (constantly nil))))))))
+     (kv-entries/entries (runtime store) coder prefix begin (node/timeout-of (runtime store) opts)))))
+
+(defn scans
+  "This node's unfinished traversals of [[entries]], oldest first: `[{:scan number :prefix p :read entries :idle-ms n} ...]`."
+  [store]
+  (kv-scans/listed (runtime store)))
+
+(defn end-scan!
+  "Ends the scan with this number, see [[scans]]. Returns true, or false if there is none. Its consumer gets
+  `:raft/compacted` after the entries that were already fetched."
+  [store scan]
+  (kv-scans/end! (runtime store) scan :closed))
 
 (defn count-keys
   "Returns a CompletableFuture of the number of keys that begin with `prefix`, see [[scan]]. `opts`: `:consistency :timeout-ms`."
@@ -478,6 +593,16 @@
   ([store key] @(get store key))
   ([store key opts] @(get store key opts)))
 
+(defn ttl!!
+  "[[ttl]], and waits: returns its map or nil, or throws."
+  ([store key] @(ttl store key))
+  ([store key opts] @(ttl store key opts)))
+
+(defn declared!!
+  "[[declared]], and waits: returns its vector, or throws."
+  ([store] @(declared store))
+  ([store opts] @(declared store opts)))
+
 (defn scan!!
   "[[scan]], and waits: returns its map, or throws."
   ([store prefix] @(scan store prefix))
@@ -513,12 +638,20 @@
       (throw (errors/error :raft/invalid (str "A watch must be a function, not " (pr-str f) "."))))
     (let [watch (kv-watches/watch! (runtime store) (typed store) key prefix? from-revision f)]
       (kv-probes/add! (runtime store) watch (typed store) key prefix?)
+      (swap! (:kv-user-watches (runtime store)) assoc watch {:watch watch, :key key, :prefix? (boolean prefix?)})
       watch)))
+
+(defn watches
+  "The watches that [[watch!]] has started on this node, oldest first: `[{:watch number :key k :prefix? bool} ...]`."
+  [store]
+  (let [rt (runtime store)]
+    (if (node/closed? rt) [] (vec (sort-by :watch (vals @(:kv-user-watches rt)))))))
 
 (defn unwatch!
   "Ends the watch with the number returned by [[watch!]]. Returns true, or false if there is none. A running call of its function
   is not interrupted; changes that wait for it are dropped."
   [store watch]
+  (swap! (:kv-user-watches (runtime store)) dissoc watch)
   (kv-probes/remove! (runtime store) watch)
   (kv-watches/unwatch! (runtime store) watch))
 
@@ -557,23 +690,30 @@
   "[[put!]] for a key and a value that are plain byte arrays."
   ([store key-bytes value-bytes] (raw-put! store key-bytes value-bytes nil))
   ([store key-bytes value-bytes opts]
-   (write-one! store kv-op/raw :put key-bytes [:put key-bytes value-bytes] (options/check! `raw-put! raw-options opts))))
+   (let [opts (options/check! `raw-put! put-options opts)]
+     (write-one! store kv-op/raw :put key-bytes [:put key-bytes value-bytes (expiry opts)] opts))))
 
 (defn raw-delete!
   "[[delete!]] for a key that is a byte array."
   ([store key-bytes] (raw-delete! store key-bytes nil))
   ([store key-bytes opts]
-   (write-one! store kv-op/raw :delete key-bytes [:delete key-bytes] (options/check! `raw-delete! raw-options opts))))
+   (write-one! store kv-op/raw :delete key-bytes [:delete key-bytes]
+               (check-without-expiry! `raw-delete! write-options deleted-keys opts))))
 
 (defn raw-get
   "[[get]] for a key that is a byte array; `:value` is one, too."
   ([store key-bytes] (raw-get store key-bytes nil))
   ([store key-bytes opts] (get-with store kv-op/raw key-bytes (options/check! `raw-get read-options opts))))
 
+(defn raw-ttl
+  "[[ttl]] for a key that is a byte array."
+  ([store key-bytes] (raw-ttl store key-bytes nil))
+  ([store key-bytes opts] (ttl-with store kv-op/raw key-bytes (options/check! `raw-ttl read-options opts))))
+
 (defn raw-txn!
-  "[[txn!]] where all keys and values are byte arrays. `:value` guards compare the bytes."
+  "[[txn!]] where all keys and values are byte arrays. `:value` guards compare the bytes; :add stores decimal digits."
   ([store txn] (raw-txn! store txn nil))
-  ([store txn opts] (transact! store kv-op/raw :txn txn (options/check! `raw-txn! read-options opts))))
+  ([store txn opts] (transact! store kv-op/raw :txn txn (check-without-expiry! `raw-txn! txn-options per-write opts))))
 
 (defn raw-scan
   "[[scan]] for a prefix that is a byte array, or nil; keys and values are byte arrays."

@@ -51,7 +51,7 @@
                                  same
                                  (< (inc (long same)) (.-index entry))) (assoc :since (inc (long same)))))]
     (cond
-      (not= result-hash (digests/result-hash rules result))                                 (found :result)
+      (not (digests/same-result? rules result-hash result))                               (found :result)
       (and state-hash (not= state-hash (digests/state-hash (machine/current m) writers))) (found :state))))
 
 (defn run

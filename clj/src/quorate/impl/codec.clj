@@ -13,7 +13,9 @@
 
   Each node can add types to EDN, see [[types]]; by default the functions here only know the plain ones."
   (:require [clojure.java.io :as io]
+            [quorate.impl.codec.dead-letter :as dead-letter]
             [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.reader :as reader]
             [quorate.impl.codec.writer :as writer])
   (:import (java.io BufferedInputStream BufferedOutputStream ByteArrayInputStream ByteArrayOutputStream File FileInputStream
@@ -52,6 +54,25 @@
   (if (or readers writers)
     (writer/types readers writers false)
     writer/plain))
+
+(defn gated-types
+  "[[types]] that call `gate` with each value that releases before 0.4.0 could not read, before they write it."
+  [{:keys [readers writers]} gate]
+  (writer/types readers writers false gate))
+
+(defn gate-key
+  "Passes `k`, a key or prefix that is known to be valid, through the gate of [[gated-types]]."
+  [{:keys [gate]} k]
+  (when gate
+    (some-> (keys/jdk-value k) gate)))
+
+(defn check-key
+  "Returns `k` if it is a key that all members can read. Throws like [[keys/encode]] and the gate of `types`."
+  [types k]
+  ;; Encoding is bounded, so it rejects infinite and deeply nested keys first.
+  (keys/encode 0 k)
+  (gate-key types k)
+  k)
 
 (defn machine-types
   "[[types]] for the values that a state machine gets. A record whose class is missing becomes an UnknownRecord, not a tagged literal."
@@ -177,6 +198,7 @@
        (= format (long format-bytes)) (java.util.Arrays/copyOfRange bytes (int start) (int to))
        (= format (long format-command)) (decode types bytes (id-end bytes from to) to)
        (= format (long format-numbered)) (decode types bytes (+ from (long numbers-bytes)) to)
+       (= format (long format-dead-letter)) (dead-letter/decode #(decode types %) bytes from to)
        :else (throw (errors/error :raft/corrupt (str "The entry has format " format ", which this version of Quorate cannot read; use a newer one.")))))))
 
 (defn decode-span

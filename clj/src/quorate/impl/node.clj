@@ -25,6 +25,7 @@
             [quorate.impl.machine.session :as session]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.reloadable :refer [defrecord-once deftype-once]]
+            [quorate.impl.threads.background :as background]
             [quorate.impl.threads.pending :as pending]
             [quorate.impl.threads.report :as report]
             [quorate.impl.threads.runner :as runner])
@@ -289,6 +290,14 @@
   "A new, incomplete [[Answer]] of the node `_rt`."
   ^Answer [_rt]
   (Answer.))
+
+(defn fail-on-close!
+  "Fails `out` with `:raft/shutdown` if the node closes before it completes. Relies on close firing all timers."
+  [rt ^Answer out]
+  (cond
+    (.isDone out) nil
+    (closed? rt)  (.completeExceptionally out (errors/from-code 1 "The node was closed."))
+    :else         (runner/cancel-with! out (background/later! rt 60000 #(fail-on-close! rt out)))))
 
 (defn request!
   "Submits `body` as `kind`. Returns a CompletableFuture of `(decode payload)`. Failures have `:operation`, and those of a command also

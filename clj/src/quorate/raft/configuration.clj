@@ -29,8 +29,8 @@
       :default-command-timeout  default timeout of new-entry and all other calls that wait, in ms (4000)
       :forward?        true (default): a follower forwards entries to the leader; false: they fail with :raft/not-leader
       :validate        (fn [entry]): returns false or a message, or throws, to refuse an entry before it is logged
-      :readers :writers  types that are neither EDN nor records. `:writers {java.time.LocalDate (fn [d] ['my/date (str d)])}`, by class or
-                       interface, returns a tag and a form; `:readers {'my/date #(java.time.LocalDate/parse %)}` makes the value from the
+      :readers :writers  types that are not built in. `:writers {java.util.Currency (fn [c] ['my/currency (str c)])}`, by class or
+                       interface, returns a tag and a form; `:readers {'my/currency #(java.util.Currency/getInstance %)}` makes the value from the
                        form. They apply to this node's entries, the state of its reducer, and values of `quorate.kv`. Both must be pure,
                        and every node must have the reader before any node writes the tag. A tag has a namespace, or is the name of a
                        record class that no longer exists

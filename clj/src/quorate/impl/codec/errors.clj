@@ -46,6 +46,20 @@
   ([keyword message data] (ex-info message (merge data {:error keyword})))
   ([keyword message data cause] (ex-info message (merge data {:error keyword}) cause)))
 
+(defn brief
+  "`x` as text for a message, abbreviated."
+  [x]
+  (let [text (binding [*print-length* 8, *print-level* 3] (pr-str x))]
+    (if (< 400 (count text)) (str (subs text 0 400) "...") text)))
+
+(defn undecodable
+  "Adds the key `k`, and more `data`, to `cause`, a failure to decode that key's value."
+  ([cause k] (undecodable cause k nil))
+  ([cause k data]
+   (ex-info (str "The value of the key " (brief k) " cannot be decoded. " (ex-message cause))
+            (merge {:error :raft/undecodable, :key k} data (ex-data cause))
+            cause)))
+
 (defn may-take-effect
   "Adds to the ex-info `e` of the entry `id`, if it is a timeout, that the entry may still take effect."
   [e id]

@@ -16,10 +16,12 @@
       24 16 bytes                          UUIDs
       25 i64 · 26 i64 u32                  java.util.Date, ms · java.time.Instant, seconds and nanoseconds
       27 bytes 00                          byte arrays, by content
+      28 type u8, elements 00              other java.time values and URIs, see `quorate.impl.codec.jdk-types`
       30 elements 00                       vectors, lists, sequences; the same key, as they are equal in Clojure
 
   Everything else is refused: maps, sets, records, NaN (which does not equal itself), and objects that are not values."
-  (:require [quorate.impl.codec.errors :as errors])
+  (:require [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.jdk-types :as jdk-types])
   (:import (clojure.lang BigInt Keyword Ratio Sequential Symbol)
            (java.io ByteArrayOutputStream)
            (java.math BigDecimal BigInteger)
@@ -178,6 +180,12 @@
       (refuse! xs (str "a key has at most " bytes-max " bytes")))
     (element! out x (inc depth))))
 
+(defn- jdk-type! [out {:keys [number parts]} x]
+  (u8! out 0x28)
+  (u8! out number)
+  (elements! out (or (parts x) (refuse! x "its text reads back as something else")) 0)
+  (u8! out 0))
+
 (defn- element! [out x ^long depth]
   (cond
     (string? x)              (do (u8! out 0x20) (text! out x))
@@ -194,8 +202,10 @@
     (char? x)                (do (u8! out 0x23) (big-endian! out (int x) 2))
     (bytes? x)               (do (u8! out 0x27) (escaped! out x) (u8! out 0))
     (vector-like? x)         (do (u8! out 0x30) (elements! out x depth) (u8! out 0))
+    (jdk-types/type-of x)    (jdk-type! out (jdk-types/type-of x) x)
 
-    :else (refuse! x "keys are strings, keywords and other EDN scalars, and vectors of them"))
+    :else (refuse! x (str "keys are strings, keywords and other EDN scalars, java.time values, URIs, and vectors of them"
+                          " (:writers apply only to values)")))
   nil)
 
 (defn- finished ^bytes [^ByteArrayOutputStream out x]
@@ -223,6 +233,14 @@
       (vector-like? x) (do (u8! out 0x30) (elements! out x 0))
       :else            (refuse! x "a prefix is a string, a vector, or nil for all keys"))
     (finished out x)))
+
+(defn jdk-value
+  "The first value of `quorate.impl.codec.jdk-types` in `x`, a valid key or prefix; nil if there is none."
+  [x]
+  (cond
+    (or (string? x) (keyword? x) (number? x)) nil
+    (vector-like? x)                          (some jdk-value x)
+    (jdk-types/type-of x)                     x))
 
 (defn others
   "The bytes of some keys begin like those of `x`, see [[encode-prefix]], although they do not begin with it: a text that ends `x` goes on in
@@ -345,6 +363,17 @@
           (next-small in (abs marker) (neg? marker)))
       (plain-integer (next-integer in)))))
 
+(defn- next-jdk-type [in]
+  (let [{:keys [tag build]} (or (jdk-types/by-number (next-u8 in))
+                                (throw (errors/error :raft/corrupt "These bytes are not a valid quorate.kv key.")))
+        parts (next-elements in)]
+    (try
+      (apply build parts)
+      (catch java.time.zone.ZoneRulesException e
+        (throw (errors/error :raft/undecodable (str "A key cannot be decoded: " (ex-message e) ". Update this JVM.") {:tag tag} e)))
+      (catch Exception e
+        (throw (errors/error :raft/corrupt "These bytes are not a valid quorate.kv key." nil e))))))
+
 (defn- next-element [^ByteBuffer in]
   (case (next-u8 in)
     0x02 nil
@@ -362,6 +391,7 @@
     0x25 (Date. (flipped (.getLong in)))
     0x26 (let [seconds (flipped (.getLong in))] (Instant/ofEpochSecond seconds (.getInt in)))
     0x27 (next-escaped in)
+    0x28 (next-jdk-type in)
     0x30 (next-elements in)
     (throw (errors/error :raft/corrupt "These bytes are not a valid quorate.kv key."))))
 

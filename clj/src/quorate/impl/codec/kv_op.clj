@@ -31,8 +31,8 @@
   [[codec/types]], or byte arrays."
   [types]
   (reify Coder
-    (key-bytes [_ k] (keys/encode typed-space k))
-    (prefix-bytes [_ prefix] (keys/encode-prefix typed-space prefix))
+    (key-bytes [_ k] (let [bytes (keys/encode typed-space k)] (codec/gate-key types k) bytes))
+    (prefix-bytes [_ prefix] (let [bytes (keys/encode-prefix typed-space prefix)] (codec/gate-key types prefix) bytes))
     (value-bytes [_ v] (codec/encode types v))
     (key-of [_ bytes] (keys/decode bytes))
     ;; The engine has no value for a declared prefix.
@@ -61,6 +61,34 @@
     (value-bytes [_ v] (check-bytes "value" v))
     (key-of [_ bytes] (Arrays/copyOfRange ^bytes bytes 1 (alength ^bytes bytes)))
     (value-of [_ bytes] bytes)))
+
+(def encoded
+  "The coder for keys and values that are already encoded."
+  (reify Coder
+    (key-bytes [_ k] k)
+    (prefix-bytes [_ prefix] prefix)
+    (value-bytes [_ v] v)
+    (key-of [_ bytes] bytes)
+    (value-of [_ bytes] bytes)))
+
+(defn value-at
+  "[[value-of]] `bytes`, the value of the key `k`. A failure has that `:key`, and `data`."
+  [coder k bytes data]
+  (try
+    (value-of coder bytes)
+    (catch clojure.lang.ExceptionInfo e
+      (throw (errors/undecodable e k data)))))
+
+(defn decoded-value
+  "[[value-at]] for a key that is still encoded."
+  [coder k bytes]
+  (value-at coder (key-of coder k) bytes nil))
+
+(defn decoded-entry
+  "Decodes the `:key` and `:value` of an `entry` that was read with [[encoded]]."
+  [coder entry]
+  (let [k (key-of coder (:key entry))]
+    (assoc entry :key k, :value (value-at coder k (:value entry) nil))))
 
 ;; ------------------------------------------------------------------------------------------------ transactions
 
@@ -123,11 +151,9 @@
     (at-most! coder out guard)
     (key-guard! coder out guard)))
 
-(defn- number! [coder out n write]
+(defn- number! [out n write]
   (when-not (int? n)
     (bad "write: only a 64-bit integer can be added" write))
-  (when (identical? raw coder)
-    (bad "write: raw values do not support :add" write))
   (wire/u64! out n))
 
 (def expiry-options
@@ -177,12 +203,13 @@
 
 (defn- add! [coder out k n {:keys [keep-ttl?] :as life} write]
   (check-options expiry-options life write)
-  (let [plain? (not (or keep-ttl? (expires? life)))]
+  (let [raw?   (identical? raw coder)
+        plain? (not (or raw? keep-ttl? (expires? life)))]
     (wire/u8! out (if plain? 3 13))
     (wire/blob! out (key-bytes coder k))
-    (number! coder out n write)
+    (number! out n write)
     (when-not plain?
-      (wire/u8! out (if keep-ttl? 1 0))
+      (wire/u8! out (+ (if keep-ttl? 1 0) (if raw? 2 0)))
       (life! out life write))))
 
 (defn version-2-feature
@@ -207,10 +234,12 @@
 (defn- append!
   "An append. `opts`: `:weight n`, `:end`, the last bytes of the key, and for an entry that waits, `:ttl-ms n` and `:aside`, its prefix until then."
   [coder out write]
-  (let [[_ prefix v {:keys [weight end aside ttl-ms]}] (items write)]
+  (let [[_ prefix v {:keys [weight end aside ttl-ms] :as opts}] (items write)]
     (when-not (<= 3 (count (items write)) 4)
       (bad write-forms write))
     (check-place coder prefix write)
+    (when (and (not aside) (some #(get opts %) expiry-options))
+      (bad "write: an appended key cannot expire; use :put, or a log with :keep" write))
     (-> out
         (wire/u8! 4)
         (wire/blob! (prefix-bytes coder prefix))
@@ -234,6 +263,8 @@
 
 (defn- key-write! [coder out write]
   (let [found           (items write)
+        _               (when (and (= :delete (nth found 0 nil)) (map? (nth found 2 nil)))
+                          (bad "write: :delete takes no options, since a deleted key has no expiry" write))
         [kind k v life] (if (and (= 4 (count found)) (#{:put :add} (nth found 0)))
                           found
                           (parts write-forms write #{:delete :get :declare :undeclare :raw} 3))]
@@ -292,15 +323,16 @@
 (defn command
   "The bytes of a transaction: if all guards of `:if` hold, the writes of `:then`, otherwise those of `:else`. Throws ex-info
   `:raft/invalid`, `:raft/unreadable`, `:raft/too-large`."
-  ^bytes [coder txn]
-  (check-transaction txn)
-  (let [{:keys [if then else]} txn
-        out (wire/sink)]
-    (wire/u8! out 1)
-    (each! out "guards" if #(guard! coder out %))
-    (each! out "writes" then #(write! coder out %))
-    (each! out "writes" else #(write! coder out %))
-    (wire/built out)))
+  (^bytes [coder txn] (command coder txn coder))
+  (^bytes [coder txn guard-coder]
+   (check-transaction txn)
+   (let [{:keys [if then else]} txn
+         out (wire/sink)]
+     (wire/u8! out 1)
+     (each! out "guards" if #(guard! guard-coder out %))
+     (each! out "writes" then #(write! coder out %))
+     (each! out "writes" else #(write! coder out %))
+     (wire/built out))))
 
 (defn- flag [^ByteBuffer in]
   (not (zero? (.get in))))
@@ -349,6 +381,21 @@
       (let [current (found coder in)]
         {:succeeded? succeeded?, :revision revision, :failed-guard failed, :current current, :results (results coder in)}))))
 
+(defn decoded-outcome
+  "Decodes the [[outcome]] of `txn` that was read with [[encoded]]. The transaction has run by now, so a failure has
+  `:succeeded?` and `:revision` as well as the `:key`."
+  [coder txn {:keys [succeeded? revision failed-guard current results] :as outcome}]
+  (let [entry  (fn [k found] (update found :value #(value-at coder k % {:succeeded? succeeded?, :revision revision})))
+        result (fn [found write]
+                 (cond
+                   (:mod-revision found) (entry (second write) found)
+                   (:key found)          (update found :key #(key-of coder %))
+                   (:entries found)      (update found :entries (partial mapv #(decoded-entry coder %)))
+                   :else                 found))]
+    (cond-> outcome
+      current                                     (assoc :current (entry (second (nth (:if txn) failed-guard)) current))
+      (not-every? #(contains? % :existed?) results) (assoc :results (mapv result results (get txn (if succeeded? :then :else)))))))
+
 (defn after-prefix
   "The smallest bytes greater than all that begin with `prefix`, whose first byte is a space."
   ^bytes [^bytes prefix]
@@ -366,7 +413,9 @@
     (when (= typed-space (aget encoded 0))
       (keys/others encoded))))
 
-(defn- begins-with? [^bytes k ^bytes beginning]
+(defn begins-with?
+  "True if the bytes `k` begin with the bytes `beginning`."
+  [^bytes k ^bytes beginning]
   (let [n (alength beginning)]
     (and (<= n (alength k))
          (Arrays/equals k 0 n beginning 0 n))))
@@ -420,6 +469,19 @@
   (let [{:keys [expires-at] :as expiry} (:value (get-answer typed payload))]
     (cond-> expiry expires-at (assoc :expires-at (Instant/ofEpochMilli expires-at)))))
 
+(defn session-request
+  "Asks about the session of an incarnation of a node, in the partition of the encoded key `k`."
+  ^bytes [consistency k {:keys [node incarnation]}]
+  (-> (wire/sink) (wire/u8! consistency) (wire/u8! 10) (wire/blob! k) (wire/u64! node) (wire/u64! incarnation) wire/built))
+
+(defn session-answer
+  "The revision up to which that node's ephemeral writes have expired. Negative while they are still being deleted."
+  [payload]
+  (let [in       (wire/buffer payload)
+        revision (.getLong in)
+        began    (.getLong in)]
+    (if (zero? began) revision (dec began))))
+
 (defn declared-request
   "Lists up to `limit` declared prefixes (0: as many as fit) that begin with the encoded `prefix` and, unless it is nil,
   follow the encoded prefix `after`; see [[declared-answer]]."
@@ -439,9 +501,10 @@
 (defn- scanned [coder k ^ByteBuffer in keys-only?]
   (let [created (.getLong in)
         changed (.getLong in)
-        value   (wire/take-blob in)]
-    (cond-> {:key (key-of coder k), :create-revision created, :mod-revision changed}
-      (not keys-only?) (assoc :value (value-of coder value)))))
+        value   (wire/take-blob in)
+        k       (key-of coder k)]
+    (cond-> {:key k, :create-revision created, :mod-revision changed}
+      (not keys-only?) (assoc :value (value-at coder k value nil)))))
 
 (defn- scanned-all
   "Ends before the keys that begin with `others`, unless that is nil."
@@ -573,7 +636,7 @@
     (case kind
       1 (let [k       (key-of coder (wire/take-blob in))
               created (.getLong in)]
-          {:type :put, :key k, :value (value-of coder (wire/take-blob in)), :revision n, :create-revision created})
+          {:type :put, :key k, :value (value-at coder k (wire/take-blob in) {:revision n}), :revision n, :create-revision created})
       2 {:type :delete, :key (key-of coder (wire/take-blob in)), :revision n}
       3 {:type :compacted, :oldest n}
       4 {:type :progress, :revision n}

@@ -11,6 +11,7 @@
             [clojure.pprint :as pprint]
             [clojure.string :as str]
             [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.jdk-types :as jdk-types]
             [quorate.impl.codec.tokens :as tokens])
   (:import (clojure.lang Compiler IPersistentMap IRecord PersistentQueue RT)
            (java.io ByteArrayInputStream InputStream PushbackReader Reader Writer)
@@ -85,12 +86,26 @@
   (when-let [c (class-named (name tag))]
     (.get factories c)))
 
+(defn- read-tag
+  "Returns `(read-it form)`. The text is valid EDN, so a failure is `:raft/undecodable` rather than corruption. The
+  data of a user's ex-info takes precedence."
+  [tag read-it form]
+  (let [failed (fn [t]
+                 (ex-info (str "The reader of the tag #" tag " failed: " (or (ex-message t) (ex-cause t) t)
+                               ". Fix its function in :readers, or replace the value.")
+                          (merge {:error :raft/undecodable, :tag tag} (ex-data t))
+                          t))]
+    (try
+      (read-it form)
+      (catch Exception e (throw (failed e)))
+      (catch AssertionError e (throw (failed e))))))
+
 (defn- record
   "The record for `#tag value`; nil if it is not a record, or its class is missing."
   [tag value]
   (when (and (map? value) (record-tag? tag))
     (when-let [factory (record-factory tag)]
-      (.invoke factory nil (object-array [value])))))
+      (read-tag tag #(.invoke factory nil (object-array [%])) value))))
 
 (defn- unknown-tag [tag value]
   (or (record tag value)
@@ -141,7 +156,8 @@
   "The readers of tags: the functions of `more`, by symbol, then the built-in ones. With `strict?`, for a state machine, a record without its
   class is read as an UnknownRecord."
   [more strict?]
-  (let [by-tag (merge all-readers more)]
+  (let [more   (into {} (for [[tag f] (merge jdk-types/readers more)] [tag (partial read-tag tag f)]))
+        by-tag (merge all-readers more)]
     {:by-tag  by-tag
      ;; The value of `#tag form`, the same as from `clojure.edn`.
      :tagged  (fn [tag form]
@@ -188,7 +204,7 @@
 
 (defn from-reader
   "The only value in the text of `in`. `open` is a function that returns a new stream of the same text in UTF-8. Throws ex-info
-  `:raft/corrupt` if there is no value, more than one, or invalid EDN."
+  `:raft/corrupt` if there is no value, more than one, or invalid EDN, and `:raft/undecodable` if a tag's reader fails."
   [tags ^Reader in open]
   (read-one (options-for tags open) (PushbackReader. in)))
 

@@ -31,6 +31,13 @@
   [text]
   (boolean (some #(str/starts-with? text %) everywhere)))
 
+(def ^:private internal-prefix (stored (second everywhere)))
+
+(defn internal?
+  "True if the encoded key or prefix `k` belongs to a lock, queue or log."
+  [k]
+  (kv-op/begins-with? k internal-prefix))
+
 (defn typed
   "Encodes `k` as a split key. A string or vector sorts before all keys it is a prefix of. Throws ex-info
   `:raft/unreadable`."

@@ -15,11 +15,12 @@
       #quorate/queue […]            a clojure.lang.PersistentQueue
       #my.ns.Rec{…}                 a record
 
-  and those of the user's `:writers`.
+  and those of `quorate.impl.codec.jdk-types` and of the user's `:writers`.
 
   Metadata is not written."
   (:require [clojure.string :as str]
             [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.jdk-types :as jdk-types]
             [quorate.impl.codec.reader :as reader]
             [quorate.impl.codec.tokens :as tokens])
   (:import (clojure.lang BigInt IPersistentCollection IPersistentMap IPersistentSet IPersistentVector IRecord Keyword
@@ -57,7 +58,7 @@
     (errors/error :raft/unreadable
                   (str "The value cannot be read back: it has " (described (.value refusal))
                        (when (seq path) (str " at " (binding [*print-length* 16 *print-level* 3] (pr-str path))))
-                       (when because (str "; " because))
+                       "; " (or because "convert it to plain data, or add its type to :writers and :readers")
                        ".")
                   {:path path, :class (class (.value refusal))})))
 
@@ -99,7 +100,7 @@
 
 (defn- write-date [^EdnWriter out ^Date date]
   (when-not (identical? Date (class date))
-    (refuse! date "use java.util.Date or java.time.Instant"))
+    (refuse! date "use java.util.Date or java.time.Instant, or add its type to :writers and :readers"))
   (let [ms (.getTime date)]
     (if (and (>= ms inst-first-ms) (<= ms inst-last-ms))
       (do (.append out "#inst \"")
@@ -227,9 +228,14 @@
          (not (instance? clojure.core.Eduction x))) (write-items out "[" (.iterator ^List x) "]")
     :else                            (refuse! x nil)))
 
+(defn- write-jdk-type [^EdnWriter out gate {:keys [tag write]} x]
+  (when gate (gate x))
+  (.. out (append \#) (append (str tag)) (append \space)
+      (quoted (or (write x) (refuse! x "its text reads back as something else")))))
+
 (defn- write-other
   "Appends `x`, of a type that EdnWriter does not know."
-  [^EdnWriter out tags x]
+  [^EdnWriter out tags gate x]
   (cond
     (instance? Keyword x)   (write-keyword out x)
     (instance? Number x)    (write-number out x)
@@ -241,7 +247,10 @@
     (bytes? x)              (.. out (append "#quorate/bytes \"")
                                 (append (.encodeToString (Base64/getEncoder) ^bytes x))
                                 (append \"))
-    :else                   (write-collection out tags x)))
+    (coll? x)               (write-collection out tags x)
+    :else                   (if-let [type (jdk-types/type-of x)]
+                              (write-jdk-type out gate type x)
+                              (write-collection out tags x))))
 
 ;; ------------------------------------------------------------------------------------------------- users' types
 
@@ -287,21 +296,23 @@
 
 (defn- others
   "Writes types that EdnWriter does not know, with `writers` if they have the class."
-  ^EdnWriter$Others [tags writers]
+  ^EdnWriter$Others [tags writers gate]
   (reify EdnWriter$Others
     (write [_ out x]
       (if-let [f (when writers (writer-for writers (class x)))]
         (write-by out tags f x)
-        (write-other out tags x)))
+        (write-other out tags gate x)))
     (tooLarge [_ limit]
       (errors/error :raft/too-large (str "The value takes more than " limit " bytes as EDN.") {:limit limit}))))
 
 (defn types
   "The types that can be written and read: the built-in ones, and those of `readers`, functions by tag, and `writers`, functions by class that
-  return `[tag form]`; both may be nil. `strict?` as for [[reader/tags]]."
-  [readers writers strict?]
-  (let [tags (reader/tags readers strict?)]
-    {:tags tags, :others (others tags (not-empty writers))}))
+  return `[tag form]`; both may be nil. `strict?` as for [[reader/tags]]. `gate`, unless nil, is called with each value of
+  `quorate.impl.codec.jdk-types` before it is written, and may throw."
+  ([readers writers strict?] (types readers writers strict? nil))
+  ([readers writers strict? gate]
+   (let [tags (reader/tags readers strict?)]
+     {:tags tags, :others (others tags (not-empty writers) gate), :gate gate})))
 
 (def plain
   "The built-in types."

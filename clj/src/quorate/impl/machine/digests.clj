@@ -6,6 +6,7 @@
   result is hashed instead. Without `:state-hash`, replicas are not compared."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
+            [quorate.impl.codec.jdk-types :as jdk-types]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.session :as session]
@@ -36,7 +37,9 @@
   (StateHash/of value (fn [x]
                         (if-let [f (writer-for writers (class x))]
                           (f x)
-                          (throw (Refusal. x nil))))))
+                          (if-let [{:keys [tag write]} (jdk-types/type-of x)]
+                            [tag (write x)]
+                            (throw (Refusal. x nil)))))))
 
 (defn- class-name
   "Classes hash by identity, which differs between processes, so recordings hash the name instead."
@@ -54,6 +57,15 @@
       (codec/encode types result)
       (state-hash result writers)
       (catch Exception _ (hash (class-name result))))))
+
+(defn same-result?
+  "True if `result` has the `recorded` [[result-hash]]. Release 0.3.0 could not encode results that contain java.time
+  values or URIs, and recorded their class."
+  [{:keys [writers] :as rules} recorded result]
+  (or (= recorded (result-hash rules result))
+      (let [old-types (codec/gated-types {:readers (:by-tag (:tags (:types rules))), :writers writers}
+                                         #(throw (Refusal. % nil)))]
+        (= recorded (result-hash (assoc rules :types old-types) result)))))
 
 (defn- body ^bytes [^long index ^long digest ^long ns]
   (-> (wire/sink) (wire/u64! index) (wire/u64! digest) (wire/u64! (quot ns 1000)) wire/built))

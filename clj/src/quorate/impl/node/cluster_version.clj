@@ -76,3 +76,18 @@
         :else
         (do (Thread/sleep (long poll-ms))
             (recur))))))
+
+(defn require-type!
+  "Throws ex-info `:raft/unavailable` unless all members can read `x`, a java.time value or URI. An older member would
+  fail to scan such a key, and its reducer would diverge. The engine does not look into keys and values, so it cannot
+  hold them back: this blocks while a starting node does not know the version yet."
+  [rt x]
+  (when-not (or (at-least? rt 2) (await-known! rt (node/timeout-of rt nil)))
+    (let [what (str "Built-in support for " (.getName (class x)))]
+      (when (node/closed? rt)
+        (throw (errors/from-code 1 "The node is closed.")))
+      (require! rt 2 what)
+      (when-not (at-least? rt 2)
+        (throw (errors/error :raft/unavailable
+                             (str what " needs cluster version 2, which no leader has confirmed to this server yet."
+                                  " Nothing was done; see the node's status.")))))))

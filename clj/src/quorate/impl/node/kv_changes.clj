@@ -61,8 +61,9 @@
                                          nil))))
         timer   (background/later! rt wait-ms (fn []
                                                 (let [{:keys [upto known?]} (swap! state assoc :late? true)]
-                                                  (when known?
-                                                    (answer! [] upto)))))]
+                                                  (if known?
+                                                    (answer! [] upto)
+                                                    (node/fail-on-close! rt out)))))]
     (when (partitions/partitioned? rt)
       (runner/cancel-with! out (background/later! rt (+ (long wait-ms) replay-ms) #(answer! [] after))))
     (.whenComplete out (reify BiConsumer

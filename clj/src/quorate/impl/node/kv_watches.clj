@@ -98,6 +98,7 @@
   [rt watch]
   (let [[before _] (swap-vals! (:kv-watches rt) dissoc watch)]
     (if (contains? before watch)
-      (do (node/control rt wire/op-unwatch (wire/built (wire/u64! (wire/sink) watch)))
+      (do (when-not (node/closed? rt)
+            (node/control rt wire/op-unwatch (wire/built (wire/u64! (wire/sink) watch))))
           true)
       false)))

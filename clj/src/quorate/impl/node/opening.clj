@@ -15,6 +15,7 @@
             [quorate.impl.machine.user-snapshots :as user-snapshots]
             [quorate.impl.node :as node]
             [quorate.impl.node.closing :as closing]
+            [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.node.members :as members]
             [quorate.impl.node.polling :as polling]
             [quorate.impl.threads.background :as background]
@@ -149,6 +150,9 @@
              :last-raft-state (atom nil)
              :kv-watches      (atom {})
              :kv-probes       (atom {})
+             :kv-user-watches (atom {})
+             :kv-scans        (atom {})
+             :kv-ephemerals   (atom {})
              :cluster-version (atom {:version 0})
              :cache           (atom nil)   ; of quorate.impl.data.cache
              :wait-queues     (atom {})
@@ -197,8 +201,11 @@
                           (fn [server data] (user-transport/send! courier server data))
                           (fn [_ _] nil)))))
 
+(defn- with-types [rt]
+  (assoc rt :types (codec/gated-types (:config rt) (partial cluster-version/require-type! rt))))
+
 (defn- with-hooks [rt]
-  (let [{:keys [machine] :as rt} (with-questions rt)]
+  (let [{:keys [machine] :as rt} (with-questions (with-types rt))]
     (user-snapshots/attach! machine rt)
     (assoc (with-courier rt)
            :on-leader    (fn [text] (leader-event! rt text))
