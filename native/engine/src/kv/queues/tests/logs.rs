@@ -16,7 +16,7 @@ impl Store {
     }
 
     /// Tries to append `n` entries, and returns how many fit.
-    fn append(&mut self, n: usize) -> usize {
+    fn fill(&mut self, n: usize) -> usize {
         (0..n).filter(|_| self.writes([append()]).succeeded()).count()
     }
 
@@ -52,7 +52,7 @@ fn entries_are_kept_for_the_slowest_reader_and_an_idle_log_needs_no_ticks() {
 fn a_log_of_0_3_0_is_not_trimmed_until_its_options_are_known() {
     let (_dir, mut store) = store();
     store.write(Write::Declare { prefix: EVENTS.prefix().into() });
-    store.append(300);
+    store.fill(300);
     store.commit("reader", 300);
     assert_eq!(store.retained_after(5000), 300);
     store.configure("{:keep-count 7}");
@@ -63,11 +63,11 @@ fn a_log_of_0_3_0_is_not_trimmed_until_its_options_are_known() {
 fn entries_age_out_by_the_current_options_across_a_restart() {
     let (dir, mut store) = store();
     store.configure("{:keep-ms 5000}");
-    store.append(3);
+    store.fill(3);
     store.commit("reader", 3);
     assert_eq!(store.retained_after(5000), 3);
     store.configure("{:keep-ms 10000}");
-    store.append(2);
+    store.fill(2);
     drop(store);
     let mut store = Store::open(dir.path());
     assert_eq!([5000, 2000, 3000, 2000].map(|ms| store.retained_after(ms)), [5, 2, 2, 0]);
@@ -78,7 +78,7 @@ fn entries_age_out_by_the_current_options_across_a_restart() {
 fn producers_cannot_outrun_retention() {
     let (_dir, mut store) = store();
     store.configure("{:keep-bytes 1000}");
-    store.append(2000);
+    store.fill(2000);
     assert!(store.retained_after(0) < 300);
     assert_eq!(store.retained_after(1000), 14);
 }
@@ -88,12 +88,12 @@ fn a_limit_counts_only_retained_entries_that_a_reader_has_not_consumed() {
     for limit in [":limit-count 5", ":limit-heft 50", ":limit-bytes 350"] {
         let (_dir, mut store) = store();
         store.configure(&format!("{{{limit}, :keep-ms 3000}}"));
-        assert_eq!(store.append(9), 5, "{limit}");
+        assert_eq!(store.fill(9), 5, "{limit}");
         store.commit("first", 4);
-        assert_eq!(store.append(1), 1, "{limit}");
+        assert_eq!(store.fill(1), 1, "{limit}");
         store.commit("newcomer", 2);
-        assert_eq!(store.append(9), 1, "{limit}");
-        assert_eq!((store.retained_after(5000), store.append(9)), (0, 5), "{limit}");
+        assert_eq!(store.fill(9), 1, "{limit}");
+        assert_eq!((store.retained_after(5000), store.fill(9)), (0, 5), "{limit}");
         store.delete_all(on_log(LogOp::Delete));
         store.assert_empty();
     }
