@@ -78,6 +78,8 @@ const NODE_KEYS: &[&str] = &[
     "split-at",
     "everywhere",
     "replace-after-ms",
+    #[cfg(feature = "echo")]
+    "level",
 ];
 
 /// The parsed configuration.
@@ -196,6 +198,11 @@ fn read_node(fields: &mut Fields) -> Result<NodeConfig, Failure> {
         None if !borders.is_empty() => return Err(missing("replicas")),
         replicas => replicas.map(|replicas| Layout { replicas: replicas as usize, borders, everywhere }),
     };
+    // Lets tests run a node that claims the cluster version of an earlier release.
+    #[cfg(feature = "echo")]
+    if let Some(level) = fields.number("level")? {
+        config.level = level.min(config.level.into()) as u16;
+    }
     config.tls = fields.tls()?;
     set(&mut config.insecure, fields.flag("insecure")?);
     Ok(config)

@@ -85,6 +85,18 @@ pub enum Defect {
     CopyContinuesAlone = 39,
     /// A restored or recovered cluster continues at the revision of its data.
     RestoreReusesRevisions = 40,
+    /// A claim hands out a job that has used up its attempts.
+    ExhaustedJobClaimed = 41,
+    /// A job that should become a dead letter is dropped.
+    DeadLetterDropped = 42,
+    /// A queue admits one job more than its limit.
+    LimitOffByOne = 43,
+    /// A schedule stays due after it has enqueued a tick.
+    TickEnqueuedTwice = 44,
+    /// A log is trimmed up to one of its readers instead of the slowest.
+    TrimIgnoresSlowReader = 45,
+    /// Ticks do not trim logs.
+    NeverTrimmed = 46,
 }
 
 #[cfg(feature = "planted")]

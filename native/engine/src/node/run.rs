@@ -444,7 +444,8 @@ async fn watch_deadlines(core: Arc<Core>) {
         core.pending.tell();
         let mut due = core.pending.expire(now, |level| core.missing(level));
         due.extend(core.requests.expire(now));
-        due.extend(core.due_in_partitions(|pending| pending.expire(now, |_| core.check_layout().err())));
+        let missing = |level| core.check_layout().err().or_else(|| core.missing(level));
+        due.extend(core.due_in_partitions(|pending| pending.expire(now, missing)));
         core.diagnostics.events.ran_out_of_time(due.len());
         applier::deliver(due, core.observer.as_ref());
     }

@@ -11,6 +11,9 @@ use crate::kv::op::{Condition, Txn, Write, check_key};
 /// Stands for the root group where the number of a partition is expected.
 pub const EVERYWHERE: u16 = 0;
 
+/// The prefix of all keys of queues and logs. A command on one of them may touch others, such as a dead-letter queue.
+const QUEUES: &[u8] = b"\x01\x30\x21\x02quorate.queues\0";
+
 /// How a key-value store is partitioned. All its servers must have the same, from their first start on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layout {
@@ -154,12 +157,15 @@ impl<'a> Route<'a> {
         match write {
             Write::Put { key, .. }
             | Write::PutFor { key, .. }
+            | Write::PutKeeping { key, .. }
+            | Write::AddFor { key, .. }
             | Write::Delete { key }
             | Write::Add { key, .. }
             | Write::Get { key } => self.key(key),
             Write::PutAside { key, home, .. } => self.key(key).and_then(|()| self.key(home)),
             Write::DeleteRange { from, to, .. } => self.routes.of_range(from, Some(to)).and_then(|_| self.key(from)),
-            Write::Declare { prefix } => self.prefix(prefix),
+            Write::Declare { prefix } | Write::Undeclare { prefix } => self.prefix(prefix),
+            Write::Queue { .. } | Write::Log { .. } => self.prefix(QUEUES),
             Write::Take { prefix, aside, .. } => self.prefix(prefix).and_then(|()| self.prefix(aside)),
             Write::Append(append) => {
                 self.prefix(&append.prefix)?;
@@ -227,6 +233,15 @@ mod tests {
             assert_eq!(routes.of_prefix(prefix).is_ok(), owners.len() == 1, "{prefix:?}");
             assert_eq!(routes.owners(prefix), owners, "{prefix:?}");
         }
+    }
+
+    #[test]
+    fn a_queue_command_needs_all_queues_in_one_group() {
+        let claim = Write::Queue { name: "q".into(), op: crate::kv::op::QueueOp::Claim(1) };
+        let txn = Txn { guards: Vec::new(), writes: vec![claim], else_writes: Vec::new() };
+        let split = Layout { borders: vec![crate::kv::layout::Queue(b"z").prefix()], ..layout() };
+        assert_eq!(Routes::of(&split).of_txn(&txn).unwrap_err().code, Code::CrossPartition);
+        assert_eq!(Routes::of(&Layout { everywhere: vec![QUEUES.into()], ..split }).of_txn(&txn), Ok(EVERYWHERE));
     }
 
     #[test]

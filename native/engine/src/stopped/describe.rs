@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use crate::base::command::Command;
 use crate::base::error::Failure;
-use crate::kv::op::{Append, Condition, Guard, Life, Txn, Upkeep, Write as Change};
+use crate::kv::op::{Append, Condition, Due, Guard, JobRef, Life, LogOp, QueueOp, Settlement, Txn, Upkeep, Write as Change};
 use crate::raft_types::{Entry, Membership, Payload};
 
 /// How many characters of a key, value or body are shown.
@@ -93,13 +93,16 @@ fn guard(guard: &Guard) -> String {
 fn change(change: &Change) -> String {
     match change {
         Change::Put { key, value } => format!("put {} {}", text(key), text(value)),
-        Change::PutFor { key, value, life } => {
-            let end = match life {
-                Life::Session => "the session ends".into(),
-                Life::Ttl(ms) => format!("{ms} ms have passed"),
-            };
-            format!("put {} {} until {end}", text(key), text(value))
-        }
+        Change::PutFor { key, value, life } => format!("put {} {}{}", text(key), text(value), until(Some(*life), false)),
+        Change::PutKeeping { key, value, life } => format!("put {} {}{}", text(key), text(value), until(*life, true)),
+        Change::AddFor { key, number, keep, life } => format!("add {number} to {}{}", text(key), until(*life, *keep)),
+        Change::Undeclare { prefix } => format!("undeclare {}", text(prefix)),
+        Change::Queue { name, op } => format!("queue {}: {}", text(name), queue_op(op)),
+        Change::Log { name, op } => match op {
+            LogOp::Append { value, .. } => format!("log {}: append {}", text(name), text(value)),
+            LogOp::Refresh { .. } => format!("log {}: refresh", text(name)),
+            LogOp::Delete => format!("log {}: delete", text(name)),
+        },
         Change::PutAside { key, value, ms, home } => {
             format!("put {} {} for {ms} ms, then under {}", text(key), text(value), text(home))
         }
@@ -113,6 +116,42 @@ fn change(change: &Change) -> String {
         Change::DeleteRange { from, to, .. } => format!("delete from {} to {}", text(from), text(to)),
         Change::Declare { prefix } => format!("declare {}", text(prefix)),
         Change::Get { key } => format!("get {}", text(key)),
+    }
+}
+
+fn until(life: Option<Life>, keep: bool) -> String {
+    let end = match life {
+        None => String::new(),
+        Some(Life::Session) => " until the session ends".into(),
+        Some(Life::Ttl(ms)) => format!(" until {ms} ms have passed"),
+        Some(Life::Until(epoch_ms)) => format!(" until time {epoch_ms} ms"),
+    };
+    if keep { end + " (an existing key keeps its expiry)" } else { end }
+}
+
+fn queue_op(op: &QueueOp) -> String {
+    let job = |job: &JobRef| text(if job.id.is_empty() { &job.place } else { &job.id });
+    let when = |due: Due| match due {
+        Due::Now => "now".to_owned(),
+        Due::After(ms) => format!("after {ms} ms"),
+        Due::At(epoch_ms) => format!("at time {epoch_ms} ms"),
+    };
+    match op {
+        QueueOp::Enqueue(new) => format!("enqueue {} due {}", text(&new.value), when(new.due)),
+        QueueOp::Claim(max) => format!("claim {max}"),
+        QueueOp::Settle { place, settlement } => match settlement {
+            Settlement::Done => format!("complete {}", text(place)),
+            Settlement::Retry { .. } => format!("retry {}", text(place)),
+            Settlement::Dead(_) => format!("dead-letter {}", text(place)),
+            Settlement::Release => format!("release {}", text(place)),
+            Settlement::Lease(ms) => format!("lease {} for {ms} ms", text(place)),
+        },
+        QueueOp::Cancel(which) => format!("cancel {}", job(which)),
+        QueueOp::Reschedule(which, due) => format!("make {} due {}", job(which), when(*due)),
+        QueueOp::ReleaseExcept(places) => format!("release all but {} jobs", places.len()),
+        QueueOp::Delete => "delete".into(),
+        QueueOp::Purge => "purge".into(),
+        QueueOp::Schedule(schedule) => format!("schedule {} as {}", text(&schedule.value), text(&schedule.id)),
     }
 }
 
@@ -156,6 +195,8 @@ mod tests {
         assert_eq!(shown(short, true), "put \"k\" \"v\" until 9 ms have passed");
         assert_eq!(shown(Txn::append("q", "v").encode().unwrap(), true), "append \"v\" below \"q\"");
         assert_eq!(shown(Txn::take("q", "h", 3).encode().unwrap(), true), "take 3 from \"q\" to \"h\"");
+        let later = QueueOp::Reschedule(JobRef { id: "j".into(), ..JobRef::default() }, Due::At(9));
+        assert_eq!(change(&Change::Queue { name: "q".into(), op: later }), "queue \"q\": make \"j\" due at time 9 ms");
         assert_eq!(shown(Upkeep::Renew { last_ms: 7 }.encode().into(), true), "the session lasts for 7 ms more");
     }
 

@@ -29,3 +29,4 @@ mod restore;
 mod revisions;
 mod revival;
 mod tls;
+mod upgrade;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_engine::kv::WatchSink;
-use quorate_engine::kv::op::{CountAnswer, Event, Life, Read, ScanAnswer, Txn, TxnOutcome, WalkAnswer, Written};
+use quorate_engine::kv::op::{CountAnswer, Event, Life, Read, ScanAnswer, Txn, TxnOutcome, WalkAnswer, Write, Written};
 use quorate_engine::node::Node;
 use quorate_engine::partitions::{Layout, PartitionStatus};
 use quorate_engine::session::{Consistency, Op};
@@ -17,7 +17,7 @@ use quorate_engine::{Code, NodeConfig, archive};
 use crate::support::{Cluster, Events, LONG, block_on, code, eventually, free_address};
 
 /// Partitions from "", "g" and "n" on; every server has the keys below "i/".
-fn configure_partitions(config: &mut NodeConfig) {
+pub fn configure_partitions(config: &mut NodeConfig) {
     let (borders, everywhere) = (vec![b"g".into(), b"n".into()], vec![b"i/".into()]);
     config.partitions = Some(Layout { replicas: 3, borders, everywhere });
     config.log_bytes = 4 << 20;
@@ -33,7 +33,7 @@ fn partitioned(names: &[&str]) -> Cluster {
 }
 
 /// Waits until nothing moves, each partition has the leader that it should have, and `holds`.
-fn rest(cluster: &Cluster, holds: impl Fn(&[PartitionStatus]) -> bool) -> Vec<PartitionStatus> {
+pub fn rest(cluster: &Cluster, holds: impl Fn(&[PartitionStatus]) -> bool) -> Vec<PartitionStatus> {
     let mut all = Vec::new();
     let rests = |one: &PartitionStatus| {
         one.joining.len() + one.leaving.len() + one.problems.len() == 0
@@ -47,19 +47,22 @@ fn rest(cluster: &Cluster, holds: impl Fn(&[PartitionStatus]) -> bool) -> Vec<Pa
     all
 }
 
-fn read(node: &Node, read: Read) -> Bytes {
+pub fn read(node: &Node, read: Read) -> Bytes {
     block_on(node.read(Consistency::Linearizable, read.encode().into(), LONG)).unwrap()
 }
 
-fn write(node: &Node, txn: Txn) -> Result<TxnOutcome, quorate_engine::Failure> {
+pub fn write(node: &Node, txn: Txn) -> Result<TxnOutcome, quorate_engine::Failure> {
     TxnOutcome::decode(block_on(node.write(txn.encode()?.into(), LONG))?)
 }
 
 fn scanned(node: &Node, prefix: &'static str, limit: u32) -> Vec<Bytes> {
+    paged(node, |after| Read::Scan { prefix: prefix.into(), after, limit, keys_only: true })
+}
+
+fn paged(node: &Node, page_after: impl Fn(Option<Bytes>) -> Read) -> Vec<Bytes> {
     let mut keys: Vec<Bytes> = Vec::new();
     loop {
-        let scan = Read::Scan { prefix: prefix.into(), after: keys.last().cloned(), limit, keys_only: true };
-        let page = ScanAnswer::decode(read(node, scan)).unwrap();
+        let page = ScanAnswer::decode(read(node, page_after(keys.last().cloned()))).unwrap();
         assert!(!page.more || !page.entries.is_empty());
         keys.extend(page.entries.into_iter().map(|entry| entry.key));
         if !page.more {
@@ -118,6 +121,14 @@ fn scans_counts_and_walks_over_borders_show_each_key_once_and_in_order() {
             expected.reverse();
             assert_eq!(walked(node, from, to, true), expected);
         }
+    }
+    let node = cluster.node("a");
+    let prefixes = ["a", "g", "h", "i/", "i/1", "i0", "n", "z"];
+    for prefix in prefixes {
+        write(node, Txn { writes: vec![Write::Declare { prefix: prefix.into() }], ..Txn::default() }).unwrap();
+    }
+    for limit in [0, 1, 2] {
+        assert_eq!(paged(node, |after| Read::Declared { prefix: Bytes::new(), after, limit }), prefixes);
     }
     let both = Txn { else_writes: Txn::put("z", "").writes, ..Txn::put("a", "") };
     assert_eq!(code(write(cluster.node("a"), both)), Code::CrossPartition);

@@ -81,7 +81,7 @@ impl Claim<'_> {
         step.budget.spend(value.len());
         let (header, payload) = Header::split(&value);
         let (attempt, suspect) = (header.taken + 1, header.unsettled);
-        if u64::from(attempt) > self.attempts {
+        if u64::from(attempt) > self.attempts && !planted::is(Defect::ExhaustedJobClaimed) {
             dead_letters::add(step, self.queue, State::Ready, place, if suspect { CRASHED } else { EXHAUSTED })?;
             return Ok(true);
         }

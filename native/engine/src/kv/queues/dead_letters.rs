@@ -13,6 +13,7 @@ use super::{catalog, jobs};
 use crate::base::codec::put_bytes;
 use crate::base::error::Failure;
 use crate::base::limits::LETTER_BYTES_MAX;
+use crate::base::planted::{self, Defect};
 use crate::kv::step::{Abort, Step};
 
 const LETTER: u8 = 5;
@@ -39,6 +40,9 @@ pub fn add(step: &mut Step, queue: Queue, state: State, place: &[u8], reason: &[
         return Err(failure);
     }
     jobs::remove(step, queue, state, place)?;
+    if planted::is(Defect::DeadLetterDropped) {
+        return Ok(());
+    }
     // A claim can dead-letter several ready jobs in one write.
     let position = if state == State::Held { step.position } else { step.extra_position() };
     let place = Place { revision: step.command.index, position: position as u64, id: b"" };

@@ -7,6 +7,7 @@ use super::entries::Header;
 use super::layout::{self, Place, Queue, State};
 use super::options::{self, QueueOptions};
 use crate::base::error::Failure;
+use crate::base::planted::{self, Defect};
 use crate::kv::op::{Due, Enqueue, JobRef, Life, check_key};
 use crate::kv::record::Record;
 use crate::kv::step::{Abort, Step};
@@ -42,7 +43,8 @@ pub fn enqueue(step: &mut Step, queue: Queue, job: &Enqueue) -> Result<Enqueued,
         }
     }
     let total = catalog::create(step, &prefix, &queue.options(), &job.options)?;
-    let used = Sums { count: total.count, bytes: total.bytes, weight: 0 };
+    let count = total.count.saturating_sub(planted::is(Defect::LimitOffByOne).into());
+    let used = Sums { count, bytes: total.bytes, weight: 0 };
     if QueueOptions::read(step, queue)?.limit.is_reached_by(used) {
         return Err(catalog::full(step, &prefix));
     }

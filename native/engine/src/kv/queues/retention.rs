@@ -14,6 +14,7 @@ use super::entries::Header;
 use super::layout::{ESCAPE, Log, Place};
 use super::options::{Keep, LogOptions, Position};
 use crate::base::error::{Code, Failure};
+use crate::base::planted::{self, Defect};
 use crate::kv::expiry::{self, LOG_STATE, TICK_MAX_MS, Timer};
 use crate::kv::record::EXPIRY;
 use crate::kv::step::Step;
@@ -52,7 +53,7 @@ pub struct Retention<'a> {
 pub fn trim_due(step: &mut Step) -> Result<(), Failure> {
     let now = expiry::now(step.overlay)?;
     for name in Timer::Retention.due(step.overlay, now, step.budget.removals)? {
-        if step.budget.is_spent() {
+        if step.budget.is_spent() || planted::is(Defect::NeverTrimmed) {
             break;
         }
         let mut retention = Retention::read(step, Log(&name))?;
@@ -181,7 +182,7 @@ fn slowest(step: &mut Step, log: Log) -> Result<Option<Position>, Failure> {
     let mut slowest: Option<Position> = None;
     for key in first_keys(step, &log.readers(), usize::MAX)? {
         let own = Position::parse(&step.value(&key)?.unwrap_or_default());
-        let Position { revision, seen } = slowest.unwrap_or(own);
+        let Position { revision, seen } = slowest.filter(|_| !planted::is(Defect::TrimIgnoresSlowReader)).unwrap_or(own);
         slowest = Some(Position { revision: revision.min(own.revision), seen: seen.combine(own.seen, u64::min) });
     }
     Ok(slowest)

@@ -12,6 +12,7 @@ use super::recurrence::Recurrence;
 use super::{catalog, jobs};
 use crate::base::codec::{Reader, put_bytes};
 use crate::base::error::Failure;
+use crate::base::planted::{self, Defect};
 use crate::kv::expiry::Timer;
 use crate::kv::op::{Enqueue, Schedule};
 use crate::kv::step::{Abort, Step};
@@ -93,6 +94,7 @@ fn fire(step: &mut Step, key: &[u8]) -> Result<Option<(Stored, u64)>, Failure> {
     let now = step.command.time_ms;
     let job = Enqueue { id: job_id(id, schedule.next).into(), value: schedule.value.clone(), ..Enqueue::default() };
     match jobs::enqueue(step, Queue(name), &job) {
+        Ok(_) if planted::is(Defect::TickEnqueuedTwice) => Ok(Some((schedule, now))),
         Ok(_) => Ok(recurrence.after(now).map(|next| (Stored { next, last: now, ..schedule }, next))),
         Err(Abort::Full(_) | Abort::Refused(_)) => Ok(Some((schedule, now.saturating_add(RETRY_MS)))),
         Err(Abort::Failed(failure)) => Err(failure),

@@ -9,10 +9,6 @@ use crate::kv::op::Txn;
 use crate::partitions::map::{Control, Map, Partition, Users};
 use crate::partitions::{EVERYWHERE, Routes};
 
-/// A pseudo cluster version, above all real ones, that holds commands back until there is a map. See
-/// [`crate::node::state::pending::Pending::reach`].
-pub const MAPPED: u16 = 1 << 15;
-
 /// The map and the permitted clients. Both are absent in an unpartitioned store.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Placed {

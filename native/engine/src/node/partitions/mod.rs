@@ -48,6 +48,7 @@ pub fn start(core: &Arc<Core>, handle: &Handle) {
 async fn run(core: &Arc<Core>, links: &Links) {
     let mut tasks = FuturesUnordered::new();
     tasks.extend([survey::run(core, links).boxed(), rebalancer::run(core, links).boxed()]);
+    tasks.push(writing::follow_cluster_version(core, links).boxed());
     for link in &links.all {
         tasks.extend([
             calls::find_leader(core, link).boxed(),

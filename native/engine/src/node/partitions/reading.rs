@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{calls, scan, watching};
 use crate::base::codec::Reader;
-use crate::base::error::Failure;
+use crate::base::error::{Code, Failure};
 use crate::base::machine::Outcome;
 use crate::base::planted::{self, Defect};
 use crate::kv::op::{CountAnswer, Read, ScanAnswer};
@@ -17,6 +17,7 @@ use crate::node::core::Core;
 use crate::node::state::links::{Link, Links};
 use crate::node::state::messages::decode;
 use crate::node::tasks::partition_service::{self, Reading, Request};
+use crate::partitions::map::user;
 use crate::partitions::{EVERYWHERE, end_of};
 use crate::session::Consistency;
 
@@ -67,11 +68,34 @@ impl Asking<'_> {
             Read::Get { key } => Ok(self.ask(self.links.routes.owner(key), &read).await?.body),
             Read::Total { prefix } => Ok(self.ask(self.links.routes.of_prefix(prefix)?, &read).await?.body),
             Read::Count { prefix } => self.count(prefix, &read).await,
-            Read::Scan { prefix, after, limit, keys_only } => self.scan(prefix, after, *limit, *keys_only).await,
+            Read::Scan { prefix, after, limit, keys_only } => {
+                let page = |after| Read::Scan { prefix: prefix.clone(), after, limit: *limit, keys_only: *keys_only };
+                self.scan(prefix, after, page).await
+            }
+            Read::Declared { prefix, after, limit } => {
+                let page = |after| Read::Declared { prefix: prefix.clone(), after, limit: *limit };
+                self.scan(prefix, after, page).await.map_err(|failure| self.unsupported(failure))
+            }
+            Read::Expiry { key } => {
+                let answer = self.ask(self.links.routes.owner(key), &read).await;
+                Ok(answer.map_err(|failure| self.unsupported(failure))?.body)
+            }
+            Read::Session { key, node, incarnation } => {
+                let owner = self.links.routes.owner(key);
+                let node = if owner == EVERYWHERE { *node } else { user(*node) };
+                let read = Read::Session { key: key.clone(), node, incarnation: *incarnation };
+                Ok(self.ask(owner, &read).await.map_err(|failure| self.unsupported(failure))?.body)
+            }
             Read::Walk { from, to, descending } => scan::begin(self, from, to, *descending).await,
             Read::Next { walk } => scan::next(self, *walk).await,
             Read::End { walk } => scan::end(self, *walk).await,
         }
+    }
+
+    /// Explains the `failure` of a read that a partition's leader on 0.3.0 rejects as malformed.
+    fn unsupported(&self, failure: Failure) -> Failure {
+        let missing = self.core.require(2, "This read of a partition").err();
+        missing.filter(|_| failure.code == Code::Invalid).unwrap_or(failure)
     }
 
     async fn revision(&self, key: &[u8]) -> Outcome {
@@ -99,14 +123,14 @@ impl Asking<'_> {
     }
 
     /// The entries of the first non-empty range. A page is a consistent view, so it ends at a split key.
-    async fn scan(&self, prefix: &Bytes, after: &Option<Bytes>, limit: u32, keys_only: bool) -> Outcome {
+    async fn scan(&self, prefix: &Bytes, after: &Option<Bytes>, page_after: impl Fn(Option<Bytes>) -> Read) -> Outcome {
         let first = after.as_ref().map_or(prefix, |after| after.max(prefix));
         let mut pieces = self.links.routes.between(first, end_of(prefix).as_deref()).iter();
         let (mut after, mut page) = (after.clone(), ScanAnswer { revision: 0, more: false, entries: Vec::new() });
         while page.entries.is_empty()
             && let Some(piece) = pieces.next()
         {
-            let read = Read::Scan { prefix: prefix.clone(), after: after.clone(), limit, keys_only };
+            let read = page_after(after.clone());
             page = ScanAnswer::decode(self.ask(piece.owner, &read).await?.body)?;
             // The partition may have a later piece, too.
             page.entries.retain(|entry| piece.to.as_ref().is_none_or(|to| entry.key < *to));

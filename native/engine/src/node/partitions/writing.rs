@@ -13,13 +13,12 @@ use super::{calls, watching};
 use crate::base::command::{Batch, BatchBuilder};
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
-use crate::kv::op::{Life, Txn, Upkeep, Write};
+use crate::kv::op::{Txn, Upkeep, Write};
 use crate::node::apply::applier;
-use crate::node::apply::placed::MAPPED;
 use crate::node::core::Core;
 use crate::node::state::links::{Link, Links};
 use crate::node::state::messages::decode;
-use crate::node::state::pending::Reply;
+use crate::node::state::pending::{MAPPED, Reply};
 use crate::node::state::problems::Problem;
 use crate::node::tasks::partition_service::{Executed, Request};
 use crate::node::tasks::{foreign, keepalive};
@@ -29,23 +28,32 @@ use crate::partitions::map::user;
 pub fn submit(core: &Core, links: &Links, body: Bytes, timeout: Duration, reply: Reply) -> Result<u64, Failure> {
     core.check_layout()?;
     let txn = Txn::decode(body.clone())?;
+    let version = core.version_for(&body);
     let Some(link) = links.to(links.routes.of_txn(&txn)?) else {
         // A command before the map would make this a store without partitions.
-        return core.pending.submit(body, MAPPED, timeout, reply);
+        return core.pending.submit(body, MAPPED | version, timeout, reply);
     };
     core.problems.of(Problem::TakenOut).map_or(Ok(()), Err)?;
-    let sequence = link.pending.submit(body, 0, timeout, reply)?;
-    let with_session = |write: &Write| matches!(write, Write::PutFor { life: Life::Session, .. } | Write::Take { .. });
-    if txn.writes.iter().chain(&txn.else_writes).any(with_session) {
+    let sequence = link.pending.submit(body, version, timeout, reply)?;
+    if txn.writes.iter().chain(&txn.else_writes).any(Write::needs_session) {
         link.session_writes.send_modify(|writes| *writes += 1);
     }
     Ok(link.ticket(sequence))
 }
 
+/// Releases the commands that wait for a cluster version when the root group reaches it. Runs until dropped.
+pub async fn follow_cluster_version(core: &Core, links: &Links) {
+    let mut progress = core.applier.progress.subscribe();
+    for version in 1..=core.config.level {
+        if progress.wait_for(|progress| progress.level >= version).await.is_ok() {
+            links.all.iter().for_each(|link| link.pending.reach(version));
+        }
+    }
+    std::future::pending().await
+}
+
 /// Sends what is submitted, until dropped.
 pub async fn run(core: &Arc<Core>, link: &Link) {
-    // No older release has partitions.
-    link.pending.reach(crate::base::cluster_version::CLUSTER_VERSION);
     while link.pending.identity().is_none() {
         match core.pending.identity() {
             Some((node, incarnation)) => link.pending.identify(user(node), incarnation),
@@ -71,7 +79,11 @@ pub async fn run(core: &Arc<Core>, link: &Link) {
 }
 
 async fn send(core: &Arc<Core>, link: &Link, leader: &str, batch: Batch) -> Result<(), Failure> {
-    let request = Request::Execute(link.number, batch);
+    let request = if core.applier.progress.borrow().level < 2 {
+        Request::Execute(link.number, batch)
+    } else {
+        Request::ExecuteV2(link.number, batch)
+    };
     let executed: Vec<Executed> = decode(&calls::call_leader(core, link, leader, request, core.call_timeout()).await?)?;
     watching::show(link, executed.iter().map(|(_, index, _)| *index).max().unwrap_or(0)).await;
     let failure = |(code, message)| Failure::new(Code::of(code).unwrap_or(Code::Internal), message);

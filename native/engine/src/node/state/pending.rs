@@ -52,6 +52,14 @@ pub enum Fate {
     Discarded,
 }
 
+/// A flag in a command's cluster version: the command also waits for the partition map. See [`Pending::reach`].
+pub const MAPPED: u16 = 1 << 15;
+
+/// The higher of two cluster versions, with [`MAPPED`] if either has it.
+fn combined(one: u16, other: u16) -> u16 {
+    (one & !MAPPED).max(other & !MAPPED) | ((one | other) & MAPPED)
+}
+
 struct Slot {
     body: Bytes,
     /// The command is not sent before the cluster has this level.
@@ -59,6 +67,12 @@ struct Slot {
     deadline: Instant,
     reply: Reply,
     sent_at: Option<Instant>,
+}
+
+impl Slot {
+    fn is_sendable(&self, level: u16) -> bool {
+        combined(self.level, level) == level
+    }
 }
 
 struct Window {
@@ -181,13 +195,14 @@ impl Pending {
         self.window.lock().has_room(IN_FLIGHT_MAX / 2, IN_FLIGHT_BYTES_MAX / 2)
     }
 
-    /// The cluster has `level`: sends the commands that waited for it.
+    /// The cluster has `level`, or with [`MAPPED`] a partition map: sends the commands that waited for it.
     pub fn reach(&self, level: u16) {
         let mut window = self.window.lock();
-        if level <= window.level {
+        let level = combined(level, window.level);
+        if level == window.level {
             return;
         }
-        let held = window.slots.iter().position(|slot| slot.as_ref().is_some_and(|slot| slot.level > window.level));
+        let held = window.slots.iter().position(|slot| slot.as_ref().is_some_and(|slot| !slot.is_sendable(window.level)));
         window.level = level;
         let Some(held) = held else { return };
         window.next_send = window.next_send.min(window.base + held as u64);
@@ -236,7 +251,7 @@ impl Pending {
         let mut first = None;
         let level = window.level;
         for sequence in from..end {
-            if let Some(slot) = window.slot(sequence).filter(|slot| slot.level <= level) {
+            if let Some(slot) = window.slot(sequence).filter(|slot| slot.is_sendable(level)) {
                 slot.sent_at = Some(now);
                 batch.push(&CommandId { node, incarnation, sequence }, low_water, &slot.body);
                 first.get_or_insert(sequence);
@@ -478,7 +493,7 @@ impl Window {
     fn fitting(&self, from: u64, count: usize, bytes: usize) -> (u64, usize, usize) {
         let (mut end, mut taken, mut size) = (from, 0, 0);
         for slot in self.slots.range((from - self.base) as usize..) {
-            if let Some(slot) = slot.as_ref().filter(|slot| slot.level <= self.level) {
+            if let Some(slot) = slot.as_ref().filter(|slot| slot.is_sendable(self.level)) {
                 if taken == count || (taken > 0 && size + slot.body.len() > bytes) {
                     break;
                 }

@@ -10,6 +10,7 @@
 //! - older releases refuse the data directory (`datadir`).
 //!
 //! So members can be upgraded one after the other, and downgraded again until the last one has the new release.
+//! Partitions follow the version of the root group.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,9 +24,9 @@ use crate::base::command::Batch;
 use crate::base::error::{Code, Failure};
 use crate::kv::op::{Txn, Upkeep};
 use crate::node::apply::adapter::RaftNode;
-use crate::node::apply::placed::MAPPED;
 use crate::node::core::Core;
 use crate::node::state::messages::ABOUT;
+use crate::node::state::pending::MAPPED;
 use crate::node::state::view::Leader;
 use crate::raft_types::Member;
 use crate::runtime::chance::wall_ms;
@@ -52,21 +53,17 @@ impl Core {
         Txn::decode(body.clone()).map_or(0, |txn| txn.level())
     }
 
-    /// Why a command that waited for `cluster_version` was not sent; `None` if that is not the reason.
+    /// Why a command that waited for `version` was not sent; `None` if that is not the reason.
     pub fn missing(&self, version: u16) -> Option<Failure> {
         self.leadership.borrow().leader.as_ref()?;
-        if version == MAPPED {
-            let unfounded = Failure::new(
-                Code::Unavailable,
-                "The partitions have not been bootstrapped yet; the command was \
-                 not sent.",
-            );
-            return self.applier.placed.borrow().map.is_none().then_some(unfounded);
+        if version & MAPPED != 0 && self.applier.placed.borrow().map.is_none() {
+            let message = "The partitions have not been bootstrapped yet; the command was not sent.";
+            return Some(Failure::new(Code::Unavailable, message));
         }
-        self.require(version, "This operation").err()
+        self.require(version & !MAPPED, "This operation").err()
     }
 
-    /// Checks that the cluster uses `cluster_version`. Fails with `Unavailable` otherwise, and names the members that
+    /// Checks that the cluster uses `version`. Fails with `Unavailable` otherwise, and names the members that
     /// are behind. `what` begins that sentence.
     pub fn require(&self, version: u16, what: &str) -> Result<(), Failure> {
         let active = self.applier.progress.borrow().level;
@@ -115,8 +112,12 @@ async fn poll(core: &Arc<Core>, raft: &RaftNode, active: u16) {
     if common(core, raft).await <= active || core.leadership.borrow().leader != Some(Leader::Me) {
         return;
     }
-    // No node can join between the second check and the entry.
-    let Ok(_one_at_a_time) = core.changing.clone().try_lock_owned() else { return };
+    // No node can join between the second check and the entry. A partition need not wait for a move: its servers have
+    // all joined the root group.
+    let one_at_a_time = core.changing.clone().try_lock_owned();
+    if one_at_a_time.is_err() && !core.config.is_partition() {
+        return;
+    }
     let version = common(core, raft).await;
     if version > active {
         raise(core, raft, version).await;
@@ -125,15 +126,18 @@ async fn poll(core: &Arc<Core>, raft: &RaftNode, active: u16) {
 
 /// The highest cluster version that this node and all members support. Updates `Diagnostics::behind`.
 async fn common(core: &Core, raft: &RaftNode) -> u16 {
+    if core.config.is_partition() {
+        // Asking the replicas is not enough: the partition may move to any server, and until all are upgraded, any
+        // of them may be rolled back.
+        return core.parent.upgrade().map_or(0, |server| server.applier.progress.borrow().level);
+    }
     let (mine, member_versions) = (core.config.level, member_versions(core, raft).await);
     let behind = member_versions.iter().filter(|(_, version)| version.is_none_or(|version| version < mine));
     let mut behind: Vec<String> = behind.map(|(name, _)| name.clone()).collect();
     behind.sort();
     *core.diagnostics.behind.lock() = behind;
-    // A member that does not answer may support none, unless it is a partition's: then it has the cluster version.
-    let server = core.parent.upgrade().filter(|_| core.config.is_partition());
-    let least = server.map_or(0, |server| server.applier.progress.borrow().level);
-    member_versions.iter().map(|(_, version)| version.unwrap_or(least)).min().unwrap_or(0).min(mine)
+    // A member that does not answer may support none.
+    member_versions.iter().map(|(_, version)| version.unwrap_or(0)).min().unwrap_or(0).min(mine)
 }
 
 /// Each member's name and the cluster version of its release; `None` if it does not answer.

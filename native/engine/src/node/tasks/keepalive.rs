@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use crate::base::error::{Code, Failure};
 use crate::base::machine::Outcome;
 use crate::kv::Lives;
-use crate::kv::op::{Life, Txn, Upkeep, Write};
+use crate::kv::op::{QueueOp, Txn, Upkeep, Write};
 use crate::node::core::Core;
 use crate::node::state::pending::{Pending, Reply};
 use crate::node::state::view::{Leader, View};
@@ -115,7 +115,9 @@ pub fn check_session(core: &Core, command: &Bytes) -> Result<(), Failure> {
     if core.config.forward && !leaves {
         return Ok(());
     }
-    let with_session = |write: &Write| matches!(write, Write::PutFor { life: Life::Session, .. });
+    // Taking jobs stays allowed: if the session ends, they are only delivered again.
+    let takes_jobs = |write: &Write| matches!(write, Write::Take { .. } | Write::Queue { op: QueueOp::Claim(_), .. });
+    let with_session = |write: &Write| write.needs_session() && !takes_jobs(write);
     match Txn::decode(command.clone()) {
         Ok(txn) if !txn.writes.iter().chain(&txn.else_writes).any(with_session) => Ok(()),
         // What cannot be decoded is refused by every member.

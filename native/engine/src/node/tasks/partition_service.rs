@@ -54,6 +54,9 @@ pub enum Request {
     Export(u16),
     /// To the exporting server → see [`snapshot_export::piece`].
     Piece { id: u64, offset: u64 },
+    /// Replaces `Execute` from cluster version 2 on. A leader that was rolled back to 0.3.0 just as the version rose
+    /// cannot decode this request, and so cannot commit commands that it does not understand.
+    ExecuteV2(u16, Batch),
 }
 
 /// Sequence number, index, and the result or the code and message of the failure.
@@ -81,7 +84,7 @@ pub async fn answer(core: &Arc<Core>, request: Request) -> Outcome {
             written.map_err(|_| Failure::not_leader())?.map(|()| Bytes::new())
         }
         Request::Leads(number) => encode(&leading(core, number)?.applier.progress.borrow().index),
-        Request::Execute(number, batch) => {
+        Request::Execute(number, batch) | Request::ExecuteV2(number, batch) => {
             let replica = leading(core, number)?;
             encode(&while_leading(&replica, execute(&replica, batch)).await?)
         }
@@ -140,6 +143,9 @@ async fn execute(replica: &Core, batch: Batch) -> Result<Vec<Executed>, Failure>
     if ids.len() > BATCH_COMMANDS_MAX || !ids.iter().all(|id| users.ids.contains(&id.node)) {
         return Err(Failure::new(Code::Unavailable, "The partition does not know this server as a member yet."));
     }
+    // The entry that raises the version must come first in this log: an older replica stops there instead of diverging.
+    let version = commands.iter().map(|command| replica.version_for(&command.body)).max().unwrap_or(0);
+    replica.require(version, "This operation")?;
     let mut decided = replica.applier.kept.answers(&ids);
     if planted::is(Defect::OutcomesNotKept) {
         decided.iter_mut().for_each(|all| all.fill(result_cache::unknown()));

@@ -237,3 +237,16 @@ fn a_bundle_is_accepted_whole_or_not_at_all() {
     submit(&pending, b"x");
     assert!(!pending.is_half_free());
 }
+
+#[test]
+fn neither_the_partition_map_nor_the_cluster_version_stands_in_for_the_other() {
+    for steps in [[1, MAPPED, 2], [1, 2, MAPPED]] {
+        let pending = pending();
+        let held = pending.submit(Bytes::new(), MAPPED | 2, LONG, Reply::Observer).unwrap();
+        for step in steps {
+            assert!(take(&pending, 9, 100).is_empty(), "sent before {step}");
+            pending.reach(step);
+        }
+        assert_eq!(sequences(&take(&pending, 9, 100)), vec![held]);
+    }
+}
