@@ -27,7 +27,7 @@
 (def ^:private pages
   "The pages whose code runs."
   ["README.md" "docs/getting-started.md" "docs/clojure.md" "docs/distributed-data.md" "docs/locks.md" "docs/queues.md"
-   "docs/errors.md" "docs/testing.md"
+   "docs/schedules.md" "docs/logs.md" "docs/errors.md" "docs/testing.md"
    "docs/changing-a-reducer.md" "docs/replay.md" "docs/groups.md" "docs/partitions.md"])
 
 ;; -------------------------------------------------------------------------------------------------- reading a page

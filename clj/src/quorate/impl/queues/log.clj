@@ -7,6 +7,7 @@
             [quorate.impl.data.transaction :as transaction]
             [quorate.impl.node :as node]
             [quorate.impl.node.cluster-version :as cluster-version]
+            [quorate.impl.queues.amounts :as amounts]
             [quorate.impl.queues.append :as append]
             [quorate.impl.queues.catalog :as catalog]
             [quorate.impl.queues.entries :as entries]
@@ -102,6 +103,7 @@
         found? (and (not known?) (catalog/exists? log))]
     (when-not known?
       (cluster-version/await-known! rt timeout-ms))
+    (codec/check-key (:types rt) log-name)
     (catalog/open!! log opts (commands/refresh log true))
     (usage/export! rt)
     (let [options (reads/options log)]
@@ -113,8 +115,9 @@
 (defn configure!
   "See [[quorate.queues/configure!]]."
   ^Answer [{log :inside} changes]
-  (transaction/check-outside "q/configure!")
-  (futures/then (catalog/configure! log changes (commands/refresh log true)) #(reset! (:known-options log) %)))
+  (let [changes (amounts/check-changes! `configure! #{} {:keep #{:ms :count :bytes}, :limit #{:count :bytes :heft}}
+                                        changes)]
+    (futures/then (catalog/configure! log changes (commands/refresh log true)) #(reset! (:known-options log) %))))
 
 ;; ------------------------------------------------------------------------------------------------------ appending
 

@@ -4,6 +4,9 @@
 
   The store stamps each entry with running totals of count, bytes and weight, so a backlog is a subtraction."
   (:require [quorate.impl.codec :as codec]
+            [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.codec.wire :as wire]
+            [quorate.impl.data.encoded :as encoded]
             [quorate.impl.node :as node]
             [quorate.impl.queues.catalog :as catalog]
             [quorate.impl.queues.entries :as entries]
@@ -55,10 +58,19 @@
   (futures/then (entries/total! rt :local prefix read-timeout-ms)
                 #(or % {:revision 0, :count 0, :bytes 0, :appended {:count 0, :bytes 0, :weight 0}})))
 
+(defn- scan-below!
+  "Omits the keys of names that continue this one with a NUL character, which share its encoded prefix."
+  [rt prefix after limit]
+  (entries/ask! rt
+                (kv-op/scan-request encoded/coder (:local wire/consistencies) prefix
+                                    (cond-> {:limit limit} after (assoc :after after)))
+                read-timeout-ms
+                #(kv-op/scan-answer encoded/coder false (kv-op/others encoded/coder prefix) %)))
+
 (defn scan!
   "A future of up to `limit` entries after the key `after`, which may be nil."
   ^Answer [{:keys [rt prefix]} after limit]
-  (entries/scan! rt prefix after limit false read-timeout-ms))
+  (scan-below! rt prefix after limit))
 
 (defn oldest
   "The oldest entry, or nil."
@@ -75,8 +87,7 @@
   ^Answer [rt prefix]
   (let [child (fn [{k :key, value :value}] [(first (entries/position-of k prefix)) value])]
     (futures/iterate! (fn [[found after]]
-                        (futures/then (entries/scan! rt prefix after (node/limit rt :scan-entries-max) false
-                                                     read-timeout-ms)
+                        (futures/then (scan-below! rt prefix after (node/limit rt :scan-entries-max))
                                       (fn [{:keys [entries next]}]
                                         (let [found (into found (map child) entries)]
                                           (if next [found next] (reduced found))))))

@@ -1,7 +1,8 @@
 (ns quorate.impl.queues.reader
   "Named log readers with durable positions, which any process can resume. The work is done by `reader-delivery`,
   `reader-commits`, `reader-ownership`, `reader-cursor` and `reader-position`; each uses only the later ones."
-  (:require [quorate.impl.codec.errors :as errors]
+  (:require [quorate.impl.codec :as codec]
+            [quorate.impl.codec.errors :as errors]
             [quorate.impl.data.blocking :as blocking]
             [quorate.impl.data.transaction :as transaction]
             [quorate.impl.queues.futures :as futures]
@@ -93,7 +94,7 @@
   (when-not (or (contains? #{:start :now} from) (nat-int? from))
     (throw (errors/error :raft/invalid (str ":from must be :start, :now or an offset, not " (pr-str from) ".")
                          {:key :from})))
-  (let [k    (reads/reader-key log reader-name)
+  (let [k    (reads/reader-key log (codec/check-key (:types log) reader-name))
         self (volatile! nil)]
     (vreset! self (Reader. (->Inside (:rt log) log reader-name k (position/register! log k from) auto-commit?
                                      (when on-lost #(on-lost @self)) (atom :open) (volatile! nil) (Semaphore. 0))))))
