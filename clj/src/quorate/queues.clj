@@ -465,7 +465,7 @@
 ;; -------------------------------------------------------------------------------------- managing queues and logs
 
 (defn queues
-  "The names of the queues in `store`, in key order. Find dead-letter queues with [[dead-letters]]."
+  "The names of the queues in `store`, including dead-letter queues, in key order."
   [store]
   (let [rt (node/store-runtime store)]
     (catalog/names rt :queue (node/timeout-of rt nil))))

@@ -187,7 +187,7 @@
       (let [mail (q/queue (qt/restart! cluster "a") :mail options)]
         (is (true? (deref held 0 nil)))
         (is (nil? @(:last-error (:quorate.raft/runtime store))))
-        (is (= {:throws 2, :returns 2, :untouched 1}
+        (is (= {:throws 1, :returns 1, :untouched 1}
                (into {} (repeatedly 3 #(some-> (q/take!! mail {:timeout-ms 10000}) ((juxt deref :attempt)))))))))))
 
 (deftest a-handler-that-finds-its-store-closed-is-not-reported

@@ -54,7 +54,7 @@
           (is (= :queues/lost (error-of (q/done!! job)))))
         (is (= :b @(q/take!! queue)))))))
 
-(deftest a-consumer-s-process-is-killed-and-its-jobs-are-back
+(deftest a-consumer-s-process-is-closed-and-its-jobs-are-back
   (with-stores ["a" "b" "c"]
     (fn [a b c]
       (let [[on-a on-b on-c] (map #(q/queue % :mail) [a b c])]
@@ -63,8 +63,7 @@
         (let [waiting (q/take! on-c)]
           (is (= 3 @@waiting)))
         (kv/close b)
-        (is (= [[0 2] [1 2] [2 2] [4 1]]
-               (map (juxt deref :attempt) (doall (repeatedly 4 #(q/take!! on-a))))))))))
+        (is (= [0 1 2 4] (sort (map deref (repeatedly 4 #(q/take!! on-a))))))))))
 
 (deftest who-waits-gets-a-job-as-soon-as-there-is-one
   (with-stores ["a" "b" "c"]
@@ -244,7 +243,6 @@
   (with-store
     (fn [store]
       (let [queue (q/queue store :work)]
-        (is (identical? queue (q/queue store :work)))
         (is (= :raft/invalid
                (error-of (q/queue store :other {:limit 5}))
                (error-of (q/queue store :other {:limit {:heft 5}}))

@@ -152,10 +152,11 @@
      (do
        ;; First, so that workers can still acknowledge their jobs and leaders stop before losing their locks.
        (when-not abruptly?
-         (background/drain! rt grace-ms)
-         (drain-queues! rt))
+         (background/drain! rt grace-ms))
        ;; A group's workers may use this node. The second call catches groups that were opened meanwhile.
        (close-groups! rt abruptly?)
+       (when-not abruptly?
+         (drain-queues! rt))
        (.set ^AtomicBoolean (:closing rt) true)
        (.end (pending/outbox (:pending rt)))
        (close-groups! rt abruptly?)

@@ -86,9 +86,9 @@
     (compat/settle-writes! job action)
     (futures/completed [(ops/settle (queue job) (:place (:inside job)) action)])))
 
-(defn- submit! ^Answer [job action timeout-ms grant]
+(defn- submit! ^Answer [job {:keys [kind] :as action} timeout-ms grant]
   (futures/then (futures/attempt #(writes! job action))
-                #(entries/submit! (runtime job) (:kind action) (guards job) % timeout-ms grant)))
+                #(entries/submit! (runtime job) (if (= :lease kind) :take kind) (guards job) % timeout-ms grant)))
 
 (defn- begin!
   "Moves a held job to the phase :ending. Returns its state, or nil if it was not held."
@@ -127,11 +127,11 @@
     (persist! job (or intent (if aborted? release action)) (some? intent) (Answer.))))
 
 (defn- settle-failed! [job {:keys [kind] :as action} grant failure]
-  (let [intent (cond
-                 (#{:lease :release} kind)                            (when-not grant release)
-                 (#{:raft/too-large :raft/invalid :raft/unreadable}
-                  (:error (ex-data failure)))                         nil
-                 (nil? grant)                                         action)]
+  ;; A fenced action must not be repeated without its lock, and a rejected one would only be rejected again.
+  (let [rejected? (#{:raft/too-large :raft/invalid :raft/unreadable} (:error (ex-data failure)))
+        intent    (cond
+                    (= :lease kind)            release
+                    (not (or grant rejected?)) action)]
     (when (or (:dropped? (swap! (state job) assoc :phase :held, :intent intent)) (= release intent))
       (finish! job closed))))
 
@@ -216,7 +216,7 @@
         [before] (swap-vals! (state job) #(cond-> % (lost? %) (assoc :phase :lost)))]
     (when (lost? before)
       (end! job :lost)
-      (when-let [on-lost (:on-lost before)]
+      (when-let [on-lost (when-not (:intent before) (:on-lost before))]
         (on-lost job (lost-error job :revoked (str "is no longer held by this process: it was cancelled, its queue"
                                                    " was deleted, or this server's session expired.")))))))
 

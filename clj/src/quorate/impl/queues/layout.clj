@@ -31,7 +31,7 @@
   [rt queue-name timeout-ms opts]
   (let [{:keys [prefix] :as target} (catalog/target rt :queue queue-name timeout-ms)]
     (assoc target
-           :types         (codec/types (:config rt))
+           :types         (:types rt)
            :options-bytes (catalog/options-bytes opts)
            :all           (key-at prefix keyword-tag)
            :ready         (key-at prefix ready-element)

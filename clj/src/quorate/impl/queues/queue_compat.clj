@@ -53,7 +53,8 @@
 
 (defn enqueue!
   "Completes and submits the append `request`. Its result is `(result status outcome)`."
-  [{:keys [prefix ready delayed] :as queue} value timeout-ms {:keys [id delay-ms] :as opts} request result]
+  [{:keys [prefix ready delayed types] :as queue} value timeout-ms {:keys [id delay-ms] :as opts} request result]
+  (codec/check-key types [(:name queue) id])
   (let [t      (transaction/running-here)
         id-key (when (contains? opts :id) (layout/id-key queue id))
         append [:append ready value (cond-> {}

@@ -1,0 +1,166 @@
+(ns quorate.queues.ownership-test
+  "What happens to jobs and workers in timeouts, cancellations, shutdowns, crashes and outages."
+  (:require [clojure.test :refer [deftest is testing use-fixtures]]
+            [quorate.clusters :refer [eventually]]
+            [quorate.data :as d]
+            [quorate.impl.data.change :as change]
+            [quorate.impl.queues.futures :as futures]
+            [quorate.kv :as kv]
+            [quorate.queues :as q]
+            [quorate.queues.support :as support :refer [awaited error-of errors-of fresh listed next-job store]]
+            [quorate.test :as qt]))
+
+(set! *warn-on-reflection* true)
+
+(use-fixtures :once support/fixture)
+
+(defn- hanging
+  "A handler that delivers `began`, and once it is interrupted, delivers `held` and returns normally."
+  [began held]
+  (fn [job]
+    (try
+      (deliver began true)
+      @(promise)
+      (catch InterruptedException _ (deliver held (q/held? job))))))
+
+(defn- causes [queue]
+  (map (comp :cause ex-data) (errors-of queue)))
+
+(defn- intercepting
+  "Calls `body` while every command's future passes through `(f operation future)`."
+  [f body]
+  (let [send! change/send!]
+    (with-redefs [change/send! (fn [rt operation & more] (f operation (apply send! rt operation more)))]
+      (body))))
+
+(deftest put-take-and-done-are-three-commands
+  (let [queue    (fresh {:limit {:count 10}})
+        commands (atom [])]
+    (intercepting (fn [operation answer] (swap! commands conj operation) answer)
+                  #(dotimes [n 20]
+                     (q/put!! (q/queue (store) (:name queue) {:limit {:count 10}}) n)
+                     (q/done!! (q/take!! queue))))
+    (is (= {:append 20, :take 20, :done 20} (frequencies @commands)))))
+
+(deftest a-take-with-an-unknown-result-strands-nothing
+  (let [queue (doto (fresh) (q/put!! :kept) (q/put!! :claimed))
+        kept  (next-job queue)
+        lost? (atom false)
+        job   (intercepting (fn [operation answer]
+                              (if (and (= :take operation) (compare-and-set! lost? false true))
+                                (futures/then answer (fn [_] (throw (ex-info "" {:error :raft/command-timeout}))))
+                                answer))
+                            #(next-job queue))]
+    (is (= [true :claimed 1] [@lost? (some-> job deref) (:attempt job)]))
+    (is (true? (q/done!! kept)))))
+
+(deftest a-visibility-timeout-interrupts-reports-and-backs-off
+  (let [queue (doto (fresh {:retry-ms 3600000}) (q/put!! :hangs) (q/put!! :also))]
+    (with-open [_ (q/work! queue (fn [_] @(promise)) {:within-ms 200, :grace-ms 0})]
+      (is (eventually 60 #(= [[:delayed 1] [:delayed 1]] (listed queue (juxt :state :attempts)))))
+      (is (eventually 60 #(= [:timeout :timeout] (causes queue)))))))
+
+(deftest cancelling-or-deleting-interrupts-the-worker
+  (doseq [revoke! [#(q/cancel!! % :k) q/delete!!]]
+    (let [queue             (doto (fresh) (q/put!! :hangs {:id :k}))
+          [began held next] (repeatedly promise)]
+      (with-open [_ (q/work! queue #(if (= :hangs @%) ((hanging began held) %) (deliver next (Thread/interrupted))))]
+        (awaited began)
+        (revoke! queue)
+        (is (false? (awaited held)))
+        (q/put!! queue :next)
+        (is (false? (awaited next)))
+        (is (eventually 60 #(= [:revoked] (causes queue))))))))
+
+(deftest a-slow-commit-is-not-mistaken-for-a-lost-job
+  (let [queue  (doto (fresh) (q/put!! :job))
+        shared (store)
+        result (promise)]
+    (intercepting (fn [operation answer]
+                    (when (= :dosync operation)
+                      @answer
+                      (Thread/sleep 700))
+                    answer)
+                  (fn []
+                    (with-open [_ (q/work! queue #(deliver result (try (d/dosync shared (q/done! %) :committed)
+                                                                       (catch InterruptedException e e))))]
+                      (is (= :committed (awaited result))))))))
+
+(deftest closing-workers-refunds-the-attempt
+  (let [queue (doto (fresh {:attempts 1}) (q/put!! :long))]
+    (dotimes [_ 2]
+      (let [[began held] (repeatedly promise)]
+        (with-open [_ (q/work! queue #(with-open [^java.io.Closeable job %] ((hanging began held) job)) {:grace-ms 0})]
+          (is (true? (awaited began))))
+        (is (false? (awaited held)))))
+    (is (eventually 60 #(= [[:ready 0]] (listed queue (juxt :state :attempts)))))
+    (is (empty? (errors-of queue)))))
+
+(deftest closing-the-store-refunds-attempts-and-honours-the-grace-period
+  (let [[manual hung slow :as queues] (repeatedly 3 #(doto (fresh {:attempts 1}) (q/put!! :job)))
+        [began held slow-began]       (repeatedly promise)]
+    (next-job manual)
+    (q/work! hung (hanging began held))
+    (q/work! slow (fn [_] (deliver slow-began true) @held (Thread/sleep 100)) {:grace-ms Long/MAX_VALUE})
+    (run! awaited [began slow-began])
+    (qt/restart! qt/*cluster* "a")
+    (is (= [[0] [0] []] (map #(listed (q/queue (store) (:name %)) :attempts) queues)))))
+
+(deftest a-poison-job-spares-its-neighbours
+  (let [queue-name (:name (fresh {:attempts 2}))
+        queue      #(q/queue (store) queue-name)
+        crash!     (fn []
+                     (qt/kill! qt/*cluster* "a")
+                     (qt/restart! qt/*cluster* "a")
+                     (is (eventually 60 #(not-any? #{:held} (listed (queue) :state)))))]
+    (run! #(q/put!! (queue) %) [:poison :a :b])
+    (dotimes [_ 3] (next-job (queue)))
+    (crash!)
+    (is (= [:poison nil] [@(next-job (queue)) (q/take!! (queue) {:timeout-ms 1})]))
+    (crash!)
+    (with-open [_ (q/work! (queue) deref {:threads 3})]
+      (is (eventually 60 #(empty? (listed (queue))))))
+    (is (= [[:poison 2]] (map (juxt :job :attempts) (listed (q/dead-letters (queue))))))))
+
+(deftest an-outage-does-not-fail-a-job-that-succeeded
+  (with-open [cluster (qt/cluster 3 (assoc support/config :session-ms 600000))]
+    (let [store  (qt/node cluster "a")
+          queue  (q/queue store (random-uuid) {:attempts 1})
+          hasty  (q/queue store (:name queue) {:timeout-ms 100})
+          runs   (atom [])
+          outage (promise)]
+      (run! #(q/put!! queue %) [:returns :acks :commits])
+      (with-open [_ (q/work! hasty
+                             (fn [job]
+                               (when (<= (count (swap! runs conj @job)) 3)
+                                 @outage
+                                 (case @job
+                                   :returns nil
+                                   :acks    (q/done!! job)
+                                   :commits (d/dosync [store {:timeout-ms 500}] (q/done! job)))))
+                             {:threads 3})]
+        (is (eventually 60 #(= 3 (count @runs))))
+        (qt/partition! cluster "a" "b" "c")
+        (is (eventually 60 #(error-of (kv/get!! store :k {:timeout-ms 1000}))))
+        (deliver outage true)
+        (is (eventually 60 #(= 2 (count (errors-of queue)))))
+        (qt/heal! cluster)
+        (is (eventually 60 #(empty? (listed queue)))))
+      (is (= {:returns 1, :acks 1} (dissoc (frequencies @runs) :commits)))
+      (is (= [] (listed (q/dead-letters queue)))))))
+
+(deftest a-worker-that-is-cut-off-stops
+  (with-open [cluster (qt/cluster 3 (assoc support/config :session-ms 2000))]
+    (let [store        (qt/node cluster "a")
+          queue        (doto (q/queue store (random-uuid) {:limit {:count 1}, :attempts 99}) (q/put!! :job))
+          waiters      [(q/put! queue :parked {:timeout-ms 600000}) (q/take! (q/queue store :empty))]
+          [began held] (repeatedly promise)]
+      (q/work! queue (hanging began held) {:grace-ms 0})
+      (awaited began)
+      (qt/partition! cluster "a")
+      (is (false? (awaited held)))
+      (is (eventually 60 #(some #{:session} (causes queue))))
+      (is (= :job @(next-job (q/queue (qt/node cluster "b") (:name queue)))))
+      (testing "and closing without a majority releases every waiter"
+        (kv/close store)
+        (is (= [:raft/shutdown :raft/shutdown] (map #(error-of (awaited %)) waiters)))))))

@@ -1,0 +1,45 @@
+(ns quorate.queues.support
+  "A shared single-node store and helpers for the queue tests."
+  (:require [quorate.queues :as q]
+            [quorate.test :as qt])
+  (:import (clojure.lang ExceptionInfo)))
+
+(set! *warn-on-reflection* true)
+
+(def wait-ms 60000)
+
+(deftype Unreadable [])
+
+(def readable? "Whether the store can decode an Unreadable." (atom true))
+(def reports "The arguments of :error-fn." (atom []))
+
+(def config
+  {:log-level               :error
+   :default-command-timeout wait-ms
+   :error-fn                #(swap! reports conj %)
+   :writers                 {Unreadable (fn [_] ['test/unreadable 1])}
+   :readers                 {'test/unreadable (fn [_] (if @readable? (Unreadable.) (throw (Exception. "old format"))))}})
+
+(def fixture (qt/cluster-fixture 1 config))
+
+(defn store [] (qt/node qt/*cluster* "a"))
+
+(defn fresh
+  ([] (fresh nil))
+  ([opts] (q/queue (store) (str (random-uuid)) opts)))
+
+(defn errors-of [queue]
+  (map :error (filter #(= (:name queue) (:queue %)) @reports)))
+
+(defmacro error-of [& body]
+  `(try ~@body nil (catch ExceptionInfo e# (:error (ex-data e#)))))
+
+(defn awaited [x]
+  (deref x wait-ms ::timed-out))
+
+(defn next-job ^java.io.Closeable [queue]
+  (q/take!! queue {:timeout-ms wait-ms}))
+
+(defn listed
+  ([queue] (listed queue :value))
+  ([queue f] (mapv f (:jobs (q/jobs queue)))))
