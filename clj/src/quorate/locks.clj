@@ -19,34 +19,39 @@
   (:require [quorate.impl.config.options :as options]
             [quorate.impl.locks.election :as election]
             [quorate.impl.locks.grant :as grant]
+            [quorate.impl.locks.inspection :as inspection]
             [quorate.impl.locks.java-lock :as java-lock]
             [quorate.impl.node :as node]))
 
 (set! *warn-on-reflection* true)
 
+(defn- acquire [store name opts blocking?]
+  (let [rt   (node/store-runtime store)
+        now? (= 0 (get opts :timeout-ms))
+        opts (options/check! `acquire! #{:permits :timeout-ms :note :on-lost}
+                             (if now? (dissoc (into {} opts) :timeout-ms) opts))]
+    (grant/acquire! store name (node/timeout-of rt opts) (assoc opts :now? now?, :blocking? blocking?))))
+
 (defn acquire!
   "Acquires the fair (FIFO) lock `name`. Returns a CompletableFuture of a Closeable grant, whose `:token` is the
   fencing token. `opts`:
 
-      :timeout-ms n   how long to wait (the node's :default-command-timeout); 0 yields nil if the lock is taken
+      :timeout-ms n   how long to wait (the node's :default-command-timeout); 0 yields nil if the lock is taken,
+                      and Long/MAX_VALUE waits indefinitely
       :permits n      makes it a semaphore with n holders (1); all callers must use the same number
-      :note x         any value, visible to others through [[leader]]
+      :note x         any value, visible to others through [[leader]] and [[info]]
       :on-lost f      called once with the grant if the lock is lost before it is released
 
-  Fails with ex-info `:locks/timeout`. A timeout, cancelling the future, or interrupting a thread blocked on it removes
-  the caller from the wait queue."
+  Fails with ex-info `:locks/timeout`, or `:raft/shutdown` if the store is closed. A timeout, cancelling the future, or
+  interrupting a thread blocked on it removes the caller from the wait queue. Not reentrant; see [[lock]]."
   ([store name] (acquire! store name nil))
   ([store name opts]
-   (let [rt   (node/store-runtime store)
-         now? (= 0 (get opts :timeout-ms))
-         opts (options/check! `acquire! #{:permits :timeout-ms :note :on-lost}
-                              (if now? (dissoc (into {} opts) :timeout-ms) opts))]
-     (grant/acquire! store name (node/timeout-of rt opts) (assoc opts :now? now?)))))
+   (acquire store name opts false)))
 
 (defn acquire!!
   "Blocking [[acquire!]]: returns the grant or throws."
-  ([store name] @(acquire! store name))
-  ([store name opts] @(acquire! store name opts)))
+  ([store name] (acquire!! store name nil))
+  ([store name opts] @(acquire store name opts true)))
 
 (defn held?
   "True if this process is certain that it still holds `grant`. The check is conservative: it also turns false if the
@@ -75,15 +80,36 @@
 
 (defn leader
   "Returns a watchable ref of the locally known holder of the role or lock `name`: `{:server \"b\" :token n :note x}`
-  or nil. `:server` is the holder's configured name. Close the ref when you are done with it."
+  or nil. `:server` is the holder's configured name. Close the ref when you are done with it.
+
+  Blocks until this node has caught up with the cluster. Without a quorum, it logs a warning after the node's command
+  timeout and starts from the local state."
   ^java.io.Closeable [store name]
   (node/store-runtime store)
   (election/leader store name))
 
+(defn locks
+  "Returns a vector of the names of all locks, semaphores and roles that are currently held, in key order. `opts`:
+  `:timeout-ms` and `:consistency`, as for `quorate.kv/scan`."
+  ([store] (locks store nil))
+  ([store opts]
+   (inspection/names (node/store-runtime store) (options/check! `locks #{:timeout-ms :consistency} opts))))
+
+(defn info
+  "Returns `{:holders [...] :waiters [...]}` for the lock `name`, in order of arrival. Each element is
+  `{:server \"b\" :token n :note x}`, or `{:token n :undecodable reason}` if this process cannot decode the note.
+  `opts` are those of [[locks]]."
+  ([store name] (info store name nil))
+  ([store name opts]
+   (node/store-runtime store)
+   (inspection/info store name (options/check! `info #{:timeout-ms :consistency} opts))))
+
 (defn lock
-  "Returns the lock `name` as a java.util.concurrent.locks.Lock, which is owned by a thread and reentrant on this
-  object. `tryLock` acquires a free lock however short its timeout, waiting up to the node's command timeout for the
-  cluster to respond. Conditions are not supported. There is no fencing token, so the lock is advisory."
+  "Returns the lock `name` as a java.util.concurrent.locks.Lock, which is owned by a thread and reentrant. All Locks for
+  the same store and name are interchangeable. Re-entering a lock that has been lost throws ex-info `:locks/lost`.
+
+  `tryLock` acquires a free lock however short its timeout, waiting up to the node's command timeout for the cluster to
+  respond. Conditions are not supported. There is no fencing token, so the lock is advisory."
   ^java.util.concurrent.locks.Lock [store name]
   (node/store-runtime store)
   (java-lock/java-lock store name))

@@ -3,7 +3,7 @@
   (:require [clojure.test :refer [deftest is testing]]
             [quorate.clusters :as clusters :refer [eventually]]
             [quorate.impl.locks.grant :as grant]
-            [quorate.impl.locks.wait-queue :as wait-queue]
+            [quorate.impl.locks.tracker :as tracker]
             [quorate.impl.machine.session :as session]
             [quorate.kv :as kv]
             [quorate.locks :as l]
@@ -224,11 +224,11 @@
 (deftest a-process-whose-watches-are-late-does-not-take-a-lock-that-is-held
   (with-stores ["a" "b"]
     (fn [a b]
-      (let [event! (var-get #'wait-queue/event!)]
+      (let [event! (var-get #'tracker/event!)
+            late   (agent nil)]
         (with-open [_ (closing (l/leader b :work))]
-          (with-redefs [wait-queue/event! (fn [line event]
-                                            (Thread/sleep 300)
-                                            (event! line event))]
+          (with-redefs [tracker/event! (fn [tracker event]
+                                         (send-off late (fn [_] (Thread/sleep 100) (event! tracker event))))]
             (let [turn (l/acquire!! a :work)]
               (is (nil? (l/acquire!! b :work {:timeout-ms 0})))
               (is (true? @(l/release! turn))))

@@ -1,6 +1,10 @@
 (ns quorate.impl.locks.election
   "Leader election on top of locks."
-  (:require [quorate.impl.locks.grant :as grant]
+  (:require [clojure.tools.logging :as log]
+            [quorate.impl.codec.errors :as errors]
+            [quorate.impl.locks.entries :as entries]
+            [quorate.impl.locks.grant :as grant]
+            [quorate.impl.locks.tracker :as tracker]
             [quorate.impl.locks.wait-queue :as wait-queue]
             [quorate.impl.node :as node]
             [quorate.impl.reloadable :refer [deftype-once]]
@@ -8,13 +12,13 @@
             [quorate.impl.threads.interrupts :as interrupts]
             [quorate.impl.threads.report :as report]
             [quorate.impl.threads.task-queues :as task-queues])
-  (:import (clojure.lang IDeref IRef)
+  (:import (clojure.lang IDeref IMeta IRef)
            (java.io Closeable)
-           (java.util ArrayDeque)))
+           (java.util ArrayDeque)
+           (quorate.impl Answer)))
 
 (set! *warn-on-reflection* true)
 
-(def ^:private ^:const wait-ms "Timeout of one attempt to acquire the role." 86400000)
 (def ^:private ^:const pause-ms "Delay before campaigning again." 1000)
 
 ;; ---------------------------------------------------------------------------------------------------- campaigns
@@ -57,9 +61,10 @@
 (defn- lead-once!
   "Waits to be elected, then calls `f`."
   [store lock-name term f opts]
-  (let [grant @(grant/acquire! store lock-name wait-ms opts)]
+  (let [grant @(grant/acquire! store lock-name grant/no-deadline opts)]
     (try
-      (when (begin-term! term grant)
+      ;; A loss before the term began has interrupted nobody.
+      (when (and (begin-term! term grant) (grant/held? grant))
         (report/reported [(:quorate.raft/runtime store) :lead]
                          ;; An interrupt is the normal way to stop `f`.
                          (try (f grant) (catch InterruptedException _ nil))))
@@ -71,7 +76,7 @@
           (lead-once! store lock-name term f opts)
           true
           (catch clojure.lang.ExceptionInfo e
-            (when-not (contains? #{:raft/shutdown :locks/timeout} (:error (ex-data e)))
+            (when-not (= :raft/shutdown (:error (ex-data e)))
               (report/report! (:quorate.raft/runtime store) :lead e))
             (not= :raft/shutdown (:error (ex-data e)))))
     (when (and (end-term! term) (not (node/closed? (:quorate.raft/runtime store))))
@@ -90,11 +95,13 @@
 
 ;; ---------------------------------------------------------------------------------------------------- the leader
 
-;; Three atoms: `known` holds the latest `:version` and `:leader`, `inner` the leader last passed to the watches, and
-;; `open` is true until close.
-(deftype-once Leader [queue known inner open]
+;; Two atoms: `known` holds the latest `:token` and a delay of its `:leader`, and `inner` the leader last passed to the
+;; watches. The delay keeps the user's tag readers off the thread that polls the engine.
+(deftype-once Leader [tracker lock-id known inner]
   IDeref
-  (deref [_] (:leader @known))
+  (deref [_] @(:leader @known))
+  IMeta
+  (meta [_] {:quorate.data/closed? #(node/closed? (:rt tracker))})
   IRef
   (setValidator [_ f] (set-validator! inner f))
   (getValidator [_] (get-validator inner))
@@ -107,42 +114,70 @@
     this)
   Closeable
   (close [this]
-    ;; The queue is reference-counted, so release it only once.
-    (when (compare-and-set! open true false)
-      (wait-queue/unwatch! queue this)
-      (wait-queue/leave! queue))))
+    (tracker/change! tracker #(wait-queue/unwatch! % lock-id this))))
 
 (defn- publisher
-  "Returns a function that publishes leaders to the atom `inner` in order. It uses a lane because user watches may
-  block, even on this lock. A slow watch may skip intermediate leaders."
+  "Returns a function that publishes delayed leaders to the atom `inner` in order. It uses a lane because user watches
+  may block, even on this lock. A slow watch may skip intermediate leaders."
   [rt inner]
   (let [lane    (task-queues/lane (:pool rt))
         backlog (ArrayDeque.)
         drain   (fn []
-                  (when-let [[leader] (locking backlog (.pollFirst backlog))]
-                    (when (not= leader @inner)
-                      (report/reported [rt :watch] (reset! inner leader)))
+                  (when-let [leader (locking backlog (.pollFirst backlog))]
+                    (when (not= @leader @inner)
+                      (report/reported [rt :watch] (reset! inner @leader)))
                     (recur)))]
     (fn [leader]
       (locking backlog
         (when (<= (long task-queues/lane-max) (.size backlog))
           (.pollLast backlog))
-        (.add backlog [leader]))
+        (.add backlog leader))
       (task-queues/offer! lane drain))))
+
+(defn- catch-up!
+  "Waits until this node has applied what the cluster has committed. Programs open the ref while their cluster is still
+  starting, so the lack of a quorum is not an error."
+  [rt lock-name]
+  (try
+    @(node/barrier! rt nil entries/root)
+    (catch clojure.lang.ExceptionInfo e
+      (when-not (contains? #{:raft/unavailable :raft/command-timeout :raft/not-leader} (:error (ex-data e)))
+        (throw e))
+      (log/warn "The holder of" (pr-str lock-name) "may be out of date until this server has caught up:"
+                (ex-message e)))))
+
+(defn- await-load! [rt tracker ^Answer loaded]
+  (let [check #(when (node/closed? rt) (.completeExceptionally loaded (tracker/closed-error)))]
+    (tracker/poll! tracker loaded check)
+    (check)
+    (or (deref loaded (node/timeout-of rt nil) nil)
+        (throw (errors/error :raft/unavailable
+                             "This server could not read its locks in time. Check its status, and try again.")))))
 
 (defn leader
   "See [[quorate.locks/leader]]."
   ^Closeable [store lock-name]
-  (let [queue    (wait-queue/use! store lock-name)
-        known    (atom {:version -1})
-        inner    (atom nil)
-        publish! (publisher (:quorate.raft/runtime store) inner)
-        ref      (Leader. queue known inner (atom true))]
-    (wait-queue/watch! queue ref (fn [version leader]
-                                   (locking known
-                                     (let [before @known]
-                                       (when (> (long version) (long (:version before)))
-                                         (reset! known {:version version, :leader leader})
-                                         (when (not= leader (:leader before))
-                                           (publish! leader)))))))
-    ref))
+  (let [rt       (:quorate.raft/runtime store)
+        lock-id  (entries/lock-id lock-name)
+        _        (catch-up! rt lock-name)
+        loaded   (node/answer rt)
+        tracker  (tracker/retain! rt loaded)
+        known    (atom {:token ::unknown})
+        inner    (atom ::unknown)
+        publish! (publisher rt inner)
+        ref      (Leader. tracker lock-id known inner)
+        on-head  (fn [{:keys [token] :as entry}]
+                   (when (not= token (:token @known))
+                     (let [leader (delay (when entry (dissoc (entries/describe store entry) :permits)))]
+                       (reset! known {:token token, :leader leader})
+                       (when-not (.complete loaded leader)
+                         (publish! leader)))))]
+    (try
+      (tracker/change! tracker #(wait-queue/watch! % lock-id ref on-head))
+      (compare-and-set! inner ::unknown @(await-load! rt tracker loaded))
+      ref
+      (catch Throwable t
+        (.close ref)
+        (throw t))
+      (finally
+        (tracker/unpoll! tracker loaded)))))

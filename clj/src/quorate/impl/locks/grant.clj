@@ -1,113 +1,107 @@
 (ns quorate.impl.locks.grant
   "Acquiring, holding and releasing a lock.
 
-  Lock commands use a one-day timeout regardless of the caller's. The engine resends them until their outcome is known,
-  so a caller that gives up never leaves an orphaned key in the wait queue."
+  Lock commands ignore the caller's timeout and are retried until their outcome is known, so a caller that gives up
+  never leaves an orphaned key in the wait queue. Much of this runs on the thread that polls the engine, and must
+  neither block nor call user code."
   (:require [clojure.tools.logging :as log]
+            [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.locks.entries :as entries]
             [quorate.impl.locks.lease :as lease]
+            [quorate.impl.locks.tracker :as tracker]
             [quorate.impl.locks.wait-queue :as wait-queue]
+            [quorate.impl.machine.session :as session]
             [quorate.impl.node :as node]
             [quorate.impl.reloadable :refer [defrecord-once]]
             [quorate.impl.threads.background :as background]
+            [quorate.impl.threads.in-transaction :as in-transaction]
+            [quorate.impl.threads.pending :as pending]
             [quorate.impl.threads.report :as report]
-            [quorate.impl.threads.runner :as runner]
-            [quorate.kv :as kv])
+            [quorate.impl.threads.runner :as runner])
   (:import (java.io Closeable Writer)
-           (java.util UUID)
-           (java.util.concurrent CancellationException CompletableFuture)
+           (java.util.concurrent CompletableFuture)
            (java.util.function BiConsumer)
-           (quorate.impl Answer)))
+           (quorate.impl Answer)
+           (quorate.impl.threads.pending Immediate)))
 
 (set! *warn-on-reflection* true)
-
-(def ^:private ^:const command-timeout-ms "How long the engine retries a lock command." 86400000)
-(def ^:private ^:const retry-ms "Delay before retrying a failed command." 500)
-(def ^:private ^:const poll-ms "How often a grant with :on-lost is checked." 500)
+(set! *unchecked-math* :warn-on-boxed)
 
 (def no-deadline "As the `wait-ms` of [[acquire!]], disables the timeout." Long/MAX_VALUE)
 
-(defn- runtime [store]
-  (:quorate.raft/runtime store))
+(def ^:private command-timeout-ms "How long the engine resends a lock command before we submit a new one." 86400000)
+(def ^:private ^:const retry-ms "Delay before retrying a failed command." 500)
 
-(defn- when-complete! [^CompletableFuture future f]
-  (.whenComplete future (reify BiConsumer (accept [_ result failure] (f result failure)))))
-
-(defn- closed? [failure]
-  (= :raft/shutdown (:error (ex-data failure))))
+(defn- submit!
+  "Submits `write`, whose key and value are encoded. Throws ex-info if it is not accepted."
+  [rt write waiter]
+  (when (node/closed? rt)
+    (throw (tracker/closed-error)))
+  (let [command (kv-op/command entries/encoded {:then [write]})]
+    (pending/register! (:pending rt) #(session/submit! (:handle rt) wire/command command command-timeout-ms) waiter)))
 
 ;; ------------------------------------------------------------------------------------------------ removing keys
 
-(defn- delete!
-  "Bypasses `kv/txn!`, which is not allowed in a transaction, because [[held?]] may detect a loss inside one."
-  [store entry guards]
-  (node/request! (runtime store) wire/command :txn (kv-op/command kv-op/typed {:if guards, :then [[:delete entry]]})
-                 command-timeout-ms
-                 (fn [payload] (kv-op/outcome (::kv/coder store) payload))))
-
-(defn- remove-step! [store entry token ^Answer out]
-  (let [failed! (fn [failure]
-                  (if (closed? failure)
+(defn- remove!
+  "Deletes the key `k`. Returns a future of whether it existed, which fails only if the node is closed."
+  ([rt k] (remove! rt k (node/answer rt)))
+  ([rt k ^Answer out]
+   (let [retry! (fn [failure]
+                  (if (= :raft/shutdown (:error (ex-data failure)))
                     (.completeExceptionally out failure)
                     (do (log/debug failure "Failed to remove a lock key; retrying.")
-                        (background/later! (runtime store) retry-ms (fn [] (remove-step! store entry token out))))))
-        guards  (when token [[:create-revision entry token]])]
-    (try
-      (when-complete! (delete! store entry guards)
-                      (fn [result failure]
-                        (if failure
-                          (failed! failure)
-                          (.complete out (boolean (and (:succeeded? result) (:existed? (first (:results result)))))))))
-      (catch clojure.lang.ExceptionInfo e
-        (failed! e)))))
-
-(defn- remove!
-  "Deletes `entry`, created at revision `token` (nil if unknown). Returns a future of whether it existed. Fails only if
-  the node is closed, which also deletes the entry."
-  ^Answer [store entry token]
-  (let [out (node/answer (runtime store))]
-    (remove-step! store entry token out)
-    out))
+                        (background/later! rt retry-ms #(remove! rt k out)))))]
+     (try
+       (submit! rt [:delete k]
+                (reify pending/Waiter
+                  (done! [_ payload]
+                    (.complete out (:existed? (nth (:results (kv-op/outcome entries/encoded payload)) 0))))
+                  (failed! [_ _ code message]
+                    (retry! (errors/from-code code message)))))
+       (catch clojure.lang.ExceptionInfo e
+         (retry! e)))
+     out)))
 
 ;; ------------------------------------------------------------------------------------------------------- grants
 
+;; `state` is an atom that moves from :waiting through :held to :released or :lost. It may skip :held.
+(defrecord-once Ticket [rt tracker key id state on-lost sent-ns])
+
 (defn- certain? [{:keys [token inside]}]
-  (lease/alive? (runtime (:store inside)) token (:since-ns inside)))
+  (lease/alive? (:rt inside) token (:sent-ns inside)))
 
 (defn- end!
-  "Moves a held grant to `state` and unregisters it from the wait queue. Returns true if it was held."
-  [{:keys [entry inside]} state]
-  (when (compare-and-set! (:state inside) :held state)
-    (wait-queue/forget! (:queue inside) entry)
-    (wait-queue/leave! (:queue inside))
-    true))
+  "If the grant's state is `from`, sets it to `to` and returns the future of deleting its key. Even the key of a lost
+  grant may still exist, if this process merely lost contact."
+  [grant from to]
+  (let [ticket (:inside grant)]
+    (when (compare-and-set! (:state ticket) from to)
+      (let [removed (remove! (:rt ticket) (:key ticket))]
+        (tracker/unpoll! (:tracker ticket) (:id ticket))
+        (tracker/change! (:tracker ticket) #(wait-queue/forget! % (:id ticket)))
+        removed))))
 
-(defn- lose!
-  "Marks the grant lost. Also deletes its key, which may still exist if this process merely lost contact."
-  [{:keys [entry token inside] :as grant}]
-  (when (end! grant :lost)
-    (remove! (:store inside) entry token)
-    (when-let [on-lost (:on-lost inside)]
-      (let [rt (runtime (:store inside))]
-        (background/later! rt 0 (fn [] (report/reported [rt :on-lost] (on-lost grant))))))))
+(defn- lose! [{{:keys [rt on-lost]} :inside, :as grant}]
+  (when (and (end! grant :held :lost) on-lost)
+    (background/later! rt 0 (fn [] (report/reported [rt :on-lost] (on-lost grant))))))
 
 (defn held?
   "See [[quorate.locks/held?]]."
-  [{:keys [inside] :as grant}]
-  (and (= :held @(:state inside))
-       (or (and (not (node/closed? (runtime (:store inside)))) (certain? grant))
+  [grant]
+  (and (= :held @(:state (:inside grant)))
+       (or (certain? grant)
            (do (lose! grant)
                false))))
 
 (defn release!
   "See [[quorate.locks/release!]]."
-  ^Answer [{:keys [entry token inside] :as grant}]
-  (if (end! grant :released)
-    (remove! (:store inside) entry token)
-    (doto (node/answer (runtime (:store inside)))
-      (.complete false))))
+  ^Answer [grant]
+  (or (end! grant :held :released)
+      (doto (node/answer (:rt (:inside grant)))
+        (.complete false))))
 
 (defrecord-once Grant [name token entry inside]
   Closeable
@@ -120,125 +114,141 @@
 
 (defn- monitor!
   "Polls the grant, so that :on-lost runs even if no event arrives."
-  [grant]
-  (background/later! (runtime (:store (:inside grant))) poll-ms #(when (held? grant) (monitor! grant))))
+  [{{:keys [tracker id]} :inside, :as grant}]
+  (let [check #(when-not (held? grant) (tracker/unpoll! tracker id))]
+    (tracker/poll! tracker id check)
+    (check)))
 
 ;; ---------------------------------------------------------------------------------------------------- acquiring
 
+;; One call of acquire!. `queued` is an atom of the grant for its latest key, and `done` an atom of whether the result
+;; for the future `out` has been decided.
+(defrecord-once Attempt [rt tracker lock-name lock-id value opts out queued done])
+
+(defn- finish!
+  "Returns true for the first caller, which decides the result."
+  [attempt]
+  (when (compare-and-set! (:done attempt) false true)
+    (tracker/unpoll! (:tracker attempt) (:out attempt))
+    true))
+
+(defn- answer!
+  "Calls `complete!` with the attempt's future, on the callback thread if user code may depend on it."
+  [attempt complete!]
+  (if (:blocking? (:opts attempt))
+    (complete! (:out attempt))
+    (runner/offer-each! (:callbacks (:rt attempt)) complete! [(:out attempt)])))
+
+(defn- give-up!
+  "Leaves the wait queue. The result is `failure`, or nil."
+  [attempt failure]
+  (when (finish! attempt)
+    (some-> @(:queued attempt) (end! :waiting :released))
+    (answer! attempt (fn [^Answer out] (if failure (.completeExceptionally out failure) (.complete out nil))))))
+
 (declare enqueue!)
 
-(defn- requeue! [{:keys [^CompletableFuture turn] :as attempt}]
-  (when-not (.isDone turn)
+(defn- requeue! [attempt]
+  (when-not @(:done attempt)
     (try
       (enqueue! attempt)
       (catch clojure.lang.ExceptionInfo e
-        (.completeExceptionally turn e)))))
+        (give-up! attempt e)))))
 
-(defn- grant! [{:keys [on-lost ^CompletableFuture turn granted]} grant]
-  (reset! granted grant)
-  (cond
-    (not (.complete turn grant)) (reset! (:state (:inside grant)) :released)
-    on-lost                      (monitor! grant)))
+(defn- grant! [attempt grant]
+  (when (compare-and-set! (:state (:inside grant)) :waiting :held)
+    (if (finish! attempt)
+      (do (when (:on-lost (:inside grant))
+            (monitor! grant))
+          (answer! attempt (fn [^Answer out] (when-not (.complete out grant) (release! grant)))))
+      (release! grant))))
 
-(defn- on-turn!
-  "Handles reaching the front of the queue. The session is checked first: an expired session's keys are deleted one by
-  one, so this key may reach the front just before its own deletion."
-  [{:keys [store lock-name queue on-lost ^CompletableFuture turn] :as attempt} entry token since-ns]
-  (let [grant (->Grant lock-name token entry
-                       {:store store, :queue queue, :state (atom :held), :on-lost on-lost, :since-ns since-ns})]
-    (cond
-      (node/closed? (runtime store)) (.completeExceptionally turn (errors/error :raft/shutdown "The store was closed."))
-      (certain? grant)               (grant! attempt grant)
-      :else                          (do (wait-queue/forget! queue entry)
-                                         (remove! store entry token)
-                                         (requeue! attempt)))))
-
-(defn- on-notice! [{:keys [^CompletableFuture turn granted] :as attempt} entry token since-ns what]
+(defn- on-notice! [attempt grant what]
   (case what
-    :turn    (on-turn! attempt entry token since-ns)
-    :not-now (.complete turn nil)
-    :lost    (if-let [grant @granted]
-               (lose! grant)
-               ;; The session expired while waiting.
-               (requeue! attempt))))
+    ;; An expired session's keys are deleted one by one, so a key may reach the front just before its own deletion.
+    :turn    (cond
+               (certain? grant)            (grant! attempt grant)
+               (end! grant :waiting :lost) (requeue! attempt))
+    :not-now (give-up! attempt nil)
+    :lost    (if (end! grant :waiting :lost)
+               (requeue! attempt)
+               (lose! grant))))
 
-(defn- on-enqueued!
-  "Handles the creation of the attempt's key at revision `token`."
-  [{:keys [store queue permits now? ^CompletableFuture turn position granted] :as attempt} entry token since-ns]
-  (reset! position [entry token])
-  (when-not (.isDone turn)
-    (wait-queue/join! queue entry token permits now? (fn [what] (on-notice! attempt entry token since-ns what))))
-  ;; If the attempt timed out before its position was known, the key must be removed here.
-  (when (and (.isDone turn) (nil? @granted))
-    (wait-queue/forget! queue entry)
-    (remove! store entry token)))
+(defn- on-enqueued! [attempt grant]
+  (reset! (:queued attempt) grant)
+  (if @(:done attempt)
+    (end! grant :waiting :released)
+    (let [opts  (:opts attempt)
+          claim (wait-queue/->Claim (:id (:inside grant)) (:token grant) (:permits opts 1) (:now? opts)
+                                    #(on-notice! attempt grant %))]
+      (tracker/change! (:tracker attempt) #(wait-queue/join! % claim)))))
+
+(defn- on-failure! [{:keys [rt] :as attempt} k failure]
+  (remove! rt k)
+  ;; :raft/unavailable means that the previous session is still being cleaned up.
+  (if (contains? #{:raft/unavailable :raft/command-timeout} (:error (ex-data failure)))
+    (background/later! rt retry-ms #(requeue! attempt))
+    (give-up! attempt failure)))
 
 (defn- enqueue!
   "Appends an ephemeral key to the wait queue."
-  [{:keys [store lock-name value ^CompletableFuture turn] :as attempt}]
-  (let [entry    (conj (wait-queue/prefix lock-name) (UUID/randomUUID))
-        since-ns (System/nanoTime)]
-    (when-complete! (kv/txn! store {:then [[:put entry value {:while-alive? true}]]} {:timeout-ms command-timeout-ms})
-                    (fn [{:keys [revision]} failure]
-                      (cond
-                        (nil? failure)
-                        (on-enqueued! attempt entry revision since-ns)
+  [{:keys [rt tracker lock-name] :as attempt}]
+  (let [uuid   (tracker/next-uuid tracker)
+        k      (entries/key-bytes (:lock-id attempt) uuid)
+        ticket (->Ticket rt tracker k (entries/key-id k) (atom :waiting) (:on-lost (:opts attempt)) (System/nanoTime))]
+    (submit! rt [:put k (:value attempt) {:while-alive? true}]
+             (reify
+               Immediate
+               pending/Waiter
+               (done! [_ payload]
+                 (let [token (:revision (kv-op/outcome entries/encoded payload))]
+                   (on-enqueued! attempt (->Grant lock-name token [:quorate.locks/line lock-name uuid] ticket))))
+               (failed! [_ _ code message]
+                 (on-failure! attempt k (errors/from-code code message)))))))
 
-                        ;; The previous session is still being cleaned up.
-                        (= :raft/unavailable (:error (ex-data failure)))
-                        (background/later! (runtime store) retry-ms (fn [] (requeue! attempt)))
-
-                        :else
-                        (do (when-not (closed? failure)
-                              (remove! store entry nil))
-                            (.completeExceptionally turn failure)))))))
-
-(defn- timeout-error [{:keys [lock-name position]} wait-ms]
+(defn- timeout-error [{:keys [lock-name queued]} wait-ms]
   (errors/error :locks/timeout
                 (str "The lock " (pr-str lock-name) " was not acquired within " wait-ms " ms: "
-                     (if @position
+                     (if @queued
                        "it is held by others."
                        "the cluster did not respond; the node's status says why, and if servers must be upgraded."))
                 {:name lock-name}))
 
-(defn- time-out! [{:keys [store ^CompletableFuture turn] :as attempt} wait-ms]
-  (.completeExceptionally turn (if (node/closed? (runtime store))
-                                 (errors/error :raft/shutdown "The store was closed.")
-                                 (timeout-error attempt wait-ms))))
+(defn- deadline-check
+  "Returns the function that fails the attempt after `wait-ms` or on close. It sets a timer only when the deadline is
+  near, which spares most attempts the cost."
+  [{:keys [rt out] :as attempt} ^long wait-ms]
+  (let [began  (System/nanoTime)
+        armed  (atom false)
+        expire #(give-up! attempt (if (node/closed? rt) (tracker/closed-error) (timeout-error attempt wait-ms)))]
+    (fn []
+      (let [left-ms (- wait-ms (quot (- (System/nanoTime) began) 1000000))]
+        (cond
+          (node/closed? rt)
+          (expire)
 
-(defn- done!
-  "Completes `out` with the attempt's result, leaving the wait queue unless the lock was granted."
-  [{:keys [store queue position]} ^Answer out grant failure]
-  (if grant
-    ;; Dependent stages of `out` may be slow, so keep them off the thread that notifies waiters.
-    (runner/offer-each! (:callbacks (runtime store))
-                        (fn [grant] (when-not (.complete out grant) (release! grant)))
-                        [grant])
-    (do (when-let [[entry token] @position]
-          (wait-queue/forget! queue entry)
-          (remove! store entry token))
-        (wait-queue/leave! queue)
-        (if failure
-          (.completeExceptionally out failure)
-          (.complete out nil)))))
+          (and (< left-ms (* 2 tracker/tick-ms)) (compare-and-set! armed false true))
+          (runner/cancel-with! out (background/later! rt (max 0 left-ms) expire)))))))
 
 (defn acquire!
-  "See [[quorate.locks/acquire!]]. With `now?`, `wait-ms` bounds only the round trip to the cluster."
-  ^Answer [store lock-name wait-ms {:keys [permits note on-lost now?] :or {permits 1}}]
-  (let [rt      (runtime store)
-        turn    (CompletableFuture.)
+  "See [[quorate.locks/acquire!]]. With `:now?`, `wait-ms` bounds only the round trip to the cluster. `:blocking?`
+  promises that the caller only waits for the future, which saves a thread switch."
+  ^Answer [store lock-name wait-ms opts]
+  (in-transaction/check-outside "Acquiring a lock")
+  (let [rt      (:quorate.raft/runtime store)
+        lock-id (entries/lock-id (codec/check-key (:types rt) lock-name))
+        value   (entries/value-bytes store (:note opts) (:permits opts 1))
         out     (Answer/claim)
-        queue   (wait-queue/use! store lock-name)
-        attempt {:store store, :lock-name lock-name, :queue queue, :permits permits, :now? now?, :on-lost on-lost,
-                 :turn turn, :value {:server (:this-server rt), :note note}, :position (atom nil), :granted (atom nil)}]
+        tracker (tracker/retain! rt out)
+        attempt (->Attempt rt tracker lock-name lock-id value opts out (atom nil) (atom false))
+        check   (deadline-check attempt (long wait-ms))]
+    (tracker/poll! tracker out check)
+    ;; The caller may cancel the future, or complete it, as orTimeout does.
+    (.whenComplete ^CompletableFuture out (reify BiConsumer (accept [_ _ _] (give-up! attempt nil))))
     (try
       (enqueue! attempt)
       (catch Throwable t
-        (wait-queue/leave! queue)
+        (finish! attempt)
         (throw t)))
-    (runner/cancel-with! turn (background/later! rt wait-ms #(time-out! attempt wait-ms)))
-    (when-complete! out (fn [_ failure]
-                          (when (instance? CancellationException failure)
-                            (.cancel turn true))))
-    (when-complete! turn (partial done! attempt out))
+    (check)
     out))

@@ -1,28 +1,35 @@
 (ns quorate.impl.locks.java-lock
   "Adapts a distributed lock to java.util.concurrent.locks.Lock."
-  (:require [quorate.impl.locks.grant :as grant]
-            [quorate.impl.node :as node]
-            [quorate.impl.threads.interrupts :as interrupts])
-  (:import (java.util.concurrent TimeUnit)
-           (java.util.concurrent.locks Lock)))
+  (:require [quorate.impl.codec.errors :as errors]
+            [quorate.impl.locks.entries :as entries]
+            [quorate.impl.locks.grant :as grant]
+            [quorate.impl.locks.tracker :as tracker]
+            [quorate.impl.node :as node])
+  (:import (java.util.concurrent CompletableFuture TimeUnit)
+           (java.util.concurrent.locks Lock)
+           (java.util.function Function)))
 
 (set! *warn-on-reflection* true)
 
-(def ^:private ^:const forever-ms "A year." 31536000000)
+(defn- deref-uninterruptibly
+  "Unlike retrying after an interrupt, this keeps the thread's position in the wait queue."
+  [^CompletableFuture acquiring]
+  (.join (.exceptionally acquiring (Function/identity)))
+  @acquiring)
 
 (defn- acquire
   "Returns a grant, or nil if the lock is not free within `wait-ms` (with `now?`, immediately)."
-  [store lock-name wait-ms now?]
+  [store lock-name wait wait-ms now?]
   (try
-    @(grant/acquire! store lock-name (max 1 (long wait-ms)) {:now? now?})
+    (wait (grant/acquire! store lock-name wait-ms {:now? now?, :blocking? true}))
     (catch clojure.lang.ExceptionInfo e
       (when-not (= :locks/timeout (:error (ex-data e)))
         (throw e)))))
 
 (defn- acquire-now
   "Returns a grant if the lock is free."
-  [store lock-name]
-  (acquire store lock-name (node/timeout-of (:quorate.raft/runtime store) nil) true))
+  [store lock-name wait]
+  (acquire store lock-name wait (node/timeout-of (:quorate.raft/runtime store) nil) true))
 
 (defn- acquire-within
   "Returns a grant if the lock becomes free within `wait-ms`. A short timeout could elapse during the round trip, so in
@@ -30,11 +37,11 @@
   [store lock-name ^long wait-ms]
   (if (< wait-ms (long (node/timeout-of (:quorate.raft/runtime store) nil)))
     (let [began (System/nanoTime)]
-      (or (acquire-now store lock-name)
+      (or (acquire-now store lock-name deref)
           (let [left-ms (- wait-ms (quot (- (System/nanoTime) began) 1000000))]
             (when (pos? left-ms)
-              (acquire store lock-name left-ms false)))))
-    (acquire store lock-name wait-ms false)))
+              (acquire store lock-name deref left-ms false)))))
+    (acquire store lock-name deref wait-ms false)))
 
 (defn- check-interrupt!
   "The Lock contract requires this check on entry, even if the lock is free."
@@ -42,41 +49,51 @@
   (when (Thread/interrupted)
     (throw (InterruptedException.))))
 
+(defn- check-held! [rt grant]
+  (when-not (grant/held? grant)
+    (throw (if (node/closed? rt)
+             (tracker/closed-error)
+             (errors/error :locks/lost
+                           (str "This thread has lost the lock " (pr-str (:name grant))
+                                ". Unlock it as often as it was locked, then lock it again.")
+                           {:name (:name grant)})))))
+
 (defn java-lock
   "See [[quorate.locks/lock]]."
   ^Lock [store lock-name]
-  ;; Maps each holding thread to its grant and hold count. A thread modifies only its own entry.
-  (let [held  (java.util.concurrent.ConcurrentHashMap.)
-        me    (fn [] (Thread/currentThread))
-        enter (fn [take]
-                (if-let [[grant n] (.get held (me))]
-                  (do (.put held (me) [grant (inc (long n))])
-                      true)
-                  (if-let [grant (take)]
-                    (do (.put held (me) [grant 1])
-                        true)
-                    false)))]
+  (let [rt      (:quorate.raft/runtime store)
+        lock-id (entries/lock-id lock-name)
+        ;; The node maps [thread lock-id] to the grant and hold count. A thread modifies only its own entries.
+        holds   (:wait-queues rt)
+        me      (fn [] [(Thread/currentThread) lock-id])
+        enter   (fn [take]
+                  (let [[held n] (get @holds (me) [nil 0])]
+                    (some->> held (check-held! rt))
+                    (if-let [grant (or held (take))]
+                      (do (swap! holds assoc (me) [grant (inc (long n))])
+                          true)
+                      false)))]
     (reify Lock
       (lock [_]
-        (interrupts/uninterrupted (fn [] (enter (fn [] (acquire store lock-name forever-ms false)))))
+        (enter #(acquire store lock-name deref-uninterruptibly grant/no-deadline false))
         nil)
       (lockInterruptibly [_]
         (check-interrupt!)
-        (enter (fn [] (acquire store lock-name forever-ms false)))
+        (enter #(acquire store lock-name deref grant/no-deadline false))
         nil)
       (tryLock [_]
-        (interrupts/uninterrupted (fn [] (enter (fn [] (acquire-now store lock-name))))))
+        (enter #(acquire-now store lock-name deref-uninterruptibly)))
       (tryLock [_ time unit]
         (check-interrupt!)
-        (enter (fn [] (acquire-within store lock-name (max 0 (.toMillis ^TimeUnit unit time))))))
+        (enter #(acquire-within store lock-name (max 0 (.toMillis ^TimeUnit unit time)))))
       (unlock [_]
-        (let [[grant n] (or (.get held (me))
+        (let [[grant n] (or (get @holds (me))
                             (throw (IllegalMonitorStateException. (str "This thread does not hold the lock "
                                                                        (pr-str lock-name) "."))))]
           (if (= 1 n)
-            (do (.remove held (me))
+            (do (swap! holds dissoc (me))
                 (grant/release! grant))
-            (.put held (me) [grant (dec (long n))]))
+            (swap! holds assoc (me) [grant (dec (long n))]))
           nil))
       (newCondition [_]
         (throw (UnsupportedOperationException. "Distributed locks do not support conditions. Watch a key instead."))))))

@@ -1,216 +1,207 @@
 (ns quorate.impl.locks.wait-queue
-  "The local view of a lock's wait queue. All threads share one watch per lock name.
+  "The wait queues of all locks, built from a scan and watch events, and the decisions for this node's waiters. Does no
+  I/O and is not thread-safe; see `quorate.impl.locks.tracker`.
 
-  Holders and waiters are ephemeral keys, `[:quorate.locks/line name id]`, ordered by creation revision. The queue is
-  scanned after its watch is registered. No key is written twice, so pages and events can be merged in any order as
-  long as deletions during the scan are remembered.
-
-  A write can be acknowledged before the watch has delivered earlier events, so no decision is made for a waiter until
-  the view has caught up with its revision."
-  (:require [clojure.tools.logging :as log]
-            [quorate.impl.node.kv-watches :as kv-watches]
-            [quorate.impl.reloadable :refer [deftype-once]]
-            [quorate.impl.threads.background :as background]
-            [quorate.kv :as kv])
-  (:import (java.util.function BiConsumer)
-           (quorate.impl Answer)))
+  The scan starts after the watch. No key is written twice, so pages and events can be merged in any order as long as
+  deletions during the scan are remembered. A write can be acknowledged before the watch has delivered earlier events,
+  so nothing is decided for a waiter until the queues have caught up with its token."
+  (:require [quorate.impl.locks.entries :as entries]
+            [quorate.impl.reloadable :refer [defrecord-once deftype-once]])
+  (:import (java.util ArrayList HashMap HashSet Map TreeMap)
+           (java.util.concurrent.atomic AtomicLong)))
 
 (set! *warn-on-reflection* true)
+(set! *unchecked-math* :warn-on-boxed)
 
-(def ^:private ^:const retry-ms "Delay before retrying a failed scan." 500)
+;; A key of this node. `notify` receives :turn once fewer than `permits` keys are ahead, :lost if the key is deleted,
+;; or, with `now?`, :not-now if it would have to wait.
+(defrecord-once Claim [id token permits now? notify])
 
-(def ^:private ^:const page-ms "Timeout for reading one page." 10000)
+(deftype-once Line [^TreeMap order      ; token -> Entry
+                    ^HashMap waiting    ; token -> Claim that has not had its turn
+                    ^AtomicLong reach]) ; at least the permits of every waiting claim
 
-(defn prefix
-  "The key prefix of the wait queue for `lock-name`."
-  [lock-name]
-  [:quorate.locks/line lock-name])
+(deftype-once Queues [^HashMap lines      ; lock id -> Line, never empty
+                      ^HashMap entries    ; key id -> Entry
+                      ^HashMap claims     ; key id -> Claim
+                      ^TreeMap undecided  ; token -> Claim that the queues have not caught up with
+                      ^HashMap watchers   ; lock id -> key -> function
+                      ^ArrayList notices
+                      ^AtomicLong scanned ; the revision of the scan's first page
+                      ^AtomicLong seen    ; the revision up to which the queues are complete, once loaded
+                      deleted])           ; volatile: the ids deleted during the scan, or nil once loaded
 
-;; `state` is an atom, updated only under the queue's monitor:
-;;     :order      sorted map, revision -> {:key k, :value v}
-;;     :revisions  key -> revision
-;;     :seen       the revision up to which the loaded view is complete
-;;     :deleted    keys deleted during the current load; nil once loaded
-;;     :load       sequence number of the latest load
-;;     :waiters    this process's keys -> {:revision n, :permits n, :now? bool, :notify f, :has-turn? bool}
-;;     :watchers   key -> function called with the head of the queue
-;;     :users      reference count
-(deftype-once WaitQueue [store lock-name state watch])
+(defn queues []
+  (->Queues (HashMap.) (HashMap.) (HashMap.) (TreeMap.) (HashMap.) (ArrayList.) (AtomicLong.) (AtomicLong.)
+            (volatile! (HashSet.))))
 
-(def ^:private empty-queue
-  {:order (sorted-map), :revisions {}, :seen 0, :deleted #{}, :load 0, :waiters {}, :watchers {}, :users 0, :version 0})
+(defn- loaded? [^Queues q]
+  (nil? @(.-deleted q)))
 
-;; -------------------------------------------------------------------------------------------- pure transitions
+(defn- line-of ^Line [^Queues q lock-id]
+  (.get ^Map (.-lines q) lock-id))
 
-(defn- joined [{:keys [deleted] :as state} k revision value]
-  (if (contains? deleted k)
-    state
-    (-> state
-        (assoc-in [:order revision] {:key k, :value value})
-        (assoc-in [:revisions k] revision))))
+(defn size
+  "The number of holders and waiters in the cluster."
+  ^long [^Queues q]
+  (.size ^Map (.-entries q)))
 
-(defn- without [{:keys [revisions] :as state} k]
-  (cond-> (-> state
-              (update :order dissoc (get revisions k))
-              (update :revisions dissoc k))
-    (:deleted state) (update :deleted conj k)))
+(defn in-use? [^Queues q]
+  (not (and (.isEmpty ^Map (.-claims q)) (.isEmpty ^Map (.-watchers q)))))
 
-(defn- seen [state revision]
-  (update state :seen max revision))
+;; ---------------------------------------------------------------------------------------------------- decisions
 
-(defn- settled
-  "Returns `[state notices]`. Each notice is `[f what]`, where `what` is `:turn`, `:lost` or `:not-now`."
-  [{:keys [order revisions deleted waiters] known :seen :as state}]
-  (if (or deleted (empty? waiters))
-    [state nil]
-    (let [most  (transduce (map :permits) max 0 (vals waiters))
-          ahead (zipmap (map :key (take most (vals order))) (range))]
-      (reduce-kv (fn [[state notices] k {:keys [revision permits now? notify has-turn?]}]
-                   (let [position (get ahead k)]
-                     (cond
-                       (< (long known) (long revision))
-                       [state notices]
+(defn- notice! [^Queues q claim what]
+  (.add ^ArrayList (.-notices q) [(:notify claim) what]))
 
-                       (not (contains? revisions k))
-                       [(update state :waiters dissoc k) (conj notices [notify :lost])]
-
-                       (and (not has-turn?) position (< (long position) (long permits)))
-                       [(assoc-in state [:waiters k :has-turn?] true) (conj notices [notify :turn])]
-
-                       (and now? (not has-turn?))
-                       [(update state :waiters dissoc k) (conj notices [notify :not-now])]
-
-                       :else [state notices])))
-                 [state []]
-                 waiters))))
-
-(defn- first-of [{:keys [order deleted]}]
-  (when-not deleted
-    (when-let [[revision {:keys [value]}] (first order)]
-      (assoc value :token revision))))
-
-;; ----------------------------------------------------------------------------------------------------- changes
-
-(defn- change!
-  "Updates the state with `f`, then notifies waiters and watchers."
-  [^WaitQueue queue f]
-  (let [[notices version watchers leader]
-        (locking queue
-          (let [[state notices] (settled (update (f @(.-state queue)) :version inc))]
-            (reset! (.-state queue) state)
-            [notices (:version state) (when-not (:deleted state) (vals (:watchers state))) (first-of state)]))]
-    (doseq [[notify what] notices]
-      (notify what))
-    (doseq [watcher watchers]
-      (watcher version leader))))
-
-(declare load!)
-
-(defn- event! [queue {:keys [type key value revision create-revision]}]
-  (case type
-    :put       (change! queue #(-> % (joined key create-revision value) (seen revision)))
-    :delete    (change! queue #(-> % (without key) (seen revision)))
-    :compacted (load! queue)
-    nil))
-
-(defn- load-page! [^WaitQueue queue number after]
-  (let [opts (cond-> {:consistency :local, :timeout-ms page-ms} after (assoc :after after))]
-    (.whenComplete
-     ^Answer (kv/scan (.-store queue) (prefix (.-lock-name queue)) opts)
-     (reify BiConsumer
-       (accept [_ page failure]
-         (cond
-           (not= number (:load @(.-state queue)))
-           nil
-
-           failure
-           (do (log/debug failure "Failed to read a lock's wait queue; retrying.")
-               (background/later! (:quorate.raft/runtime (.-store queue)) retry-ms (fn [] (load! queue))))
-
-           :else
-           (do (change! queue (fn [state]
-                                (cond-> (reduce (fn [state {:keys [key value create-revision]}]
-                                                  (joined state key create-revision value))
-                                                state (:entries page))
-                                  ;; The scan is complete only up to the first page's revision.
-                                  (nil? after)        (seen (:revision page))
-                                  (not (:more? page)) (assoc :deleted nil))))
-               (when (:more? page)
-                 (load-page! queue number (:next page))))))))))
-
-(defn- load!
-  "Reloads the whole queue."
-  [^WaitQueue queue]
-  (when-not (:closed? @(.-state queue))
-    (let [number (locking queue
-                   (:load (swap! (.-state queue) #(-> %
-                                                      (merge (select-keys empty-queue [:order :revisions :deleted]))
-                                                      (update :load inc)))))]
-      (try
-        (load-page! queue number nil)
-        (catch clojure.lang.ExceptionInfo e
-          (when-not (= :raft/shutdown (:error (ex-data e)))
-            (background/later! (:quorate.raft/runtime (.-store queue)) retry-ms (fn [] (load! queue)))))))))
-
-;; ------------------------------------------------------------------------------------------------------ public
-
-(defn- queues-of
-  "An atom of the wait queues in use, by lock name."
-  [store]
-  (:wait-queues (:quorate.raft/runtime store)))
-
-(defn- open-queue [store lock-name]
-  (let [queue (WaitQueue. store lock-name (atom empty-queue) (atom nil))]
-    (reset! (.-watch queue)
-            (kv-watches/watch! (:quorate.raft/runtime store) (::kv/coder store) (prefix lock-name) true 0
-                               (fn [event] (event! queue event))))
-    (load! queue)
-    queue))
-
-(defn use!
-  "Retains the wait queue for `lock-name` until [[leave!]]. Throws ex-info `:raft/overloaded` if the node has too many
-  watches."
-  ^WaitQueue [store lock-name]
-  (let [queues (queues-of store)]
-    (locking queues
-      (let [^WaitQueue queue (or (get @queues lock-name) (open-queue store lock-name))]
-        (locking queue
-          (swap! (.-state queue) update :users inc))
-        (swap! queues assoc lock-name queue)
-        queue))))
-
-(defn leave!
-  "Releases a queue retained by [[use!]]."
-  [^WaitQueue queue]
-  (let [queues (queues-of (.-store queue))]
-    (locking queues
-      (when (zero? (long (:users (locking queue (swap! (.-state queue) update :users dec)))))
-        (swap! queues dissoc (.-lock-name queue))
-        (locking queue (swap! (.-state queue) assoc :closed? true))
-        (try
-          (kv/unwatch! (.-store queue) @(.-watch queue))
-          (catch clojure.lang.ExceptionInfo e
-            (log/debug e "Could not remove a lock's watch because the node is closed.")))))))
-
-(defn join!
-  "Registers the local waiter `k`, created at `revision`. `notify` must not block. It receives `:turn` once fewer than
-  `permits` keys are ahead, `:lost` if the key is deleted, or, with `now?`, `:not-now` if it would have to wait."
-  [queue k revision permits now? notify]
-  (change! queue #(assoc-in % [:waiters k]
-                            {:revision revision, :permits permits, :now? now?, :notify notify, :has-turn? false})))
+(defn take-notices!
+  "Removes and returns the pending `[notify what]` pairs."
+  [^Queues q]
+  (let [^ArrayList notices (.-notices q)]
+    (when-not (.isEmpty notices)
+      (let [taken (vec (.toArray notices))]
+        (.clear notices)
+        taken))))
 
 (defn forget!
-  "Stops notifying the waiter `k`."
-  [^WaitQueue queue k]
-  (locking queue
-    (swap! (.-state queue) update :waiters dissoc k)))
+  "Removes and returns the claim for the key `id`, if there is one."
+  [^Queues q id]
+  (when-let [claim (.remove ^Map (.-claims q) id)]
+    (.remove ^Map (.-undecided q) (:token claim))
+    (when-let [line (line-of q (entries/lock-of id))]
+      (.remove ^Map (.-waiting line) (:token claim)))
+    claim))
+
+(defn- dismiss! [q id what]
+  (when-let [claim (forget! q id)]
+    (notice! q claim what)))
+
+(defn- promote!
+  "Gives waiting claims their turn. Looks only at the front of the line, however many are waiting."
+  [q ^Line line]
+  (let [^Map waiting (.-waiting line)
+        reach        (.get ^AtomicLong (.-reach line))
+        tokens       (.iterator (.keySet ^Map (.-order line)))]
+    (loop [position 0]
+      (when (and (< position reach) (.hasNext tokens) (not (.isEmpty waiting)))
+        (let [token (.next tokens)
+              claim (.get waiting token)]
+          (when (and claim (< position (long (:permits claim))))
+            (.remove waiting token)
+            (notice! q claim :turn)))
+        (recur (inc position))))))
+
+(defn- raise! [^AtomicLong n ^long to]
+  (.setPlain n (max to (.getPlain n))))
+
+(defn- decide! [^Queues q claim]
+  (let [id (:id claim)]
+    (if (.containsKey ^Map (.-entries q) id)
+      (let [line         (line-of q (entries/lock-of id))
+            ^Map waiting (.-waiting line)]
+        (.put waiting (:token claim) claim)
+        (raise! (.-reach line) (long (:permits claim)))
+        (promote! q line)
+        (when (and (:now? claim) (.containsKey waiting (:token claim)))
+          (dismiss! q id :not-now)))
+      (dismiss! q id :lost))))
+
+(defn- catch-up! [^Queues q]
+  (let [^TreeMap undecided (.-undecided q)
+        seen               (.get ^AtomicLong (.-seen q))]
+    (while (and (not (.isEmpty undecided)) (loaded? q) (<= (long (.firstKey undecided)) seen))
+      (decide! q (.getValue (.pollFirstEntry undecided))))))
+
+(defn join!
+  "Adds `claim`, whose key has been committed. After a reload, it may be told of its turn again."
+  [^Queues q claim]
+  (.put ^Map (.-claims q) (:id claim) claim)
+  (.put ^Map (.-undecided q) (:token claim) claim)
+  (catch-up! q))
+
+;; ----------------------------------------------------------------------------------------------------- watchers
+
+(defn- publish! [^Queues q lock-id]
+  (when-let [watchers (and (loaded? q) (.get ^Map (.-watchers q) lock-id))]
+    (let [head (when-let [line (line-of q lock-id)]
+                 (.getValue (.firstEntry ^TreeMap (.-order line))))]
+      (run! (fn [f] (f head)) (vals watchers)))))
 
 (defn watch!
-  "Calls `(f version leader)` now and after each change. `leader` is the first key's value with its `:token`, or nil.
-  Calls may be reordered; the highest version is the latest."
-  [queue k f]
-  (change! queue #(assoc-in % [:watchers k] f)))
+  "Calls `f`, which must not block, with the lock's first Entry or nil: once loaded, and whenever it may have changed."
+  [^Queues q lock-id k f]
+  (let [^Map watchers (.-watchers q)]
+    (.put watchers lock-id (assoc (.get watchers lock-id) k f))
+    (publish! q lock-id)))
 
-(defn unwatch! [^WaitQueue queue k]
-  (locking queue
-    (swap! (.-state queue) update :watchers dissoc k)))
+(defn unwatch! [^Queues q lock-id k]
+  (let [^Map watchers (.-watchers q)]
+    (if-let [others (not-empty (dissoc (.get watchers lock-id) k))]
+      (.put watchers lock-id others)
+      (.remove watchers lock-id))))
+
+;; ------------------------------------------------------------------------------------------------------ changes
+
+(defn- add! [^Queues q entry]
+  (let [lock-id    (entries/lock-of (:id entry))
+        ^Line line (or (line-of q lock-id)
+                       (let [line (->Line (TreeMap.) (HashMap. 2) (AtomicLong.))]
+                         (.put ^Map (.-lines q) lock-id line)
+                         line))]
+    (.put ^Map (.-entries q) (:id entry) entry)
+    (.put ^Map (.-order line) (:token entry) entry)
+    (publish! q lock-id)))
+
+(defn- remove! [^Queues q id]
+  (let [entry   (.remove ^Map (.-entries q) id)
+        lock-id (entries/lock-of id)]
+    (when-let [^Line line (and entry (line-of q lock-id))]
+      (.remove ^Map (.-order line) (:token entry))
+      (if (.isEmpty ^Map (.-order line))
+        (.remove ^Map (.-lines q) lock-id)
+        (promote! q line))
+      (publish! q lock-id))))
+
+(defn put!
+  "Applies the event that `entry` was created."
+  [^Queues q entry]
+  (let [token (long (:token entry))]
+    (when (< (.get ^AtomicLong (.-scanned q)) token)
+      (add! q entry)
+      (raise! (.-seen q) token)
+      (catch-up! q))))
+
+(defn delete!
+  "Applies the event that the key `id` was deleted."
+  [^Queues q id]
+  (when-let [^HashSet deleted @(.-deleted q)]
+    (.add deleted id))
+  (dismiss! q id :lost)
+  (remove! q id))
+
+(defn begin-load!
+  "Discards the queues and suspends all decisions until the last page of a new scan."
+  [^Queues q]
+  (.clear ^Map (.-lines q))
+  (.clear ^Map (.-entries q))
+  (vreset! (.-deleted q) (HashSet.))
+  (doseq [claim (vals (.-claims q))]
+    (.put ^Map (.-undecided q) (:token claim) claim)))
+
+(defn page!
+  "Applies a page of the scan, whose `:entries` are Entries."
+  [^Queues q first? {:keys [revision entries more?]}]
+  (when first?
+    ;; The scan supersedes earlier events, whose keys may have been deleted without the watch having said so yet.
+    (doseq [{:keys [id token]} (vec (vals (.-entries q)))
+            :when (<= (long token) (long revision))]
+      (remove! q id))
+    (.set ^AtomicLong (.-scanned q) (long revision))
+    (raise! (.-seen q) (long revision)))
+  (doseq [entry entries
+          :when (not (.contains ^HashSet @(.-deleted q) (:id entry)))]
+    (add! q entry))
+  (when-not more?
+    (vreset! (.-deleted q) nil)
+    (catch-up! q)
+    (run! (partial publish! q) (keys (.-watchers q)))))

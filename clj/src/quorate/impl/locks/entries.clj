@@ -1,0 +1,112 @@
+(ns quorate.impl.locks.entries
+  "How locks are stored. Every holder and waiter has an ephemeral key `[:quorate.locks/line name uuid]`, whose creation
+  revision is both its position in the wait queue and its fencing token. All releases share this layout.
+
+  In memory, keys and lock names are identified by their encoding, as Latin-1 strings: names that are the same key in
+  the store are then the same lock, and events need not be decoded."
+  (:require [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.keys :as keys]
+            [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.codec.wire :as wire]
+            [quorate.impl.node :as node]
+            [quorate.impl.reloadable :refer [defrecord-once]])
+  (:import (java.nio ByteBuffer)
+           (java.nio.charset StandardCharsets)
+           (java.util UUID)))
+
+(set! *warn-on-reflection* true)
+(set! *unchecked-math* :warn-on-boxed)
+
+(def root "The prefix of all locks' keys." (keys/encode-prefix kv-op/typed-space [:quorate.locks/line]))
+
+(def ^:const page-size "Keys read per request." 1000)
+
+(def ^:private ^:const key-bytes-max 65536)
+(def ^:private ^:const uuid-tag 0x24)
+(def ^:private ^:const suffix-bytes "The UUID with its tag, and the end of the vector." 18)
+
+(def encoded
+  "The coder for keys and values that are already encoded."
+  (reify kv-op/Coder
+    (key-bytes [_ k] k)
+    (prefix-bytes [_ prefix] prefix)
+    (value-bytes [_ v] v)
+    (key-of [_ k] k)
+    (value-of [_ v] v)))
+
+(defn- root-length ^long []
+  (alength ^bytes root))
+
+(defn- id-from [^bytes bytes ^long from]
+  (String. bytes (int from) (int (- (alength bytes) from)) StandardCharsets/ISO_8859_1))
+
+(defn lock-id
+  "The id of the lock `lock-name`. Throws ex-info `:raft/unreadable` if the name cannot be a key."
+  [lock-name]
+  (let [^String id (id-from (keys/encode-prefix kv-op/typed-space [lock-name]) 2)
+        limit      (- key-bytes-max (root-length) suffix-bytes)]
+    (when (< limit (.length id))
+      (throw (errors/error :raft/unreadable (str "A lock's name has at most " limit " bytes; use a shorter one.")
+                           {:limit limit})))
+    id))
+
+(defn- prefix-buffer ^ByteBuffer [^String lock-id spare]
+  (-> (ByteBuffer/allocate (+ (root-length) (.length lock-id) (long spare)))
+      (.put ^bytes root)
+      (.put (.getBytes lock-id StandardCharsets/ISO_8859_1))
+      (.put (byte uuid-tag))))
+
+(defn prefix
+  "The prefix of exactly this lock's keys."
+  ^bytes [lock-id]
+  (.array (prefix-buffer lock-id 1)))
+
+(defn key-bytes ^bytes [lock-id ^UUID uuid]
+  (-> (prefix-buffer lock-id suffix-bytes)
+      (.putLong (.getMostSignificantBits uuid))
+      (.putLong (.getLeastSignificantBits uuid))
+      (.array)))
+
+(defn key-id
+  "The id of the key `k` below [[root]], or nil if no lock could have written it."
+  [^bytes k]
+  (let [suffix (- (alength k) suffix-bytes)]
+    (when (and (< (root-length) suffix) (== uuid-tag (aget k suffix)))
+      (id-from k (root-length)))))
+
+(defn lock-of
+  "The id of the lock that the key `id` belongs to."
+  [^String id]
+  (.substring id 0 (- (.length id) suffix-bytes)))
+
+;; `value` is encoded.
+(defrecord-once Entry [id token value])
+
+(defn entry
+  "The Entry for a scanned key or a put event, or nil if it is not a lock's."
+  [{:keys [key create-revision value]}]
+  (when-let [id (key-id key)]
+    (->Entry id create-revision value)))
+
+(defn value-bytes
+  "Encodes this node's entry. `permits` is stored only so that holders can be told from waiters when inspecting."
+  [store note permits]
+  (kv-op/value-bytes (:quorate.kv/coder store)
+                     (cond-> {:server (:this-server (:quorate.raft/runtime store)), :note note}
+                       (not= 1 permits) (assoc :permits permits))))
+
+(defn describe
+  "Decodes `entry` to `{:server :note :token}`, with `:permits` for a semaphore, or to `{:undecodable :token}`."
+  [store {:keys [token value]}]
+  (try
+    (assoc (kv-op/value-of (:quorate.kv/coder store) value) :token token)
+    (catch Exception e
+      {:token token, :undecodable (or (ex-message e) (str e))})))
+
+(defn scan
+  "Returns a future of the encoded page below `prefix`. `opts`: `:after`, `:keys-only?`, `:consistency`, `:timeout-ms`."
+  [rt prefix opts]
+  (node/request! rt wire/read-kind :scan
+                 (kv-op/scan-request encoded (node/consistency-of opts) prefix (assoc opts :limit page-size))
+                 (node/timeout-of rt opts)
+                 (fn [payload] (kv-op/scan-answer encoded (:keys-only? opts) payload))))
