@@ -6,7 +6,7 @@ set -uo pipefail
 cd "$(dirname "$0")/.." || exit 1
 export QUORATE_PROFILE=release
 
-all="floor engine durability reads recovery growth clojure codec bridge http pauses peers"
+all="floor engine durability reads recovery growth clojure codec bridge http pauses peers coordination"
 out=${OUT:-target/bench}                     # OUT is for tests of this script only: some parts always use target/bench
 data=${TMPDIR:-/tmp}
 effort=()
@@ -31,8 +31,8 @@ command_of() {
     case $1 in
         floor | engine | durability | reads | recovery | growth)
             run=("$bench" part "$1" "${effort[@]}" --out "$out" --dir "$data") ;;
-        peers)
-            run=(benches/peers/run.sh "${jvm_effort[@]}")
+        peers | coordination)
+            run=("benches/$1/run.sh" "${jvm_effort[@]}")
             [ -x "${run[0]}" ] || missing="there is no ${run[0]}" ;;
         clojure | codec | bridge | http | pauses)
             run=(lein with-profile +bench run -m "bench.$1" "${jvm_effort[@]}")
@@ -56,6 +56,8 @@ part() {
     [ "$1" != peers ] || most=$((4 * limit))
     # Each of its six rows warms up its JVMs first.
     [ "$1" != clojure ] || most=$((2 * limit))
+    # Its first run downloads ZooKeeper and compiles the library's classes.
+    [ "$1" != coordination ] || most=$((2 * limit))
     say "$1"
     command_of "$1"
     if [ -n "$missing" ]; then status "$1" 0 "missing: $missing"; return; fi
@@ -90,7 +92,7 @@ mkdir -p "$out" || exit 1
 [ -n "${BENCH:-}" ] || cargo build --locked --release -p quorate-bench || exit 1
 case " ${PARTS:-$all} " in
     # Built here, so that it does not count towards a part's time limit.
-    *" clojure "* | *" codec "* | *" bridge "* | *" http "* | *" pauses "*)
+    *" clojure "* | *" codec "* | *" bridge "* | *" http "* | *" pauses "* | *" coordination "*)
         if command -v lein >/dev/null; then
             lein "do" native-library, javac >"$out/build.log" 2>&1 || tail -n 5 "$out/build.log" >&2
         fi ;;

@@ -1,0 +1,62 @@
+(ns bench.coordination.curator
+  "The coordination workloads on three ZooKeeper servers in this JVM, with one Curator client each."
+  (:require [bench.coordination.load :as load]
+            [bench.harness :as harness]
+            [clojure.java.io :as io])
+  (:import (java.util Collection)
+           (java.util.logging Level Logger)
+           (org.apache.curator.framework CuratorFramework CuratorFrameworkFactory)
+           (org.apache.curator.framework.recipes.atomic DistributedAtomicLong)
+           (org.apache.curator.framework.recipes.locks InterProcessMutex)
+           (org.apache.curator.framework.recipes.queue SimpleDistributedQueue)
+           (org.apache.curator.retry RetryNTimes)
+           (org.apache.curator.test InstanceSpec TestingCluster TestingZooKeeperServer)))
+
+(set! *warn-on-reflection* true)
+
+(defn- server [dir id [client election quorum]]
+  (InstanceSpec. (doto (io/file dir (str id)) .mkdirs) (int client) (int election) (int quorum) false (int id) -1 -1
+                 {"clientPortAddress" "127.0.0.1"} "127.0.0.1"))
+
+(defn- connect [^InstanceSpec server]
+  (doto (CuratorFrameworkFactory/newClient (.getConnectString server) (RetryNTimes. 5 100))
+    (.start)
+    (.blockUntilConnected)))
+
+(defn- leader? [^TestingZooKeeperServer server]
+  (= "leading" (.getServerState (.getQuorumPeer server))))
+
+(defn- open-clients
+  "Returns the clients, the leader's first."
+  [dir]
+  (let [ports   (map #(parse-long (re-find #"\d+$" %)) (harness/free-addresses 9))
+        cluster (doto (TestingCluster. ^Collection (mapv (partial server dir) [1 2 3] (partition 3 ports)))
+                  (.start))]
+    (while (not-any? leader? (.getServers cluster))
+      (Thread/sleep 50))
+    (mapv #(connect (.getInstanceSpec ^TestingZooKeeperServer %))
+          (sort-by (complement leader?) (.getServers cluster)))))
+
+(defn- on ^CuratorFramework [clients i]
+  (nth clients (mod i 3)))
+
+(defn- lock [client path]
+  (let [mutex (InterProcessMutex. client path)]
+    #(doto mutex .acquire .release)))
+
+(defn- workloads [clients]
+  (dotimes [i 48]
+    (.forPath (.create (on clients i)) (str "/k" i) load/payload))
+  {:put       (fn [i] #(.forPath (.setData (on clients i)) (str "/k" i) load/payload))
+   :get-local (fn [i] #(.forPath (.getData (on clients i)) (str "/k" i)))
+   :own-lock  (fn [i] (lock (on clients i) (str "/own" i)))
+   :one-lock  (fn [i] (lock (on clients i) "/one"))
+   :swap      (fn [i] (let [counter (DistributedAtomicLong. (on clients i) "/n" (RetryNTimes. 1000 1))]
+                        #(while (not (.succeeded (.increment counter))))))
+   :queue     (fn [i] (let [jobs (SimpleDistributedQueue. (on clients i) "/jobs")]
+                        #(doto jobs (.offer load/payload) .take)))})
+
+(defn -main []
+  (System/setProperty "zookeeper.admin.enableServer" "false")
+  (.setLevel (Logger/getLogger "") Level/SEVERE)
+  (load/serve! (comp workloads open-clients)))
