@@ -4,7 +4,9 @@ use std::fmt::Write;
 
 use crate::base::command::Command;
 use crate::base::error::Failure;
-use crate::kv::op::{Append, Condition, Due, Guard, JobRef, Life, LogOp, QueueOp, Settlement, Txn, Upkeep, Write as Change};
+use crate::kv::op::{
+    Append, Condition, Due, Guard, JobRef, Life, LogOp, QueueOp, Settlement, Txn, Upkeep, Write as Change,
+};
 use crate::raft_types::{Entry, Membership, Payload};
 
 /// How many characters of a key, value or body are shown.
@@ -93,7 +95,9 @@ fn guard(guard: &Guard) -> String {
 fn change(change: &Change) -> String {
     match change {
         Change::Put { key, value } => format!("put {} {}", text(key), text(value)),
-        Change::PutFor { key, value, life } => format!("put {} {}{}", text(key), text(value), until(Some(*life), false)),
+        Change::PutFor { key, value, life } => {
+            format!("put {} {}{}", text(key), text(value), until(Some(*life), false))
+        }
         Change::PutKeeping { key, value, life } => format!("put {} {}{}", text(key), text(value), until(*life, true)),
         Change::AddFor { key, number, keep, life } => format!("add {number} to {}{}", text(key), until(*life, *keep)),
         Change::Undeclare { prefix } => format!("undeclare {}", text(prefix)),

@@ -37,7 +37,7 @@ pub fn keys(step: &Step, prefix: &[u8], max: usize) -> Result<Vec<IVec>, Failure
 
 /// The progress of a deletion that may take several commands.
 #[derive(Default)]
-pub struct Removal {
+pub(super) struct Removal {
     /// The jobs or log entries removed.
     pub count: u32,
     /// The budget ran out.

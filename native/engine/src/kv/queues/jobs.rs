@@ -102,14 +102,14 @@ pub fn reschedule(step: &mut Step, queue: Queue, job: &JobRef, due: Due) -> Resu
     Ok(Some(state))
 }
 
-pub fn purge(step: &mut Step, queue: Queue) -> Result<Removal, Failure> {
+pub(super) fn purge(step: &mut Step, queue: Queue) -> Result<Removal, Failure> {
     let mut removal = Removal::default();
     remove_all(step, queue, &[State::Ready, State::Later], &mut removal)?;
     Ok(removal)
 }
 
 /// The order of the steps leaves a consistent queue after each command.
-pub fn delete_queue(step: &mut Step, queue: Queue) -> Result<Removal, Failure> {
+pub(super) fn delete_queue(step: &mut Step, queue: Queue) -> Result<Removal, Failure> {
     let mut removal = Removal::default();
     removal.clear(step, &queue.schedules())?;
     remove_all(step, queue, &State::ALL, &mut removal)?;

@@ -57,7 +57,7 @@ pub fn refresh(step: &mut Step, log: Log, create_with: Option<&Bytes>) -> Result
     Ok(true)
 }
 
-pub fn delete(step: &mut Step, log: Log) -> Result<Removal, Failure> {
+pub(super) fn delete(step: &mut Step, log: Log) -> Result<Removal, Failure> {
     let mut removal = Removal::default();
     removal.clear(step, &log.readers())?;
     for prefix in log.legacy_state() {

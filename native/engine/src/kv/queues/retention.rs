@@ -182,7 +182,8 @@ fn slowest(step: &mut Step, log: Log) -> Result<Option<Position>, Failure> {
     let mut slowest: Option<Position> = None;
     for key in first_keys(step, &log.readers(), usize::MAX)? {
         let own = Position::parse(&step.value(&key)?.unwrap_or_default());
-        let Position { revision, seen } = slowest.filter(|_| !planted::is(Defect::TrimIgnoresSlowReader)).unwrap_or(own);
+        let Position { revision, seen } =
+            slowest.filter(|_| !planted::is(Defect::TrimIgnoresSlowReader)).unwrap_or(own);
         slowest = Some(Position { revision: revision.min(own.revision), seen: seen.combine(own.seen, u64::min) });
     }
     Ok(slowest)

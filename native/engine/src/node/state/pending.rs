@@ -202,7 +202,8 @@ impl Pending {
         if level == window.level {
             return;
         }
-        let held = window.slots.iter().position(|slot| slot.as_ref().is_some_and(|slot| !slot.is_sendable(window.level)));
+        let held =
+            window.slots.iter().position(|slot| slot.as_ref().is_some_and(|slot| !slot.is_sendable(window.level)));
         window.level = level;
         let Some(held) = held else { return };
         window.next_send = window.next_send.min(window.base + held as u64);
