@@ -113,13 +113,24 @@
                                                       "Other processes kept changing these options; try again.")))))]
     (futures/then (entries/get! rt :local options-key timeout-ms) #(futures/iterate! step %))))
 
+(defn- stored? [target consistency changes]
+  (let [before (some->> @(options! target consistency) (merged nil))]
+    (= before (merged before changes))))
+
 (defn open!!
-  "Stores the `opts` that a handle was opened with, unless the local replica has them already. Blocks."
+  "Stores the `opts` that a handle was opened with, unless they are stored already. Blocks. During an outage it trusts
+  the local replica, because programs may reopen a queue or log for every use."
   [target opts writes]
   (when-let [changes (storable opts)]
-    (let [before (some->> @(options! target :local) (merged nil))]
-      (when-not (= before (merged before changes))
-        @(configure! target changes writes)))))
+    (when-not (try
+                (stored? target :linearizable changes)
+                (catch clojure.lang.ExceptionInfo e
+                  (when-not (and (#{:raft/unavailable :raft/command-timeout} (:error (ex-data e)))
+                                 (stored? target :local changes))
+                    (throw e))
+                  (log/warn "The cluster did not confirm the options of" (pr-str (:name target)) "-" (ex-message e))
+                  true))
+      @(configure! target changes writes))))
 
 ;; ---------------------------------------------------------------------------------------------------- existence
 
