@@ -10,7 +10,8 @@
            (org.apache.curator.framework.recipes.locks InterProcessMutex)
            (org.apache.curator.framework.recipes.queue SimpleDistributedQueue)
            (org.apache.curator.retry RetryNTimes)
-           (org.apache.curator.test InstanceSpec TestingCluster TestingZooKeeperServer)))
+           (org.apache.curator.test InstanceSpec TestingCluster)
+           (org.apache.zookeeper.client FourLetterWordMain)))
 
 (set! *warn-on-reflection* true)
 
@@ -23,19 +24,17 @@
     (.start)
     (.blockUntilConnected)))
 
-(defn- leader? [^TestingZooKeeperServer server]
-  (= "leading" (.getServerState (.getQuorumPeer server))))
+(defn- leader? [^InstanceSpec server]
+  (.contains (FourLetterWordMain/send4LetterWord "127.0.0.1" (.getPort server) "srvr") "Mode: leader"))
 
 (defn- open-clients
   "Returns the clients, the leader's first."
   [dir]
   (let [ports   (map #(parse-long (re-find #"\d+$" %)) (harness/free-addresses 9))
-        cluster (doto (TestingCluster. ^Collection (mapv (partial server dir) [1 2 3] (partition 3 ports)))
-                  (.start))]
-    (while (not-any? leader? (.getServers cluster))
-      (Thread/sleep 50))
-    (mapv #(connect (.getInstanceSpec ^TestingZooKeeperServer %))
-          (sort-by (complement leader?) (.getServers cluster)))))
+        servers (mapv (partial server dir) [1 2 3] (partition 3 ports))]
+    (.start (TestingCluster. ^Collection servers))
+    (let [clients (zipmap servers (map connect servers))]
+      (mapv clients (sort-by (complement leader?) servers)))))
 
 (defn- on ^CuratorFramework [clients i]
   (nth clients (mod i 3)))
