@@ -53,9 +53,9 @@
       (harness/ask! (peek @members) {:op :start, :dir (str (io/file dir system))} answer-seconds))
     (println "Warming up")
     (doseq [workload (distinct (map first --only)), system @members]
-      (measure! system workload 24 (if --quick 500 5000)))
+      (measure! system workload 48 (if --quick 500 8000)))
     (into []
-          (mapcat (partial round! @members --only (cond --seconds (* 1000 --seconds), --quick 500, :else 1200)))
+          (mapcat (partial round! @members --only (cond --seconds (* 1000 --seconds), --quick 500, :else 1000)))
           (range 1 (inc (or --rounds (if --quick 1 4)))))))
 
 (defn -main [& args]
