@@ -7,9 +7,16 @@ import clojure.lang.IPersistentMap;
 import clojure.lang.IPersistentVector;
 import clojure.lang.Keyword;
 import clojure.lang.PersistentArrayMap;
+import clojure.lang.RT;
 import clojure.lang.Util;
 import java.io.Closeable;
+import java.time.Duration;
+import java.util.Iterator;
+import java.util.List;
+import java.util.Locale;
 import java.util.Map;
+import java.util.Optional;
+import java.util.OptionalLong;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
@@ -77,6 +84,47 @@ final class Clj {
 
     static long numberOr(Object map, String name, long absent) {
         return get(map, name) == null ? absent : number(map, name);
+    }
+
+    static OptionalLong optionalNumber(Object map, String name) {
+        return map == null || get(map, name) == null ? OptionalLong.empty() : OptionalLong.of(number(map, name));
+    }
+
+    static Optional<Duration> duration(Object map, String name) {
+        return optionalNumber(map, name).stream().mapToObj(Duration::ofMillis).findAny();
+    }
+
+    /** Looks up a keyword value and returns the enum constant of the same name. */
+    static <E extends Enum<E>> E constant(Object map, String name, Class<E> type) {
+        return Enum.valueOf(type, required(map, name, Keyword.class).getName().toUpperCase(Locale.ROOT));
+    }
+
+    static <T> List<T> list(Object items, Function<Object, T> convert) {
+        return ((List<?>) items).stream().map(convert).toList();
+    }
+
+    /** Converts the elements of a Clojure collection lazily, translating failures like {@link #call}. */
+    static <T> Iterator<T> iterator(Object items, Function<Object, T> convert) {
+        Iterator<?> inner = call(() -> RT.iter(items));
+        return new Iterator<>() {
+            @Override
+            public boolean hasNext() {
+                return call(inner::hasNext);
+            }
+
+            @Override
+            public T next() {
+                return convert.apply(call(inner::next));
+            }
+        };
+    }
+
+    /** The payload of a listed job, schedule or dead letter. */
+    static Object payload(Object map, String name) {
+        if (get(map, "undecodable") != null) {
+            throw QuorateException.undecodable(text(map, "undecodable"));
+        }
+        return get(map, name);
     }
 
     static boolean truth(Object map, String name) {

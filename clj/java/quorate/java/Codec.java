@@ -85,6 +85,19 @@ public interface Codec<T> {
     }
 
     /**
+     * Stores values as their {@code toString}, for types that can parse it: {@code Codec.parsing(LocalDate::parse)} or
+     * {@code Codec.parsing(URI::create)}.
+     *
+     * @param parse the inverse of {@code toString}
+     * @param <T> the type of the values
+     * @return the codec
+     */
+    static <T> Codec<T> parsing(Function<String, T> parse) {
+        Args.given(parse, "parse");
+        return text().as(parse, Object::toString);
+    }
+
+    /**
      * Stores integers as decimal digits.
      *
      * @return the codec

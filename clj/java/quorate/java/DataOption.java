@@ -1,6 +1,7 @@
 package quorate.java;
 
 import java.time.Duration;
+import java.time.Instant;
 
 /** An option of a shared value, map or set. */
 public final class DataOption extends Option {
@@ -37,5 +38,26 @@ public final class DataOption extends Option {
     public static DataOption timeout(Duration time) {
         Args.given(time, "time");
         return new DataOption("timeout", "timeout-ms", Args.requestMillis(time));
+    }
+
+    /**
+     * Deletes the entry at a wall-clock time. Unlike a TTL, an outage does not postpone it.
+     *
+     * @param time compared with the leader's clock
+     * @return the option
+     */
+    public static DataOption expiresAt(Instant time) {
+        Args.given(time, "time");
+        return new DataOption("expiresAt", "expires-at", time);
+    }
+
+    /**
+     * Keeps the expiry of an existing entry, which a write otherwise replaces. The other expiry options then apply only
+     * to a new entry.
+     *
+     * @return the option
+     */
+    public static DataOption keepTtl() {
+        return new DataOption("keepTtl", "keep-ttl?", true);
     }
 }

@@ -16,7 +16,7 @@ import java.util.function.Function;
 public record DeadLetter<T>(T job, String reason, int attempts, String id) {
     static <T> DeadLetter<T> of(Object letter, Function<Object, T> read) {
         return new DeadLetter<>(
-                read.apply(Clj.get(letter, "job")),
+                read.apply(Clj.payload(letter, "job")),
                 Clj.text(letter, "reason"),
                 (int) Clj.numberOr(letter, "attempts", 0),
                 Clj.text(letter, "id"));

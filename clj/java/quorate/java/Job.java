@@ -19,6 +19,8 @@ public final class Job<T> implements AutoCloseable {
     private static final IFn DONE = Clj.function("quorate.queues", "done!");
     private static final IFn RETRY = Clj.function("quorate.queues", "retry!");
     private static final IFn DEAD = Clj.function("quorate.queues", "dead!");
+    private static final IFn RELEASE = Clj.function("quorate.queues", "release!");
+    private static final IFn HELD = Clj.function("quorate.queues", "held?");
 
     private final Object inner;
     private final Function<Object, T> read;
@@ -44,6 +46,24 @@ public final class Job<T> implements AutoCloseable {
      */
     public String id() {
         return Clj.text(inner, "id");
+    }
+
+    /**
+     * Returns the id in the form that {@link JobQueue#job} and {@link JobQueue#cancel} accept.
+     *
+     * @return never null
+     */
+    public JobId jobId() {
+        return new JobId(Clj.get(inner, "id"));
+    }
+
+    /**
+     * Tests whether this process still holds the job.
+     *
+     * @return false if it is finished or the claim may have been lost
+     */
+    public boolean held() {
+        return (boolean) Clj.call(() -> HELD.invoke(inner));
     }
 
     /**
@@ -95,7 +115,16 @@ public final class Job<T> implements AutoCloseable {
         return Clj.then(() -> DEAD.invoke(inner, reason), ended -> null);
     }
 
-    /** Returns the job to the queue, unless it is finished. */
+    /**
+     * Requeues the job without counting this attempt.
+     *
+     * @return a future that completes on commit
+     */
+    public CompletableFuture<Void> release() {
+        return Clj.then(() -> RELEASE.invoke(inner), ended -> null);
+    }
+
+    /** Returns the job to the queue, unless it is finished. The attempt counts; see {@link #release}. */
     @Override
     public void close() {
         Clj.close(inner);

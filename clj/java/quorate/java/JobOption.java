@@ -1,6 +1,7 @@
 package quorate.java;
 
 import java.time.Duration;
+import java.time.Instant;
 
 /** An option of {@link JobQueue#put}. */
 public final class JobOption extends Option {
@@ -28,5 +29,36 @@ public final class JobOption extends Option {
     public static JobOption id(String id) {
         Args.given(id, "id");
         return new JobOption("id", "id", id);
+    }
+
+    /**
+     * Makes the job due at a wall-clock time. Unlike a delay, an outage does not postpone it.
+     *
+     * @param time a time in the past means now
+     * @return the option
+     */
+    public static JobOption at(Instant time) {
+        Args.given(time, "time");
+        return new JobOption("at", "at", time);
+    }
+
+    /**
+     * Replaces a waiting job with the same {@link #id}. A job that a worker holds is not replaced.
+     *
+     * @return the option
+     */
+    public static JobOption replace() {
+        return new JobOption("replace", "replace?", true);
+    }
+
+    /**
+     * Fences the put: it fails with {@link QuorateException.Reason#LOST} unless the lock is still held.
+     *
+     * @param grant the lock
+     * @return the option
+     */
+    public static JobOption whileHeld(Grant grant) {
+        Args.given(grant, "grant");
+        return new JobOption("whileHeld", "while", grant.inner());
     }
 }

@@ -2,8 +2,14 @@ package quorate.java;
 
 import clojure.lang.IDeref;
 import clojure.lang.IFn;
+import clojure.lang.IPersistentMap;
 import java.time.Duration;
+import java.time.Instant;
+import java.util.List;
+import java.util.Locale;
+import java.util.Objects;
 import java.util.Optional;
+import java.util.OptionalLong;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Function;
 
@@ -25,6 +31,22 @@ public final class JobQueue<T> {
     private static final IFn PUT = Clj.function("quorate.queues", "put!");
     private static final IFn TAKE = Clj.function("quorate.queues", "take!");
     private static final IFn WORK = Clj.function("quorate.queues", "work!");
+    private static final IFn OFFER = Clj.function("quorate.queues", "offer!");
+    private static final IFn JOBS = Clj.function("quorate.queues", "jobs");
+    private static final IFn JOB = Clj.function("quorate.queues", "job");
+    private static final IFn CANCEL = Clj.function("quorate.queues", "cancel!");
+    private static final IFn RESCHEDULE = Clj.function("quorate.queues", "reschedule!");
+    private static final IFn PURGE = Clj.function("quorate.queues", "purge!");
+    private static final IFn DEAD_LETTERS = Clj.function("quorate.queues", "dead-letters");
+    private static final IFn RETRY_DEAD = Clj.function("quorate.queues", "retry-dead!");
+    private static final IFn PURGE_DEAD = Clj.function("quorate.queues", "purge-dead!");
+    private static final IFn SCHEDULE = Clj.function("quorate.queues", "schedule!");
+    private static final IFn UNSCHEDULE = Clj.function("quorate.queues", "unschedule!");
+    private static final IFn SCHEDULES = Clj.function("quorate.queues", "schedules");
+    private static final IFn CONFIGURE = Clj.function("quorate.queues", "configure!");
+    private static final IFn OPTIONS = Clj.function("quorate.queues", "options");
+    private static final IFn EXISTS = Clj.function("quorate.queues", "exists?");
+    private static final IFn DELETE = Clj.function("quorate.queues", "delete!");
 
     /**
      * Queue statistics from the local replica.
@@ -36,36 +58,73 @@ public final class JobQueue<T> {
      */
     public record State(long jobs, long bytes, long held, long dead) {}
 
-    private final Object store;
-    private final Object name;
+    /**
+     * A queue's stored options.
+     *
+     * @param attempts the attempts before a job is dead-lettered
+     * @param retryAfter the initial retry backoff
+     * @param limit the maximum number of unfinished jobs
+     * @param limitBytes their maximum total size
+     * @param deadLettersTo the name passed to {@link QueueOption#deadLettersTo}
+     */
+    public record Options(
+            long attempts,
+            Duration retryAfter,
+            OptionalLong limit,
+            OptionalLong limitBytes,
+            Optional<String> deadLettersTo) {
+        static Options of(Object options) {
+            Object limit = Clj.get(options, "limit");
+            Object dead = Clj.get(options, "dead");
+            return new Options(
+                    Clj.number(options, "attempts"),
+                    Duration.ofMillis(Clj.number(options, "retry-ms")),
+                    Clj.optionalNumber(limit, "count"),
+                    Clj.optionalNumber(limit, "bytes"),
+                    dead instanceof String name ? Optional.of(name) : Optional.empty());
+        }
+    }
+
     private final Object queue;
     private final Function<T, Object> write;
     private final Function<Object, T> read;
 
-    private JobQueue(
-            Object store, Object name, Function<T, Object> write, Function<Object, T> read, QueueOption... options) {
-        this.store = store;
-        this.name = name;
-        this.queue = Clj.call(() -> QUEUE.invoke(store, name, Option.map(options)));
+    private JobQueue(Object queue, Function<T, Object> write, Function<Object, T> read) {
+        this.queue = queue;
         this.write = write;
         this.read = read;
     }
 
     static <T> JobQueue<T> open(Object store, String name, Codec<T> codec, QueueOption... options) {
-        return new JobQueue<>(store, name, job -> Bytes.write(codec, job), job -> Bytes.read(codec, job), options);
+        Option.refuse(options, "pass it to configure", "unlimited", "defaultDeadLetters");
+        Object queue = Clj.call(() -> QUEUE.invoke(store, name, Option.map(options)));
+        return new JobQueue<>(queue, job -> Bytes.write(codec, job), job -> Bytes.read(codec, job));
     }
 
     /**
      * Appends a job.
      *
      * @param value the payload
-     * @param options a delay or an id
+     * @param options such as a due time or an id
      * @return the job's id, once committed; null in a transaction, see {@link KvStore#atomically}
      */
     public CompletableFuture<String> put(T value, JobOption... options) {
         Args.given(value, "value");
         Args.given(options, "options");
         return Clj.then(() -> PUT.invoke(queue, write.apply(value), Option.map(options)), Object::toString);
+    }
+
+    /**
+     * Like {@link #put}, but also reports whether a job with the same id existed.
+     *
+     * @param value the payload
+     * @param options such as a due time or an id
+     * @return the result, once committed; null in a transaction
+     */
+    public CompletableFuture<Offer> offer(T value, JobOption... options) {
+        Args.given(value, "value");
+        Args.given(options, "options");
+        return Clj.then(() -> OFFER.invoke(queue, write.apply(value), Option.map(options)), Offer::of);
     }
 
     /**
@@ -95,33 +154,208 @@ public final class JobQueue<T> {
 
     /**
      * Processes jobs in the background. A job is acknowledged when the worker returns. If the worker throws, the job is
-     * retried and eventually dead-lettered.
+     * retried and eventually dead-lettered. A worker that loses its job is interrupted.
      *
      * @param threads the number of concurrent jobs
      * @param worker processes a job; it may acknowledge the job itself inside {@link KvStore#atomically}
      * @return a handle whose {@code close} stops taking jobs and waits for running ones; after ten seconds they are
-     *     interrupted and requeued
+     *     interrupted and requeued without counting the attempt
      */
     public Registration work(int threads, Action<Job<T>> worker) {
+        return work(threads, worker, new WorkOption[0]);
+    }
+
+    /**
+     * Like {@link #work(int, Action)}, with options.
+     *
+     * @param threads the number of concurrent jobs
+     * @param worker processes a job
+     * @param options a time limit for each job, and the grace period for closing
+     * @return a handle that stops the workers; closing the store also does
+     */
+    public Registration work(int threads, Action<Job<T>> worker, WorkOption... options) {
         Args.given(worker, "worker");
-        Object workers = Clj.call(() -> WORK.invoke(
-                queue,
-                Clj.<Job<T>>action(job -> new Job<>(job, read), worker),
-                Clj.map("threads", Args.atLeast(1, threads, "threads"))));
+        Args.given(options, "options");
+        IPersistentMap all = Clj.with(
+                Objects.requireNonNullElseGet(Option.map(options), Clj::map),
+                "threads",
+                Args.atLeast(1, threads, "threads"));
+        Object workers = Clj.call(() -> WORK.invoke(queue, Clj.action(job -> new Job<>(job, read), worker), all));
         return () -> Clj.close(workers);
     }
 
     /**
-     * Returns the dead-letter queue.
+     * Returns the dead-letter queue. To inspect payloads that the codec rejects, open this queue with
+     * {@link Codec#bytes}.
      *
      * @return an ordinary queue
      */
     public JobQueue<DeadLetter<T>> deadLetters() {
         return new JobQueue<>(
-                store,
-                Clj.vector(name, Clj.key("dead")),
+                Clj.call(() -> DEAD_LETTERS.invoke(queue)),
                 letter -> letter.written(write),
                 letter -> DeadLetter.of(letter, read));
+    }
+
+    /**
+     * Requeues the jobs of all this queue's dead letters, with their attempts reset. A letter stays if it is held, or
+     * if its job's id is in use again.
+     *
+     * @return how many were requeued
+     */
+    public CompletableFuture<Long> retryDead() {
+        Transactions.outside("retryDead");
+        return Clj.then(() -> RETRY_DEAD.invoke(queue), Number::longValue);
+    }
+
+    /**
+     * Requeues the job of one dead letter.
+     *
+     * @param letter the letter's own id, from listing {@link #deadLetters}
+     * @return whether the job was requeued
+     */
+    public CompletableFuture<Boolean> retryDead(JobId letter) {
+        Args.given(letter, "letter");
+        Transactions.outside("retryDead");
+        return Clj.then(() -> RETRY_DEAD.invoke(queue, letter.inner), (Number n) -> n.longValue() > 0);
+    }
+
+    /**
+     * Removes this queue's dead letters. In a shared dead-letter queue, those of other queues stay.
+     *
+     * @return how many were removed
+     */
+    public CompletableFuture<Long> purgeDead() {
+        Transactions.outside("purgeDead");
+        return Clj.then(() -> PURGE_DEAD.invoke(queue), Number::longValue);
+    }
+
+    /**
+     * Lists jobs without claiming them. Blocks.
+     *
+     * @param after null for the first page, then {@link JobPage#next}
+     * @param limit the maximum page size, at least 1
+     * @return the page
+     */
+    public JobPage<T> jobs(String after, int limit) {
+        return page(null, after, limit);
+    }
+
+    /**
+     * Lists the jobs in one state. Blocks.
+     *
+     * @param state the state
+     * @param after null for the first page, then {@link JobPage#next}
+     * @param limit the maximum page size, at least 1
+     * @return the page
+     */
+    public JobPage<T> jobs(JobInfo.State state, String after, int limit) {
+        Args.given(state, "state");
+        return page(Clj.key(state.name().toLowerCase(Locale.ROOT)), after, limit);
+    }
+
+    private JobPage<T> page(Object state, String after, int limit) {
+        Object page = Clj.call(() ->
+                JOBS.invoke(queue, Clj.map("state", state, "after", after, "limit", Args.atLeast(1, limit, "limit"))));
+        return new JobPage<>(Clj.list(Clj.get(page, "jobs"), job -> new JobInfo<>(job, read)), Clj.text(page, "next"));
+    }
+
+    /**
+     * Looks up a job without claiming it. Blocks.
+     *
+     * @param id the job's id
+     * @return empty if it is finished or never existed
+     */
+    public Optional<JobInfo<T>> job(JobId id) {
+        Args.given(id, "id");
+        return Optional.ofNullable(Clj.call(() -> JOB.invoke(queue, id.inner))).map(job -> new JobInfo<>(job, read));
+    }
+
+    /**
+     * Removes a job. A worker that holds it can no longer finish it.
+     *
+     * @param id the job's id
+     * @return whether it existed; null in a transaction
+     */
+    public CompletableFuture<Boolean> cancel(JobId id) {
+        Args.given(id, "id");
+        return Clj.then(() -> CANCEL.invoke(queue, id.inner), Boolean.class::cast);
+    }
+
+    /**
+     * Makes a waiting job due after a delay.
+     *
+     * @param id the job's id
+     * @param delay counted from now; must not be negative
+     * @return false if the job is held or does not exist; null in a transaction
+     */
+    public CompletableFuture<Boolean> reschedule(JobId id, Duration delay) {
+        Args.given(delay, "delay");
+        return reschedule(id, JobOption.delay(delay));
+    }
+
+    /**
+     * Makes a waiting job due at a wall-clock time.
+     *
+     * @param id the job's id
+     * @param time a time in the past means now
+     * @return false if the job is held or does not exist; null in a transaction
+     */
+    public CompletableFuture<Boolean> reschedule(JobId id, Instant time) {
+        return reschedule(id, JobOption.at(time));
+    }
+
+    private CompletableFuture<Boolean> reschedule(JobId id, JobOption due) {
+        Args.given(id, "id");
+        return Clj.then(() -> RESCHEDULE.invoke(queue, id.inner, Option.map(due)), Boolean.class::cast);
+    }
+
+    /**
+     * Removes all ready and delayed jobs.
+     *
+     * @return how many were removed
+     */
+    public CompletableFuture<Long> purge() {
+        Transactions.outside("purge");
+        return Clj.then(() -> PURGE.invoke(queue), Number::longValue);
+    }
+
+    /**
+     * Creates or replaces a recurring job, which the cluster enqueues once per tick. Missed ticks collapse into one
+     * job. Idempotent, so every process can call it at startup.
+     *
+     * @param id identifies the schedule in this queue
+     * @param value the payload of each job
+     * @param recurrence the ticks
+     * @return the next tick, once committed; null in a transaction
+     */
+    public CompletableFuture<Instant> schedule(String id, T value, Recurrence recurrence) {
+        Args.given(id, "id");
+        Args.given(value, "value");
+        Args.given(recurrence, "recurrence");
+        return Clj.then(
+                () -> SCHEDULE.invoke(queue, id, write.apply(value), Schedule.options(recurrence)),
+                Instant.class::cast);
+    }
+
+    /**
+     * Deletes a recurring job. Jobs that it has already enqueued stay.
+     *
+     * @param id the schedule's id
+     * @return whether it existed; null in a transaction
+     */
+    public CompletableFuture<Boolean> unschedule(String id) {
+        Args.given(id, "id");
+        return Clj.then(() -> UNSCHEDULE.invoke(queue, id), Boolean.class::cast);
+    }
+
+    /**
+     * Lists the recurring jobs, waiting for a quorum.
+     *
+     * @return the schedules, ordered by id
+     */
+    public List<Schedule<T>> schedules() {
+        return Clj.list(Clj.call(() -> SCHEDULES.invoke(queue)), schedule -> new Schedule<>(schedule, read));
     }
 
     /**
@@ -136,5 +370,47 @@ public final class JobQueue<T> {
                 Clj.number(state, "bytes"),
                 Clj.number(state, "held"),
                 Clj.number(state, "dead"));
+    }
+
+    /**
+     * Changes the stored options for all processes, creating the queue if necessary.
+     *
+     * @param changes the options to set; the others stay as they are
+     * @return the new options, once committed
+     */
+    public CompletableFuture<Options> configure(QueueOption... changes) {
+        Args.given(changes, "changes");
+        Transactions.outside("configure");
+        Option.refuse(changes, "it belongs to a handle, so pass it when opening the queue", "timeout");
+        return Clj.then(() -> CONFIGURE.invoke(queue, Option.map(changes)), Options::of);
+    }
+
+    /**
+     * Reads the stored options, waiting for a quorum.
+     *
+     * @return the options in effect
+     */
+    public Options options() {
+        return Options.of(Clj.call(() -> OPTIONS.invoke(queue)));
+    }
+
+    /**
+     * Tests whether the queue exists, waiting for a quorum.
+     *
+     * @return false until it is first written or configured, and after it is deleted
+     */
+    public boolean exists() {
+        return (boolean) Clj.call(() -> EXISTS.invoke(queue));
+    }
+
+    /**
+     * Deletes the queue with its jobs, schedules, options and default dead-letter queue. A later write creates it
+     * again.
+     *
+     * @return whether it existed
+     */
+    public CompletableFuture<Boolean> delete() {
+        Transactions.outside("delete");
+        return Clj.then(() -> DELETE.invoke(queue), Boolean.class::cast);
     }
 }

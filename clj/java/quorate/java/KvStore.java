@@ -7,6 +7,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.OptionalLong;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
@@ -33,6 +34,8 @@ public final class KvStore implements AutoCloseable {
     private static final IFn PARTITIONS = Clj.function("quorate.kv", "partitions");
     private static final IFn MOVE = Clj.function("quorate.kv", "move!");
     private static final IFn STATUS = Clj.function("quorate.raft", "status");
+    private static final IFn ADD = Clj.function("quorate.kv", "add!");
+    private static final IFn TTL = Clj.function("quorate.kv", "ttl");
 
     /** Configures a store. */
     public static final class Builder extends ServerOptions<KvStore, Builder> {
@@ -152,12 +155,36 @@ public final class KvStore implements AutoCloseable {
         Args.given(key, "key");
         Args.given(options, "options");
         Transactions.outside("KvStore.delete");
-        IPersistentMap conditions = Option.map(options);
-        if (conditions != null
-                && (conditions.containsKey(Clj.key("ttl-ms")) || conditions.containsKey(Clj.key("while-alive?")))) {
-            throw QuorateException.invalid("A delete has no lifetime; expiresAfter and whileOpen apply only to put.");
-        }
-        return Clj.then(() -> DELETE.invoke(store, key, conditions), Written::of);
+        Option.refuse(options, "a delete has no lifetime", "expiresAfter", "expiresAt", "whileOpen", "keepTtl");
+        return Clj.then(() -> DELETE.invoke(store, key, Option.map(options)), Written::of);
+    }
+
+    /**
+     * Adds to a counter without opening it. With {@link PutOption#expiresAfter} and {@link PutOption#keepTtl}, it
+     * counts within a fixed window, as a rate limiter does.
+     *
+     * @param key the key; an absent key counts as 0
+     * @param n may be negative
+     * @param options conditions and expiry
+     * @return the sum once committed, or empty if a condition did not hold
+     */
+    public CompletableFuture<OptionalLong> add(String key, long n, PutOption... options) {
+        Args.given(key, "key");
+        Args.given(options, "options");
+        Transactions.outside("KvStore.add");
+        return Clj.then(() -> ADD.invoke(store, key, n, Option.map(options)), sum -> Clj.optionalNumber(sum, "value"));
+    }
+
+    /**
+     * Reads a key's expiry linearizably.
+     *
+     * @param key the key
+     * @return empty if there is no such key
+     */
+    public CompletableFuture<Optional<Expiry>> ttl(String key) {
+        Args.given(key, "key");
+        Transactions.outside("KvStore.ttl");
+        return Clj.then(() -> TTL.invoke(store, key), found -> Optional.ofNullable(found).map(Expiry::of));
     }
 
     /**
@@ -304,8 +331,20 @@ public final class KvStore implements AutoCloseable {
      * @return the number, kept up to date
      */
     public SharedCounter counter(String key) {
+        return counter(key, new DataOption[0]);
+    }
+
+    /**
+     * Opens a shared counter with options.
+     *
+     * @param key the key that stores it
+     * @param options expiry and timeout
+     * @return the number, kept up to date
+     */
+    public SharedCounter counter(String key, DataOption... options) {
         Args.given(key, "key");
-        return SharedCounter.open(store, key);
+        Args.given(options, "options");
+        return SharedCounter.open(store, key, options);
     }
 
     /**
@@ -368,7 +407,7 @@ public final class KvStore implements AutoCloseable {
 
     /**
      * Registers this process and lists all live registered processes by server name. A process disappears when it
-     * closes its store or its session times out.
+     * closes the view or its store, or its session times out.
      *
      * @param note visible to other processes; may be null
      * @return a view that can be watched for arrivals and departures
@@ -381,7 +420,7 @@ public final class KvStore implements AutoCloseable {
 
     /**
      * Returns a distributed lock, which is released if its holder dies. Prefer {@link #acquire}, which supports
-     * fencing.
+     * fencing. It is reentrant by name: the holding thread can lock and unlock it through any object from this store.
      *
      * @param name identifies the lock across the cluster
      * @return a lock without support for conditions. Use {@link Lock#tryLock(long, TimeUnit)}, since no lock is granted
@@ -422,7 +461,7 @@ public final class KvStore implements AutoCloseable {
     }
 
     /**
-     * Observes the holder of a role or lock.
+     * Observes the holder of a role or lock. Blocks until the current holder is known.
      *
      * @param name the name of the role or lock
      * @return a view that is empty while there is no holder; close it after use
@@ -439,7 +478,7 @@ public final class KvStore implements AutoCloseable {
      *
      * @param name identifies the queue across the cluster
      * @param codec encodes and decodes values
-     * @param options limits and retries; must be the same in all processes
+     * @param options merged into the stored options; without any, opening adopts those and creates nothing
      * @param <T> the type of the jobs
      * @return the queue
      */
@@ -455,7 +494,7 @@ public final class KvStore implements AutoCloseable {
      *
      * @param name identifies the log across the cluster
      * @param codec encodes and decodes values
-     * @param options retention; must be the same in all processes
+     * @param options merged into the stored options; without any, opening adopts those and creates nothing
      * @param <T> the type of the entries
      * @return the log
      */
@@ -494,6 +533,15 @@ public final class KvStore implements AutoCloseable {
     }
 
     // The server.
+
+    /**
+     * Gives access to listings of queues, logs, locks and shared data.
+     *
+     * @return the catalog, which needs no closing
+     */
+    public Catalog catalog() {
+        return new Catalog(store);
+    }
 
     /**
      * Returns this server's view of itself and the cluster.

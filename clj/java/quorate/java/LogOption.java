@@ -2,7 +2,10 @@ package quorate.java;
 
 import java.time.Duration;
 
-/** An option of a shared log. Use the same options in all processes. */
+/**
+ * An option of a shared log. All but {@link #timeout} are stored with the log and apply to every process. The limits
+ * form one setting, as do the retention options: passing one replaces the others.
+ */
 public final class LogOption extends Option {
     private LogOption(String method, String name, Object value) {
         super(method, name, value);
@@ -69,5 +72,23 @@ public final class LogOption extends Option {
     public static LogOption timeout(Duration time) {
         Args.given(time, "time");
         return new LogOption("timeout", "timeout-ms", Args.requestMillis(time));
+    }
+
+    /**
+     * Removes the limits. Only for {@link SharedLog#configure}.
+     *
+     * @return the option
+     */
+    public static LogOption unlimited() {
+        return new LogOption("unlimited", "limit", null);
+    }
+
+    /**
+     * Restores the default retention. Only for {@link SharedLog#configure}.
+     *
+     * @return the option
+     */
+    public static LogOption keepUntilSeen() {
+        return new LogOption("keepUntilSeen", "keep", null);
     }
 }

@@ -3,25 +3,28 @@ package quorate.java;
 import clojure.lang.IFn;
 import java.util.Iterator;
 import java.util.concurrent.CompletableFuture;
+import java.util.function.Consumer;
+import java.util.function.Supplier;
 
 /**
  * A log reader with a durable offset. Not thread-safe. See {@link SharedLog#reader}.
  *
  * <pre>{@code
  * try (LogReader<String> billing = events.reader("billing")) {
- *     for (String event : billing) {
- *         bill(event);
- *     }
+ *     billing.forEach(event -> bill(event));
  * }
  * }</pre>
  *
- * <p>The loop blocks for new entries until the reader or store is closed. An entry counts as consumed when the next is
- * requested. The offset is committed every 100 ms and on close, so recent entries may be redelivered after a crash.
+ * <p>The loop blocks for new entries until the reader or store is closed. Consumed entries are committed every 100 ms
+ * and on close, so recent ones may be redelivered after a crash; see also {@link ReaderOption#manualCommit}.
  *
  * @param <T> the type of the entries
  */
 public final class LogReader<T> implements Iterable<T>, AutoCloseable {
     private static final IFn SEEN = Clj.function("quorate.queues", "seen!");
+    private static final IFn SKIP = Clj.function("quorate.queues", "skip!");
+    private static final IFn HELD = Clj.function("quorate.queues", "held?");
+    private static final IFn FAILED = Clj.function("quorate.impl.queues.reader", "failed!");
 
     private final Object reader;
     private final Codec<T> codec;
@@ -32,25 +35,78 @@ public final class LogReader<T> implements Iterable<T>, AutoCloseable {
     }
 
     /**
+     * Handles entries until the reader or store is closed. If the handler or the codec throws, the exception
+     * propagates, and that entry is redelivered until you {@link #skip} it.
+     *
+     * @param handler an entry is consumed when this returns
+     */
+    @Override
+    public void forEach(Consumer<? super T> handler) {
+        Args.given(handler, "handler");
+        Clj.call(() -> {
+            ((Iterable<?>) reader).forEach(entry -> handler.accept(Bytes.read(codec, entry)));
+            return null;
+        });
+    }
+
+    /**
      * Iterates over unconsumed entries. If retention removed some, it fails once with
      * {@link QuorateException.Reason#TRIMMED} and then continues with the next.
+     *
+     * <p>An iterator cannot see exceptions in the loop's body, so an entry counts as consumed when the next is
+     * requested, even by a new iterator. To retry failures, use {@link #forEach} or {@link ReaderOption#manualCommit}.
      *
      * @return a blocking iterator
      */
     @Override
     public Iterator<T> iterator() {
-        Iterator<?> entries = Clj.call(((Iterable<?>) reader)::iterator);
+        Iterator<T> entries = Clj.iterator(reader, entry -> redeliveredOnFailure(() -> Bytes.read(codec, entry)));
         return new Iterator<>() {
             @Override
             public boolean hasNext() {
-                return Clj.call(entries::hasNext);
+                return entries.hasNext();
             }
 
             @Override
             public T next() {
-                return Bytes.read(codec, Clj.call(entries::next));
+                return entries.next();
+            }
+
+            @Override
+            public void forEachRemaining(Consumer<? super T> handler) {
+                entries.forEachRemaining(entry -> redeliveredOnFailure(() -> {
+                    handler.accept(entry);
+                    return entry;
+                }));
             }
         };
+    }
+
+    private T redeliveredOnFailure(Supplier<T> step) {
+        try {
+            return step.get();
+        } catch (Throwable failure) {
+            FAILED.invoke(reader);
+            throw failure;
+        }
+    }
+
+    /**
+     * Skips the entry that was delivered last, typically because its handler or the codec threw.
+     *
+     * @return whether there was an unconsumed entry; fails like {@link #seen}
+     */
+    public CompletableFuture<Boolean> skip() {
+        return Clj.then(() -> SKIP.invoke(reader), Boolean.class::cast);
+    }
+
+    /**
+     * Tests whether this is the active reader with its name.
+     *
+     * @return false before it first reads, while it stands by, and after it is closed
+     */
+    public boolean held() {
+        return (boolean) Clj.call(() -> HELD.invoke(reader));
     }
 
     /**

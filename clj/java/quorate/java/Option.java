@@ -5,12 +5,22 @@ import clojure.lang.IPersistentMap;
 import clojure.lang.Keyword;
 import java.util.Arrays;
 import java.util.List;
+import java.util.Objects;
 
 /** An entry of a Clojure options map. Each public subclass serves one group of calls. */
 abstract class Option {
     private static final IFn ASSOC_IN = Clj.function("clojure.core", "assoc-in");
     private static final List<List<String>> EXCLUSIVE = List.of(
-            List.of("ifAbsent", "ifExists"), List.of("ifAbsent", "ifRevision"), List.of("expiresAfter", "whileOpen"));
+            List.of("ifAbsent", "ifExists"),
+            List.of("ifAbsent", "ifRevision"),
+            List.of("expiresAfter", "whileOpen"),
+            List.of("expiresAt", "whileOpen"),
+            List.of("expiresAt", "expiresAfter"),
+            List.of("at", "delay"),
+            List.of("unlimited", "limit"),
+            List.of("unlimited", "limitBytes"),
+            List.of("keepUntilSeen", "keep"),
+            List.of("keepUntilSeen", "keepBytes"));
 
     private final String method;
     private final List<Keyword> path;
@@ -29,6 +39,16 @@ abstract class Option {
         this.value = value;
     }
 
+    /** Rejects the options that were made by one of the factory {@code methods}. */
+    static void refuse(Option[] options, String reason, String... methods) {
+        for (Option option : options) {
+            Args.given(option, "options");
+            if (List.of(methods).contains(option.method)) {
+                throw QuorateException.invalid("The option " + option.method + " does not apply here: " + reason + ".");
+            }
+        }
+    }
+
     /** The map for Clojure, which is null for no options. */
     static IPersistentMap map(Option... options) {
         IPersistentMap map = null;
@@ -36,7 +56,7 @@ abstract class Option {
             Option option = options[i];
             Args.given(option, "options");
             for (int j = 0; j < i; j++) {
-                if (options[j].path.equals(option.path) && !options[j].value.equals(option.value)) {
+                if (options[j].path.equals(option.path) && !Objects.equals(options[j].value, option.value)) {
                     throw QuorateException.invalid(
                             "The option " + option.method + " is given twice with different values; keep one.");
                 }

@@ -1,6 +1,7 @@
 package quorate.java;
 
 import java.time.Duration;
+import java.time.Instant;
 
 /** A condition or expiry for a write. */
 public final class PutOption extends Option {
@@ -65,5 +66,26 @@ public final class PutOption extends Option {
      */
     public static PutOption whileOpen() {
         return new PutOption("whileOpen", "while-alive?", true);
+    }
+
+    /**
+     * Deletes the key at a wall-clock time. Unlike a TTL, an outage does not postpone it.
+     *
+     * @param time compared with the leader's clock
+     * @return the option
+     */
+    public static PutOption expiresAt(Instant time) {
+        Args.given(time, "time");
+        return new PutOption("expiresAt", "expires-at", time);
+    }
+
+    /**
+     * Keeps the expiry of an existing key, which a write otherwise replaces. The other expiry options then apply only
+     * to a new key.
+     *
+     * @return the option
+     */
+    public static PutOption keepTtl() {
+        return new PutOption("keepTtl", "keep-ttl?", true);
     }
 }

@@ -2,7 +2,10 @@ package quorate.java;
 
 import java.time.Duration;
 
-/** An option of a queue. Use the same options in all processes. */
+/**
+ * An option of a queue. All but {@link #timeout} are stored with the queue and apply to every process. The limits form
+ * one setting: passing either replaces both.
+ */
 public final class QueueOption extends Option {
     private QueueOption(String method, String name, Object value) {
         super(method, name, value);
@@ -59,5 +62,34 @@ public final class QueueOption extends Option {
     public static QueueOption timeout(Duration time) {
         Args.given(time, "time");
         return new QueueOption("timeout", "timeout-ms", Args.requestMillis(time));
+    }
+
+    /**
+     * Removes the limits. Only for {@link JobQueue#configure}.
+     *
+     * @return the option
+     */
+    public static QueueOption unlimited() {
+        return new QueueOption("unlimited", "limit", null);
+    }
+
+    /**
+     * Sends dead letters to another queue, which several queues may share.
+     *
+     * @param queue its name
+     * @return the option
+     */
+    public static QueueOption deadLettersTo(String queue) {
+        Args.given(queue, "queue");
+        return new QueueOption("deadLettersTo", "dead", queue);
+    }
+
+    /**
+     * Undoes {@link #deadLettersTo}. Only for {@link JobQueue#configure}.
+     *
+     * @return the option
+     */
+    public static QueueOption defaultDeadLetters() {
+        return new QueueOption("defaultDeadLetters", "dead", null);
     }
 }

@@ -55,7 +55,11 @@ public final class QuorateException extends RuntimeException {
         /** The waiting thread was interrupted. The operation may still take effect. */
         INTERRUPTED,
         /** Anything else: see {@link QuorateException#code}, or the cause if your own function has thrown it. */
-        OTHER;
+        OTHER,
+        /** A stored value cannot be decoded. It can still be deleted or skipped. */
+        UNDECODABLE(":raft/undecodable"),
+        /** The session timed out and its ephemeral keys were deleted. Reported to {@link ServerOptions#onError}. */
+        SESSION_EXPIRED(":kv/session-expired");
 
         private final List<String> codes;
 
@@ -79,6 +83,9 @@ public final class QuorateException extends RuntimeException {
 
     /** The id of a write that timed out, or null. */
     private final String writeId;
+
+    /** The ephemeral keys that were lost, or null. */
+    private String[] lostKeys;
 
     private QuorateException(Reason reason, String code, String writeId, String message, Throwable cause) {
         super(message, cause);
@@ -111,6 +118,16 @@ public final class QuorateException extends RuntimeException {
                 Reason.OTHER, "", null, Objects.requireNonNullElse(failure.getMessage(), failure.toString()), failure);
     }
 
+    /** Converts the failure in a report to {@code :error-fn}. */
+    static QuorateException reported(Object report) {
+        QuorateException failure = of(Clj.get(report, "error"));
+        Object keys = Clj.get(report, "keys");
+        if (keys instanceof List<?> all) {
+            failure.lostKeys = all.stream().filter(String.class::isInstance).toArray(String[]::new);
+        }
+        return failure;
+    }
+
     /** The first cause that is not a Clojure wrapper, such as the exception from a user function. */
     private static Throwable behind(Throwable failure) {
         return failure instanceof ExceptionInfo ? behind(failure.getCause()) : failure;
@@ -118,6 +135,10 @@ public final class QuorateException extends RuntimeException {
 
     static QuorateException invalid(String message) {
         return new QuorateException(Reason.INVALID, ":raft/invalid", null, message, null);
+    }
+
+    static QuorateException undecodable(String message) {
+        return new QuorateException(Reason.UNDECODABLE, ":raft/undecodable", null, message, null);
     }
 
     static QuorateException lockTimeout(String message) {
@@ -148,6 +169,16 @@ public final class QuorateException extends RuntimeException {
      */
     public String code() {
         return code;
+    }
+
+    /**
+     * Lists the keys that a {@link Reason#SESSION_EXPIRED} deleted. Entries of maps and sets are not included, and a
+     * very long list is truncated.
+     *
+     * @return the keys; empty for other failures
+     */
+    public List<String> lostKeys() {
+        return lostKeys == null ? List.of() : List.of(lostKeys);
     }
 
     /** The id of a write that timed out; null if it had none yet, and for other failures. */

@@ -127,7 +127,8 @@ public abstract class ServerOptions<N, B extends ServerOptions<N, B>> {
 
     /**
      * Handles exceptions from background callbacks such as listeners and workers. The handler also receives a
-     * {@link QuorateException} with the reason {@code UNAVAILABLE} when key watches lose contact with the cluster.
+     * {@link QuorateException} with the reason {@code UNAVAILABLE} when key watches lose contact with the cluster,
+     * {@code SESSION_EXPIRED} when ephemeral keys are lost, and {@code LOST} when a worker or reader loses ownership.
      *
      * @param listener the handler; by default exceptions are only logged
      * @return this object
@@ -136,7 +137,7 @@ public abstract class ServerOptions<N, B extends ServerOptions<N, B>> {
         Args.given(listener, "listener");
         return set("error-fn", Clj.fn(report -> {
             Throwable error = Clj.get(report, "error");
-            listener.accept(error instanceof ExceptionInfo ? QuorateException.of(error) : error);
+            listener.accept(error instanceof ExceptionInfo ? QuorateException.reported(report) : error);
             return null;
         }));
     }

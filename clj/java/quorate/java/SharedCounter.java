@@ -25,8 +25,8 @@ public final class SharedCounter extends View<Long> {
                 "The counter's key holds a non-numeric value; set the counter first, or use another key.");
     }
 
-    static SharedCounter open(Object store, String key) {
-        return new SharedCounter(Clj.call(() -> ATOM.invoke(store, key)));
+    static SharedCounter open(Object store, String key, DataOption... options) {
+        return new SharedCounter(Clj.call(() -> ATOM.invoke(store, key, null, Option.map(options))));
     }
 
     /**
@@ -59,5 +59,14 @@ public final class SharedCounter extends View<Long> {
      */
     public CompletableFuture<Void> set(long n) {
         return send(Clj.fn(before -> n), done -> null);
+    }
+
+    /**
+     * Deletes the key, which makes the number 0.
+     *
+     * @return a future that completes on commit
+     */
+    public CompletableFuture<Void> delete() {
+        return deleted();
     }
 }

@@ -2,8 +2,11 @@ package quorate.java;
 
 import clojure.lang.IDeref;
 import clojure.lang.IFn;
+import java.time.Duration;
 import java.util.LinkedHashMap;
 import java.util.Map;
+import java.util.Optional;
+import java.util.OptionalLong;
 import java.util.concurrent.CompletableFuture;
 
 /**
@@ -16,6 +19,11 @@ public final class SharedLog<T> {
     private static final IFn APPEND = Clj.function("quorate.queues", "append!");
     private static final IFn READER = Clj.function("quorate.queues", "reader");
     private static final IFn FORGET = Clj.function("quorate.queues", "forget!");
+    private static final IFn READERS = Clj.function("quorate.queues", "readers");
+    private static final IFn CONFIGURE = Clj.function("quorate.queues", "configure!");
+    private static final IFn OPTIONS = Clj.function("quorate.queues", "options");
+    private static final IFn EXISTS = Clj.function("quorate.queues", "exists?");
+    private static final IFn DELETE = Clj.function("quorate.queues", "delete!");
 
     /**
      * Log statistics from the local replica.
@@ -27,6 +35,45 @@ public final class SharedLog<T> {
      */
     public record State(long entries, long bytes, long oldest, Map<String, Long> behind) {}
 
+    /**
+     * A reader's committed position.
+     *
+     * @param offset the committed offset, if any
+     * @param behind the number of retained entries after it
+     */
+    public record Position(OptionalLong offset, long behind) {
+        static Position of(Object reader) {
+            return new Position(Clj.optionalNumber(reader, "offset"), Clj.number(reader, "behind"));
+        }
+    }
+
+    /**
+     * A log's stored options.
+     *
+     * @param keepAge retention by age
+     * @param keepEntries retention by number of entries
+     * @param keepBytes retention by size
+     * @param limit the slowest reader's maximum lag in entries
+     * @param limitBytes the same in bytes
+     */
+    public record Options(
+            Optional<Duration> keepAge,
+            OptionalLong keepEntries,
+            OptionalLong keepBytes,
+            OptionalLong limit,
+            OptionalLong limitBytes) {
+        static Options of(Object options) {
+            Object keep = Clj.get(options, "keep");
+            Object limit = Clj.get(options, "limit");
+            return new Options(
+                    Clj.duration(keep, "ms"),
+                    Clj.optionalNumber(keep, "count"),
+                    Clj.optionalNumber(keep, "bytes"),
+                    Clj.optionalNumber(limit, "count"),
+                    Clj.optionalNumber(limit, "bytes"));
+        }
+    }
+
     private final Object log;
     private final Codec<T> codec;
 
@@ -36,6 +83,7 @@ public final class SharedLog<T> {
     }
 
     static <T> SharedLog<T> open(Object store, String name, Codec<T> codec, LogOption... options) {
+        Option.refuse(options, "pass it to configure", "unlimited", "keepUntilSeen");
         return new SharedLog<>(Clj.call(() -> LOG.invoke(store, name, Option.map(options))), codec);
     }
 
@@ -52,14 +100,27 @@ public final class SharedLog<T> {
     }
 
     /**
+     * Like {@link #append(Object)}, but fails with {@link QuorateException.Reason#LOST} unless a lock is still held.
+     *
+     * @param value the entry
+     * @param grant the lock
+     * @return its offset once committed, or null in a transaction
+     */
+    public CompletableFuture<Long> appendWhileHeld(T value, Grant grant) {
+        Args.given(value, "value");
+        Args.given(grant, "grant");
+        return Clj.then(
+                () -> APPEND.invoke(log, Bytes.write(codec, value), Clj.map("while", grant.inner())), Long.class::cast);
+    }
+
+    /**
      * Opens a reader at its committed offset. A new reader starts at the oldest retained entry.
      *
      * @param name the reader's name. Other readers with this name wait until this one is closed or its process dies
      * @return the reader, which the caller must close
      */
     public LogReader<T> reader(String name) {
-        Args.given(name, "name");
-        return reader(name, Clj.key("start"));
+        return reader(name, new ReaderOption[0]);
     }
 
     /**
@@ -69,8 +130,7 @@ public final class SharedLog<T> {
      * @return the reader, which the caller must close
      */
     public LogReader<T> readerFromNow(String name) {
-        Args.given(name, "name");
-        return reader(name, Clj.key("now"));
+        return reader(name, ReaderOption.fromNow());
     }
 
     /**
@@ -81,12 +141,32 @@ public final class SharedLog<T> {
      * @return the reader, which the caller must close
      */
     public LogReader<T> readerFrom(String name, long offset) {
-        Args.given(name, "name");
-        return reader(name, Args.atLeast(0, offset, "offset"));
+        return reader(name, ReaderOption.from(offset));
     }
 
-    private LogReader<T> reader(String name, Object from) {
-        return new LogReader<>(Clj.call(() -> READER.invoke(log, name, Clj.map("from", from))), codec);
+    /**
+     * Like {@link #reader(String)}, with options.
+     *
+     * @param name the name of the reader
+     * @param options where a new reader starts, and how it commits
+     * @return the reader, which the caller must close
+     */
+    public LogReader<T> reader(String name, ReaderOption... options) {
+        Args.given(name, "name");
+        Args.given(options, "options");
+        return new LogReader<>(Clj.call(() -> READER.invoke(log, name, Option.map(options))), codec);
+    }
+
+    /**
+     * Lists the readers from the local replica, whether or not they are open.
+     *
+     * @return their positions by name
+     */
+    public Map<String, Position> readers() {
+        Map<String, Position> positions = new LinkedHashMap<>();
+        ((Map<?, ?>) Clj.call(() -> READERS.invoke(log)))
+                .forEach((name, reader) -> positions.put(String.valueOf(name), Position.of(reader)));
+        return positions;
     }
 
     /**
@@ -112,5 +192,46 @@ public final class SharedLog<T> {
                 .forEach((name, reader) -> behind.put(name.toString(), Clj.number(reader, "behind")));
         return new State(
                 Clj.number(state, "count"), Clj.number(state, "bytes"), Clj.numberOr(state, "oldest", 0), behind);
+    }
+
+    /**
+     * Changes the stored options for all processes, creating the log if necessary.
+     *
+     * @param changes the options to set; the others stay as they are
+     * @return the new options, once committed
+     */
+    public CompletableFuture<Options> configure(LogOption... changes) {
+        Args.given(changes, "changes");
+        Transactions.outside("configure");
+        Option.refuse(changes, "it belongs to a handle, so pass it when opening the log", "timeout");
+        return Clj.then(() -> CONFIGURE.invoke(log, Option.map(changes)), Options::of);
+    }
+
+    /**
+     * Reads the stored options, waiting for a quorum.
+     *
+     * @return the options in effect
+     */
+    public Options options() {
+        return Options.of(Clj.call(() -> OPTIONS.invoke(log)));
+    }
+
+    /**
+     * Tests whether the log exists, waiting for a quorum.
+     *
+     * @return false until it is first written or configured, and after it is deleted
+     */
+    public boolean exists() {
+        return (boolean) Clj.call(() -> EXISTS.invoke(log));
+    }
+
+    /**
+     * Deletes the log with its entries, readers and options. A later write creates it again.
+     *
+     * @return whether it existed
+     */
+    public CompletableFuture<Boolean> delete() {
+        Transactions.outside("delete");
+        return Clj.then(() -> DELETE.invoke(log), Boolean.class::cast);
     }
 }

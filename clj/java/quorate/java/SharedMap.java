@@ -3,6 +3,7 @@ package quorate.java;
 import clojure.lang.AFn;
 import clojure.lang.IFn;
 import clojure.lang.IPersistentMap;
+import clojure.lang.RT;
 import java.time.Duration;
 import java.util.AbstractCollection;
 import java.util.AbstractMap;
@@ -48,6 +49,18 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
         return new SharedMap<>(Clj.call(() -> MAP.invoke(store, name, Option.map(options))), codec);
     }
 
+    /** A codec's exception propagates unchanged, so the key is attached as a suppressed exception. */
+    private static <V> V decode(Codec<V> codec, IPersistentMap entries, Object key) {
+        Object stored = Clj.call(() -> entries.valAt(key));
+        try {
+            return Bytes.read(codec, stored);
+        } catch (RuntimeException failure) {
+            failure.addSuppressed(QuorateException.undecodable(
+                    "The value of \"" + key + "\" cannot be decoded; fix the codec, or call keySet().remove(key)."));
+            throw failure;
+        }
+    }
+
     /** The entries at one moment. */
     private static final class Snapshot<V> extends AbstractMap<String, V> {
         private final IPersistentMap entries;
@@ -60,12 +73,33 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
 
         @Override
         public V get(Object key) {
-            return Bytes.read(codec, entries.valAt(key));
+            return decode(codec, entries, key);
         }
 
         @Override
         public boolean containsKey(Object key) {
             return entries.containsKey(key);
+        }
+
+        /** The inherited version would decode the values. */
+        @Override
+        public Set<String> keySet() {
+            return new AbstractSet<>() {
+                @Override
+                public int size() {
+                    return entries.count();
+                }
+
+                @Override
+                public boolean contains(Object key) {
+                    return containsKey(key);
+                }
+
+                @Override
+                public Iterator<String> iterator() {
+                    return Clj.iterator(RT.keys(entries), Object::toString);
+                }
+            };
         }
 
         @Override
@@ -78,20 +112,10 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
 
                 @Override
                 public Iterator<Entry<String, V>> iterator() {
-                    Iterator<?> all = entries.iterator();
-                    return new Iterator<>() {
-                        @Override
-                        public boolean hasNext() {
-                            return all.hasNext();
-                        }
-
-                        @Override
-                        public Entry<String, V> next() {
-                            Entry<?, ?> entry = (Entry<?, ?>) all.next();
-                            return new SimpleImmutableEntry<>(
-                                    entry.getKey().toString(), Bytes.read(codec, entry.getValue()));
-                        }
-                    };
+                    return Clj.iterator(entries, entry -> {
+                        Object key = ((Entry<?, ?>) entry).getKey();
+                        return new SimpleImmutableEntry<>(key.toString(), get(key));
+                    });
                 }
             };
         }
@@ -115,7 +139,7 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
         @Override
         public Object invoke(Object map) {
             IPersistentMap entries = (IPersistentMap) map;
-            before = Bytes.read(codec, entries.valAt(key));
+            before = decode(codec, entries, key);
             done = condition.test(before);
             if (!done) {
                 return entries;
@@ -136,6 +160,15 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
 
     private Edit set(String key, Predicate<V> condition, V value) {
         return edit(key, condition, (name, present) -> value);
+    }
+
+    private boolean removeKey(String key) {
+        boolean[] existed = new boolean[1];
+        view.swap(Clj.fn(map -> {
+            existed[0] = ((IPersistentMap) map).containsKey(key);
+            return existed[0] ? ((IPersistentMap) map).without(key) : map;
+        }));
+        return existed[0];
     }
 
     private static boolean always(Object value) {
@@ -168,7 +201,15 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
     /** Returns a live, writable view. Each iterator or stream sees a snapshot. */
     @Override
     public Set<Entry<String, V>> entrySet() {
-        return new Part<>(entry -> new Writing(entry.getKey(), entry.getValue())) {
+        return new Part<>() {
+            @Override
+            public Iterator<Entry<String, V>> iterator() {
+                return new Removing<>(
+                        view.get().entrySet().iterator(),
+                        entry -> new Writing(entry.getKey(), entry.getValue()),
+                        entry -> removeKey(entry.getKey()));
+            }
+
             @Override
             public boolean contains(Object element) {
                 return element instanceof Entry<?, ?> entry
@@ -188,10 +229,15 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
         };
     }
 
-    /** Returns a live, writable view, like {@link #entrySet}. */
+    /** Returns a live, writable view, like {@link #entrySet}. It never decodes a value. */
     @Override
     public Set<String> keySet() {
-        return new Part<>(Entry::getKey) {
+        return new Part<>() {
+            @Override
+            public Iterator<String> iterator() {
+                return new Removing<>(view.get().keySet().iterator(), Function.identity(), this::remove);
+            }
+
             @Override
             public boolean contains(Object key) {
                 return containsKey(key);
@@ -199,7 +245,7 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
 
             @Override
             public boolean remove(Object key) {
-                return SharedMap.this.remove(key) != null;
+                return key instanceof String text && removeKey(text);
             }
         };
     }
@@ -263,21 +309,9 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
 
     /** The keys or the entries. */
     private abstract class Part<E> extends AbstractSet<E> {
-        private final Function<Entry<String, V>, E> element;
-
-        Part(Function<Entry<String, V>, E> element) {
-            this.element = element;
-        }
-
         @Override
         public int size() {
             return SharedMap.this.size();
-        }
-
-        @Override
-        public Iterator<E> iterator() {
-            return new Removing<>(
-                    view.get().entrySet().iterator(), element, entry -> SharedMap.this.remove(entry.getKey()));
         }
 
         /** The inherited version would take the size and the elements from different snapshots. */
@@ -419,7 +453,7 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
                         "The function of replaceAll returned null; use remove to remove a key.")));
     }
 
-    /** Removes all entries. */
+    /** Removes all entries, after which the map takes no space in the store. */
     @Override
     public void clear() {
         Clj.waitFor(view.deleted());
@@ -470,7 +504,7 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
         return view.send(edit, done -> edit);
     }
 
-    /** Stops listeners and updates. The stored data is kept. */
+    /** Stops listeners and updates, and frees the cache if no other handle uses it. The stored data is kept. */
     @Override
     public void close() {
         view.close();

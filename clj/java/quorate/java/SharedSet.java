@@ -144,7 +144,7 @@ public final class SharedSet extends AbstractSet<String> implements AutoCloseabl
                 done -> there[0]);
     }
 
-    /** Stops listeners and updates. The stored data is kept. */
+    /** Stops listeners and updates, and frees the cache if no other handle uses it. The stored data is kept. */
     @Override
     public void close() {
         view.close();

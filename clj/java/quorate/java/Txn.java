@@ -97,6 +97,39 @@ public final class Txn {
     }
 
     /**
+     * Sets a key with an expiry.
+     *
+     * @param key the key
+     * @param value its new value
+     * @param expiry expiry options; conditions belong to the transaction
+     * @return this object
+     */
+    public Txn put(String key, byte[] value, PutOption... expiry) {
+        Args.given(key, "key");
+        Args.given(value, "value");
+        return write(Clj.key("put"), key, value.clone(), expiryMap(expiry));
+    }
+
+    /**
+     * Adds to a counter, like {@link KvStore#add}.
+     *
+     * @param key the key
+     * @param n may be negative
+     * @param expiry expiry options; conditions belong to the transaction
+     * @return this object
+     */
+    public Txn add(String key, long n, PutOption... expiry) {
+        Args.given(key, "key");
+        return write(Clj.key("add"), key, n, expiryMap(expiry));
+    }
+
+    private static IPersistentMap expiryMap(PutOption[] expiry) {
+        Args.given(expiry, "expiry");
+        Option.refuse(expiry, "call the Txn method of that name", "ifAbsent", "ifExists", "ifRevision", "whileHeld");
+        return Option.map(expiry);
+    }
+
+    /**
      * Removes a key.
      *
      * @param key the key

@@ -94,7 +94,7 @@ public class View<T> implements AutoCloseable {
                         ref, Clj.fn(value -> condition.test(read.apply(value))), Args.waitMillis(time), late));
     }
 
-    /** Stops listeners and updates. The stored data is kept. */
+    /** Stops listeners and updates, and frees the cache if no other handle uses it. The stored data is kept. */
     @Override
     public void close() {
         Clj.close(ref);
