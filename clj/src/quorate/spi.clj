@@ -1,12 +1,13 @@
 (ns quorate.spi
-  "What a front end, such as the HTTP server, needs from a node beyond `quorate.raft` and `quorate.kv`.
+  "What a front end, such as the HTTP server, needs from a node beyond the other public namespaces.
 
-  `node` is a node or a store. Keys are raw byte arrays, and server names are always strings."
+  `node` is a node, a store, or a store's queue or log. Keys are raw byte arrays, and server names are always strings."
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.split-keys :as split-keys]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.codec.writer :as writer]
             [quorate.impl.config :as config]
             [quorate.impl.machine.archive :as archive]
             [quorate.impl.node :as node]
@@ -14,7 +15,10 @@
             [quorate.impl.node.kv-changes :as changes]
             [quorate.impl.node.kv-watches :as watches]
             [quorate.impl.node.partitions :as partitions]
-            [quorate.impl.threads.task-queues :as task-queues])
+            [quorate.impl.queues.leases :as leases]
+            [quorate.impl.queues.pages :as pages]
+            [quorate.impl.threads.task-queues :as task-queues]
+            [quorate.impl.version :as version])
   (:import (clojure.lang ExceptionInfo)
            (java.util.concurrent CompletableFuture)))
 
@@ -26,8 +30,11 @@
 
 (defn- runtime [node]
   (or (:quorate.raft/runtime node)
+      (:rt (:inside node))
       (throw (errors/error :raft/invalid (str "Expected a store from kv/open or a node from raft/start, but got "
                                               (pr-str (class node)) ".")))))
+
+(def version "The release number, as a string." version/current)
 
 ;; --- any node
 
@@ -142,3 +149,52 @@
         watch (watches/watch! rt kv-op/raw prefix true 0 f)]
     #(when-not (node/closed? rt)
        (watches/unwatch! rt watch))))
+
+;; --- queues and logs
+
+(defn write-edn
+  "`value` as EDN, with the tags under which `node` stores byte arrays, java.time values and the application's types."
+  ^String [node value]
+  (try
+    (String. ^bytes (writer/text (codec/types (:config (runtime node))) value Integer/MAX_VALUE nil) "UTF-8")
+    (catch ExceptionInfo e
+      ;; This node has a reader for the type, but no writer.
+      (if (= :raft/unreadable (:error (ex-data e))) (pr-str value) (throw e)))))
+
+(defn read-id
+  "Parses a job id or a name that [[write-edn]] wrote. Throws `:raft/invalid`."
+  [^String text]
+  (let [refuse #(throw (errors/error :raft/invalid "This id or name is not valid EDN; copy it from a listing."))]
+    (try
+      (codec/read-text (.getBytes text "UTF-8"))
+      (catch ExceptionInfo _ (refuse))
+      (catch StackOverflowError _ (refuse)))))
+
+(defn lease!
+  "Detaches a newly taken `job` from this process and holds it for `ms`. Returns a future of its ticket, a URL-safe
+  string that any server accepts."
+  ^CompletableFuture [job ms]
+  (leases/lease! job ms))
+
+(defn leased-job!
+  "A future of the job with this `ticket`, to be finished with `quorate.queues`. Fails with `:queues/lost`."
+  ^CompletableFuture [queue ticket]
+  (leases/job! queue ticket))
+
+(defn log-end!
+  "A future of the cursor at the end of `log`. A cursor is a vector of three integers."
+  ^CompletableFuture [log]
+  (pages/newest! log))
+
+(defn log-page!
+  "A future of `{:entries [{:place :value} ..] :missed :next :restored?}` for the entries after `cursor` (nil for the
+  start). Waits up to `wait-ms` for the first; completing the future ends the wait."
+  ^CompletableFuture [log cursor limit wait-ms]
+  (if (pos? (long wait-ms))
+    (pages/await-page! log (or cursor pages/start) limit wait-ms)
+    (pages/page! log (or cursor pages/start) limit)))
+
+(defn trim-log!
+  "Removes entries up to and including `cursor`. Returns a future of their number."
+  ^CompletableFuture [log cursor]
+  (pages/remove! log cursor))

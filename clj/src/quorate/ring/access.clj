@@ -62,6 +62,11 @@
 (defn- reads? [method]
   (contains? #{:get :head} method))
 
+(defn right
+  "The right that `request` needs to its key, queue or log."
+  [{:keys [request-method]}]
+  (if (reads? request-method) :read :write))
+
 (def ^:private diagnostics #{"metrics" "_cluster" "_explain" "_trends"})
 
 (defn offline-purpose
@@ -82,18 +87,20 @@
 (defn- need
   "What the request for the decoded path `k` needs: nil, `:any`, `:admin`, `:later` if that is in its body, or `[right
   prefix]`."
-  [k {:keys [request-method query-string uri]}]
+  [k {:keys [request-method query-string uri] :as request}]
   (let [place   (fn [] (str/join "/" (take 2 (request/segments uri)))) ; a queue or log, whatever is done with it
         known   ["prefix" "cursor" "limit" "values" "consistency" "after" "wait"]
         listing (fn [] (get (request/parameters query-string known) "prefix" ""))
         reads?  (reads? request-method)]
     (cond (open-to-all k)                                     nil
           (diagnostics k)                                     :any
-          (not (str/starts-with? k "_"))                      [(if reads? :read :write) k]
+          (not (str/starts-with? k "_"))                      [(right request) k]
+          (str/starts-with? k "_ttl/")                        [:read (subs k (count "_ttl/"))]
           (= "_txn" k)                                        :later
           (= "_keys" k)                                       (if reads? [:read (listing)] :later)
           (= "_changes" k)                                    [:read (listing)]
-          (re-find #"^_(?:queues|logs)/" k)                   [(if reads? :read :write) (place)]
+          (re-find #"^_(?:queues|logs)/" k)                   [(right request) (place)]
+          (contains? #{"_queues" "_logs"} k)                  :any ; the listing is filtered
           :else                                               :admin)))
 
 (defn- bearer [headers]

@@ -3,11 +3,11 @@
 
   Each server reports on itself at `/_node`, in EDN: `{:name :url :raft-port :process :version :status}`, and `:layout` if it has partitions."
   (:require [clojure.edn :as edn]
-            [quorate.impl.version :as version]
             [quorate.ring.address :as address]
             [quorate.ring.certificates :as certificates]
             [quorate.ring.futures :refer [complete-after then then-compose]]
-            [quorate.ring.split-keys :as split-keys])
+            [quorate.ring.split-keys :as split-keys]
+            [quorate.spi :as spi])
   (:import (java.io InputStream)
            (java.net URI)
            (java.net.http HttpClient HttpClient$Redirect HttpClient$Version HttpRequest HttpResponse HttpResponse$BodyHandlers)
@@ -120,7 +120,7 @@
   "This server's report for the others. `status` is nil while it starts. It needs no token, so it lacks the partitions, whose split keys are user data."
   [{:keys [name url raft-port layout] :as config} status]
   (cond-> {:name (:name status name), :url url, :raft-port raft-port, :process this-process
-           :version version/current, :status (dissoc status :partitions :draining)}
+           :version spi/version, :status (dissoc status :partitions :draining)}
     layout (assoc :layout (layout-hash config))))
 
 (defn- places
@@ -181,7 +181,7 @@
         all     (sort-by :name (concat others (strangers config reports known (seq (:members status)))))]
     (merge {:name    (:name own)
             :leader  (:leader status)
-            :version version/current
+            :version spi/version
             :foreign strays
             :members (into [(entry {::own own} {:name (:name own), :urls [::own]})] (map #(entry reports %)) all)}
            (when (:operations-only? config) {:operations-only? true})

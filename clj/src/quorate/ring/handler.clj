@@ -10,6 +10,7 @@
             [quorate.ring.futures :refer [done fail-after otherwise then then-compose]]
             [quorate.ring.keys :as keys]
             [quorate.ring.limits :as limits]
+            [quorate.ring.logs :as logs]
             [quorate.ring.long-polls :as long-polls]
             [quorate.ring.members :as members]
             [quorate.ring.metrics :as metrics]
@@ -19,6 +20,7 @@
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
             [quorate.ring.store :as store]
+            [quorate.ring.times :as times]
             [quorate.ring.tokens :as tokens]
             [quorate.ring.transactions :as transactions]
             [quorate.ring.values :as values]
@@ -60,15 +62,18 @@
   (when tokens-fn
     (if store (tokens-fn) :unknown)))
 
-(defn- queue-or-log? [k]
-  (or (str/starts-with? k "_queues/") (str/starts-with? k "_logs/")))
+(defn- queues? [k]
+  (or (= "_queues" k) (str/starts-with? k "_queues/")))
+
+(defn- logs? [k]
+  (or (= "_logs" k) (str/starts-with? k "_logs/")))
 
 (defn- tokens-later ^CompletableFuture [{:keys [tokens-known tokens-offline polls] :as context} k request]
   (if-let [purpose (when tokens-offline (access/offline-purpose k request))]
     (tokens-offline purpose)
     (cond->> (within context (tokens-known))
       ;; Without a quorum, this is where long polls wait.
-      (or (= "_changes" k) (queue-or-log? k)) (long-polls/track polls))))
+      (or (= "_changes" k) (queues? k) (logs? k)) (long-polls/track polls))))
 
 (defn- admit
   "`(proceed context k request)` with the client's grant in the context, or a refusal; perhaps as a future."
@@ -183,7 +188,7 @@
   (request/check-length headers body-bytes-max)
   (let [k         (request/key-bytes k)
         condition (conditions/of-headers headers)
-        life      (some->> (request/ttl-ms query-string) (hash-map :ttl-ms))
+        life      (times/query-expiry query-string)
         put       (fn [] (with-body context request #(put-value context k condition life %)))]
     ;; In other adapters reading blocks, which the thread that completes the check must not do.
     (if (and condition (:read-body request) (request/expects-continue? headers))
@@ -262,8 +267,10 @@
         (pages/page k request)          (serve-page context (pages/page k request) request)
         (members/mine? k)               (serve-service members/route context request)
         (partitions/mine? k)            (serve-service partitions/route context request)
-        (queue-or-log? k)               (serve-service queues/route
+        (queues? k)                     (serve-service queues/route
                                                        (assoc context :readmit #(readmit context request %)) request)
+        (logs? k)                       (serve-service logs/route context request)
+        (str/starts-with? k "_ttl/")    (serve-list context keys/ttl [] request)
         (tokens/mine? k)                (serve-service tokens/route context request)
         (transactions/mine? k request)  (serve-service transactions/route context request)
         (= "_keys" k)                   (serve-list context keys/listing ["POST"] request)

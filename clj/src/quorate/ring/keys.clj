@@ -1,5 +1,5 @@
 (ns quorate.ring.keys
-  "Lists of keys and of their changes, as `/_keys` and `/_changes`."
+  "Reads about keys: `/_keys`, `/_ttl` and `/_changes`."
   (:require [clojure.string :as str]
             [quorate.ring.futures :refer [done then then-compose]]
             [quorate.ring.long-polls :as long-polls]
@@ -57,7 +57,7 @@
   [store {:keys [query-string]}]
   (let [{:strs [prefix cursor limit values consistency]}
         (request/parameters query-string ["prefix" "cursor" "limit" "values" "consistency"])
-        values?     (case values (nil "false") false, "true" true, (request/refuse 400 "values must be true or false."))
+        values?     (request/flag "values" values)
         consistency (request/consistency (when consistency (str "consistency=" consistency)))]
     (then (scan store (request/key-bytes (or prefix ""))
                 (cond-> {:limit (request/whole "limit" limit 1 keys-max keys-default), :keys-only? (not values?)
@@ -70,6 +70,18 @@
                                                                  (when values? (values/as-json value))))
                                                         (remove internal? entries))}
                                  next (assoc :next (quorate.ring.keys/cursor (past-internal next)))))))))
+
+(defn ttl
+  "The answer to `GET /_ttl/KEY`, a future."
+  [store {:keys [uri query-string]}]
+  (request/no-query query-string)
+  (let [k (subs (request/path-key uri) (count "_ttl/"))]
+    (when (str/starts-with? k "_")
+      (request/refuse 400 "Keys that start with _ are reserved."))
+    (then (store/ttl store (request/key-bytes k))
+          #(if %
+             (response/json 200 (cond-> % (:expires-at %) (update :expires-at str)))
+             (response/sentence 404 "There is no such key.")))))
 
 ;; --- changes
 

@@ -2,7 +2,6 @@
   "The ring server: `lein ring server`. Its configuration is in the environment, see `quorate.ring.config`."
   (:require [quorate.ring.logging] ; first: it decides where the log goes
             [clojure.string :as str]
-            [quorate.impl.version :as version]
             [quorate.ring.address :as address]
             [quorate.ring.app :as app]
             [quorate.ring.cluster :as cluster]
@@ -129,7 +128,7 @@
   "Starts the server that the variables in `env` describe, and stops it when the process ends."
   [env]
   (let [config  (config/from-env env)
-        _       (println (str "Quorate " version/current " is starting."))
+        _       (println (str "Quorate " spi/version " is starting."))
         running (start (assoc config :keep-trying? true))]
     (.addShutdownHook (Runtime/getRuntime) (Thread. ^Runnable #(stop-in-time running) "quorate-shutdown"))
     (println (str "Quorate serves " (:url config) " (raft on port " (:raft-port config) ", data in " (:data-dir config) ")."))

@@ -1,8 +1,8 @@
 (ns quorate.ring.openapi
   "All requests of the server as an OpenAPI 3.1 description, `/_openapi.json`. A test holds it against the server."
   (:require [clojure.string :as str]
-            [quorate.impl.version :as version]
-            [quorate.ring.json :as json])
+            [quorate.ring.json :as json]
+            [quorate.spi :as spi])
   (:import (java.nio.charset StandardCharsets)))
 
 (set! *warn-on-reflection* true)
@@ -10,20 +10,32 @@
 (def ^:private parameters
   "Query parameters: the type, and what they mean."
   {"after"       ["string" "The next field of the previous response"]
+   "all"         ["boolean" "Delete the log with its readers and options"]
+   "at"          ["string" "When the job is due, in RFC 3339 format"]
    "by"          ["string" "The replacement server"]
    "consistency" ["string" "linearizable, lease or local"]
+   "cron"        ["string" "A five-field cron expression"]
    "cursor"      ["string" "The next field of the previous response"]
    "delay"       ["integer" "Seconds before the job becomes available"]
+   "edn"         ["boolean" "The name is the edn field of a listed reader"]
+   "every"       ["integer" "Seconds between ticks"]
+   "expires_at"  ["string" "When the key is deleted, in RFC 3339 format"]
    "for"         ["integer" "The visibility timeout in seconds"]
    "force"       ["boolean" "Proceed even if no quorum, or no token, would remain"]
-   "id"          ["string" "Idempotency key: nothing is added while a job with this id exists"]
+   "id"          ["string" "A job id chosen by the client; it is unique while the job exists"]
+   "keep_ttl"    ["boolean" "An existing key keeps its expiry; ttl and expires_at apply only to a new key"]
    "limit"       ["integer" "Maximum number of results"]
    "prefix"      ["string" "Key prefix"]
+   "ref"         ["string" "A generated job id, or the ref field of a listed job"]
+   "replace"     ["boolean" "Replace the waiting job with this id"]
+   "start"       ["string" "The first tick of every, in RFC 3339 format"]
+   "state"       ["string" "ready, delayed or held"]
    "to"          ["string" "The partition's servers, comma-separated, leader first"]
    "ttl"         ["integer" "Seconds after which the key is deleted"]
    "upto"        ["string" "The last entry to remove"]
    "values"      ["boolean" "Include values"]
-   "wait"        ["integer" "Long-poll timeout in seconds, up to 20"]})
+   "wait"        ["integer" "Long-poll timeout in seconds, up to 20"]
+   "zone"        ["string" "The time zone of cron; UTC by default"]})
 
 (def ^:private octets "application/octet-stream")
 (def ^:private json "application/json")
@@ -33,23 +45,53 @@
   "Path, method, what it does, query parameters, type of the body, answers with the type of their content."
   [["/{key}" :get "Read a value; its revision is the ETag" ["consistency"] nil
     {200 octets, 304 nil, 404 text, 412 text}]
-   ["/{key}" :put "Write a value; If-Match and If-None-Match are conditions" ["ttl"] octets
+   ["/{key}" :put "Write a value; If-Match and If-None-Match are conditions" ["ttl" "expires_at" "keep_ttl"] octets
     {201 text, 412 text, 413 text}]
    ["/{key}" :delete "Delete a key" [] nil {204 nil, 404 text, 412 text}]
+   ["/_ttl/{key}" :get "Read a key's expiry" [] nil {200 json, 404 text}]
    ["/_keys" :get "List keys" ["prefix" "cursor" "limit" "values" "consistency"] nil {200 json}]
    ["/_keys" :post "Write many keys, one JSON object per line: key, value or base64, ttl" [] "application/x-ndjson"
     {200 json, 400 text}]
    ["/_changes" :get "Changes of keys since a revision" ["prefix" "after" "wait"] nil {200 json, 400 text, 503 text}]
    ["/_txn" :post "Run an atomic transaction" [] json {200 json, 400 text}]
+   ["/_queues" :get "List the queues that the token may read" [] nil {200 json}]
    ["/_queues/{name}" :get "Count jobs" [] nil {200 json}]
-   ["/_queues/{name}" :post "Enqueue a job" ["delay" "id"] octets {201 text, 503 text}]
+   ["/_queues/{name}" :post "Enqueue a job" ["delay" "id" "at" "replace"] octets {201 text, 503 text}]
+   ["/_queues/{name}" :delete "Delete a queue" [] nil {204 nil, 404 text}]
+   ["/_queues/{name}/options" :get "Read a queue's options" [] nil {200 json}]
+   ["/_queues/{name}/options" :patch "Change options: attempts, retry_ms, limit, dead" [] json {204 nil, 400 text}]
+   ["/_queues/{name}/jobs" :get "List jobs" ["state" "limit" "cursor"] nil {200 json}]
+   ["/_queues/{name}/job" :get "Read a job" ["id" "ref"] nil {200 json, 400 text, 404 text}]
+   ["/_queues/{name}/cancel" :post "Cancel a job" ["id" "ref"] nil {204 nil, 404 text}]
+   ["/_queues/{name}/reschedule" :post "Change when a job is due" ["id" "ref" "delay" "at"] nil {204 nil, 404 text}]
+   ["/_queues/{name}/purge" :post "Remove all ready and delayed jobs" [] nil {200 json}]
    ["/_queues/{name}/take" :post "Take a job" ["wait" "for"] nil {200 octets, 204 nil, 503 text}]
    ["/_queues/{name}/jobs/{job}" :delete "Acknowledge a job" [] nil {204 nil, 410 text}]
-   ["/_queues/{name}/jobs/{job}/retry" :post "Release a job for retry" ["delay"] nil {204 nil, 410 text}]
+   ["/_queues/{name}/jobs/{job}/retry" :post "Requeue a job after a failed attempt" ["delay"] nil {204 nil, 410 text}]
+   ["/_queues/{name}/jobs/{job}/release" :post "Requeue a job without counting the attempt" [] nil {204 nil, 410 text}]
    ["/_queues/{name}/jobs/{job}/dead" :post "Dead-letter a job; the body is the reason" [] text {204 nil, 410 text}]
+   ["/_queues/{name}/dead" :get "List dead letters" ["state" "limit" "cursor"] nil {200 json}]
+   ["/_queues/{name}/dead/retry" :post "Requeue the job of one dead letter, or of all" ["id" "ref"] nil {200 json}]
+   ["/_queues/{name}/dead/cancel" :post "Remove a dead letter" ["id" "ref"] nil {204 nil, 404 text}]
+   ["/_queues/{name}/dead/purge" :post "Remove this queue's dead letters" [] nil {200 json}]
+   ["/_queues/{name}/dead/take" :post "Take a dead letter" ["wait" "for"] nil {200 json, 204 nil, 503 text}]
+   ["/_queues/{name}/dead/jobs/{job}" :delete "Acknowledge a dead letter" [] nil {204 nil, 410 text}]
+   ["/_queues/{name}/dead/jobs/{job}/retry" :post "Put a dead letter back for later" ["delay"] nil {204 nil, 410 text}]
+   ["/_queues/{name}/dead/jobs/{job}/release" :post "Put a dead letter back" [] nil {204 nil, 410 text}]
+   ["/_queues/{name}/dead/jobs/{job}/dead" :post "Move a dead letter to dead/dead" [] text {204 nil, 410 text}]
+   ["/_queues/{name}/schedules" :get "List recurring jobs" [] nil {200 json}]
+   ["/_queues/{name}/schedules/{schedule}" :put "Create or replace a recurring job" ["every" "start" "cron" "zone"]
+    octets {200 json, 400 text}]
+   ["/_queues/{name}/schedules/{schedule}" :delete "Delete a recurring job" [] nil {204 nil, 404 text}]
+   ["/_logs" :get "List the logs that the token may read" [] nil {200 json}]
    ["/_logs/{name}" :get "Read a log" ["after" "limit" "wait"] nil {200 json, 503 text}]
-   ["/_logs/{name}" :post "Append an entry" [] octets {201 text}]
-   ["/_logs/{name}" :delete "Remove old entries" ["upto"] nil {204 nil}]
+   ["/_logs/{name}" :post "Append an entry" [] octets {201 text, 503 text}]
+   ["/_logs/{name}" :delete "Remove old entries, or the whole log" ["upto" "all"] nil {204 nil, 404 text}]
+   ["/_logs/{name}/stats" :get "Count entries" [] nil {200 json}]
+   ["/_logs/{name}/options" :get "Read a log's options" [] nil {200 json}]
+   ["/_logs/{name}/options" :patch "Change options: keep, limit" [] json {204 nil, 400 text}]
+   ["/_logs/{name}/readers" :get "List durable readers" [] nil {200 json}]
+   ["/_logs/{name}/readers/{reader}" :delete "Delete a durable reader" ["edn"] nil {204 nil, 404 text}]
    ["/_members/{server}" :delete "Remove a member" ["force"] nil {202 text, 204 nil, 404 text, 409 text}]
    ["/_members/{server}/lead" :post "Make a server the leader" [] nil {204 nil, 404 text}]
    ["/_members/{server}/replace" :post "Remove a member once its replacement has joined" ["by" "force"] nil
@@ -92,7 +134,7 @@
 (def description
   "The description as data."
   {:openapi    "3.1.0"
-   :info       {:title "Quorate", :version version/current, :description "See docs/http-api.md."}
+   :info       {:title "Quorate", :version spi/version, :description "See docs/http-api.md."}
    :security   [{} {:token []}]
    :components {:securitySchemes {:token {:type "http", :scheme "bearer"}}}
    :paths      (reduce (fn [paths [path method :as one]] (assoc-in paths [path (name method)] (operation one)))

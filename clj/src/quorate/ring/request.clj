@@ -133,15 +133,6 @@
           :linearizable
           (remove str/blank? (str/split (or query "") #"&"))))
 
-(defn ttl-ms
-  "The `ttl` in the query string of a PUT, which is in seconds, in ms; nil without one."
-  [query]
-  (when-not (str/blank? query)
-    (let [[_ seconds] (re-matches #"ttl=([0-9]{1,10})" query)]
-      (if (and seconds (pos? (long (parse-long seconds))))
-        (* 1000 (long (parse-long seconds)))
-        (refuse 400 "PUT accepts only the parameter ttl, a positive number of seconds; write a question mark in a key as %3F.")))))
-
 (defn force?
   "True if the query string of a removal is `force=true`."
   [query]
@@ -152,12 +143,12 @@
 
 (defn parameters
   "The parameters in `query`, as a map from names to decoded texts; a plus is a space, as forms and most clients write it. Rejects those that are not in
-  `known`, and repeated ones."
-  [query known]
+  `known`, and repeated ones. `hint` ends the message for an unknown one."
+  [query known & [hint]]
   (reduce (fn [found pair]
             (let [[parameter value] (str/split pair #"=" 2)]
               (cond (not-any? #{parameter} known)
-                    (refuse 400 "Unknown parameter \"" parameter "\"; this request takes " (if (seq known) (str/join ", " known) "none") ".")
+                    (refuse 400 "Unknown parameter \"" parameter "\"; this request takes " (if (seq known) (str/join ", " known) "none") hint ".")
 
                     (contains? found parameter)
                     (refuse 400 "The parameter " parameter " may be given only once.")
@@ -173,6 +164,14 @@
     (if (and n (<= (long least) (long n) (long most)))
       n
       (refuse 400 parameter " must be an integer from " least " to " most "."))))
+
+(defn flag
+  "The boolean in the text `value` of the parameter `parameter`; false for nil."
+  [parameter value]
+  (case value
+    (nil "false") false
+    "true"        true
+    (refuse 400 parameter " must be true or false.")))
 
 (defn no-query
   "Rejects any query string."

@@ -89,7 +89,7 @@
 
 (def ^:private waiting-errors
   "Failures that may disappear on a retry, here or on another node."
-  #{:raft/unavailable :raft/not-leader :raft/overloaded :raft/shutdown :raft/io})
+  #{:raft/unavailable :raft/not-leader :raft/overloaded :raft/shutdown :raft/io :data/contended})
 
 (def ^:private out-of-time
   "No majority of the cluster answered in time; a write may still take effect.")
@@ -105,6 +105,8 @@
           (contains? waiting-errors error) (unavailable (or reason (ex-message cause)))
           (= :raft/membership error)       (sentence 409 (ex-message cause))
           (= :raft/no-snapshots error)     (sentence 409 (ex-message cause))
+          (= :raft/undecodable error)      (sentence 500 (ex-message cause))
+          (= :raft/unreadable error)       (sentence 400 (ex-message cause))
           (= :queues/lost error)           (sentence 410 (ex-message cause))
           (= :queues/full error)           (unavailable (ex-message cause))
           (= :raft/too-large error)        (sentence 413 (ex-message cause))

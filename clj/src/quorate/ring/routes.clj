@@ -3,7 +3,8 @@
 
 (set! *warn-on-reflection* true)
 
-(def ^:private method-names (array-map :get "GET", :head "HEAD", :post "POST", :delete "DELETE"))
+(def ^:private method-names
+  (array-map :get "GET", :head "HEAD", :post "POST", :put "PUT", :patch "PATCH", :delete "DELETE"))
 
 (defn by-method
   "What `routes`, from methods to routes, has for `method`, or else the allowed methods."

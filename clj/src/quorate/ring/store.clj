@@ -12,7 +12,7 @@
     "Applies `{:if [...] :then [...] :else [...]}` atomically: `:then` if every guard holds, else `:else`. Returns a CompletableFuture of
     `{:succeeded? bool :revision n :current {:revision n}}`; `:current` is the revision of the key whose guard failed, nil if the key is
     absent. Guards are `[:mod-revision k n]`, `[:absent k]`, `[:exists k]`, `[:value k v]`; writes are `[:put k v life]`, where life is
-    nil or `{:ttl-ms n}`, `[:delete k]` and `[:get k]`. There may be `:results`, see `quorate.kv/txn!`.")
+    nil or a map of `:ttl-ms`, `:expires-at` and `:keep-ttl?`, `[:delete k]` and `[:get k]`. There may be `:results`, see `quorate.kv/txn!`.")
   (confirm [store timeout-ms]
     "A CompletableFuture that completes once a majority has confirmed a leader and this node has caught up with it; it fails after
     `timeout-ms`.")
@@ -35,6 +35,10 @@
     "A CompletableFuture of the queue of `quorate.queues` with this name, a string.")
   (log [store log-name]
     "A CompletableFuture of the log of `quorate.queues` with this name, a string.")
+  (names [store kind]
+    "A CompletableFuture of the names of all `:queues` or `:logs`.")
+  (ttl [store k]
+    "A CompletableFuture of the key's expiry, see `quorate.kv/ttl`.")
   (status [store]
     "The status of this node and its view of the cluster, a map.")
   (metrics [store]

@@ -8,6 +8,7 @@
             [quorate.ring.response :as response]
             [quorate.ring.routes :as routes]
             [quorate.ring.store :as store]
+            [quorate.ring.times :as times]
             [quorate.ring.values :as values])
   (:import (java.nio.charset StandardCharsets)
            (java.util Base64)
@@ -16,7 +17,6 @@
 (set! *warn-on-reflection* true)
 
 (def ^:private operations-max "Guards, or writes, of one transaction." 10000)
-(def ^:private ttl-max "Seconds, as for a PUT." 9999999999)
 (def ^:private part-lines "Keys of one transaction of `POST /_keys`." 1000)
 
 ;; --- what clients send
@@ -48,18 +48,17 @@
           :else (request/refuse 400 "A condition needs a key and one of revision, exists, value or base64: "
                                 (json/shown item) "."))))
 
-(defn- expiry [{:strs [ttl] :as item}]
-  (when (some? ttl)
-    (if (and (pos-int? ttl) (<= (long ttl) (long ttl-max)))
-      {:ttl-ms (* 1000 (long ttl))}
-      (request/refuse 400 "ttl must be a number of seconds from 1 to " ttl-max ": " (json/shown item) "."))))
+(def ^:private put-fields (into #{"put" "value" "base64"} times/expiry-fields))
+(def ^:private write-fields (conj put-fields "delete" "get"))
+(def ^:private line-fields (into #{"key" "value" "base64" "revision"} times/expiry-fields))
 
 (defn- put [k item]
-  [:put (key-of k) (or (value-of item) (request/refuse 400 "Missing value: " (json/shown item) ".")) (expiry item)])
+  [:put (key-of k) (or (value-of item) (request/refuse 400 "Missing value: " (json/shown item) "."))
+   (times/expiry item)])
 
 (defn- write [{:strs [delete get] :as item}]
-  (json/only #{"put" "delete" "get" "value" "base64" "ttl"} item)
-  (cond (contains? item "put")  (put (item "put") (json/only #{"put" "value" "base64" "ttl"} item))
+  (json/only write-fields item)
+  (cond (contains? item "put")  (put (item "put") (json/only put-fields item))
         delete                  [:delete (key-of ((json/only #{"delete"} item) "delete"))]
         get                     [:get (key-of ((json/only #{"get"} item) "get"))]
         :else                   (request/refuse 400 "An operation needs put, delete or get, with a key: "
@@ -106,7 +105,7 @@
 
 (defn- line [n text]
   (try
-    (let [{k "key" :as item} (json/read-object text #{"key" "value" "base64" "ttl" "revision"})]
+    (let [{k "key" :as item} (json/read-object text line-fields)]
       (put k item))
     (catch clojure.lang.ExceptionInfo e
       (request/refuse (:status (ex-data e) 400) "Line " (inc (long n)) ": " (ex-message e)))))

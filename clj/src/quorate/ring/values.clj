@@ -18,7 +18,7 @@
 (def wait-seconds-max "The longest long poll; below the default idle timeout." 20)
 (def ^:private reconnect-ms "The pause of an EventSource between two requests." 100)
 
-(def ^:private edn-type "application/edn")
+(def edn-type "The media type of EDN." "application/edn")
 
 (defn text-of
   "The bytes as a string, or nil if they are not UTF-8."
@@ -58,20 +58,11 @@
   (.encodeToString (Base64/getEncoder) octets))
 
 (defn as-json
-  "A value as a JSON object with one key."
-  [x]
-  (if (bytes? x)
-    (if-let [text (text-of x)]
-      {:value text}
-      {:base64 (base64 x)})
-    {:edn (pr-str x)}))
-
-(defn answer
-  "The answer with the value `x`."
-  [x]
-  (if (bytes? x)
-    (response/answer 200 "application/octet-stream" x)
-    (response/answer 200 edn-type (.getBytes (pr-str x) StandardCharsets/UTF_8))))
+  "Bytes as a JSON object with one key."
+  [octets]
+  (if-let [text (text-of octets)]
+    {:value text}
+    {:base64 (base64 octets)}))
 
 (defn json-text
   "`x` as JSON."

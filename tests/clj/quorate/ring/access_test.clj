@@ -2,6 +2,7 @@
   "What tokens allow, and that no way of writing a path allows more."
   (:require [clojure.test :refer [are deftest is]]
             [quorate.ring.access :as access]
+            [quorate.ring.logs :as logs]
             [quorate.ring.queues :as queues]
             [quorate.ring.request :as request])
   (:import (clojure.lang ExceptionInfo)))
@@ -44,8 +45,8 @@
   (is (= [401 401 nil] (map #(status % :get "/prices/1") [nil "another" "admin-token"]))))
 
 (deftest an-escaped-slash-leads-to-no-other-log
-  (doseq [target ["/_logs%2Fa/b" "/_queues%2Fmail/b" "/_logs%2Fa%2F/b"]]
-    (is (nil? (queues/route {:store :none} {:uri target, :request-method :get})) target)))
+  (doseq [target ["/_logs%2Fa/b" "/_queues%2Fmail/b" "/_logs%2Fa%2F/b"], route [queues/route logs/route]]
+    (is (nil? (route {:store :none} {:uri target, :request-method :get})) target)))
 
 (deftest without-tokens-in-its-options-a-handler-asks-for-none
   (is (= {} (access/entered {} "k" {:uri "/k", :request-method :put, :headers {}, :remote-addr "10.0.0.1"}))))

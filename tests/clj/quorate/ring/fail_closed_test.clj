@@ -27,7 +27,7 @@
                (for [page (keys @#'pages/pages)] [:get (str "/" page)])
                (for [target local-reads] [:get target])
                [[:head "/key"] [:get "/key?consistency=lease"] [:get "/key?consistency=local&consistency=linearizable"]
-                [:post "/_a-future-route"]])
+                [:post "/_queues/name/dead/dead/take"] [:post "/_a-future-route"]])
        (remove (comp public second))
        distinct))
 
@@ -56,7 +56,7 @@
 
 (deftest a-starting-server-serves-only-public-routes
   (is (= public (set (map #(str "/" %) @#'access/open-to-all))))
-  (is (< 30 (count routes)))
+  (is (< 55 (count routes)))
   (is (= #{} (open-routes (server nil) nil)))
   (is (= [200 200 503] (map #(status (server nil) :get %) ["/_alive" "/_node" "/_health"]))))
 

@@ -45,8 +45,8 @@
         (doseq [[path operations] paths
                 :let [target  (str/replace path #"\{([a-z]+)\}" "$1")
                       methods (set (map str/upper-case (keys operations)))]]
-          ;; No path has a PATCH, so the answer lists its methods.
-          (is (= methods (set/difference (allowed (ask :patch target)) #{"HEAD"})) path)
+          ;; No path has a TRACE, so the answer lists its methods.
+          (is (= methods (set/difference (allowed (ask :trace target)) #{"HEAD"})) path)
           (doseq [[method {:keys [responses]}] operations
                   :when (= "get" method)
                   :let [{:keys [status headers] :as answer} (ask :get target)

@@ -21,7 +21,7 @@
                              :executor (ForkJoinPool/commonPool)}))))
 
 (defn send!
-  "A promise of `{:status :text}`. `:with` is merged into the request."
+  "A promise of `{:status :headers :text}`. `:with` is merged into the request."
   [handler method target & {:keys [token ^String body headers with]}]
   (let [[_ uri query] (re-matches #"([^?]*)(?:\?(.*))?" target)
         answer        (promise)]
@@ -29,7 +29,8 @@
                      :headers (merge headers (when token {"authorization" (str "Bearer " token)}))
                      :body    (some-> body (.getBytes "UTF-8") ByteArrayInputStream.)}
                     with)
-             #(deliver answer {:status (:status %), :text (when (bytes? (:body %)) (slurp (:body %)))})
+             #(deliver answer {:status (:status %), :headers (:headers %)
+                               :text   (when (bytes? (:body %)) (slurp (:body %)))})
              #(deliver answer {:raised %}))
     answer))
 

@@ -1,0 +1,68 @@
+(ns quorate.ring.dead-letters
+  "A queue's dead letters, below `/_queues/NAME/dead`."
+  (:require [quorate.queues :as queues]
+            [quorate.ring.access :as access]
+            [quorate.ring.futures :refer [then then-compose]]
+            [quorate.ring.handles :as handles]
+            [quorate.ring.jobs :as jobs]
+            [quorate.ring.leases :as leases]
+            [quorate.ring.request :as request]
+            [quorate.ring.response :as response]
+            [quorate.spi :as spi]))
+
+(set! *warn-on-reflection* true)
+
+(def ^:private segments-max "Bounds the nesting of /dead/dead, as each level costs a read." 8)
+
+(defn- check-access
+  "Rights to a queue cover only its default dead-letter queue. Any other may hold jobs that are not the client's."
+  [grant right queue {dead-name :name}]
+  (cond (= [(:name queue) :dead] dead-name) nil
+        (string? dead-name)                 (access/check grant right (str "_queues/" dead-name))
+        (and grant (not (:admin? grant)))
+        (request/refuse 403 "The name of this dead-letter queue is not a string, so it needs an admin token.")))
+
+(defn- open-both
+  "A future of `[queue dead-letter-queue]`."
+  [{:keys [grant]} open request]
+  (then-compose (open) (fn [queue]
+                         (spi/run-blocking! queue #(let [dead (queues/dead-letters queue)]
+                                                     (check-access grant (access/right request) queue dead)
+                                                     [queue dead])))))
+
+(defn- letter-json
+  "Any value can be put on a dead-letter queue, so `letter` may not be a dead letter."
+  [dead letter]
+  (if (and (map? letter) (contains? letter :job))
+    (let [{:keys [job reason attempts id queue undecodable]} letter
+          text #(if (or (nil? %) (string? %)) % (spi/write-edn dead %))]
+      {:queue  (text queue)
+       :reason (text reason)
+       :job    (merge (jobs/shown-id dead id)
+                      {:attempts attempts}
+                      (if undecodable {:undecodable undecodable} (handles/typed-json dead job)))})
+    (handles/typed-json dead letter)))
+
+(defn- retry! [[queue] parameters]
+  (then (if (empty? parameters)
+          (queues/retry-dead! queue)
+          (queues/retry-dead! queue (jobs/given-id parameters)))
+        #(response/json 200 {:retried %})))
+
+(defn- purge! [[queue] _]
+  (then (queues/purge-dead! queue) #(response/json 200 {:purged %})))
+
+(defn routes
+  "The routes, by method, for the path `segments` below the `/dead` of the queue from `(open)`; or nil."
+  [context open request segments]
+  (let [both #(open-both context open request)
+        dead #(then (both) second)]
+    (case (vec segments)
+      []         {:get (handles/action dead request ["state" "limit" "cursor"] (partial jobs/page letter-json))}
+      ["retry"]  {:post (handles/action both request ["id" "ref"] retry!)}
+      ["purge"]  {:post (handles/action both request [] purge!)}
+      ["cancel"] {:post (handles/action dead request ["id" "ref"] jobs/cancel!)}
+      ;; A letter that is taken and never acknowledged runs out of attempts like any other job.
+      (if (and (= "dead" (first segments)) (<= (count segments) (long segments-max)))
+        (recur context dead request (rest segments))
+        (leases/routes context dead request #(response/json 200 (letter-json %1 %2)) segments)))))
