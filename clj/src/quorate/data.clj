@@ -17,6 +17,8 @@
     Changes that are concurrent, or arrive faster than a watch handles them, may be coalesced.
   - **Validators** reject this process's changes, as in Clojure. Invalid changes made by other processes are reported
     to `:error-fn`.
+  - **`.close`** stops a reference's watches. Closing the last reference frees the cache; see also [[delete!]]. A
+    closed reference still works, but any use of it may block to load the structure again.
   - In a **partitioned** store, a structure, and all structures in a [[dosync]], must be within one partition;
     otherwise the call fails with `:raft/cross-partition`.
 
@@ -27,40 +29,55 @@
       :sorted? true        maps and sets only: sort in the store's key order
       :ttl-ms n            a TTL: each entry expires n ms after its last write; see `quorate.kv/put!`
       :while-alive? true   ephemeral keys: each entry is deleted when the process that wrote it ends
+      :expires-at t        each entry expires at this wall-clock time
+      :keep-ttl? true      an existing entry keeps its expiry; the three options above apply only to new entries
+
+  Options belong to the reference, not to the stored data. To fence writes with a lock, use [[dosync]].
 
   Failures are ex-infos with `:error`: `:raft/unavailable` (no quorum; nothing was written), `:raft/command-timeout`
   (outcome unknown; pass the `:id` to `quorate.raft/outcome`), `:data/contended` (every attempt conflicted; nothing was
   written), `:data/no-number`, and those of `quorate.kv`. A failed validation throws IllegalStateException."
   (:refer-clojure :exclude [atom await dosync map send set])
   (:require [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.config.options :as options]
             [quorate.impl.data.cache :as cache]
+            [quorate.impl.data.catalog :as catalog]
             [quorate.impl.data.feed :as feed]
+            [quorate.impl.data.handle :as handle]
+            [quorate.impl.data.presence :as presence]
             [quorate.impl.data.ref :as ref]
-            [quorate.impl.data.subscription :as subscription]
             [quorate.impl.data.transaction :as transaction]
-            [quorate.impl.node :as node]))
+            [quorate.impl.node :as node]
+            [quorate.impl.node.cluster-version :as cluster-version]))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
 ;; -------------------------------------------------------------------------------------------------------- opening
 
-(def ^:private atom-options #{:validator :meta :timeout-ms :ttl-ms :while-alive?})
+(def ^:private atom-options (into #{:validator :meta :timeout-ms} kv-op/expiry-options))
 (def ^:private map-options (conj atom-options :sorted?))
 
 (defn- expiry
   "The expiry settings in a structure's options; see `quorate.impl.data.view/expiry`."
-  [{:keys [ttl-ms while-alive?]}]
-  (cond
-    (and ttl-ms while-alive?) (throw (errors/error :raft/invalid "Use either :ttl-ms or :while-alive?, not both."))
-    ttl-ms                    {:ttl-ms ttl-ms}
-    while-alive?              {:while-alive? true}))
+  [rt opts]
+  (let [expiry (not-empty (into {} (filter val) (select-keys opts kv-op/expiry-options)))]
+    (kv-op/check-expiry expiry)
+    (some->> (kv-op/version-2-feature [:put nil nil expiry]) (cluster-version/require! rt 2))
+    expiry))
+
+(defn- checked [function known opts]
+  (when (and (map? opts) (contains? opts :while))
+    (throw (errors/error :raft/invalid
+                         "A lock guards a write, not a structure: use (d/dosync [store {:while grant}] ...)."
+                         {:key :while})))
+  (options/check! function known opts))
 
 (defn- open [store kind k opts]
   (let [rt (node/store-runtime store)]
     (transaction/check-outside "Opening a structure")
-    (ref/ref-to rt kind k (assoc opts :expiry (expiry opts), :timeout-ms (node/timeout-of rt opts)))))
+    (ref/ref-to rt kind k (assoc opts :expiry (expiry rt opts), :timeout-ms (node/timeout-of rt opts)))))
 
 (defn atom
   "Returns a distributed atom stored under `key`. `init` is written only if the key does not exist; a missing key reads
@@ -70,7 +87,7 @@
   ([store key init]
    (atom store key init nil))
   ([store key init opts]
-   (open store :atom key (assoc (options/check! `atom atom-options opts) :init init))))
+   (open store :atom key (assoc (checked `atom atom-options opts) :init init))))
 
 (defn map
   "Returns the distributed map `name`, which is used like an atom holding a map. Entry k is stored under `[name k]`, or
@@ -78,48 +95,53 @@
   are as for [[atom]]."
   ([store name] (map store name nil))
   ([store name opts]
-   (open store :map name (options/check! `map map-options opts))))
+   (open store :map name (checked `map map-options opts))))
 
 (defn set
   "Returns the distributed set `name`, which is used like an atom holding a set. Element x is stored as the key
   `[name x]` with the value true. Otherwise like [[map]]."
   ([store name] (set store name nil))
   ([store name opts]
-   (open store :set name (options/check! `set map-options opts))))
-
-(def ^:private ^:const rejoin-ms "Delay between a member's attempts to rejoin." 200)
-
-(defn- rejoin!
-  "Rewrites this process's `entry` in `ref`, retrying until it succeeds or the ref or node is closed. The entry expired
-  because the cluster was unreachable, so early attempts are likely to fail."
-  [rt ref entry]
-  (when (try
-          (when-not (node/closed? rt)
-            (swap! ref assoc (:this-server rt) entry))
-          false
-          (catch clojure.lang.ExceptionInfo e
-            (or (contains? #{:raft/unavailable :raft/command-timeout :raft/overloaded :data/contended}
-                           (:error (ex-data e)))
-                (throw e))))
-    (Thread/sleep rejoin-ms)
-    (when (contains? (.getWatches ^clojure.lang.IRef ref) ::stay)
-      (recur rt ref entry))))
+   (open store :set name (checked `set map-options opts))))
 
 (defn members
   "Presence and service discovery. Registers this process and returns a ref of all live registered processes by server
   name: `{\"a\" {:note note, :since n}}`. `note` is any value, and n is the revision at registration. Entries are
-  ephemeral: a process is removed immediately when it closes its store, or when its session expires after a crash.
-  Watch the ref to see processes join and leave."
+  ephemeral: a process is removed when it closes its last such ref or its store, or when its session expires. A live
+  process rejoins by itself. Watch the ref to see processes join and leave."
   ^java.io.Closeable [store note]
-  (let [rt    (node/store-runtime store)
-        ref   (map store :quorate/members {:while-alive? true})
-        me    (:this-server rt)
-        entry {:note note, :since @(apply subscription/barrier! (ref/inside ref))}]
-    (swap! ref assoc me entry)
-    ;; A long pause also expires the entry, so restore it whenever it disappears.
-    (add-watch ref ::stay (fn [_ _ _ present]
-                            (when-not (contains? present me)
-                              (rejoin! rt ref entry))))))
+  (transaction/check-outside "Opening a structure")
+  (presence/join! (node/store-runtime store) note))
+
+;; ----------------------------------------------------------------------------------------------------- inspecting
+
+(defn names
+  "Returns a lazy seq of the names under which `store` has data, one level at a time like a directory listing:
+  `(:config :order)`, and with the `parent` `:order`, `([:order 1] [:order 2])`. The store does not record kinds, so
+  this includes keys written through `quorate.kv`, but not locks, queues or logs. Realizing the seq blocks and may throw
+  like `quorate.kv/scan`; it is not a snapshot."
+  ([store] (names store []))
+  ([store parent]
+   (transaction/check-outside "d/names")
+   (catalog/names (node/store-runtime store) parent)))
+
+(defn info
+  "Describes what is stored under `name` without opening it, or returns nil if there is nothing:
+
+      :atom?       whether the key `name` exists
+      :keys        the number of keys below `name`: the entries of a map or set, and those of nested structures
+      :declared?   whether it occupies one of the store's declared prefixes; see [[delete!]]
+
+  Blocks, and throws like `quorate.kv/count-keys`."
+  [store name]
+  (transaction/check-outside "d/info")
+  (catalog/info (node/store-runtime store) name))
+
+(defn opened
+  "Returns the structures that this server caches: a vector of `{:kind k, :name name, :entries n}`, where k is `:atom`,
+  `:map` or `:set`."
+  [store]
+  (handle/opened (cache/of (node/store-runtime store))))
 
 ;; ------------------------------------------------------------------------------------------------------- changing
 
@@ -143,8 +165,9 @@
   @(add! ref n))
 
 (defn delete!
-  "Deletes an atom's key, after which it reads as nil, or all entries of a map or set. Returns a CompletableFuture of
-  true. Deleting more than 10,000 entries is not atomic."
+  "Deletes an atom's key, after which it reads as nil, or all entries of a map or set and its declared prefix. Returns
+  a CompletableFuture of true. Deletion is atomic for up to 10,000 cached entries whose keys fit in one transaction.
+  `ref` stays open."
   [ref]
   (ref/delete! ref))
 
@@ -183,8 +206,8 @@
   [ref pred timeout-ms default]
   (transaction/check-outside "d/wait-for")
   (if (ref/structure? ref)
-    (let [[cache source] (ref/inside ref)]
-      (feed/wait-for cache source pred timeout-ms default))
+    (let [[h load-ms] (ref/handle-of ref)]
+      (feed/wait-for h load-ms pred timeout-ms default))
     (feed/wait-for-ref ref pred timeout-ms default)))
 
 (defn await
@@ -197,8 +220,7 @@
   "Returns a change feed of `[old new]` pairs for `ref`, starting now. Reducing or iterating blocks for the next change
   until the feed or the store is closed. Not thread-safe. Changes are coalesced for a consumer more than 1,024 behind."
   ^java.io.Closeable [ref]
-  (let [[cache source] (ref/inside ref)]
-    (feed/feed cache source)))
+  (apply feed/feed (ref/handle-of ref)))
 
 (defn chan
   "Pipes `feed`, a result of [[changes]], into the core.async channel `ch` with backpressure. Closing either closes the

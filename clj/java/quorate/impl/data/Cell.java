@@ -1,6 +1,8 @@
 package quorate.impl.data;
 
+import clojure.lang.ExceptionInfo;
 import clojure.lang.IFn;
+import clojure.lang.Util;
 
 /** An entry's lazily decoded value and the revision of its last change. */
 public class Cell {
@@ -8,11 +10,13 @@ public class Cell {
     private final IFn decode;
     /** Null once the value is decoded. */
     private volatile byte[] bytes;
+    /** Until then, the entry's name, for error messages. */
     private Object value;
     private volatile long revision;
 
-    /** An entry as the store sent it; {@code decode} makes its value from {@code bytes}. */
-    public Cell(long revision, byte[] bytes, IFn decode) {
+    /** An entry as the store sent it; {@code decode} makes its value from {@code name} and {@code bytes}. */
+    public Cell(long revision, Object name, byte[] bytes, IFn decode) {
+        this.value = name;
         this.revision = revision;
         this.bytes = bytes;
         this.decode = decode;
@@ -23,18 +27,29 @@ public class Cell {
         this.decode = null;
     }
 
-    /** The value. Throws what the user's readers throw. */
+    /** The value. Throws an ex-info that names the key if it cannot be decoded. */
     public final Object value() {
         if (bytes != null) {
             synchronized (this) {
                 byte[] encoded = bytes;
                 if (encoded != null) {
-                    value = decode.invoke(encoded);
+                    value = decode.invoke(value, encoded);
                     bytes = null;
                 }
             }
         }
         return value;
+    }
+
+    /** Whether the value equals {@code other}. An undecodable value equals nothing, so it can be replaced. */
+    public final boolean holds(Object other) {
+        Object decoded;
+        try {
+            decoded = value();
+        } catch (ExceptionInfo undecodable) {
+            return false;
+        }
+        return Util.equiv(other, decoded);
     }
 
     /** The revision of the last change; 0 until the store has acknowledged it. */

@@ -1,6 +1,7 @@
 package quorate.impl.data;
 
 import clojure.lang.APersistentMap;
+import clojure.lang.IEditableCollection;
 import clojure.lang.IFn;
 import clojure.lang.IKVReduce;
 import clojure.lang.IMapEntry;
@@ -8,11 +9,16 @@ import clojure.lang.IObj;
 import clojure.lang.IPersistentCollection;
 import clojure.lang.IPersistentMap;
 import clojure.lang.ISeq;
+import clojure.lang.ITransientCollection;
+import clojure.lang.Keyword;
 import clojure.lang.PersistentHashMap;
+import clojure.lang.PersistentVector;
 import clojure.lang.RT;
 import clojure.lang.Reduced;
+import clojure.lang.Sequential;
 import clojure.lang.Util;
 import java.util.Iterator;
+import java.util.List;
 import java.util.Map;
 
 /**
@@ -23,7 +29,7 @@ import java.util.Map;
  * operations depend on the whole map.
  */
 @SuppressWarnings({"rawtypes", "serial"})
-public class EntryMap extends APersistentMap implements IObj, IKVReduce {
+public class EntryMap extends APersistentMap implements IObj, IKVReduce, IEditableCollection {
     /** From keys to cells. */
     final IPersistentMap cells;
     /** From changed keys to cells, null for a removed one. */
@@ -65,13 +71,53 @@ public class EntryMap extends APersistentMap implements IObj, IKVReduce {
         return changes;
     }
 
+    /** The form in which the store returns {@code key}, where that hashes differently: for floats and Java lists. */
+    public static Object canonical(Object key) {
+        if (key instanceof String || key instanceof Keyword || key instanceof Long) {
+            return key;
+        }
+        if (key instanceof Float number) {
+            return number.doubleValue();
+        }
+        if (key instanceof List || key instanceof Sequential) {
+            PersistentVector elements = PersistentVector.EMPTY;
+            for (ISeq rest = RT.seq(key); rest != null; rest = rest.next()) {
+                elements = elements.cons(canonical(rest.first()));
+            }
+            return elements;
+        }
+        return key;
+    }
+
+    /** An ordinary Clojure map with the same entries and metadata, sorted if this one is. */
+    public Object copy() {
+        return ((IObj) cells.empty().cons(this)).withMeta(meta);
+    }
+
+    /** Serializes an ordinary collection in its place. */
+    protected Object writeReplace() {
+        return copy();
+    }
+
+    @Override
+    public ITransientCollection asTransient() {
+        return new TransientEntryMap(with(cells, changes, notes, null));
+    }
+
+    /** Whether the function has read the whole map, which has this very entry. */
+    boolean isKnown(Object key, Object value) {
+        Cell cell = notes != null && notes.isWhole() ? cellOf(key) : null;
+        return cell != null && cell.holds(value);
+    }
+
     private void noteWhole() {
         if (notes != null) {
             notes.whole();
         }
     }
 
-    private Cell cellOf(Object key) {
+    private Cell cellOf(Object given) {
+        Object key = canonical(given);
         Cell cell = (Cell) cells.valAt(key);
         if (notes != null && !changes.containsKey(key)) {
             notes.entry(key, cell);
@@ -100,12 +146,13 @@ public class EntryMap extends APersistentMap implements IObj, IKVReduce {
         if (cellOf(key) == null) {
             return null;
         }
-        IMapEntry found = cells.entryAt(key);
+        IMapEntry found = cells.entryAt(canonical(key));
         return new LazyEntry(found.key(), (Cell) found.val());
     }
 
     @Override
-    public IPersistentMap assoc(Object key, Object value) {
+    public IPersistentMap assoc(Object given, Object value) {
+        Object key = canonical(given);
         Cell cell = new NewCell(value);
         return with(cells.assoc(key, cell), notes == null ? changes : changes.assoc(key, cell), notes, meta);
     }
@@ -119,7 +166,8 @@ public class EntryMap extends APersistentMap implements IObj, IKVReduce {
     }
 
     @Override
-    public IPersistentMap without(Object key) {
+    public IPersistentMap without(Object given) {
+        Object key = canonical(given);
         return with(cells.without(key), notes == null ? changes : changes.assoc(key, null), notes, meta);
     }
 

@@ -1,15 +1,20 @@
 package quorate.impl.data;
 
 import clojure.lang.APersistentSet;
+import clojure.lang.IEditableCollection;
 import clojure.lang.IMapEntry;
 import clojure.lang.IObj;
 import clojure.lang.IPersistentCollection;
 import clojure.lang.IPersistentMap;
 import clojure.lang.IPersistentSet;
+import clojure.lang.ITransientCollection;
+import clojure.lang.PersistentHashSet;
+import clojure.lang.PersistentTreeSet;
+import clojure.lang.Sorted;
 
 /** The keys of an {@link EntryMap} as a persistent set, with the same tracking of reads and changes. */
 @SuppressWarnings("serial")
-public class EntrySet extends APersistentSet implements IObj {
+public class EntrySet extends APersistentSet implements IObj, IEditableCollection {
     final EntryMap entries;
     private final IPersistentMap meta;
 
@@ -36,6 +41,24 @@ public class EntrySet extends APersistentSet implements IObj {
     /** The same set without read tracking. */
     public EntrySet plain() {
         return with(entries.plain(), meta);
+    }
+
+    /** An ordinary Clojure set with the same elements and metadata, sorted if this one is. */
+    public Object copy() {
+        IObj elements = this instanceof Sorted sorted
+                ? PersistentTreeSet.create(sorted.comparator(), seq())
+                : PersistentHashSet.create(seq());
+        return elements.withMeta(meta);
+    }
+
+    /** Serializes an ordinary collection in its place. */
+    protected Object writeReplace() {
+        return copy();
+    }
+
+    @Override
+    public ITransientCollection asTransient() {
+        return new TransientEntrySet(with(entries, null));
     }
 
     @Override

@@ -1,16 +1,21 @@
 package quorate.impl.data;
 
 import clojure.lang.AMapEntry;
+import clojure.lang.MapEntry;
 
 /** An entry of an {@link EntryMap} whose value is decoded lazily. */
 @SuppressWarnings("serial")
-final class LazyEntry extends AMapEntry {
+public final class LazyEntry extends AMapEntry {
     private final Object key;
     private final transient Cell cell;
 
     LazyEntry(Object key, Cell cell) {
         this.key = key;
         this.cell = cell;
+    }
+
+    private Object writeReplace() {
+        return MapEntry.create(key, val());
     }
 
     @Override

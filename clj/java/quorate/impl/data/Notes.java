@@ -10,6 +10,7 @@ import clojure.lang.PersistentHashMap;
 public final class Notes {
     private final IPersistentMap own;
     private IPersistentMap read = PersistentHashMap.EMPTY;
+    private IPersistentMap readOwn = PersistentHashMap.EMPTY;
     private boolean whole;
     private volatile boolean closed;
 
@@ -20,9 +21,13 @@ public final class Notes {
 
     /** The entry {@code key} was looked up, and {@code cell} was found; null if it does not exist. */
     public void entry(Object key, Cell cell) {
-        if (!closed && !own.containsKey(key)) {
+        if (!closed) {
             synchronized (this) {
-                read = read.assoc(key, cell);
+                if (own.containsKey(key)) {
+                    readOwn = readOwn.assoc(key, cell);
+                } else {
+                    read = read.assoc(key, cell);
+                }
             }
         }
     }
@@ -39,6 +44,11 @@ public final class Notes {
     /** The entries read so far: from keys to cells, or null. */
     public synchronized IPersistentMap read() {
         return read;
+    }
+
+    /** Like {@link #read}, including the entries that the same command has written. */
+    public synchronized IPersistentMap seen() {
+        return (IPersistentMap) read.cons(readOwn);
     }
 
     /** Whether all entries were read. */

@@ -8,6 +8,8 @@
 
   Each partition has its own revisions and batches, and events from different partitions are interleaved."
   (:require [quorate.impl.codec :as codec]
+            [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.keys :as keys]
             [quorate.impl.data.observer :as observer]
             [quorate.impl.data.view :as view]
             [quorate.impl.node.partitions :as partitions]
@@ -17,7 +19,7 @@
            (java.util ArrayList)
            (java.util.concurrent CompletableFuture)
            (java.util.concurrent.atomic AtomicLong AtomicReference)
-           (java.util.function BiConsumer)
+           (java.util.function BiConsumer Predicate)
            (quorate.impl Answer)
            (quorate.impl.data Cell)))
 
@@ -29,28 +31,45 @@
 
 ;; A cached structure. `number` gives sources a total order, and `owner` is the partition. `state` duplicates the cache
 ;; entry for fast reads. During a load, `loading` buffers the latest event for each entry; otherwise it is nil. `ready`
-;; holds a future that completes when the load does.
+;; holds a future that completes when the load does. `usage` belongs to `quorate.impl.data.handle`.
 (deftype-once Source
-  [^long number ^long owner view pipeline ^Volatile state ^Volatile observers ^Volatile loading ^AtomicReference ready])
+  [id ^long number ^long owner view decode pipeline ^Volatile state ^Volatile observers ^Volatile loading
+   ^AtomicReference ready ^Volatile evicted usage])
 
 ;; `entry` was set to `cell` at `revision`, or deleted if `cell` is nil.
 (deftype-once Event [source entry cell ^long revision])
 
 ;; `states` maps sources to states, `sources` maps ids to sources, and `arrived` holds each partition's incomplete
 ;; batch. Writes to all three require the cache's monitor. `numbers` allocates source numbers.
-(deftype-once Cache [rt decode encode ^AtomicLong numbers ^Volatile states ^Volatile sources arrived])
+;; See [[part]] for `parts`.
+(deftype-once Cache [rt decode encode ^AtomicLong numbers ^Volatile states ^Volatile sources arrived parts])
 
 (defn- new-cache [rt]
   (let [types (codec/types (:config rt))]
-    (Cache. rt (fn [bytes] (codec/decode types bytes)) (fn [value] (codec/encode types value))
+    (Cache. rt
+            (fn [view entry bytes]
+              (try
+                (codec/decode types bytes)
+                (catch Exception e
+                  (throw (errors/undecodable e (keys/decode (view/key-bytes view entry)))))))
+            (fn [value] (codec/encode types value))
             (AtomicLong.) (volatile! {}) (volatile! {})
-            (vec (repeatedly (inc (long (partitions/highest rt))) #(ArrayList.))))))
+            (vec (repeatedly (inc (long (partitions/highest rt))) #(ArrayList.)))
+            (volatile! {}))))
 
 (defn of
   "The cache of the node `rt`, created on first use."
   ^Cache [rt]
   (or @(:cache rt)
       (swap! (:cache rt) #(or % (new-cache rt)))))
+
+(defn part
+  "The per-node state `k` of another namespace, created by `(make rt)` on first use."
+  [^Cache cache k make]
+  (let [parts (.-parts cache)]
+    (or (get @parts k)
+        (locking parts
+          (or (get @parts k) (get (vswap! parts assoc k (make (.-rt cache))) k))))))
 
 ;; ------------------------------------------------------------------------------------------------------- reading
 
@@ -88,18 +107,23 @@
   (locking cache
     (if-let [source (get (.deref ^Volatile (.-sources cache)) id)]
       [source false]
-      (let [source (Source. (.incrementAndGet ^AtomicLong (.-numbers cache))
+      (let [source (Source. id (.incrementAndGet ^AtomicLong (.-numbers cache))
                             (partitions/owner (.-rt cache) (view/location view))
-                            view pipeline (volatile! nil) (volatile! []) (volatile! nil) (AtomicReference.))]
+                            view (partial (.-decode cache) view) pipeline (volatile! nil) (volatile! [])
+                            (volatile! nil) (AtomicReference.) (volatile! false) (volatile! nil))]
         (begin-loading! source)
         (vswap! (.-sources cache) assoc id source)
         [source true]))))
 
-(defn forget!
-  "Removes the source `id` after a failed load."
-  [^Cache cache id]
-  (locking cache
-    (vswap! (.-sources cache) dissoc id)))
+(defn sources
+  "The cached sources, by id."
+  [^Cache cache]
+  (.deref ^Volatile (.-sources cache)))
+
+(defn evicted?
+  "True once `source` has left the cache. It then keeps its last state forever."
+  [^Source source]
+  (.deref ^Volatile (.-evicted source)))
 
 (defn ready
   "A future that completes once the cache reflects all acknowledged changes to `source`."
@@ -155,7 +179,20 @@
   "Adds an event to its partition's incomplete batch."
   [^Cache cache ^Event event]
   (locking cache
-    (.add (pending-batch cache (.-source event)) event)))
+    (when-not (evicted? (.-source event))
+      (.add (pending-batch cache (.-source event)) event))))
+
+(defn evict!
+  "Removes `source` from the cache. Returns nil if that had already happened."
+  [^Cache cache ^Source source]
+  (locking cache
+    (when-not (evicted? source)
+      (vreset! (.-evicted source) true)
+      (vswap! (.-sources cache) dissoc (.-id source))
+      (vswap! (.-states cache) dissoc source)
+      (.removeIf (pending-batch cache source)
+                 (reify Predicate (test [_ event] (identical? source (.-source ^Event event)))))
+      true)))
 
 (defn- apply-event [cells ^Event event]
   (if-let [cell (.-cell event)]
@@ -198,10 +235,10 @@
 
 (defn loaded!
   "Finishes the load identified by the future `begun`, merging the buffered events into `cells` to bring them up to at
-  least `revision`. Returns nil if a newer load has started."
+  least `revision`. Returns nil if a newer load has started or `source` was evicted."
   [^Cache cache ^Source source begun cells revision]
   (locking cache
-    (when (identical? begun (ready source))
+    (when (and (identical? begun (ready source)) (not (evicted? source)))
       (let [held (vals (.deref ^Volatile (.-loading source)))]
         (vreset! (.-loading source) nil)
         (publish! cache {source (reduce apply-if-newer cells held)}

@@ -19,18 +19,38 @@
 
 (def same "Returned by an update function to leave the value unchanged." ::same)
 
+(deftype-once Replacement [value])
+
+(defn replacing
+  "Returned by an update function that sets `value` outright. If entries expire, this also renews the unchanged ones."
+  [view value]
+  (if (and (view/prefix? view) (view/expiry view))
+    (Replacement. value)
+    value))
+
 (defn change
   "Computes a new value with `(f read-value)`, where `(read-value)` returns the value of `cells`, and validates it with
-  `check`. `own` holds earlier writes of the same command, which `cells` already include."
+  `check` if given. `own` holds earlier writes of the same command, which `cells` already include."
   ^Change [view cells own f check]
   (let [notes (Notes. own)
         seen  (volatile! nil)
         value (f (fn [] (vreset! seen (view/tracked view cells notes))))]
     (if (identical? same value)
       (Change. @seen @seen {} notes)
-      (let [writes (view/changes view cells notes value)]
-        (check (view/plain view value))
+      (let [all?   (instance? Replacement value)
+            value  (if all? (.-value ^Replacement value) value)
+            writes (cond-> (view/changes view cells notes value) all? (into (view/all-entries value)))]
+        (when check
+          (check (view/plain view value)))
         (Change. @seen value writes notes)))))
+
+(defn sum
+  "Adds `n` to `value`, which may be nil. Throws ex-info `:data/no-number` on overflow."
+  [value n]
+  (try
+    (Math/addExact (long (or value 0)) (long n))
+    (catch ArithmeticException _
+      (throw (errors/error :data/no-number "The sum would need more than 64 bits. Nothing was changed.")))))
 
 (defn adding
   "An update function for [[change]] that mirrors the store's addition. It throws ex-info `:data/no-number`."
@@ -38,7 +58,7 @@
   (fn [read-value]
     (let [value (read-value)]
       (if (or (nil? value) (int? value))
-        (+ (long (or value 0)) (long n))
+        (sum value n)
         (throw (errors/error :data/no-number (str "The current value must be a 64-bit integer to add to it, but it is "
                                                   (pr-str value) ".")))))))
 
@@ -84,6 +104,24 @@
   ^Answer [rt operation guards writes timeout-ms]
   (node/request! rt wire/command operation (kv-op/command encoded/coder {:if guards, :then writes}) timeout-ms
                  (fn [payload] (kv-op/outcome encoded/coder payload))))
+
+(defn accessed
+  "The encoded keys and prefixes that a change to the `entries` of `view` affects."
+  [view entries]
+  (when (seq entries)
+    (cons (view/location view) (map #(view/key-bytes view %) entries))))
+
+(defn commit!
+  "[[send!]] for a user's update, with advice if it is too large."
+  ^Answer [rt operation guards writes timeout-ms]
+  (try
+    (send! rt operation guards writes timeout-ms)
+    (catch clojure.lang.ExceptionInfo e
+      (throw (if (= :raft/too-large (:error (ex-data e)))
+               (ex-info (str (ex-message e) " Each swap!, reset! or d/dosync is one transaction: change fewer entries "
+                             "at a time, or use d/delete! to clear a map or set of any size.")
+                        (ex-data e) e)
+               e)))))
 
 (defn contended
   "The error for an update that conflicted on every attempt."

@@ -3,6 +3,7 @@
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.data.blocking :as blocking]
             [quorate.impl.data.cache :as cache]
+            [quorate.impl.data.handle :as handle]
             [quorate.impl.data.observer :as observer]
             [quorate.impl.fluree.channels :as channels]
             [quorate.impl.node :as node]
@@ -28,7 +29,7 @@
         [[(cache/value old) (cache/value new)]]
         (recur)))))
 
-(deftype-once Feed [cache source observer ^AtomicBoolean closed]
+(deftype-once Feed [cache pin observer ^AtomicBoolean closed]
   IReduceInit
   (reduce [_ f init]
     (blocking/reduce-source #(next-change! cache observer closed) f init (fn [])))
@@ -44,12 +45,15 @@
   Closeable
   (close [_]
     (.set closed true)
-    (cache/ignore! cache source observer)))
+    (handle/unpin! pin)))
 
 (defn feed
-  "A feed of future changes to `source`. Not thread-safe."
-  ^Feed [cache source]
-  (Feed. cache source (cache/observe! cache source (fn [_])) (AtomicBoolean.)))
+  "A feed of future changes to the handle `h`. Not thread-safe."
+  ^Feed [h timeout-ms]
+  ;; The flag owns the pin, because seqs and iterators refer to it but not to the feed.
+  (let [closed (AtomicBoolean.)
+        {:keys [cache observer] :as pin} (handle/pin! h closed (fn [_]) timeout-ms)]
+    (Feed. cache pin observer closed)))
 
 (defn pipe!
   "Pipes `feed` into the core.async channel `ch` with backpressure. Closing either closes the other."
@@ -75,10 +79,21 @@
         (pos? left-ms)              (or (second (observer/take! o (min left-ms (long poll-ms))))
                                         (recur))))))
 
+(defn- changed?
+  "Waits for a permit of `changed` until the deadline. A reference that belongs to a store, such as a leader, has a
+  function in its metadata that tells when to give up."
+  [ref ^Semaphore changed ^long deadline-ns]
+  (let [left-ns (- deadline-ns (System/nanoTime))
+        closed? (:quorate.data/closed? (meta ref))]
+    (cond
+      (and closed? (closed?)) (throw (errors/error :raft/shutdown "The store was closed."))
+      (pos? left-ns)          (or (.tryAcquire changed (min left-ns (* 1000000 poll-ms)) TimeUnit/NANOSECONDS)
+                                  (recur ref changed deadline-ns)))))
+
 (defn wait-for-ref
   "[[wait-for]] for any watchable reference. Rereads it after each change, so it may miss a short-lived value."
   [ref pred timeout-ms default]
-  (let [deadline-ns (+ (System/nanoTime) (* 1000000 (long timeout-ms)))
+  (let [deadline-ns (+ (System/nanoTime) (.toNanos TimeUnit/MILLISECONDS (long timeout-ms)))
         changed     (Semaphore. 0)]
     (add-watch ref changed (fn [_ _ _ _] (.release changed)))
     (try
@@ -88,7 +103,7 @@
             (pred value)
             value
 
-            (.tryAcquire changed (- deadline-ns (System/nanoTime)) TimeUnit/NANOSECONDS)
+            (changed? ref changed deadline-ns)
             (recur)
 
             :else
@@ -97,11 +112,11 @@
         (remove-watch ref changed)))))
 
 (defn wait-for
-  "Blocks until the value of `source` satisfies `pred` and returns it, or `default` after `timeout-ms`. Throws ex-info
-  `:raft/shutdown`."
-  [cache source pred timeout-ms default]
-  (let [deadline-ns (+ (System/nanoTime) (* 1000000 (long timeout-ms)))
-        o           (cache/observe! cache source (fn [_]))]
+  "Blocks until the value of the handle `h` satisfies `pred` and returns it, or `default` after `timeout-ms`. Throws
+  ex-info `:raft/shutdown`."
+  [h load-ms pred timeout-ms default]
+  (let [deadline-ns (+ (System/nanoTime) (.toNanos TimeUnit/MILLISECONDS (long timeout-ms)))
+        {:keys [cache], o :observer, :as pin} (handle/pin! h (Thread/currentThread) (fn [_]) load-ms)]
     (try
       (loop [state (observer/seen o)]
         (if state
@@ -111,4 +126,4 @@
               (recur (next-state! cache o deadline-ns))))
           default))
       (finally
-        (cache/ignore! cache source o)))))
+        (handle/unpin! pin)))))

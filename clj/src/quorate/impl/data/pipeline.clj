@@ -5,8 +5,10 @@
   and are sent as one batch when it completes. Threads of one process therefore do not conflict with each other, and
   many updates cost a single write. If a command conflicts with another process, every update built on it is discarded
   and retried by its own thread."
-  (:require [quorate.impl.data.cache :as cache]
+  (:require [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.data.cache :as cache]
             [quorate.impl.data.change :as change]
+            [quorate.impl.data.turns :as turns]
             [quorate.impl.data.view :as view]
             [quorate.impl.reloadable :refer [deftype-once]])
   (:import (java.util.concurrent.atomic AtomicReference)
@@ -20,6 +22,8 @@
 (set! *unchecked-math* :warn-on-boxed)
 
 (def ^:private ^:const bytes-max "Maximum size of a batch. A single update may exceed it." (* 1024 1024))
+
+(def ^:private ^:const gate-ms "How long an update waits for a gate before it assumes that the holder hangs." 2000)
 
 ;; Updates sent as one command: their callers' futures, their combined reads and writes by entry, and their longest
 ;; timeout. `settled` completes after the command does.
@@ -59,6 +63,23 @@
   nil)
 
 ;; ---------------------------------------------------------------------------------------------------- in memory
+
+(defn- with-gate ^Pipeline [^Pipeline pipeline gate]
+  (Pipeline. (.-in-flight pipeline) (.-waiting pipeline) (.-base pipeline) (.-cells pipeline) gate))
+
+(defn- release-gate! [source gate]
+  (let [^Pipeline pipeline (.get (slot source))]
+    (when (and (identical? gate (.-gate pipeline))
+               (not (.compareAndSet (slot source) pipeline (with-gate pipeline nil))))
+      (recur source gate))))
+
+(defn- pass-gate!
+  "Waits for `gate` or the deadline. Removing an overdue gate is safe, as its holder's commit is guarded. Returns nil."
+  [source ^Answer gate deadline-ns]
+  (if (< (left-ms deadline-ns) gate-ms)
+    (await! gate deadline-ns)
+    (when-not (deref gate gate-ms nil)
+      (release-gate! source gate))))
 
 (defn- writes-of [^Batch batch]
   (if batch (.-writes batch) {}))
@@ -107,10 +128,10 @@
 (defn- send! [^Cache cache ^Source source ^Batch batch]
   (let [view (.-view source)]
     (try
-      (.whenComplete (change/send! (.-rt cache) :swap
-                                   (change/guards view (.-reads batch))
-                                   (change/writes view (.-encode cache) (.-writes batch))
-                                   (.-timeout-ms batch))
+      (.whenComplete (change/commit! (.-rt cache) :swap
+                                     (change/guards view (.-reads batch))
+                                     (change/writes view (.-encode cache) (.-writes batch))
+                                     (.-timeout-ms batch))
                      (reify BiConsumer
                        (accept [_ outcome failure]
                          ;; Report failures at once: without a quorum, a reload never finishes.
@@ -144,9 +165,9 @@
       (.complete ^Answer answer x))))
 
 (defn- settle!
-  "Handles the outcome of `batch`. Its callers get `:done`, `:refused` on a conflict, or the failure. Unless it
-  succeeded, callers in the waiting batch must retry; they get `:refused` or the exception as a value."
-  [cache source ^Batch batch {:keys [succeeded? revision]} failure]
+  "Handles the outcome of `batch`. Its callers get `:done`, the encoded key that conflicted, or the failure. Unless it
+  succeeded, callers in the waiting batch must retry; they get that key or the exception as a value."
+  [cache ^Source source ^Batch batch {:keys [succeeded? revision failed-guard]} failure]
   (cond
     succeeded? (do (doseq [cell (vals (.-writes batch)) :when cell]
                      (.acknowledged ^NewCell cell revision))
@@ -156,9 +177,10 @@
                  (doseq [answer (.-answers batch)]
                    (.completeExceptionally ^Answer answer failure))
                  (answer! waited failure))
-    :else      (let [waited (clear! source)]
-                 (answer! batch :refused)
-                 (answer! waited :refused)))
+    :else      (let [waited (clear! source)
+                     [_ k]  (nth (change/guards (.-view source) (.-reads batch)) failed-guard)]
+                 (answer! batch k)
+                 (answer! waited k)))
   (.complete ^Answer (.-settled batch) true))
 
 ;; ------------------------------------------------------------------------------------------------------- changes
@@ -176,13 +198,19 @@
         (send! cache source (.-in-flight after)))
       answer)))
 
+(defn- fits? [^Batch batch reads writes ^long size]
+  (and (<= (+ (.-size batch) size) bytes-max)
+       (<= (+ (count (.-reads batch)) (count reads)) kv-op/operations-max)
+       (<= (+ (count (.-writes batch)) (count writes)) kv-op/operations-max)))
+
 (defn- attempt!
   "Attempts the update once. Returns `[change result]`, where the result is a future, `:done` if there is nothing to
-  send, or `:whole` if the function read every entry. Returns nil if it lost a race or the pipeline was full."
-  [^Cache cache ^Source source f check timeout-ms deadline-ns]
+  send, `:whole` if the function read every entry, or `:yield` if it is another server's turn. Returns nil if it lost a
+  race or the pipeline was full."
+  [^Cache cache ^Source source contender f check timeout-ms deadline-ns]
   (let [^Pipeline pipeline (.get (slot source))]
     (if-let [gate (.-gate pipeline)]
-      (await! gate deadline-ns)
+      (pass-gate! source gate deadline-ns)
       (let [view         (.-view source)
             base         (cache/state source)
             cells        (speculative-cells pipeline base)
@@ -198,12 +226,24 @@
           (and (empty? (.-writes made)) (empty? reads))
           [made :done]
 
-          (and next (> (+ (.-size next) size) bytes-max))
+          (turns/yield? contender (fn [] [(map second (change/guards view (.seen notes)))
+                                          (change/accessed view (keys (.-writes made)))]))
+          [made :yield]
+
+          (and next (not (fits? next reads (.-writes made) size)))
           (await! (.-settled ^Batch (.-in-flight pipeline)) deadline-ns)
 
           :else
           (when-let [answer (enqueue! cache source pipeline base cells made reads size timeout-ms)]
             [made answer]))))))
+
+(defn- submit!
+  "Repeats [[attempt!]] while it loses local races, and waits for its result. Returns nil at the deadline."
+  [cache source contender f check timeout-ms deadline-ns]
+  (if-let [[made answer] (attempt! cache source contender f check timeout-ms deadline-ns)]
+    [made (if (keyword? answer) answer @answer)]
+    (when-not (past? deadline-ns)
+      (recur cache source contender f check timeout-ms deadline-ns))))
 
 (defn- timeout-error
   "The error for an update that ran out of time. `failure` is that of the batch it was queued behind, or nil."
@@ -213,23 +253,25 @@
     (change/contended refused)))
 
 (defn change!
-  "Updates `source` with `f` and `check` (see [[change/change]]) and returns `[old new]` once committed. If `f` reads
+  "Updates `(source!)` with `f` and `check` (see [[change/change]]) and returns `[old new]` once committed. If `f` reads
   every entry, does nothing and returns `:whole`; the caller must then use a transaction. No attempt starts after
   `timeout-ms`, and each may take that long.
 
   Propagates the functions' exceptions, and throws ex-info `:data/contended`, `:raft/unavailable`,
   `:raft/command-timeout`, `:raft/shutdown`, `:raft/unreadable` or `:raft/too-large`."
-  [cache ^Source source f check timeout-ms]
-  (let [deadline-ns (deadline-ns timeout-ms)]
+  [cache source! f check timeout-ms]
+  (let [deadline-ns (deadline-ns timeout-ms)
+        contender   (turns/contender cache deadline-ns)]
     (loop [refused 0]
-      (let [[^Change made answer] (attempt! cache source f check timeout-ms deadline-ns)
-            outcome (cond
-                      (nil? made)       :refused
-                      (keyword? answer) answer
-                      :else             @answer)]
+      (let [^Source source (source!)
+            [^Change made outcome]
+            (turns/in-turn contender #(submit! cache source contender f check timeout-ms deadline-ns))]
+        (when (bytes? outcome)
+          (turns/conflict! contender outcome))
         (case outcome
           :done  (mapv #(view/plain (.-view source) %) [(.-old made) (.-new made)])
           :whole :whole
+          :yield (recur refused)
           (let [failure (when (instance? Throwable outcome) outcome)
                 refused (if failure refused (inc refused))]
             (if (past? deadline-ns)
@@ -237,9 +279,6 @@
               (recur refused))))))))
 
 ;; ---------------------------------------------------------------------------------------------- exclusive access
-
-(defn- with-gate ^Pipeline [^Pipeline pipeline gate]
-  (Pipeline. (.-in-flight pipeline) (.-waiting pipeline) (.-base pipeline) (.-cells pipeline) gate))
 
 (defn- acquire-gate!
   "Blocks new updates to `source` and waits for its pipeline to drain."
@@ -252,19 +291,13 @@
       (when-not (and mine? (nil? (.-in-flight pipeline)))
         (cond
           mine?             (await! (.-settled ^Batch (.-in-flight pipeline)) deadline-ns)
-          (.-gate pipeline) (await! (.-gate pipeline) deadline-ns)
+          (.-gate pipeline) (pass-gate! source (.-gate pipeline) deadline-ns)
           :else             (.compareAndSet (slot source) pipeline (with-gate pipeline gate)))
         (recur (inc waited))))))
 
-(defn- release-gate! [source gate]
-  (let [^Pipeline pipeline (.get (slot source))]
-    (when (and (identical? gate (.-gate pipeline))
-               (not (.compareAndSet (slot source) pipeline (with-gate pipeline nil))))
-      (recur source gate))))
-
 (defn exclusively
-  "Calls `f` while no other local thread can update `sources`. To avoid deadlock, all callers must pass them in the
-  same order."
+  "Calls `f` while no other local thread can update `sources`, for at most [[gate-ms]]. To avoid deadlock, all callers
+  must pass them in the same order."
   [sources deadline-ns f]
   (let [gate (Answer.)]
     (try

@@ -3,6 +3,8 @@
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.data.cache :as cache]
             [quorate.impl.data.change :as change]
+            [quorate.impl.data.deletion :as deletion]
+            [quorate.impl.data.handle :as handle]
             [quorate.impl.data.pipeline :as pipeline]
             [quorate.impl.data.sends :as sends]
             [quorate.impl.data.subscription :as subscription]
@@ -12,10 +14,8 @@
             [quorate.impl.reloadable :refer [defprotocol-once deftype-once]])
   (:import (clojure.lang IAtom2 IBlockingDeref IReference IRef)
            (java.io Closeable)
-           (java.util.function BiFunction)
-           (quorate.impl Answer)
            (quorate.impl.data NewCell)
-           (quorate.impl.data.cache Cache Source State)))
+           (quorate.impl.data.cache Cache Source)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -32,25 +32,50 @@
                 (catch Exception e (throw (IllegalStateException. "Invalid reference state" e))))
       (throw (IllegalStateException. "Invalid reference state")))))
 
-(defn- fresh-value
-  "A linearizable read of `source`; returns `default` after `ms`."
-  [^Cache cache source ms default]
+(defn- unreachable? [e]
+  (contains? #{:raft/unavailable :raft/command-timeout} (:error (ex-data e))))
+
+(defn- readable-source
+  "The source for `deref`, which falls back on the last value if a closed reference cannot be loaded again."
+  [h timeout-ms]
   (try
-    (deref (cache/then source (subscription/barrier! cache source (max 1 (long ms)))
-                       (fn [_] (cache/value (cache/state source))))
-           ms default)
+    (handle/source! h timeout-ms)
     (catch clojure.lang.ExceptionInfo e
-      (if (contains? #{:raft/unavailable :raft/command-timeout} (:error (ex-data e)))
+      (if (or (unreachable? e) (= :raft/shutdown (:error (ex-data e))))
+        (handle/last-source h)
+        (throw e)))))
+
+(defn- fresh-value
+  "A linearizable read of the handle `h`; returns `default` after `ms`."
+  [h ms default]
+  (try
+    (let [timeout-ms (max 1 (long ms))
+          {:keys [cache source] :as pin} (handle/pin! h (Thread/currentThread) nil timeout-ms)]
+      (try
+        (deref (cache/then source (subscription/barrier! cache source timeout-ms)
+                           (fn [_] (cache/value (cache/state source))))
+               ms default)
+        (finally
+          (handle/unpin! pin))))
+    (catch clojure.lang.ExceptionInfo e
+      (if (unreachable? e)
         default
         (throw e)))))
 
+(defn- transaction-of
+  "The current thread's transaction, or nil. Throws if it belongs to another store."
+  [^Cache cache]
+  (when-let [t (transaction/running-here)]
+    (transaction/check-store t (.-rt cache))
+    t))
+
 (defn- changed
   "Applies an update and returns `[old new]`; see `quorate.impl.data.change/change`."
-  [cache ^Source source f check timeout-ms]
-  (let [made (pipeline/change! cache source f check timeout-ms)]
+  [cache view source! f check timeout-ms]
+  (let [made (pipeline/change! cache source! f check timeout-ms)]
     (if (= :whole made)
-      (mapv #(view/plain (.-view source) %)
-            (transaction/transact! cache #(transaction/change! (transaction/running-here) source f check) true nil
+      (mapv #(view/plain view %)
+            (transaction/transact! cache #(transaction/change! (transaction/running-here) (source!) f check) true nil
                                    timeout-ms))
       made)))
 
@@ -59,26 +84,12 @@
               (change/send! (.-rt cache) :add [] [(change/addition (.-view source) n)] timeout-ms)
               (fn [outcome] (:value (first (:results outcome))))))
 
-(def ^:private ^:const deletes-max "Maximum deletions per command." 10000)
-
-(defn- deleted [^Cache cache ^Source source timeout-ms]
-  (let [view    (.-view source)
-        delete! (fn [entries]
-                  (cache/then source
-                              (change/send! (.-rt cache) :delete []
-                                            (change/writes view nil (zipmap entries (repeat nil))) timeout-ms)
-                              (constantly true)))
-        parts   (mapv delete! (partition-all deletes-max (keys (.-cells (cache/state source)))))]
-    (reduce (fn [^Answer all ^Answer part] (.thenCombine all part ^BiFunction (reify BiFunction (apply [_ _ _] true))))
-            (doto (Answer.) (.complete true))
-            parts)))
-
 (defn- replace-watch!
   "Sets `k` in the atom `watched` to `added`, `[f watch]` or nil, and stops the previous watch."
-  [cache source watched k added]
+  [watched k added]
   (let [[before _] (swap-vals! watched (fn [all] (if added (assoc all k added) (dissoc all k))))]
     (when-let [[_ w] (get before k)]
-      (watches/stop! cache source w))))
+      (watches/stop! w))))
 
 (defprotocol-once Structure
   "The operations that quorate.data needs from a reference."
@@ -86,52 +97,55 @@
   (send! [_ f] "Applies `f` to the value asynchronously. Returns a CompletableFuture of the result.")
   (add! [_ n] "Adds `n`. Returns a CompletableFuture of the sum, or nil in a transaction.")
   (inside [_] "Returns `[cache source timeout-ms]`.")
+  (handle-of [_] "Returns `[handle timeout-ms]`.")
   (await! [_] "Waits until the watches have processed all committed changes.")
-  (delete! [_] "Deletes all locally known entries. Returns a CompletableFuture of true."))
+  (delete! [_] "Deletes the structure. Returns a CompletableFuture of true."))
 
-;; `validator`, `metadata` and `watched` are plain atoms; `watched` maps keys to `[f watch]`.
-(deftype-once Ref [^Cache cache ^Source source timeout-ms validator metadata watched sent]
+;; `h` is the handle. `validator`, `metadata` and `watched` are plain atoms; `watched` maps keys to `[f watch]`.
+(deftype-once Ref [^Cache cache view h pin timeout-ms validator metadata watched sent on-close]
   Structure
   (change! [_ f]
     (io!
       (let [check (fn [value] (validate @validator value))]
-        (if-let [t (transaction/running-here)]
-          (transaction/change! t source f check)
-          (changed cache source f check timeout-ms)))))
+        (if-let [t (transaction-of cache)]
+          (transaction/change! t (handle/source! h timeout-ms) f check)
+          (changed cache view #(handle/source! h timeout-ms) f check timeout-ms)))))
   (send! [this f]
     (transaction/check-outside "d/send")
     (io!
       (sends/send! sent f
                    (fn [f] (change! this f))
-                   (fn [value] (validate @validator (view/plain (.-view source) value)))
-                   (fn [value] (view/plain (.-view source) value)))))
+                   (fn [value] (validate @validator (view/plain view value)))
+                   (fn [value] (view/plain view value)))))
   (add! [this n]
     (io!
-      (let [t (transaction/running-here)]
-        (when (view/prefix? (.-view source))
+      (let [t (transaction-of cache)]
+        (when (view/prefix? view)
           (throw (errors/error :raft/invalid "d/add! works on atoms, not on maps or sets; use swap!.")))
         (when-not (int? n)
           (throw (errors/error :raft/invalid (str "d/add! takes a 64-bit integer, not " (pr-str n) "; use swap!."))))
         (cond
           t
-          (do (transaction/add! t source n (fn [value] (validate @validator value)))
+          (do (transaction/add! t (handle/source! h timeout-ms) n (some->> @validator (partial validate)))
               nil)
-          ;; The store's atomic addition supports neither validators nor expiry.
-          (or @validator (view/expiry (.-view source)))
+          ;; The store's atomic addition supports no validators, and before cluster version 2 no expiry.
+          (or @validator (view/expiry view))
           (send! this (fn [value] ((change/adding n) (constantly value))))
 
           :else
-          (added cache source n timeout-ms)))))
-  (inside [_] [cache source timeout-ms])
+          (added cache (handle/last-source h) n timeout-ms)))))
+  (inside [_] [cache (handle/source! h timeout-ms) timeout-ms])
+  (handle-of [_] [h timeout-ms])
   (await! [_]
     (transaction/check-outside "d/await")
-    @(subscription/barrier! cache source timeout-ms)
-    (.join (cache/ready source))
+    (let [source (handle/last-source h)]
+      @(subscription/barrier! cache source timeout-ms)
+      (.join (cache/ready source)))
     (doseq [[_ w] (vals @watched)]
       (watches/await! cache w)))
   (delete! [_]
     (transaction/check-outside "d/delete!")
-    (deleted cache source timeout-ms))
+    (deletion/delete! (.-rt cache) h timeout-ms))
 
   IAtom2
   (swap [this f] (nth (change! this (fn [read-value] (f (read-value)))) 1))
@@ -143,42 +157,42 @@
   (swapVals [this f a b] (change! this (fn [read-value] (f (read-value) a b))))
   (swapVals [this f a b more] (change! this (fn [read-value] (apply f (read-value) a b more))))
   (reset [this value]
-    (change! this (fn [_] value))
+    (change! this (fn [_] (change/replacing view value)))
     value)
   (resetVals [this value]
-    (change! this (fn [read-value] (read-value) value)))
+    (change! this (fn [read-value] (read-value) (change/replacing view value))))
   (compareAndSet [this old new]
     (let [set? (volatile! false)]
       (change! this (fn [read-value]
                       (if (vreset! set? (= old (read-value)))
-                        new
+                        (change/replacing view new)
                         change/same)))
       @set?))
 
   IRef
   (deref [_]
-    (if-let [t (transaction/running-here)]
-      (transaction/value t source)
-      (cache/value (cache/state source))))
+    (if-let [t (transaction-of cache)]
+      (transaction/value t (handle/source! h timeout-ms))
+      (cache/value (cache/state (readable-source h timeout-ms)))))
   (setValidator [this f]
     (validate f @this)
     (reset! validator f)
-    (replace-watch! cache source watched ::validator
+    (replace-watch! watched ::validator
                     (when f
-                      [nil (watches/start! cache source :validator nil (fn [_ new] (validate f new)))])))
+                      [nil (watches/start! cache h :validator nil (fn [_ new] (validate f new)) timeout-ms)])))
   (getValidator [_] @validator)
   (getWatches [_] (update-vals (dissoc @watched ::validator) first))
   (addWatch [this k f]
-    (replace-watch! cache source watched k [f (watches/start! cache source :watch k (fn [old new] (f k this old new)))])
+    (replace-watch! watched k [f (watches/start! cache h :watch k (fn [old new] (f k this old new)) timeout-ms)])
     this)
   (removeWatch [this k]
-    (replace-watch! cache source watched k nil)
+    (replace-watch! watched k nil)
     this)
 
   IBlockingDeref
   (deref [_ ms default]
     (transaction/check-outside "deref with a timeout")
-    (fresh-value cache source ms default))
+    (fresh-value h ms default))
 
   IReference
   (meta [_] @metadata)
@@ -186,8 +200,12 @@
   (resetMeta [_ m] (reset! metadata m))
 
   Closeable
-  (close [_]
-    (run! #(replace-watch! cache source watched % nil) (keys @watched))))
+  (close [this]
+    (run! #(replace-watch! watched % nil) (keys @watched))
+    (try
+      (when on-close (on-close this))
+      (finally
+        (handle/unpin! pin)))))
 
 (defn structure?
   "True if `x` is a distributed atom, map or set."
@@ -207,15 +225,21 @@
                    identity))))
 
 (defn ref-to
-  "Opens a reference to the structure `k`; see `quorate.impl.data.view/view`. `:init` is an atom's initial value."
-  ^Ref [rt kind k {:keys [sorted? expiry validator meta timeout-ms init] :as opts}]
+  "Opens a reference to the structure `k`; see `quorate.impl.data.view/view`. `:init` is an atom's initial value, and
+  `:on-close` is called with the reference whenever it is closed."
+  ^Ref [rt kind k {:keys [sorted? expiry validator meta timeout-ms init on-close] :as opts}]
   (let [cache  (cache/of rt)
-        source (subscription/open! cache kind k {:sorted? (boolean sorted?), :expiry expiry} (pipeline/pipeline)
-                                   timeout-ms)
-        r      (Ref. cache source timeout-ms (atom nil) (atom meta) (atom {}) (sends/sends rt))]
-    (when (contains? opts :init)
-      (validate validator init)
-      (initialize! cache source init timeout-ms))
-    (when validator
-      (.setValidator r validator))
-    r))
+        h      (handle/handle cache kind k {:sorted? (boolean sorted?), :expiry expiry})
+        pin    (handle/open! h timeout-ms)
+        source (handle/last-source h)
+        r      (Ref. cache (.-view source) h pin timeout-ms (atom nil) (atom meta) (atom {}) (sends/sends rt) on-close)]
+    (try
+      (when (contains? opts :init)
+        (validate validator init)
+        (initialize! cache source init timeout-ms))
+      (when validator
+        (.setValidator r validator))
+      r
+      (catch Throwable t
+        (handle/unpin! pin)
+        (throw t)))))

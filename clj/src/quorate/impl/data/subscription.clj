@@ -13,7 +13,6 @@
             [quorate.impl.data.view :as view]
             [quorate.impl.node :as node]
             [quorate.impl.node.kv-watches :as kv-watches]
-            [quorate.impl.node.partitions :as partitions]
             [quorate.impl.threads.pending :as pending]
             [quorate.impl.threads.runner :as runner]
             [quorate.impl.threads.task-queues :as task-queues])
@@ -54,30 +53,30 @@
 
 (defn- with-page
   "Adds the entries in `payload` to `cells`, which may be transient."
-  [^Cache cache view put cells payload]
+  [decode view put cells payload]
   (kv-op/reduce-scanned (fn [cells k revision value]
                           (let [entry (view/entry-name view k)]
                             (if (identical? view/no-entry entry)
                               cells
-                              (put cells entry (Cell. (long revision) value (.-decode cache))))))
+                              (put cells entry (Cell. (long revision) entry value decode)))))
                         cells payload))
 
-(defn- all-cells! [cache view timeout-ms]
+(defn- all-cells! [cache view decode timeout-ms]
   (let [none  (view/no-cells view)
         pages (pages! cache view timeout-ms)]
     (if (instance? IEditableCollection none)
-      (persistent! (reduce (partial with-page cache view assoc!) (transient none) pages))
-      (reduce (partial with-page cache view assoc) none pages))))
+      (persistent! (reduce (partial with-page decode view assoc!) (transient none) pages))
+      (reduce (partial with-page decode view assoc) none pages))))
 
 (defn- cells!
   "Reads a structure's entries from the local replica."
-  [^Cache cache view timeout-ms]
+  [cache view decode timeout-ms]
   (if (view/prefix? view)
-    (all-cells! cache view timeout-ms)
+    (all-cells! cache view decode timeout-ms)
     (let [request (kv-op/get-request encoded/coder (:local wire/consistencies) (view/location view))
           found   @(read! cache request timeout-ms (fn [payload] (kv-op/get-answer encoded/coder payload)))]
       (cond-> (view/no-cells view)
-        found (assoc view/only (Cell. (long (:mod-revision found)) (:value found) (.-decode cache)))))))
+        found (assoc view/only (Cell. (long (:mod-revision found)) view/only (:value found) decode))))))
 
 (defn barrier!
   "A read barrier for the partition of `source`. Returns a CompletableFuture of its current revision, completed once
@@ -85,22 +84,22 @@
   ^Answer [^Cache cache ^Source source timeout-ms]
   (node/barrier! (.-rt cache) {:timeout-ms timeout-ms} (view/location (.-view source))))
 
-(defn- load!
+(defn load!
   "Loads `source`. Propagates read errors such as `:raft/unavailable`."
   [^Cache cache ^Source source timeout-ms]
   (let [begun    (cache/ready source)
-        cells    (cells! cache (.-view source) timeout-ms)
+        cells    (cells! cache (.-view source) (.-decode source) timeout-ms)
         revision @(barrier! cache source timeout-ms)]
-    (if (cache/loaded! cache source begun cells revision)
+    (if (or (cache/loaded! cache source begun cells revision) (cache/evicted? source))
       (.complete begun true)
       ;; Events were dropped during the load.
       (recur cache source timeout-ms))))
 
 (defn- reload!
-  "Reloads `source`, retrying until it succeeds or the node is closed."
+  "Reloads `source`, retrying until it succeeds, the source is evicted or the node is closed."
   [^Cache cache source]
   (let [{:keys [pool] :as rt} (.-rt cache)]
-    (when-not (node/closed? rt)
+    (when-not (or (node/closed? rt) (cache/evicted? source))
       (try
         (load! cache source (node/timeout-of rt nil))
         (catch Exception e
@@ -118,8 +117,8 @@
                              (.completeExceptionally former failure)
                              (.complete former true))))))
 
-(defn- end-loading!
-  "Releases threads waiting for a load that will never finish because the node is closed. Their next request fails."
+(defn end-loading!
+  "Releases threads waiting for a load that will never finish, because the node is closed or `source` evicted."
   [source]
   (.complete (cache/ready source) true))
 
@@ -134,7 +133,7 @@
         ;; The load in progress will notice and start over.
         (forward! former (cache/ready source))
         (task-queues/offer! (task-queues/lane (:pool (.-rt cache))) (fn [] (reload! cache source))))))
-  (when (node/closed? (.-rt cache))
+  (when (or (node/closed? (.-rt cache)) (cache/evicted? source))
     (end-loading! source)))
 
 (defn catch-up!
@@ -151,76 +150,63 @@
     (when-not (= view/no-entry entry)
       (let [cell (when put?
                    (.getLong in)
-                   (Cell. (long revision) (wire/take-blob in) (.-decode cache)))]
+                   (Cell. (long revision) entry (wire/take-blob in) (.-decode source)))]
         (cache/arrived! cache (Event. source entry cell revision))))))
 
 (defn- event!
-  "Handles a watch event, laid out as in [[kv-op/event]]. Runs on the events thread and must not throw."
+  "Handles a watch event, laid out as in [[kv-op/event]]."
   [cache source ^bytes event]
-  (runner/guarded "Failed to decode a watch event."
-    (let [in       (wire/buffer event)
-          kind     (long (.get in))
-          revision (.getLong in)]
-      (case kind
-        1 (arrived! cache source in revision true)
-        2 (arrived! cache source in revision false)
-        3 (invalidate! cache source)
-        4 (cache/complete! cache source)
-        nil))))
+  (let [in       (wire/buffer event)
+        kind     (long (.get in))
+        revision (.getLong in)]
+    (case kind
+      1 (arrived! cache source in revision true)
+      2 (arrived! cache source in revision false)
+      3 (invalidate! cache source)
+      4 (cache/complete! cache source)
+      nil)))
 
-(defn- watch!
-  "Registers the watch for `source` and returns its id."
-  [^Cache cache ^Source source]
-  (let [view (.-view source)
-        {:keys [kv-watches pending] :as rt} (.-rt cache)
-        request (kv-op/watch-request encoded/coder 0 (view/prefix? view) true (view/location view))]
+(defn watch!
+  "Watches the encoded key or prefix `k` and returns the watch's id. `f` gets each raw event on the events thread."
+  [{:keys [kv-watches pending] :as rt} k prefix? progress? f]
+  (let [request (kv-op/watch-request encoded/coder 0 prefix? progress? k)]
     (pending/shared pending
                     (fn []
                       (let [watch (.getLong (wire/buffer (node/control rt wire/op-watch request)))]
-                        (swap! kv-watches assoc watch (fn [event] (event! cache source event)))
+                        (swap! kv-watches assoc watch #(runner/guarded "Failed to decode a watch event." (f %)))
                         watch)))))
+
+(defn unwatch!
+  "Ends `watch`, which may be nil or belong to a closed node."
+  [rt watch]
+  (try
+    (some->> watch (kv-watches/unwatch! rt))
+    (catch clojure.lang.ExceptionInfo e
+      (when-not (= :raft/shutdown (:error (ex-data e)))
+        (throw e)))))
 
 ;; ------------------------------------------------------------------------------------------------------- opening
 
-(defn- subscribe!
-  "Watches and loads a new source, removing the watch on failure."
-  [^Cache cache source timeout-ms]
-  (let [watch (watch! cache source)]
-    (try
-      (load! cache source timeout-ms)
-      (swap! (:at-close (.-rt cache)) conj (fn [] (end-loading! source)))
-      (catch Throwable t
-        (kv-watches/unwatch! (.-rt cache) watch)
-        (throw t)))))
+(defn follow!
+  "Registers the watch for `source` and returns its id."
+  [^Cache cache ^Source source]
+  (let [view (.-view source)]
+    (watch! (.-rt cache) (view/location view) (view/prefix? view) true #(event! cache source %))))
 
 (defn- not-loaded []
   (errors/error :raft/unavailable "The data could not be loaded in time; nothing was done. Try again."))
 
-(defn- await! [^CompletableFuture ready timeout-ms]
+(defn fail-loading!
+  "Passes the `failure` of the first load to the threads that wait for `source`, but not the loader's interrupt."
+  [source failure]
+  (.completeExceptionally (cache/ready source) (if (instance? InterruptedException failure) (not-loaded) failure)))
+
+(defn await!
+  "Waits while another thread loads `source`. Throws its failure, or ex-info `:raft/unavailable`."
+  [source timeout-ms]
   (try
-    (.get ready (long timeout-ms) TimeUnit/MILLISECONDS)
+    (.get (cache/ready source) (long timeout-ms) TimeUnit/MILLISECONDS)
     (catch ExecutionException e
       (throw (ex-cause e)))
     (catch TimeoutException _
       (throw (not-loaded)))))
-
-(defn open!
-  "Returns the source for `[kind k form]` (see [[view/view]]), loading it first if needed. `pipeline` is used if the
-  source is new. Throws ex-info `:raft/unavailable` without a quorum, `:raft/cross-partition`, and the errors of
-  [[view/view]]."
-  [^Cache cache kind k form pipeline timeout-ms]
-  (let [view (view/view kind k form)
-        _    (when (view/prefix? view) (partitions/check-single-partition (.-rt cache) (view/location view)))
-        id   [kind (vec (view/location view)) form]
-        [source new?] (cache/source! cache id view pipeline)
-        ready (cache/ready source)]
-    (if new?
-      (try
-        (subscribe! cache source timeout-ms)
-        (catch Throwable t
-          (cache/forget! cache id)
-          ;; Do not pass this thread's interrupt on to others waiting for the same source.
-          (.completeExceptionally (cache/ready source) (if (instance? InterruptedException t) (not-loaded) t))
-          (throw t)))
-      (await! ready timeout-ms))
-    source))

@@ -7,6 +7,7 @@
             [quorate.impl.data.change :as change]
             [quorate.impl.data.pipeline :as pipeline]
             [quorate.impl.data.subscription :as subscription]
+            [quorate.impl.data.turns :as turns]
             [quorate.impl.data.view :as view]
             [quorate.impl.locks.fence :as fence]
             [quorate.impl.node.partitions :as partitions]
@@ -20,13 +21,15 @@
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-;; One attempt. `states` is the cache snapshot, and `drafts` maps each accessed source to a Draft. See [[join!]] for
-;; `participants`.
-(deftype-once Transaction [cache states ^HashMap drafts ^ArrayList participants])
+;; One attempt. `states` is the cache snapshot, and `drafts` maps each accessed source to a Draft. Different sources can
+;; share keys, so `written` has all written cells, and `adders` the sources with a blind increment, both by
+;; [[view/family]] and [[view/element]]. `stale` is set if the snapshot lacks a source. These three are volatiles. See
+;; [[join!]] for `participants`.
+(deftype-once Transaction [cache states ^HashMap drafts written adders stale ^ArrayList participants])
 
-;; A structure within a transaction: its current cells, its writes, every read and update so far, and the pending blind
-;; increment, if any.
-(deftype-once Draft [cells writes made added])
+;; A structure within a transaction: its current cells, the transaction's writes that they include, the writes made
+;; through this source, every read and update so far, and the pending blind increment, if any.
+(deftype-once Draft [cells own writes made added])
 
 (defn running-here
   "The current thread's transaction, or nil."
@@ -46,49 +49,76 @@
       (when-not (= (.-owner source) (.-owner other))
         (throw (partitions/cross-partition-error rt (view/location (.-view source)) (view/location (.-view other))))))))
 
-(defn- draft ^Draft [^Transaction t ^Source source]
-  (or (.get ^HashMap (.-drafts t) source)
-      (if-let [^State state (get (.-states t) source)]
-        (do (check-partition t source)
-            (Draft. (.-cells state) {} [] nil))
-        (throw (IllegalStateException.
-                "A structure used in d/dosync must be opened before the transaction and belong to the same store.")))))
+(defn check-store
+  "Throws unless the transaction `t` runs on the store `rt`."
+  [^Transaction t rt]
+  (when-not (identical? rt (.-rt ^Cache (.-cache t)))
+    (throw (IllegalStateException. "All operations in a d/dosync must use the same store."))))
 
-(defn- with-change
-  "Applies the change `made` to `draft`."
-  [^Draft draft ^Change made]
-  (Draft. (view/with-changes (.-cells draft) (.-writes made))
-          (merge (.-writes draft) (.-writes made))
-          (conj (.-made draft) made)
-          nil))
+(defn- visible
+  "What `by-family` has for the entries of `view`, by entry name."
+  [by-family view]
+  (let [found (get by-family (view/family view) {})]
+    (if (view/prefix? view)
+      found
+      (if-let [[_ x] (find found (view/element view view/only))] {view/only x} {}))))
 
-(defn- made-in ^Change [^Source source ^Draft draft f check]
-  (change/change (.-view source) (.-cells draft) (.-writes draft) f check))
+(defn- first-draft [^Transaction t source]
+  (if-let [^State state (get (.-states t) source)]
+    (do (check-partition t source)
+        (Draft. (.-cells state) {} {} [] nil))
+    (do (vreset! (.-stale t) true)
+        (throw (IllegalStateException. "A structure was loaded after this d/dosync began, so it will be retried.")))))
 
-(defn- resolve-addition
-  "Turns a pending blind increment into a read and a write, because its result is needed."
-  ^Draft [source ^Draft draft]
-  (if-let [n (.-added draft)]
-    (with-change draft (made-in source draft (change/adding n) (fn [_])))
-    draft))
+(defn- draft
+  "The draft of `source`, including what the transaction wrote through other sources."
+  ^Draft [^Transaction t ^Source source]
+  (let [^Draft found (or (.get ^HashMap (.-drafts t) source) (first-draft t source))
+        own          (visible @(.-written t) (.-view source))]
+    (if (identical? own (.-own found))
+      found
+      (Draft. (view/with-changes (.-cells found) own) own (.-writes found) (.-made found) (.-added found)))))
+
+(defn- apply-change! ^Change [^Transaction t ^Source source f check]
+  (let [view    (.-view source)
+        before  (draft t source)
+        made    (change/change view (.-cells before) (.-own before) f check)
+        writes  (.-writes made)
+        ;; `f` may have used other structures.
+        before  (draft t source)
+        written (vswap! (.-written t) update (view/family view)
+                        #(reduce-kv (fn [all entry cell] (assoc all (view/element view entry) cell)) (or % {}) writes))]
+    (.put ^HashMap (.-drafts t) source
+          (Draft. (view/with-changes (.-cells before) writes) (visible written view) (merge (.-writes before) writes)
+                  (conj (.-made before) made) nil))
+    made))
+
+(defn- resolve-additions!
+  "Turns the blind increments that `view` can see into reads and writes, because their results are needed."
+  [^Transaction t view]
+  (doseq [[entry adder] (visible @(.-adders t) view)]
+    (vswap! (.-adders t) update (view/family view) dissoc (view/element view entry))
+    (when-let [n (.-added (draft t adder))]
+      (apply-change! t adder (change/adding n) nil))))
 
 (defn change!
   "Updates `source` in the transaction; see [[change/change]]. Returns `[old new]`, which track reads until commit."
-  [^Transaction t source f check]
-  (let [before (resolve-addition source (draft t source))
-        made   (made-in source before f check)]
-    ;; `f` may have read another structure first.
-    (check-partition t source)
-    (.put ^HashMap (.-drafts t) source (with-change before made))
+  [t ^Source source f check]
+  (resolve-additions! t (.-view source))
+  (let [made (apply-change! t source f check)]
     [(.-old made) (.-new made)]))
 
 (defn add!
-  "Adds `n` to the atom `source`. This cannot conflict unless the transaction also reads the atom."
-  [^Transaction t source n check]
-  (let [before (draft t source)]
-    (if (and (empty? (.-made before)) (nil? (view/expiry (.-view ^Source source))))
-      (.put ^HashMap (.-drafts t) source (Draft. (.-cells before) {} [] (+ (long n) (long (or (.-added before) 0)))))
-      (change! t source (change/adding n) check))))
+  "Adds `n` to the atom `source`. This cannot conflict unless the transaction also reads the atom, `check` is given, or
+  the atom expires."
+  [^Transaction t ^Source source n check]
+  (let [view   (.-view source)
+        before (draft t source)]
+    ;; Without an expiry an atom has only one source, so there can be no other adder.
+    (if (or check (view/expiry view) (seq (.-made before)) (seq (.-own before)))
+      (change! t source (change/adding n) check)
+      (do (.put ^HashMap (.-drafts t) source (Draft. (.-cells before) {} {} [] (change/sum (.-added before) n)))
+          (vswap! (.-adders t) assoc-in [(view/family view) (view/element view view/only)] source)))))
 
 (defn value
   "The in-transaction value of `source`, which tracks reads until commit."
@@ -101,8 +131,7 @@
   and optionally `:done`, called with no arguments after commit. If one of its writes exceeds a limit, `:refused`
   receives the total. Participants keep their order, except that those with `:first?` precede the others."
   [^Transaction t rt part]
-  (when-not (identical? rt (.-rt ^Cache (.-cache t)))
-    (throw (IllegalStateException. "All operations in a d/dosync must use the same store.")))
+  (check-store t rt)
   (.add ^ArrayList (.-participants t) part)
   nil)
 
@@ -122,19 +151,28 @@
       [[:unchanged (view/location view) (.-changed ^State (get (.-states t) source))]]
       (change/guards view (reduce merge {} (map #(.read ^Notes %) notes))))))
 
-(defn- source-writes [^Cache cache [^Source source ^Draft draft]]
-  (if-let [n (.-added draft)]
-    [(change/addition (.-view source) n)]
-    (change/writes (.-view source) (.-encode cache) (.-writes draft))))
+(defn- source-writes
+  "The writes of `source` that no other source has overwritten."
+  [^Transaction t [^Source source ^Draft draft]]
+  (let [view   (.-view source)
+        latest (visible @(.-written t) view)]
+    (if-let [n (.-added draft)]
+      [(change/addition view n)]
+      (change/writes view (.-encode ^Cache (.-cache t))
+                     (reduce-kv (fn [all entry cell] (if (identical? cell (get latest entry)) all (dissoc all entry)))
+                                (.-writes draft) (.-writes draft))))))
 
 (defn- declare-prefix!
   "Makes the store track the last change under the prefix of `source`. Returns the revision at which tracking starts."
   [^Cache cache ^Source source timeout-ms]
   (:revision @(change/send! (.-rt cache) :declare [] [[:declare (view/location (.-view source))]] timeout-ms)))
 
-(defn- prepare-retry!
-  "Ensures that a failed prefix guard can succeed on retry. `current` is nil if the prefix is not declared yet."
-  [cache [source [kind]] current timeout-ms]
+(defn- conflict!
+  "Prepares the retry after a guard of `source` has failed. For a prefix guard, `current` is nil if the prefix is not
+  declared yet, which is no sign of contention."
+  [cache contender [source [kind k]] current timeout-ms]
+  (when (or current (not= :unchanged kind))
+    (turns/conflict! contender k))
   (when (= :unchanged kind)
     (subscription/catch-up! cache source (or (:mod-revision current) (declare-prefix! cache source timeout-ms)))))
 
@@ -147,7 +185,7 @@
 (defn- command!
   "Submits `writes` with `guards`, fenced by `grant` if given. Returns the outcome. Throws ex-info `:locks/lost`."
   [^Cache cache grant guards writes timeout-ms]
-  (let [outcome @(change/send! (.-rt cache) :dosync (if grant (with-fence grant guards) guards) writes timeout-ms)]
+  (let [outcome @(change/commit! (.-rt cache) :dosync (if grant (with-fence grant guards) guards) writes timeout-ms)]
     (if grant (fence/outcome outcome) outcome)))
 
 (defn- owned
@@ -155,37 +193,64 @@
   [owner operations xs]
   (vec (for [x xs, operation (operations x)] [(owner x) operation])))
 
+(defn- still-current?
+  "True if a linearizable read finds `source` as in the snapshot. Unlike a prefix guard, this declares nothing."
+  [^Transaction t contender ^Source source timeout-ms]
+  @(subscription/barrier! (.-cache t) source timeout-ms)
+  (subscription/await! source timeout-ms)
+  (or (identical? (get (.-states t) source) (get (cache/states (.-cache t)) source))
+      (do (turns/conflict! contender (view/location (.-view source)))
+          false)))
+
+(defn- accessed
+  "The argument of [[turns/yield?]]."
+  [drafts guards]
+  (fn []
+    [(for [[owner [_ k]] guards :when (instance? Source owner)] k)
+     (mapcat (fn [[^Source source ^Draft draft]] (change/accessed (.-view source) (keys (.-writes draft)))) drafts)]))
+
 (defn- commit!
-  "Commits the transaction, or returns false on a conflict. A read-only one completes locally unless `confirmed?`."
-  [^Cache cache ^Transaction t confirmed? grant timeout-ms]
-  (let [drafts (vec (.-drafts t))
+  "Commits the transaction and returns `:done`, `:conflict` or `:again`. A read-only one completes locally unless
+  `confirmed?`."
+  [^Transaction t {:keys [contender confirmed? grant timeout-ms]}]
+  (let [cache  (.-cache t)
+        drafts (vec (.-drafts t))
         parts  (sort-by (complement :first?) (participants t))
         ;; Encode the writes before the guards, because encoding may extend the read set.
-        writes (into (owned key #(source-writes cache %) drafts) (owned identity :writes parts))
+        writes (into (owned key #(source-writes t %) drafts) (owned identity :writes parts))
         guards (into (owned key #(source-guards t %) drafts) (owned identity :guards parts))]
-    (or (and (empty? writes) (or (not confirmed?) (empty? guards)))
-        (let [{:keys [succeeded? failed-guard current]}
-              (command! cache grant (mapv second guards) (mapv second writes) timeout-ms)]
-          (run! #(.join (cache/ready (key %))) drafts)
-          (if succeeded?
-            (run! (fn [{:keys [done]}] (when done (done))) parts)
-            ;; An index beyond the guards identifies a write that exceeded a limit.
-            (let [[owner _ :as failed] (nth (into guards writes) failed-guard)]
-              (if (map? owner)
-                ((:refused owner) current)
-                (prepare-retry! cache failed current timeout-ms))))
-          succeeded?))))
+    (cond
+      (empty? writes)
+      (if (or (not confirmed?) (every? #(still-current? t contender (key %) timeout-ms) drafts)) :done :conflict)
+
+      (turns/yield? contender (accessed drafts guards))
+      :again
+
+      :else
+      (let [{:keys [succeeded? failed-guard current]}
+            (command! cache grant (mapv second guards) (mapv second writes) timeout-ms)]
+        (run! #(.join (cache/ready (key %))) drafts)
+        (if succeeded?
+          (run! (fn [{:keys [done]}] (when done (done))) parts)
+          ;; An index beyond the guards identifies a write that exceeded a limit.
+          (let [[owner _ :as failed] (nth (into guards writes) failed-guard)]
+            (if (map? owner)
+              ((:refused owner) current)
+              (conflict! cache contender failed current timeout-ms))))
+        (if succeeded? :done :conflict)))))
 
 (defn- attempt!
-  "Runs `body` once. Returns `[[value] nil]` if it committed, otherwise `[nil sources]` with the sources it accessed."
-  [cache body confirmed? grant timeout-ms]
-  (let [t (Transaction. cache (cache/states cache) (HashMap.) (ArrayList.))]
-    (.set ^ThreadLocal running t)
-    (let [value (try (body)
-                     (finally (.remove ^ThreadLocal running)))]
-      (if (commit! cache t confirmed? grant timeout-ms)
-        [[value] nil]
-        [nil (sort-by cache/number (.keySet ^HashMap (.-drafts t)))]))))
+  "Runs `body` once. Returns the result of [[commit!]], the body's value, and the sources that it accessed."
+  [cache body opts]
+  (let [stale (volatile! false)
+        t     (Transaction. cache (cache/states cache) (HashMap.) (volatile! {}) (volatile! {}) stale (ArrayList.))
+        value (try
+                (.set ^ThreadLocal running t)
+                (body)
+                (catch Exception e
+                  (when-not @stale (throw e)))
+                (finally (.remove ^ThreadLocal running)))]
+    [(if @stale :conflict (commit! t opts)) value (.keySet ^HashMap (.-drafts t))]))
 
 (defn transact!
   "Runs the function `body` as a transaction, retrying on conflict, and returns its value. Retries have exclusive local
@@ -206,10 +271,14 @@
 
       :else
       (body))
-    (let [deadline-ns (pipeline/deadline-ns timeout-ms)]
+    (let [deadline-ns (pipeline/deadline-ns timeout-ms)
+          contender   (turns/contender cache deadline-ns)
+          attempt     #(attempt! cache body
+                                 {:contender contender, :confirmed? confirmed?, :grant grant, :timeout-ms timeout-ms})]
       (loop [attempts 1, used nil]
-        (let [[done used] (pipeline/exclusively used deadline-ns #(attempt! cache body confirmed? grant timeout-ms))]
+        (let [[result value used] (turns/in-turn contender #(pipeline/exclusively used deadline-ns attempt))]
           (cond
-            done  (first done)
-            (pipeline/past? deadline-ns) (throw (change/contended attempts))
-            :else (recur (inc attempts) used)))))))
+            (= :done result)                   value
+            (not (pipeline/past? deadline-ns)) (recur (inc attempts) (sort-by cache/number used))
+            (= :again result)                  (recur attempts nil)
+            :else                              (throw (change/contended attempts))))))))

@@ -6,9 +6,10 @@
             [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.reloadable :refer [defprotocol-once deftype-once]])
-  (:import (clojure.lang IPersistentMap)
-           (java.util Arrays Comparator)
-           (quorate.impl.data Cell EntryMap EntrySet NewCell Notes)))
+  (:import (clojure.lang ExceptionInfo IPersistentMap)
+           (java.nio ByteBuffer)
+           (java.util Arrays)
+           (quorate.impl.data Cell EntryMap EntrySet LazyEntry NewCell Notes)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -18,7 +19,9 @@
 (defprotocol-once View
   (location [_] "The structure's encoded key or key prefix.")
   (prefix? [_] "True if [[location]] is a prefix.")
-  (expiry [_] "How written entries expire: `{:ttl-ms n}`, `{:while-alive? true}` or nil.")
+  (expiry [_] "How written entries expire: a map of [[kv-op/expiry-options]], or nil.")
+  (family [_] "A value that is equal for all views that may share keys: a map, a set and atoms under one name.")
+  (element [_ entry] "The name of `entry` within the [[family]].")
   (entry-name [_ key-bytes] "The entry name for an encoded key, or [[no-entry]].")
   (key-bytes [_ entry] "The encoded key for an entry name. Throws ex-info `:raft/unreadable`.")
   (no-cells [_] "The cells of an empty structure.")
@@ -38,8 +41,10 @@
     (.value ^Cell x)
     x))
 
-(deftype-once AtomView [encoded expiry]
+(deftype-once AtomView [encoded expiry family element]
   View
+  (family [_] family)
+  (element [_ _] element)
   (location [_] encoded)
   (prefix? [_] false)
   (expiry [_] expiry)
@@ -74,13 +79,12 @@
                          "Keys of maps and sets cannot be byte arrays, which compare by identity; use quorate.kv.")))
   (keys/encode kv-op/typed-space (conj structure entry)))
 
-(def ^:private by-key
+(defn- by-key
   "Compares keys as the store does."
-  (reify Comparator
-    (compare [_ a b]
-      (if (and (instance? Long a) (instance? Long b))
-        (Long/compare (.longValue ^Long a) (.longValue ^Long b))
-        (Arrays/compareUnsigned ^bytes (keys/encode 0 a) ^bytes (keys/encode 0 b))))))
+  [a b]
+  (if (and (instance? Long a) (instance? Long b))
+    (Long/compare (.longValue ^Long a) (.longValue ^Long b))
+    (Arrays/compareUnsigned ^bytes (keys/encode 0 a) ^bytes (keys/encode 0 b))))
 
 (defn- empty-cells [sorted?]
   (if sorted?
@@ -91,14 +95,40 @@
   "The changes that turn `cells` into the map `value`."
   [cells ^Notes notes value]
   (.whole notes)
-  (let [written (reduce-kv (fn [found k v]
-                             (let [cell (get cells k)]
-                               (if (and cell (= v (.value ^Cell cell)))
-                                 found
-                                 (assoc found k (NewCell. v)))))
-                           {} value)]
-    (reduce (fn [found k] (if (contains? value k) found (assoc found k nil)))
-            written (clojure.core/keys cells))))
+  (persistent!
+   (reduce-kv (fn [found k v]
+                (let [k (EntryMap/canonical k)]
+                  (if (some-> ^Cell (get cells k) (.holds v))
+                    (dissoc! found k)
+                    (assoc! found k (NewCell. v)))))
+              (reduce-kv (fn [found k _] (assoc! found k nil)) (transient {}) cells)
+              value)))
+
+(defn all-entries
+  "The changes that write every entry of the map or set `value`."
+  [value]
+  (reduce-kv (fn [found k v] (assoc found (EntryMap/canonical k) (NewCell. v)))
+             {} (if (set? value) (zipmap value (repeat true)) value)))
+
+(defn valid-entry?
+  "False if `entry` cannot be a key, and therefore never exists."
+  [view entry]
+  (try
+    (some? (key-bytes view entry))
+    (catch ExceptionInfo e
+      (if (= :raft/unreadable (:error (ex-data e)))
+        false
+        (throw e)))))
+
+(defn- tracked-changes
+  "The changes that `entries` has recorded, except removals of keys that cannot exist."
+  [view cells ^EntryMap entries]
+  (reduce-kv (fn [found k cell] (if (or cell (contains? cells k) (valid-entry? view k)) found (dissoc found k)))
+             (.changes entries) (.changes entries)))
+
+(defmethod print-dup EntryMap [^EntryMap m writer] (print-dup (.copy m) writer))
+(defmethod print-dup EntrySet [^EntrySet s writer] (print-dup (.copy s) writer))
+(defmethod print-dup LazyEntry [[k v] writer] (print-dup [k v] writer))
 
 (defn- refuse! [what value]
   (throw (errors/error :raft/invalid
@@ -107,6 +137,8 @@
 
 (deftype-once MapView [structure prefix sorted? expiry]
   View
+  (family [_] (ByteBuffer/wrap prefix))
+  (element [_ entry] entry)
   (location [_] prefix)
   (prefix? [_] true)
   (expiry [_] expiry)
@@ -115,9 +147,9 @@
   (no-cells [_] (empty-cells sorted?))
   (render [_ cells] (EntryMap/of cells nil))
   (tracked [_ cells notes] (EntryMap/of cells notes))
-  (changes [_ cells notes value]
+  (changes [this cells notes value]
     (cond
-      (and (instance? EntryMap value) (.isFrom ^EntryMap value notes)) (.changes ^EntryMap value)
+      (and (instance? EntryMap value) (.isFrom ^EntryMap value notes)) (tracked-changes this cells value)
       (map? value) (diff cells notes value)
       :else        (refuse! "map" value)))
   (plain [_ value]
@@ -127,6 +159,8 @@
 
 (deftype-once SetView [structure prefix sorted? expiry]
   View
+  (family [_] (ByteBuffer/wrap prefix))
+  (element [_ entry] entry)
   (location [_] prefix)
   (prefix? [_] true)
   (expiry [_] expiry)
@@ -135,9 +169,11 @@
   (no-cells [_] (empty-cells sorted?))
   (render [_ cells] (EntrySet/of (EntryMap/of cells nil)))
   (tracked [_ cells notes] (EntrySet/of (EntryMap/of cells notes)))
-  (changes [_ cells notes value]
+  (changes [this cells notes value]
     (cond
-      (and (instance? EntrySet value) (.isFrom (.entries ^EntrySet value) notes)) (.changes (.entries ^EntrySet value))
+      (and (instance? EntrySet value) (.isFrom (.entries ^EntrySet value) notes))
+      (tracked-changes this cells (.entries ^EntrySet value))
+
       (set? value) (diff cells notes (zipmap value (repeat true)))
       :else        (refuse! "set" value)))
   (plain [_ value]
@@ -145,13 +181,25 @@
       (.plain ^EntrySet value)
       value)))
 
+(defn path
+  "The vector that the keys of the map or set named `k` begin with."
+  [k]
+  (if (sequential? k) (vec k) [k]))
+
+(defn- atom-view [k expiry]
+  (let [encoded (keys/encode kv-op/typed-space k)
+        k       (EntryMap/canonical k)]
+    (if (and (vector? k) (seq k) (not (byte-array-in? (peek k))))
+      (AtomView. encoded expiry (ByteBuffer/wrap (keys/encode-prefix kv-op/typed-space (pop k))) (peek k))
+      (AtomView. encoded expiry (ByteBuffer/wrap encoded) only))))
+
 (defn view
   "A view of `kind` (:atom, :map or :set) at the key `k`. For maps and sets, a scalar `k` is wrapped in a vector.
   Options are `:sorted?` and `:expiry`. Throws ex-info `:raft/unreadable` if `k` is not a valid key."
   [kind k {:keys [sorted? expiry]}]
   (if (= :atom kind)
-    (AtomView. (keys/encode kv-op/typed-space k) expiry)
-    (let [structure (if (sequential? k) (vec k) [k])
+    (atom-view k expiry)
+    (let [structure (path k)
           prefix    (keys/encode-prefix kv-op/typed-space structure)]
       (case kind
         :map (MapView. structure prefix sorted? expiry)

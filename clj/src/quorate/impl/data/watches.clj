@@ -2,7 +2,9 @@
   "Calls user watches for each change, in order. Each watch has its own lane, so a slow one does not delay others."
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.data.cache :as cache]
+            [quorate.impl.data.handle :as handle]
             [quorate.impl.data.observer :as observer]
+            [quorate.impl.node :as node]
             [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.report :as report]
             [quorate.impl.threads.task-queues :as task-queues])
@@ -13,7 +15,9 @@
 
 (def ^:private ^:const pause-ms "Delay before offering a task to a full lane again." 5)
 
-(deftype-once Watch [observer lane])
+(def ^:private ^:const poll-ms "How often a waiting thread checks whether the store has been closed." 100)
+
+(deftype-once Watch [pin lane])
 
 (defn- call! [rt where k o f]
   (when-let [[old new] (observer/take! o 0)]
@@ -21,19 +25,19 @@
       (f (cache/value old) (cache/value new)))))
 
 (defn start!
-  "Starts and returns a watch that calls `(f old new)` for each change to `source`. Exceptions are reported to
-  `:error-fn` with `where` and the key `k`."
-  [^Cache cache source where k f]
+  "Starts and returns a watch that calls `(f old new)` for each change to the handle `h`. Exceptions are reported
+  to `:error-fn` with `where` and the key `k`."
+  [^Cache cache h where k f timeout-ms]
   (let [rt   (.-rt cache)
         lane (task-queues/lane (:pool rt))]
     ;; A full lane already has a task for every queued change.
-    (Watch. (cache/observe! cache source (fn [o] (task-queues/offer! lane (fn [] (call! rt where k o f)))))
+    (Watch. (handle/pin! h h (fn [o] (task-queues/offer! lane (fn [] (call! rt where k o f)))) timeout-ms)
             lane)))
 
 (defn stop!
   "Stops the watch `w` without interrupting a call in progress."
-  [cache source ^Watch w]
-  (cache/ignore! cache source (.-observer w)))
+  [^Watch w]
+  (handle/unpin! (.-pin w)))
 
 (defn await!
   "Waits until `w` has processed every change currently in the cache."
@@ -41,10 +45,13 @@
   (when (task-queues/mine? (:pool (.-rt cache)))
     (throw (IllegalStateException.
             "d/await cannot be called in a watch, because it would deadlock; call it on another thread.")))
-  (let [seen (promise)]
+  (let [seen   (promise)
+        closed #(errors/error :raft/shutdown "The store was closed.")]
     (loop []
       (case (task-queues/offer! (.-lane w) (fn [] (deliver seen true)))
-        :taken @seen
+        :taken (while (not (deref seen poll-ms false))
+                 (when (node/closed? (.-rt cache))
+                   (throw (closed))))
         :full  (do (Thread/sleep (long pause-ms))
                    (recur))
-        :ended (throw (errors/error :raft/shutdown "The store was closed."))))))
+        :ended (throw (closed))))))

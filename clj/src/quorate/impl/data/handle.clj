@@ -1,0 +1,199 @@
+(ns quorate.impl.data.handle
+  "Decides how long a structure stays cached and watched.
+
+  References, watches and feeds *pin* their source, and removing the last pin evicts it. A pin refers weakly to its
+  owner, so a periodic sweep also evicts what was dropped without being closed. A handle outlives its source: using it
+  after the eviction loads the structure again, until a sweep finds it unpinned."
+  (:require [quorate.impl.codec.errors :as errors]
+            [quorate.impl.data.cache :as cache]
+            [quorate.impl.data.pipeline :as pipeline]
+            [quorate.impl.data.subscription :as subscription]
+            [quorate.impl.data.turns :as turns]
+            [quorate.impl.data.view :as view]
+            [quorate.impl.node :as node]
+            [quorate.impl.node.partitions :as partitions]
+            [quorate.impl.reloadable :refer [deftype-once]]
+            [quorate.impl.threads.background :as background])
+  (:import (java.lang.ref WeakReference)
+           (java.nio ByteBuffer)
+           (java.util.concurrent Future)
+           (quorate.impl.data.cache Cache Source)))
+
+(set! *warn-on-reflection* true)
+(set! *unchecked-math* :warn-on-boxed)
+
+(def sources-max "Structures open on one node. This leaves about 1,000 of the engine's watches to others." 15360)
+
+(def sweep-ms "The interval between sweeps." 10000)
+
+;; `source` is a volatile of the source that was loaded last.
+(deftype-once Handle [cache id structure-name view source])
+
+;; A source's `usage` has its `:name`, its engine `:watch`, and `:pins`, a map from weak references to their observers
+;; or nil. It is `:recent?` if it was pinned since the last sweep. Changes require the cache's monitor.
+(defn- usage [^Source source]
+  (.-usage source))
+
+(defn- upkeep
+  "A volatile of the sweep `:timer` and the `:watch` of tickets, which exist only while a structure is open."
+  [cache]
+  (cache/part cache ::upkeep
+              (fn [rt]
+                (swap! (:at-close rt) conj #(run! subscription/end-loading! (vals (cache/sources cache))))
+                (volatile! nil))))
+
+;; ------------------------------------------------------------------------------------------------------ eviction
+
+(defn- evict! [^Cache cache source]
+  (locking cache
+    (when (cache/evict! cache source)
+      (subscription/unwatch! (.-rt cache) (:watch @(usage source)))
+      (subscription/end-loading! source)
+      (when (empty? (cache/sources cache))
+        (let [{:keys [timer watch]} @(upkeep cache)]
+          (vreset! (upkeep cache) nil)
+          (some-> ^Future timer (.cancel false))
+          (subscription/unwatch! (.-rt cache) watch))))))
+
+(defn- remove-pin! [cache source weak]
+  (locking cache
+    (some->> (get-in @(usage source) [:pins weak]) (cache/ignore! cache source))
+    (vswap! (usage source) update :pins dissoc weak)))
+
+(defn unpin!
+  "Removes a result of [[pin!]], and evicts its source if that was the last pin. Idempotent."
+  [{:keys [cache source weak]}]
+  (locking cache
+    (when (empty? (:pins (remove-pin! cache source weak)))
+      (evict! cache source)))
+  nil)
+
+(defn- prune!
+  "Removes the pins whose owners were garbage collected."
+  [cache source]
+  (doseq [^WeakReference weak (keys (:pins @(usage source))) :when (.refersTo weak nil)]
+    (remove-pin! cache source weak))
+  (vswap! (usage source) assoc :pruned-to (count (:pins @(usage source)))))
+
+(defn- sweep!
+  "Evicts unpinned sources. `spare-recent?` keeps a program that opens a map for every request from reloading it."
+  [cache spare-recent?]
+  (doseq [source (vals (cache/sources cache))]
+    (locking cache
+      (let [{:keys [pins recent?]} (prune! cache source)]
+        (if (or (seq pins) (and recent? spare-recent?))
+          (vswap! (usage source) assoc :recent? false)
+          (evict! cache source))))))
+
+(defn- schedule-sweep! [^Cache cache watch]
+  (locking cache
+    (when (and (= watch (:watch @(upkeep cache))) (not (node/closed? (.-rt cache))))
+      (let [timer (background/later! (.-rt cache) sweep-ms (fn []
+                                                             (sweep! cache true)
+                                                             (schedule-sweep! cache watch)))]
+        (vswap! (upkeep cache) assoc :timer timer)))))
+
+(defn- make-room!
+  "The garbage collector does not know that watches are scarce, so it is asked to run as a last resort, as the JDK does
+  for direct buffers."
+  [cache id]
+  (let [full? #(let [sources (cache/sources cache)]
+                 (and (<= (long sources-max) (count sources)) (not (contains? sources id))))]
+    (when (full?)
+      (sweep! cache false))
+    (when (full?)
+      (System/gc)
+      (sweep! cache false))
+    (when (full?)
+      (throw (errors/error :raft/overloaded
+                           (str sources-max " atoms, maps and sets are already open on this server. Close those that "
+                                "are no longer needed (d/opened lists them), or use one map instead of many atoms.")
+                           {:limit sources-max})))))
+
+;; ------------------------------------------------------------------------------------------------------- opening
+
+(defn- add-pin! [cache source owner observer]
+  (let [weak (WeakReference. owner)
+        {:keys [pins pruned-to]} (vswap! (usage source) #(-> % (assoc-in [:pins weak] observer) (assoc :recent? true)))]
+    (when (< (+ 64 (* 2 (long (or pruned-to 0)))) (count pins))
+      (prune! cache source))
+    {:cache cache, :source source, :weak weak, :observer observer}))
+
+(defn- subscribe! [^Handle h source timeout-ms]
+  (let [cache (.-cache h)]
+    (try
+      (locking cache
+        (when-not (:watch @(upkeep cache))
+          (schedule-sweep! cache (:watch (vreset! (upkeep cache) {:watch (turns/watch! cache)}))))
+        (vswap! (usage source) assoc :name (.-structure-name h), :watch (subscription/follow! cache source)))
+      (subscription/load! cache source timeout-ms)
+      (catch Throwable t
+        (locking cache
+          (subscription/fail-loading! source t)
+          (evict! cache source))
+        (throw t)))))
+
+(defn open!
+  "Loads the structure unless it is cached, and returns a pin owned by `h`. Blocks. Throws ex-info `:raft/unavailable`,
+  `:raft/overloaded` or `:raft/shutdown`."
+  [^Handle h timeout-ms]
+  (let [cache (.-cache h)
+        _     (make-room! cache (.-id h))
+        [{:keys [source] :as pin} new?]
+        (locking cache
+          (let [[source new?] (cache/source! cache (.-id h) (.-view h) (pipeline/pipeline))]
+            [(add-pin! cache source h nil) new?]))]
+    (try
+      (if new?
+        (subscribe! h source timeout-ms)
+        (subscription/await! source timeout-ms))
+      ;; Closing the node ends the wait without a state.
+      (when-not (cache/state source)
+        (throw (errors/error :raft/shutdown "The store was closed.")))
+      (vreset! (.-source h) source)
+      pin
+      (catch Throwable t
+        (unpin! pin)
+        (throw t)))))
+
+(defn handle
+  "A handle for [[open!]]. Takes the arguments of [[view/view]], and throws its errors or `:raft/cross-partition`."
+  [^Cache cache kind k form]
+  (let [view (view/view kind k form)]
+    (when (view/prefix? view)
+      (partitions/check-single-partition (.-rt cache) (view/location view)))
+    (Handle. cache [kind (ByteBuffer/wrap (view/location view)) form] k view (volatile! nil))))
+
+(defn last-source
+  "The source that `h` used last. It may have been evicted."
+  ^Source [^Handle h]
+  @(.-source h))
+
+(defn source!
+  "The current source of `h`. If that was evicted, blocks and throws like [[open!]]."
+  ^Source [h timeout-ms]
+  (let [source (last-source h)]
+    (if (cache/evicted? source)
+      (let [{:keys [cache source weak]} (open! h timeout-ms)]
+        (remove-pin! cache source weak)
+        source)
+      source)))
+
+(defn pin!
+  "Keeps the structure cached until [[unpin!]], or until `owner` is unreachable. Returns a map with its `:cache` and
+  `:source`, and, given the function `arrived`, an `:observer`; see [[cache/observe!]]. Blocks like [[source!]]."
+  [^Handle h owner arrived timeout-ms]
+  (let [cache  (.-cache h)
+        source (source! h timeout-ms)]
+    (or (locking cache
+          (when-not (cache/evicted? source)
+            (add-pin! cache source owner (some->> arrived (cache/observe! cache source)))))
+        (recur h owner arrived timeout-ms))))
+
+(defn opened
+  "The cached structures, oldest first; see `quorate.data/opened`."
+  [cache]
+  (vec (for [[[kind] source] (sort-by (comp cache/number val) (cache/sources cache))
+             :let  [state (cache/state source)]
+             :when state]
+         {:kind kind, :name (:name @(usage source)), :entries (count (.-cells state))})))
