@@ -45,7 +45,7 @@
 (deftype-once Cache [rt decode encode ^AtomicLong numbers ^Volatile states ^Volatile sources arrived parts])
 
 (defn- new-cache [rt]
-  (let [types (codec/types (:config rt))]
+  (let [types (:types rt)]
     (Cache. rt
             (fn [view entry bytes]
               (try

@@ -1,11 +1,13 @@
 (ns quorate.impl.data.change
   "An optimistic update of one structure: its read set, its write set, and the conditional command that commits it."
-  (:require [quorate.impl.codec.errors :as errors]
+  (:require [quorate.impl.codec :as codec]
+            [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.data.encoded :as encoded]
             [quorate.impl.data.view :as view]
             [quorate.impl.node :as node]
+            [quorate.impl.node.kv-ephemerals :as kv-ephemerals]
             [quorate.impl.reloadable :refer [deftype-once]])
   (:import (quorate.impl Answer)
            (quorate.impl.data Cell NewCell Notes)))
@@ -64,6 +66,11 @@
 
 ;; ------------------------------------------------------------------------------------------------------ commands
 
+(defn check-keys
+  "Throws if `changes` put a key that an older member could not read."
+  [rt changes]
+  (reduce-kv (fn [_ entry cell] (when cell (codec/check-key (:types rt) entry))) nil changes))
+
 (defn writes
   "Encodes `changes` as writes. This realizes lazy values, which may extend the read set. Throws ex-info
   `:raft/unreadable`."
@@ -99,11 +106,14 @@
                      (throw e)))))
              [] read))
 
+(defn- request! ^Answer [rt operation guards writes timeout-ms f]
+  (node/request! rt wire/command operation (kv-op/command encoded/coder {:if guards, :then writes}) timeout-ms
+                 (fn [payload] (f (kv-op/outcome encoded/coder payload)))))
+
 (defn send!
   "Submits the `writes` under `guards`. Returns a CompletableFuture of the outcome, see [[kv-op/outcome]]."
   ^Answer [rt operation guards writes timeout-ms]
-  (node/request! rt wire/command operation (kv-op/command encoded/coder {:if guards, :then writes}) timeout-ms
-                 (fn [payload] (kv-op/outcome encoded/coder payload))))
+  (request! rt operation guards writes timeout-ms identity))
 
 (defn accessed
   "The encoded keys and prefixes that a change to the `entries` of `view` affects."
@@ -112,10 +122,15 @@
     (cons (view/location view) (map #(view/key-bytes view %) entries))))
 
 (defn commit!
-  "[[send!]] for a user's update, with advice if it is too large."
+  "[[send!]] for a user's update. Tracks ephemeral keys so that their loss is reported, and adds advice if the update
+  is too large."
   ^Answer [rt operation guards writes timeout-ms]
   (try
-    (send! rt operation guards writes timeout-ms)
+    (request! rt operation guards writes timeout-ms
+              (fn [outcome]
+                (when (:succeeded? outcome)
+                  (kv-ephemerals/written! rt encoded/coder writes outcome))
+                outcome))
     (catch clojure.lang.ExceptionInfo e
       (throw (if (= :raft/too-large (:error (ex-data e)))
                (ex-info (str (ex-message e) " Each swap!, reset! or d/dosync is one transaction: change fewer entries "

@@ -23,10 +23,10 @@
   (let [n (count cells)]
     (or (when (<= n deletes-max)
           (try
-            [(change/send! rt :delete
-                           (when guarded? (change/guards view (into {} cells)))
-                           (into (mapv #(vector :delete (view/key-bytes view (first %))) cells) more)
-                           timeout-ms)]
+            [(change/commit! rt :delete
+                             (when guarded? (change/guards view (into {} cells)))
+                             (into (mapv #(vector :delete (view/key-bytes view (first %))) cells) more)
+                             timeout-ms)]
             (catch ExceptionInfo e
               (when-not (and (< 1 n) (= :raft/too-large (:error (ex-data e))))
                 (throw e)))))
@@ -70,4 +70,5 @@
         view   (.-view source)]
     (if (view/prefix? view)
       (delete-entries! rt h timeout-ms)
-      (cache/then source (change/send! rt :delete [] [[:delete (view/location view)]] timeout-ms) (constantly true)))))
+      (cache/then source (change/commit! rt :delete [] [[:delete (view/location view)]] timeout-ms)
+                  (constantly true)))))

@@ -219,6 +219,7 @@
             size         (size-of view (.-encode cache) (.-writes made))
             ^Notes notes (doto ^Notes (.-notes made) .close)
             reads        (.read notes)]
+        (change/check-keys (.-rt cache) (.-writes made))
         (cond
           (.isWhole notes)
           [made :whole]

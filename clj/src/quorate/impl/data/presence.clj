@@ -23,8 +23,8 @@
   (locking registered
     (if-let [[ref entry] (peek @registered)]
       (swap! ref assoc this-server entry)
-      @(change/send! rt :leave [] [[:delete (keys/encode kv-op/typed-space [:quorate/members this-server])]]
-                     (node/timeout-of rt nil)))))
+      @(change/commit! rt :leave [] [[:delete (keys/encode kv-op/typed-space [:quorate/members this-server])]]
+                       (node/timeout-of rt nil)))))
 
 (defn- reconcile!
   "Tries [[write!]] once, and keeps trying in the background while the cluster is unreachable."

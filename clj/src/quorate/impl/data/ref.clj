@@ -1,6 +1,7 @@
 (ns quorate.impl.data.ref
   "The reference type behind `quorate.data`. It implements the same interfaces as a Clojure atom."
-  (:require [quorate.impl.codec.errors :as errors]
+  (:require [quorate.impl.codec :as codec]
+            [quorate.impl.codec.errors :as errors]
             [quorate.impl.data.cache :as cache]
             [quorate.impl.data.change :as change]
             [quorate.impl.data.deletion :as deletion]
@@ -218,16 +219,17 @@
   (let [view (.-view source)]
     (when (empty? (.-cells (cache/state source)))
       @(cache/then source
-                   (change/send! (.-rt cache) :init
-                                 (change/guards view {view/only nil})
-                                 (change/writes view (.-encode cache) {view/only (NewCell. init)})
-                                 timeout-ms)
+                   (change/commit! (.-rt cache) :init
+                                   (change/guards view {view/only nil})
+                                   (change/writes view (.-encode cache) {view/only (NewCell. init)})
+                                   timeout-ms)
                    identity))))
 
 (defn ref-to
   "Opens a reference to the structure `k`; see `quorate.impl.data.view/view`. `:init` is an atom's initial value, and
   `:on-close` is called with the reference whenever it is closed."
   ^Ref [rt kind k {:keys [sorted? expiry validator meta timeout-ms init on-close] :as opts}]
+  (codec/check-key (:types rt) k)
   (let [cache  (cache/of rt)
         h      (handle/handle cache kind k {:sorted? (boolean sorted?), :expiry expiry})
         pin    (handle/open! h timeout-ms)

@@ -84,6 +84,7 @@
         before  (draft t source)
         made    (change/change view (.-cells before) (.-own before) f check)
         writes  (.-writes made)
+        _       (change/check-keys (.-rt ^Cache (.-cache t)) writes)
         ;; `f` may have used other structures.
         before  (draft t source)
         written (vswap! (.-written t) update (view/family view)

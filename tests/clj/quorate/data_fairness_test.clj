@@ -1,0 +1,105 @@
+(ns quorate.data-fairness-test
+  "Servers take turns at contended keys, and a failed one does not block the others."
+  (:require [clojure.test :refer [deftest is testing use-fixtures]]
+            [quorate.clusters :refer [eventually]]
+            [quorate.data :as d]
+            [quorate.kv :as kv]
+            [quorate.test :as qt]))
+
+(set! *warn-on-reflection* true)
+
+(def ^:private ^:dynamic *cluster* nil)
+
+(def ^:private reports (atom []))
+
+(use-fixtures :once
+  (fn [tests]
+    (with-open [cluster (qt/cluster 3 {:default-command-timeout 120000, :timeout-ms 1000, :log-level :error
+                                       :error-fn #(swap! reports conj %)})]
+      (binding [*cluster* cluster]
+        (tests)))))
+
+(defn- on [server] (qt/node *cluster* server))
+
+(defn- tickets [store] (kv/count-keys!! store [:quorate.data/turn]))
+
+(defn- race
+  "Calls `(make store)` for each server, and repeats the resulting increment there until it returns `total`. Returns
+  all results by server."
+  [make total]
+  (->> (mapv (comp make on) ["a" "b" "c"])
+       (mapv (fn [increment] (future (loop [seen [(increment)]]
+                                       (if (< (peek seen) total) (recur (conj seen (increment))) seen)))))
+       (mapv deref)))
+
+(deftest every-server-gets-its-share
+  ;; The slowest server used to complete 1 to 3 % of the updates.
+  (doseq [[what make] {:swap   (fn [store] (let [a (d/atom store :swap 0)] #(swap! a inc)))
+                       :dosync (fn [store] (let [a (d/atom store :dosync 0)] #(d/dosync store (swap! a inc))))
+                       :whole  (fn [store] (let [s (d/set store :whole)]
+                                             (fn [] (count (swap! s #(conj % (count %)))))))}]
+    (let [results (race make 400)
+          all     (sort (apply concat results))]
+      (is (= (range 1 (inc (count all))) all) "no update is lost")
+      (is (<= 60 (apply min (map count results))) (pr-str what (map count results)))))
+  (is (eventually 60 #(zero? (tickets (on "a"))))))
+
+(deftest uncontended-updates-write-no-tickets
+  (let [queue (d/map (on "a") :quorate.data/turn)
+        puts  (atom 0)
+        done  (promise)
+        _     (is (eventually 60 #(zero? (tickets (on "a")))))
+        watch (kv/watch! (on "a") [:quorate.data/turn] {:prefix? true}
+                         #(when (= :put (:type %))
+                            (if (= :end (peek (:key %))) (deliver done @puts) (swap! puts inc))))]
+    (race (fn [store] (let [m (d/map store :separate), k (random-uuid)] #(get (swap! m update k (fnil inc 0)) k))) 20)
+    (doto queue (swap! assoc :end 1) (swap! dissoc :end))
+    (is (= 0 (deref done 60000 :late)))
+    (kv/unwatch! (on "a") watch)))
+
+(defn- hang-in-turn!
+  "Starts a transaction that adds 100 to the atom `k`, conflicts twice, and then hangs until `resume` is delivered.
+  Returns its future once it hangs."
+  [store k resume]
+  (let [a      (d/atom store k 0)
+        runs   (atom 0)
+        hangs  (promise)
+        result (future (d/dosync store
+                         (swap! a + 100)
+                         (if (<= (swap! runs inc) 2)
+                           @(future (kv/put!! store k 0))
+                           (do (deliver hangs true) @resume))
+                         @a))]
+    (is (deref hangs 60000 false))
+    result))
+
+(defn- increment [server k]
+  (deref (future (swap! (d/atom (on server) k) inc)) 60000 :blocked))
+
+(deftest a-hung-function-blocks-no-server
+  (let [resume (promise)
+        hung   (hang-in-turn! (on "a") :hung resume)]
+    (is (= [1 2] (mapv #(increment % :hung) ["b" "a"])))
+    (deliver resume true)
+    (is (= 102 (deref hung 60000 :late)))))
+
+(deftest a-server-that-is-cut-off-blocks-nobody-and-learns-what-it-lost
+  (let [resume  (promise)
+        members (d/members (on "b") nil)
+        staying (d/members (on "a") nil)
+        _       (swap! (d/set (on "a") :present {:while-alive? true}) conj "a")
+        hung    (hang-in-turn! (on "a") :cut resume)]
+    (qt/partition! *cluster* "a")
+    (try
+      (is (= 1 (increment "b" :cut)))
+      (is (eventually 60 #(zero? (tickets (on "b")))))
+      (is (eventually 60 #(not (or (contains? @members "a") (kv/get!! (on "b") [:present "a"])))))
+      (finally
+        (qt/heal! *cluster*)
+        (deliver resume true)))
+    (is (= 101 (deref hung 60000 :late)))
+    (testing "a member rejoins, and other ephemeral entries are reported"
+      (is (eventually 60 #(contains? @members "a")))
+      (is (eventually 60 #(some #{[:present "a"]} (mapcat :keys @reports))))
+      (.close staying)
+      (is (eventually 60 #(not (contains? @members "a")))))))
