@@ -15,7 +15,7 @@
 (use-fixtures :once
   (fn [tests]
     (with-open [cluster (qt/cluster 3 {:default-command-timeout 120000, :timeout-ms 1000, :log-level :error
-                                       :error-fn #(swap! reports conj %)})]
+                                       :session-ms 4000, :error-fn #(swap! reports conj %)})]
       (binding [*cluster* cluster]
         (tests)))))
 

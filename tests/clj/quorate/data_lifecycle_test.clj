@@ -24,7 +24,7 @@
 (def ^:private readable? (atom true))
 
 (defn- with-store [f]
-  (with-open [cluster (qt/cluster 1 {:default-command-timeout 60000, :session-timeout-ms 60000, :log-level :error
+  (with-open [cluster (qt/cluster 1 {:default-command-timeout 60000, :session-ms 60000, :log-level :error
                                      :writers {java.io.File (fn [file] ['my/file (str file)])}
                                      :readers {'my/file #(if @readable?
                                                            (java.io.File. (str %))

@@ -130,7 +130,8 @@
   "Enlists a participant, such as a queue operation on the store `rt`, in the transaction. `part` has encoded `:guards`
   and `:writes`; `:refused`, which receives what a failed guard found and either throws or returns to request a retry;
   and optionally `:done`, called with no arguments after commit. If one of its writes exceeds a limit, `:refused`
-  receives the total. Participants keep their order, except that those with `:first?` precede the others."
+  receives the total. Participants keep their order, except that those with `:first?` precede the others. An optional
+  `:finally` is called with no arguments when the attempt is over, however it ends."
   [^Transaction t rt part]
   (check-store t rt)
   (.add ^ArrayList (.-participants t) part)
@@ -244,14 +245,17 @@
   "Runs `body` once. Returns the result of [[commit!]], the body's value, and the sources that it accessed."
   [cache body opts]
   (let [stale (volatile! false)
-        t     (Transaction. cache (cache/states cache) (HashMap.) (volatile! {}) (volatile! {}) stale (ArrayList.))
-        value (try
-                (.set ^ThreadLocal running t)
-                (body)
-                (catch Exception e
-                  (when-not @stale (throw e)))
-                (finally (.remove ^ThreadLocal running)))]
-    [(if @stale :conflict (commit! t opts)) value (.keySet ^HashMap (.-drafts t))]))
+        t     (Transaction. cache (cache/states cache) (HashMap.) (volatile! {}) (volatile! {}) stale (ArrayList.))]
+    (try
+      (let [value (try
+                    (.set ^ThreadLocal running t)
+                    (body)
+                    (catch Exception e
+                      (when-not @stale (throw e)))
+                    (finally (.remove ^ThreadLocal running)))]
+        [(if @stale :conflict (commit! t opts)) value (.keySet ^HashMap (.-drafts t))])
+      (finally
+        (run! (fn [f] (f)) (keep :finally (participants t)))))))
 
 (defn transact!
   "Runs the function `body` as a transaction, retrying on conflict, and returns its value. Retries have exclusive local
