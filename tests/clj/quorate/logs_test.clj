@@ -33,8 +33,10 @@
     (fn [a b c]
       (let [[on-a on-b on-c] (map #(q/log % :events) [a b c])
             expected (range 3000)
-            reading  (doall (for [[log reader] [[on-a :one] [on-b :two] [on-c "three"]]]
-                              (future (with-open [r (q/reader log reader)]
+            reading  (doall (for [[log reader] [[on-a :one] [on-b :two] [on-c "three"]]
+                                  ;; Before the appends, or the other readers could have entries trimmed.
+                                  :let [opened (q/reader log reader)]]
+                              (future (with-open [r opened]
                                         (read! r (count expected))))))]
         (let [offsets (mapv deref (doall (map #(q/append! on-b %) expected)))]
           (is (apply <= offsets)))
@@ -86,7 +88,7 @@
 (deftest a-new-reader-begins-where-it-wants
   (with-store
     (fn [store]
-      (let [log     (q/log store :events)
+      (let [log     (q/log store :events {:keep {:count 100}})
             offsets (mapv #(q/append!! log %) (range 5))
             now     (q/reader log :now {:from :now})]
         (q/append!! log 5)

@@ -61,7 +61,7 @@
 (defn- close! [reader]
   (reset! (:state reader) :closed)
   (when-let [lease @(:lease reader)]
-    (commits/flush! reader lease)
+    (commits/finish! reader lease)
     (ownership/release! reader lease)))
 
 (deftype-once Reader [inside]

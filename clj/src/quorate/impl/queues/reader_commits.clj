@@ -1,16 +1,15 @@
 (ns quorate.impl.queues.reader-commits
   "Commits a reader's position, fenced by its lease. Commits are submitted under the lease's monitor, and never below
-  one that may have succeeded, so the position only moves forward."
+  one that may have succeeded."
   (:require [clojure.tools.logging :as logging]
             [quorate.impl.data.transaction :as transaction]
-            [quorate.impl.node :as node]
             [quorate.impl.queues.entries :as entries]
+            [quorate.impl.queues.futures :as futures]
             [quorate.impl.queues.log-commands :as commands]
             [quorate.impl.queues.reader-ownership :as ownership]
             [quorate.impl.queues.reader-position :as position]
             [quorate.impl.threads.background :as background])
   (:import (java.util.concurrent.atomic AtomicBoolean)
-           (java.util.function BiConsumer)
            (quorate.impl Answer)))
 
 (set! *warn-on-reflection* true)
@@ -37,43 +36,55 @@
 
 (declare schedule!)
 
-(defn- retry! [reader lease failure]
-  (logging/debug failure "Failed to commit a reader's position.")
+(defn- retry! [reader lease]
   (vreset! (:submitted lease) -1)
   (when (and (= :held @(:state lease)) (not (ownership/closed? reader)))
     (schedule! reader lease)))
 
+(defn- on-outcome! [reader lease mark {:keys [succeeded? failed-guard current revision]}]
+  (cond
+    succeeded?         (do (vreset! (:revision lease) revision)
+                           (vreset! (:confirmed lease) (position/number mark)))
+    (= 2 failed-guard) (do (vreset! (:revision lease) (:mod-revision current))
+                           (retry! reader lease))
+    :else              (do (ownership/refused! reader lease failed-guard)
+                           (throw (ownership/lost-error reader))))
+  succeeded?)
+
+(defn- submit! ^Answer [{:keys [rt] :as reader} lease more-guards timeout-ms]
+  (locking lease
+    (let [mark   @(:consumed lease)
+          guards (into (ownership/guards reader lease) more-guards)]
+      (vreset! (:submitted lease) (vreset! (:proposed lease) (position/number mark)))
+      (futures/handle (futures/attempt #(entries/submit! rt :seen guards (writes reader mark) timeout-ms))
+                      (fn [outcome failure]
+                        (when failure
+                          (logging/debug failure "Failed to commit a reader's position.")
+                          (retry! reader lease)
+                          (throw failure))
+                        (on-outcome! reader lease mark outcome))))))
+
 (defn commit!
   "Commits the consumed entries. Returns a CompletableFuture of true, which fails with ex-info `:queues/lost`."
-  ^Answer [{:keys [rt] :as reader} lease timeout-ms]
-  (let [out (node/answer rt)]
-    (locking lease
-      (let [mark @(:consumed lease)
-            sent (entries/submit! rt :seen (ownership/guards reader lease) (writes reader mark) timeout-ms)]
-        (vreset! (:submitted lease) (vreset! (:proposed lease) (position/number mark)))
-        (.whenComplete sent (reify BiConsumer
-                              (accept [_ outcome failure]
-                                (cond
-                                  failure               (do (retry! reader lease failure)
-                                                            (.completeExceptionally out failure))
-                                  (:succeeded? outcome) (.complete out true)
-                                  :else (try
-                                          (ownership/refused! reader lease (:failed-guard outcome))
-                                          (finally
-                                            (.completeExceptionally out (ownership/lost-error reader))))))))))
-    out))
+  ^Answer [reader lease timeout-ms]
+  (submit! reader lease nil timeout-ms))
 
-(defn flush!
-  "Commits the consumed entries in the background, unless that is already under way."
+(defn- consumed-beyond? [lease number]
+  (and (= :held @(:state lease)) (> (position/number @(:consumed lease)) (long number)) (not (in-doubt? lease))))
+
+(defn- flush!
+  "Commits in the background. Concurrent commands can be reordered, so it must not overwrite a later commit."
   [reader lease]
   (locking lease
-    (when (and (= :held @(:state lease))
-               (> (position/number @(:consumed lease)) (long @(:submitted lease)))
-               (not (in-doubt? lease)))
-      (try
-        (commit! reader lease background-timeout-ms)
-        (catch clojure.lang.ExceptionInfo e
-          (retry! reader lease e))))))
+    (when (consumed-beyond? lease @(:submitted lease))
+      (submit! reader lease [[:mod-revision (:key reader) @(:revision lease)]] background-timeout-ms))))
+
+(defn finish!
+  "Submits the lease's last commit, if one is needed."
+  [reader lease]
+  (locking lease
+    (when (consumed-beyond? lease @(:confirmed lease))
+      (commit! reader lease background-timeout-ms))))
 
 (defn schedule!
   "Arranges for a [[flush!]] within the auto-commit interval."
@@ -101,6 +112,6 @@
                            :writes (writes reader mark)
                            :done   (fn []
                                      (locking lease
-                                       (vreset! (:submitted lease) (position/number mark))
+                                       (vreset! (:submitted lease) (vreset! (:confirmed lease) (position/number mark)))
                                        (when (>= (position/number mark) (position/number @(:consumed lease)))
                                          (consume! lease mark))))}))

@@ -3,6 +3,7 @@
   gaps. Runs on the reader's thread."
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
+            [quorate.impl.data.transaction :as transaction]
             [quorate.impl.queues.log-reads :as reads]
             [quorate.impl.queues.notifier :as notifier]
             [quorate.impl.queues.reader-commits :as commits]
@@ -36,7 +37,8 @@
       ;; Only the stored position can tell whether the transaction committed. Giving up the lock first fences it off,
       ;; in case it is still on its way.
       (commits/in-doubt? lease)
-      (ownership/release! reader lease)
+      (do (transaction/check-outside "Reading from a log")
+          (ownership/release! reader lease))
 
       (not (:auto-commit? reader))
       (let [n (position/number @consumed)]
@@ -83,6 +85,7 @@
   ;; Whoever commits manually must discard the batch collected so far.
   (when (and lease (not (:auto-commit? reader)) (compare-and-set! (:state lease) :lost :released))
     (throw (ownership/lost-error reader)))
+  (transaction/check-outside "Reading from a log")
   (ownership/acquire! reader))
 
 (defn- redelivery [lease]

@@ -33,7 +33,10 @@
 ;;     consumed    the mark that should be committed
 ;;     submitted   the highest number whose commit is under way or done
 ;;     proposed    the highest number that may have been committed, including by a transaction
-(defrecord-once Lease [grant watch state cursor current failed? skipped consumed submitted proposed commit-scheduled])
+;;     confirmed   a number that is known to be committed
+;;     revision    the position's last known revision
+(defrecord-once Lease [grant watch state cursor current failed? skipped consumed submitted proposed confirmed revision
+                       commit-scheduled])
 
 (defn describe
   "The start of a sentence about the reader."
@@ -161,7 +164,8 @@
   (let [start (codec/decode value)
         n     (position/number start)]
     (->Lease grant (watch-deletion! reader) (atom :held) (cursor/cursor log start mod-revision) (volatile! nil)
-             (volatile! false) (volatile! #{}) (volatile! start) (volatile! n) (volatile! n) (AtomicBoolean.))))
+             (volatile! false) (volatile! #{}) (volatile! start) (volatile! n) (volatile! n) (volatile! n)
+             (volatile! mod-revision) (AtomicBoolean.))))
 
 (defn acquire!
   "Stands by until this reader has the lock, and starts a new lease. May return without one."

@@ -1,0 +1,218 @@
+(ns quorate.log-readers-test
+  "What log readers do when handlers, transactions, decoding or the network fail."
+  (:require [clojure.test :refer [deftest is testing use-fixtures]]
+            [quorate.clusters :refer [eventually]]
+            [quorate.data :as d]
+            [quorate.impl.data.change :as change]
+            [quorate.impl.locks.grant :as grant]
+            [quorate.impl.queues.pages :as pages]
+            [quorate.kv :as kv]
+            [quorate.queues :as q]
+            [quorate.test :as qt])
+  (:import (clojure.lang ExceptionInfo)
+           (java.util.concurrent.atomic AtomicLong)
+           (java.util.function Consumer)
+           (quorate.impl Answer)))
+
+(set! *warn-on-reflection* true)
+
+(def ^:private decodable? (atom true))
+
+(def ^:private config
+  {:default-command-timeout 60000
+   :log-level               :error
+   :writers                 {AtomicLong (fn [x] ['test/fragile (long x)])}
+   :readers                 {'test/fragile #(if @decodable? (AtomicLong. %) (throw (IllegalStateException. "No.")))}})
+
+(use-fixtures :once (qt/cluster-fixture 1 (assoc config :session-ms 120000)))
+
+(def ^:private manual {:auto-commit? false})
+
+(defn- store [] (qt/node qt/*cluster* "a"))
+
+(defn- log-of [xs]
+  (let [log (q/log (store) (random-uuid) {:keep {:count 1000}})]
+    (run! deref (mapv #(q/append! log %) xs))
+    log))
+
+(defmacro ^:private outcome [& body]
+  `(try ~@body (catch ExceptionInfo e# (:error (ex-data e#)))))
+
+(defn- result [pending]
+  (deref pending 60000 :still-waiting))
+
+(defn- read! [reader n]
+  (result (future (outcome (into [] (take n) reader)))))
+
+(defn- boom! []
+  (throw (ex-info "Boom." {:error :boom})))
+
+(defn- fail-from [n]
+  #(when (<= n %) (boom!)))
+
+(defn- contenders
+  "How many readers called :r hold or wait for the lock."
+  [store log]
+  (count (filter #(some #{[:quorate.queues/reader (:name log) :r]} (:key %)) (:entries (kv/scan!! store [])))))
+
+(deftest an-entry-whose-handler-threw-is-redelivered-until-it-is-skipped
+  (doseq [each! [run! (fn [f ^Iterable r] (.forEach r (reify Consumer (accept [_ x] (f x)))))]]
+    (with-open [r (q/reader (log-of (range 20)) :r)]
+      (is (false? @(q/skip! r)))
+      (dotimes [_ 2]
+        (is (= :boom (outcome (each! (fail-from 2) r)))))
+      (is (= [2 3] (read! r 2)))
+      (is (= :boom (outcome (each! (fail-from 4) r))))
+      (is (= [true false] [@(q/skip! r) @(q/skip! r)]))
+      (is (= [5] (read! r 1)))
+      (testing "unless it was committed first"
+        (is (= :boom (outcome (each! (fn [_] @(q/seen! r) (boom!)) r))))
+        (is (= [7] (read! r 1)))))))
+
+(deftest seqs-and-iterators-consume-an-entry-when-the-next-is-requested
+  (let [log (log-of (range 20))]
+    (with-open [r (q/reader log :r)]
+      (is (= [0 1 [2 3] 4] [(first r) (first r) (vec (take 2 r)) (.next (.iterator ^Iterable r))])))
+    (with-open [r (q/reader log :r)]
+      (let [entries (.iterator ^Iterable r)]
+        (is (= 4 (.next entries)))
+        (is (.hasNext entries))
+        @(q/seen! r)))
+    (with-open [r (q/reader log :r)]
+      (is (= [5] (read! r 1)) "seen! does not cover what hasNext looked at"))))
+
+(deftest effects-happen-once-whatever-became-of-a-transaction-that-timed-out
+  (doseq [fate  [:dropped :committed :delayed]
+          each! [run! (fn [f r] (doseq [x r] (f x)))]
+          opts  [nil manual]]
+    (with-open [r (q/reader (log-of (range 9)) :r opts)]
+      (let [booked  (d/atom (store) (random-uuid) 0)
+            send!   change/send!
+            late    (atom nil)
+            timeout (fn [rt operation & more]
+                      (let [submit #(apply send! rt operation more)]
+                        (if (= :dosync operation)
+                          (do (case fate :dropped nil, :committed @(submit), :delayed (reset! late submit))
+                              (throw (ex-info "Timed out." {:error :raft/command-timeout})))
+                          (submit))))
+            ;; A blind addition has no guard of its own. Each entry counts in one decimal digit.
+            book!   #(d/dosync (store) (d/add! booked (long (Math/pow 10 %))) (q/seen! r))]
+        (is (= :raft/command-timeout
+               (outcome (each! #(if (= 2 %) (with-redefs [change/send! timeout] (book! %)) (book! %)) r))))
+        (is (= :boom (outcome (each! (fn [x]
+                                       (when-let [submit (first (reset-vals! late nil))] @(submit))
+                                       (if (= 5 x) (boom!) (book! x)))
+                                     r))))
+        (is (= 11111 @booked) (pr-str fate opts))))))
+
+(deftest a-transaction-that-reads-an-entry-fails-on-a-conflict-instead-of-skipping-it
+  (with-open [r (q/reader (log-of (range 9)) :r)]
+    (let [booked   (d/atom (store) (random-uuid) [])
+          conflict (delay @(future (swap! booked conj :other)))]
+      (is (= [0] (read! r 1)))
+      @(q/seen! r)
+      (is (thrown-with-msg? IllegalStateException #"Reading from a log"
+                            (d/dosync (store) (swap! booked conj (first r)) (q/seen! r) @conflict)))
+      (is (= [[:other] [1]] [@booked (read! r 1)])))))
+
+(deftest a-delayed-auto-commit-does-not-undo-a-transaction
+  (let [log   (log-of (range 9))
+        send! change/send!
+        late  (promise)]
+    (with-open [r (q/reader log :r)]
+      (with-redefs [change/send! (fn [rt operation & more]
+                                   (let [submit #(apply send! rt operation more)]
+                                     (if (and (= :seen operation) (deliver late submit)) (Answer.) (submit))))]
+        (is (= [0 1] (take 2 r)))
+        (d/dosync (store) (q/seen! r)))
+      @((result late))
+      (is (= 7 (:behind (:r (q/readers log))))))))
+
+(deftest an-undecodable-entry-stops-the-reader-until-it-is-skipped
+  (let [log (log-of [0 (AtomicLong. 1) 2 3 4 5])]
+    (reset! decodable? false)
+    (try
+      (with-open [r (q/reader log :r)]
+        (is (= :raft/undecodable (read! r 2) (outcome (first r)) (outcome (.next (.iterator ^Iterable r)))))
+        @(q/seen! r)
+        (is (thrown-with-msg? ExceptionInfo #"at offset \d+.*skip!" (first r)))
+        (is (true? @(q/skip! r)))
+        (is (= [2] (read! r 1))))
+      (testing "skipping within a batch keeps the rest of the batch"
+        (with-open [r (q/reader log :batches manual)]
+          (is (= :raft/undecodable (read! r 3)))
+          (is (true? @(q/skip! r)))
+          (is (= [0 2 3] (read! r 3)))))
+      (is (= [[0 false] [nil true] [2 false]]
+             (map (juxt :value (comp string? :undecodable)) (:entries @(pages/page! log pages/start 3)))))
+      (finally
+        (reset! decodable? true)))))
+
+(deftest without-auto-commit-only-seen-moves-the-position
+  (let [log (log-of (range 20))]
+    (with-open [r (q/reader log :r manual)]
+      (is (= [0 1 2] (read! r 3) (first (partition 3 (seq r)))))
+      @(q/seen! r)
+      (is (= [3 4 5] (read! r 3))))
+    (with-open [r (q/reader log :r manual)]
+      (is (= [3] (read! r 1)))
+      (is (= 17 (:behind (:r (q/readers log))))))))
+
+(deftest starting-at-a-future-offset-is-not-a-gap
+  (let [log  (log-of [])
+        from (+ 20 (q/append!! log :first))]
+    (with-open [r (q/reader log :r {:from from})]
+      (let [offsets (mapv #(q/append!! log %) (range 21))]
+        (is (= [(count (filter #(< % from) offsets))] (read! r 1)))))))
+
+(deftest a-deleted-reader-stops-and-cannot-move-its-successor
+  (doseq [delete! [#(q/forget! % :r) q/delete!]]
+    (let [log  (log-of (range 9))
+          told (promise)]
+      (with-open [active  (q/reader log :r {:on-lost #(deliver told %)})
+                  standby (q/reader log :r)]
+        (is (= 0 (first active)))
+        (is (= [true false] (map q/held? [active standby])))
+        (let [waiting (future (read! standby 1))]
+          (is (eventually 60 #(= 2 (contenders (store) log))))
+          @(delete! log)
+          (with-open [successor (q/reader log :r {:from :now})]
+            (is (identical? active (result told)))
+            (is (= :queues/lost @waiting (read! active 1) (read! active 1) (outcome @(q/seen! active))))
+            (q/append!! log :new)
+            (is (= [:new] (read! successor 1)))))))))
+
+(deftest a-standby-waits-without-a-deadline-until-it-is-closed
+  (let [log       (log-of [])
+        acquire!  grant/acquire!
+        deadlines (atom #{})]
+    (with-redefs [grant/acquire! (fn [store k ms opts] (swap! deadlines conj ms) (acquire! store k ms opts))]
+      (let [waiting (with-open [one (q/reader log :r), two (q/reader log :r)]
+                      (let [waiting (mapv #(future (read! % 1)) [one two])]
+                        (is (eventually 60 #(= 2 (contenders (store) log))))
+                        waiting))]
+        (is (= [[] []] (map deref waiting)))))
+    (is (= #{grant/no-deadline} @deadlines))
+    (is (eventually 60 #(zero? (contenders (store) log))))))
+
+(deftest a-reader-that-is-cut-off-stops-in-the-middle-of-its-backlog
+  (let [reported (promise)]
+    (with-open [cluster (qt/cluster 3 (assoc config :timeout-ms 1000
+                                             :error-fn #(when (= :reader (:where %)) (deliver reported (:key %)))))]
+      (let [[a b]   (remove #{(qt/until-leader cluster)} (qt/servers cluster))
+            log     (q/log (qt/node cluster a) :events {:keep {:count 100}})
+            told    (promise)
+            auto    (q/reader log :r)
+            batches (q/reader log :batches (assoc manual :on-lost #(deliver told %)))]
+        (run! deref (mapv #(q/append! log %) (range 20)))
+        (is (= 0 (first auto) (first batches)))
+        (qt/partition! cluster a)
+        (with-open [r (q/reader (q/log (qt/node cluster b) :events) :r)]
+          (is (= [0 1 2] (read! r 3))))
+        (is (= [:r batches] (map result [reported told])))
+        (is (= :queues/lost (read! batches 1) (outcome @(q/seen! auto))))
+        (testing "closing the store releases it, even without a quorum"
+          (let [waiting (future (read! auto 1))]
+            (is (= :standing-by (deref waiting 300 :standing-by)))
+            (kv/close (qt/node cluster a))
+            (is (= [] @waiting))))))))
