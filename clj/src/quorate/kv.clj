@@ -176,8 +176,6 @@
   (when (and (= :undeclare kind) (split-keys/internal? (kv-op/prefix-bytes coder k)))
     (throw (errors/error :raft/invalid
                          (str "The prefix " (errors/brief k) " belongs to a queue or log; use quorate.queues/delete!."))))
-  (when (and (= :add kind) (identical? kv-op/raw coder))
-    (cluster-version/require! rt 2 "Adding to a raw key"))
   (some->> (kv-op/version-2-feature write) (cluster-version/require! rt 2)))
 
 (defn- fencing-coder
@@ -711,7 +709,7 @@
   ([store key-bytes opts] (ttl-with store kv-op/raw key-bytes (options/check! `raw-ttl read-options opts))))
 
 (defn raw-txn!
-  "[[txn!]] where all keys and values are byte arrays. `:value` guards compare the bytes; :add stores decimal digits."
+  "[[txn!]] where all keys and values are byte arrays. `:value` guards compare the bytes."
   ([store txn] (raw-txn! store txn nil))
   ([store txn opts] (transact! store kv-op/raw :txn txn (check-without-expiry! `raw-txn! txn-options per-write opts))))
 

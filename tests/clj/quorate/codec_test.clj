@@ -7,7 +7,8 @@
             [clojure.test.check :as tc]
             [clojure.test.check.generators :as gen]
             [clojure.test.check.properties :as prop]
-            [quorate.impl.codec :as codec])
+            [quorate.impl.codec :as codec]
+            [quorate.jdk-values :as jdk-values])
   (:import (clojure.lang ExceptionInfo PersistentQueue)
            (java.io File)
            (java.time Instant LocalDate)
@@ -37,6 +38,7 @@
     (gen/fmap #(Date. (long %)) (gen/choose -100000000000000 300000000000000))
     (gen/fmap #(Instant/ofEpochSecond % 123456789) (gen/choose -100000000000 100000000000))
     gen/uuid
+    jdk-values/sampled
     (gen/fmap #(bigdec (/ % 128)) gen/size-bounded-bigint)
     (gen/fmap (fn [[unscaled scale]] (BigDecimal. (biginteger unscaled) (int scale)))
               (gen/tuple gen/size-bounded-bigint (gen/choose -400 400)))
@@ -68,6 +70,7 @@
   (let [bytes (byte-array (concat [4, 2 0 0 0, 7 0 0 0 0 0 0 0, 0 1 0 0 0 0 0 0, 5 0 0 0 0 0 0 0] (codec/encode {:a 1})))]
     (is (= {:a 1} (codec/decode bytes)))
     (is (= [2 7 256 5] (codec/numbers bytes)))
+    (is (= [2 7 256 5] (codec/numbers (doto bytes (aset 4 (unchecked-byte 0xc0))))) "without the engine's flags")
     (is (nil? (codec/numbers (codec/encode "a text that is longer than the numbers of the store"))))))
 
 (deftest whatever-is-generated-comes-back-equal
@@ -180,7 +183,7 @@
     (is (= {date [date]} (back {date [date]})))
     (is (= [1 2] (back (java.util.ArrayList. [1 2]))) "a class stands for those that extend it")
     (is (= (->Point 1 2) (codec/decode types (text-bytes "#gone.Rec{:x 1, :y 2}"))) "a record of a class that has another name")
-    (is (= :raft/unreadable (:error (refusal date))) "other nodes do not know it")
+    (is (tagged-literal? (codec/decode (codec/encode types date))) "other nodes do not know it")
     (doseq [[value message] [[(StringBuilder.) #"#my/nothing, which no function in :readers reads"]
                              [(Thread/currentThread) #"must return \[tag form\]"]
                              [(Opaque. 1) #"nested at most 512 deep"]]

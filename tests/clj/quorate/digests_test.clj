@@ -5,7 +5,8 @@
             [clojure.test.check.generators :as gen]
             [clojure.test.check.properties :as prop]
             [quorate.impl.codec :as codec]
-            [quorate.impl.machine.digests :as digests])
+            [quorate.impl.machine.digests :as digests]
+            [quorate.jdk-values :as jdk-values])
   (:import (clojure.lang PersistentQueue)
            (java.time Instant)
            (java.util ArrayList Date HashMap HashSet)
@@ -27,6 +28,7 @@
     (gen/fmap #(Date. (long %)) (gen/choose -100000000000000 300000000000000))
     (gen/fmap #(Instant/ofEpochSecond % 123456789) (gen/choose -100000000000 100000000000))
     gen/uuid
+    jdk-values/sampled
     gen/size-bounded-bigint
     (gen/fmap biginteger gen/size-bounded-bigint)
     (gen/fmap (fn [[unscaled scale]] (BigDecimal. (biginteger unscaled) (int scale)))

@@ -4,7 +4,8 @@
             [clojure.test.check :as tc]
             [clojure.test.check.generators :as gen]
             [clojure.test.check.properties :as prop]
-            [quorate.impl.codec.keys :as keys])
+            [quorate.impl.codec.keys :as keys]
+            [quorate.jdk-values :as jdk-values])
   (:import (clojure.lang ExceptionInfo PersistentQueue)
            (java.time Instant)
            (java.util Arrays Date)))
@@ -40,6 +41,7 @@
   (gen/one-of [integers decimals texts gen/keyword gen/keyword-ns gen/symbol gen/symbol-ns gen/boolean gen/uuid gen/ratio
                (gen/double* {:NaN? false})
                (gen/return nil)
+               jdk-values/sampled
                (gen/fmap char (gen/choose 0 65535))
                (gen/fmap #(Date. (long %)) gen/large-integer)
                (gen/fmap #(Instant/ofEpochSecond % 5) (gen/choose -1000000000 1000000000))]))

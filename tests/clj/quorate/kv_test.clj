@@ -240,9 +240,9 @@
             (is (thrown? ArithmeticException (reduce (fn [_ _] (/ 1 0)) 0 entries)))
             (with-open [closed (kv/entries store [:e])]
               (is (= [:e 0] (:key (first (seq closed))))))))
-        (let [left (repeatedly 17 #(first (seq entries)))]
-          (is (= :raft/overloaded (error-of (doall left)))))
+        (is (every? some? (repeatedly 17 #(first (seq entries)))))
         (.close ^java.io.Closeable entries)
+        (is (= [] (kv/scans store)))
         (is (= 2004 (count (values entries))))))))
 
 (deftest watches-see-every-change-in-order

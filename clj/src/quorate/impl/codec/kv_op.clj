@@ -151,9 +151,11 @@
     (at-most! coder out guard)
     (key-guard! coder out guard)))
 
-(defn- number! [out n write]
+(defn- number! [coder out n write]
   (when-not (int? n)
     (bad "write: only a 64-bit integer can be added" write))
+  (when (identical? raw coder)
+    (bad "write: raw values do not support :add" write))
   (wire/u64! out n))
 
 (def expiry-options
@@ -203,13 +205,12 @@
 
 (defn- add! [coder out k n {:keys [keep-ttl?] :as life} write]
   (check-options expiry-options life write)
-  (let [raw?   (identical? raw coder)
-        plain? (not (or raw? keep-ttl? (expires? life)))]
+  (let [plain? (not (or keep-ttl? (expires? life)))]
     (wire/u8! out (if plain? 3 13))
     (wire/blob! out (key-bytes coder k))
-    (number! out n write)
+    (number! coder out n write)
     (when-not plain?
-      (wire/u8! out (+ (if keep-ttl? 1 0) (if raw? 2 0)))
+      (wire/u8! out (if keep-ttl? 1 0))
       (life! out life write))))
 
 (defn version-2-feature
