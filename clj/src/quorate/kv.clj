@@ -392,14 +392,7 @@
   ([store key] (get store key nil))
   ([store key opts] (get-with store (typed store) key (options/check! `get read-options opts))))
 
-(defn- check-new-read
-  "A partition's read may be served by another member, which must know it."
-  [store what]
-  (when (partitions/partitioned? (runtime store))
-    (cluster-version/require! (runtime store) 2 (str what " in a partitioned store"))))
-
 (defn- ttl-with [store coder k opts]
-  (check-new-read store "Reading a TTL")
   (read! store :ttl (kv-op/ttl-request coder (node/consistency-of opts) k) opts kv-op/ttl-answer))
 
 (defn ttl
@@ -431,7 +424,6 @@
   ([store opts]
    (let [opts (options/check! `declared read-options opts)
          out  (node/answer (runtime store))]
-     (check-new-read store "Listing declared prefixes")
      (declared-step! store opts out (deadline store opts) [] nil)
      out)))
 

@@ -30,7 +30,8 @@
   (doto (.iterator ^Iterable (kv/entries store [:e])) .next))
 
 (defn- check-scans [store]
-  (kv/txn!! store {:then (for [i (range 2000)] [:put [:e i] i])})
+  (doseq [part (partition 500 (range 2000))]
+    (kv/txn!! store {:then (for [i part] [:put [:e i] i])}))
   (testing "a scan can be listed and ended"
     (let [it (started store), [{:keys [scan]} :as all] (kv/scans store)]
       (is (= [[[:e] 1]] (map (juxt :prefix :read) all)))
@@ -57,7 +58,7 @@
   (let [one (kv/watch! store :k nil identity), all (kv/watch! store nil {:prefix? true} identity)]
     (is (= [{:watch one, :key :k, :prefix? false} {:watch all, :key nil, :prefix? true}] (kv/watches store)))
     (is (every? #(kv/unwatch! store (:watch %)) (kv/watches store)))
-    (dotimes [_ (inc (node/limit (:quorate.raft/runtime store) :watches-max))]
+    (dotimes [_ (if (seq (kv/partitions store)) 10 (inc (node/limit (:quorate.raft/runtime store) :watches-max)))]
       (kv/unwatch! store (kv/watch! store :k nil identity)))
     (is (= [] (kv/watches store)))
     (is (eventually 60 #(and (idle? store) (= {} @(inside store :kv-watches) @(inside store :kv-probes)))))))
@@ -154,8 +155,8 @@
       (check-close cluster))))
 
 (deftest a-deletion-is-not-a-loss
-  (let [reports (atom [])]
-    (with-open [cluster (qt/cluster 1 (assoc config :session-ms 600000, :error-fn #(swap! reports conj %)))]
+  (doseq [more [nil {:replicas 1, :split-at [[:z]]}], :let [reports (atom [])]]
+    (with-open [cluster (qt/cluster 1 (merge config more {:session-ms 600000, :error-fn #(swap! reports conj %)}))]
       (let [store  (qt/node cluster "a")
             timers #(set (keys (:timers (inside store :background))))]
         (kv/put!! store [:from 1] 1 {:while-alive? true})

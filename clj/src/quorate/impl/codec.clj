@@ -173,17 +173,6 @@
     (.getLong (.order (ByteBuffer/wrap bytes) ByteOrder/LITTLE_ENDIAN) 5)
     0))
 
-(defn less-taken
-  "`bytes` as if they had been taken once less, if they have [[numbers]]."
-  ^bytes [^bytes bytes]
-  (if-let [[taken] (numbers bytes)]
-    (let [out (aclone bytes)]
-      (-> (ByteBuffer/wrap out)
-          (.order ByteOrder/LITTLE_ENDIAN)
-          (.putInt 1 (unchecked-int (dec (long taken)))))
-      out)
-    bytes))
-
 (defn decode
   "The value in `bytes` between `from` and `to`, without a user's id. Throws ex-info `:raft/corrupt` if [[encode]] did not write them."
   ([bytes] (decode writer/plain bytes))

@@ -50,7 +50,6 @@
     (map->Inside (assoc m
                         :validate   (:validate config)
                         :strict?    (= :strict (:compat config))
-                        :types      (codec/types config)
                         :parameters parameters
                         :routes     (not-empty (into (sorted-map) (:routes parameters)))))))
 

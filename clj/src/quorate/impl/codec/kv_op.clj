@@ -79,11 +79,6 @@
     (catch clojure.lang.ExceptionInfo e
       (throw (errors/undecodable e k data)))))
 
-(defn decoded-value
-  "[[value-at]] for a key that is still encoded."
-  [coder k bytes]
-  (value-at coder (key-of coder k) bytes nil))
-
 (defn decoded-entry
   "Decodes the `:key` and `:value` of an `entry` that was read with [[encoded]]."
   [coder entry]

@@ -63,12 +63,6 @@
                 (when (or lost more?)
                   (report-loss! rt number lost more?))))))))
 
-(defn- session-id
-  "A partition knows its clients by the complement of their node id."
-  [rt number]
-  (cond-> (node/ask-identity! rt)
-    (pos? (long number)) (update :node bit-not)))
-
 (defn- check!
   "Checks the session in partition `number`, which contains `stored-key`, for as long as it has keys."
   [{:keys [kv-ephemerals] :as rt} number stored-key]
@@ -80,7 +74,7 @@
                  (background/later! rt check-ms #(check! rt number stored-key)))]
     (when (and (contains? state number) (not (node/closed? rt)))
       (try
-        (-> (read! rt (kv-op/session-request linearizable stored-key (session-id rt number)) kv-op/session-answer)
+        (-> (read! rt (kv-op/session-request linearizable stored-key (node/ask-identity! rt)) kv-op/session-answer)
             (then #(expire! rt number %))
             (.whenComplete (reify BiConsumer (accept [_ _ failure] (again! failure)))))
         (catch clojure.lang.ExceptionInfo refusal
