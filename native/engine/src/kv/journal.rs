@@ -199,7 +199,7 @@ mod tests {
         let mut layers = Layers::default();
         let changes = [("a", Some("1")), ("b", None), ("c", Some(""))];
         let changes = changes.map(|(key, stored)| (IVec::from(key), stored.map(IVec::from)));
-        layers.enter(changes, Meta { revision: 9, ..Meta::default() });
+        layers.enter(changes, &[], Meta { revision: 9, ..Meta::default() });
         layers.seal().unwrap()
     }
 

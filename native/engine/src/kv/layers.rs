@@ -4,6 +4,7 @@
 //! to sled, and then removes it. Data only moves from newer layers to older ones, so a reader that starts at the
 //! newest misses nothing.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,15 +38,24 @@ pub(super) struct Layer {
     bytes: usize,
     /// Writes of users' keys that a later one has replaced.
     spared: u32,
+    /// Keys that do not exist below this layer, so deleting them needs no tombstone. Most locks and jobs end here.
+    created: HashSet<IVec>,
 }
 
 impl Layer {
-    fn set(&mut self, (key, stored): Change) {
+    fn set(&mut self, (key, stored): Change, was_absent: bool) {
         let (len, is_data) = (key.len(), key.first() == Some(&DATA));
+        if stored.is_none() && self.created.remove(&key) {
+            self.bytes -= self.slots.remove(&key).map_or(0, |former| slot_bytes(len, &former));
+            return;
+        }
+        let created = (was_absent && stored.is_some()).then(|| key.clone());
         self.bytes += slot_bytes(len, &stored);
         if let Some(former) = self.slots.insert(key, stored) {
             self.bytes -= slot_bytes(len, &former);
             self.spared = self.spared.saturating_add(u32::from(is_data));
+        } else {
+            self.created.extend(created);
         }
     }
 
@@ -100,9 +110,12 @@ impl Layers {
         self.fresh.slots.get(key).or_else(sealed).cloned()
     }
 
-    /// Adds the changes of one call, and the metadata after it.
-    pub fn enter(&mut self, changes: impl IntoIterator<Item = Change>, meta: Meta) {
-        changes.into_iter().for_each(|change| self.fresh.set(change));
+    /// Adds the changes of one call, and the metadata after it. `before` has the previous values of the first changes.
+    pub fn enter(&mut self, changes: impl IntoIterator<Item = Change>, before: &[Change], meta: Meta) {
+        for (at, change) in changes.into_iter().enumerate() {
+            let was_absent = before.get(at).is_some_and(|(key, former)| former.is_none() && *key == change.0);
+            self.fresh.set(change, was_absent);
+        }
         self.fresh.meta = meta;
         self.fresh.calls += 1;
     }
@@ -162,9 +175,9 @@ mod tests {
     fn a_sealed_layer_stays_as_it_was_below_the_fresh_one() {
         let mut layers = Layers::default();
         assert!(layers.seal().is_none());
-        layers.enter([change("a", Some("1")), change("b", Some("1"))], meta(1));
+        layers.enter([change("a", Some("1")), change("b", Some("1"))], &[], meta(1));
         let sealed = layers.seal().unwrap();
-        layers.enter([change("a", None), change("c", Some("2"))], meta(2));
+        layers.enter([change("a", None), change("c", Some("2"))], &[], meta(2));
         assert_eq!(layers.find(b"a"), Some(None));
         assert_eq!(layers.find(b"b"), Some(Some(IVec::from("1"))));
         assert_eq!(layers.find(b"d"), None);
@@ -182,7 +195,7 @@ mod tests {
     fn a_layer_is_full_by_keys_or_by_bytes_and_repeated_writes_fill_it_once() {
         let mut layers = Layers::default();
         let put = |layers: &mut Layers, n: usize, bytes: usize| {
-            layers.enter([(IVec::from(n.to_string().as_str()), Some(IVec::from(vec![0; bytes])))], meta(1));
+            layers.enter([(IVec::from(n.to_string().as_str()), Some(IVec::from(vec![0; bytes])))], &[], meta(1));
         };
         assert_eq!(layers.fill(), Fill::Empty);
         (0..UNWRITTEN_KEYS_MAX * 2).for_each(|n| put(&mut layers, n % 100, n % 50));
@@ -203,7 +216,7 @@ mod tests {
         let mut layers = Layers::default();
         let write = |layers: &mut Layers, space: u8, keys: u32, writes: u32| {
             let key = |n: u32| IVec::from(key_in(space, &(n % keys).to_be_bytes()));
-            layers.enter((0..writes).map(|n| (key(n), None)), meta(1));
+            layers.enter((0..writes).map(|n| (key(n), None)), &[], meta(1));
             layers.gathering()
         };
         assert_eq!(write(&mut layers, DATA, 5_000, 5_000), GATHERING, "all keys differ");
@@ -215,9 +228,26 @@ mod tests {
     }
 
     #[test]
+    fn only_keys_that_exist_below_the_layer_leave_tombstones() {
+        let write = |layers: &mut Layers, former, now| {
+            layers.enter([change("a", now)], &[change("a", former)], meta(1));
+        };
+        let mut layers = Layers::default();
+        write(&mut layers, None, Some("1"));
+        write(&mut layers, Some("1"), None);
+        assert_eq!((layers.find(b"a"), layers.fresh.bytes), (None, 0));
+        write(&mut layers, None, Some("2"));
+        layers.seal().unwrap();
+        write(&mut layers, Some("2"), None);
+        write(&mut layers, None, Some("3"));
+        write(&mut layers, Some("3"), None);
+        assert_eq!(layers.find(b"a"), Some(None));
+    }
+
+    #[test]
     fn a_part_ends_where_it_was_cut() {
         let mut layers = Layers::default();
-        layers.enter(["a", "b", "c", "d"].map(|key| change(key, Some(key))), meta(1));
+        layers.enter(["a", "b", "c", "d"].map(|key| change(key, Some(key))), &[], meta(1));
         let part = |from, end, order, max| {
             let (copied, sealed, place) = layers.part(from, end, order, max);
             assert!(sealed.is_none());

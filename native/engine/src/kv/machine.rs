@@ -166,7 +166,7 @@ impl KvMachine {
         self.behind.check()?;
         self.shared.undo.record(&effects.before);
         let fill = visible.layers.fill();
-        visible.layers.enter(effects.changed.drain(..), meta);
+        visible.layers.enter(effects.changed.drain(..), &effects.before, meta);
         let filled = visible.layers.fill();
         let before = visible.revision;
         visible.mode = Mode::at(meta.revision, before);

@@ -42,6 +42,12 @@ impl Slots {
         }
     }
 
+    /// Removes the key's slot, and returns what it held.
+    pub fn remove(&mut self, key: &[u8]) -> Option<Option<IVec>> {
+        self.keys.remove(key);
+        self.values.remove(key)
+    }
+
     /// All slots, ascending.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = Slot<'_>> {
         self.keys.iter().map(|key| (key, &self.values[key]))
