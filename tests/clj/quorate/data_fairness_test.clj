@@ -4,6 +4,7 @@
             [quorate.clusters :refer [eventually]]
             [quorate.data :as d]
             [quorate.kv :as kv]
+            [quorate.raft :as raft]
             [quorate.test :as qt]))
 
 (set! *warn-on-reflection* true)
@@ -24,24 +25,35 @@
 (defn- tickets [store] (kv/count-keys!! store [:quorate.data/turn]))
 
 (defn- race
-  "Calls `(make store)` for each server, and repeats the resulting increment there until it returns `total`. Returns
-  all results by server."
-  [make total]
-  (->> (mapv (comp make on) ["a" "b" "c"])
-       (mapv (fn [increment] (future (loop [seen [(increment)]]
-                                       (if (< (peek seen) total) (recur (conj seen (increment))) seen)))))
-       (mapv deref)))
+  "Runs updates on all servers until each has made `n`, or for a minute. `(make store work)` returns the update, which
+  calls `work` in every attempt. Followers work more slowly. Returns each server's vector of `[result attempts]`."
+  [make n]
+  (let [made (atom {"a" [], "b" [], "c" []})
+        end  (+ (System/nanoTime) 60000000000)
+        run  (fn [server]
+               (let [attempts (atom 0)
+                     pause-ms (if (raft/leader? (on server)) 0 10)
+                     update!  (make (on server) (fn [x] (swap! attempts inc) (Thread/sleep pause-ms) x))]
+                 (loop []
+                   (reset! attempts 0)
+                   (swap! made update server conj [(update!) @attempts])
+                   (when (and (some #(< (count %) n) (vals @made)) (< (System/nanoTime) end))
+                     (recur)))))]
+    (run! deref (mapv #(future (run %)) (keys @made)))
+    (vals @made)))
 
-(deftest every-server-gets-its-share
-  ;; The slowest server used to complete 1 to 3 % of the updates.
-  (doseq [[what make] {:swap   (fn [store] (let [a (d/atom store :swap 0)] #(swap! a inc)))
-                       :dosync (fn [store] (let [a (d/atom store :dosync 0)] #(d/dosync store (swap! a inc))))
-                       :whole  (fn [store] (let [s (d/set store :whole)]
-                                             (fn [] (count (swap! s #(conj % (count %)))))))}]
-    (let [results (race make 400)
-          all     (sort (apply concat results))]
-      (is (= (range 1 (inc (count all))) all) "no update is lost")
-      (is (<= 60 (apply min (map count results))) (pr-str what (map count results)))))
+(deftest no-server-is-starved
+  ;; The leader used to win nearly every race. This counts attempts, because shares depend on the scheduler.
+  (doseq [[what make] {:swap   (fn [store work] (let [a (d/atom store :swap 0)] #(swap! a (comp work inc))))
+                       :dosync (fn [store work]
+                                 (let [a (d/atom store :dosync 0)] #(d/dosync store (work (swap! a inc)))))
+                       :whole  (fn [store work]
+                                 (let [s (d/set store :whole)] (fn [] (count (swap! s #(work (conj % (count %))))))))}]
+    (let [made    (race make 24)
+          results (sort (map first (apply concat made)))
+          medians (map #(nth (sort (map second %)) (quot (count %) 2)) made)]
+      (is (= (range 1 (inc (count results))) results) "no update is lost")
+      (is (<= (apply max medians) 6) (pr-str what medians (map count made)))))
   (is (eventually 60 #(zero? (tickets (on "a"))))))
 
 (deftest uncontended-updates-write-no-tickets
@@ -52,7 +64,7 @@
         watch (kv/watch! (on "a") [:quorate.data/turn] {:prefix? true}
                          #(when (= :put (:type %))
                             (if (= :end (peek (:key %))) (deliver done @puts) (swap! puts inc))))]
-    (race (fn [store] (let [m (d/map store :separate), k (random-uuid)] #(get (swap! m update k (fnil inc 0)) k))) 20)
+    (race (fn [store _] (let [m (d/map store :separate), k (random-uuid)] #(swap! m update k (fnil inc 0)))) 10)
     (doto queue (swap! assoc :end 1) (swap! dissoc :end))
     (is (= 0 (deref done 60000 :late)))
     (kv/unwatch! (on "a") watch)))

@@ -270,7 +270,7 @@
 
 (deftest an-update-that-is-too-large-names-the-remedy
   (let [s (d/set *store* :huge)
-        {:keys [error message]} (failure (reset! s (set (range 65536))))]
+        {:keys [error message]} (failure (swap! s into (range 65536)))]
     (is (= :raft/too-large error))
     (is (re-find #"65535.*d/delete!" message))
     (swap! s into (range 10001))

@@ -89,14 +89,22 @@ public class EntryMap extends APersistentMap implements IObj, IKVReduce, IEditab
         return key;
     }
 
-    /** An ordinary Clojure map with the same entries and metadata, sorted if this one is. */
-    public Object copy() {
+    /** Serializes as an ordinary Clojure map with the same entries and metadata, sorted if this one is. */
+    protected Object writeReplace() {
         return ((IObj) cells.empty().cons(this)).withMeta(meta);
     }
 
-    /** Serializes an ordinary collection in its place. */
-    protected Object writeReplace() {
-        return copy();
+    /** Called by the reader for the output of {@code *print-dup*}. */
+    public static Object create(Object printed) {
+        return readBack(PersistentHashMap.EMPTY, printed);
+    }
+
+    static Object readBack(IPersistentCollection empty, Object printed) {
+        IPersistentCollection map = empty;
+        for (Object entry : (Iterable) printed) {
+            map = map.cons(entry);
+        }
+        return map;
     }
 
     @Override

@@ -10,6 +10,7 @@ import clojure.lang.IPersistentSet;
 import clojure.lang.ITransientCollection;
 import clojure.lang.PersistentHashSet;
 import clojure.lang.PersistentTreeSet;
+import clojure.lang.RT;
 import clojure.lang.Sorted;
 
 /** The keys of an {@link EntryMap} as a persistent set, with the same tracking of reads and changes. */
@@ -43,17 +44,17 @@ public class EntrySet extends APersistentSet implements IObj, IEditableCollectio
         return with(entries.plain(), meta);
     }
 
-    /** An ordinary Clojure set with the same elements and metadata, sorted if this one is. */
-    public Object copy() {
+    /** Serializes as an ordinary Clojure set with the same elements and metadata, sorted if this one is. */
+    protected Object writeReplace() {
         IObj elements = this instanceof Sorted sorted
                 ? PersistentTreeSet.create(sorted.comparator(), seq())
                 : PersistentHashSet.create(seq());
         return elements.withMeta(meta);
     }
 
-    /** Serializes an ordinary collection in its place. */
-    protected Object writeReplace() {
-        return copy();
+    /** Called by the reader for the output of {@code *print-dup*}. */
+    public static Object create(Object printed) {
+        return PersistentHashSet.create(RT.seq(printed));
     }
 
     @Override

@@ -18,6 +18,11 @@ public final class LazyEntry extends AMapEntry {
         return MapEntry.create(key, val());
     }
 
+    /** Called by the reader for the output of {@code *print-dup*}. */
+    public static Object create(Object printed) {
+        return printed;
+    }
+
     @Override
     public Object key() {
         return key;

@@ -2,6 +2,7 @@ package quorate.impl.data;
 
 import clojure.lang.IPersistentMap;
 import clojure.lang.ISeq;
+import clojure.lang.PersistentTreeMap;
 import clojure.lang.RT;
 import clojure.lang.Reversible;
 import clojure.lang.SeqIterator;
@@ -11,9 +12,14 @@ import java.util.Map;
 
 /** An {@link EntryMap} in the order of its keys. */
 @SuppressWarnings({"rawtypes", "serial"})
-final class SortedEntryMap extends EntryMap implements Sorted, Reversible {
+public final class SortedEntryMap extends EntryMap implements Sorted, Reversible {
     SortedEntryMap(IPersistentMap cells, IPersistentMap changes, Notes notes, IPersistentMap meta) {
         super(cells, changes, notes, meta);
+    }
+
+    /** Called by the reader for the output of {@code *print-dup*}. */
+    public static Object create(Object printed) {
+        return readBack(PersistentTreeMap.EMPTY, printed);
     }
 
     @Override

@@ -3,15 +3,22 @@ package quorate.impl.data;
 import clojure.lang.APersistentMap;
 import clojure.lang.IPersistentMap;
 import clojure.lang.ISeq;
+import clojure.lang.PersistentTreeSet;
+import clojure.lang.RT;
 import clojure.lang.Reversible;
 import clojure.lang.Sorted;
 import java.util.Comparator;
 
 /** An {@link EntrySet} in the order of its elements. */
 @SuppressWarnings({"rawtypes", "serial"})
-final class SortedEntrySet extends EntrySet implements Sorted, Reversible {
+public final class SortedEntrySet extends EntrySet implements Sorted, Reversible {
     SortedEntrySet(EntryMap entries, IPersistentMap meta) {
         super(entries, meta);
+    }
+
+    /** Called by the reader for the output of {@code *print-dup*}. */
+    public static Object create(Object printed) {
+        return PersistentTreeSet.create(RT.seq(printed));
     }
 
     @Override

@@ -27,7 +27,7 @@
 (def ^:private ^:const conflicts-min "Conflicts before an update queues. A stale cache alone can cause one." 2)
 (def ^:private ^:const keys-max "Keys that one update queues for." 8)
 (def ^:private ^:const rounds "Updates per turn for each thread that waited. They amortize the handover." 8)
-(def ^:private ^:const admit-ns "How long a turn admits new updates." 100000000)
+(def ^:private ^:const admit-ns "How long a turn admits new updates." 200000000)
 (def ^:private ^:const linger-ms "How long an idle turn waits for the next update." 2)
 (def ^:private ^:const hold-ms "The longest turn, even if an update function hangs." 500)
 (def ^:private ^:const wait-ms "The longest wait for a turn." 1000)

@@ -9,7 +9,7 @@
   (:import (clojure.lang ExceptionInfo IPersistentMap)
            (java.nio ByteBuffer)
            (java.util Arrays)
-           (quorate.impl.data Cell EntryMap EntrySet LazyEntry NewCell Notes)))
+           (quorate.impl.data Cell EntryMap EntrySet NewCell Notes)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -125,10 +125,6 @@
   [view cells ^EntryMap entries]
   (reduce-kv (fn [found k cell] (if (or cell (contains? cells k) (valid-entry? view k)) found (dissoc found k)))
              (.changes entries) (.changes entries)))
-
-(defmethod print-dup EntryMap [^EntryMap m writer] (print-dup (.copy m) writer))
-(defmethod print-dup EntrySet [^EntrySet s writer] (print-dup (.copy s) writer))
-(defmethod print-dup LazyEntry [[k v] writer] (print-dup [k v] writer))
 
 (defn- refuse! [what value]
   (throw (errors/error :raft/invalid
