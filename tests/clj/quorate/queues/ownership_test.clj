@@ -4,6 +4,7 @@
             [quorate.clusters :refer [eventually]]
             [quorate.data :as d]
             [quorate.impl.data.change :as change]
+            [quorate.impl.locks.lease :as lease]
             [quorate.impl.queues.futures :as futures]
             [quorate.kv :as kv]
             [quorate.queues :as q]
@@ -59,6 +60,24 @@
     (with-open [_ (q/work! queue (fn [_] @(promise)) {:within-ms 200, :grace-ms 0})]
       (is (eventually 60 #(= [[:delayed 1] [:delayed 1]] (listed queue (juxt :state :attempts)))))
       (is (eventually 60 #(= [:timeout :timeout] (causes queue)))))))
+
+(deftest a-job-that-ignores-interrupts-cannot-take-all-threads
+  (let [queue (doto (fresh {:retry-ms 1}) (q/put!! :hangs))
+        end   (java.util.concurrent.CompletableFuture.)
+        runs  (atom 0)]
+    (with-open [_ (q/work! queue (fn [_] (swap! runs inc) (.join end)) {:within-ms 100, :threads 4})]
+      (is (eventually 60 #(or (< 2 (long @runs)) (= 1 (:dead @queue)))))
+      (.complete end nil))
+    (is (<= (long @runs) 2))))
+
+(deftest a-handler-that-returns-because-the-session-is-in-doubt-has-not-succeeded
+  (let [queue (doto (fresh {:attempts 1}) (q/put!! :job))
+        held  (atom [])]
+    (with-open [_ (q/work! queue #(swap! held conj (if (empty? @held)
+                                                     (with-redefs [lease/alive? (constantly false)] (q/held? %))
+                                                     (q/held? %))))]
+      (is (eventually 60 #(empty? (listed queue)))))
+    (is (= [false true] @held))))
 
 (deftest cancelling-or-deleting-interrupts-the-worker
   (doseq [revoke! [#(q/cancel!! % :k) q/delete!!]]

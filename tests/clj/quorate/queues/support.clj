@@ -18,7 +18,7 @@
    :default-command-timeout wait-ms
    :error-fn                #(swap! reports conj %)
    :writers                 {Unreadable (fn [_] ['test/unreadable 1])}
-   :readers                 {'test/unreadable (fn [_] (if @readable? (Unreadable.) (throw (Exception. "old format"))))}})
+   :readers                 {'test/unreadable (fn [_] (if @readable? (Unreadable.) (throw (Exception. "obsolete"))))}})
 
 (def fixture (qt/cluster-fixture 1 config))
 

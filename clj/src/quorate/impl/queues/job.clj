@@ -123,8 +123,8 @@
   takes precedence. Returns a future, which fails with ex-info `:queues/lost`, or nil if there is nothing to do."
   ^Answer [job action]
   (swap! (state job) assoc :dropped? true)
-  (when-let [{:keys [intent aborted?]} (begin! job)]
-    (persist! job (or intent (if aborted? release action)) (some? intent) (Answer.))))
+  (when-let [{:keys [intent aborted? enlisted]} (begin! job)]
+    (persist! job (or intent (if aborted? release action)) (or intent enlisted) (Answer.))))
 
 (defn- settle-failed! [job {:keys [kind] :as action} grant failure]
   ;; A fenced action must not be repeated without its lock, and a rejected one would only be rejected again.
@@ -176,11 +176,10 @@
   ;; A leased job does not belong to a session.
   (or (nil? sent-ns) (lease/alive? (runtime job) token sent-ns)))
 
-(defn held?
-  "See [[quorate.queues/held?]]."
+(defn runnable?
+  "True if work on `job` may start."
   [job]
-  (let [{:keys [phase aborted?]} @(state job)]
-    (and (= :held phase) (not aborted?) (session-alive? job))))
+  (and (= :held (:phase @(state job))) (session-alive? job)))
 
 (defn enlisted?
   "True if a transaction has tried to settle `job`."
@@ -202,12 +201,21 @@
     (persist! job (or intent (if aborted? release action)) true (Answer.))))
 
 (defn check-session!
-  "Stops the worker on `job` if the cluster may have given it to another. Other holders find out when they settle."
+  "Returns false, and stops the worker on `job`, if the cluster may have given it to another. Other holders keep the
+  job, in case the session has survived."
   [job]
-  (when (and (:on-lost @(state job)) (not (session-alive? job)))
-    (revoke! job release
-             (lost-error job :session (str "was given up because this server lost contact with the cluster and its"
-                                           " session may have expired. It will be redelivered.")))))
+  (let [alive? (session-alive? job)]
+    (when (and (not alive?) (:on-lost @(state job)))
+      (revoke! job release
+               (lost-error job :session (str "was given up because this server lost contact with the cluster and its"
+                                             " session may have expired. It will be redelivered."))))
+    alive?))
+
+(defn held?
+  "See [[quorate.queues/held?]]. For a worker, false is final: a handler that returns because of it has not succeeded."
+  [job]
+  (let [{:keys [phase aborted?]} @(state job)]
+    (and (= :held phase) (not aborted?) (check-session! job))))
 
 (defn gone!
   "Records that the store no longer has `job` as it was taken, unless a command in flight may explain that."

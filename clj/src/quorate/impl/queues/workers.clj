@@ -1,6 +1,7 @@
 (ns quorate.impl.queues.workers
   "Worker threads that take jobs and pass them to a user function."
   (:require [clojure.tools.logging :as log]
+            [quorate.impl.codec.errors :as errors]
             [quorate.impl.node :as node]
             [quorate.impl.queues.dispatcher :as dispatcher]
             [quorate.impl.queues.job :as job]
@@ -9,6 +10,7 @@
             [quorate.impl.threads.interrupts :as interrupts]
             [quorate.impl.threads.report :as report])
   (:import (java.io Closeable)
+           (java.util Arrays)
            (quorate.impl Answer)))
 
 (set! *warn-on-reflection* true)
@@ -16,7 +18,7 @@
 (def ^:private ^:const default-grace-ms "How long close waits for running jobs before interrupting them." 10000)
 (def ^:private ^:const pause-ms "Delay after the store failed a worker." 500)
 
-;; A worker's `:state` is an atom of its pending take (`:taking`), its running `:job`, whether that was `:lost?`, and
+;; A worker's `:state` is an atom of its pending take (`:taking`), its running `:job`, why that was `:lost`, and
 ;; whether the worker is `:stopping?` or even `:aborted?`. The atom's monitor keeps an interrupt from hitting the next
 ;; job.
 
@@ -28,7 +30,7 @@
 (defn- on-lost! [{:keys [state] :as worker} ^Thread thread job error]
   (locking state
     (when (identical? (:state (:inside job)) (:state (:inside (:job @state))))
-      (swap! state assoc :lost? true)
+      (swap! state assoc :lost (:cause (ex-data error)))
       (.interrupt thread)))
   (report! worker job error))
 
@@ -46,13 +48,25 @@
   (let [{:keys [error operation]} (ex-data failure)]
     (and (job/enlisted? job) (= :dosync operation) (#{:raft/command-timeout :raft/unavailable} error))))
 
+(defn- check-not-hogging
+  "Fails an attempt if earlier ones, having ignored their timeout's interrupt, still block half of the threads."
+  [{:keys [states]} {:keys [attempt inside]}]
+  (when (> (long attempt) 1)
+    (let [hung? (fn [{:keys [lost job]}]
+                  (and (= :timeout lost) (Arrays/equals ^bytes (:place inside) ^bytes (:place (:inside job)))))
+          hung  (count (filter (comp hung? deref) states))]
+      (when (>= (* 2 hung) (count states))
+        (throw (errors/error :raft/overloaded
+                             (str "Timed-out attempts of this job still block " hung " of " (count states)
+                                  " worker threads. Make the handler respond to interrupts, or poll held?.")))))))
+
 (defn- handle!
   "Calls the handler. Returns the action for `job`, in case it is still held."
   [{:keys [f state] :as worker} job]
-  (let [failure (try (f job) nil (catch Throwable t t))
-        {:keys [lost? aborted?]} @state]
+  (let [failure (try (check-not-hogging worker job) (f job) nil (catch Throwable t t))
+        {:keys [lost aborted?]} @state]
     (cond
-      (or lost? aborted?)                      (do (log/debug failure "Interrupted the job" (:id job))
+      (or lost aborted?)                       (do (log/debug failure "Interrupted the job" (:id job))
                                                    job/release)
       (nil? failure)                           job/done
       (instance? InterruptedException failure) job/closed
@@ -62,8 +76,8 @@
                                                      (job/retry job nil failure))))))
 
 (defn- process! [{:keys [state] :as worker} job]
-  (let [{:keys [stopping?]} (locking state (swap! state assoc :job job, :lost? false))
-        settling            (job/finish! job (if (and (not stopping?) (job/held? job))
+  (let [{:keys [stopping?]} (locking state (swap! state assoc :job job, :lost nil))
+        settling            (job/finish! job (if (and (not stopping?) (job/runnable? job))
                                                (handle! worker job)
                                                job/release))
         {:keys [aborted?]}  (locking state
@@ -107,11 +121,12 @@
 (defn start!
   "See [[quorate.queues/work!]]."
   ^Closeable [queue f {:keys [threads within-ms grace-ms] :or {threads 1}}]
-  (let [start (fn [n]
-                (let [worker {:queue queue, :f f, :within-ms within-ms, :state (atom {})}]
-                  [(background/start-thread! (:rt queue) (str "quorate-work-" (:name queue) "-" n)
-                                             #(work! worker)
-                                             (fn [_] (stop! worker))
-                                             {:grace-ms grace-ms, :abort! #(abort! worker %)})
-                   worker]))]
-    (Workers. (into {} (map start) (range threads)) (or grace-ms default-grace-ms))))
+  (let [states (vec (repeatedly threads #(atom {})))
+        start  (fn [n state]
+                 (let [worker {:queue queue, :f f, :within-ms within-ms, :state state, :states states}]
+                   [(background/start-thread! (:rt queue) (str "quorate-work-" (:name queue) "-" n)
+                                              #(work! worker)
+                                              (fn [_] (stop! worker))
+                                              {:grace-ms grace-ms, :abort! #(abort! worker %)})
+                    worker]))]
+    (Workers. (into {} (map-indexed start) states) (or grace-ms default-grace-ms))))
