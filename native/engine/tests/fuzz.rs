@@ -1,12 +1,15 @@
 //! Damaged commands, operations, answers and events: everything public that reads bytes.
 #![allow(clippy::unwrap_used)]
 
-use bytes::Bytes;
+use bytes::{BufMut, Bytes};
 use quorate_engine::command::{Batch, Command, CommandId};
+use quorate_engine::kv::KvMachine;
+use quorate_engine::kv::layout::{Log, Place, Queue, State};
 use quorate_engine::kv::op::{
-    Append, Condition, CountAnswer, Entry, Event, GetAnswer, Guard, Measure, Read, ScanAnswer, ScanEntry, Txn,
-    TxnOutcome, WalkAnswer, Write, Written,
+    Append, Condition, CountAnswer, Due, Enqueue, Entry, Event, GetAnswer, Guard, JobRef, Life, LogOp, Measure,
+    QueueOp, Read, ScanAnswer, ScanEntry, Schedule, Settlement, Txn, TxnOutcome, Upkeep, WalkAnswer, Write, Written,
 };
+use quorate_engine::machine::{Applied, Committed, StateMachine};
 use quorate_fuzz::{Allowance, fuzz};
 
 const ALLOWED: Allowance = Allowance { fixed: 64 << 10, per_byte: 64 };
@@ -57,6 +60,7 @@ fn fuzz_transactions() {
         ],
     };
     let samples = [txn.encode().unwrap(), Txn::delete("k").encode().unwrap()];
+    let samples: Vec<_> = samples.into_iter().chain(version_2_writes().into_iter().map(encoded)).collect();
     fuzz("transactions", &samples, &[], ALLOWED, |input| drop(Txn::decode(input.into())));
 }
 
@@ -69,6 +73,9 @@ fn fuzz_reads_answers_and_events() {
         Read::Scan { prefix: bytes("k"), after: Some(bytes("ka")), limit: 7, keys_only: true }.encode(),
         Read::Count { prefix: bytes("k") }.encode(),
         Read::Walk { from: bytes("a"), to: bytes("b"), descending: true }.encode(),
+        Read::Declared { prefix: bytes("k"), after: Some(bytes("ka")), limit: 7 }.encode(),
+        Read::Expiry { key: bytes("k") }.encode(),
+        Read::Session { key: bytes("k"), node: 7, incarnation: 2 }.encode(),
         GetAnswer { revision: 3, found: Some(entry()) }.encode(),
         ScanAnswer { revision: 3, more: true, entries: vec![scanned("a"), scanned("b")] }.encode(),
         CountAnswer { revision: 3, count: 4 }.encode(),
@@ -79,6 +86,7 @@ fn fuzz_reads_answers_and_events() {
             results: vec![
                 Written::Found(Some(entry())),
                 Written::Number(7),
+                Written::Claimed { jobs: vec![(bytes("k"), bytes("v"))], again: true },
                 Written::Taken(vec![(bytes("k"), bytes("v"))]),
             ],
         }
@@ -95,5 +103,110 @@ fn fuzz_reads_answers_and_events() {
         drop(WalkAnswer::decode(input.clone()));
         drop(TxnOutcome::decode(input.clone()));
         drop(Event::decode(input));
+    });
+}
+
+const NAME: &[u8] = b"\x20name\0";
+const ID: &[u8] = b"\x20id\0";
+const PLACE: Place = Place { revision: 1, position: 0, id: ID };
+
+fn encoded(write: Write) -> Vec<u8> {
+    Txn { writes: vec![write], ..Txn::default() }.encode().unwrap()
+}
+
+fn on_queue(op: QueueOp) -> Write {
+    Write::Queue { name: NAME.into(), op }
+}
+
+fn on_log(op: LogOp) -> Write {
+    Write::Log { name: NAME.into(), op }
+}
+
+fn schedule(recurrence: Vec<u8>) -> Write {
+    on_queue(QueueOp::Schedule(Schedule { id: ID.into(), recurrence: recurrence.into(), ..Schedule::default() }))
+}
+
+fn every_second() -> Vec<u8> {
+    [&[1][..], &1_000u64.to_le_bytes(), &[0; 8]].concat()
+}
+
+/// A cron expression in a time zone with one transition.
+fn every_minute() -> Vec<u8> {
+    let mut cron = vec![2];
+    cron.put_bytes(0xff, 8 + 4 + 4 + 2 + 1);
+    cron.put_u8(0);
+    cron.put_i32_le(3_600);
+    cron.put_u16_le(1);
+    cron.put_i64_le(600);
+    cron.put_i32_le(7_200);
+    cron.put_u32_le(0);
+    cron
+}
+
+/// In an order in which most of them have an effect on a job at [`PLACE`].
+fn version_2_writes() -> Vec<Write> {
+    let job = || JobRef { id: ID.into(), place: PLACE.encode().into() };
+    let settle = |settlement| on_queue(QueueOp::Settle { place: job().place, settlement });
+    let append = on_log(LogOp::Append { options: bytes("\u{1}{:keep-ms 1}"), weight: 2, value: bytes("v") });
+    vec![
+        on_queue(QueueOp::Claim(2)),
+        on_queue(QueueOp::ReleaseExcept(vec![job().place])),
+        settle(Settlement::Lease(5)),
+        settle(Settlement::Retry { delay_ms: None, reason: bytes("why") }),
+        on_queue(QueueOp::Reschedule(job(), Due::At(0))),
+        on_queue(QueueOp::Claim(1)),
+        settle(Settlement::Dead(bytes("why"))),
+        on_queue(QueueOp::Enqueue(Enqueue { id: ID.into(), replace: true, due: Due::After(5), ..Enqueue::default() })),
+        on_queue(QueueOp::Cancel(job())),
+        on_queue(QueueOp::Purge),
+        schedule(every_minute()),
+        append.clone(),
+        append,
+        on_log(LogOp::Refresh { create: true, options: Bytes::new() }),
+        Write::PutKeeping { key: bytes("k"), value: bytes("v"), life: Some(Life::Until(5)) },
+        Write::AddFor { key: bytes("n"), number: 5, keep: true, life: Some(Life::Ttl(5)) },
+        Write::Undeclare { prefix: bytes("k") },
+    ]
+}
+
+/// Clients can write anything to the keys that the engine interprets. If that made the store fail, it would fail on
+/// every member, and again after each restart.
+#[test]
+fn fuzz_options_positions_and_schedules_in_a_store() {
+    let stored_schedule = [&[2][..], &[0; 16], &[NAME.len() as u8, 0, 0, 0, 17, 0, 0, 0], &every_second(), &[0; 4]];
+    let mut samples = vec![
+        b"\x01{:attempts 2, :retry-ms 10, :limit-count 3, :limit-bytes 900, :dead \"206400\"}".to_vec(),
+        b"\x01{:keep-ms 100, :keep-count 1, :keep-bytes 90, :limit-heft 3}".to_vec(),
+        b"\x01{:at [99999999 0], :seen {:count 1, :bytes 70N, :weight 2}, :limit-count 1}".to_vec(),
+        [&[4, 1, 0, 0, 0x80][..], &[0; 24], b"job"].concat(),
+        stored_schedule.concat(),
+        every_second(),
+        every_minute(),
+    ];
+    samples.extend(version_2_writes().into_iter().step_by(2).map(encoded));
+    let words = [" 18446744073709551615 ", " 18446744073709551616 ", " 0 ", " -1 ", " nil ", "é", "\""];
+    let (queue, log, directory) = (Queue(NAME), Log(NAME), tempfile::tempdir().unwrap());
+    let (job, entry) = (queue.job(State::Ready, &PLACE.encode()), [log.prefix(), PLACE.encode()].concat());
+    let keys = [queue.options(), queue.schedule(ID), job, log.options(), log.reader(ID), entry];
+    let (mut machine, _reader) = KvMachine::open(&directory.path().join("state")).unwrap();
+    let mut index = 1;
+    // The store's own caches and history grow, too.
+    let allowed = Allowance { fixed: 256 << 20, per_byte: 256 };
+    fuzz("queues and logs", &samples, &words, allowed, |input| {
+        let overwrite = |key: Vec<u8>| Write::PutKeeping { key: key.into(), value: input.clone().into(), life: None };
+        let tick = Upkeep::Tick { term: 1, elapsed_ms: 1_000 }.encode().to_vec();
+        let mut bodies = vec![encoded(schedule(every_second())), encoded(schedule(input.clone()))];
+        bodies.extend(keys.clone().map(overwrite).map(encoded));
+        bodies.extend([tick.clone(), input]);
+        bodies.extend(version_2_writes().into_iter().map(encoded));
+        bodies.extend([tick, encoded(on_queue(QueueOp::Delete)), encoded(on_log(LogOp::Delete))]);
+        let commit = |body: Vec<u8>| {
+            index += 1;
+            let id = CommandId { node: 7, incarnation: 1, sequence: index };
+            Committed { id, local: false, index, term: 1, time_ms: index * 1_000, seed: 0, body: body.into() }
+        };
+        let commands: Vec<_> = bodies.into_iter().map(commit).collect();
+        let Applied::Now(outcomes) = machine.apply(&commands, &[]).unwrap() else { panic!("not applied") };
+        assert!(outcomes.iter().rev().take(2).all(Result::is_ok), "deleting failed: {outcomes:?}");
     });
 }
