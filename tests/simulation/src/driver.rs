@@ -22,6 +22,7 @@ use crate::panics;
 use crate::partitioned::Replicas;
 use crate::partitioned::users::Users;
 use crate::plan::Plan;
+use crate::queues::clients::QueueClients;
 use crate::store::owners::Owners;
 use crate::world::{Happening, Shared};
 
@@ -51,6 +52,8 @@ pub struct Report {
     pub turns: u64,
     /// Entries of the key-value store that ended by themselves.
     pub ended: u64,
+    /// How often each case of the queue and log models occurred.
+    pub queue_cases: BTreeMap<&'static str, u64>,
     /// Panics, all of them caught.
     pub panics: u64,
     /// Histories that were too hard to decide.
@@ -72,6 +75,7 @@ pub struct Run<'a> {
     pub(crate) owners: Owners,
     pub(crate) besides: Vec<NamedGroup>,
     pub(crate) users: Users<'a>,
+    queue_clients: QueueClients<'a>,
     pub(crate) replicas: Replicas,
     pub(crate) agenda: Agenda,
     pub(crate) operator: Operator,
@@ -108,6 +112,7 @@ impl<'a> Run<'a> {
             hosts,
             network,
             users: Users::new(plan, shared.clone()),
+            queue_clients: QueueClients::new(plan, shared.clone()),
             replicas: Replicas::default(),
             shared,
             clients: Clients::new(plan),
@@ -159,6 +164,7 @@ impl<'a> Run<'a> {
             if busy {
                 self.clients.act(self.now, &self.hosts[index], &self.shared);
                 self.users.act(self.now, ms, &self.hosts[index]);
+                self.queue_clients.act(self.now, ms, &self.hosts[index]);
                 self.owners.act(self.now, &self.hosts[index], &self.shared);
                 self.besides.iter_mut().for_each(|group| group.act(self.now, &self.hosts[index]));
             }
@@ -305,6 +311,7 @@ impl<'a> Run<'a> {
             report.installed = world.installed;
             report.applied = world.applied;
             (report.turns, report.ended) = (self.owners.turns, world.judge.expiry.ended);
+            report.queue_cases = world.judge.queues.take().map(|model| model.cases).unwrap_or_default();
             if let Some(violation) = &report.violation {
                 world.note("VIOLATION", violation);
             }

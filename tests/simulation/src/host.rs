@@ -403,7 +403,7 @@ impl Host {
         self.broken.store(broken, Ordering::Relaxed);
     }
 
-    fn wall_ms(&self, now: u64) -> u64 {
+    pub(crate) fn wall_ms(&self, now: u64) -> u64 {
         (WALL_MS + now).saturating_add_signed(self.jumped_ms)
     }
 }

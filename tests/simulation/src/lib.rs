@@ -26,6 +26,7 @@ pub mod panics;
 pub mod partitioned;
 pub mod plan;
 pub mod process;
+pub mod queues;
 mod recovery;
 pub mod runner;
 pub mod shrink;

@@ -6,7 +6,7 @@ use std::{fs, io};
 
 use clap::{Args, Parser};
 use quorate_simulation::mutants::Mutant;
-use quorate_simulation::plan::{Focus, OPERATED, PARTITIONED, Plan};
+use quorate_simulation::plan::{Focus, OPERATED, PARTITIONED, Plan, QUEUED};
 use quorate_simulation::runner::{self, Order};
 use quorate_simulation::{mutants, shrink, tally};
 
@@ -52,7 +52,10 @@ struct RunOptions {
     /// Use the range of seeds with operator actions.
     #[arg(long)]
     operator: bool,
-    /// Omit the operator actions that every fourth seed has by default.
+    /// Use the range of seeds with queues and logs.
+    #[arg(long)]
+    queues: bool,
+    /// Do not mix in seeds with operator actions or queues.
     #[arg(long)]
     no_operator: bool,
 }
@@ -112,6 +115,8 @@ fn main() -> ExitCode {
 fn run(options: RunOptions) -> io::Result<bool> {
     let before = if options.partitions {
         PARTITIONED.start - 1
+    } else if options.queues {
+        QUEUED.start - 1
     } else if options.operator {
         OPERATED.start - 1
     } else {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::plan::{Focus, OPERATED, PARTITIONED, Plan};
+use crate::plan::{Focus, OPERATED, PARTITIONED, Plan, QUEUED};
 #[cfg(feature = "planted")]
 use crate::runner;
 
@@ -18,7 +18,7 @@ pub struct Mutant {
 }
 
 /// All defects. Two in five ordinary seeds have a focus, too, so they would find the same defects.
-pub const ALL: [Mutant; 40] = [
+pub const ALL: [Mutant; 46] = [
     Mutant { number: 1, name: "write acknowledged before it is synced", focus: Focus::PowerCuts },
     Mutant { number: 2, name: "vote not durable", focus: Focus::Elections },
     Mutant { number: 3, name: "vote and append are reordered", focus: Focus::Elections },
@@ -63,6 +63,12 @@ pub const ALL: [Mutant; 40] = [
     Mutant { number: 38, name: "a watch of a partition skips a revision", focus: Focus::Partitions },
     Mutant { number: 39, name: "a copy continues alone", focus: Focus::Operator },
     Mutant { number: 40, name: "a restore reuses revisions", focus: Focus::Operator },
+    Mutant { number: 41, name: "a job is delivered after its last attempt", focus: Focus::Queues },
+    Mutant { number: 42, name: "a dead letter is dropped", focus: Focus::Queues },
+    Mutant { number: 43, name: "a queue exceeds its limit", focus: Focus::Queues },
+    Mutant { number: 44, name: "a tick is enqueued twice", focus: Focus::Queues },
+    Mutant { number: 45, name: "trimming ignores a slow reader", focus: Focus::Queues },
+    Mutant { number: 46, name: "ticks do not trim logs", focus: Focus::Queues },
 ];
 
 /// How a defect was found.
@@ -76,13 +82,16 @@ pub struct Caught {
     pub violation: String,
 }
 
-/// The plan of `seed` for finding `mutant`. Every second one is ordinary; with partitions or an operator, all are.
+/// The plan of `seed` for finding `mutant`. Every second one is ordinary; with a range of seeds for its focus, all are.
 pub fn plan(mutant: &Mutant, seed: u64) -> Plan {
     if mutant.focus == Focus::Partitions {
         return Plan::new(PARTITIONED.start - 1 + seed);
     }
     if mutant.focus == Focus::Operator {
         return Plan::new(OPERATED.start - 1 + seed);
+    }
+    if mutant.focus == Focus::Queues {
+        return Plan::new(QUEUED.start - 1 + seed);
     }
     if seed.is_multiple_of(2) { Plan::new(seed) } else { Plan::focused(seed, mutant.focus) }
 }
@@ -151,7 +160,7 @@ mod tests {
 
     #[test]
     fn every_number_is_there_once() {
-        assert!(ALL.iter().map(|mutant| mutant.number).eq(1..=40));
+        assert!(ALL.iter().map(|mutant| mutant.number).eq(1..=46));
         assert_eq!(plan(&ALL[0], 2), Plan::new(2));
         assert_ne!(plan(&ALL[0], 3), Plan::new(3));
     }

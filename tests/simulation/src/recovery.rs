@@ -9,6 +9,7 @@ use crate::driver::Run;
 use crate::host::Host;
 use crate::invariants::{Holds, Violation};
 use crate::named_groups::NamedGroup;
+use crate::queues::model::Model;
 use crate::state::State;
 
 /// The time limit: a number of ms, plus a number of election timeouts.
@@ -147,7 +148,7 @@ impl Run<'_> {
         let (mut calm, mut leader) = (self.now, self.agenda.leader());
         let is_reading = |run: &Run| run.clients.is_reading() || run.besides.iter().any(NamedGroup::is_reading);
         let is_busy = |run: &Run| is_reading(run) || !run.has_recovered(hosts) || !run.lives_are_over();
-        while is_busy(self) && self.now < until && self.holds() {
+        while (is_busy(self) || !self.queues_are_settled()) && self.now < until && self.holds() {
             self.tick(false)?;
             if self.agenda.leader() != leader {
                 (calm, leader) = (self.now, self.agenda.leader());
@@ -176,6 +177,10 @@ impl Run<'_> {
         self.plan.store.is_none() || self.shared.lock().judge.expiry.are_over(&self.sessions())
     }
 
+    fn queues_are_settled(&self) -> bool {
+        self.shared.lock().judge.queues.as_ref().is_none_or(Model::is_settled)
+    }
+
     /// Checks that nothing is overdue, with the same leader since `calm`.
     fn judge_lives(&self, calm: u64) {
         let running = self.sessions();
@@ -193,6 +198,8 @@ impl Run<'_> {
         let holds = judge.acknowledged.at_end(&ends, &judge.once);
         judge.note(holds);
         let holds = judge.answered.at_end(self.now);
+        judge.note(holds);
+        let holds = judge.queues.as_ref().map_or(Ok(()), Model::at_end);
         judge.note(holds);
         let last = judge.same.last();
         if let Some((host, index)) = ends.iter().find(|(_, index)| *index < last) {

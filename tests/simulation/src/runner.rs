@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use crate::clients::Counts;
 use crate::disk::Harm;
 use crate::driver::{self, Report};
-use crate::plan::{OPERATED, Plan};
+use crate::plan::{OPERATED, Plan, QUEUED};
 
 /// Interval between two progress reports.
 const PRINT: Duration = Duration::from_secs(10);
@@ -33,7 +33,7 @@ pub struct Order {
     pub go_on: bool,
     /// Whether to print progress.
     pub print: bool,
-    /// Whether a seed with an operator takes the place of every fourth ordinary one.
+    /// Whether a seed with an operator takes the place of every fourth ordinary one, and one with queues of every eighth.
     pub mixed: bool,
 }
 
@@ -60,6 +60,8 @@ pub struct Sum {
     pub turns: u64,
     /// Entries of the key-value store that ended by themselves.
     pub ended: u64,
+    /// How often each case of the queue and log models occurred.
+    pub queue_cases: BTreeMap<&'static str, u64>,
     /// Panics that were caught.
     pub panics: u64,
     /// Histories that were too hard to decide.
@@ -85,6 +87,7 @@ impl Sum {
         self.installed += report.installed;
         self.turns += report.turns;
         self.ended += report.ended;
+        report.queue_cases.iter().for_each(|(case, count)| *self.queue_cases.entry(case).or_default() += count);
         self.panics += report.panics;
         self.too_hard += report.too_hard;
         self.virtual_ms += report.virtual_ms;
@@ -112,6 +115,9 @@ impl Sum {
             self.elections, self.installed, self.messages, self.too_hard, self.panics
         );
         println!("{} locks taken, {} entries ended by themselves", self.turns, self.ended);
+        if !self.queue_cases.is_empty() {
+            println!("queues and logs: {:?}", self.queue_cases);
+        }
         let Harm { sectors_lost, torn, names_lost, cuts, no_space, write_errors, sync_errors, short_writes } =
             self.harm;
         println!(
@@ -161,8 +167,12 @@ pub fn run(order: Order) -> io::Result<Sum> {
             if late || stop.load(Ordering::Relaxed) || seed >= order.from + order.seeds {
                 return;
             }
-            let operated = order.mixed && seed.is_multiple_of(4) && seed < OPERATED.end - OPERATED.start;
-            let seed = if operated { OPERATED.start - 1 + seed / 4 } else { seed };
+            let mixed = order.mixed && seed < OPERATED.end - OPERATED.start;
+            let seed = match seed % 8 {
+                0 | 4 if mixed => OPERATED.start - 1 + seed / 4,
+                6 if mixed => QUEUED.start + seed / 8,
+                _ => seed,
+            };
             match run_one(&Plan::new(seed), &base, &format!("{thread}-seed-{seed}")) {
                 Ok(report) => {
                     sum.lock().add(seed, &report);

@@ -8,10 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_engine::kv::SessionId;
-use quorate_engine::kv::op::{Event, Life, Upkeep, Write};
+use quorate_engine::kv::layout::{Queue, State};
+use quorate_engine::kv::op::{Event, Life, QueueOp, Upkeep, Write};
 use quorate_engine::limits::SESSION_MS;
 
 use super::{Holds, Stored, Violation, What};
+use crate::queues;
 
 const NAME: &str = "expiry";
 /// How long after its time an entry may still be there, in ms: the engine adds a second to each time, and the first
@@ -133,18 +135,25 @@ impl Expiry {
                 self.terms.insert(key.clone(), Term::Lasts(self.end(stored.at, *ms), stored.at, *ms));
             }
             Write::PutFor { key, life: Life::Session, .. } => self.of_session(key, stored),
-            Write::Take { aside, .. } => {
-                for change in stored.changes {
-                    if let Event::Put { key, .. } = change
-                        && key.starts_with(aside)
-                    {
-                        self.of_session(key, stored);
-                    }
-                }
+            Write::Take { aside, .. } => self.taken(aside, stored),
+            Write::Queue { name, op: QueueOp::Claim(_) } => self.taken(&Queue(name).jobs(State::Held), stored),
+            Write::Queue { name, op: QueueOp::Settle { place, .. } } => {
+                self.terms.remove(&Queue(name).job(State::Held, place)[..]);
             }
             Write::Put { key, .. } | Write::Add { key, .. } => drop(self.terms.remove(key)),
             // Nothing that lasts.
             _ => {}
+        }
+    }
+
+    /// The jobs that the command moved under `held` belong to its session.
+    fn taken(&mut self, held: &[u8], stored: &Stored) {
+        for change in stored.changes {
+            if let Event::Put { key, .. } = change
+                && key.starts_with(held)
+            {
+                self.of_session(key, stored);
+            }
         }
     }
 
@@ -163,6 +172,8 @@ impl Expiry {
             self.ended += 1;
             let term = self.terms.get(key);
             let due = match (upkeep, term) {
+                // Delays, leases and retention are checked by the models of queues and logs.
+                (_, None) if queues::owns(key) => continue,
                 (_, None) => None,
                 (Upkeep::Tick { .. }, Some(Term::Lasts(end, ..))) => Some(end.earliest),
                 (Upkeep::Tick { .. }, Some(Term::With(session))) => self.sessions.get(session).map(|end| end.earliest),

@@ -35,12 +35,14 @@ use one_holder::OneHolder;
 use one_leader::OneLeader;
 use quorate_engine::kv::SessionId;
 use quorate_engine::kv::op::{Event, Guard, Upkeep, Write};
+use quorate_engine::machine::{Committed, Outcome};
 use readers::Readers;
 use same_everywhere::{SameEverywhere, Step};
 use takes_effect_once::TakesEffectOnce;
 use voters::Voters;
 
 use crate::plan::Plan;
+use crate::queues::model::Model;
 
 /// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -127,6 +129,8 @@ pub struct Judge {
     pub jobs: Jobs,
     /// Readers of a log miss nothing.
     pub readers: Readers,
+    /// The engine's queues and logs behave like their models, if the plan uses them.
+    pub queues: Option<Model>,
     /// Watches show the changes of a command together.
     pub atomic_watch: AtomicWatch,
     /// The last command that any key-value store has applied.
@@ -138,7 +142,8 @@ impl Judge {
     /// The judge of a cluster of `plan`.
     pub fn new(plan: &Plan) -> Judge {
         let fastest = plan.hosts.iter().map(|host| host.drift).max().unwrap_or(1_000);
-        Judge { expiry: Expiry::new(fastest, plan.tick_ms), ..Judge::default() }
+        let queues = plan.queues.map(|_| Model::default());
+        Judge { expiry: Expiry::new(fastest, plan.tick_ms), queues, ..Judge::default() }
     }
 
     /// Records a violation, if it is the first.
@@ -163,7 +168,7 @@ impl Judge {
     }
 
     /// Checks what a key-value store has applied. Only the first store that applies a command counts.
-    pub fn stored(&mut self, stored: &Stored) {
+    pub fn stored(&mut self, stored: &Stored, command: &Committed, outcome: &Outcome) {
         if stored.index <= self.stored {
             return;
         }
@@ -173,6 +178,7 @@ impl Judge {
             self.holder.stored(stored),
             self.jobs.stored(stored),
             self.readers.stored(stored),
+            self.queues.as_mut().map_or(Ok(()), |model| model.check(stored, command, outcome)),
         ];
         holds.into_iter().for_each(|holds| self.note(holds));
     }

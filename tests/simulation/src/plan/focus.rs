@@ -31,6 +31,8 @@ pub enum Focus {
     Partitions,
     /// The procedures of an operator, under any faults.
     Operator,
+    /// The engine's queues and logs, under crashes, clock jumps and the faults of any other focus.
+    Queues,
 }
 
 impl Focus {
@@ -49,7 +51,7 @@ impl Focus {
 
     /// All of them.
     pub fn all() -> impl Iterator<Item = Focus> {
-        Focus::FAULTS.into_iter().chain([Focus::Expiry, Focus::Partitions, Focus::Operator])
+        Focus::FAULTS.into_iter().chain([Focus::Expiry, Focus::Partitions, Focus::Operator, Focus::Queues])
     }
 
     /// The numbers of its faults in `kind`.
@@ -67,6 +69,7 @@ impl Focus {
             Focus::Expiry => &[0, 5, 6, 18, 18, 19, 23, 30, 30, 30, 30],
             Focus::Partitions => &[2, 21],
             Focus::Operator => &[],
+            Focus::Queues => &[0, 0, 5, 17, 23],
         }
     }
 
@@ -97,7 +100,7 @@ impl Focus {
                 plan.weather.jitter_ms = rng.below(4);
                 plan.leased = *rng.pick(&[0, 10, 30]).unwrap_or(&10);
             }
-            Focus::Partitions | Focus::Operator => {}
+            Focus::Partitions | Focus::Operator | Focus::Queues => {}
             Focus::Disks => plan.padding = 2_000,
             Focus::Expiry => {
                 plan.duration_ms += 4_000;

@@ -7,6 +7,7 @@ mod kinds;
 mod operated;
 mod partitioned;
 mod procedures;
+mod queued;
 mod stale;
 
 use std::fmt;
@@ -17,6 +18,7 @@ use crate::chance::Slow;
 use crate::network::Weather;
 use crate::partitioned::Partitioning;
 use crate::process::Hosting;
+use crate::queues::Workload;
 use crate::store;
 
 pub use focus::Focus;
@@ -24,6 +26,7 @@ pub use kinds::{Fault, Kind, Shape, Who};
 pub use operated::OPERATED;
 pub use partitioned::PARTITIONED;
 pub use procedures::{Data, Procedure, Servers, Starts};
+pub use queued::QUEUED;
 
 /// One machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,6 +56,8 @@ pub struct Plan {
     pub store: Option<store::Shape>,
     /// The partitions of the store, if it has any.
     pub partitioning: Option<Partitioning>,
+    /// The use of the engine's queues and logs, if any.
+    pub queues: Option<Workload>,
     /// Named groups beside the nodes.
     pub groups: usize,
     /// Interval of heartbeats, in ms.
@@ -110,6 +115,9 @@ impl Plan {
 
     /// The plan of a seed.
     pub fn new(seed: u64) -> Plan {
+        if QUEUED.contains(&seed) {
+            return queued::plan(seed);
+        }
         if OPERATED.contains(&seed) {
             return operated::plan(seed);
         }
@@ -125,6 +133,9 @@ impl Plan {
 
     /// The plan of a seed with a focus.
     pub fn focused(seed: u64, focus: Focus) -> Plan {
+        if focus == Focus::Queues {
+            return queued::plan(seed);
+        }
         if focus == Focus::Operator {
             return operated::plan(seed);
         }
@@ -144,6 +155,7 @@ impl Plan {
             hosting: None,
             store: None,
             partitioning: None,
+            queues: None,
             groups: 0,
             heartbeat_ms: 50,
             election_ms: 300,
@@ -188,6 +200,7 @@ impl Plan {
             hosting,
             store: store.filter(|_| hosting.is_none()),
             partitioning: None,
+            queues: None,
             groups: draw::groups(&mut Rng::new(seed).split(14)),
             heartbeat_ms,
             election_ms: heartbeat_ms * rng.range(3, 8),
@@ -244,6 +257,9 @@ impl fmt::Display for Plan {
         }
         if let Some(partitioning) = &self.partitioning {
             writeln!(f, "  {partitioning:?}")?;
+        }
+        if let Some(queues) = &self.queues {
+            writeln!(f, "  queues and logs: {queues:?}")?;
         }
         if self.groups > 0 {
             writeln!(f, "  {} groups beside the nodes", self.groups)?;

@@ -156,15 +156,8 @@ impl Observed {
             let changes = changes.get(&command.index).map_or(&[][..], |changes| changes);
             let what = what(command, outcome);
             let at = world.now;
-            world.judge.stored(&Stored {
-                at,
-                index: command.index,
-                term: command.term,
-                by,
-                body: step.body,
-                what,
-                changes,
-            });
+            let stored = Stored { at, index: command.index, term: command.term, by, body: step.body, what, changes };
+            world.judge.stored(&stored, command, outcome);
             if command.local {
                 position.session = Some(by);
             }

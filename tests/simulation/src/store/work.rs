@@ -1,4 +1,4 @@
-//! A work queue and a log, as `quorate.queues` has them: what their clients submit.
+//! A work queue and a log, built from the commands of cluster version 1. See [`crate::queues`] for version 2.
 //!
 //! ```text
 //! ready/PLACE := job      waits

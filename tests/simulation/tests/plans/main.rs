@@ -6,4 +6,5 @@
 mod determinism;
 mod operator_regressions;
 mod partitions;
+mod queues;
 mod regressions;

@@ -1,0 +1,129 @@
+//! Applies every command to reference models of the queues and logs, and compares results and state with the engine's.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use quorate_engine::kv::op::{Event, Txn, TxnOutcome, Upkeep, Write};
+use quorate_engine::machine::{Committed, Outcome};
+
+use super::log_model::LogModel;
+use super::observation::{MARGIN_MS, Observation, Rejection, ensure};
+use super::queue_model::QueueModel;
+use super::{NAMES, owns};
+use crate::invariants::{Holds, Stored, Violation, What};
+
+const NAME: &str = "queues";
+
+/// The expected state of all queues and logs.
+#[derive(Debug, Default)]
+pub struct Model {
+    expected: Expected,
+    keys: BTreeMap<Vec<u8>, Bytes>,
+    clock_ms: u64,
+    /// The last leader's term, and how often it has ticked.
+    ticks: (u64, u64),
+    /// How often each case occurred.
+    pub cases: BTreeMap<&'static str, u64>,
+}
+
+#[derive(Clone, Debug)]
+struct Expected {
+    queues: [QueueModel; 2],
+    logs: [LogModel; 2],
+}
+
+impl Default for Expected {
+    fn default() -> Expected {
+        Expected { queues: NAMES.map(QueueModel::new), logs: NAMES.map(LogModel::new) }
+    }
+}
+
+impl Model {
+    /// Checks the next command.
+    pub fn check(&mut self, stored: &Stored, command: &Committed, outcome: &Outcome) -> Holds {
+        for change in stored.changes {
+            match change {
+                Event::Put { key, value, .. } if owns(key) => drop(self.keys.insert(key.to_vec(), value.clone())),
+                Event::Delete { key, .. } => drop(self.keys.remove(&key[..])),
+                _ => {}
+            }
+        }
+        let tick = self.tick(stored);
+        let (keys, wall_ms, clock_ms) = (&self.keys, command.time_ms, self.clock_ms);
+        let mut seen = Observation { stored, keys, wall_ms, clock_ms, tick, cases: Vec::new() };
+        let checked = self.expected.advance(&mut seen, command, outcome);
+        seen.cases.into_iter().for_each(|case| *self.cases.entry(case).or_default() += 1);
+        checked.map_err(|rejection| {
+            let what = match rejection {
+                Rejection::Full => "a full queue or log accepted a write".into(),
+                Rejection::Broken(what) => what,
+            };
+            Violation::new(NAME, format!("{what}, at {}: {:?}", stored.index, stored.what))
+        })
+    }
+
+    fn tick(&mut self, stored: &Stored) -> Option<u64> {
+        let What::Upkeep { upkeep: Upkeep::Tick { term, elapsed_ms }, .. } = stored.what else { return None };
+        if term != stored.term {
+            return Some(0);
+        }
+        self.clock_ms += elapsed_ms.min(MARGIN_MS);
+        self.ticks = (term, if self.ticks.0 == term { self.ticks.1 + 1 } else { 1 });
+        Some(self.ticks.1)
+    }
+
+    /// Whether no delay or trimming is outstanding.
+    pub fn is_settled(&self) -> bool {
+        let Expected { queues, logs } = &self.expected;
+        !queues.iter().any(QueueModel::has_delays) && !logs.iter().any(LogModel::has_expendable_entries)
+    }
+
+    /// Checks that the engine has finished that work without any client.
+    pub fn at_end(&self) -> Holds {
+        if !self.is_settled() {
+            return Err(Violation::new(NAME, format!("a delay or trimming never ends: {:?}", self.expected)));
+        }
+        Ok(())
+    }
+}
+
+impl Expected {
+    fn advance(&mut self, seen: &mut Observation, command: &Committed, outcome: &Outcome) -> Result<(), Rejection> {
+        if matches!(seen.stored.what, What::Upkeep { .. }) {
+            self.queues.iter_mut().try_for_each(|queue| queue.pass_time(seen))?;
+        } else if let Ok(outcome) = outcome {
+            let decoded =
+                Txn::decode(command.body.clone()).and_then(|txn| Ok((txn, TxnOutcome::decode(outcome.clone())?)));
+            let (txn, outcome) = decoded.map_err(|failure| Rejection::Broken(failure.message))?;
+            self.execute(seen, &txn, &outcome)?;
+        }
+        self.queues.iter_mut().try_for_each(|queue| queue.compare(seen))?;
+        self.logs.iter_mut().try_for_each(|log| log.compare(seen))
+    }
+
+    fn execute(&mut self, seen: &mut Observation, txn: &Txn, outcome: &TxnOutcome) -> Result<(), Rejection> {
+        let Some(failed) = &outcome.failed else {
+            return txn.writes.iter().enumerate().try_for_each(|(at, write)| self.write(seen, at, write, outcome));
+        };
+        let Some(full) = usize::from(failed.index).checked_sub(txn.guards.len()) else { return Ok(()) };
+        // Nothing may change, so the writes are tried on a copy.
+        let mut copy = self.clone();
+        let mut writes = txn.writes.iter().enumerate();
+        let expected =
+            writes.position(|(at, write)| matches!(copy.write(seen, at, write, outcome), Err(Rejection::Full)));
+        seen.cases =
+            vec![if matches!(txn.writes.get(full), Some(Write::Log { .. })) { "log full" } else { "queue full" }];
+        ensure(expected == Some(full), || format!("write {full} of {txn:?} did not fit, instead of {expected:?}"))
+    }
+
+    fn write(
+        &mut self,
+        seen: &mut Observation,
+        at: usize,
+        write: &Write,
+        outcome: &TxnOutcome,
+    ) -> Result<(), Rejection> {
+        self.queues.iter_mut().try_for_each(|queue| queue.write(seen, at as u64, write, outcome.results.get(at)))?;
+        self.logs.iter_mut().try_for_each(|log| log.write(seen, at as u64, write))
+    }
+}

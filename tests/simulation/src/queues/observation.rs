@@ -1,0 +1,53 @@
+//! What the models know about one applied command.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use crate::invariants::Stored;
+
+/// The size of the header of a job or log entry.
+pub const HEADER_BYTES: usize = 29;
+/// The engine adds this to every delay, and no tick counts for more.
+pub const MARGIN_MS: u64 = 1_000;
+
+/// Why a model does not accept a write.
+pub enum Rejection {
+    /// The queue or log is at its limit.
+    Full,
+    /// The engine broke a rule.
+    Broken(String),
+}
+
+/// Fails with the description `what` unless the rule `holds`.
+pub fn ensure(holds: bool, what: impl FnOnce() -> String) -> Result<(), Rejection> {
+    if holds { Ok(()) } else { Err(Rejection::Broken(what())) }
+}
+
+pub struct Observation<'a> {
+    pub stored: &'a Stored<'a>,
+    /// The keys of all queues and logs after the command, as a watch has shown them.
+    pub keys: &'a BTreeMap<Vec<u8>, Bytes>,
+    /// The leader's wall clock.
+    pub wall_ms: u64,
+    /// The replicated clock.
+    pub clock_ms: u64,
+    /// For a tick: its number in the term, or 0 if it is from a deposed leader.
+    pub tick: Option<u64>,
+    /// The cases that the command exercised.
+    pub cases: Vec<&'static str>,
+}
+
+impl Observation<'_> {
+    /// The entries under `prefix`, by the rest of their keys, except those of a longer name.
+    pub fn below(&self, prefix: Vec<u8>) -> impl Iterator<Item = (&[u8], &Bytes)> {
+        let (start, end) = (prefix.len(), [&prefix[..], &[0xff]].concat());
+        self.keys.range(prefix..end).map(move |(key, value)| (&key[start..], value))
+    }
+}
+
+/// The number after `keyword` in an EDN map that a client wrote.
+pub fn field(map: &[u8], keyword: &str) -> Option<u64> {
+    let (_, rest) = std::str::from_utf8(map).ok()?.split_once(keyword)?;
+    rest.split([',', '}']).next()?.trim().parse().ok()
+}

@@ -1,0 +1,25 @@
+//! A few seeds with the engine's queues and logs. `make sim QUEUES=1` runs more.
+
+use std::collections::BTreeSet;
+
+use quorate_simulation::plan::{Plan, QUEUED};
+use quorate_simulation::runner;
+
+const CASES: &str = "done, duplicate, replaced, cancelled, rescheduled, queue full, queue deleted, holder lost, \
+    lease expired, isolated, dead-lettered by a claim, dead-lettered by its holder, due after a delay, \
+    due by the wall clock, tick enqueued, tick postponed, ticks collapsed, log full, log deleted, \
+    appended without options, trimmed after its readers, trimmed by count, trimmed by size, trimmed by age";
+
+#[test]
+fn seeds_with_queues_hold_and_reach_every_case() {
+    let mut missing: BTreeSet<&str> = CASES.split(", ").collect();
+    for plan in QUEUED.take(50).map(Plan::new) {
+        let report = runner::run_one(&plan, &runner::base(), "queues").unwrap();
+        assert_eq!(report.violation, None, "{plan}");
+        missing.retain(|case| !report.queue_cases.contains_key(case));
+        if missing.is_empty() {
+            return;
+        }
+    }
+    panic!("no seed reached {missing:?}");
+}
