@@ -11,9 +11,9 @@ use quorate_engine::session::Consistency;
 use quorate_engine::{Code, Failure};
 use quorate_linear::rng::Rng;
 
-use super::NAMES;
 use super::log_client::LogClient;
 use super::queue_client::QueueClient;
+use super::{LOGS, QUEUES};
 use crate::command::hash;
 use crate::host::Host;
 use crate::invariants::Violation;
@@ -55,7 +55,9 @@ impl<'a> QueueClients<'a> {
         if host.suspended_until > now || self.rng.below(workload.think_ms) >= ms {
             return;
         }
-        let (log, name) = (self.rng.chance(workload.logs), NAMES[self.rng.below(NAMES.len() as u64) as usize]);
+        let log = self.rng.chance(workload.logs);
+        let names = if log { LOGS } else { QUEUES };
+        let name = names[self.rng.below(names.len() as u64) as usize];
         let slot = Arc::clone(self.slots.entry((host.index, life.number, log, name)).or_insert_with(|| {
             let client =
                 if log { Client::Log(LogClient::new(name, host.index)) } else { Client::Queue(QueueClient::new(name)) };

@@ -11,8 +11,10 @@ mod queue_model;
 use bytes::Bytes;
 use quorate_linear::rng::Rng;
 
-/// The names of the queues, and of the logs, as key elements. One is a byte prefix of the other: "a" and "a\0b".
-const NAMES: [&[u8]; 2] = [b"\x20a\0", b"\x20a\0\xffb\0"];
+/// The names of the queues, as key elements.
+const QUEUES: [&[u8]; 2] = [b"\x20a\0", b"\x20ab\0"];
+/// The names of the logs. One is a byte prefix of the other: "a" and "a\0b".
+const LOGS: [&[u8]; 2] = [b"\x20a\0", b"\x20a\0\xffb\0"];
 
 /// The workload of a run with queues and logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

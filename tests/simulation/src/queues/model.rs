@@ -9,7 +9,7 @@ use quorate_engine::machine::{Committed, Outcome};
 use super::log_model::LogModel;
 use super::observation::{MARGIN_MS, Observation, Rejection, ensure};
 use super::queue_model::QueueModel;
-use super::{NAMES, owns};
+use super::{LOGS, QUEUES, owns};
 use crate::invariants::{Holds, Stored, Violation, What};
 
 const NAME: &str = "queues";
@@ -34,7 +34,7 @@ struct Expected {
 
 impl Default for Expected {
     fn default() -> Expected {
-        Expected { queues: NAMES.map(QueueModel::new), logs: NAMES.map(LogModel::new) }
+        Expected { queues: QUEUES.map(QueueModel::new), logs: LOGS.map(LogModel::new) }
     }
 }
 
