@@ -69,7 +69,7 @@
       (doto (qt/node cluster "a") check-watches check-scans))))
 
 (deftest stored-values-after-a-restart
-  (let [readers (atom nil), reports (atom []), day (LocalDate/of 2030 1 31)]
+  (let [readers (atom nil), reports (atom []), day (LocalDate/of 2030 1 31), writer (Thread/currentThread)]
     (with-open [cluster (qt/cluster 1 (fn [_] (merge config @readers {:error-fn #(swap! reports conj %)})))]
       (let [{:keys [revision]} (kv/txn!! (qt/node cluster "a")
                                          {:then [[:put [:due 1] day] [:put [:due 2] (tagged-literal 'my/date "31.01.")]
@@ -77,6 +77,7 @@
                                                  [:put [:day LocalDate/MIN] 2] [:put [:day LocalDate/EPOCH] 3]
                                                  [:put :code 1 {:expires-at (.plusSeconds (Instant/now) 1)}]]})
             _     (reset! readers {:readers {'my/date #(LocalDate/parse %)
+                                             'my/here (fn [_] (assert (= writer (Thread/currentThread))))
                                              'my/own  (fn [_] (throw (ex-info "No." {:error :my/error})))}})
             store (qt/restart! cluster "a")
             k     [:due 2]]
@@ -94,7 +95,13 @@
         (is (= 2 (count (:entries (kv/scan!! store [:due] {:keys-only? true})))))
         (is (:existed? (kv/delete!! store k)))
         (is (eventually 60 #(nil? (kv/get!! store :code))))
-        (is (= [] @reports))))))
+        (testing "a watch reports the key and continues"
+          (let [seen (promise)]
+            (kv/watch! store :w nil #(when (= :put (:type %)) (deliver seen (:value %))))
+            (run! #(kv/put!! store :w %) [(tagged-literal 'my/here 1) 2])
+            (is (= 2 (deref seen 60000 nil)))
+            (is (= [:raft/undecodable :w]
+                   ((juxt :error :key) (ex-data (:error (eventually 60 #(first @reports)))))))))))))
 
 (defn- check-lost-keys [cluster reports]
   (let [[a b]  (map #(qt/node cluster %) ["a" "b"])

@@ -41,7 +41,8 @@
 (def ^:private writes
   "`[name raw? f]`, where `(f store k exists? opts)` changes a key that is 0 or missing to 1."
   [[:put false (fn [store k _ opts] (kv/put! store k 1 opts))]
-   [:put-if false (fn [store k exists? opts] (kv/put! store k 1 (assoc opts (if exists? :if-exists? :if-absent?) true)))]
+   [:put-if false (fn [store k exists? opts]
+                    (kv/put! store k 1 (assoc opts (if exists? :if-exists? :if-absent?) true)))]
    [:add false (fn [store k _ opts] (kv/add! store k 1 opts))]
    [:cas false (fn [store k exists? opts] (kv/cas! store k (if exists? 0 kv/absent) 1 opts))]
    [:update false (fn [store k _ opts] (kv/update! store k (fnil inc 0) opts))]
