@@ -204,6 +204,8 @@
           submit! session/submit!]
       (testing "a command that times out is replaced"
         (let [commands (atom 0)]
+          ;; Until the cluster version is known, commands are not even sent.
+          @(l/release! (l/acquire!! store :lock))
           (qt/partition! cluster "a")
           (let [waiting (with-redefs [grant/command-timeout-ms 50
                                       session/submit! (fn [to kind body ms]
