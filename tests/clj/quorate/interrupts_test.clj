@@ -4,6 +4,7 @@
             [quorate.clusters :as clusters :refer [eventually]]
             [quorate.impl.node.opening :as opening]
             [quorate.impl.queues.entries :as entries]
+            [quorate.impl.queues.log-reads :as log-reads]
             [quorate.kv :as kv]
             [quorate.locks :as l]
             [quorate.queues :as q]
@@ -85,7 +86,7 @@
           (is (= "one" (next-entry second-one))))))))
 
 (deftest a-reader-can-go-on-after-a-read-has-failed
-  (doseq [read [#'entries/ask! #'entries/scan!]]
+  (doseq [read [#'entries/ask! #'log-reads/scan!]]
     (with-store
       (fn [store]
         (let [log (q/log store :events)]

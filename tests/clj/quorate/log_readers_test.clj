@@ -3,8 +3,8 @@
   (:require [clojure.test :refer [deftest is testing use-fixtures]]
             [quorate.clusters :refer [eventually]]
             [quorate.data :as d]
-            [quorate.impl.data.change :as change]
             [quorate.impl.locks.grant :as grant]
+            [quorate.impl.node :as node]
             [quorate.impl.queues.pages :as pages]
             [quorate.kv :as kv]
             [quorate.queues :as q]
@@ -87,10 +87,10 @@
           opts  [nil manual]]
     (with-open [r (q/reader (log-of (range 9)) :r opts)]
       (let [booked  (d/atom (store) (random-uuid) 0)
-            send!   change/send!
+            send!   node/request!
             late    (atom nil)
-            timeout (fn [rt operation & more]
-                      (let [submit #(apply send! rt operation more)]
+            timeout (fn [rt kind operation & more]
+                      (let [submit #(apply send! rt kind operation more)]
                         (if (= :dosync operation)
                           (do (case fate :dropped nil, :committed @(submit), :delayed (reset! late submit))
                               (throw (ex-info "Timed out." {:error :raft/command-timeout})))
@@ -98,10 +98,10 @@
             ;; A blind addition has no guard of its own. Each entry counts in one decimal digit.
             book!   #(d/dosync (store) (d/add! booked (long (Math/pow 10 %))) (q/seen! r))]
         (is (= :raft/command-timeout
-               (outcome (each! #(if (= 2 %) (with-redefs [change/send! timeout] (book! %)) (book! %)) r))))
+               (outcome (each! #(if (= 2 %) (with-redefs [node/request! timeout] (book! %) (boom!)) (book! %)) r))))
         (is (= :boom (outcome (each! (fn [x]
                                        (when-let [submit (first (reset-vals! late nil))] @(submit))
-                                       (if (= 5 x) (boom!) (book! x)))
+                                       (if (<= 5 x) (boom!) (book! x)))
                                      r))))
         (is (= 11111 @booked) (pr-str fate opts))))))
 
@@ -117,12 +117,12 @@
 
 (deftest a-delayed-auto-commit-does-not-undo-a-transaction
   (let [log   (log-of (range 9))
-        send! change/send!
+        send! node/request!
         late  (promise)]
     (with-open [r (q/reader log :r)]
-      (with-redefs [change/send! (fn [rt operation & more]
-                                   (let [submit #(apply send! rt operation more)]
-                                     (if (and (= :seen operation) (deliver late submit)) (Answer.) (submit))))]
+      (with-redefs [node/request! (fn [rt kind operation & more]
+                                    (let [submit #(apply send! rt kind operation more)]
+                                      (if (and (= :seen operation) (deliver late submit)) (Answer.) (submit))))]
         (is (= [0 1] (take 2 r)))
         (d/dosync (store) (q/seen! r)))
       @((result late))

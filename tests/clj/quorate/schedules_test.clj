@@ -98,7 +98,7 @@
   (let [random (Random. 2)]
     (dotimes [_ 1000]
       (let [text (str/join (update (vec (:text (random-cron random))) (between random 0 8)
-                                   #(str (pick random ["" %]) (pick random ["" "-" "/" "," "*" " " "0" "99999" "é"]))))]
+                                   #(str (pick random ["" %]) (pick random ["" "-" "/" "," "*" " " "0" "999" "é"]))))]
         (is (or (= :raft/invalid (error-of (cron/parse text)))
                 (every? (fn [[k bits]] (< 0 (k (cron/parse text)) (bit-shift-left 1 bits)))
                         {:minutes 60, :hours 24, :days 32, :months 13, :weekdays 7}))

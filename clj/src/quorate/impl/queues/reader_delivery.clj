@@ -115,7 +115,7 @@
         (cond
           (ownership/closed? reader)             nil
           (identical? :deleted @(:state reader)) (throw (ownership/lost-error reader))
-          (ownership/held? reader lease)         (or (step! reader lease) (recur))
+          (ownership/may-deliver? reader lease)  (or (step! reader lease) (recur))
           :else                                  (do (stand-by! reader lease) (recur)))))
     (catch ExceptionInfo e
       (let [{:keys [error]} (ex-data e)]

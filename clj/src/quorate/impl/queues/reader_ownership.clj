@@ -25,6 +25,7 @@
 (set! *unchecked-math* :warn-on-boxed)
 
 (def ^:const poll-ms "How often a blocked reader checks whether it should still wait." 200)
+(def ^:private ^:const recheck-ns 200000)
 
 ;; `state` is an atom: :held, then :released or :lost. These are volatiles:
 ;;     current     the entry delivered last, until it is consumed
@@ -35,8 +36,9 @@
 ;;     proposed    the highest number that may have been committed, including by a transaction
 ;;     confirmed   a number that is known to be committed
 ;;     revision    the position's last known revision
+;;     checked     when the session was last checked, in nanoseconds
 (defrecord-once Lease [grant watch state cursor current failed? skipped consumed submitted proposed confirmed revision
-                       commit-scheduled])
+                       checked commit-scheduled])
 
 (defn describe
   "The start of a sentence about the reader."
@@ -109,6 +111,16 @@
            (do (lose! reader lease)
                false))))
 
+(defn may-deliver?
+  "Like [[held?]], but entries that are microseconds apart share a session check, which costs more than an entry."
+  [reader lease]
+  (when lease
+    (let [now (System/nanoTime)]
+      (if (< (- now (long @(:checked lease))) recheck-ns)
+        (identical? :held @(:state lease))
+        (do (vreset! (:checked lease) now)
+            (held? reader lease))))))
+
 (defn guards
   "Guards that hold while the reader exists and `lease` has its lock."
   [{:keys [key created]} {:keys [grant]}]
@@ -165,7 +177,7 @@
         n     (position/number start)]
     (->Lease grant (watch-deletion! reader) (atom :held) (cursor/cursor log start mod-revision) (volatile! nil)
              (volatile! false) (volatile! #{}) (volatile! start) (volatile! n) (volatile! n) (volatile! n)
-             (volatile! mod-revision) (AtomicBoolean.))))
+             (volatile! mod-revision) (volatile! (- (System/nanoTime) recheck-ns)) (AtomicBoolean.))))
 
 (defn acquire!
   "Stands by until this reader has the lock, and starts a new lease. May return without one."
