@@ -1,5 +1,6 @@
 //! Rolling upgrades from cluster version 1 to 2, with nodes that claim the older version.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,10 +36,11 @@ fn upgrade_the_last_server(tune: fn(&mut NodeConfig)) {
     let old = NodeConfig { level: 1, ..cluster.config("c") };
     cluster.nodes.insert("c".into(), Node::start(old, Arc::new(Events::default())).unwrap());
     cluster.start("a");
-    says(cluster.node("a"), ":level 1 ");
+    cluster.leader();
     cluster.start("b");
     cluster.settle();
-    rest(&cluster, |_| true);
+    says(cluster.node("a"), ":level 1 ");
+    rest(&cluster, |all| all.iter().map(|one| &one.servers).collect::<BTreeSet<_>>().len() == all.len());
 
     for key in KEYS {
         write(cluster.node("a"), Txn::put_for(key, "old", Life::Ttl(3_600_000))).unwrap();
