@@ -287,3 +287,16 @@
       (is (= {2 "new"} (reset! m {2 "new"}) @m)))
     (finally
       (reset! readable? true))))
+
+;; ---------------------------------------------------------------------------------------------------- partitions
+
+(deftest structures-in-partitions-are-listed-and-deleted
+  (with-open [cluster (qt/cluster 1 {:replicas 1, :split-at [[:n]], :default-command-timeout 60000})]
+    (let [store (qt/node cluster "a")
+          maps  (mapv #(doto (d/map store %) (reset! {1 1})) [:left :right])]
+      (reset! (peek maps) {})
+      (is (= [:left :right] (d/names store)))
+      (is (= {:atom? false, :keys 0, :declared? true} (d/info store :right)))
+      (run! d/delete!! maps)
+      (run! close! maps)
+      (is (= [] (d/names store) (d/opened store))))))
