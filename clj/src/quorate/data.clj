@@ -81,13 +81,14 @@
 
 (defn atom
   "Returns a distributed atom stored under `key`. `init` is written only if the key does not exist; a missing key reads
-  as nil. See `quorate.data` for `opts` and errors. Blocks, and throws ex-info `:raft/unavailable` without a quorum."
+  as nil. See `quorate.data` for `opts` and errors. Blocks, and throws ex-info `:raft/unavailable` without a quorum.
+  To pass `opts` without writing anything, use `quorate.kv/absent` as `init`."
   ([store key]
    (open store :atom key nil))
   ([store key init]
    (atom store key init nil))
   ([store key init opts]
-   (open store :atom key (assoc (checked `atom atom-options opts) :init init))))
+   (open store :atom key (cond-> (checked `atom atom-options opts) (not= :quorate.kv/absent init) (assoc :init init)))))
 
 (defn map
   "Returns the distributed map `name`, which is used like an atom holding a map. Entry k is stored under `[name k]`, or

@@ -118,6 +118,7 @@
       (let [m (d/map *store* :read)]
         (is (= [nil {} {} false] [@(d/atom *store* :read) (reset! m {}) (swap! m #(into {} %))
                                   (compare-and-set! m {1 1} {2 2})]))
+        (is (nil? @(d/atom *store* :read kv/absent {:ttl-ms 600000})))
         (is (nil? (d/info *store* :read)))
         (is (empty? (d/names *store*))))
       (d/atom *store* :config 1)
