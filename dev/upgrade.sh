@@ -2,7 +2,7 @@
 # Upgrades three servers of an earlier release to the present sources, one by one, under load: dev/upgrade.sh RELEASE.
 # RELEASE is a number from tests/released/README.md, or a commit.
 # Builds the earlier release once, below target/upgrade. Exits with 0 if no write was lost or doubled and each server's upgrade caused
-# at most one election.
+# at most one election, and if a second cluster of embedded stores kept its queues, logs and locks.
 set -euo pipefail
 shopt -s inherit_errexit
 cd "$(dirname "$0")/.."
@@ -59,6 +59,13 @@ build "$new" "$new_target"
 old_classpath=$(classpath "$old" "$old_target" old)
 new_classpath=$(classpath "$new" "$new_target" new)
 
-timeout --foreground "$upgrade_seconds" java -cp "$new_classpath:$new/tests/cluster" clojure.main -m quorate.cluster.upgrade \
-    "$old_target/checks/libquorate.so" "$old_classpath" "$(cluster_version "$old")" \
-    "$new_target/checks/libquorate.so" "$new_classpath" "$(cluster_version "$new")" </dev/null
+# run NAMESPACE: runs one half of the test.
+run() {
+    timeout --foreground "$upgrade_seconds" java -cp "$new_classpath:$new/tests/cluster:$new/tests/clj" clojure.main -m "$1" \
+        "$old_target/checks/libquorate.so" "$old_classpath" "$(cluster_version "$old")" \
+        "$new_target/checks/libquorate.so" "$new_classpath" "$(cluster_version "$new")" </dev/null
+}
+
+run quorate.cluster.upgrade
+# Release 0.2.0 has no queues, logs or locks.
+[ "$(cluster_version "$old")" -eq 0 ] || run quorate.cluster.upgrade-embedded

@@ -37,14 +37,15 @@
 
 (defn unpack
   "Writes the data directories of `release` to `directory`."
-  [release directory]
-  (with-open [archive (ZipFile. (io/file release "data.zip"))]
-    (doseq [^ZipEntry entry (enumeration-seq (.entries archive))
-            :when (not (.isDirectory entry))
-            :let  [file (io/file directory (.getName entry))]]
-      (io/make-parents file)
-      (with-open [in (.getInputStream archive entry)]
-        (io/copy in file)))))
+  ([release directory] (unpack release "data.zip" directory))
+  ([release archive-name directory]
+   (with-open [archive (ZipFile. (io/file release archive-name))]
+     (doseq [^ZipEntry entry (enumeration-seq (.entries archive))
+             :when (not (.isDirectory entry))
+             :let  [file (io/file directory (.getName entry))]]
+       (io/make-parents file)
+       (with-open [in (.getInputStream archive entry)]
+         (io/copy in file))))))
 
 (defn config
   "The configuration of the single server \"a\" in the folder `child` of `directory`."

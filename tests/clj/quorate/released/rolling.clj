@@ -1,0 +1,165 @@
+(ns quorate.released.rolling
+  "Checks that queues, logs and locks survive a rolling upgrade, using them from every member at each stage.
+
+  `make upgrade` runs it against processes of a real release, and `quorate.released.rolling-test` within one JVM."
+  (:require [clojure.test :refer [is testing]]
+            [quorate.clusters :as clusters]))
+
+(set! *warn-on-reflection* true)
+
+(def servers ["a" "b" "c"])
+(def ^:private rotations (take 3 (partition 3 1 (cycle servers))))
+(def ^:private week-ms 604800000)
+
+(def ^:private version-2-commands
+  [[:invoke 'delete! :kept] [:write :date-key] [:write :date-value] [:write :keep-ttl]])
+
+(defn- answer [{:keys [members]} server command]
+  ((@members server) command))
+
+(defn- call [run server & command]
+  (let [{:keys [result error message]} (answer run server command)]
+    (when error
+      (throw (ex-info (str (pr-str command) " failed on " server ": " message) {:error error})))
+    result))
+
+(defn- await-version! [run version]
+  (doseq [server servers]
+    (clusters/eventually 120 #(= [version 3] (call run server :status)))
+    (is (= [version 3] (call run server :status)) "the cluster version and the number of voters")))
+
+(defn- logs
+  "How `server` opens two logs that keep a week of entries. Once upgraded, it opens the second by name only."
+  [{:keys [upgraded]} server]
+  (let [options {:keep {:ms week-ms}}]
+    [[:events options] [:audit (when-not (@upgraded server) options)]]))
+
+;; ------------------------------------------------------------------------------------------------- at each stage
+
+(defn- use-queues! [{:keys [tags] :as run} [x y z] tag]
+  (testing "a job passes through all members, and frees its id"
+    (call run x :put :mail tag {:id :reused})
+    (call run y :put :mail :duplicate {:id :reused})
+    (is (= {:value tag, :id :reused, :attempt 1} (call run y :take :mail)))
+    ;; Even the shortest backoff takes up to a second, so only one member waits for it.
+    (call run y :retry :mail (when-not (= "b" y) {:delay-ms 0}))
+    (is (= {:value tag, :id :reused, :attempt 2} (call run z :take :mail)))
+    (call run z :forward :mail :rejected)
+    (is (= [0 0 0] (call run x :counts :mail))))
+  (testing "one member reads another's dead letter"
+    (call run x :take :rejected)
+    (call run x :dead :rejected "no address")
+    (is (= {:job tag, :reason "no address", :attempts 1, :queue :rejected}
+           (dissoc (:value (call run y :take [:rejected :dead])) :id)))
+    (call run y :done [:rejected :dead]))
+  (testing "dead letters and delayed jobs accumulate, and ids from earlier stages still deduplicate"
+    (call run x :put :kept tag nil)
+    (doseq [server [y z]]
+      (call run server :take :kept)
+      (call run server :retry :kept {:delay-ms 0}))
+    (doseq [id @tags]
+      (call run x :put :kept id {:id id, :delay-ms week-ms}))
+    (is (= [(count @tags) 0 (count @tags)] (call run y :counts :kept)))))
+
+(defn- use-logs! [{:keys [tags] :as run} [x y z] tag]
+  (run! #(call run x :append % tag) (logs run x))
+  (doseq [log (logs run y)]
+    (is (= [tag] (call run y :read log :billing 1)) "a reader resumes where another member left off"))
+  (doseq [log (logs run z)]
+    (is (= (count @tags) (call run z :length log)))))
+
+(defn- hand-over!
+  "Checks that `holder` has `lock` to itself, and passes it to `waiter`, which has requested it."
+  [run lock holder waiter other]
+  (is (false? (call run other :free? lock)))
+  (is (false? (call run waiter :granted? lock)))
+  (is (true? (call run holder :fenced lock)))
+  (is (true? (call run holder :release lock)))
+  (is (< (call run holder :token lock) (call run waiter :token lock)))
+  (is (= :locks/lost (:error (answer run holder [:fenced lock]))))
+  (is (true? (call run waiter :release lock))))
+
+(defn- contend! [run lock holder waiter]
+  (call run holder :request lock)
+  (let [token (call run holder :token lock)]
+    (call run waiter :request lock)
+    token))
+
+(defn- use-everything! [{:keys [tags upgraded] :as run}]
+  (doseq [[x y z :as order] rotations
+          :let [tag (str x (count @upgraded))]]
+    (testing (str "with " @upgraded " upgraded, starting on " x ":")
+      (swap! tags conj tag)
+      (use-queues! run order tag)
+      (use-logs! run order tag)
+      (contend! run :nightly x y)
+      (hand-over! run :nightly x y z))))
+
+;; ---------------------------------------------------------------------------------------------- across a restart
+
+(defn- replace!
+  "Upgrades `x` while every member holds a job, and locks have both holders and waiters."
+  [{:keys [members upgraded upgrade! from to] :as run} [x y z]]
+  (doseq [server servers]
+    (call run server :put :held server {:id server})
+    (call run server :take :held))
+  (contend! run :surviving y z)
+  (call run x :put :soon x {:delay-ms 1000})
+  (let [token (contend! run :abandoned x y)]
+    (swap! members assoc x (upgrade! x))
+    (await-version! run (if (= 3 (count (swap! upgraded conj x))) to from))
+    (testing (str "after upgrading " x)
+      (is (< token (call run y :token :abandoned)))
+      (is (true? (call run y :release :abandoned)))
+      (hand-over! run :surviving y z x)
+      (is (= x (:id (call run x :take :held))) "only the stopped member's job is redelivered")
+      (is (= [3 3 0] (call run x :counts :held)))
+      (is (= [true true true] (mapv #(call run % :done :held) servers)))
+      (is (= x (:value (call run z :take :soon))))
+      (call run z :done :soon))))
+
+;; ---------------------------------------------------------------------------------------------------- afterwards
+
+(defn- drain! [run n]
+  (set (for [server (take n (cycle servers))]
+         (let [{:keys [value]} (call run server :take :kept)]
+           (call run server :done :kept)
+           value))))
+
+(defn- check-queues! [{:keys [tags] :as run}]
+  (let [cancelled (take-nth 2 @tags), due (take-nth 2 (rest @tags))]
+    (is (= (set @tags) (set (map :id (:jobs (call run "a" :invoke 'jobs :kept {:state :delayed}))))))
+    (is (every? #(call run "b" :invoke 'cancel! :kept %) cancelled))
+    (is (every? #(call run "c" :invoke 'reschedule! :kept % {:delay-ms 1}) due))
+    (is (= (set due) (drain! run (count due))))
+    (is (= (count @tags) (call run "a" :invoke 'retry-dead! :kept)))
+    (is (= (set @tags) (drain! run (count @tags))))
+    (is (= [0 0 0] (call run "b" :counts :kept)))))
+
+(defn- check-logs! [{:keys [tags] :as run}]
+  (call run "a" :append [:control] 1)
+  (call run "a" :read [:control] :billing 1)
+  (is (clusters/eventually 120 #(zero? (call run "a" :length [:control]))) "retention has had its turn")
+  (doseq [log (logs run "a")]
+    (is (= @tags (call run "a" :read log :replay (count @tags))))))
+
+(defn check!
+  "Upgrades `members`, a map from server to `quorate.released.member/member`, from cluster version `from` to `to`.
+  `(upgrade! server)` replaces one and returns its successor. Reports through `clojure.test`."
+  [members upgrade! from to]
+  (let [run {:members (atom members), :upgrade! upgrade!, :from from, :to to, :upgraded (atom #{}), :tags (atom [])}]
+    (await-version! run from)
+    ;; In parallel, because a member's first open may wait for the version to rise.
+    (is (every? #{[0 0 0]} (pmap #(call run % :counts :mail) servers)))
+    (use-everything! run)
+    (doseq [order rotations]
+      (when (and (= 1 from) (seq @(:upgraded run)))
+        (doseq [command version-2-commands]
+          (is (= {:error :raft/unavailable, :required-version 2} (dissoc (answer run "a" command) :message))
+              (str "a mixed cluster refuses " command))))
+      (replace! run order)
+      (use-everything! run))
+    (check-queues! run)
+    (check-logs! run)
+    (doseq [command version-2-commands]
+      (is (= {:result true} (answer run "a" command))))))
