@@ -1,5 +1,5 @@
 # A command that lacks a tool names it and stops. `make deps` installs missing Debian packages.
-.PHONY: help deps build servers test test-packages test-platforms verify fix repl demo cluster jar dist clean bench profile bench-report bench-drop-in powercut torture damage eio full soak fuzz verify-data sim mutants upgrade
+.PHONY: help deps build servers test test-packages test-platforms verify fix repl demo cluster jar dist clean bench profile bench-report bench-drop-in bench-coordination powercut torture damage eio full soak fuzz verify-data sim mutants upgrade model churn
 .DEFAULT_GOAL := help
 
 help:    ## list the commands
@@ -35,12 +35,19 @@ clean: deps    ## delete all build output
 	@lein clean && cargo clean
 upgrade: deps    ## upgrade three servers of an earlier release one by one, under load: FROM=0.3.0
 	@dev/upgrade.sh "$(FROM)"
+model: deps    ## check queues, logs, locks and atoms against a model, under random faults: SEEDS=30 FROM=1 STEPS=500
+	@lein run -m quorate.model $(or $(FROM),1) $(or $(SEEDS),30) $(or $(STEPS),500)
+# A fixed, pre-touched heap leaves native memory as the only thing that can change the RSS.
+churn: deps    ## create and delete queues and atoms, and check that memory stays flat: COUNT=100000
+	@JVM_OPTS="-Xms256m -Xmx256m -XX:+AlwaysPreTouch -XX:TieredStopAtLevel=1" lein run -m quorate.churn $(or $(COUNT),100000)
 bench:    ## run the benchmarks and write target/bench/report.md: PARTS="floor engine ..." QUICK=1 LONG=1
 	@PARTS="$(PARTS)" QUICK="$(QUICK)" LONG="$(LONG)" dev/bench.sh
 bench-report:    ## write the report again from the last measurements
 	@cargo run --quiet --locked --release -p quorate-bench -- report
 bench-drop-in: deps    ## benchmark a fluree/raft-style state machine on three nodes in one JVM, with both transports
 	@QUORATE_PROFILE=release lein with-profile +bench run -m drop-in
+bench-coordination:    ## compare locks, queues and atoms with ZooKeeper and Curator (4 minutes): QUICK=1
+	@benches/coordination/run.sh $(if $(QUICK),--quick)
 profile: deps    ## optional, before `make jar` or `make dist`: record a profile for profile-guided optimization (20 minutes)
 	@dev/profile.sh
 verify-data:    ## check the data directory of a stopped node: DIR=
@@ -65,8 +72,8 @@ damage:    ## damage files of stopped nodes and restart them: ALONE=200 THREE=50
 	@$(CRASH) damage --alone $(or $(ALONE),200) --among-three $(or $(THREE),50) $(if $(SEED),--seed $(SEED))
 
 SIM = cargo run --locked --profile $(or $(PROFILE),checks) -p quorate-simulation
-sim:    ## run simulated clusters, one for each seed, on two threads: SEEDS=1000 FROM=1 PARTITIONS=1 OPERATOR=1 PROFILE=release
-	@$(SIM) -- run --seeds $(or $(SEEDS),1000) --from $(or $(FROM),1) $(if $(PARTITIONS),--partitions) $(if $(OPERATOR),--operator)
+sim:    ## run simulated clusters, one for each seed, on two threads: SEEDS=1000 FROM=1 PARTITIONS=1 OPERATOR=1 QUEUES=1 PROFILE=release
+	@$(SIM) -- run --seeds $(or $(SEEDS),1000) --from $(or $(FROM),1) $(if $(PARTITIONS),--partitions) $(if $(OPERATOR),--operator) $(if $(QUEUES),--queues)
 mutants:    ## plant known defects and see how soon the simulation finds each: ONLY=number FROM=number SEEDS=2000
 	@$(SIM) --features planted -- mutants --seeds $(or $(SEEDS),2000) $(if $(ONLY),--only $(ONLY)) $(if $(FROM),--from $(FROM))
 

@@ -1,0 +1,18 @@
+(ns quorate.model-test
+  "Short forms of `make model` and `make churn`."
+  (:require [clojure.test :refer [deftest is]]
+            [quorate.churn :as churn]
+            [quorate.model :as model]))
+
+(set! *warn-on-reflection* true)
+
+(deftest a-random-history-matches-the-model
+  (let [plan (model/plan 14 160)
+        {:keys [commits violations]} (model/run plan 120)]
+    (is (= (set (map :op model/steps)) (set (map :op plan))) "choose a seed that covers every kind of step")
+    (is (= [] violations))
+    (is (= #{:job :entry :lock} (set (keys commits))))))
+
+;; Heap and RSS are left to `make churn`, because other tests share this JVM.
+(deftest deleted-queues-and-atoms-leave-nothing-behind
+  (churn/with-stores (fn [stores baseline] (is (nil? (churn/churn! stores baseline 0 600))))))

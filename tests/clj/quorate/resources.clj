@@ -1,0 +1,32 @@
+(ns quorate.resources
+  "Counts what a store holds on to, for leak checks."
+  (:require [quorate.data :as d]
+            [quorate.kv :as kv]))
+
+(set! *warn-on-reflection* true)
+
+(defn usage
+  "The resources that `store` is using. Most have no public API, so they are read from its runtime."
+  [store]
+  (let [{:keys [kv-watches gauges at-close wait-queues queues background]} (:quorate.raft/runtime store)]
+    {:keys        (kv/count-keys!! store nil)
+     :declared    (count (kv/declared!! store))
+     :structures  (count (d/opened store))
+     :watches     (count @kv-watches)
+     :gauges      (count @gauges)
+     :close-hooks (count @at-close)
+     :wait-queues (count @wait-queues)
+     :queues      (count @queues)
+     :timers      (count (:timers background))
+     :threads     (count (:threads background))}))
+
+(def ^:private singletons
+  "Registered on first use and kept: one gauge for all logs, and one close hook for all structures."
+  {:gauges 1, :close-hooks 1})
+
+(defn leaks
+  "The resources of which `store` uses more than `baseline`, as `{resource [before now]}`."
+  [baseline store]
+  (into {} (for [[resource now] (usage store)
+                 :when (> now (+ (baseline resource) (singletons resource 0)))]
+             [resource [(baseline resource) now]])))
