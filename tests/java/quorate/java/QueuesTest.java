@@ -87,7 +87,7 @@ class QueuesTest {
 
     @Test
     void readersGoOnWhereTheyWere(TestCluster<KvStore> cluster) throws Exception {
-        SharedLog<String> events = cluster.node("a").log("events", Codec.text());
+        SharedLog<String> events = cluster.node("a").log("events", Codec.text(), LogOption.keep(100));
         events.append("one").get();
         long second = events.append("two").get();
         try (LogReader<String> billing = events.reader("billing")) {
