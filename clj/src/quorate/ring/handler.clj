@@ -26,7 +26,7 @@
             [quorate.ring.values :as values]
             [quorate.ring.writes :as writes])
   (:import (java.io Closeable)
-           (java.util.concurrent CompletableFuture Executor Semaphore)
+           (java.util.concurrent CompletableFuture Executor Semaphore TimeoutException)
            (java.util.concurrent.atomic AtomicBoolean)
            (java.util.function BiConsumer Function)))
 
@@ -68,10 +68,18 @@
 (defn- logs? [k]
   (or (= "_logs" k) (str/starts-with? k "_logs/")))
 
+(defn- access-unchecked
+  "Unlike other timeouts, this one cannot have written anything."
+  [thrown]
+  (throw (if (instance? TimeoutException thrown)
+           (ex-info "This server cannot check access in time, so the request has no effect; try again, or use another server."
+                    {:error :raft/unavailable})
+           thrown)))
+
 (defn- tokens-later ^CompletableFuture [{:keys [tokens-known tokens-offline polls] :as context} k request]
   (if-let [purpose (when tokens-offline (access/offline-purpose k request))]
     (tokens-offline purpose)
-    (cond->> (within context (tokens-known))
+    (cond->> (otherwise (within context (tokens-known)) access-unchecked)
       ;; Without a quorum, this is where long polls wait.
       (or (= "_changes" k) (queues? k) (logs? k)) (long-polls/track polls))))
 

@@ -53,7 +53,7 @@
 
 (deftest an-event-stream-survives-a-starting-server
   (is (= {:status 200, :text "retry: 1000\n\nevent: unavailable\ndata: This server is starting.\n\n"}
-         (ask (server nil) :get "/_changes" :headers {"accept" "text/event-stream"}))))
+         (dissoc (ask (server nil) :get "/_changes" :headers {"accept" "text/event-stream"}) :headers))))
 
 (deftest a-watch-reports-outages-and-resumes
   (doseq [layout layouts

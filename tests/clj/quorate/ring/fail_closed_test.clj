@@ -8,6 +8,7 @@
             [quorate.kv :as kv]
             [quorate.raft :as raft]
             [quorate.ring.access :as access]
+            [quorate.ring.kv-store :as kv-store]
             [quorate.ring.openapi :as openapi]
             [quorate.ring.pages :as pages]
             [quorate.ring.servers :refer [admin! admin-body answer ask send! server status]]
@@ -59,6 +60,14 @@
   (is (< 55 (count routes)))
   (is (= #{} (open-routes (server nil) nil)))
   (is (= [200 200 503] (map #(status (server nil) :get %) ["/_alive" "/_node" "/_health"]))))
+
+;; On an overloaded machine, the handler's own timeout can precede the engine's.
+(deftest a-token-check-that-hangs-admits-nobody
+  (with-open [cluster (qt/cluster 1)]
+    (with-redefs [kv-store/tokens       (constantly :unknown)
+                  kv-store/tokens-known (fn [_] (CompletableFuture.))]
+      (is (= [] (remove (into diagnostics local-reads)
+                        (open-routes (server (qt/node cluster "a") :command-timeout-ms 100) nil)))))))
 
 (deftest joining-and-restored-servers-ask-for-a-token
   (clusters/with-directory
