@@ -6,6 +6,7 @@
             [quorate.impl.codec.split-keys :as split-keys]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.codec.reader :as reader]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.codec.writer :as writer]
             [quorate.impl.config :as config]
@@ -161,14 +162,9 @@
       ;; This node has a reader for the type, but no writer.
       (if (= :raft/unreadable (:error (ex-data e))) (pr-str value) (throw e)))))
 
-(defn read-id
-  "Parses a job id or a name that [[write-edn]] wrote. Throws `:raft/invalid`."
-  [^String text]
-  (let [refuse #(throw (errors/error :raft/invalid "This id or name is not valid EDN; copy it from a listing."))]
-    (try
-      (codec/read-text (.getBytes text "UTF-8"))
-      (catch ExceptionInfo _ (refuse))
-      (catch StackOverflowError _ (refuse)))))
+(def edn-readers
+  "The `:readers` for `clojure.edn` of the built-in tags that [[write-edn]] uses."
+  (:readers (:options reader/plain)))
 
 (defn lease!
   "Detaches a newly taken `job` from this process and holds it for `ms`. Returns a future of its ticket, a URL-safe

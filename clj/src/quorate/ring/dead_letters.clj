@@ -6,6 +6,7 @@
             [quorate.ring.handles :as handles]
             [quorate.ring.jobs :as jobs]
             [quorate.ring.leases :as leases]
+            [quorate.ring.payloads :as payloads]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
             [quorate.spi :as spi]))
@@ -40,8 +41,8 @@
        :reason (text reason)
        :job    (merge (jobs/shown-id dead id)
                       {:attempts attempts}
-                      (if undecodable {:undecodable undecodable} (handles/typed-json dead job)))})
-    (handles/typed-json dead letter)))
+                      (if undecodable {:undecodable undecodable} (payloads/as-json dead job)))})
+    (payloads/as-json dead letter)))
 
 (defn- retry! [[queue] parameters]
   (then (if (empty? parameters)

@@ -9,8 +9,7 @@
             [quorate.ring.response :as response]
             [quorate.ring.store :as store]
             [quorate.ring.values :as values]
-            [quorate.spi :as spi])
-  (:import (java.nio.charset StandardCharsets)))
+            [quorate.spi :as spi]))
 
 (set! *warn-on-reflection* true)
 
@@ -25,18 +24,6 @@
   "The value of a `limit` parameter."
   [limit]
   (request/whole "limit" limit 1 1000 100))
-
-(defn typed-json
-  "[[values/as-json]] for any value `x` from `handle`, a queue or log."
-  [handle x]
-  (if (bytes? x) (values/as-json x) {:edn (spi/write-edn handle x)}))
-
-(defn value-response
-  "The response with the value `x` from `handle`, a queue or log."
-  [handle x]
-  (if (bytes? x)
-    (response/answer 200 "application/octet-stream" x)
-    (response/answer 200 values/edn-type (.getBytes (spi/write-edn handle x) StandardCharsets/UTF_8))))
 
 (defn read-json
   "A future of the response with `(f handle)`, which may block."

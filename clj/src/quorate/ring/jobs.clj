@@ -3,10 +3,10 @@
   (:require [quorate.queues :as queues]
             [quorate.ring.futures :refer [then]]
             [quorate.ring.handles :as handles]
+            [quorate.ring.payloads :as payloads]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
             [quorate.ring.times :as times]
-            [quorate.ring.values :as values]
             [quorate.spi :as spi]))
 
 (set! *warn-on-reflection* true)
@@ -21,7 +21,7 @@
   [{:strs [id ref]}]
   (when (= (nil? id) (nil? ref))
     (request/refuse 400 "Specify either id, for an id that a client chose, or ref, for a generated one."))
-  (or id (spi/read-id ref)))
+  (or id (payloads/read-edn "ref" ref)))
 
 (defn put!
   "Enqueues the body of `request`."
@@ -29,7 +29,7 @@
   (let [replace? (request/flag "replace" replace)]
     (when (and replace? (not id))
       (request/refuse 400 "replace=true needs the id of the job to replace."))
-    (then (queues/offer! queue (values/sent request octets)
+    (then (queues/offer! queue (payloads/sent request octets)
                          (cond-> (times/due parameters)
                            id       (assoc :id id)
                            replace? (assoc :replace? true)))
@@ -60,8 +60,8 @@
 (defn one
   "Shows one job."
   [queue parameters]
-  (handles/read-json queue #(shown handles/typed-json % (or (queues/job % (given-id parameters))
-                                                            (request/refuse 404 no-such-job)))))
+  (handles/read-json queue #(shown payloads/as-json % (or (queues/job % (given-id parameters))
+                                                          (request/refuse 404 no-such-job)))))
 
 (defn cancel!
   "Removes one job."

@@ -5,6 +5,7 @@
             [quorate.ring.futures :refer [done then then-compose]]
             [quorate.ring.handles :as handles]
             [quorate.ring.long-polls :as long-polls]
+            [quorate.ring.payloads :as payloads]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
             [quorate.ring.routes :as routes]
@@ -24,11 +25,11 @@
         (request/refuse 400 "Invalid position \"" text "\"; use \"next\" or \"id\" from a response, or \"last\"."))))
 
 (defn- append! [request log _ octets]
-  (then (queues/append! log (values/sent request octets))
+  (then (queues/append! log (payloads/sent request octets))
         #(response/text 201 (str %))))
 
 (defn- payload [log {:keys [value undecodable]}]
-  (if undecodable {:undecodable undecodable} (handles/typed-json log value)))
+  (if undecodable {:undecodable undecodable} (payloads/as-json log value)))
 
 (defn- event-data
   "`[kind text]`. An event stream cannot carry a carriage return."
@@ -84,7 +85,8 @@
   (let [action (partial handles/action open request)
         show   (fn [f] {:get (action [] (fn [log _] (handles/read-json log f)))})
         forget (fn [log {:strs [edn]}]
-                 (handles/found (queues/forget! log (cond-> reader (request/flag "edn" edn) spi/read-id))
+                 (handles/found (queues/forget! log (cond->> reader
+                                                      (request/flag "edn" edn) (payloads/read-edn "name")))
                                 "There is no such reader."))]
     (case [(count segments) what]
       [0 nil]       {:get    (action ["after" "limit" "wait"] (partial read-page context request))

@@ -7,6 +7,7 @@
             [quorate.ring.handles :as handles]
             [quorate.ring.jobs :as jobs]
             [quorate.ring.leases :as leases]
+            [quorate.ring.payloads :as payloads]
             [quorate.ring.request :as request]
             [quorate.ring.routes :as routes]
             [quorate.ring.schedules :as schedules]
@@ -25,7 +26,7 @@
                       :post   (handles/upload open request ["delay" "at" "id" "replace"] (partial jobs/put! request))
                       :delete (action [] delete!)}
       ["options"]    (handles/options context open request #{"attempts" "retry_ms" "limit" "dead"})
-      ["jobs"]       {:get (action ["state" "limit" "cursor"] (partial jobs/page handles/typed-json))}
+      ["jobs"]       {:get (action ["state" "limit" "cursor"] (partial jobs/page payloads/as-json))}
       ["job"]        {:get (action ["id" "ref"] jobs/one)}
       ["cancel"]     {:post (action ["id" "ref"] jobs/cancel!)}
       ["reschedule"] {:post (action ["id" "ref" "delay" "at"] jobs/reschedule!)}
@@ -33,7 +34,7 @@
       (case (first segments)
         "dead"      (dead-letters/routes context open request (rest segments))
         "schedules" (schedules/routes open request (rest segments))
-        (leases/routes context open request handles/value-response segments)))))
+        (leases/routes context open request payloads/answer segments)))))
 
 (defn route
   "What to do with a request: `{:answer f}`, where `(f)` returns a future of the response; `{:body f}`, where f gets the

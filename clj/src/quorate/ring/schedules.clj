@@ -4,10 +4,10 @@
             [quorate.ring.futures :refer [then]]
             [quorate.ring.handles :as handles]
             [quorate.ring.jobs :as jobs]
+            [quorate.ring.payloads :as payloads]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
-            [quorate.ring.times :as times]
-            [quorate.ring.values :as values]))
+            [quorate.ring.times :as times]))
 
 (set! *warn-on-reflection* true)
 
@@ -28,13 +28,13 @@
          {:next (some-> next str)}
          (if cron {:cron cron, :zone (str zone)} {:every-ms every-ms})
          (when start-at {:start (str start-at)})
-         (if undecodable {:undecodable undecodable} (handles/typed-json queue value))))
+         (if undecodable {:undecodable undecodable} (payloads/as-json queue value))))
 
 (defn- listing [queue _]
   (handles/read-json queue (fn [_] {:schedules (mapv #(shown queue %) (queues/schedules queue))})))
 
 (defn- schedule! [request id queue parameters octets]
-  (then (queues/schedule! queue id (values/sent request octets) (recurrence parameters))
+  (then (queues/schedule! queue id (payloads/sent request octets) (recurrence parameters))
         #(response/json 200 {:next (str %)})))
 
 (defn- unschedule! [id queue _]

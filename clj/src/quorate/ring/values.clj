@@ -1,15 +1,10 @@
 (ns quorate.ring.values
-  "Values in requests and responses, and server-sent events.
-
-  A body is stored as bytes, or as the value it denotes if its type is `application/edn`."
-  (:require [clojure.edn :as edn]
-            [clojure.string :as str]
+  "Values in requests and responses, and server-sent events."
+  (:require [clojure.string :as str]
             [quorate.ring.json :as json]
             [quorate.ring.request :as request]
-            [quorate.ring.response :as response]
-            [quorate.ring.text :refer [lower]])
-  (:import (java.io PushbackReader StringReader)
-           (java.nio ByteBuffer)
+            [quorate.ring.response :as response])
+  (:import (java.nio ByteBuffer)
            (java.nio.charset CharacterCodingException StandardCharsets)
            (java.util Base64)))
 
@@ -17,8 +12,6 @@
 
 (def wait-seconds-max "The longest long poll; below the default idle timeout." 20)
 (def ^:private reconnect-ms "The pause of an EventSource between two requests." 100)
-
-(def edn-type "The media type of EDN." "application/edn")
 
 (defn text-of
   "The bytes as a string, or nil if they are not UTF-8."
@@ -32,25 +25,6 @@
   ^String [octets]
   (let [text (or (text-of octets) (request/refuse 400 "The body is not UTF-8; save it in that encoding."))]
     (cond-> text (str/starts-with? text "\uFEFF") (subs 1))))
-
-(defn- next-edn [in]
-  (try
-    (edn/read {:default tagged-literal, :eof in} in)
-    (catch RuntimeException e
-      (request/refuse 400 "Invalid EDN in the body: " (ex-message e) "."))
-    (catch StackOverflowError _
-      (request/refuse 400 "The body is nested too deeply."))))
-
-(defn sent
-  "The value that a client sent."
-  [{:keys [headers]} octets]
-  (if (str/starts-with? (lower (get headers "content-type" "")) edn-type)
-    (let [in    (PushbackReader. (StringReader. (body-text octets)))
-          value (next-edn in)]
-      (when (or (identical? in value) (not (identical? in (next-edn in))))
-        (request/refuse 400 "The body must be exactly one EDN value."))
-      value)
-    octets))
 
 (defn base64
   "`octets` in base64."

@@ -1,0 +1,53 @@
+(ns quorate.ring.payloads
+  "The values of jobs and log entries. A body is stored as bytes, or as the value it denotes if it is EDN."
+  (:require [clojure.edn :as edn]
+            [clojure.string :as str]
+            [quorate.ring.request :as request]
+            [quorate.ring.response :as response]
+            [quorate.ring.text :refer [lower]]
+            [quorate.ring.values :as values]
+            [quorate.spi :as spi])
+  (:import (java.io PushbackReader StringReader)
+           (java.nio.charset StandardCharsets)))
+
+(set! *warn-on-reflection* true)
+
+(def ^:private edn-type "application/edn")
+
+(defn- next-edn [what in]
+  (let [invalid #(request/refuse 400 "Invalid EDN in the " what ": " (ex-message %) ".")]
+    (try
+      (edn/read {:readers spi/edn-readers, :default tagged-literal, :eof in} in)
+      (catch RuntimeException e (invalid e))
+      ;; The reader of #uuid asserts that it gets a string.
+      (catch AssertionError e (invalid e))
+      (catch StackOverflowError _
+        (request/refuse 400 "The " what " is nested too deeply.")))))
+
+(defn read-edn
+  "The only value in `text`. `what` names that part of the request."
+  [what text]
+  (let [in    (PushbackReader. (StringReader. text))
+        value (next-edn what in)]
+    (when (or (identical? in value) (not (identical? in (next-edn what in))))
+      (request/refuse 400 "The " what " must be exactly one EDN value."))
+    value))
+
+(defn sent
+  "The value that a client sent."
+  [{:keys [headers]} octets]
+  (if (str/starts-with? (lower (get headers "content-type" "")) edn-type)
+    (read-edn "body" (values/body-text octets))
+    octets))
+
+(defn as-json
+  "[[values/as-json]] for any value `x` from `handle`, a queue or log."
+  [handle x]
+  (if (bytes? x) (values/as-json x) {:edn (spi/write-edn handle x)}))
+
+(defn answer
+  "The response with the value `x` from `handle`, a queue or log."
+  [handle x]
+  (if (bytes? x)
+    (response/answer 200 "application/octet-stream" x)
+    (response/answer 200 edn-type (.getBytes (spi/write-edn handle x) StandardCharsets/UTF_8))))
