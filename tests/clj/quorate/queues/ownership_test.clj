@@ -105,6 +105,13 @@
                                                                        (catch InterruptedException e e))))]
                       (is (= :committed (awaited result))))))))
 
+(deftest a-loss-is-noticed-after-an-aborted-transaction
+  (let [queue (doto (fresh) (q/put!! :job {:id :k}))
+        job   (next-job queue)]
+    (is (= :abort (error-of (d/dosync (store) (q/done! job) (throw (ex-info "" {:error :abort}))))))
+    (q/cancel!! queue :k)
+    (is (eventually 60 #(not (q/held? job))))))
+
 (deftest closing-workers-refunds-the-attempt
   (let [queue (doto (fresh {:attempts 1}) (q/put!! :long))]
     (dotimes [_ 2]

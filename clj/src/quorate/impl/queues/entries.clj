@@ -94,11 +94,6 @@
     (transaction/join! t rt {:guards [(fence-guard grant)], :refused (fn [_] (fence/outcome {:failed-guard 0}))}))
   (transaction/join! t rt part))
 
-(defn declare!!
-  "Makes the store maintain totals for `prefix`. Blocks."
-  [rt prefix timeout-ms]
-  @(submit! rt :declare [] [[:declare prefix]] timeout-ms))
-
 (defn ask!
   "Submits the read `request`. Returns a CompletableFuture of `(decode payload)`."
   ^Answer [rt request timeout-ms decode]
@@ -120,13 +115,3 @@
           (let [{:keys [revision create-revision value]} (kv-op/get-answer encoded/coder payload)]
             (when value
               (assoc (codec/decode value) :revision revision :declared create-revision))))))
-
-(defn scan!
-  "Scans one page under `prefix` on the local replica, after the key `after` if given. Returns a CompletableFuture; see
-  [[kv-op/scan-answer]]."
-  ^Answer [rt prefix after limit keys-only? timeout-ms]
-  (ask! rt
-        (kv-op/scan-request encoded/coder (:local wire/consistencies) prefix
-                            (cond-> {:limit limit, :keys-only? keys-only?} after (assoc :after after)))
-        timeout-ms
-        (fn [payload] (kv-op/scan-answer encoded/coder keys-only? payload))))
