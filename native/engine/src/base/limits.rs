@@ -127,9 +127,9 @@ pub const SESSION_MS: u64 = 10_000;
 /// Prefixes of the key-value store that may be declared. Members must agree on it: another number needs a new level.
 pub const DECLARED_MAX: usize = 4_096;
 /// Prefixes of which the key-value store knows the first keys, because entries were taken there; then it forgets them all.
-pub const FRONTS_MAX: usize = 1_024;
+pub const FRONTS_MAX: usize = 3 * DECLARED_MAX;
 /// First keys that it knows of each.
-pub const FRONT_KEYS_MAX: usize = 1_024;
+pub const FRONT_KEYS_MAX: usize = 256;
 /// Walks over entries that clients may have open on one node.
 pub const WALKS_MAX: usize = 256;
 /// Bytes of previous values kept for one running snapshot, count or walk of the key-value store; at the limit it fails.

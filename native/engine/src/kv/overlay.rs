@@ -181,15 +181,32 @@ impl<'a> Overlay<'a> {
 
     /// The first keys of `from..to`, at most `max`, all with their space byte.
     pub fn keys(&self, from: &[u8], to: &[u8], max: usize) -> Result<Vec<IVec>, Failure> {
+        self.keys_within(from, to, max, usize::MAX)
+    }
+
+    /// Like [`Overlay::keys`], but only one more key follows once their entries add up to `bytes`. sled reads the
+    /// values even to list keys.
+    pub fn keys_within(&self, from: &[u8], to: &[u8], max: usize, mut bytes: usize) -> Result<Vec<IVec>, Failure> {
         let within = |key: &IVec| from <= key.as_ref() && key.as_ref() < to;
         let own = self.slots.iter().filter(|(key, slot)| slot.changed && within(key));
         let own: Slots = own.map(|(key, slot)| (key, &slot.now)).collect();
         let visible = self.shared.visible.read();
         let layers = std::iter::once(&own).chain(visible.layers.slots());
-        Merged::over(layers, self.db, from, to, Order::Ascending)
-            .take(max)
-            .map(|item| item.map(|(key, _)| key))
-            .collect()
+        let mut keys = Vec::new();
+        for item in Merged::over(layers, self.db, from, to, Order::Ascending).take(max) {
+            let (key, stored) = item?;
+            keys.push(key);
+            if bytes == 0 {
+                break;
+            }
+            bytes = bytes.saturating_sub(stored.len());
+        }
+        Ok(keys)
+    }
+
+    /// Frees what [`Overlay::first_keys`] has cached for `prefix`.
+    pub fn uncache(&mut self, prefix: &[u8]) {
+        self.queue_heads.remove(prefix);
     }
 
     /// The first keys with `prefix`, at most `max`, all with their space byte.

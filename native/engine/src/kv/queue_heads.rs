@@ -65,6 +65,11 @@ impl QueueHeads {
         self.0.each_covering(&key[1..], |head| head.note(key, present));
     }
 
+    /// Frees the head of `prefix`.
+    pub fn remove(&mut self, prefix: &[u8]) {
+        self.0.remove(prefix);
+    }
+
     /// Invalidates the cache for all prefixes of `key`.
     pub fn forget(&mut self, key: &[u8]) {
         self.0.each_covering(&key[1..], |head| {

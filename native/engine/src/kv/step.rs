@@ -34,7 +34,7 @@ pub(super) struct Budget {
     /// Bytes of entries that it may return.
     pub found_bytes: usize,
     /// Bytes of entries that its queue and log operations may load.
-    loaded_bytes: usize,
+    pub loaded_bytes: usize,
 }
 
 impl Budget {

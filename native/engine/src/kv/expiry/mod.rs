@@ -12,8 +12,9 @@
 //! 'f' 3 node u64 · incarnation u64       := deadline u64 · began u64       a session and its first revision
 //! 'f' 4                                  := clock u64 · term u64 · ticks in this term u64 · deadlines u64
 //! 'f' 5 epoch ms u64 · 0 u64 · key       := 16 zero bytes · requeue key    an expiry by the leader's wall clock
-//! 'f' 6 | 7 deadline u64 · 0 u64 · key   := 16 zero bytes                  a [`Timer`]
+//! 'f' 6 | 7 deadline u64 · set u64 · key := 16 zero bytes                  a [`Timer`]
 //! 'f' 8 name                             := ...                            see `queues::retention`
+//! 'f' 9                                  := 16 zero bytes · epoch ms u64   see `queues::schedules`
 //! ```
 //!
 //! An expired entry moves to its requeue key, or is deleted if that is empty. Integers in keys are big-endian, so keys
@@ -56,9 +57,11 @@ pub(super) const TICK_MAX_MS: u64 = 1_000;
 
 /// The first key byte of a log's retention state.
 pub(super) const LOG_STATE: u8 = 8;
+/// The key of the latest time at which a schedule was set or fired.
+pub(super) const LATEST_SCHEDULED: &[u8] = &[9];
 
 /// The record header that snapshots expect at the start of every value.
-const PRESENT: [u8; 16] = [0; 16];
+pub(super) const PRESENT: [u8; 16] = [0; 16];
 
 /// Executes a tick or a session command and returns its outcome. `Err` means that the store failed.
 pub(super) fn execute(overlay: &mut Overlay, upkeep: &Upkeep, command: &Committed) -> Result<Bytes, Failure> {

@@ -1,5 +1,6 @@
 //! Deadlines in the expiry index that keep the clock ticking, but that other modules act on.
 
+use bytes::Buf;
 use sled::IVec;
 
 use super::mark::{MARK_BYTES, Mark};
@@ -18,13 +19,20 @@ pub enum Timer {
 }
 
 impl Timer {
-    pub fn mark(self, deadline: u64) -> Mark {
-        Mark::new(self as u8, deadline, 0)
+    pub fn mark(self, deadline: u64, set_at: u64) -> Mark {
+        Mark::new(self as u8, deadline, set_at)
+    }
+
+    /// The keys of the timers that were set after `time`. Reads all timers of this kind.
+    pub fn set_after(self, overlay: &Overlay, time: u64) -> Result<Vec<Vec<u8>>, Failure> {
+        let all = overlay.keys(&[EXPIRY, self as u8], &[EXPIRY, self as u8 + 1], usize::MAX)?;
+        let later = all.iter().filter(|key| (&key[1 + MARK_BYTES - 8..]).get_u64() > time);
+        Ok(later.map(|key| key[1 + MARK_BYTES..].to_vec()).collect())
     }
 
     /// The keys of at most `max` timers that are due at `now`, the earliest first.
     pub fn due(self, overlay: &Overlay, now: u64, max: usize) -> Result<Vec<Vec<u8>>, Failure> {
-        let end = key_in(EXPIRY, &self.mark(now.saturating_add(1)).key(b""));
+        let end = key_in(EXPIRY, &self.mark(now.saturating_add(1), 0).key(b""));
         let found = overlay.keys(&[EXPIRY, self as u8], &end, max)?;
         Ok(found.iter().map(|key| key[1 + MARK_BYTES..].to_vec()).collect())
     }
@@ -35,10 +43,10 @@ impl Timer {
             return Ok(());
         }
         if let Some(deadline) = from {
-            overlay.set(EXPIRY, &self.mark(deadline).key(key), None)?;
+            overlay.set(EXPIRY, &self.mark(deadline, 0).key(key), None)?;
         }
         if let Some(deadline) = to {
-            overlay.set(EXPIRY, &self.mark(deadline).key(key), Some(IVec::from(&PRESENT)))?;
+            overlay.set(EXPIRY, &self.mark(deadline, 0).key(key), Some(IVec::from(&PRESENT)))?;
         }
         clock::count(overlay, from.is_some(), to.is_some())
     }

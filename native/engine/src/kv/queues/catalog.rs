@@ -31,8 +31,8 @@ pub fn full(step: &mut Step, prefix: &[u8]) -> Abort {
 
 /// The first keys under `prefix`, with their keyspace byte. Leaves out those of other names that merely
 /// start with the same bytes, such as "a\0" for "a".
-pub fn keys(step: &Step, prefix: &[u8], max: usize) -> Result<Vec<IVec>, Failure> {
-    step.overlay.keys(&key_in(DATA, prefix), &[&[DATA], prefix, &[ESCAPE]].concat(), max)
+pub fn keys(step: &Step, prefix: &[u8], max: usize, bytes: usize) -> Result<Vec<IVec>, Failure> {
+    step.overlay.keys_within(&key_in(DATA, prefix), &[&[DATA], prefix, &[ESCAPE]].concat(), max, bytes)
 }
 
 /// The progress of a deletion that may take several commands.
@@ -47,8 +47,9 @@ pub(super) struct Removal {
 impl Removal {
     /// Deletes the keys under `prefix` while the budget lasts, and returns them with their keyspace byte.
     pub fn clear(&mut self, step: &mut Step, prefix: &[u8]) -> Result<Vec<IVec>, Failure> {
+        step.overlay.uncache(prefix);
         let mut removed = Vec::new();
-        for key in keys(step, prefix, step.budget.removals + 1)? {
+        for key in keys(step, prefix, step.budget.removals + 1, step.budget.loaded_bytes)? {
             if step.budget.is_spent() {
                 self.more = true;
                 break;

@@ -31,8 +31,8 @@ struct Claim<'a> {
     attempts: u64,
     /// The session runs a job of another queue in isolation.
     isolating: bool,
-    /// The session is known to hold a suspect of this queue.
-    holds_suspect: bool,
+    /// Caches [`isolation::highest_suspect`].
+    highest_suspect: Option<u32>,
     jobs: Vec<(Bytes, Bytes)>,
     /// Jobs that were left at the head of the queue.
     skipped: usize,
@@ -48,7 +48,7 @@ pub fn claim(step: &mut Step, queue: Queue, max: usize) -> Result<Written, Abort
         return Ok(Written::Claimed { jobs: Vec::new(), again: true });
     }
     let (attempts, isolating) = (QueueOptions::read(step, queue)?.attempts, isolated.is_some());
-    let mut claim = Claim { queue, attempts, isolating, holds_suspect: false, jobs: Vec::new(), skipped: 0 };
+    let mut claim = Claim { queue, attempts, isolating, highest_suspect: None, jobs: Vec::new(), skipped: 0 };
     let again = claim.fill(step, &ready, max)?;
     Ok(Written::Claimed { jobs: claim.jobs, again })
 }
@@ -74,6 +74,14 @@ impl Claim<'_> {
         }
     }
 
+    /// Whether a suspect may make this attempt beside what the session holds.
+    fn admit_suspect(&mut self, step: &mut Step, attempt: u32) -> Result<bool, Abort> {
+        let held = self.highest_suspect.map_or_else(|| isolation::highest_suspect(step, self.queue), Ok)?;
+        let admitted = !self.isolating && (held == 0 || u64::from(held.max(attempt)) < self.attempts);
+        self.highest_suspect = Some(if admitted { held.max(attempt) } else { held });
+        Ok(admitted)
+    }
+
     /// Delivers, skips or dead-letters the ready job at `place`. Returns whether the claim may continue.
     fn consider(&mut self, step: &mut Step, place: &[u8]) -> Result<bool, Abort> {
         let ready = self.queue.job(State::Ready, place);
@@ -86,10 +94,7 @@ impl Claim<'_> {
             return Ok(true);
         }
         let isolate = suspect && u64::from(attempt) == self.attempts;
-        if isolate && !self.holds_suspect {
-            self.holds_suspect = isolation::holds_suspect(step, self.queue)?;
-        }
-        if (suspect && self.isolating) || (isolate && self.holds_suspect) {
+        if suspect && !self.admit_suspect(step, attempt)? {
             self.skipped += 1;
             return Ok(true);
         }

@@ -2,9 +2,11 @@
 //!
 //! A job whose consumer crashed is a *suspect*. Its last attempt is isolated:
 //!
-//! - it goes only to a session that holds no other suspect of its queue;
+//! - it never shares a session with another suspect of its queue;
 //! - until it is settled, that session gets no other job of the queue and no suspect of any queue. This ends after
 //!   [`ISOLATION_MS`], so that a long job does not stall the queue.
+//!
+//! It does not wait for suspects of other queues, because those may in turn be waiting for its result.
 
 use super::entries::{BYTE_ARRAY, Header};
 use super::layout::{self, Queue, State};
@@ -24,14 +26,16 @@ pub fn current(step: &mut Step) -> Result<Option<Vec<u8>>, Failure> {
     Ok(held.then(|| job.to_vec()))
 }
 
-/// Whether the sender's session holds a suspect of `queue`.
-pub fn holds_suspect(step: &mut Step, queue: Queue) -> Result<bool, Failure> {
+/// The highest attempt among the suspects of `queue` that the sender's session holds; 0 if it holds none.
+pub fn highest_suspect(step: &mut Step, queue: Queue) -> Result<u32, Failure> {
+    let mut highest = 0;
     for key in expiry::owned_keys(step.overlay, step.command, &queue.jobs(State::Held), DELETE_RANGE_MAX)? {
-        if step.value(&key)?.is_some_and(|value| Header::split(&value).0.suspect) {
-            return Ok(true);
+        let header = Header::split(&step.value(&key)?.unwrap_or_default()).0;
+        if header.suspect {
+            highest = highest.max(header.taken);
         }
     }
-    Ok(false)
+    Ok(highest)
 }
 
 pub fn begin(step: &mut Step, job: &[u8]) -> Result<(), Abort> {

@@ -44,6 +44,8 @@ pub fn enqueue(step: &mut Step, queue: Queue, job: &Enqueue) -> Result<Enqueued,
     }
     let total = catalog::create(step, &prefix, &queue.options(), &job.options)?;
     let count = total.count.saturating_sub(planted::is(Defect::LimitOffByOne).into());
+    // A replacement does not add to the count.
+    let count = if matches!(result, Enqueued::Replaced) { 0 } else { count };
     let used = Sums { count, bytes: total.bytes, weight: 0 };
     if QueueOptions::read(step, queue)?.limit.is_reached_by(used) {
         return Err(catalog::full(step, &prefix));
@@ -158,7 +160,7 @@ fn with_id(step: &mut Step, queue: Queue, id: &[u8]) -> Result<Option<Job>, Fail
 fn search(step: &mut Step, queue: Queue, revision: u64, id: &[u8]) -> Result<Option<Job>, Failure> {
     for state in State::ALL {
         let start = 1 + queue.jobs(state).len();
-        let keys = catalog::keys(step, &queue.job(state, &layout::integer(revision)), u16::MAX.into())?;
+        let keys = catalog::keys(step, &queue.job(state, &layout::integer(revision)), u16::MAX.into(), usize::MAX)?;
         let mut places = keys.iter().map(|key| &key[start..]);
         if let Some(place) = places.find(|place| Place::parse(place).is_some_and(|place| place.id == id)) {
             return at(step, queue, place);

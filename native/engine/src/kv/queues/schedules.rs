@@ -13,16 +13,20 @@ use super::{catalog, jobs};
 use crate::base::codec::{Reader, put_bytes};
 use crate::base::error::Failure;
 use crate::base::planted::{self, Defect};
-use crate::kv::expiry::Timer;
+use crate::kv::expiry::{LATEST_SCHEDULED, PRESENT, Timer};
 use crate::kv::op::{Enqueue, Schedule};
+use crate::kv::record::EXPIRY;
 use crate::kv::step::{Abort, Step};
 
 /// How long a tick waits before it tries a full queue again.
-const RETRY_MS: u64 = 1_000;
+const RETRY_MIN_MS: u64 = 1_000;
+const RETRY_MAX_MS: u64 = 60_000;
+/// As in cron, a clock that goes back further than this was wrong before, and schedules follow the new time.
+const CORRECTION_MS: u64 = 3 * 3_600_000;
 
 struct Stored {
     next: u64,
-    /// No tick up to this time fires again, even if the clock is set back.
+    /// No tick up to this time fires again, unless the clock is set back by more than [`CORRECTION_MS`].
     last: u64,
     name_bytes: u32,
     recurrence: Bytes,
@@ -48,7 +52,11 @@ impl Stored {
         out.put_u32_le(self.name_bytes);
         put_bytes(&mut out, &self.recurrence);
         put_bytes(&mut out, &self.value);
-        step.overlay.put_until(key, &out, Some(Timer::Schedule.mark(wake_at)), step.command.index).map(drop)
+        let set_at = self.last.max(step.command.time_ms);
+        if set_at > latest(step)? {
+            set_latest(step, set_at)?;
+        }
+        step.overlay.put_until(key, &out, Some(Timer::Schedule.mark(wake_at, set_at)), step.command.index).map(drop)
     }
 }
 
@@ -69,7 +77,36 @@ pub fn set(step: &mut Step, queue: Queue, schedule: &Schedule) -> Result<u64, Ab
     Ok(next)
 }
 
+fn latest(step: &mut Step) -> Result<u64, Failure> {
+    let stored = step.overlay.found(EXPIRY, LATEST_SCHEDULED)?.unwrap_or_default();
+    Ok(stored.last_chunk().map_or(0, |time| u64::from_le_bytes(*time)))
+}
+
+fn set_latest(step: &mut Step, time: u64) -> Result<(), Failure> {
+    step.overlay.set(EXPIRY, LATEST_SCHEDULED, Some([&PRESENT[..], &time.to_le_bytes()].concat().into()))
+}
+
+/// Recomputes the schedules that a wrong clock moved into the future, which would otherwise stop until then.
+fn follow_correction(step: &mut Step) -> Result<(), Failure> {
+    let now = step.command.time_ms;
+    if latest(step)? <= now.saturating_add(CORRECTION_MS) {
+        return Ok(());
+    }
+    for key in Timer::Schedule.set_after(step.overlay, now)? {
+        if step.budget.is_spent() {
+            return Ok(());
+        }
+        let Some(schedule) = Stored::read(step, &key)? else { continue };
+        step.budget.spend(schedule.value.len());
+        let upcoming = Recurrence::decode(schedule.recurrence.clone()).ok().and_then(|ticks| ticks.after(now));
+        let next = upcoming.map_or(schedule.next, |upcoming| upcoming.min(schedule.next));
+        Stored { next, last: now, ..schedule }.write(step, &key, next)?;
+    }
+    set_latest(step, now)
+}
+
 pub fn fire_due(step: &mut Step) -> Result<(), Failure> {
+    follow_correction(step)?;
     // Half of the budget is left for retention.
     for key in Timer::Schedule.due(step.overlay, step.command.time_ms, step.budget.removals / 2)? {
         if step.budget.is_spent() {
@@ -96,7 +133,10 @@ fn fire(step: &mut Step, key: &[u8]) -> Result<Option<(Stored, u64)>, Failure> {
     match jobs::enqueue(step, Queue(name), &job) {
         Ok(_) if planted::is(Defect::TickEnqueuedTwice) => Ok(Some((schedule, now))),
         Ok(_) => Ok(recurrence.after(now).map(|next| (Stored { next, last: now, ..schedule }, next))),
-        Err(Abort::Full(_) | Abort::Refused(_)) => Ok(Some((schedule, now.saturating_add(RETRY_MS)))),
+        Err(Abort::Full(_) | Abort::Refused(_)) => {
+            let backoff = now.saturating_sub(schedule.next).clamp(RETRY_MIN_MS, RETRY_MAX_MS);
+            Ok(Some((schedule, now.saturating_add(backoff))))
+        }
         Err(Abort::Failed(failure)) => Err(failure),
     }
 }

@@ -26,6 +26,8 @@ fn a_transaction_sees_its_own_jobs_and_a_full_queue_writes_nothing() {
     assert!(store.writes([held.settle(Settlement::Done), enqueue(job("a"))]).succeeded());
     assert_eq!(store.write(enqueue(Enqueue { replace: true, value: "new".into(), ..job("a") })), Written::Number(2));
     assert_eq!(store.ready(), ["new"]);
+    store.writes([edn(MAIL.options(), "{}"), enqueue(job("b")), edn(MAIL.options(), "{:limit-count 1}")]);
+    assert_eq!(store.write(enqueue(Enqueue { replace: true, ..job("a") })), Written::Number(2), "over the limit");
 }
 
 #[test]
@@ -70,9 +72,13 @@ fn poison_jobs_are_dead_lettered_without_their_neighbours() {
 #[test]
 fn a_long_isolated_job_does_not_stall_its_queue() {
     let (_dir, mut store) = store();
-    store.writes([edn(MAIL.options(), "{:attempts 2}"), enqueue(job("a")), enqueue(job("b")), enqueue(job("fresh"))]);
-    store.claim(2);
-    store.crash();
+    store.writes(
+        [edn(MAIL.options(), "{:attempts 3}")].into_iter().chain(["a", "b", "c", "fresh"].map(job).map(enqueue)),
+    );
+    for crashed in [3, 2] {
+        store.claim(crashed);
+        store.crash();
+    }
     assert_eq!(store.claim(9).len(), 1);
     assert_eq!(store.write(on_queue(MAIL, QueueOp::Claim(9))), Written::Claimed { jobs: vec![], again: true });
     store.run(1, 1, Upkeep::Renew { last_ms: 100_000 }.encode()).unwrap();
@@ -152,4 +158,15 @@ fn the_letter_of_the_largest_job_survives_a_snapshot_and_a_restart() {
     renumber_snapshot(&mut &snapshot[..], 99, &mut std::io::sink()).unwrap();
     drop(store);
     assert!(Store::open(dir.path()).letters()[0].contains("The reason was too large"));
+}
+
+#[test]
+fn large_jobs_are_purged_in_bounded_steps() {
+    let (_dir, mut store) = store();
+    for _ in 0..20 {
+        store.write(enqueue(Enqueue { value: vec![0; 4 << 20].into(), ..Enqueue::default() }));
+    }
+    for (count, more) in [(16, true), (4, false)] {
+        assert_eq!(store.write(on_queue(MAIL, QueueOp::Purge)), Written::Removed { count, more });
+    }
 }

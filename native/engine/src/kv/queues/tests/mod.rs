@@ -95,12 +95,12 @@ impl Store {
         (1..100).find(|_| matches!(self.write(write.clone()), Written::Removed { more: false, .. })).unwrap()
     }
 
-    /// Only sessions and the clock remain, and no timer runs.
+    /// Only sessions and the clocks remain, and no timer runs.
     fn assert_empty(&self) {
         let visible = self.reader.shared.visible.read();
         let view = visible.view().unwrap();
         let keys = view.range(&[DATA], &[STATE_END]).map(|item| item.unwrap().0);
-        let left: Vec<_> = keys.filter(|key| !matches!(key[..], [EXPIRY, 3 | 4, ..])).collect();
+        let left: Vec<_> = keys.filter(|key| !matches!(key[..], [EXPIRY, 3 | 4 | 9, ..])).collect();
         assert!(left.is_empty(), "{:?}", left.iter().map(|key| String::from_utf8_lossy(key)).collect::<Vec<_>>());
         assert!(!self.lives().timed);
     }

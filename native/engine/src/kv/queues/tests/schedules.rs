@@ -41,3 +41,15 @@ fn a_tick_waits_for_space_in_a_full_queue() {
     store.tick(0);
     assert_eq!(store.ready(), ["job"]);
 }
+
+#[test]
+fn schedules_resume_after_a_clock_that_was_far_ahead_is_corrected() {
+    let (_dir, mut store) = store();
+    store.jobs_at(1);
+    let jobs = [365 * 86_400_000, 12_000, 20_000, 30_000].map(|time_ms| {
+        store.time_ms = time_ms;
+        store.tick(0);
+        store.ready().len()
+    });
+    assert_eq!(jobs, [1, 1, 2, 3]);
+}
