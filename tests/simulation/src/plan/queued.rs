@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use quorate_linear::rng::Rng;
 
-use super::{Fault, Focus, Kind, Plan, draw};
+use super::{Fault, Focus, Kind, Plan, Who, draw};
 use crate::queues::Workload;
 use crate::store;
 
@@ -31,6 +31,10 @@ pub(super) fn plan(seed: u64) -> Plan {
     for _ in 0..rng.below(5) {
         let kind = Kind::Jump { who: draw::who(rng), by_ms: rng.below(8_000) as i64 - 4_000 };
         plan.faults.push(Fault { at: rng.range(600, plan.duration_ms), kind });
+    }
+    if rng.chance(25) {
+        let kind = Kind::Jump { who: Who::Leader, by_ms: -24 * 3_600_000 };
+        plan.faults.push(Fault { at: rng.range(4_000, plan.duration_ms), kind });
     }
     plan.faults.sort_by_key(|fault| fault.at);
     plan

@@ -13,6 +13,8 @@ use super::{LOGS, QUEUES, owns};
 use crate::invariants::{Holds, Stored, Violation, What};
 
 const NAME: &str = "queues";
+/// Schedules follow a clock that goes back by more than this.
+const CORRECTION_MS: u64 = 3 * 3_600_000;
 
 /// The expected state of all queues and logs.
 #[derive(Debug, Default)]
@@ -30,11 +32,13 @@ pub struct Model {
 struct Expected {
     queues: [QueueModel; 2],
     logs: [LogModel; 2],
+    /// The latest wall-clock time that any schedule has seen.
+    latest_ms: u64,
 }
 
 impl Default for Expected {
     fn default() -> Expected {
-        Expected { queues: QUEUES.map(QueueModel::new), logs: LOGS.map(LogModel::new) }
+        Expected { queues: QUEUES.map(QueueModel::new), logs: LOGS.map(LogModel::new), latest_ms: 0 }
     }
 }
 
@@ -74,7 +78,7 @@ impl Model {
 
     /// Whether no delay or trimming is outstanding.
     pub fn is_settled(&self) -> bool {
-        let Expected { queues, logs } = &self.expected;
+        let Expected { queues, logs, .. } = &self.expected;
         !queues.iter().any(QueueModel::has_delays) && !logs.iter().any(LogModel::has_expendable_entries)
     }
 
@@ -89,6 +93,11 @@ impl Model {
 
 impl Expected {
     fn advance(&mut self, seen: &mut Observation, command: &Committed, outcome: &Outcome) -> Result<(), Rejection> {
+        self.latest_ms = self.queues.iter().map(QueueModel::schedule_updated).fold(self.latest_ms, u64::max);
+        if seen.tick.is_some() && self.latest_ms > seen.wall_ms + CORRECTION_MS {
+            self.queues.iter_mut().for_each(|queue| queue.correct_clock(seen));
+            self.latest_ms = seen.wall_ms;
+        }
         if matches!(seen.stored.what, What::Upkeep { .. }) {
             self.queues.iter_mut().try_for_each(|queue| queue.pass_time(seen))?;
         } else if let Ok(outcome) = outcome {

@@ -15,8 +15,6 @@ use super::queue_client::{SCHEDULE, interval_ms};
 
 const DEFAULT_ATTEMPTS: u64 = 5;
 const DEFAULT_RETRY_MS: u64 = 1_000;
-/// How long a tick waits after it found the queue full.
-const SCHEDULE_RETRY_MS: u64 = 1_000;
 /// A leader's first ticks end no delay.
 const GRACE_TICKS: u64 = 2;
 
@@ -67,6 +65,8 @@ struct Recurring {
     wake: u64,
     /// No tick up to this time may be enqueued again.
     fired: u64,
+    /// The latest wall-clock time that went into it.
+    updated: u64,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -184,7 +184,7 @@ impl QueueModel {
             self.jobs.remove(place);
         }
         self.options.get_or_insert_with(|| new.options.clone());
-        if self.option(":limit-count").is_some_and(|limit| self.jobs.len() as u64 >= limit) {
+        if existing.is_none() && self.option(":limit-count").is_some_and(|limit| self.jobs.len() as u64 >= limit) {
             return Err(Rejection::Full);
         }
         let job = Job { id: new.id.clone(), value: new.value.clone(), status: Status::of(new.due, seen), attempts: 0 };
@@ -252,8 +252,23 @@ impl QueueModel {
         let every_ms = interval_ms(&new.recurrence);
         let (pending, fired) = self.schedule.as_ref().map_or((u64::MAX, 0), |old| (old.next, old.fired));
         let next = if pending <= wall_ms { pending } else { (wall_ms.max(fired) + 1).next_multiple_of(every_ms) };
-        self.schedule = Some(Recurring { every_ms, value: new.value.clone(), next, wake: next, fired });
+        let updated = wall_ms.max(fired);
+        self.schedule = Some(Recurring { every_ms, value: new.value.clone(), next, wake: next, fired, updated });
         next
+    }
+
+    pub fn schedule_updated(&self) -> u64 {
+        self.schedule.as_ref().map_or(0, |schedule| schedule.updated)
+    }
+
+    /// Brings back a schedule that a wrong clock has moved into the future.
+    pub fn correct_clock(&mut self, seen: &mut Observation) {
+        let now = seen.wall_ms;
+        if let Some(schedule) = self.schedule.take_if(|schedule| schedule.updated > now) {
+            seen.cases.push("clock corrected");
+            let next = schedule.next.min((now + 1).next_multiple_of(schedule.every_ms));
+            self.schedule = Some(Recurring { next, wake: next, fired: now, updated: now, ..schedule });
+        }
     }
 
     /// Applies a tick or a session command.
@@ -283,10 +298,9 @@ impl QueueModel {
         let ready = seen.below(Queue(self.name).jobs(State::Ready)).filter_map(|(place, _)| Place::parse(place));
         let position = ready.filter(|place| place.revision == seen.stored.index).map(|place| place.position).max();
         let next = (seen.wall_ms + 1).next_multiple_of(schedule.every_ms);
+        let backoff_ms = (seen.wall_ms - schedule.next).clamp(1_000, 60_000);
         let (case, schedule) = match self.enqueue(seen, position.unwrap_or(0), &job) {
-            Err(Rejection::Full) => {
-                ("tick postponed", Recurring { wake: seen.wall_ms + SCHEDULE_RETRY_MS, ..schedule })
-            }
+            Err(Rejection::Full) => ("tick postponed", Recurring { wake: seen.wall_ms + backoff_ms, ..schedule }),
             Err(broken) => return Err(broken),
             Ok(_) => {
                 let case = if next > schedule.next + schedule.every_ms { "ticks collapsed" } else { "tick enqueued" };
@@ -294,7 +308,7 @@ impl QueueModel {
             }
         };
         seen.cases.push(case);
-        self.schedule = Some(schedule);
+        self.schedule = Some(Recurring { updated: seen.wall_ms.max(schedule.fired), ..schedule });
         Ok(())
     }
 

@@ -7,7 +7,7 @@ use quorate_simulation::runner;
 
 const CASES: &str = "done, duplicate, replaced, cancelled, rescheduled, queue full, queue deleted, holder lost, \
     lease expired, isolated, dead-lettered by a claim, dead-lettered by its holder, due after a delay, \
-    due by the wall clock, tick enqueued, tick postponed, ticks collapsed, log full, log deleted, \
+    due by the wall clock, tick enqueued, tick postponed, ticks collapsed, clock corrected, log full, log deleted, \
     appended without options, trimmed after its readers, trimmed by count, trimmed by size, trimmed by age";
 
 #[test]
