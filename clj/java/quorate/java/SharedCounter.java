@@ -26,8 +26,8 @@ public final class SharedCounter extends View<Long> {
     }
 
     static SharedCounter open(Object store, String key, DataOption... options) {
-        return new SharedCounter(Clj.call(() ->
-                options.length == 0 ? ATOM.invoke(store, key) : ATOM.invoke(store, key, 0L, Option.map(options))));
+        Object noInitialValue = Clj.key("quorate.kv/absent");
+        return new SharedCounter(Clj.call(() -> ATOM.invoke(store, key, noInitialValue, Option.map(options))));
     }
 
     /**

@@ -135,7 +135,8 @@ class ManagementTest {
             assertEquals(Optional.of(LATER), store.ttl("rate").get().orElseThrow().at());
             rate.delete().get();
         }
-        assertEquals(Optional.empty(), store.ttl("rate").get());
+        store.counter("rate", DataOption.expiresAfter(HOUR)).close();
+        assertEquals(Optional.empty(), store.ttl("rate").get(), "opening writes nothing");
         assertTrue(store.ttl("plain").get().orElseThrow().permanent());
         store.put("here", new byte[2], keep).get();
         assertTrue(store.ttl("here").get().orElseThrow().ephemeral());
