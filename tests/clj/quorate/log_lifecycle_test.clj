@@ -199,3 +199,19 @@
       (is (= :queues/full (try-append! log)))
       (is (= [1] (consume! log 1)))
       (is (await-count log 2)))))
+
+(deftest a-log-that-filled-up-at-version-1-is-trimmed-after-the-upgrade
+  (doseq [touch! [#(q/append!! % :new) try-append! #(q/log (store) (:name %))]
+          :let [log (at-version-1 (doto (q/log (store) (random-uuid) {:keep {:count 1}, :limit {:count 3}})
+                                    (fill! 3)))]]
+    (touch! log)
+    (is (await-count log 1))))
+
+(deftest a-limit-alone-warns-that-it-starts-trimming-an-old-log
+  (with-messages
+    (fn [logged]
+      (doseq [limit! [#(q/log (store) (:name %1) %2) (comp deref q/configure!)]
+              :let [log (at-version-1 (doto (q/log (store) (random-uuid)) (fill! 1)))]]
+        (limit! log {:limit {:count 1}})
+        (is (thrown-with-msg? ExceptionInfo #"no readers" (d/dosync (store) (q/append! log 1)))))
+      (is (= 2 (logged #"options without :keep"))))))

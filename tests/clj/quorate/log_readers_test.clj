@@ -105,28 +105,63 @@
                                      r))))
         (is (= 11111 @booked) (pr-str fate opts))))))
 
-(deftest a-transaction-that-reads-an-entry-fails-on-a-conflict-instead-of-skipping-it
+(deftest reading-inside-a-transaction-is-refused
   (with-open [r (q/reader (log-of (range 9)) :r)]
-    (let [booked   (d/atom (store) (random-uuid) [])
-          conflict (delay @(future (swap! booked conj :other)))]
-      (is (= [0] (read! r 1)))
-      @(q/seen! r)
-      (is (thrown-with-msg? IllegalStateException #"Reading from a log"
-                            (d/dosync (store) (swap! booked conj (first r)) (q/seen! r) @conflict)))
-      (is (= [[:other] [1]] [@booked (read! r 1)])))))
+    (let [entries (.iterator ^Iterable r)]
+      (is (= 0 (.next entries)))
+      (doseq [read [#(first r) #(into [] (take 1) r) #(.next entries)]]
+        (is (thrown-with-msg? IllegalStateException #"Reading from a log" (d/dosync (store) (read)))))
+      (is (= [1] (read! r 1))))))
 
-(deftest a-delayed-auto-commit-does-not-undo-a-transaction
-  (let [log   (log-of (range 9))
-        send! node/request!
-        late  (promise)]
+(defn- fail-after-seen! [r]
+  (is (= :boom (outcome (d/dosync (store) (q/seen! r) (boom!))))))
+
+(deftest a-failed-transaction-is-not-consumed-by-reading-on
+  (with-open [r (q/reader (log-of (range 9)) :r)]
+    (let [entries (.iterator ^Iterable r)]
+      (is (= 0 (.next entries)))
+      (fail-after-seen! r)
+      (is (= 0 (.next entries)))
+      (fail-after-seen! r)
+      @(q/skip! r)
+      (is (= 1 (.next entries)))))
+  (with-open [r (q/reader (log-of (range 9)) :r manual)]
+    (is (= [0 1] (read! r 2)))
+    (fail-after-seen! r)
+    @(q/skip! r)
+    (is (= [0 2] (read! r 2)))))
+
+(deftest a-delayed-commit-does-not-undo-a-transaction
+  (doseq [commit! [identity q/seen!]
+          :let [log   (log-of (range 9))
+                send! node/request!
+                late  (promise)]]
     (with-open [r (q/reader log :r)]
       (with-redefs [node/request! (fn [rt kind operation & more]
                                     (let [submit #(apply send! rt kind operation more)]
                                       (if (and (= :seen operation) (deliver late submit)) (Answer.) (submit))))]
-        (is (= [0 1] (take 2 r)))
+        (is (= [0 1] [(first r) (do (commit! r) (first r))]))
         (d/dosync (store) (q/seen! r)))
       @((result late))
       (is (= 7 (:behind (:r (q/readers log))))))))
+
+(deftest pipelined-commits-succeed-even-if-the-reader-is-closed-meanwhile
+  (let [log     (log-of (range 50))
+        commits (with-open [r (q/reader log :r manual)]
+                  (into [] (comp (take 50) (map (fn [_] (q/seen! r)))) r))]
+    (is (every? true? (map result commits)))
+    (is (= 0 (:behind (:r (q/readers log)))))))
+
+(deftest an-interrupt-does-not-hide-a-gap
+  (let [log   (log-of (range 3))
+        send! node/request!]
+    (with-open [r (q/reader log :r)]
+      @(pages/remove! log (:next @(pages/page! log pages/start 1)))
+      (with-redefs [node/request! (fn [rt kind operation & more]
+                                    (if (= :seen operation)
+                                      (do (.interrupt (Thread/currentThread)) (Answer.))
+                                      (apply send! rt kind operation more)))]
+        (is (= [:queues/trimmed true] (result (future [(outcome (first r)) (Thread/interrupted)]))))))))
 
 (deftest an-undecodable-entry-stops-the-reader-until-it-is-skipped
   (let [log (log-of [0 (AtomicLong. 1) 2 3 4 5])]
@@ -204,13 +239,14 @@
             told    (promise)
             auto    (q/reader log :r)
             batches (q/reader log :batches (assoc manual :on-lost #(deliver told %)))]
-        (run! deref (mapv #(q/append! log %) (range 20)))
+        (d/dosync (qt/node cluster a) (run! #(q/append! log %) (range 20)))
         (is (= 0 (first auto) (first batches)))
         (qt/partition! cluster a)
         (with-open [r (q/reader (q/log (qt/node cluster b) :events) :r)]
           (is (= [0 1 2] (read! r 3))))
         (is (= [:r batches] (map result [reported told])))
         (is (= :queues/lost (read! batches 1) (outcome @(q/seen! auto))))
+        (is (= 0 (:count @(q/log (qt/node cluster a) :absent {:timeout-ms 2000}))) "logs still open")
         (testing "closing the store releases it, even without a quorum"
           (let [waiting (future (read! auto 1))]
             (is (= :standing-by (deref waiting 300 :standing-by)))

@@ -78,16 +78,39 @@
 
 ;; -------------------------------------------------------------------------------------------------------- opening
 
-(defn- adopt!
-  "Handles this process's first use of an existing log."
-  [{:keys [rt name timeout-ms] :as log} options]
-  (if options
-    ;; The engine does not know options that were stored at cluster version 1.
-    (when-let [writes (commands/refresh log false)]
-      (futures/on-complete! (entries/submit! rt :refresh [] writes timeout-ms)
-                            (fn [_ failure] (when failure (notes/remove! log :opened)))))
-    (logging/warn (str "The log " (pr-str name) " has no stored options because it dates from Quorate 0.3.0, so it"
-                       " is not trimmed. Open it with its options, or call configure! ({} selects the defaults)."))))
+(defn- refresh-once!
+  "Starts the engine's retention timer, which a log that was configured at cluster version 1 lacks."
+  [{:keys [rt timeout-ms] :as log}]
+  (when-let [writes (commands/refresh log false)]
+    (when (notes/add! log :refreshed)
+      (futures/on-complete! (futures/attempt #(entries/submit! rt :refresh [] writes timeout-ms))
+                            (fn [_ failure] (when failure (notes/remove! log :refreshed)))))))
+
+(defn- catch-up!
+  "Brings the local replica up to date, as it may not be after a restart. In an outage, it has to do as it is."
+  [{:keys [rt timeout-ms] :as log}]
+  (try
+    (catalog/exists? log)
+    (cluster-version/await-known! rt timeout-ms)
+    (catch clojure.lang.ExceptionInfo e
+      (when-not (#{:raft/command-timeout :raft/unavailable} (:error (ex-data e)))
+        (throw e)))))
+
+(defn- unconfigured?
+  "A future of whether the log exists without stored options."
+  [log]
+  (futures/then (reads/total! log) #(and (:declared %) (futures/then (catalog/options! log :local) nil?))))
+
+(defn- warn-of-retention!
+  "Says how a log that had no stored options is trimmed, unless `options` make that explicit."
+  [log options]
+  (when-not (:keep options)
+    (logging/warn (str "The log " (pr-str (:name log))
+                       (if options
+                         (str " dates from Quorate 0.3.0 and now has options without :keep, so entries that all"
+                              " readers have consumed will be removed. Set :keep to retain them.")
+                         (str " has no stored options because it dates from Quorate 0.3.0, so it is not trimmed. Open"
+                              " it with its options, or call configure! ({} selects the defaults)."))))))
 
 (defn log
   "See [[quorate.queues/log]]. `timeout-ms` applies to the log's commands."
@@ -98,17 +121,18 @@
                       :types         (:types rt)
                       :heft          (:heft opts)
                       :options-bytes (catalog/options-bytes opts))
-        known? (notes/has? log :opened)
-        ;; A linearizable read, so that the local replica is current even just after a restart.
-        found? (and (not known?) (catalog/exists? log))]
-    (when-not known?
-      (cluster-version/await-known! rt timeout-ms))
+        _      (when-not (notes/has? log :opened) (catch-up! log))
+        before (reads/options log)
+        bare?  (and (nil? before) @(unconfigured? log))]
     (codec/check-key (:types rt) log-name)
     (catalog/open!! log opts (commands/refresh log true))
     (usage/export! rt)
-    (let [options (reads/options log)]
-      (when (and (or found? options) (notes/add! log :opened) found?)
-        (adopt! log options))
+    (let [options (if (catalog/storable opts) (reads/options log) before)
+          first?  (and (or bare? options) (notes/add! log :opened))]
+      (when before
+        (refresh-once! log))
+      (when (and bare? (or first? options))
+        (warn-of-retention! log options))
       ;; Only `log-compat` needs the options.
       (->Log log-name (assoc log :known-options (atom options))))))
 
@@ -117,7 +141,13 @@
   ^Answer [{log :inside} changes]
   (let [changes (amounts/check-changes! `configure! #{} {:keep #{:ms :count :bytes}, :limit #{:count :bytes :heft}}
                                         changes)]
-    (futures/then (catalog/configure! log changes (commands/refresh log true)) #(reset! (:known-options log) %))))
+    (futures/then (unconfigured? log)
+                  (fn [bare?]
+                    (futures/then (catalog/configure! log changes (commands/refresh log true))
+                                  (fn [options]
+                                    (when (and bare? (seq options))
+                                      (warn-of-retention! log options))
+                                    (reset! (:known-options log) options)))))))
 
 ;; ------------------------------------------------------------------------------------------------------ appending
 
@@ -128,10 +158,14 @@
       (throw (errors/error :raft/invalid
                            (str "The :heft function must return a non-negative integer, not " (pr-str weight) "."))))))
 
-(defn- why-full [log]
-  (let [[slowest {:keys [behind]}] (last (sort-by (comp :behind val) (reader-states log)))]
-    (append/full "log" (:name log)
-                 (cond-> {:limit (:limit (reads/options log))} behind (assoc :slowest slowest, :behind behind)))))
+(defn- why-full [{:keys [name] :as log}]
+  (let [limit (:limit (reads/options log))]
+    (if-let [[slowest {:keys [behind]}] (last (sort-by (comp :behind val) (reader-states log)))]
+      (append/full "log" name {:limit limit, :slowest slowest, :behind behind})
+      (errors/error :queues/full
+                    (str "The log " (pr-str name) " is full, so nothing was written. It has no readers, so every"
+                         " retained entry counts towards its :limit. Add a reader, or set a :keep below the :limit.")
+                    {:name name, :limit limit}))))
 
 (defn- on-commit!
   "Calls `notify` whenever a reader commits. Rarer sources of room are left to the periodic retry."
@@ -146,8 +180,9 @@
                          (assoc (commands/append log (weight-of log x) (codec/encode (:types log) x))
                                 :while      (:while opts)
                                 :result     (fn [outcome] (usage/appended! log) (:revision outcome))
-                                :why-full   #(why-full log)
-                                :subscribe! #(on-commit! log %)))]
+                                ;; A refused append is undone, so it cannot start the retention timer itself.
+                                :why-full   (fn [] (refresh-once! log) (why-full log))
+                                :subscribe! (fn [notify] (refresh-once! log) (on-commit! log notify))))]
     (when-let [t (transaction/running-here)]
       (transaction/join! t (:rt log) {:done #(usage/appended! log)}))
     out))

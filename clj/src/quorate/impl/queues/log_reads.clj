@@ -80,7 +80,7 @@
 (defn options
   "The stored options, or nil."
   [log]
-  @(catalog/options! log :local))
+  @(catalog/options! (assoc log :timeout-ms read-timeout-ms) :local))
 
 (defn children!
   "A future of `[element value]` for each key that is one element longer than `prefix`. Values remain encoded."

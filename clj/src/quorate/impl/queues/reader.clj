@@ -23,8 +23,9 @@
 (set! *unchecked-math* :warn-on-boxed)
 
 ;; What the other namespaces call `reader`. `key` holds the position and was `created` at that revision. The atom
-;; `state` is :open, :closed or :deleted. The volatile `lease` has the latest lease, which may have ended.
-(defrecord-once Inside [rt log name key created auto-commit? on-lost state lease signal])
+;; `state` is :open, :closed or :deleted. The volatile `lease` has the latest lease, which may have ended, and
+;; `skipped` the numbers of skipped entries that no commit covers yet.
+(defrecord-once Inside [rt log name key created auto-commit? on-lost state lease skipped signal])
 
 (defn- reduce-entries [reader f init]
   (delivery/begin! reader)
@@ -97,7 +98,8 @@
   (let [k    (reads/reader-key log (codec/check-key (:types log) reader-name))
         self (volatile! nil)]
     (vreset! self (Reader. (->Inside (:rt log) log reader-name k (position/register! log k from) auto-commit?
-                                     (when on-lost #(on-lost @self)) (atom :open) (volatile! nil) (Semaphore. 0))))))
+                                     (when on-lost #(on-lost @self)) (atom :open) (volatile! nil) (volatile! #{})
+                                     (Semaphore. 0))))))
 
 (defn held?
   "See [[quorate.queues/held?]]."
@@ -142,7 +144,7 @@
   "See [[quorate.queues/skip!]]."
   ^Answer [^Reader handle]
   (let [reader (.-inside handle)
-        {:keys [current consumed skipped state] :as lease} @(:lease reader)
+        {:keys [current consumed state] :as lease} @(:lease reader)
         entry  (some-> current deref)]
     (cond
       (nil? entry)
@@ -157,7 +159,7 @@
       ;; A commit would also cover the unfinished batch before the entry.
       :else
       (let [omit! (fn []
-                    (vswap! skipped conj (position/number entry))
+                    (vswap! (:skipped reader) conj (position/number entry))
                     (vreset! current nil))]
         (if-let [t (transaction/running-here)]
           (transaction/join! t (:rt reader) {:done omit!})

@@ -2,6 +2,7 @@
   "Commits a reader's position, fenced by its lease. Commits are submitted under the lease's monitor, and never below
   one that may have succeeded."
   (:require [clojure.tools.logging :as logging]
+            [quorate.impl.codec :as codec]
             [quorate.impl.data.transaction :as transaction]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.futures :as futures]
@@ -41,50 +42,65 @@
   (when (and (= :held @(:state lease)) (not (ownership/closed? reader)))
     (schedule! reader lease)))
 
-(defn- on-outcome! [reader lease mark {:keys [succeeded? failed-guard current revision]}]
-  (cond
-    succeeded?         (do (vreset! (:revision lease) revision)
-                           (vreset! (:confirmed lease) (position/number mark)))
-    (= 2 failed-guard) (do (vreset! (:revision lease) (:mod-revision current))
-                           (retry! reader lease))
-    :else              (do (ownership/refused! reader lease failed-guard)
-                           (throw (ownership/lost-error reader))))
-  succeeded?)
+(defn- confirm! [lease number]
+  (locking lease
+    (vreset! (:confirmed lease) (max (long number) (long @(:confirmed lease))))))
 
-(defn- submit! ^Answer [{:keys [rt] :as reader} lease more-guards timeout-ms]
+(defn- submit!
+  "Commits the consumed entries if the position still has `revision`, and tries again if it has moved, but not far
+  enough. Concurrent commands can be reordered, so only a lease's last commit may pass nil and overwrite anything."
+  ^Answer [{:keys [rt key] :as reader} lease revision timeout-ms]
   (locking lease
     (let [mark   @(:consumed lease)
-          guards (into (ownership/guards reader lease) more-guards)]
-      (vreset! (:submitted lease) (vreset! (:proposed lease) (position/number mark)))
-      (futures/handle (futures/attempt #(entries/submit! rt :seen guards (writes reader mark) timeout-ms))
-                      (fn [outcome failure]
-                        (when failure
-                          (logging/debug failure "Failed to commit a reader's position.")
-                          (retry! reader lease)
-                          (throw failure))
-                        (on-outcome! reader lease mark outcome))))))
+          n      (position/number mark)
+          guards (cond-> (ownership/guards reader lease) revision (conj [:mod-revision key revision]))]
+      (vreset! (:submitted lease) n)
+      (futures/handle
+       (futures/attempt #(entries/submit! rt :seen guards (writes reader mark) timeout-ms))
+       (fn [{:keys [succeeded? failed-guard current] :as outcome} failure]
+         (cond
+           failure
+           (do (logging/debug failure "Failed to commit a reader's position.")
+               (retry! reader lease)
+               (throw failure))
+
+           (or succeeded? (and (= 2 failed-guard) (>= (position/number (codec/decode (:value current))) n)))
+           (do (vreset! (:revision lease) (:mod-revision current (:revision outcome)))
+               (confirm! lease n)
+               true)
+
+           (= 2 failed-guard)
+           (submit! reader lease (:mod-revision current) timeout-ms)
+
+           ;; Closing has committed these entries and released the lock.
+           (and (= :closed @(:state reader)) (>= (long @(:confirmed lease)) n))
+           true
+
+           :else
+           (do (ownership/refused! reader lease failed-guard)
+               (throw (ownership/lost-error reader)))))))))
 
 (defn commit!
   "Commits the consumed entries. Returns a CompletableFuture of true, which fails with ex-info `:queues/lost`."
   ^Answer [reader lease timeout-ms]
-  (submit! reader lease nil timeout-ms))
+  (submit! reader lease @(:revision lease) timeout-ms))
 
 (defn- consumed-beyond? [lease number]
   (and (= :held @(:state lease)) (> (position/number @(:consumed lease)) (long number)) (not (in-doubt? lease))))
 
 (defn- flush!
-  "Commits in the background. Concurrent commands can be reordered, so it must not overwrite a later commit."
+  "Commits in the background."
   [reader lease]
   (locking lease
     (when (consumed-beyond? lease @(:submitted lease))
-      (submit! reader lease [[:mod-revision (:key reader) @(:revision lease)]] background-timeout-ms))))
+      (commit! reader lease background-timeout-ms))))
 
 (defn finish!
   "Submits the lease's last commit, if one is needed."
   [reader lease]
   (locking lease
     (when (consumed-beyond? lease @(:confirmed lease))
-      (commit! reader lease background-timeout-ms))))
+      (submit! reader lease nil background-timeout-ms))))
 
 (defn schedule!
   "Arranges for a [[flush!]] within the auto-commit interval."
@@ -112,6 +128,6 @@
                            :writes (writes reader mark)
                            :done   (fn []
                                      (locking lease
-                                       (vreset! (:submitted lease) (vreset! (:confirmed lease) (position/number mark)))
+                                       (vreset! (:submitted lease) (confirm! lease (position/number mark)))
                                        (when (>= (position/number mark) (position/number @(:consumed lease)))
                                          (consume! lease mark))))}))

@@ -21,31 +21,36 @@
   [reader]
   (some-> @(:lease reader) :failed? (vreset! true)))
 
+(defn- resolve-doubt!
+  "Ends the lease, and returns true, after a failed transaction with `seen!`. Only the stored position can tell whether
+  that committed, and giving up the lock fences it off in case it is still on its way."
+  [reader lease]
+  (when (commits/in-doubt? lease)
+    (ownership/release! reader lease)
+    true))
+
 (defn handled!
   "Consumes the current entry if the reader commits automatically and handling it has not failed."
   [reader]
   (when-let [lease (and (:auto-commit? reader) @(:lease reader))]
-    (when-let [entry (and (not @(:failed? lease)) @(:current lease))]
-      (commits/consume! lease entry)
-      (commits/schedule! reader lease))))
+    (when-let [entry @(:current lease)]
+      (when-not (or (resolve-doubt! reader lease) @(:failed? lease))
+        (commits/consume! lease entry)
+        (commits/schedule! reader lease)))))
+
+(defn- check-outside []
+  (transaction/check-outside "Reading from a log"))
 
 (defn begin!
   "Prepares for a new traversal."
-  [reader]
-  (when-let [{:keys [cursor consumed current skipped] :as lease} @(:lease reader)]
-    (cond
-      ;; Only the stored position can tell whether the transaction committed. Giving up the lock first fences it off,
-      ;; in case it is still on its way.
-      (commits/in-doubt? lease)
-      (do (transaction/check-outside "Reading from a log")
-          (ownership/release! reader lease))
-
-      (not (:auto-commit? reader))
-      (let [n (position/number @consumed)]
-        (vreset! current nil)
-        (vreset! skipped (into #{} (filter #(> (long %) n)) @skipped))
-        (when-not (identical? @consumed (cursor/mark cursor))
-          (cursor/seek! cursor @consumed))))))
+  [{:keys [skipped] :as reader}]
+  (check-outside)
+  (when-let [{:keys [cursor consumed confirmed current] :as lease} @(:lease reader)]
+    (when-not (or (resolve-doubt! reader lease) (:auto-commit? reader))
+      (vreset! current nil)
+      (vreset! skipped (into #{} (filter #(> (long %) (long @confirmed))) @skipped))
+      (when-not (identical? @consumed (cursor/mark cursor))
+        (cursor/seek! cursor @consumed)))))
 
 (defn- report-gap!
   "Commits past a gap, so that it is reported only once, and throws `:queues/trimmed`. Returns if the lease has ended,
@@ -57,6 +62,8 @@
     (when-not (= :queues/lost (try
                                 (ownership/await! reader (commits/commit! reader lease (:timeout-ms log)))
                                 ;; After any other failure the commit is retried, so the gap must be reported now.
+                                (catch InterruptedException _
+                                  (.interrupt (Thread/currentThread)))
                                 (catch ExceptionInfo e
                                   (:error (ex-data e)))))
       (throw (errors/error :queues/trimmed
@@ -85,7 +92,6 @@
   ;; Whoever commits manually must discard the batch collected so far.
   (when (and lease (not (:auto-commit? reader)) (compare-and-set! (:state lease) :lost :released))
     (throw (ownership/lost-error reader)))
-  (transaction/check-outside "Reading from a log")
   (ownership/acquire! reader))
 
 (defn- redelivery [lease]
@@ -99,7 +105,7 @@
         (if-let [entry (cursor/peek-entry cursor)]
           (if-let [gap (cursor/gap-before cursor entry)]
             (report-gap! reader lease gap)
-            (if (contains? @(:skipped lease) (position/number entry))
+            (if (contains? @(:skipped reader) (position/number entry))
               (cursor/pass! cursor entry)
               entry))
           (do (await-page! reader lease) nil)))))
@@ -108,6 +114,7 @@
   "Blocks for the next entry without delivering it. Returns nil once the reader or its store is closed. Throws ex-info
   `:queues/trimmed` or `:queues/lost`."
   [reader]
+  (check-outside)
   (handled! reader)
   (try
     (loop []

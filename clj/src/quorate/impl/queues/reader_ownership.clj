@@ -30,14 +30,13 @@
 ;; `state` is an atom: :held, then :released or :lost. These are volatiles:
 ;;     current     the entry delivered last, until it is consumed
 ;;     failed?     whether handling `current` failed
-;;     skipped     the numbers of skipped entries beyond `consumed`
 ;;     consumed    the mark that should be committed
 ;;     submitted   the highest number whose commit is under way or done
-;;     proposed    the highest number that may have been committed, including by a transaction
+;;     proposed    the highest number that a transaction has tried to commit
 ;;     confirmed   a number that is known to be committed
 ;;     revision    the position's last known revision
 ;;     checked     when the session was last checked, in nanoseconds
-(defrecord-once Lease [grant watch state cursor current failed? skipped consumed submitted proposed confirmed revision
+(defrecord-once Lease [grant watch state cursor current failed? consumed submitted proposed confirmed revision
                        checked commit-scheduled])
 
 (defn describe
@@ -176,7 +175,7 @@
   (let [start (codec/decode value)
         n     (position/number start)]
     (->Lease grant (watch-deletion! reader) (atom :held) (cursor/cursor log start mod-revision) (volatile! nil)
-             (volatile! false) (volatile! #{}) (volatile! start) (volatile! n) (volatile! n) (volatile! n)
+             (volatile! false) (volatile! start) (volatile! n) (volatile! n) (volatile! n)
              (volatile! mod-revision) (volatile! (- (System/nanoTime) recheck-ns)) (AtomicBoolean.))))
 
 (defn acquire!

@@ -94,7 +94,8 @@
             outcome  @(entries/submit! rt :reader
                                        ;; Fails if the log was trimmed, or deleted, since it was read.
                                        (cond-> [[:absent k]]
-                                         (and oldest (not= :now from)) (conj [:exists (:key oldest)]))
+                                         (and oldest (not (and (= :now from) (:keep (reads/options log)))))
+                                         (conj [:exists (:key oldest)]))
                                        (commands/add-reader log k position)
                                        timeout-ms)]
         (cond
