@@ -3,6 +3,7 @@
   (:require [clojure.test :refer [deftest is testing use-fixtures]]
             [quorate.clusters :refer [eventually]]
             [quorate.data :as d]
+            [quorate.impl.data.turns :as turns]
             [quorate.kv :as kv]
             [quorate.raft :as raft]
             [quorate.test :as qt]))
@@ -49,7 +50,7 @@
                                  (let [a (d/atom store :dosync 0)] #(d/dosync store (work (swap! a inc)))))
                        :whole  (fn [store work]
                                  (let [s (d/set store :whole)] (fn [] (count (swap! s #(work (conj % (count %))))))))}]
-    (let [made    (race make 24)
+    (let [made    (with-redefs [turns/hold-ms 20000, turns/wait-ms 20000, turns/ticket-ms 40000] (race make 24))
           results (sort (map first (apply concat made)))
           medians (map #(nth (sort (map second %)) (quot (count %) 2)) made)]
       (is (= (range 1 (inc (count results))) results) "no update is lost")

@@ -23,15 +23,15 @@
 
 (def ^:private ^:const bytes-max "Maximum size of a batch. A single update may exceed it." (* 1024 1024))
 
-(def ^:private ^:const gate-ms "How long an update waits for a gate before it assumes that the holder hangs." 2000)
+(def ^:private ^:const gate-ms "The minimum wait for a gate before an update assumes that its holder hangs." 2000)
 
 ;; Updates sent as one command: their callers' futures, their combined reads and writes by entry, and their longest
 ;; timeout. `settled` completes after the command does.
 (deftype-once Batch [answers reads writes ^long size ^long timeout-ms ^Answer settled])
 
 ;; `in-flight` has been sent and `waiting` is next; either may be nil. `cells` is the result of applying both to the
-;; cached state `base`. While `gate` is set, new updates wait for it to complete.
-(deftype-once Pipeline [^Batch in-flight ^Batch waiting base cells ^Answer gate])
+;; cached state `base`. While `gate` is set, new updates wait until it is `:opened`.
+(deftype-once Pipeline [^Batch in-flight ^Batch waiting base cells gate])
 
 (def ^:private idle (Pipeline. nil nil nil nil nil))
 
@@ -75,10 +75,10 @@
 
 (defn- pass-gate!
   "Waits for `gate` or the deadline. Removing an overdue gate is safe, as its holder's commit is guarded. Returns nil."
-  [source ^Answer gate deadline-ns]
-  (if (< (left-ms deadline-ns) gate-ms)
-    (await! gate deadline-ns)
-    (when-not (deref gate gate-ms nil)
+  [source {:keys [opened patience-ms] :as gate} deadline-ns]
+  (if (< (left-ms deadline-ns) (long patience-ms))
+    (await! opened deadline-ns)
+    (when-not (deref opened patience-ms nil)
       (release-gate! source gate))))
 
 (defn- writes-of [^Batch batch]
@@ -297,13 +297,13 @@
         (recur (inc waited))))))
 
 (defn exclusively
-  "Calls `f` while no other local thread can update `sources`, for at most [[gate-ms]]. To avoid deadlock, all callers
-  must pass them in the same order."
-  [sources deadline-ns f]
-  (let [gate (Answer.)]
+  "Calls `f` while no other local thread can update `sources`, unless it takes far longer than `expected-ms`. To avoid
+  deadlock, all callers must pass them in the same order."
+  [sources expected-ms deadline-ns f]
+  (let [gate {:opened (Answer.), :patience-ms (max gate-ms (* 4 (long expected-ms)))}]
     (try
       (run! #(acquire-gate! % gate deadline-ns) sources)
       (f)
       (finally
         (run! #(release-gate! % gate) sources)
-        (.complete gate true)))))
+        (.complete ^Answer (:opened gate) true)))))

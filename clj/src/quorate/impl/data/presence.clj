@@ -29,7 +29,12 @@
 (defn- reconcile!
   "Tries [[write!]] once, and keeps trying in the background while the cluster is unreachable."
   [rt registered]
-  (let [retry! (fn [] (background/later! rt retry-ms #(report/reported [rt :members] (reconcile! rt registered))))]
+  (let [retries (cache/part (cache/of rt) ::retries (fn [_] (atom 0)))
+        n       (swap! retries inc)
+        ;; Only the newest call is retried, so that retries do not pile up during an outage.
+        retry!  (fn []
+                  (background/later! rt retry-ms #(when (= n @retries)
+                                                    (report/reported [rt :members] (reconcile! rt registered)))))]
     (when-not (node/closed? rt)
       (try
         (write! rt registered)

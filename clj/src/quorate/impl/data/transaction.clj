@@ -131,7 +131,8 @@
   and `:writes`; `:refused`, which receives what a failed guard found and either throws or returns to request a retry;
   and optionally `:done`, called with no arguments after commit. If one of its writes exceeds a limit, `:refused`
   receives the total. Participants keep their order, except that those with `:first?` precede the others. An optional
-  `:finally` is called with no arguments when the attempt is over, however it ends."
+  `:finally` is called with no arguments when the attempt is over, however it ends, and before that, `:failed` with
+  the exception if there is one."
   [^Transaction t rt part]
   (check-store t rt)
   (.add ^ArrayList (.-participants t) part)
@@ -254,6 +255,9 @@
                       (when-not @stale (throw e)))
                     (finally (.remove ^ThreadLocal running)))]
         [(if @stale :conflict (commit! t opts)) value (.keySet ^HashMap (.-drafts t))])
+      (catch Exception e
+        (run! (fn [f] (f e)) (keep :failed (participants t)))
+        (throw e))
       (finally
         (run! (fn [f] (f)) (keep :finally (participants t)))))))
 
@@ -280,10 +284,12 @@
           contender   (turns/contender cache deadline-ns)
           attempt     #(attempt! cache body
                                  {:contender contender, :confirmed? confirmed?, :grant grant, :timeout-ms timeout-ms})]
-      (loop [attempts 1, used nil]
-        (let [[result value used] (turns/in-turn contender #(pipeline/exclusively used deadline-ns attempt))]
+      (loop [attempts 1, used nil, took-ms 0]
+        (let [start   (System/nanoTime)
+              [result value used] (turns/in-turn contender #(pipeline/exclusively used took-ms deadline-ns attempt))
+              took-ms (quot (- (System/nanoTime) start) 1000000)]
           (cond
             (= :done result)                   value
-            (not (pipeline/past? deadline-ns)) (recur (inc attempts) (sort-by cache/number used))
-            (= :again result)                  (recur attempts nil)
+            (not (pipeline/past? deadline-ns)) (recur (inc attempts) (sort-by cache/number used) took-ms)
+            (= :again result)                  (recur attempts nil took-ms)
             :else                              (throw (change/contended attempts))))))))

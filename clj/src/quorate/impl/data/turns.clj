@@ -29,9 +29,9 @@
 (def ^:private ^:const rounds "Updates per turn for each thread that waited. They amortize the handover." 8)
 (def ^:private ^:const admit-ns "How long a turn admits new updates." 200000000)
 (def ^:private ^:const linger-ms "How long an idle turn waits for the next update." 2)
-(def ^:private ^:const hold-ms "The longest turn, even if an update function hangs." 500)
-(def ^:private ^:const wait-ms "The longest wait for a turn." 1000)
-(def ^:private ^:const ticket-ms "The TTL that removes a dead server's ticket." 2000)
+(def ^:private hold-ms "The longest turn, even if an update function hangs." 500)
+(def ^:private wait-ms "The longest wait for a turn." 1000)
+(def ^:private ticket-ms "The TTL that removes a dead server's ticket." 2000)
 
 ;; ------------------------------------------------------------------------------------------------------- tickets
 
@@ -199,7 +199,7 @@
   (let [turns    (.-turns c)
         state    (.-state c)
         now      (System/nanoTime)
-        until-ns (+ now (min (* 1000000 wait-ms) (quot (- (.-deadline-ns c) now) 2)))
+        until-ns (+ now (min (* 1000000 (long wait-ms)) (quot (- (.-deadline-ns c) now) 2)))
         await!   #(deref % (quot (- until-ns (System/nanoTime)) 1000000) nil)]
     (run! (comp await! :gone) (:behind @state))
     (doseq [id (:wanted @state)]
