@@ -5,6 +5,7 @@
             [quorate.data :as d]
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.data.change :as change]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.queue-compat :as compat]
             [quorate.kv :as kv]
@@ -185,6 +186,28 @@
      (q/delete!! queue)
      (is (= [:foreign] (map :job (listed dead))))
      (is (= [1 [:foreign] []] [(q/retry-dead!! other) (listed other) (listed dead)])))))
+
+(deftest purging-spares-a-letter-that-is-taken-meanwhile
+  (let [queue (doto (fresh) (kill! :a nil) (kill! :b nil))
+        dead  (q/dead-letters queue)
+        taken (delay (next-job dead))
+        send! change/send!]
+    (with-redefs [change/send! (fn [rt operation & more]
+                                 (when (= :purge operation) @taken)
+                                 (apply send! rt operation more))]
+      (is (= 1 (q/purge-dead!! queue))))
+    (is (true? (q/done!! @taken)))))
+
+(deftest a-put-is-submitted-before-it-returns
+  (both-versions
+   (let [queue   (fresh {:limit {:count 99}})
+         send!   change/send!
+         threads (atom #{})]
+     (with-redefs [change/send! (fn [rt operation & more]
+                                  (when (= :append operation) (swap! threads conj (Thread/currentThread)))
+                                  (apply send! rt operation more))]
+       (dotimes [n 10] (q/put!! queue n)))
+     (is (= #{(Thread/currentThread)} @threads)))))
 
 (deftest an-undecodable-job-is-dead-lettered-and-can-be-retried
   (both-versions

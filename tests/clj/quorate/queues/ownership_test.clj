@@ -7,8 +7,10 @@
             [quorate.impl.locks.lease :as lease]
             [quorate.impl.queues.futures :as futures]
             [quorate.kv :as kv]
+            [quorate.locks :as l]
             [quorate.queues :as q]
             [quorate.queues.support :as support :refer [awaited error-of errors-of fresh listed next-job store]]
+            [quorate.raft :as raft]
             [quorate.test :as qt]))
 
 (set! *warn-on-reflection* true)
@@ -112,6 +114,38 @@
     (q/cancel!! queue :k)
     (is (eventually 60 #(not (q/held? job))))))
 
+(deftest a-failed-fenced-write-does-not-turn-into-an-acknowledgement
+  (let [queue (doto (fresh {:attempts 1}) (q/put!! :job))
+        grant (l/acquire!! (store) (:name queue))]
+    @(l/release! grant)
+    (with-open [_ (q/work! queue #(error-of (q/done!! % {:while grant})))]
+      (is (eventually 60 #(empty? (listed queue)))))
+    (is (= 1 (:dead @queue)))))
+
+(deftest handlers-can-close-their-own-workers
+  (let [workers (promise)
+        running (java.util.concurrent.Phaser. 2)
+        closed  [(promise) (promise)]]
+    (deliver workers (q/work! (doto (fresh) (q/put!! 0) (q/put!! 1))
+                              (fn [job]
+                                (with-open [^java.io.Closeable _ @workers]
+                                  (.arriveAndAwaitAdvance running))
+                                (deliver (closed @job) true))
+                              {:threads 2, :grace-ms 0}))
+    (is (= [true true] (map awaited closed)))
+    (.close ^java.io.Closeable @workers)))
+
+(deftest a-rejected-take-needs-no-recovery
+  (let [queue    (doto (fresh) (q/put!! :job))
+        send!    change/send!
+        commands (atom [])]
+    (with-redefs [change/send! (fn [rt operation & more]
+                                 (if (= [:take] (swap! commands conj operation))
+                                   (throw (ex-info "" {:error :raft/overloaded}))
+                                   (apply send! rt operation more)))]
+      (q/done!! (next-job queue)))
+    (is (= [:take :take :done] @commands))))
+
 (deftest closing-workers-refunds-the-attempt
   (let [queue (doto (fresh {:attempts 1}) (q/put!! :long))]
     (dotimes [_ 2]
@@ -149,7 +183,7 @@
     (is (= [[:poison 2]] (map (juxt :job :attempts) (listed (q/dead-letters (queue))))))))
 
 (deftest an-outage-does-not-fail-a-job-that-succeeded
-  (with-open [cluster (qt/cluster 3 (assoc support/config :session-ms 600000))]
+  (with-open [cluster (qt/cluster 3 support/config)]
     (let [store  (qt/node cluster "a")
           queue  (q/queue store (random-uuid) {:attempts 1})
           hasty  (q/queue store (:name queue) {:timeout-ms 100})
@@ -163,13 +197,19 @@
                                  (case @job
                                    :returns nil
                                    :acks    (q/done!! job)
-                                   :commits (d/dosync [store {:timeout-ms 500}] (q/done! job)))))
+                                   :commits (with-open [^java.io.Closeable job job]
+                                              (d/dosync [store {:timeout-ms 500}] (q/done! job))))))
                              {:threads 3})]
         (is (eventually 60 #(= 3 (count @runs))))
         (qt/partition! cluster "a" "b" "c")
         (is (eventually 60 #(error-of (kv/get!! store :k {:timeout-ms 1000}))))
         (deliver outage true)
         (is (eventually 60 #(= 2 (count (errors-of queue)))))
+        (testing "and only the first reopening waits for the cluster"
+          (is (eventually 60 #(nil? (:leader (raft/status store)))))
+          (q/queue store (:name queue) {:attempts 1, :timeout-ms 2000})
+          (is (= (:name queue) (:name (awaited (future (q/queue store (:name queue)
+                                                                {:attempts 1, :timeout-ms 600000})))))))
         (qt/heal! cluster)
         (is (eventually 60 #(empty? (listed queue)))))
       (is (= {:returns 1, :acks 1} (dissoc (frequencies @runs) :commits)))

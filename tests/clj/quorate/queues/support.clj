@@ -16,6 +16,7 @@
 (def config
   {:log-level               :error
    :default-command-timeout wait-ms
+   :session-ms              600000
    :error-fn                #(swap! reports conj %)
    :writers                 {Unreadable (fn [_] ['test/unreadable 1])}
    :readers                 {'test/unreadable (fn [_] (if @readable? (Unreadable.) (throw (Exception. "obsolete"))))}})

@@ -8,6 +8,7 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.node :as node]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.futures :as futures])
   (:import (java.nio ByteBuffer)
@@ -16,6 +17,8 @@
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
+
+(def ^:private ^:const local-timeout-ms "Timeout for reads from the local replica." 10000)
 
 (def ^:private roots {:queue :quorate.queues/queue, :log :quorate.queues/log})
 
@@ -114,22 +117,31 @@
     (futures/then (entries/get! rt :local options-key timeout-ms) #(futures/iterate! step %))))
 
 (defn- stored? [target consistency changes]
-  (let [before (some->> @(options! target consistency) (merged nil))]
+  (let [target (cond-> target (= :local consistency) (assoc :timeout-ms local-timeout-ms))
+        before (some->> @(options! target consistency) (merged nil))]
     (= before (merged before changes))))
 
+(defn- confirmed?
+  "True if `changes` are stored. Programs may reopen a queue or log for every use, so once an open has run into an
+  outage, the local replica is trusted until there is a leader again."
+  [{{:keys [queues] :as rt} :rt, :as target} changes]
+  (or (and (::outage? (meta queues)) (nil? (:leader (node/status rt))) (stored? target :local changes))
+      (try
+        (let [found? (stored? target :linearizable changes)]
+          (alter-meta! queues dissoc ::outage?)
+          found?)
+        (catch clojure.lang.ExceptionInfo e
+          (when-not (and (entries/outage? e) (stored? target :local changes))
+            (throw e))
+          (alter-meta! queues assoc ::outage? true)
+          (log/warn "The cluster did not confirm the options of" (pr-str (:name target)) "-" (ex-message e))
+          true))))
+
 (defn open!!
-  "Stores the `opts` that a handle was opened with, unless they are stored already. Blocks. During an outage it trusts
-  the local replica, because programs may reopen a queue or log for every use."
+  "Stores the `opts` that a handle was opened with, unless they are stored already. Blocks."
   [target opts writes]
   (when-let [changes (storable opts)]
-    (when-not (try
-                (stored? target :linearizable changes)
-                (catch clojure.lang.ExceptionInfo e
-                  (when-not (and (#{:raft/unavailable :raft/command-timeout} (:error (ex-data e)))
-                                 (stored? target :local changes))
-                    (throw e))
-                  (log/warn "The cluster did not confirm the options of" (pr-str (:name target)) "-" (ex-message e))
-                  true))
+    (when-not (confirmed? target changes)
       @(configure! target changes writes))))
 
 ;; ---------------------------------------------------------------------------------------------------- existence

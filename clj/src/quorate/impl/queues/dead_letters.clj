@@ -97,8 +97,14 @@
 
 (defn- cancel-each! [{:keys [rt timeout-ms] :as dead} n letters]
   (if (seq letters)
-    (futures/then (entries/submit! rt :purge [] (mapv #(ops/cancel dead nil (:place %)) letters) timeout-ms)
-                  #(+ (long n) (count (filter (comp pos-int? :value) (:results %)))))
+    (futures/then (entries/submit! rt :purge
+                                   (mapv (fn [{:keys [key mod-revision]}] [:mod-revision key mod-revision]) letters)
+                                   (mapv #(ops/cancel dead nil (:place %)) letters)
+                                   timeout-ms)
+                  (fn [{:keys [succeeded? failed-guard]}]
+                    (if succeeded?
+                      (+ (long n) (count letters))
+                      (cancel-each! dead n (into [] (keep-indexed #(when (not= failed-guard %1) %2)) letters)))))
     n))
 
 (defn purge!

@@ -143,6 +143,15 @@
     (fail-all! dispatcher failure)
     (log/debug failure "Taking jobs failed; trying again.")))
 
+(defn- end-failed-poll! [{:keys [queue state] :as dispatcher} asked failure]
+  (let [unknown? (not (#{:raft/invalid :raft/too-large :raft/overloaded :raft/shutdown} (:error (ex-data failure))))]
+    (try
+      (when (and unknown? (not (:unknown? @state)) (compat/needed? queue))
+        (log/warn "A take from the queue" (pr-str (:name queue)) "failed. Any jobs it claimed stay held until all"
+                  "servers run 0.4.0 or this one restarts:" (ex-message failure)))
+      (finally
+        (end-command! dispatcher asked (when unknown? {:unknown? true}))))))
+
 (defn- polled! [dispatcher [asked number] {[{:keys [entries again?]}] :results}]
   (end-command! dispatcher asked (when again? {:retry? true}))
   (when (or (= asked (count entries))
@@ -166,7 +175,7 @@
           (futures/on-complete! (fn [outcome failure]
                                   (try
                                     (when failure
-                                      (end-command! dispatcher asked {:unknown? true})
+                                      (end-failed-poll! dispatcher asked failure)
                                       (throw failure))
                                     (polled! dispatcher poll outcome)
                                     (catch Throwable t

@@ -87,6 +87,12 @@
      (futures/then (submit! rt operation (into [(fence-guard grant)] guards) writes timeout-ms) fence/outcome)
      (submit! rt operation guards writes timeout-ms))))
 
+(defn outage?
+  "True if `failure` means that the cluster could not be reached."
+  [failure]
+  (let [{:keys [error required-version]} (ex-data failure)]
+    (and (contains? #{:raft/command-timeout :raft/unavailable} error) (nil? required-version))))
+
 (defn join!
   "Like [[transaction/join!]], but fences the transaction by `grant` unless it is nil."
   [t rt grant part]

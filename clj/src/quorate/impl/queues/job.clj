@@ -34,6 +34,8 @@
 ;;     :intent     an action whose command failed, and may or may not have been applied
 ;;     :dropped?   the holder has moved on, so a failure of the command in flight must not leave the job held
 ;;     :enlisted   :now while a transaction is settling the job, and :earlier afterwards
+;;     :outage?    the cluster failed that transaction, so the attempt does not count
+;;     :refused?   a fenced or rejected action failed, so the job must not be acknowledged by default
 ;;     :aborted?   its worker is closing
 ;;     :timer      the visibility timeout
 ;;     :on-lost    a worker's callback, `(fn [job error])`
@@ -118,13 +120,20 @@
                                   (.completeExceptionally out (not-held job)))))))
   out)
 
+(defn- final-action [{:keys [intent aborted? outage? refused?]} action]
+  (cond
+    intent                         intent
+    (or aborted? outage?)          release
+    (and refused? (= done action)) closed
+    :else                          action))
+
 (defn finish!
   "Settles `job` for a holder that has moved on, however long that takes. An action that the holder already asked for
   takes precedence. Returns a future, which fails with ex-info `:queues/lost`, or nil if there is nothing to do."
   ^Answer [job action]
   (swap! (state job) assoc :dropped? true)
-  (when-let [{:keys [intent aborted? enlisted]} (begin! job)]
-    (persist! job (or intent (if aborted? release action)) (or intent enlisted) (Answer.))))
+  (when-let [{:keys [intent enlisted] :as before} (begin! job)]
+    (persist! job (final-action before action) (or intent enlisted) (Answer.))))
 
 (defn- settle-failed! [job {:keys [kind] :as action} grant failure]
   ;; A fenced action must not be repeated without its lock, and a rejected one would only be rejected again.
@@ -132,7 +141,8 @@
         intent    (cond
                     (= :lease kind)            release
                     (not (or grant rejected?)) action)]
-    (when (or (:dropped? (swap! (state job) assoc :phase :held, :intent intent)) (= release intent))
+    (when (or (:dropped? (swap! (state job) assoc :phase :held, :intent intent, :refused? (nil? intent)))
+              (= release intent))
       (finish! job closed))))
 
 (defn- enlist! [t job action grant]
@@ -149,6 +159,7 @@
                                (end! job :lost)
                                (throw (not-held job)))
                     :done    #(end! job :ended)
+                    :failed  #(swap! (state job) assoc :outage? (entries/outage? %))
                     :finally #(swap! (state job) assoc :enlisted :earlier)})
     (swap! (state job) assoc :enlisted :now)
     nil))
@@ -181,11 +192,6 @@
   [job]
   (and (= :held (:phase @(state job))) (session-alive? job)))
 
-(defn enlisted?
-  "True if a transaction has tried to settle `job`."
-  [job]
-  (some? (:enlisted @(state job))))
-
 (defn abort!
   "Makes [[finish!]] refund the attempt, however the holder ends."
   [job]
@@ -195,10 +201,10 @@
   "Takes `job` from its holder, which is told before the job can be redelivered."
   [job action error]
   (swap! (state job) assoc :dropped? true)
-  (when-let [{:keys [on-lost intent aborted?]} (begin! job)]
+  (when-let [{:keys [on-lost] :as before} (begin! job)]
     (when on-lost
       (on-lost job error))
-    (persist! job (or intent (if aborted? release action)) true (Answer.))))
+    (persist! job (final-action before action) true (Answer.))))
 
 (defn check-session!
   "Returns false, and stops the worker on `job`, if the cluster may have given it to another. Other holders keep the

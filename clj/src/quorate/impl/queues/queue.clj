@@ -39,10 +39,13 @@
   (let [queue (layout/target rt queue-name timeout-ms opts)]
     (cluster-version/await-known! rt timeout-ms)
     (catalog/open!! queue opts nil)
-    (handle queue)))
+    (handle (cond-> queue (compat/needed? queue) (assoc :known-options (atom (inspection/local-options queue)))))))
 
 (defn configure! ^Answer [queue changes]
-  (futures/then (catalog/configure! queue changes nil) #(layout/with-defaults queue %)))
+  (futures/then (catalog/configure! queue changes nil)
+                (fn [stored]
+                  (some-> (:known-options queue) (reset! stored))
+                  (layout/with-defaults queue stored))))
 
 ;; ---------------------------------------------------------------------------------------------------- enqueuing
 

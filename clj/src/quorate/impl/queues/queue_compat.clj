@@ -37,8 +37,18 @@
 (defn- saturating-add ^long [^long a ^long b]
   (+ a (min b (- Long/MAX_VALUE a))))
 
+(defn- known-options!
+  "A future of the options as the handle last saw them, which are refreshed in the background. Waiting for a read
+  instead would let later commands overtake a put."
+  [{:keys [known-options] :as queue}]
+  (let [fresh (layout/options! queue :local)]
+    (if (and known-options (not (transaction/running-here)))
+      (do (futures/then fresh #(reset! known-options %))
+          (futures/completed @known-options))
+      fresh)))
+
 (defn- limit-guards [{:keys [prefix] :as queue} freed]
-  (futures/then (layout/options! queue :local)
+  (futures/then (known-options! queue)
                 #(for [[measure most] (:limit %)]
                    [:at-most prefix measure (saturating-add (dec (long most)) (freed measure))])))
 

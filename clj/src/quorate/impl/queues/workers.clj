@@ -42,12 +42,6 @@
     (some-> (:job (swap! state assoc :aborted? true)) job/abort!)
     (.interrupt thread)))
 
-(defn- outage?
-  "True if the cluster, rather than the handler, failed the transaction that was to settle `job`."
-  [job failure]
-  (let [{:keys [error operation]} (ex-data failure)]
-    (and (job/enlisted? job) (= :dosync operation) (#{:raft/command-timeout :raft/unavailable} error))))
-
 (defn- check-not-hogging
   "Fails an attempt if earlier ones, having ignored their timeout's interrupt, still block half of the threads."
   [{:keys [states]} {:keys [attempt inside]}]
@@ -71,9 +65,7 @@
       (nil? failure)                           job/done
       (instance? InterruptedException failure) job/closed
       :else                                    (do (report! worker job failure)
-                                                   (if (outage? job failure)
-                                                     job/release
-                                                     (job/retry job nil failure))))))
+                                                   (job/retry job nil failure)))))
 
 (defn- process! [{:keys [state] :as worker} job]
   (let [{:keys [stopping?]} (locking state (swap! state assoc :job job, :lost nil))
@@ -116,7 +108,9 @@
     (run! stop! (vals by-thread))
     (let [running (background/await-threads! (keys by-thread) grace-ms)]
       (run! #(abort! (by-thread %) %) running)
-      (run! interrupts/join! running))))
+      ;; Handlers that close their own workers would wait for each other.
+      (when-not (contains? by-thread (Thread/currentThread))
+        (run! interrupts/join! running)))))
 
 (defn start!
   "See [[quorate.queues/work!]]."
