@@ -186,14 +186,22 @@
     (prefix-bytes [_ prefix] (kv-op/prefix-bytes coder prefix))
     (value-bytes [_ v] (kv-op/value-bytes coder v))))
 
+(defn- detached
+  "The valid key or prefix `k`, sharing no array or Java list with the caller."
+  [k]
+  (cond
+    (bytes? k)         (aclone ^bytes k)
+    (instance? List k) (mapv detached k)
+    :else              k))
+
 (defn- transact! ^Answer [store coder operation txn {grant :while :as opts}]
   (let [rt      (runtime store)
         command (if grant
                   (let [fenced (fence/guarded txn grant)]
                     (kv-op/command coder fenced (fencing-coder coder (second (first (:if fenced))))))
                   (kv-op/command coder txn))
-        ;; Copied, because a Java caller may reuse its lists before the outcome arrives.
-        copy    (fn [operations] (when operations (mapv vec operations)))
+        ;; Copied, because the caller may reuse its lists and arrays before the outcome arrives.
+        copy    (fn [operations] (when operations (mapv #(update (vec %) 1 detached) operations)))
         txn     {:if (copy (:if txn)), :then (copy (:then txn)), :else (copy (:else txn))}
         check   #(check-write rt coder %)]
     (run! check (:then txn))

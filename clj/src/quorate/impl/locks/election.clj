@@ -1,7 +1,6 @@
 (ns quorate.impl.locks.election
   "Leader election on top of locks."
   (:require [clojure.tools.logging :as log]
-            [quorate.impl.codec.errors :as errors]
             [quorate.impl.locks.entries :as entries]
             [quorate.impl.locks.grant :as grant]
             [quorate.impl.locks.tracker :as tracker]
@@ -146,13 +145,17 @@
       (log/warn "The holder of" (pr-str lock-name) "may be out of date until this server has caught up:"
                 (ex-message e)))))
 
-(defn- await-load! [rt tracker ^Answer loaded]
+(defn- await-load!
+  "Returns the value of `loaded`. If the locks cannot be read in time, as during a snapshot's installation, the ref
+  starts without a holder."
+  [rt tracker lock-name ^Answer loaded on-head]
   (let [check #(when (node/closed? rt) (.completeExceptionally loaded (tracker/closed-error)))]
     (tracker/poll! tracker loaded check)
     (check)
     (or (deref loaded (node/timeout-of rt nil) nil)
-        (throw (errors/error :raft/unavailable
-                             "This server could not read its locks in time. Check its status, and try again.")))))
+        (do (log/warn "The holder of" (pr-str lock-name) "reads as nil until this server has loaded its locks.")
+            (tracker/change! tracker (fn [_] (when-not (.isDone loaded) (on-head nil))))
+            @loaded))))
 
 (defn leader
   "See [[quorate.locks/leader]]."
@@ -174,7 +177,7 @@
                          (publish! leader)))))]
     (try
       (tracker/change! tracker #(wait-queue/watch! % lock-id ref on-head))
-      (compare-and-set! inner ::unknown @(await-load! rt tracker loaded))
+      (compare-and-set! inner ::unknown @(await-load! rt tracker lock-name loaded on-head))
       ref
       (catch Throwable t
         (.close ref)

@@ -15,8 +15,10 @@
 
 (def ^:private ^:const grace-ns "How long a leader gets to raise the version." 5000000000)
 
+(def ^:private ^:const fresh-ns "How long [[at-least?]] trusts that a member is still behind." 100000000)
+
 (defn- observe!
-  "Refreshes and returns the runtime's `:cluster-version`. `:since` is when the rest of it last changed."
+  "Refreshes and returns the runtime's `:cluster-version`. It was `:observed` now, and has been the same `:since`."
   [{:keys [cluster-version] :as rt}]
   (let [{:keys [level level-behind leader] :or {level 0}} (node/status rt)
         now (System/nanoTime)]
@@ -26,29 +28,38 @@
                               :version (max (long level) (long (:version old)))
                               :behind  level-behind
                               :leader? (some? leader))]
-               (cond-> new (not= old new) (assoc :since now)))))))
+               (cond-> (assoc new :observed now) (not= old new) (assoc :since now)))))))
 
 (defn- reached? [state version]
   (<= (long version) (long (:version state))))
 
 (defn- held-back?
   "True if the version is not about to rise. The members of a new cluster, at version 0, count as behind until they
-  first answer."
+  first answer. At version 0 with nobody behind, this node is merely catching up, however long that takes."
   [{:keys [version behind leader? since]}]
   (and leader?
-       (or (and (seq behind) (pos? (long version)))
-           (< grace-ns (- (System/nanoTime) (long since))))))
+       (let [overdue? (< grace-ns (- (System/nanoTime) (long since)))]
+         (if (pos? (long version))
+           (or (seq behind) overdue?)
+           (and (seq behind) overdue?)))))
+
+(defn- reached-now? [rt version]
+  (or (reached? @(:cluster-version rt) version) (reached? (observe! rt) version)))
 
 (defn at-least?
-  "True if the cluster is known to have reached `version`. Never blocks."
+  "True if the cluster is known to have reached `version`. Never blocks, and is cheap enough for every command."
   [rt version]
-  (or (reached? @(:cluster-version rt) version) (reached? (observe! rt) version)))
+  (let [state @(:cluster-version rt)]
+    (cond
+      (reached? state version) true
+      (and (held-back? state) (< (- (System/nanoTime) (long (:observed state))) fresh-ns)) false
+      :else (reached-now? rt version))))
 
 (defn require!
   "Throws ex-info `:raft/unavailable`, in a sentence that begins with `what`, if members keep the cluster below
   `version`. Never blocks: while the version is still unknown it returns, and the engine holds the command back."
   [rt version what]
-  (when-not (at-least? rt version)
+  (when-not (reached-now? rt version)
     (let [{:keys [behind] :as state} @(:cluster-version rt)]
       (when (and (held-back? state) (not (reached? state version)))
         (throw (errors/error :raft/unavailable
@@ -65,7 +76,7 @@
   (let [start (System/nanoTime)]
     (loop []
       (cond
-        (at-least? rt latest)
+        (reached-now? rt latest)
         true
 
         (or (held-back? @(:cluster-version rt))

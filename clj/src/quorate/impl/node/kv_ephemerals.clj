@@ -116,8 +116,10 @@
                 (track! rt (kv-op/key-bytes coder k) revision)
 
                 (seq @kv-ephemerals)
-                (let [stored-key (kv-op/key-bytes coder k)]
-                  (untrack! rt stored-key (constantly [(split-keys/hex stored-key)])))))
+                (let [stored-key (kv-op/key-bytes coder k)
+                      hex        (split-keys/hex stored-key)]
+                  (when (some #(contains? (:listed %) hex) (vals @kv-ephemerals))
+                    (untrack! rt stored-key (constantly [hex]))))))
             (inc (long i)))
           0 writes)
   nil)
