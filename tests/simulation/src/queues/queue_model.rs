@@ -61,8 +61,6 @@ struct Recurring {
     every_ms: u64,
     value: Bytes,
     next: u64,
-    /// When to try to enqueue `next`.
-    wake: u64,
     /// No tick up to this time may be enqueued again.
     fired: u64,
     /// The latest wall-clock time that went into it.
@@ -253,7 +251,7 @@ impl QueueModel {
         let (pending, fired) = self.schedule.as_ref().map_or((u64::MAX, 0), |old| (old.next, old.fired));
         let next = if pending <= wall_ms { pending } else { (wall_ms.max(fired) + 1).next_multiple_of(every_ms) };
         let updated = wall_ms.max(fired);
-        self.schedule = Some(Recurring { every_ms, value: new.value.clone(), next, wake: next, fired, updated });
+        self.schedule = Some(Recurring { every_ms, value: new.value.clone(), next, fired, updated });
         next
     }
 
@@ -267,7 +265,7 @@ impl QueueModel {
         if let Some(schedule) = self.schedule.take_if(|schedule| schedule.updated > now) {
             seen.cases.push("clock corrected");
             let next = schedule.next.min((now + 1).next_multiple_of(schedule.every_ms));
-            self.schedule = Some(Recurring { next, wake: next, fired: now, updated: now, ..schedule });
+            self.schedule = Some(Recurring { next, fired: now, updated: now, ..schedule });
         }
     }
 
@@ -284,7 +282,7 @@ impl QueueModel {
             });
             job.status = Status::Ready;
         }
-        let due = self.schedule.take_if(|schedule| seen.tick.is_some() && schedule.wake <= seen.wall_ms);
+        let due = self.schedule.take_if(|schedule| seen.tick.is_some() && schedule.next <= seen.wall_ms);
         due.map_or(Ok(()), |schedule| self.fire(seen, schedule))
     }
 
@@ -298,17 +296,16 @@ impl QueueModel {
         let ready = seen.below(Queue(self.name).jobs(State::Ready)).filter_map(|(place, _)| Place::parse(place));
         let position = ready.filter(|place| place.revision == seen.stored.index).map(|place| place.position).max();
         let next = (seen.wall_ms + 1).next_multiple_of(schedule.every_ms);
-        let backoff_ms = (seen.wall_ms - schedule.next).clamp(1_000, 60_000);
         let (case, schedule) = match self.enqueue(seen, position.unwrap_or(0), &job) {
-            Err(Rejection::Full) => ("tick postponed", Recurring { wake: seen.wall_ms + backoff_ms, ..schedule }),
+            Err(Rejection::Full) => ("tick postponed", schedule),
             Err(broken) => return Err(broken),
             Ok(_) => {
                 let case = if next > schedule.next + schedule.every_ms { "ticks collapsed" } else { "tick enqueued" };
-                (case, Recurring { next, wake: next, fired: seen.wall_ms, ..schedule })
+                (case, Recurring { next, fired: seen.wall_ms, updated: seen.wall_ms, ..schedule })
             }
         };
         seen.cases.push(case);
-        self.schedule = Some(Recurring { updated: seen.wall_ms.max(schedule.fired), ..schedule });
+        self.schedule = Some(schedule);
         Ok(())
     }
 

@@ -18,9 +18,11 @@ use crate::kv::op::{Enqueue, Schedule};
 use crate::kv::record::EXPIRY;
 use crate::kv::step::{Abort, Step};
 
-/// How long a tick waits before it tries a full queue again.
-const RETRY_MIN_MS: u64 = 1_000;
-const RETRY_MAX_MS: u64 = 60_000;
+/// Schedules whose queue is full stay due, so that the most overdue one gets the next free slot. Each tick reads them,
+/// so those beyond these bounds are postponed instead.
+const WAITING_MAX: usize = 256;
+const WAITING_BYTES_MAX: usize = 4 << 20;
+const POSTPONE_MS: u64 = 10_000;
 /// As in cron, a clock that goes back further than this was wrong before, and schedules follow the new time.
 const CORRECTION_MS: u64 = 3 * 3_600_000;
 
@@ -107,36 +109,52 @@ fn follow_correction(step: &mut Step) -> Result<(), Failure> {
 
 pub fn fire_due(step: &mut Step) -> Result<(), Failure> {
     follow_correction(step)?;
+    let (mut waiting, mut waiting_bytes) = (0, 0);
     // Half of the budget is left for retention.
     for key in Timer::Schedule.due(step.overlay, step.command.time_ms, step.budget.removals / 2)? {
         if step.budget.is_spent() {
             break;
         }
         match fire(step, &key)? {
-            Some((schedule, wake_at)) => schedule.write(step, &key, wake_at)?,
-            None => step.delete(&key).map(drop)?,
+            Fired::Enqueued(schedule) => schedule.write(step, &key, schedule.next)?,
+            Fired::Blocked(schedule) => {
+                waiting += 1;
+                waiting_bytes += schedule.value.len();
+                if waiting > WAITING_MAX || waiting_bytes > WAITING_BYTES_MAX {
+                    let later = step.command.time_ms.saturating_add(POSTPONE_MS);
+                    schedule.write(step, &key, later)?;
+                }
+            }
+            Fired::Ended => step.delete(&key).map(drop)?,
         }
     }
     Ok(())
 }
 
-/// Enqueues one job for all ticks that are due. Returns the schedule and when to look at it again, unless it has no
-/// further tick or was overwritten with something else.
-fn fire(step: &mut Step, key: &[u8]) -> Result<Option<(Stored, u64)>, Failure> {
-    let Some(schedule) = Stored::read(step, key)? else { return Ok(None) };
-    let Some((name, id)) = layout::split_schedule(key, schedule.name_bytes as usize) else { return Ok(None) };
-    let Ok(recurrence) = Recurrence::decode(schedule.recurrence.clone()) else { return Ok(None) };
+enum Fired {
+    /// With the advanced schedule.
+    Enqueued(Stored),
+    /// The queue has no space.
+    Blocked(Stored),
+    /// The schedule has no further tick, or was overwritten with something else.
+    Ended,
+}
+
+/// Enqueues one job for all ticks that are due.
+fn fire(step: &mut Step, key: &[u8]) -> Result<Fired, Failure> {
+    let Some(schedule) = Stored::read(step, key)? else { return Ok(Fired::Ended) };
+    let Some((name, id)) = layout::split_schedule(key, schedule.name_bytes as usize) else { return Ok(Fired::Ended) };
+    let Ok(recurrence) = Recurrence::decode(schedule.recurrence.clone()) else { return Ok(Fired::Ended) };
     step.budget.spend(schedule.value.len());
     step.position = step.extra_position();
     let now = step.command.time_ms;
     let job = Enqueue { id: job_id(id, schedule.next).into(), value: schedule.value.clone(), ..Enqueue::default() };
     match jobs::enqueue(step, Queue(name), &job) {
         Ok(_) if planted::is(Defect::TickEnqueuedTwice) => Ok(Some((schedule, now))),
-        Ok(_) => Ok(recurrence.after(now).map(|next| (Stored { next, last: now, ..schedule }, next))),
-        Err(Abort::Full(_) | Abort::Refused(_)) => {
-            let backoff = now.saturating_sub(schedule.next).clamp(RETRY_MIN_MS, RETRY_MAX_MS);
-            Ok(Some((schedule, now.saturating_add(backoff))))
-        }
+        Ok(_) => Ok(recurrence
+            .after(now)
+            .map_or(Fired::Ended, |next| Fired::Enqueued(Stored { next, last: now, ..schedule }))),
+        Err(Abort::Full(_) | Abort::Refused(_)) => Ok(Fired::Blocked(schedule)),
         Err(Abort::Failed(failure)) => Err(failure),
     }
 }

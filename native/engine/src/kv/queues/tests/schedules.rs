@@ -53,3 +53,23 @@ fn schedules_resume_after_a_clock_that_was_far_ahead_is_corrected() {
     });
     assert_eq!(jobs, [1, 1, 2, 3]);
 }
+
+#[test]
+fn schedules_take_turns_in_a_full_queue() {
+    let (_dir, mut store) = store();
+    store.write(edn(MAIL.options(), "{:limit-count 1}"));
+    for name in ["a", "b", "c"] {
+        store
+            .write(on_queue(MAIL, QueueOp::Schedule(Schedule { id: job(name).id, value: name.into(), ..every(1000) })));
+    }
+    let mut served = String::new();
+    for _ in 0..6 {
+        for _ in 0..3 {
+            store.time_ms += 500;
+            store.tick(500);
+        }
+        served += &store.ready().concat();
+        store.drain();
+    }
+    assert_eq!(served, "abcabc");
+}
