@@ -16,8 +16,10 @@
             [quorate.impl.node.kv-changes :as changes]
             [quorate.impl.node.kv-watches :as watches]
             [quorate.impl.node.partitions :as partitions]
+            [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.leases :as leases]
             [quorate.impl.queues.pages :as pages]
+            [quorate.impl.queues.schedules :as schedules]
             [quorate.impl.threads.task-queues :as task-queues]
             [quorate.impl.version :as version])
   (:import (clojure.lang ExceptionInfo)
@@ -176,6 +178,19 @@
   "A future of the job with this `ticket`, to be finished with `quorate.queues`. Fails with `:queues/lost`."
   ^CompletableFuture [queue ticket]
   (leases/job! queue ticket))
+
+(defn schedule-page
+  "Up to `:limit` of `quorate.queues/schedules`, `:after` an id, as `{:schedules :more?}`. Large values shorten the
+  page. Blocks."
+  [{{:keys [rt types timeout-ms]} :inside, queue-name :name} opts]
+  (let [parent  [:quorate.queues/schedule queue-name]
+        prefix  (entries/prefix-bytes parent)
+        opts    (cond-> opts (contains? opts :after) (update :after #(entries/key-bytes (conj parent %))))
+        request (kv-op/scan-request kv-op/encoded (:linearizable wire/consistencies) prefix opts)
+        page    @(entries/ask! rt request timeout-ms #(kv-op/scan-answer kv-op/encoded false %))]
+    {:schedules (mapv #(#'schedules/describe types [(first (entries/position-of (:key %) prefix)) (:value %)])
+                      (:entries page))
+     :more?     (:more? page)}))
 
 (defn log-end!
   "A future of the cursor at the end of `log`. A cursor is a vector of three integers."

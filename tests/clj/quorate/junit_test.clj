@@ -1,6 +1,7 @@
 (ns quorate.junit-test
   "The JUnit tests of tests/java pass, as does the one in docs/testing.md, and the extension closes its clusters."
-  (:require [clojure.java.io :as io]
+  (:require [clojure.core.async] ; or the first state machine loads it within a JUnit timeout
+            [clojure.java.io :as io]
             [clojure.test :refer [deftest is]]
             [quorate.clusters :as clusters]
             [quorate.raft :as raft])

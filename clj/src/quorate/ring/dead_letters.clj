@@ -13,8 +13,6 @@
 
 (set! *warn-on-reflection* true)
 
-(def ^:private segments-max "Bounds the nesting of /dead/dead, as each level costs a read." 8)
-
 (defn- check-access
   "Rights to a queue cover only its default dead-letter queue. Any other may hold jobs that are not the client's."
   [grant right queue {dead-name :name}]
@@ -53,9 +51,7 @@
 (defn- purge! [[queue] _]
   (then (queues/purge-dead! queue) #(response/json 200 {:purged %})))
 
-(defn routes
-  "The routes, by method, for the path `segments` below the `/dead` of the queue from `(open)`; or nil."
-  [context open request segments]
+(defn- management-routes [context open request segments]
   (let [both #(open-both context open request)
         dead #(then (both) second)]
     (case (vec segments)
@@ -63,7 +59,14 @@
       ["retry"]  {:post (handles/action both request ["id" "ref"] retry!)}
       ["purge"]  {:post (handles/action both request [] purge!)}
       ["cancel"] {:post (handles/action dead request ["id" "ref"] jobs/cancel!)}
-      ;; A letter that is taken and never acknowledged runs out of attempts like any other job.
-      (if (and (= "dead" (first segments)) (<= (count segments) (long segments-max)))
-        (recur context dead request (rest segments))
-        (leases/routes context dead request #(response/json 200 (letter-json %1 %2)) segments)))))
+      nil)))
+
+(defn routes
+  "The routes, by method, for the path `segments` below the `/dead` of the queue from `(open)`; or nil."
+  [context open request segments]
+  (let [dead #(then (open-both context open request) second)]
+    ;; Letters that fail in turn cannot be taken again: deleting the queue would not reach a third level.
+    (if (= "dead" (first segments))
+      (management-routes context dead request (rest segments))
+      (or (management-routes context open request segments)
+          (leases/routes context dead request #(response/json 200 (letter-json %1 %2)) segments)))))

@@ -91,8 +91,10 @@
 
 (defn- shown-options [handle]
   (let [{:keys [dead] :as options} (queues/options handle)]
-    ;; The default has no string name; omitting it lets a client send the response back.
-    (cond-> (or options {}) (= [(:name handle) :dead] dead) (dissoc :dead))))
+    ;; Clients send this response back, which must not turn the name :failed into "failed".
+    (cond (or (nil? dead) (string? dead)) options
+          (= [(:name handle) :dead] dead) (dissoc options :dead)
+          :else                           (assoc (dissoc options :dead) :dead-edn (spi/write-edn handle dead)))))
 
 (defn options
   "The routes, by method, for the stored options. Clients may set the JSON `fields`."
@@ -100,6 +102,6 @@
   {:get   (action open request [] (fn [handle _] (read-json handle shown-options)))
    :patch (upload open request []
                   (fn [handle _ octets]
-                    (let [given (json/read-object (values/body-text octets) fields)]
+                    (let [given (dissoc (json/read-object (values/body-text octets) fields) "dead_edn")]
                       (then (queues/configure! handle (into {} (map #(option grant %)) given))
                             (constantly no-content)))))})

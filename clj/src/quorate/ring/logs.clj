@@ -84,9 +84,8 @@
 (defn- log-routes [context open request [what reader :as segments]]
   (let [action (partial handles/action open request)
         show   (fn [f] {:get (action [] (fn [log _] (handles/read-json log f)))})
-        forget (fn [log {:strs [edn]}]
-                 (handles/found (queues/forget! log (cond->> reader
-                                                      (request/flag "edn" edn) (payloads/read-edn "name")))
+        forget (fn [log parameters]
+                 (handles/found (queues/forget! log (payloads/path-name reader parameters))
                                 "There is no such reader."))]
     (case [(count segments) what]
       [0 nil]       {:get    (action ["after" "limit" "wait"] (partial read-page context request))

@@ -51,3 +51,8 @@
   (if (bytes? x)
     (response/answer 200 "application/octet-stream" x)
     (response/answer 200 edn-type (.getBytes (spi/write-edn handle x) StandardCharsets/UTF_8))))
+
+(defn path-name
+  "The name in a path `segment`, which is EDN if the query has `edn=true`."
+  [segment {:strs [edn]}]
+  (if (request/flag "edn" edn) (read-edn "name" segment) segment))

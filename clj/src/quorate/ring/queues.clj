@@ -25,7 +25,7 @@
       []             {:get    {:answer (fn [] (then-compose (open) #(handles/read-json % deref)))}
                       :post   (handles/upload open request ["delay" "at" "id" "replace"] (partial jobs/put! request))
                       :delete (action [] delete!)}
-      ["options"]    (handles/options context open request #{"attempts" "retry_ms" "limit" "dead"})
+      ["options"]    (handles/options context open request #{"attempts" "retry_ms" "limit" "dead" "dead_edn"})
       ["jobs"]       {:get (action ["state" "limit" "cursor"] (partial jobs/page payloads/as-json))}
       ["job"]        {:get (action ["id" "ref"] jobs/one)}
       ["cancel"]     {:post (action ["id" "ref"] jobs/cancel!)}

@@ -7,7 +7,8 @@
             [quorate.ring.payloads :as payloads]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
-            [quorate.ring.times :as times]))
+            [quorate.ring.times :as times]
+            [quorate.spi :as spi]))
 
 (set! *warn-on-reflection* true)
 
@@ -30,21 +31,26 @@
          (when start-at {:start (str start-at)})
          (if undecodable {:undecodable undecodable} (payloads/as-json queue value))))
 
-(defn- listing [queue _]
-  (handles/read-json queue (fn [_] {:schedules (mapv #(shown queue %) (queues/schedules queue))})))
+(defn- listing [queue {:strs [limit cursor]}]
+  (let [opts (cond-> {:limit (handles/page-size limit)} cursor (assoc :after (payloads/read-edn "cursor" cursor)))]
+    (handles/read-json queue (fn [_]
+                               (let [{:keys [schedules more?]} (spi/schedule-page queue opts)]
+                                 (cond-> {:schedules (mapv #(shown queue %) schedules)}
+                                   more? (assoc :next (spi/write-edn queue (:id (peek schedules))))))))))
 
 (defn- schedule! [request id queue parameters octets]
-  (then (queues/schedule! queue id (payloads/sent request octets) (recurrence parameters))
+  (then (queues/schedule! queue (payloads/path-name id parameters) (payloads/sent request octets)
+                          (recurrence parameters))
         #(response/json 200 {:next (str %)})))
 
-(defn- unschedule! [id queue _]
-  (handles/found (queues/unschedule! queue id) "There is no such schedule."))
+(defn- unschedule! [id queue parameters]
+  (handles/found (queues/unschedule! queue (payloads/path-name id parameters)) "There is no such schedule."))
 
 (defn routes
   "The routes, by method, for the path segments below `/schedules`; or nil."
   [open request [id & more]]
-  (cond (nil? id) {:get (handles/action open request [] listing)}
+  (cond (nil? id) {:get (handles/action open request ["limit" "cursor"] listing)}
 
         (and (seq id) (not more))
-        {:put    (handles/upload open request ["every" "start" "cron" "zone"] (partial schedule! request id))
-         :delete (handles/action open request [] (partial unschedule! id))}))
+        {:put    (handles/upload open request ["every" "start" "cron" "zone" "edn"] (partial schedule! request id))
+         :delete (handles/action open request ["edn"] (partial unschedule! id))}))

@@ -28,7 +28,7 @@
                (for [page (keys @#'pages/pages)] [:get (str "/" page)])
                (for [target local-reads] [:get target])
                [[:head "/key"] [:get "/key?consistency=lease"] [:get "/key?consistency=local&consistency=linearizable"]
-                [:post "/_queues/name/dead/dead/take"] [:post "/_a-future-route"]])
+                [:post "/_queues/name/dead/dead/retry"] [:post "/_a-future-route"]])
        (remove (comp public second))
        distinct))
 

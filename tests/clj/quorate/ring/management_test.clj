@@ -55,8 +55,12 @@
   (is (= 201 (status :post path body)))
   (is (= 204 (status :post (str (location (ask :post (str path "/take"))) "/dead") "why"))))
 
-(defn- token [token-name rights]
-  (get (json/read (:text (ask :post "/_tokens" (assoc rights :name token-name)))) "token"))
+(defn- token
+  "Creates a token, and waits until it has reached the server's cache."
+  [token-name rights]
+  (let [made (get (json/read (:text (ask :post "/_tokens" (assoc rights :name token-name)))) "token")]
+    (is (eventually #(= 200 (servers/status *server* :get "/_explain" :token made))))
+    made))
 
 (defn- routes-of
   "`[method target]` of every route for the queue and the log called `target-name`."
@@ -136,6 +140,7 @@
   (testing "a letter that fails in turn"
     (is (= 204 (status :post (str (location (ask :post "/_queues/mail/dead/take")) "/dead"))))
     (is (= 1 (count (jobs "/_queues/mail/dead/dead"))))
+    (is (= 404 (status :post "/_queues/mail/dead/dead/take")))
     (is (= {"purged" 1} (data :post "/_queues/mail/dead/purge")))
     (is (= {"retried" 1} (data :post "/_queues/mail/dead/dead/retry") (data :post "/_queues/mail/dead/retry"))))
   (is (= [["c" 0] ["d" 0]] (map #(map % ["value" "attempts"]) (jobs "/_queues/mail/jobs")))))
@@ -150,6 +155,25 @@
   (let [job (eventually 60 #(first (jobs "/_queues/ticks/jobs")))]
     (is (= "tick" (get (data :get (str "/_queues/ticks/job?ref=" (escaped (job "ref")))) "value"))))
   (is (= [204 404] (repeatedly 2 #(status :delete "/_queues/ticks/schedules/b")))))
+
+(deftest names-from-clojure-keep-their-type
+  (let [queue (q/queue *node* "names" {:dead :failed})
+        path  "/_queues/names/schedules"]
+    (is (= 204 (status :patch "/_queues/names/options" (data :get "/_queues/names/options"))))
+    (is (= :failed (:dead (q/options queue))))
+    (run! #(q/schedule!! queue % 1 {:cron "@yearly"}) [:a :b :c])
+    (is (= [[":a" ":b"] [":c"]]
+           (for [page (take 3 (iteration #(data :get (str path "?limit=2" (some->> % escaped (str "&cursor="))))
+                                         :kf #(get % "next")))]
+             (map #(% "ref") (page "schedules")))))
+    (data :put (str path "/:b?edn=true&every=3600"))
+    (is (= [404 204] (mapv #(status :delete (str path "/:a" %)) ["" "?edn=true"])))
+    (is (= [[:b 3600000] [:c nil]] (map (juxt :id :every-ms) (q/schedules queue))))))
+
+(deftest a-malformed-letter-does-not-block-a-retry
+  (q/put!! (q/dead-letters (q/queue *node* "odd")) {:queue "odd", :job 1, :id "x", :bytes 1})
+  (dead-letter! "/_queues/odd" "a")
+  (is (= {"retried" 2} (data :post "/_queues/odd/dead/retry"))))
 
 (deftest logs-are-configured-inspected-and-deleted
   (let [log (q/log *node* "events")]

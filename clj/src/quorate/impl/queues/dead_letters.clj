@@ -28,7 +28,9 @@
   (try
     (let [{:keys [queue job bytes id] :as letter} (codec/decode types payload)]
       (when (and (map? letter) (contains? letter :job) (contains? letter :queue))
-        {:origin (entries/element-bytes queue), :job (or bytes (codec/encode types job)), :opts {:id id}}))
+        {:origin (entries/element-bytes queue)
+         :job    (if (bytes? bytes) bytes (codec/encode types job))
+         :opts   {:id id}}))
     (catch Exception e
       (log/warn e "Skipped an undecodable entry of the dead-letter queue" (pr-str name) "; remove it with cancel!."))))
 
