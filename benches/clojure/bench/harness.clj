@@ -180,7 +180,8 @@
    (fn [namespace]
      (let [dir     (.getAbsoluteFile (temporary-directory))
            _       (.addShutdownHook (Runtime/getRuntime) (Thread. #(delete-tree! dir)))
-           command (conj (java [(str "-Dclojure.compile.path=" dir)] dir) "-e" (str "(run! compile '[" namespace " clojure.core.async])"))
+           async   (when (io/resource "clojure/core/async.clj") " clojure.core.async")
+           command (conj (java [(str "-Dclojure.compile.path=" dir)] dir) "-e" (str "(run! compile '[" namespace async "])"))
            process (-> (ProcessBuilder. ^java.util.List command)
                        (.redirectOutput ProcessBuilder$Redirect/DISCARD)
                        (.redirectError ProcessBuilder$Redirect/INHERIT)
