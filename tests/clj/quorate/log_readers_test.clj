@@ -105,13 +105,63 @@
                                      r))))
         (is (= 11111 @booked) (pr-str fate opts))))))
 
-(deftest reading-inside-a-transaction-is-refused
+(defn- conflicting
+  "Calls `f` in a transaction whose first attempt conflicts, and returns its result in each attempt."
+  [f]
+  (let [k       (random-uuid)
+        a       (d/atom (store) k 0)
+        results (atom [])]
+    (d/dosync (store)
+      (swap! results conj (f))
+      (when (= 1 (swap! a inc))
+        (result (future (kv/put!! (store) k 10)))))
+    @results))
+
+(def ^:private pair-readers
+  [(fn [r] #(into [] (take 2) r))
+   (fn [r] #(vec (take 2 r)))
+   (fn [^Iterable r] (let [entries (.iterator r)] #(vector (.next entries) (.next entries))))])
+
+(deftest entries-read-in-a-transaction-are-consumed-only-if-it-commits
+  (doseq [pairs        pair-readers
+          [opts seen?] [[nil false] [nil true] [manual true]]
+          :let         [log (log-of (range 30))]]
+    (with-open [r (q/reader log :r opts)]
+      (let [pair! (pairs r)
+            take! #(let [xs (pair!)] (when seen? (q/seen! r)) xs)]
+        (is (= [0 1] (d/dosync (store) (take!))))
+        (with-redefs [grant/acquire! (fn [& _] (throw (IllegalStateException. "The lock was given up.")))]
+          (is (= [[2 3 4 5] [2 3 4 5]] (conflicting #(into (take!) (take!))))))
+        (is (= :boom (outcome (d/dosync (store) (take!) (boom!)))))
+        (is (= [6 7] (d/dosync (store) (take!))))
+        (is (= :boom (outcome (d/dosync (store) (take!) (boom!)))))))
+    (with-open [r (q/reader log :r)]
+      (is (= [8] (read! r 1))))))
+
+(deftest entries-of-a-transaction-that-timed-out-but-committed-are-not-read-again
+  (doseq [pairs pair-readers, opts [nil manual]]
+    (with-open [r (q/reader (log-of (range 9)) :r opts)]
+      (let [pair! (pairs r)
+            send! node/request!]
+        (with-redefs [node/request! (fn [rt kind operation & more]
+                                      (let [answer (apply send! rt kind operation more)]
+                                        (if (= :dosync operation) (do @answer (boom!)) answer)))]
+          (is (= :boom (outcome (d/dosync (store) (pair!) (q/seen! r))))))
+        (is (= [2 3] (d/dosync (store) (pair!))))))))
+
+(deftest a-seq-begun-outside-a-transaction-is-not-rewound
+  (doseq [commit! [identity q/seen!]]
+    (with-open [r (q/reader (log-of (range 9)) :r)]
+      (let [entries (seq r)
+            n       (atom 1)]
+        (is (= [[0 1] [0 1 2]] (conflicting #(let [xs (vec (take (swap! n inc) entries))] (commit! r) xs))))
+        (is (= (range 5) (take 5 entries)))))))
+
+(deftest an-entry-read-in-a-transaction-can-be-skipped
   (with-open [r (q/reader (log-of (range 9)) :r)]
-    (let [entries (.iterator ^Iterable r)]
-      (is (= 0 (.next entries)))
-      (doseq [read [#(first r) #(into [] (take 1) r) #(.next entries)]]
-        (is (thrown-with-msg? IllegalStateException #"Reading from a log" (d/dosync (store) (read)))))
-      (is (= [1] (read! r 1))))))
+    (is (= :boom (outcome (d/dosync (store) (first r) (boom!)))))
+    (is (true? @(q/skip! r)))
+    (is (= [3 3] (conflicting #(do (outcome (run! (fail-from 2) r)) (q/skip! r) (first r)))))))
 
 (defn- fail-after-seen! [r]
   (is (= :boom (outcome (d/dosync (store) (q/seen! r) (boom!))))))

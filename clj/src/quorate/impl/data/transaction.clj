@@ -25,7 +25,7 @@
 ;; share keys, so `written` has all written cells, and `adders` the sources with a blind increment, both by
 ;; [[view/family]] and [[view/element]]. `stale` is set if the snapshot lacks a source. These three are volatiles. See
 ;; [[join!]] for `participants`.
-(deftype-once Transaction [cache states ^HashMap drafts written adders stale ^ArrayList participants])
+(deftype-once Transaction [cache states ^HashMap drafts written adders stale ^ArrayList participants id])
 
 ;; A structure within a transaction: its current cells, the transaction's writes that they include, the writes made
 ;; through this source, every read and update so far, and the pending blind increment, if any.
@@ -35,6 +35,11 @@
   "The current thread's transaction, or nil."
   ^Transaction []
   (.get ^ThreadLocal running))
+
+(defn id
+  "An object that all attempts of one transaction share."
+  [^Transaction t]
+  (.-id t))
 
 (def check-outside "See [[in-transaction/check-outside]]." in-transaction/check-outside)
 
@@ -126,6 +131,12 @@
   [t source]
   (second (change! t source (fn [read-value] (read-value) change/same) nil)))
 
+(defn observe!
+  "Like [[join!]], for a participant without guards or writes, which may therefore belong to any store."
+  [^Transaction t part]
+  (.add ^ArrayList (.-participants t) part)
+  nil)
+
 (defn join!
   "Enlists a participant, such as a queue operation on the store `rt`, in the transaction. `part` has encoded `:guards`
   and `:writes`; `:refused`, which receives what a failed guard found and either throws or returns to request a retry;
@@ -135,8 +146,7 @@
   the exception if there is one."
   [^Transaction t rt part]
   (check-store t rt)
-  (.add ^ArrayList (.-participants t) part)
-  nil)
+  (observe! t part))
 
 (defn participants
   "The participants that have joined this attempt so far, oldest first."
@@ -221,10 +231,11 @@
         parts  (sort-by (complement :first?) (participants t))
         ;; Encode the writes before the guards, because encoding may extend the read set.
         writes (into (owned key #(source-writes t %) drafts) (owned identity :writes parts))
-        guards (into (owned key #(source-guards t %) drafts) (owned identity :guards parts))]
+        guards (into (owned key #(source-guards t %) drafts) (owned identity :guards parts))
+        done!  (fn [] (run! (fn [f] (f)) (keep :done parts)) :done)]
     (cond
       (empty? writes)
-      (if (or (not confirmed?) (every? #(still-current? t contender (key %) timeout-ms) drafts)) :done :conflict)
+      (if (or (not confirmed?) (every? #(still-current? t contender (key %) timeout-ms) drafts)) (done!) :conflict)
 
       (turns/yield? contender (accessed drafts guards))
       :again
@@ -234,7 +245,7 @@
             (command! cache grant (mapv second guards) (mapv second writes) timeout-ms)]
         (run! #(.join (cache/ready (key %))) drafts)
         (if succeeded?
-          (run! (fn [{:keys [done]}] (when done (done))) parts)
+          (done!)
           ;; An index beyond the guards identifies a write that exceeded a limit.
           (let [[owner _ :as failed] (nth (into guards writes) failed-guard)]
             (if (map? owner)
@@ -246,7 +257,8 @@
   "Runs `body` once. Returns the result of [[commit!]], the body's value, and the sources that it accessed."
   [cache body opts]
   (let [stale (volatile! false)
-        t     (Transaction. cache (cache/states cache) (HashMap.) (volatile! {}) (volatile! {}) stale (ArrayList.))]
+        t     (Transaction. cache (cache/states cache) (HashMap.) (volatile! {}) (volatile! {}) stale (ArrayList.)
+                            (:contender opts))]
     (try
       (let [value (try
                     (.set ^ThreadLocal running t)

@@ -1,6 +1,7 @@
 (ns quorate.impl.queues.reader
   "Named log readers with durable positions, which any process can resume. The work is done by `reader-delivery`,
-  `reader-commits`, `reader-ownership`, `reader-cursor` and `reader-position`; each uses only the later ones."
+  `reader-attempts`, `reader-commits`, `reader-ownership`, `reader-cursor` and `reader-position`; each uses only the
+  later ones."
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.data.blocking :as blocking]
@@ -32,7 +33,7 @@
   (loop [result init]
     (if-let [entry (delivery/peek! reader)]
       (let [result (try
-                     (f result (delivery/deliver! reader entry))
+                     (f result (delivery/deliver! reader entry true))
                      (catch Throwable t
                        (delivery/failed! reader)
                        (throw t)))]
@@ -52,12 +53,15 @@
       (next [_]
         (let [entry (or (delivery/peek! reader) @promised (throw (NoSuchElementException. "The reader is closed.")))]
           (vreset! promised nil)
-          (delivery/deliver! reader entry))))))
+          (delivery/deliver! reader entry true))))))
 
-(defn- entry-seq [reader]
+(defn- entry-seq
+  "A seq that is older than the current attempt keeps its realized cells for the rerun, so those are not rewound."
+  [reader]
   (delivery/begin! reader)
-  (blocking/unchunked-seq #(when-let [entry (delivery/peek! reader)]
-                             [(delivery/deliver! reader entry)])))
+  (let [begun-in (transaction/running-here)]
+    (blocking/unchunked-seq #(when-let [entry (delivery/peek! reader)]
+                               [(delivery/deliver! reader entry (identical? begun-in (transaction/running-here)))]))))
 
 (defn- close! [reader]
   (reset! (:state reader) :closed)
@@ -154,6 +158,9 @@
           (not= :held @state)
           (= (position/number entry) (inc (position/number @consumed))))
       (do (cursor/pass! (:cursor lease) entry)
+          ;; The attempt that read the entry may read on.
+          (when @(:rewind lease)
+            (vreset! (:failed? lease) false))
           (commit-delivered! reader lease))
 
       ;; A commit would also cover the unfinished batch before the entry.

@@ -111,6 +111,13 @@
                                                     (.set scheduled false)
                                                     (flush! reader lease))))))
 
+(defn resume-mark
+  "The last consumed mark, counting what this thread's attempt is going to commit."
+  [lease]
+  (let [parts (some-> (transaction/running-here) transaction/participants rseq)]
+    (or (some #(when (identical? lease (::lease %)) (::mark %)) parts)
+        @(:consumed lease))))
+
 (defn join!
   "Commits up to `mark` as part of the transaction `t`. Nothing is consumed unless that succeeds."
   [t {:keys [rt] :as reader} lease mark]
@@ -122,9 +129,10 @@
   (locking lease
     ;; Earlier entries cannot be committed once the transaction is in doubt.
     (flush! reader lease)
+    (vreset! (:transaction lease) (transaction/id t))
     (vreset! (:proposed lease) (position/number mark)))
   ;; First, so that the room it frees is available to the transaction's appends.
-  (transaction/join! t rt {:first? true
+  (transaction/join! t rt {:first? true, ::lease lease, ::mark mark
                            :writes (writes reader mark)
                            :done   (fn []
                                      (locking lease

@@ -31,6 +31,12 @@
   (vreset! page nil)
   (vreset! ahead nil))
 
+(defn restorer
+  "A function that moves the cursor back to where it is now, without fetching its page again."
+  [{:keys [mark page ahead]}]
+  (let [saved (mapv (juxt identity deref) [mark page ahead])]
+    #(doseq [[field value] saved] (vreset! field value))))
+
 (defn peek-entry
   "The next entry if it has been fetched, otherwise nil."
   [cursor]

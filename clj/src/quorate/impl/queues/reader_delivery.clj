@@ -6,10 +6,12 @@
             [quorate.impl.data.transaction :as transaction]
             [quorate.impl.queues.log-reads :as reads]
             [quorate.impl.queues.notifier :as notifier]
+            [quorate.impl.queues.reader-attempts :as attempts]
             [quorate.impl.queues.reader-commits :as commits]
             [quorate.impl.queues.reader-cursor :as cursor]
             [quorate.impl.queues.reader-ownership :as ownership]
-            [quorate.impl.queues.reader-position :as position])
+            [quorate.impl.queues.reader-position :as position]
+            [quorate.impl.threads.in-transaction :as in-transaction])
   (:import (clojure.lang ExceptionInfo)
            (java.util.concurrent Semaphore TimeUnit)))
 
@@ -23,9 +25,10 @@
 
 (defn- resolve-doubt!
   "Ends the lease, and returns true, after a failed transaction with `seen!`. Only the stored position can tell whether
-  that committed, and giving up the lock fences it off in case it is still on its way."
+  that committed, and giving up the lock fences it off in case it is still on its way. A transaction that is still
+  running is not in doubt: its earlier attempts were refused."
   [reader lease]
-  (when (commits/in-doubt? lease)
+  (when (and (commits/in-doubt? lease) (not (attempts/enlisted? lease)))
     (ownership/release! reader lease)
     true))
 
@@ -33,24 +36,23 @@
   "Consumes the current entry if the reader commits automatically and handling it has not failed."
   [reader]
   (when-let [lease (and (:auto-commit? reader) @(:lease reader))]
-    (when-let [entry @(:current lease)]
-      (when-not (or (resolve-doubt! reader lease) @(:failed? lease))
-        (commits/consume! lease entry)
-        (commits/schedule! reader lease)))))
-
-(defn- check-outside []
-  (transaction/check-outside "Reading from a log"))
+    (when-not (or (resolve-doubt! reader lease) @(:failed? lease))
+      (when-let [entry @(:current lease)]
+        (if (attempts/enlisted? lease)
+          (attempts/consume-on-commit! reader lease entry)
+          (do (commits/consume! lease entry)
+              (commits/schedule! reader lease)))))))
 
 (defn begin!
   "Prepares for a new traversal."
   [{:keys [skipped] :as reader}]
-  (check-outside)
-  (when-let [{:keys [cursor consumed confirmed current] :as lease} @(:lease reader)]
+  (when-let [{:keys [cursor confirmed current] :as lease} @(:lease reader)]
     (when-not (or (resolve-doubt! reader lease) (:auto-commit? reader))
       (vreset! current nil)
       (vreset! skipped (into #{} (filter #(> (long %) (long @confirmed))) @skipped))
-      (when-not (identical? @consumed (cursor/mark cursor))
-        (cursor/seek! cursor @consumed)))))
+      (let [mark (commits/resume-mark lease)]
+        (when-not (identical? mark (cursor/mark cursor))
+          (cursor/seek! cursor mark))))))
 
 (defn- report-gap!
   "Commits past a gap, so that it is reported only once, and throws `:queues/trimmed`. Returns if the lease has ended,
@@ -92,7 +94,8 @@
   ;; Whoever commits manually must discard the batch collected so far.
   (when (and lease (not (:auto-commit? reader)) (compare-and-set! (:state lease) :lost :released))
     (throw (ownership/lost-error reader)))
-  (ownership/acquire! reader))
+  ;; The lock outlasts any transaction, and a rerun does not acquire it again.
+  (in-transaction/suspended #(ownership/acquire! reader)))
 
 (defn- redelivery [lease]
   (when @(:failed? lease) @(:current lease)))
@@ -114,8 +117,10 @@
   "Blocks for the next entry without delivering it. Returns nil once the reader or its store is closed. Throws ex-info
   `:queues/trimmed` or `:queues/lost`."
   [reader]
-  (check-outside)
   (handled! reader)
+  (when-let [lease @(:lease reader)]
+    (when (attempts/rewound-in-doubt? lease)
+      (resolve-doubt! reader lease)))
   (try
     (loop []
       (let [lease @(:lease reader)]
@@ -137,9 +142,11 @@
              cause)))
 
 (defn deliver!
-  "Makes `entry`, which [[peek!]] returned last, the current one and returns its value."
-  [reader entry]
+  "Makes `entry`, which [[peek!]] returned last, the current one and returns its value. `rewind?` says that a rerun of the
+  current transaction would ask for it again."
+  [reader entry rewind?]
   (let [lease @(:lease reader)]
+    (some-> (transaction/running-here) (attempts/enlist! reader lease entry rewind?))
     (vreset! (:current lease) entry)
     (vreset! (:failed? lease) false)
     (try

@@ -36,8 +36,10 @@
 ;;     confirmed   a number that is known to be committed
 ;;     revision    the position's last known revision
 ;;     checked     when the session was last checked, in nanoseconds
+;;     transaction the id of the last transaction that read or committed
+;;     rewind      a function that undoes the deliveries of the running attempt
 (defrecord-once Lease [grant watch state cursor current failed? consumed submitted proposed confirmed revision
-                       checked commit-scheduled])
+                       checked commit-scheduled transaction rewind])
 
 (defn describe
   "The start of a sentence about the reader."
@@ -176,7 +178,8 @@
         n     (position/number start)]
     (->Lease grant (watch-deletion! reader) (atom :held) (cursor/cursor log start mod-revision) (volatile! nil)
              (volatile! false) (volatile! start) (volatile! n) (volatile! n) (volatile! n)
-             (volatile! mod-revision) (volatile! (- (System/nanoTime) recheck-ns)) (AtomicBoolean.))))
+             (volatile! mod-revision) (volatile! (- (System/nanoTime) recheck-ns)) (AtomicBoolean.)
+             (volatile! nil) (volatile! nil))))
 
 (defn acquire!
   "Stands by until this reader has the lock, and starts a new lease. May return without one."

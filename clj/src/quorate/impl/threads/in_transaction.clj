@@ -5,6 +5,16 @@
 
 (def ^ThreadLocal running "The current transaction; see `quorate.impl.data.transaction`." (ThreadLocal.))
 
+(defn suspended
+  "Calls `f` outside the current transaction, if there is one."
+  [f]
+  (let [t (.get running)]
+    (try
+      (.remove running)
+      (f)
+      (finally
+        (some->> t (.set running))))))
+
 (defn check-outside
   "Throws IllegalStateException inside a transaction. `what` names the disallowed operation."
   [what]
