@@ -36,8 +36,9 @@
 (defn- report-loss! [rt number lost more?]
   (let [lost    (mapv #(kv-op/key-of (if (str/starts-with? % "02") kv-op/raw kv-op/typed) (split-keys/stored %)) lost)
         message (str "This server's session" (when (pos? (long number)) (str " in partition " number))
-                     " expired, so its ephemeral keys were deleted"
-                     (when (seq lost) (str ": " (errors/brief lost)))
+                     (if (seq lost)
+                       (str " expired, so its ephemeral keys were deleted: " (errors/brief lost))
+                       " expired, which deleted any ephemeral keys that it still had (not all could be tracked)")
                      ". Write them again; to survive longer outages or pauses, raise :session-ms or :pause-ms.")]
     (report/report! rt :ephemeral-keys-lost (errors/error :kv/session-expired message) {:keys lost, :more? more?})))
 
