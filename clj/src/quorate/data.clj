@@ -17,8 +17,8 @@
     Changes that are concurrent, or arrive faster than a watch handles them, may be coalesced.
   - **Validators** reject this process's changes, as in Clojure. Invalid changes made by other processes are reported
     to `:error-fn`.
-  - **`.close`** stops a reference's watches. Closing the last reference frees the cache; see also [[delete!]]. A
-    closed reference still works, but any use of it may block to load the structure again.
+  - **`.close`** stops a reference's watches. The cache is freed soon after the last reference is closed; see also
+    [[delete!]]. A closed reference still works, but may have to load the structure again.
   - In a **partitioned** store, a structure, and all structures in a [[dosync]], must be within one partition;
     otherwise the call fails with `:raft/cross-partition`.
 

@@ -73,6 +73,8 @@
     (is (open? :shared))
     (kv/put!! *store* :shared 1)
     (is (= [0 1] (deref (future (first feed)) 60000 :late)))
+    (d/delete!! a)
+    (is (open? :shared))
     (close! feed)
     (is (not (open? :shared)))))
 
@@ -80,17 +82,62 @@
   (doseq [[i use] (map-indexed vector [deref #(deref % 60000 :late) #(swap! % identity) #(d/add!! % 0)
                                        #(deref (d/send % identity)) #(d/dosync *store* (swap! % identity))
                                        #(d/wait-for % pos? 60000 :late)])]
-    (let [a (doto (d/atom *store* [:closed i] 0) close!)]
+    (let [a (doto (d/atom *store* [:closed i]) close!)]
       (kv/put!! *store* [:closed i] 7)
       (is (= 7 (use a)) i)))
   (testing "even if it is closed during an update"
-    (let [a (d/atom *store* :closing 0)]
-      (is (= 8 (swap! a (fn [n] (when (zero? n) (close! a) (kv/put!! *store* :closing 7)) (inc n))))))))
+    (let [a (d/atom *store* :closing)]
+      (is (= 8 (swap! a (fn [n] (when-not n (close! a) (kv/put!! *store* :closing 7)) (inc (or n 0)))))))))
+
+(deftest a-few-closed-structures-linger-until-they-are-deleted-or-swept
+  (with-redefs [handle/sweep-ms 3600000, handle/lingering-max 3]
+    (with-store
+      (fn []
+        (let [names  #(map :name (d/opened *store*))
+              sweep! #(#'handle/sweep! (cache/of (node/store-runtime *store*)) true)]
+          (doseq [k [0 1 2 0 3]]
+            (close! (d/atom *store* k 1)))
+          (is (= [0 2 3] (names)))
+          (kv/delete!! *store* 2)
+          (is (eventually 60 #(= [0 3] (names))))
+          (sweep!)
+          (close! (d/atom *store* 3))
+          (sweep!)
+          (is (= [3] (names))))
+        (let [closed (doto (d/atom *store* :empty) close!)
+              source (second (ref/inside closed))]
+          (is (= nil (deref closed 60000 :late) (d/wait-for closed nil? 60000 :late)))
+          (is (identical? source (second (ref/inside closed)))))))))
+
+(deftest closed-references-are-readable-without-a-quorum
+  (with-redefs [handle/sweep-ms 3600000]
+    (with-open [cluster (qt/cluster 2 {:default-command-timeout 60000, :log-level :error})]
+      (let [store (qt/node cluster "a")
+            freed (doto (d/map store :freed) close!)]
+        (doto (d/map store :recent) (swap! assoc :k 1) close!)
+        (kv/put!! store [:freed :k] 2)
+        (kv/get!! store [:freed :k])
+        (qt/partition! cluster "a")
+        (dotimes [_ 2]
+          (with-open [^Closeable m (d/map store :recent)]
+            (is (= {:k 1} @m))))
+        (is (= {:k 2} @freed))
+        (qt/heal! cluster)))))
+
+(deftest refused-opens-share-one-garbage-collection
+  (let [collections (atom 0)]
+    (with-redefs [handle/sweep-ms 3600000, handle/sources-max 1, handle/collect-garbage! #(swap! collections inc)]
+      (with-store
+        #(with-open [^Closeable _ (d/atom *store* :only)]
+           (dotimes [i 3]
+             (is (= :raft/overloaded (:error (failure (d/atom *store* i))))))
+           (is (= 1 @collections)))))))
 
 (deftest opening-races-with-closing
-  (run! deref (mapv (fn [_] (future (dotimes [_ 30] (with-open [^Closeable a (d/atom *store* :raced 0)]
-                                                      (swap! a inc)))))
-                    (range 4)))
+  (with-redefs [handle/lingering-max 0]
+    (run! deref (mapv (fn [_] (future (dotimes [_ 30] (with-open [^Closeable a (d/atom *store* :raced 0)]
+                                                        (swap! a inc)))))
+                      (range 4))))
   (is (= 120 (:value (kv/get!! *store* :raced))))
   (is (not (open? :raced))))
 
@@ -300,4 +347,6 @@
       (is (= {:atom? false, :keys 0, :declared? true} (d/info store :right)))
       (run! d/delete!! maps)
       (run! close! maps)
-      (is (= [] (d/names store) (d/opened store))))))
+      (is (= [] (d/names store) (d/opened store)))
+      (kv/txn!! store {:then [[:put [:right 2] 2]]})
+      (is (= [{} {2 2}] (map deref maps))))))

@@ -49,7 +49,7 @@
             _          (locking p (cache/begin-loading! source))
             added      [(d/add! number 1) (d/add! number 1)]]
         (is (eventually #(= 2 (:value (kv/get!! store :number)))))
-        (is (meet? added #(future (#'subscription/load! p source 10000))))))))
+        (is (meet? added #(future (#'subscription/load! p source 10000 false))))))))
 
 (deftest takers-whose-jobs-come-together-work-side-by-side
   (with-store

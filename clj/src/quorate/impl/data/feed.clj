@@ -126,4 +126,4 @@
               (recur (next-state! cache o deadline-ns))))
           default))
       (finally
-        (handle/unpin! pin)))))
+        (handle/release! pin)))))

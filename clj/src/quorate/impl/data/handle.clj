@@ -1,9 +1,10 @@
 (ns quorate.impl.data.handle
   "Decides how long a structure stays cached and watched.
 
-  References, watches and feeds *pin* their source, and removing the last pin evicts it. A pin refers weakly to its
-  owner, so a periodic sweep also evicts what was dropped without being closed. A handle outlives its source: using it
-  after the eviction loads the structure again, until a sweep finds it unpinned."
+  References, watches and feeds *pin* their source. Removing the last pin evicts an empty source; a few others *linger*,
+  for programs that open and close a structure for every request. A periodic sweep evicts those that are no longer
+  used and, because a pin refers weakly to its owner, what was dropped without being closed. A handle outlives its
+  source: using it after the eviction loads the structure again, from the local replica."
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.data.cache :as cache]
             [quorate.impl.data.pipeline :as pipeline]
@@ -16,6 +17,7 @@
             [quorate.impl.threads.background :as background])
   (:import (java.lang.ref WeakReference)
            (java.nio ByteBuffer)
+           (java.util LinkedHashSet)
            (java.util.concurrent Future)
            (quorate.impl.data.cache Cache Source)))
 
@@ -23,6 +25,8 @@
 (set! *unchecked-math* :warn-on-boxed)
 
 (def sources-max "Structures open on one node. This leaves about 1,000 of the engine's watches to others." 15360)
+
+(def lingering-max "Closed structures that stay cached until a sweep." 64)
 
 (def sweep-ms "The interval between sweeps." 10000)
 
@@ -44,9 +48,15 @@
 
 ;; ------------------------------------------------------------------------------------------------------ eviction
 
+(defn- lingering
+  "The lingering sources, least recently closed first. Requires the cache's monitor."
+  ^LinkedHashSet [cache]
+  (cache/part cache ::lingering (fn [_] (LinkedHashSet.))))
+
 (defn- evict! [^Cache cache source]
   (locking cache
     (when (cache/evict! cache source)
+      (.remove (lingering cache) source)
       (subscription/unwatch! (.-rt cache) (:watch @(usage source)))
       (subscription/end-loading! source)
       (when (empty? (cache/sources cache))
@@ -60,13 +70,38 @@
     (some->> (get-in @(usage source) [:pins weak]) (cache/ignore! cache source))
     (vswap! (usage source) update :pins dissoc weak)))
 
+(defn- blank? [source]
+  (zero? (count (some-> (cache/state source) .-cells))))
+
+(defn- linger! [cache source]
+  (let [sources (doto (lingering cache) (.add source))]
+    (vswap! (usage source) assoc :recent? true)
+    (while (< (long lingering-max) (.size sources))
+      (evict! cache (first sources)))))
+
 (defn unpin!
-  "Removes a result of [[pin!]], and evicts its source if that was the last pin. Idempotent."
+  "Removes a result of [[pin!]]. After the last pin, its source lingers, or is evicted if it is empty. Idempotent."
   [{:keys [cache source weak]}]
   (locking cache
-    (when (empty? (:pins (remove-pin! cache source weak)))
-      (evict! cache source)))
+    (when (and (empty? (:pins (remove-pin! cache source weak))) (not (cache/evicted? source)))
+      (if (blank? source)
+        (evict! cache source)
+        (linger! cache source))))
   nil)
+
+(defn release!
+  "Removes the pin of a single call. This never evicts, because a closed reference that is used is likely to be used
+  again, perhaps by a running transaction."
+  [{:keys [cache source weak]}]
+  (remove-pin! cache source weak)
+  nil)
+
+(defn- evict-if-deleted!
+  "Frees a lingering source that has become empty. The events thread must not end a watch itself."
+  [^Cache cache source]
+  (let [deleted? #(and (blank? source) (locking cache (.contains (lingering cache) source)))]
+    (when (deleted?)
+      (background/later! (.-rt cache) 0 #(locking cache (when (deleted?) (evict! cache source)))))))
 
 (defn- prune!
   "Removes the pins whose owners were garbage collected."
@@ -85,25 +120,36 @@
           (vswap! (usage source) assoc :recent? false)
           (evict! cache source))))))
 
+(defn- futile-gc [cache]
+  (cache/part cache ::futile-gc (fn [_] (volatile! false))))
+
 (defn- schedule-sweep! [^Cache cache watch]
   (locking cache
     (when (and (= watch (:watch @(upkeep cache))) (not (node/closed? (.-rt cache))))
       (let [timer (background/later! (.-rt cache) sweep-ms (fn []
                                                              (sweep! cache true)
+                                                             (vreset! (futile-gc cache) false)
                                                              (schedule-sweep! cache watch)))]
         (vswap! (upkeep cache) assoc :timer timer)))))
 
+(defn- collect-garbage! []
+  (System/gc))
+
 (defn- make-room!
   "The garbage collector does not know that watches are scarce, so it is asked to run as a last resort, as the JDK does
-  for direct buffers."
+  for direct buffers. A collection that frees nothing is not repeated until the next periodic sweep."
   [cache id]
   (let [full? #(let [sources (cache/sources cache)]
                  (and (<= (long sources-max) (count sources)) (not (contains? sources id))))]
     (when (full?)
       (sweep! cache false))
     (when (full?)
-      (System/gc)
-      (sweep! cache false))
+      (let [futile? (futile-gc cache)]
+        (locking futile?
+          (when (and (full?) (not @futile?))
+            (collect-garbage!)
+            (sweep! cache false)
+            (vreset! futile? (full?))))))
     (when (full?)
       (throw (errors/error :raft/overloaded
                            (str sources-max " atoms, maps and sets are already open on this server. Close those that "
@@ -115,18 +161,20 @@
 (defn- add-pin! [cache source owner observer]
   (let [weak (WeakReference. owner)
         {:keys [pins pruned-to]} (vswap! (usage source) #(-> % (assoc-in [:pins weak] observer) (assoc :recent? true)))]
+    (.remove (lingering cache) source)
     (when (< (+ 64 (* 2 (long (or pruned-to 0)))) (count pins))
       (prune! cache source))
     {:cache cache, :source source, :weak weak, :observer observer}))
 
-(defn- subscribe! [^Handle h source timeout-ms]
+(defn- subscribe! [^Handle h source timeout-ms local?]
   (let [cache (.-cache h)]
     (try
       (locking cache
         (when-not (:watch @(upkeep cache))
           (schedule-sweep! cache (:watch (vreset! (upkeep cache) {:watch (turns/watch! cache)}))))
-        (vswap! (usage source) assoc :name (.-structure-name h), :watch (subscription/follow! cache source)))
-      (subscription/load! cache source timeout-ms)
+        (vswap! (usage source) assoc :name (.-structure-name h)
+                :watch (subscription/follow! cache source #(evict-if-deleted! cache source))))
+      (subscription/load! cache source timeout-ms local?)
       (catch Throwable t
         (locking cache
           (subscription/fail-loading! source t)
@@ -135,7 +183,7 @@
 
 (defn open!
   "Loads the structure unless it is cached, and returns a pin owned by `h`. Blocks. Throws ex-info `:raft/unavailable`,
-  `:raft/overloaded` or `:raft/shutdown`."
+  `:raft/overloaded` or `:raft/shutdown`. Only a handle's first load needs a quorum."
   [^Handle h timeout-ms]
   (let [cache (.-cache h)
         _     (make-room! cache (.-id h))
@@ -145,7 +193,7 @@
             [(add-pin! cache source h nil) new?]))]
     (try
       (if new?
-        (subscribe! h source timeout-ms)
+        (subscribe! h source timeout-ms (some? @(.-source h)))
         (subscription/await! source timeout-ms))
       ;; Closing the node ends the wait without a state.
       (when-not (cache/state source)
@@ -174,9 +222,7 @@
   ^Source [h timeout-ms]
   (let [source (last-source h)]
     (if (cache/evicted? source)
-      (let [{:keys [cache source weak]} (open! h timeout-ms)]
-        (remove-pin! cache source weak)
-        source)
+      (:source (doto (open! h timeout-ms) release!))
       source)))
 
 (defn pin!

@@ -57,7 +57,7 @@
                            (fn [_] (cache/value (cache/state source))))
                ms default)
         (finally
-          (handle/unpin! pin))))
+          (handle/release! pin))))
     (catch clojure.lang.ExceptionInfo e
       (if (unreachable? e)
         default

@@ -84,16 +84,33 @@
   ^Answer [^Cache cache ^Source source timeout-ms]
   (node/barrier! (.-rt cache) {:timeout-ms timeout-ms} (view/location (.-view source))))
 
-(defn load!
-  "Loads `source`. Propagates read errors such as `:raft/unavailable`."
+(defn- not-loaded []
+  (errors/error :raft/unavailable "The data could not be loaded in time; nothing was done. Try again."))
+
+(defn- local-barrier!
+  "Blocks until the events of everything readable in the local replica have arrived, and returns their revision. Reads
+  can be ahead of events while a batch is being applied."
   [^Cache cache ^Source source timeout-ms]
+  (let [k        (view/location (.-view source))
+        request  (kv-op/get-request encoded/coder (:local wire/consistencies) k)
+        readable (long @(read! cache request timeout-ms #(.getLong (wire/buffer %))))]
+    (loop [waited-ms 0]
+      (let [applied (long @(node/barrier! (.-rt cache) {:timeout-ms timeout-ms, :consistency :local} k))]
+        (cond
+          (<= readable applied)           applied
+          (< (long timeout-ms) waited-ms) (throw (not-loaded))
+          :else                           (do (Thread/sleep 1) (recur (inc waited-ms))))))))
+
+(defn load!
+  "Loads `source`, without a quorum if `local?`. Propagates read errors such as `:raft/unavailable`."
+  [^Cache cache ^Source source timeout-ms local?]
   (let [begun    (cache/ready source)
         cells    (cells! cache (.-view source) (.-decode source) timeout-ms)
-        revision @(barrier! cache source timeout-ms)]
+        revision (if local? (local-barrier! cache source timeout-ms) @(barrier! cache source timeout-ms))]
     (if (or (cache/loaded! cache source begun cells revision) (cache/evicted? source))
       (.complete begun true)
       ;; Events were dropped during the load.
-      (recur cache source timeout-ms))))
+      (recur cache source timeout-ms local?))))
 
 (defn- reload!
   "Reloads `source`, retrying until it succeeds, the source is evicted or the node is closed."
@@ -101,7 +118,7 @@
   (let [{:keys [pool] :as rt} (.-rt cache)]
     (when-not (or (node/closed? rt) (cache/evicted? source))
       (try
-        (load! cache source (node/timeout-of rt nil))
+        (load! cache source (node/timeout-of rt nil) false)
         (catch Exception e
           (log/debug e "Loading a structure failed; trying again.")
           (Thread/sleep (long retry-ms))
@@ -155,7 +172,7 @@
 
 (defn- event!
   "Handles a watch event, laid out as in [[kv-op/event]]."
-  [cache source ^bytes event]
+  [cache source published ^bytes event]
   (let [in       (wire/buffer event)
         kind     (long (.get in))
         revision (.getLong in)]
@@ -163,7 +180,7 @@
       1 (arrived! cache source in revision true)
       2 (arrived! cache source in revision false)
       3 (invalidate! cache source)
-      4 (cache/complete! cache source)
+      4 (do (cache/complete! cache source) (published))
       nil)))
 
 (defn watch!
@@ -188,13 +205,10 @@
 ;; ------------------------------------------------------------------------------------------------------- opening
 
 (defn follow!
-  "Registers the watch for `source` and returns its id."
-  [^Cache cache ^Source source]
+  "Registers the watch for `source` and returns its id. Calls `published` on the events thread after each batch."
+  [^Cache cache ^Source source published]
   (let [view (.-view source)]
-    (watch! (.-rt cache) (view/location view) (view/prefix? view) true #(event! cache source %))))
-
-(defn- not-loaded []
-  (errors/error :raft/unavailable "The data could not be loaded in time; nothing was done. Try again."))
+    (watch! (.-rt cache) (view/location view) (view/prefix? view) true #(event! cache source published %))))
 
 (defn fail-loading!
   "Passes the `failure` of the first load to the threads that wait for `source`, but not the loader's interrupt."
