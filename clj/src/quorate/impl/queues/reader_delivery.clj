@@ -142,8 +142,8 @@
              cause)))
 
 (defn deliver!
-  "Makes `entry`, which [[peek!]] returned last, the current one and returns its value. `rewind?` says that a rerun of the
-  current transaction would ask for it again."
+  "Makes `entry`, which [[peek!]] returned last, the current one and returns its value. `rewind?` says that a rerun
+  of the current transaction would ask for it again."
   [reader entry rewind?]
   (let [lease @(:lease reader)]
     (some-> (transaction/running-here) (attempts/enlist! reader lease entry rewind?))
