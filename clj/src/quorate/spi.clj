@@ -188,7 +188,7 @@
         opts    (cond-> opts (contains? opts :after) (update :after #(entries/key-bytes (conj parent %))))
         request (kv-op/scan-request kv-op/encoded (:linearizable wire/consistencies) prefix opts)
         page    @(entries/ask! rt request timeout-ms #(kv-op/scan-answer kv-op/encoded false %))]
-    {:schedules (mapv #(#'schedules/describe types [(first (entries/position-of (:key %) prefix)) (:value %)])
+    {:schedules (mapv #(schedules/describe types [(first (entries/position-of (:key %) prefix)) (:value %)])
                       (:entries page))
      :more?     (:more? page)}))
 

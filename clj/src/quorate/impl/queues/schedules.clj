@@ -98,7 +98,9 @@
   ^Answer [{queue :inside} id]
   (write! queue :unschedule [:delete (entries/key-bytes [:quorate.queues/schedule (:name queue) id])] nil :existed?))
 
-(defn- describe [types [id stored]]
+(defn describe
+  "Decodes the stored value of the schedule `id` for a listing."
+  [types [id stored]]
   (let [in        (wire/buffer (codec/decode stored))
         next-tick (take-instant in)
         last-tick (take-instant in)
