@@ -73,18 +73,20 @@
 
 (defn run
   "Executes `plan` on a new cluster, allowing `patience` seconds for each command and each awaited condition. Returns
-  the `:violations`, and the number of `:commits` of each kind."
-  [plan patience]
+  the `:violations`, and the number of `:commits` of each kind. `config` is added to each node's configuration."
+  [plan patience config]
   (without-handler-errors
-   ;; Frequent snapshots make lagging servers catch up by installing one.
-   #(with-open [cluster (qt/cluster 3 {:session-ms 2000, :default-command-timeout (* 1000 patience)
-                                       :snapshot-threshold 200, :log-keep-entries 20})]
+   #(with-open [cluster (qt/cluster 3 (assoc config :session-ms 2000, :default-command-timeout (* 1000 patience)))]
       (let [world   (w/world cluster patience)
             commits (run-on world plan)]
         {:commits commits, :violations @(:violations world)}))))
 
+(def ^:private frequent-snapshots
+  "Makes recovering servers install snapshots. On an overloaded machine a healthy one may too, which fails its step."
+  {:snapshot-threshold 200, :log-keep-entries 20})
+
 (defn- passes? [seed length]
-  (let [{:keys [commits violations]} (run (plan seed length) 60)]
+  (let [{:keys [commits violations]} (run (plan seed length) 60 frequent-snapshots)]
     (println "Seed" seed (if (seq violations) "FAILED" "passed") "with commits" commits)
     (when (seq violations)
       (run! (comp pprint/pprint first) (vals (group-by :violation violations)))

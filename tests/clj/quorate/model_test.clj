@@ -2,13 +2,14 @@
   "Short forms of `make model` and `make churn`."
   (:require [clojure.test :refer [deftest is]]
             [quorate.churn :as churn]
+            [quorate.clusters :as clusters]
             [quorate.model :as model]))
 
 (set! *warn-on-reflection* true)
 
 (deftest a-random-history-matches-the-model
   (let [plan (model/plan 14 160)
-        {:keys [commits violations]} (model/run plan 120)]
+        {:keys [commits violations]} (model/run plan 120 {:log-bytes clusters/log-bytes})]
     (is (= (set (map :op model/steps)) (set (map :op plan))) "choose a seed that covers every kind of step")
     (is (= [] violations))
     (is (= #{:job :entry :lock} (set (keys commits))))))

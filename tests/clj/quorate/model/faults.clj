@@ -3,6 +3,7 @@
   (:require [quorate.kv :as kv]
             [quorate.locks :as l]
             [quorate.model.world :as w]
+            [quorate.raft :as raft]
             [quorate.test :as qt]))
 
 (set! *warn-on-reflection* true)
@@ -16,6 +17,8 @@
     (when-not (@processes server)
       (qt/restart! cluster server)
       (w/start-process! world server))
+    ;; Catch up first: a server that installs a snapshot never learns the results of the commands in it.
+    (raft/sync (qt/node cluster server))
     ;; A barrier: commands that timed out on this server cannot take effect after it.
     (kv/delete!! (qt/node cluster server) :barrier)
     (reset! faulty nil)))
