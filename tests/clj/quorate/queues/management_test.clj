@@ -1,6 +1,7 @@
 (ns quorate.queues.management-test
   "Stored options, administration, dead letters, and how queue writes combine."
   (:require [clojure.test :refer [deftest is testing use-fixtures]]
+            [clojure.tools.logging.test :as log-test]
             [quorate.clusters :refer [eventually]]
             [quorate.data :as d]
             [quorate.impl.codec :as codec]
@@ -186,6 +187,15 @@
      (q/delete!! queue)
      (is (= [:foreign] (map :job (listed dead))))
      (is (= [1 [:foreign] []] [(q/retry-dead!! other) (listed other) (listed dead)])))))
+
+(deftest a-queue-is-not-its-own-dead-letter-queue
+  (let [queue (fresh)
+        own   {:dead (:name queue)}]
+    (is (= [:raft/invalid false] [(error-of (q/configure!! queue own)) (q/exists? queue)]))
+    (testing "but opening only warns"
+      (log-test/with-log
+        (is (= (:name queue) (:dead (q/options (q/queue (store) (:name queue) own)))))
+        (is (log-test/logged? 'quorate.impl.queues.queue :warn #"its own dead-letter queue"))))))
 
 (deftest purging-spares-a-letter-that-is-taken-meanwhile
   (let [queue (doto (fresh) (kill! :a nil) (kill! :b nil))

@@ -24,7 +24,8 @@
 
 (defn- lost-error [{:keys [name]}]
   (errors/error :queues/lost
-                "This ticket is not valid: the job was already finished, or was requeued when its lease expired."
+                (str "This ticket is not valid: the job was already finished or cancelled, was requeued when its lease"
+                     " expired, or its queue was deleted.")
                 {:queue name}))
 
 (defn job!

@@ -1,7 +1,8 @@
 (ns quorate.impl.queues.queue
   "Queue handles, and the commands that do not involve a consumer. Functions take a handle's `:inside`; see
   [[layout/target]]. `quorate.queues` documents them."
-  (:require [quorate.impl.codec :as codec]
+  (:require [clojure.tools.logging :as log]
+            [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.data.transaction :as transaction]
             [quorate.impl.node.cluster-version :as cluster-version]
@@ -35,13 +36,24 @@
 (defn handle [queue]
   (->Queue (:name queue) queue))
 
+(defn- dead-letter-loop
+  "A message if `opts` make `queue` its own dead-letter queue."
+  [queue {:keys [dead]}]
+  (when (and (some? dead) (= (:id queue) (:id (layout/sibling queue dead))))
+    (str "Using the queue " (pr-str (:name queue)) " as its own dead-letter queue redelivers failed jobs forever."
+         " Choose another queue for :dead.")))
+
 (defn open [rt queue-name timeout-ms opts]
   (let [queue (layout/target rt queue-name timeout-ms opts)]
+    ;; Only a warning, because 0.3.0 accepted it.
+    (some-> (dead-letter-loop queue opts) log/warn)
     (cluster-version/await-known! rt timeout-ms)
     (catalog/open!! queue opts nil)
     (handle (cond-> queue (compat/needed? queue) (assoc :known-options (atom (inspection/local-options queue)))))))
 
 (defn configure! ^Answer [queue changes]
+  (when-let [message (dead-letter-loop queue changes)]
+    (throw (errors/error :raft/invalid message {:key :dead})))
   (futures/then (catalog/configure! queue changes nil)
                 (fn [stored]
                   (some-> (:known-options queue) (reset! stored))
