@@ -507,7 +507,8 @@
 (defn delete!
   "Deletes a queue with its jobs, schedules, options and default dead-letter queue, or a log with its entries, readers
   and options. Returns a CompletableFuture of whether it existed. Large ones are deleted in batches, so repeat the call
-  if it fails. Handles remain valid: a later write creates the queue or log again."
+  if it fails. Handles remain valid: a later write creates the queue or log again. A dead-letter queue that has other
+  queues' letters is kept, and loses only this queue's."
   [queue-or-log]
   (transaction/check-outside "q/delete!")
   (if (log/log? queue-or-log)

@@ -56,7 +56,7 @@
         dead #(then (both) second)]
     (case (vec segments)
       []         {:get (handles/action dead request ["state" "limit" "cursor"] (partial jobs/page letter-json))}
-      ["retry"]  {:post (handles/action both request ["id" "ref"] retry!)}
+      ["retry"]  {:post (handles/action both request ["ref"] retry!)}
       ["purge"]  {:post (handles/action both request [] purge!)}
       ["cancel"] {:post (handles/action dead request ["id" "ref"] jobs/cancel!)}
       nil)))

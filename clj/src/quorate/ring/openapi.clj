@@ -71,7 +71,7 @@
    ["/_queues/{name}/jobs/{job}/release" :post "Requeue a job without counting the attempt" [] nil {204 nil, 410 text}]
    ["/_queues/{name}/jobs/{job}/dead" :post "Dead-letter a job; the body is the reason" [] text {204 nil, 410 text}]
    ["/_queues/{name}/dead" :get "List dead letters" ["state" "limit" "cursor"] nil {200 json}]
-   ["/_queues/{name}/dead/retry" :post "Requeue the job of one dead letter, or of all" ["id" "ref"] nil {200 json}]
+   ["/_queues/{name}/dead/retry" :post "Requeue the job of one dead letter, or of all" ["ref"] nil {200 json}]
    ["/_queues/{name}/dead/cancel" :post "Remove a dead letter" ["id" "ref"] nil {204 nil, 404 text}]
    ["/_queues/{name}/dead/purge" :post "Remove this queue's dead letters" [] nil {200 json}]
    ["/_queues/{name}/dead/take" :post "Take a dead letter" ["wait" "for"] nil {200 json, 204 nil, 503 text}]

@@ -197,6 +197,16 @@
         (is (= (:name queue) (:dead (q/options (q/queue (store) (:name queue) own)))))
         (is (log-test/logged? 'quorate.impl.queues.queue :warn #"its own dead-letter queue"))))))
 
+(deftest deleting-spares-the-letters-of-other-queues
+  (let [queue (doto (fresh) (kill! :own nil))
+        dead  (q/dead-letters queue)
+        other (doto (fresh {:dead (:name dead)}) (kill! :foreign nil))]
+    (is (true? (q/delete!! queue)))
+    (is (= [false [:foreign]] [(q/exists? queue) (map :job (listed dead))]))
+    (is (= 1 (q/retry-dead!! other)))
+    (q/delete!! queue)
+    (is (false? (q/exists? dead)))))
+
 (deftest purging-spares-a-letter-that-is-taken-meanwhile
   (let [queue (doto (fresh) (kill! :a nil) (kill! :b nil))
         dead  (q/dead-letters queue)

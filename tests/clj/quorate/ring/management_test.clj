@@ -234,6 +234,8 @@
     :post   "/_queues/bad/cancel?ref=%5B"                nil
     :post   "/_queues/bad/cancel?ref=%7B%7D"             nil
     :post   "/_queues/bad/dead/retry?ref="               nil
+    :post   "/_queues/bad/dead/retry?id=k"               nil
+    :patch  "/_queues/bad/options"                       {:dead "bad"}
     :post   "/_queues/bad/dead/purge?ref=1"              nil
     :post   "/_queues/bad/reschedule?id=1"               nil
     :delete "/_queues/bad?id=1"                          nil

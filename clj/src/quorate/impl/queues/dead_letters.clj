@@ -1,6 +1,6 @@
 (ns quorate.impl.queues.dead-letters
   "Retries and purges a queue's dead letters. Several queues may share a dead-letter queue, so each letter is checked.
-  Letters that a consumer holds are left alone."
+  Letters that a consumer holds are left alone, unless their queue is deleted."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.dead-letter :as dead-letter]
@@ -16,6 +16,8 @@
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
+
+(def ^:private ^:const conflicts-max "How often a deletion starts over." 100)
 
 (defn queue!
   "A future of the dead-letter queue of `queue`."
@@ -43,9 +45,12 @@
         {:origin (entries/element-bytes queue), :job job, :opts (when id {:id (first id)})})
       (parse-map dead payload))))
 
+(defn- letter-at [dead entry]
+  (merge entry (layout/locate dead (:key entry)) (parse dead (:value entry))))
+
 (defn- letters-of [queue dead entries]
   (for [entry entries
-        :let  [letter (merge entry (layout/locate dead (:key entry)) (parse dead (:value entry)))]
+        :let  [letter (letter-at dead entry)]
         :when (and (not= :held (:state letter)) (Arrays/equals ^bytes (:element queue) ^bytes (:origin letter)))]
     letter))
 
@@ -114,3 +119,45 @@
   ^Answer [queue]
   (cluster-version/require! (:rt queue) 2 "Purging dead letters")
   (count-letters! queue cancel-each!))
+
+(defn- remove-own!
+  "Removes the letters of `queue` from `dead`, even held ones. A future of whether other queues have letters there."
+  [queue dead]
+  (let [own? #(Arrays/equals ^bytes (:element queue) ^bytes (:origin %))]
+    (layout/reduce-pages! dead :local (:all dead) {:limit 256}
+                          (fn [shared? entries]
+                            (let [letters (filter :origin (map #(letter-at dead %) entries))]
+                              (-> (futures/completed (filter own? letters))
+                                  (futures/then #(cancel-each! dead 0 %))
+                                  (futures/then (fn [_] (or shared? (not-every? own? letters)))))))
+                          false)))
+
+(defn- delete-batch!
+  "A future of :shared, :deleted, :more or, if another queue's letter may have arrived since the check, :conflict."
+  [queue {:keys [rt prefix timeout-ms] :as dead}]
+  (let [total   (entries/total! rt :linearizable prefix timeout-ms)
+        delete! #(futures/then (entries/submit! rt :delete (if @total [[:unchanged prefix (:revision @total)]] [])
+                                                [(ops/delete dead)] timeout-ms)
+                               (fn [{:keys [succeeded? results]}]
+                                 (cond (not succeeded?) :conflict, (some :more? results) :more, :else :deleted)))]
+    (-> total
+        (futures/then (fn [_] (remove-own! queue dead)))
+        (futures/then #(if % :shared (delete!))))))
+
+(defn- contended [dead]
+  (errors/error :data/contended (str "The dead-letter queue " (pr-str (:name dead)) " kept changing, so it was not"
+                                     " deleted. Stop its producers and consumers, and try again.")))
+
+(defn delete-default!
+  "Deletes the default dead-letter queue of `queue` and returns a future of it. If it has other queues' letters, only
+  removes those of `queue`, and yields nil."
+  ^Answer [queue]
+  (let [dead (layout/sibling queue (layout/default-dead-name queue))
+        step (fn [^long tries]
+               (futures/then (delete-batch! queue dead)
+                             #(case %
+                                :shared   (reduced nil)
+                                :deleted  (reduced dead)
+                                :more     tries
+                                :conflict (if (pos? tries) (dec tries) (throw (contended dead))))))]
+    (futures/then (inspection/exists! dead) #(if % (futures/iterate! step conflicts-max) dead))))

@@ -8,6 +8,7 @@
             [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.queues.append :as append]
             [quorate.impl.queues.catalog :as catalog]
+            [quorate.impl.queues.dead-letters :as dead-letters]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.futures :as futures]
             [quorate.impl.queues.inspection :as inspection]
@@ -110,15 +111,12 @@
   (cluster-version/require! (:rt queue) 2 "Purging a queue")
   (catalog/remove-all! queue :purge (ops/purge queue) (:while opts)))
 
-(defn- delete-all! [{:keys [rt timeout-ms]} queues]
-  (futures/iterate! (fn [writes]
-                      (futures/then (entries/submit! rt :delete [] writes timeout-ms)
-                                    #(if (some :more? (:results %)) writes (reduced nil))))
-                    (mapv ops/delete queues)))
-
 (defn delete! ^Answer [queue]
   (cluster-version/require! (:rt queue) 2 "Deleting a queue")
-  ;; The third queue has the dead letters that failed in turn.
-  (let [queues (take 3 (iterate #(layout/sibling % (layout/default-dead-name %)) queue))]
-    (futures/then (inspection/exists! queue)
-                  (fn [existed?] (futures/then (delete-all! queue queues) (constantly existed?))))))
+  (futures/then (inspection/exists! queue)
+                (fn [existed?]
+                  (-> (catalog/remove-all! queue :delete (ops/delete queue))
+                      (futures/then (fn [_] (dead-letters/delete-default! queue)))
+                      ;; Dead letters may have failed in turn.
+                      (futures/then #(some-> % dead-letters/delete-default!))
+                      (futures/then (constantly existed?))))))
