@@ -160,14 +160,15 @@
   (State. cells (view/render (.-view source) cells) changed))
 
 (defn- publish!
-  "Publishes `changed`, a map from sources to new cells, and notifies their observers."
-  [^Cache cache changed revision]
+  "Publishes `changed`, a map from sources to new cells, and notifies their observers if `notify?`."
+  [^Cache cache changed revision notify?]
   (let [new (reduce-kv (fn [found ^Source source cells] (assoc found source (state-of source cells revision))) {}
                        changed)]
     (vreset! (.-states cache) (reduce-kv assoc (states cache) new))
     (reduce-kv (fn [_ ^Source source state]
                  (vreset! (.-state source) state)
-                 (run! #(observer/offer! % state) (.deref ^Volatile (.-observers source))))
+                 (when notify?
+                   (run! #(observer/offer! % state) (.deref ^Volatile (.-observers source)))))
                nil new)))
 
 (defn- pending-batch
@@ -221,7 +222,7 @@
                 last?        (or (= (inc i) n)
                                  (not= (.-revision event) (.-revision ^Event (.get arrived (inc i)))))]
             (when (and last? (seq changed))
-              (publish! cache changed (.-revision event)))
+              (publish! cache changed (.-revision event) true))
             (recur (inc i) (if last? {} changed)))))
       (.clear arrived))))
 
@@ -233,16 +234,28 @@
       cells
       (apply-event cells event))))
 
+(defn- same-cells?
+  "True if `state`, which may be nil, has exactly the entries of `cells`, at the same revisions."
+  [^State state cells]
+  (when-let [before (some-> state .-cells)]
+    (and (= (count before) (count cells))
+         (every? (fn [[entry ^Cell cell]]
+                   (when-let [^Cell old (get before entry)]
+                     (= (.revision old) (.revision cell))))
+                 cells))))
+
 (defn loaded!
   "Finishes the load identified by the future `begun`, merging the buffered events into `cells` to bring them up to at
   least `revision`. Returns nil if a newer load has started or `source` was evicted."
   [^Cache cache ^Source source begun cells revision]
   (locking cache
     (when (and (identical? begun (ready source)) (not (evicted? source)))
-      (let [held (vals (.deref ^Volatile (.-loading source)))]
+      (let [held  (vals (.deref ^Volatile (.-loading source)))
+            cells (reduce apply-if-newer cells held)]
         (vreset! (.-loading source) nil)
-        (publish! cache {source (reduce apply-if-newer cells held)}
-                  (reduce (fn [^long most ^Event event] (max most (.-revision event))) revision held))
+        (publish! cache {source cells}
+                  (reduce (fn [^long most ^Event event] (max most (.-revision event))) revision held)
+                  (not (same-cells? (state source) cells)))
         true))))
 
 ;; ----------------------------------------------------------------------------------------------------- observers
