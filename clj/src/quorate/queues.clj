@@ -405,12 +405,16 @@
 
       :from x           where a new reader starts: :start (the default), :now or an offset
       :auto-commit? b   if false, only [[seen!]] commits, and every traversal starts after the last [[seen!]] (true)
+      :offsets? b       delivers `{:value x :offset n}` instead of x; see [[seen!]] (false)
       :on-lost f        called with the reader if it loses ownership or is deleted
 
   Reducing or iterating blocks for new entries until the reader or the store is closed. Not thread-safe. An entry is
   consumed when the reducing function returns; if that throws, or the entry cannot be decoded, it is redelivered until
   you [[skip!]] it. A seq or iterator cannot see exceptions, so there an entry is consumed when the next is requested.
   Consumed entries are committed every 100 ms and on close.
+
+  `sequence` with a transducer, `iterator-seq` and a seq of an `eduction` read 32 elements ahead. With those, turn off
+  auto-commit and pass [[seen!]] the entry, or commits will cover entries that you have not processed.
 
   A reader that loses ownership stops delivering and stands by; without auto-commit, it first throws ex-info
   `:queues/lost` once. It always throws that after [[forget!]] or [[delete!]].
@@ -419,20 +423,23 @@
   and `:to` (exclusive). The reader remains usable and resumes at `:to`."
   (^java.io.Closeable [log name] (reader log name nil))
   (^java.io.Closeable [log name opts]
-   (let [{:keys [from] :as opts} (options/check! `reader #{:from :auto-commit? :on-lost} opts)]
+   (let [{:keys [from] :as opts} (options/check! `reader #{:from :auto-commit? :offsets? :on-lost} opts)]
      ;; Java passes "now" and "start" as strings.
      (reader/reader (a-log log) name (cond-> opts (string? from) (assoc :from (keyword from)))))))
 
 (defn seen!
   "Commits the reader's offset up to and including the current element. Returns a CompletableFuture of true. Fails with
-  ex-info `:queues/lost` if another process has taken over; an enclosing transaction then writes nothing."
-  [reader]
-  (reader/seen! reader))
+  ex-info `:queues/lost` if another process has taken over; an enclosing transaction then writes nothing.
+
+  With `entry`, commits only up to that one, however far the reader has read ahead, and never moves backwards. It must
+  be a map delivered by this reader, which needs `:auto-commit? false` and `:offsets? true`."
+  ([reader] (reader/seen! reader))
+  ([reader entry] (reader/seen-up-to! reader entry)))
 
 (defn seen!!
   "Blocking [[seen!]]: returns true or throws."
-  [reader]
-  (blocking "q/seen!!" (seen! reader)))
+  ([reader] (blocking "q/seen!!" (seen! reader)))
+  ([reader entry] (blocking "q/seen!!" (seen! reader entry))))
 
 (defn skip!
   "Skips the entry last delivered to `reader`, typically one that its handler threw on or that cannot be decoded.

@@ -250,6 +250,46 @@
       (let [offsets (mapv #(q/append!! log %) (range 21))]
         (is (= [(count (filter #(< % from) offsets))] (read! r 1)))))))
 
+(deftest a-reader-that-waits-for-a-future-offset-does-not-block-appends
+  (doseq [opts [nil manual]]
+    (let [log  (q/log (store) (random-uuid) {:limit {:count 2}})
+          from (+ 30 (q/append!! log :first))]
+      (with-open [r (q/reader log :r (assoc opts :from from))]
+        (let [found (future (outcome (first r)))]
+          (is (= (some #(when (<= from (q/append!! log %)) %) (range)) (result found))))))))
+
+(deftest a-log-that-filled-up-before-a-readers-offset-is-unblocked
+  (let [log  (q/log (store) (random-uuid) {:limit {:count 1}})
+        from (+ 30 (q/append!! log :first))]
+    (with-open [r (q/reader log :r {:from from})]
+      (when (< (q/append!! log :early) from)
+        (dotimes [_ 30] (q/append!! (q/log (store) :elsewhere) 0))
+        (q/append! log :wanted)
+        (is (= [:wanted] (read! r 1)))))))
+
+(deftest an-explicit-commit-ignores-what-was-read-ahead
+  (doseq [commit! [q/seen!! #(d/dosync (store) (q/seen! %1 %2))]]
+    (let [log (log-of [])]
+      (d/dosync (store) (dotimes [i 200] (q/append! log i)))
+      (with-open [r (q/reader log :r (assoc manual :offsets? true))]
+        (let [[a _ c] (first (sequence (partition-all 3) r))]
+          (is (= {:value 2, :offset (:oldest @log)} c))
+          (commit! r c)
+          (commit! r a)
+          (is (= :raft/invalid (outcome (commit! r (with-meta c nil)))))
+          (is (= 3 (:value (first r))))))
+      (with-open [r (q/reader log :r {:offsets? true})]
+        (let [entry (first r)]
+          (is (= [3 :raft/invalid] [(:value entry) (outcome (commit! r entry))])))))))
+
+(deftest buffered-entries-are-refused-after-a-failed-transaction
+  (with-open [r (q/reader (log-of [:x :x]) :r (assoc manual :offsets? true))]
+    (let [[a b] (read! r 2)]
+      (is (= :boom (outcome (d/dosync (store) (q/seen! r a) (boom!)))))
+      (is (= :queues/lost (outcome (q/seen!! r b))))
+      (is (= [a] (read! r 1)))
+      (is (= :queues/lost (outcome (q/seen!! r b)))))))
+
 (deftest a-deleted-reader-stops-and-cannot-move-its-successor
   (doseq [delete! [#(q/forget! % :r) q/delete!]]
     (let [log  (log-of (range 9))

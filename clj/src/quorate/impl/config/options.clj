@@ -37,6 +37,7 @@
    :state         [":ready, :delayed or :held" #{:ready :delayed :held}]
    :grace-ms      ["a non-negative number of milliseconds" nat-int?]
    :auto-commit?  flag
+   :offsets?      flag
    :permits       ["a positive integer" pos-int?]
    :on-lost       ["a function" ifn?]
    :attempts      ["a positive integer" pos-int?]

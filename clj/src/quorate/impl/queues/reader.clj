@@ -26,7 +26,7 @@
 ;; What the other namespaces call `reader`. `key` holds the position and was `created` at that revision. The atom
 ;; `state` is :open, :closed or :deleted. The volatile `lease` has the latest lease, which may have ended, and
 ;; `skipped` the numbers of skipped entries that no commit covers yet.
-(defrecord-once Inside [rt log name key created auto-commit? on-lost state lease skipped signal])
+(defrecord-once Inside [rt log name key created auto-commit? offsets? on-lost state lease skipped signal])
 
 (defn- reduce-entries [reader f init]
   (delivery/begin! reader)
@@ -94,14 +94,15 @@
 
 (defn reader
   "See [[quorate.queues/reader]]."
-  ^Reader [{log :inside} reader-name {:keys [from auto-commit? on-lost] :or {from :start, auto-commit? true}}]
+  ^Reader [{log :inside} reader-name {:keys [from auto-commit? offsets? on-lost]
+                                      :or   {from :start, auto-commit? true}}]
   (transaction/check-outside "Opening a reader")
   (when-not (or (contains? #{:start :now} from) (nat-int? from))
     (throw (errors/error :raft/invalid (str ":from must be :start, :now or an offset, not " (pr-str from) ".")
                          {:key :from})))
   (let [k    (reads/reader-key log (codec/check-key (:types log) reader-name))
         self (volatile! nil)]
-    (vreset! self (Reader. (->Inside (:rt log) log reader-name k (position/register! log k from) auto-commit?
+    (vreset! self (Reader. (->Inside (:rt log) log reader-name k (position/register! log k from) auto-commit? offsets?
                                      (when on-lost #(on-lost @self)) (atom :open) (volatile! nil) (volatile! #{})
                                      (Semaphore. 0))))))
 
@@ -120,14 +121,17 @@
   (when-not (transaction/running-here)
     (futures/completed result)))
 
-(defn- commit-delivered! [reader lease]
+(defn- lost [reader]
+  (if (transaction/running-here)
+    (throw (ownership/lost-error reader))
+    (futures/failed (ownership/lost-error reader))))
+
+(defn- commit-up-to! [reader lease mark]
   (let [t    (transaction/running-here)
-        mark (cursor/mark (:cursor lease))]
+        mark (max-key position/number (commits/resume-mark lease) mark)]
     (cond
       (not= :held @(:state lease))
-      (if t
-        (throw (ownership/lost-error reader))
-        (futures/failed (ownership/lost-error reader)))
+      (lost reader)
 
       t
       (commits/join! t reader lease mark)
@@ -135,6 +139,24 @@
       :else
       (do (commits/consume! lease mark)
           (commits/commit! reader lease (:timeout-ms (:log reader)))))))
+
+(defn- commit-delivered! [reader lease]
+  (commit-up-to! reader lease (cursor/mark (:cursor lease))))
+
+(defn seen-up-to!
+  "See [[quorate.queues/seen!]]."
+  ^Answer [^Reader handle entry]
+  (let [reader (.-inside handle)
+        lease  @(:lease reader)
+        origin (meta entry)]
+    (when (or (:auto-commit? reader) (not (identical? (:state reader) (::delivery/reader origin))))
+      (throw (errors/error :raft/invalid
+                           (str "To commit up to an entry, open the reader with :auto-commit? false and :offsets? true,"
+                                " and pass seen! a map that this reader delivered."))))
+    (delivery/resolve-doubt! reader lease)
+    (if (identical? (:state lease) (::delivery/lease origin))
+      (commit-up-to! reader lease (::delivery/position origin))
+      (lost reader))))
 
 (defn seen!
   "See [[quorate.queues/seen!]]."

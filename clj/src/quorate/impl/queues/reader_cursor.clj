@@ -66,7 +66,21 @@
     (some? @page)))
 
 (defn- early? [cursor]
-  (identical? (:early cursor) (mark cursor)))
+  (or (:early? (mark cursor)) (identical? (:early cursor) (mark cursor))))
+
+(defn passed-over
+  "If the cursor waits for a future offset and entries were appended before that: a position that counts them as seen."
+  [{:keys [log] :as cursor}]
+  (when (early? cursor)
+    (let [{:keys [at] :as start}      (mark cursor)
+          {:keys [appended revision]} @(reads/total! log)
+          before-start?               #(<= (long %) (long (first at)))]
+      (when (and (> (long (:count appended)) (position/number start))
+                 (or (before-start? revision)
+                     ;; While an earlier entry remains, no later one can have been trimmed.
+                     (and (empty? (:entries @(scan-after! log start)))
+                          (some->> (reads/oldest log) (reads/offset log) before-start?))))
+        {:at at, :seen appended, :early? true}))))
 
 (defn gap-before
   "If entries before `entry`, the next one, were trimmed: `{:position p :to offset}`, where to resume."

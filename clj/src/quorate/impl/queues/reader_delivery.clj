@@ -23,7 +23,7 @@
   [reader]
   (some-> @(:lease reader) :failed? (vreset! true)))
 
-(defn- resolve-doubt!
+(defn resolve-doubt!
   "Ends the lease, and returns true, after a failed transaction with `seen!`. Only the stored position can tell whether
   that committed, and giving up the lock fences it off in case it is still on its way. A transaction that is still
   running is not in doubt: its earlier attempts were refused."
@@ -80,6 +80,10 @@
     (let [watch (notifier/register! rt (:prefix log) false (fn [] (ownership/wake! reader)))]
       (try
         (while (and (ownership/held? reader lease) (not (cursor/fetch! cursor)))
+          (when-let [position (cursor/passed-over cursor)]
+            (commits/consume! lease position)
+            (cursor/seek! cursor position)
+            (commits/schedule! reader lease))
           (when-not (.tryAcquire signal ownership/poll-ms TimeUnit/MILLISECONDS)
             (ownership/check-exists! reader)
             (when-let [gap (and (ownership/held? reader lease) (cursor/gap-at-end cursor))]
@@ -153,7 +157,11 @@
       (let [value (codec/decode (:types (:log reader)) (:value entry))]
         ;; Only now, because `seen!` must not cover an entry that the caller never received.
         (cursor/pass! (:cursor lease) entry)
-        value)
+        (if (:offsets? reader)
+          ;; Entries can share an offset, so `seen!` needs the exact position. The atoms serve as identities.
+          (with-meta {:value value, :offset (reads/offset (:log reader) entry)}
+            {::position (position/of (:log reader) entry), ::reader (:state reader), ::lease (:state lease)})
+          value))
       (catch Throwable t
         (failed! reader)
         (throw (if (instance? Exception t) (undecodable reader entry t) t))))))

@@ -1,7 +1,7 @@
 (ns quorate.impl.queues.reader-position
   "A reader's stored position, `{:at [revision write], :seen {:count :bytes :weight}}`: the location of the last
   consumed entry and the log's running totals up to it. The engine reads positions to trim the log and enforce its
-  limit.
+  limit. `:early? true` means that `:at` was in the future, so the totals may omit entries before it.
 
   A *mark* is a position, or an entry `{:key :value}` that stands for the position after it, which saves decoding the
   key of every entry."
