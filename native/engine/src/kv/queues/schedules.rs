@@ -150,7 +150,7 @@ fn fire(step: &mut Step, key: &[u8]) -> Result<Fired, Failure> {
     let now = step.command.time_ms;
     let job = Enqueue { id: job_id(id, schedule.next).into(), value: schedule.value.clone(), ..Enqueue::default() };
     match jobs::enqueue(step, Queue(name), &job) {
-        Ok(_) if planted::is(Defect::TickEnqueuedTwice) => Ok(Some((schedule, now))),
+        Ok(_) if planted::is(Defect::TickEnqueuedTwice) => Ok(Fired::Enqueued(schedule)),
         Ok(_) => Ok(recurrence
             .after(now)
             .map_or(Fired::Ended, |next| Fired::Enqueued(Stored { next, last: now, ..schedule }))),
