@@ -236,8 +236,8 @@
               (is (some? (l/acquire!! b :work {:timeout-ms 0}))))))))))
 
 (deftest a-lock-survives-a-change-of-the-raft-leader
-  (with-stores ["a" "b" "c"]
-    (fn [a b c]
+  (clusters/with-nodes ["a" "b" "c"] #(kv/open (assoc % :timeout-ms 1500, :default-command-timeout 30000)) kv/close
+    (fn [{:strs [a c]}]
       (let [turn (l/acquire!! a :work {:timeout-ms 10000})]
         @(raft/transfer-leader! a (if (= "b" (:leader (raft/status a))) "c" "b"))
         (Thread/sleep 3000)

@@ -289,7 +289,7 @@
         (is (= [:raft/not-leader :new-command] ((juxt :error :operation) (ex-data result))))))))
 
 (deftest leadership-moves-when-asked
-  (with-three {}
+  (with-three {:timeout-ms 1500}
     (fn [nodes]
       (is (= 0 (entry! (nodes "a") 1)))
       (let [follower (first (remove raft/leader? (vals nodes)))]

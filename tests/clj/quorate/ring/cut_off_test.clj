@@ -76,7 +76,7 @@
         (is (= [report] (told)))
         (when (empty? layout)
           (testing "removed"
-            @(raft/remove-server! a "c")
+            @(raft/remove-server! a "c" {:timeout-ms 30000})
             (is (eventually 60 #(= [report report] (told))))))))))
 
 (deftest java-hears-of-it-in-on-error

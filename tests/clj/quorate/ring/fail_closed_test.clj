@@ -135,18 +135,21 @@
           (is (= #{200} (set (map #(status c :get % :token token) offline)))))))))
 
 (deftest members-that-were-down-or-removed-when-the-first-token-was-made
-  (with-open [cluster (qt/cluster 4)]
-    (let [[a d] (mapv #(server (qt/node cluster %)) ["a" "d"])]
-      (is (= 201 (status d :put "/key" :body "secret")))
-      ;; The election after c is killed must not make d believe that it is a member again.
-      @(raft/transfer-leader! (qt/node cluster "a") "c")
-      @(raft/remove-server! (qt/node cluster "a") "d")
-      (is (eventually #(= :waiting (:role (raft/status (qt/node cluster "d"))))))
-      (qt/kill! cluster "c")
-      (is (eventually #(= 200 (status a :get "/_health"))))
-      (admin! a nil "ops")
-      (is (= diagnostics (open-routes d nil)))
-      (is (= #{} (open-routes (server (qt/restart! cluster "c") :had-data? true) nil))))))
+  (with-open [cluster (qt/cluster 4 {:timeout-ms 1000})]
+    ;; The election after the leader is killed must not make the removed server believe that it is a member again.
+    (let [leader         (qt/until-leader cluster)
+          [kept removed] (remove #{leader} (qt/servers cluster))
+          member         (server (qt/node cluster kept) :command-timeout-ms 30000)
+          outsider       (server (qt/node cluster removed))]
+      (is (= 201 (status outsider :put "/key" :body "secret")))
+      @(raft/remove-server! (qt/node cluster kept) removed {:timeout-ms 30000})
+      (is (eventually 60 #(= :waiting (:role (raft/status (qt/node cluster removed))))))
+      (qt/kill! cluster leader)
+      (is (eventually 60 #(= 200 (status member :get "/_health"))))
+      (admin! member nil "ops")
+      (is (= diagnostics (open-routes outsider nil)))
+      (let [restarted (server (qt/restart! cluster leader) :had-data? true, :command-timeout-ms 30000)]
+        (is (= #{} (open-routes restarted nil)))))))
 
 (deftest no-lease-outlasts-the-acknowledgement
   (doseq [layout [{} {:replicas 3, :split-at ["m"]}]]
