@@ -147,6 +147,7 @@
                                       (let [answer (apply send! rt kind operation more)]
                                         (if (= :dosync operation) (do @answer (boom!)) answer)))]
           (is (= :boom (outcome (d/dosync (store) (pair!) (q/seen! r))))))
+        (is (= :queues/lost (outcome (d/dosync (store) (q/seen! r)))) "the rewound position is not committed")
         (is (= [2 3] (d/dosync (store) (pair!))))))))
 
 (deftest a-seq-begun-outside-a-transaction-is-not-rewound
@@ -156,6 +157,30 @@
             n       (atom 1)]
         (is (= [[0 1] [0 1 2]] (conflicting #(let [xs (vec (take (swap! n inc) entries))] (commit! r) xs))))
         (is (= (range 5) (take 5 entries)))))))
+
+(deftest a-failed-transaction-consumes-nothing-of-a-seq-begun-outside
+  (let [log (log-of (range 9))]
+    (with-open [r (q/reader log :r)]
+      (let [entries (seq r)]
+        (is (= 0 (first entries)))
+        (is (= :boom (outcome (d/dosync (store) (vec (take 2 entries)) (q/seen! r) (boom!)))))))
+    (with-open [r (q/reader log :r)]
+      (is (= [0] (read! r 1))))))
+
+(deftest a-transaction-does-not-read-on-after-losing-ownership
+  (let [log (log-of (range 9))]
+    (with-open [r (q/reader log :r {:on-lost identity})]
+      (let [lock  [:quorate.locks/line [:quorate.queues/reader (:name log) :r]]
+            lose! (fn []
+                    (result (future (run! #(kv/delete!! (store) (:key %)) (kv/entries (store) lock))))
+                    (is (eventually #(not (q/held? r)))))]
+        (is (= :queues/lost (outcome (d/dosync (store) (first r) (lose!) (first r) (q/seen! r)))))
+        (is (= [0] (read! r 1)))))))
+
+(deftest a-transaction-reads-on-after-skipping-in-the-middle-of-its-batch
+  (with-open [r (q/reader (log-of (range 9)) :r manual)]
+    (let [batch! (fn [] (outcome (run! (fail-from 1) r)) (q/skip! r) (into [] (take 2) r))]
+      (is (= [[0 2] [0 2]] (conflicting batch!))))))
 
 (deftest an-entry-read-in-a-transaction-can-be-skipped
   (with-open [r (q/reader (log-of (range 9)) :r)]

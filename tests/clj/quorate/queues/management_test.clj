@@ -207,6 +207,15 @@
     (q/delete!! queue)
     (is (false? (q/exists? dead)))))
 
+(deftest deleting-spares-other-queues-letters-that-failed-again
+  (let [queue (doto (fresh) (kill! :own nil))
+        dead  (q/dead-letters queue)]
+    (kill! (fresh {:dead (:name dead)}) :foreign nil)
+    (dotimes [_ 2]
+      (q/dead!! (next-job dead) "again"))
+    (q/delete!! queue)
+    (is (= [:foreign] (map (comp :job :job) (listed (q/dead-letters dead)))))))
+
 (deftest purging-spares-a-letter-that-is-taken-meanwhile
   (let [queue (doto (fresh) (kill! :a nil) (kill! :b nil))
         dead  (q/dead-letters queue)

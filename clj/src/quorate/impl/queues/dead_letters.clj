@@ -120,10 +120,18 @@
   (cluster-version/require! (:rt queue) 2 "Purging dead letters")
   (count-letters! queue cancel-each!))
 
+(defn- own?
+  "True if `letter` came from `queue` and, if its job is itself a letter, that came from the queue's `:parent`."
+  [{:keys [element parent] :as queue} {:keys [origin job]}]
+  (and (Arrays/equals ^bytes element ^bytes origin)
+       (if-let [inner (when parent (parse queue job))]
+         (own? parent inner)
+         true)))
+
 (defn- remove-own!
   "Removes the letters of `queue` from `dead`, even held ones. A future of whether other queues have letters there."
   [queue dead]
-  (let [own? #(Arrays/equals ^bytes (:element queue) ^bytes (:origin %))]
+  (let [own? (partial own? queue)]
     (layout/reduce-pages! dead :local (:all dead) {:limit 256}
                           (fn [shared? entries]
                             (let [letters (filter :origin (map #(letter-at dead %) entries))]
@@ -152,7 +160,7 @@
   "Deletes the default dead-letter queue of `queue` and returns a future of it. If it has other queues' letters, only
   removes those of `queue`, and yields nil."
   ^Answer [queue]
-  (let [dead (layout/sibling queue (layout/default-dead-name queue))
+  (let [dead (assoc (layout/sibling queue (layout/default-dead-name queue)) :parent queue)
         step (fn [^long tries]
                (futures/then (delete-batch! queue dead)
                              #(case %

@@ -60,8 +60,12 @@
   [reader]
   (delivery/begin! reader)
   (let [begun-in (transaction/running-here)]
-    (blocking/unchunked-seq #(when-let [entry (delivery/peek! reader)]
-                               [(delivery/deliver! reader entry (identical? begun-in (transaction/running-here)))]))))
+    (blocking/unchunked-seq (fn []
+                              (let [t (transaction/running-here)]
+                                (when (and t (not (identical? begun-in t)))
+                                  (delivery/adopt-current! t reader))
+                                (when-let [entry (delivery/peek! reader)]
+                                  [(delivery/deliver! reader entry (identical? begun-in t))]))))))
 
 (defn- close! [reader]
   (reset! (:state reader) :closed)
@@ -141,6 +145,7 @@
           (commits/commit! reader lease (:timeout-ms (:log reader)))))))
 
 (defn- commit-delivered! [reader lease]
+  (delivery/resolve-rewind! reader)
   (commit-up-to! reader lease (cursor/mark (:cursor lease))))
 
 (defn seen-up-to!
@@ -166,6 +171,20 @@
       (commit-delivered! reader lease)
       (completed true))))
 
+(defn- omit!
+  "Leaves out the current entry, which has `number`, without committing. A transaction that fails undoes that."
+  [{:keys [rt skipped]} {:keys [current rewind]} number]
+  (let [t          (transaction/running-here)
+        committed? (volatile! false)
+        apply!     #(do (vswap! skipped conj number) (vreset! current nil))]
+    (cond
+      (nil? t) (apply!)
+      ;; The attempt that read the entry may read on.
+      @rewind  (do (apply!)
+                   (transaction/join! t rt {:done    #(vreset! committed? true)
+                                            :finally #(when-not @committed? (vswap! skipped disj number))}))
+      :else    (transaction/join! t rt {:done apply!}))))
+
 (defn skip!
   "See [[quorate.queues/skip!]]."
   ^Answer [^Reader handle]
@@ -187,10 +206,5 @@
 
       ;; A commit would also cover the unfinished batch before the entry.
       :else
-      (let [omit! (fn []
-                    (vswap! (:skipped reader) conj (position/number entry))
-                    (vreset! current nil))]
-        (if-let [t (transaction/running-here)]
-          (transaction/join! t (:rt reader) {:done omit!})
-          (omit!))
-        (completed true)))))
+      (do (omit! reader lease (position/number entry))
+          (completed true)))))

@@ -43,6 +43,20 @@
           (do (commits/consume! lease entry)
               (commits/schedule! reader lease)))))))
 
+(defn resolve-rewind!
+  "Calls [[resolve-doubt!]] if a failed transaction has rewound the cursor, possibly behind the stored position."
+  [reader]
+  (when-let [lease @(:lease reader)]
+    (when (attempts/rewound-in-doubt? lease)
+      (resolve-doubt! reader lease))))
+
+(defn adopt-current!
+  "Makes the current entry, which was delivered before the attempt `t`, count as consumed only if `t` commits."
+  [t reader]
+  (when-let [lease (and (:auto-commit? reader) @(:lease reader))]
+    (when (and (not (resolve-doubt! reader lease)) @(:current lease))
+      (attempts/enlist! t reader lease @(:current lease) false))))
+
 (defn begin!
   "Prepares for a new traversal."
   [{:keys [skipped] :as reader}]
@@ -95,8 +109,9 @@
   (ownership/check-exists! reader))
 
 (defn- stand-by! [reader lease]
-  ;; Whoever commits manually must discard the batch collected so far.
-  (when (and lease (not (:auto-commit? reader)) (compare-and-set! (:state lease) :lost :released))
+  ;; A transaction, or whoever commits manually, must discard the batch collected so far.
+  (when (and lease (or (attempts/enlisted? lease)
+                       (and (not (:auto-commit? reader)) (compare-and-set! (:state lease) :lost :released))))
     (throw (ownership/lost-error reader)))
   ;; The lock outlasts any transaction, and a rerun does not acquire it again.
   (in-transaction/suspended #(ownership/acquire! reader)))
@@ -122,9 +137,7 @@
   `:queues/trimmed` or `:queues/lost`."
   [reader]
   (handled! reader)
-  (when-let [lease @(:lease reader)]
-    (when (attempts/rewound-in-doubt? lease)
-      (resolve-doubt! reader lease)))
+  (resolve-rewind! reader)
   (try
     (loop []
       (let [lease @(:lease reader)]
