@@ -142,7 +142,7 @@ pub struct Append {
     pub end: Bytes,
     /// The value, without what the machine puts before it.
     pub value: Bytes,
-    /// What the entry counts in [`Measure::AppendedWeight`].
+    /// What the entry counts in [`super::Measure::AppendedWeight`].
     pub weight: u64,
     /// For so many milliseconds the entry has this prefix instead.
     pub aside: Option<(Bytes, u64)>,
