@@ -6,9 +6,4 @@
 
 (def coder
   "A coder that passes bytes through unchanged."
-  (reify kv-op/Coder
-    (key-bytes [_ k] k)
-    (prefix-bytes [_ prefix] prefix)
-    (value-bytes [_ v] v)
-    (key-of [_ bytes] bytes)
-    (value-of [_ bytes] bytes)))
+  kv-op/encoded)

@@ -27,12 +27,7 @@
 
 (def encoded
   "The coder for keys and values that are already encoded."
-  (reify kv-op/Coder
-    (key-bytes [_ k] k)
-    (prefix-bytes [_ prefix] prefix)
-    (value-bytes [_ v] v)
-    (key-of [_ k] k)
-    (value-of [_ v] v)))
+  kv-op/encoded)
 
 (defn- root-length ^long []
   (alength ^bytes root))

@@ -102,7 +102,8 @@
 
 (defn reschedule! ^Answer [queue id opts]
   (when-not (or (:at opts) (:delay-ms opts))
-    (throw (errors/error :raft/invalid "reschedule! needs :at or :delay-ms; use :delay-ms 0 for now." {:key :at})))
+    (throw (errors/error :raft/invalid "reschedule! needs :at or :delay-ms; :delay-ms 0 makes the job ready at once."
+                         {:key :at})))
   (cluster-version/require! (:rt queue) 2 "Rescheduling a job")
   (change-job! queue :reschedule (ops/reschedule queue (entries/element-bytes id) (layout/generated-place id) opts)
                (:while opts) #{:ready :delayed}))
