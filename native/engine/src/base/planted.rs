@@ -97,6 +97,18 @@ pub enum Defect {
     TrimIgnoresSlowReader = 45,
     /// Ticks do not trim logs.
     NeverTrimmed = 46,
+    /// A command that a client resends takes effect again.
+    ClientRetryAppliedTwice = 47,
+    /// A registration accepts the commands of an earlier one that has expired.
+    ClientAnyIncarnation = 48,
+    /// A client resends commands of an expired registration under a new one.
+    ClientRenumbers = 49,
+    /// A client resumes its watches one revision late.
+    ClientWatchSkips = 50,
+    /// A gateway accepts a client without catching up first.
+    ClientGatewayLags = 51,
+    /// A gateway responds to a write before it sends the watch events of that write.
+    ClientReplyBeforeEvents = 52,
 }
 
 #[cfg(feature = "planted")]
