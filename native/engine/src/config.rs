@@ -1,5 +1,7 @@
 //! A node's configuration and its validation: an invalid one is refused at start, with the reason.
 
+mod client;
+
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
@@ -10,6 +12,8 @@ use crate::base::error::{Code, Failure};
 use crate::base::limits::{GROUP_NAME_BYTES_MAX, MEMBERS_MAX, NAME_BYTES_MAX, SHARES_MAX};
 use crate::datadir::group_dir;
 use crate::partitions::{GROUP_PREFIX, Layout, group_name};
+
+pub use client::{CLIENT_SESSION_MS_MAX, CLIENT_TTL_MS, CLIENTS_MAX, ClientConfig, ClientPort, TOKEN_BYTES_MAX};
 
 /// Which state machine a node runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,6 +121,15 @@ pub struct NodeConfig {
     pub partitions: Option<Layout>,
     /// After how long without an answer other servers get the partitions of one.
     pub replace_after_ms: u64,
+    /// The port for clients; always `None` in groups and partitions, which the node's port serves.
+    pub clients: Option<ClientPort>,
+    /// How long an idle client stays registered; tests shorten it.
+    #[doc(hidden)]
+    pub client_ttl_ms: u64,
+    /// Join an existing cluster without a vote, and leave it on close.
+    pub read_replica: bool,
+    /// How long this read replica may be silent before the leader removes it.
+    pub read_replica_ttl_ms: u64,
     /// The level that the node claims, see [`crate::node::tasks::cluster_version`]; tests claim that of an earlier release.
     #[doc(hidden)]
     pub level: u16,
@@ -154,6 +167,8 @@ pub const PAUSE_MS: u64 = 30_000;
 pub const PAUSE_MS_MIN: u64 = 2_000;
 /// Default of [`NodeConfig::replace_after_ms`]: longer than a restart of the machine, as in TiKV.
 pub const REPLACE_AFTER_MS: u64 = 30 * 60_000;
+/// Default of [`NodeConfig::read_replica_ttl_ms`].
+pub const READ_REPLICA_TTL_MS: u64 = 60_000;
 /// Shortest heartbeat that is accepted.
 pub const HEARTBEAT_MS_MIN: u64 = 5;
 /// Longest election timeout that is accepted.
@@ -190,6 +205,10 @@ impl NodeConfig {
             pause_ms: PAUSE_MS,
             partitions: None,
             replace_after_ms: REPLACE_AFTER_MS,
+            clients: None,
+            client_ttl_ms: CLIENT_TTL_MS,
+            read_replica: false,
+            read_replica_ttl_ms: READ_REPLICA_TTL_MS,
             level: CLUSTER_VERSION,
         }
     }
@@ -231,6 +250,7 @@ impl NodeConfig {
             log_bytes: self.log_bytes,
             forward: self.forward,
             partitions: None,
+            clients: None,
             ..node
         })
     }
@@ -266,6 +286,7 @@ impl NodeConfig {
             log_keep_bytes: self.log_keep_bytes / self.shares(),
             keep_history: 0,
             partitions: None,
+            clients: None,
             ..self.clone()
         }
     }
@@ -320,7 +341,8 @@ impl NodeConfig {
             TransportKind::Host => self.validate_no_addresses()?,
         }
         self.validate_times()?;
-        self.validate_session()?;
+        check_session(self.session_ms, self.pause_ms)?;
+        self.clients.iter().try_for_each(|port| port.validate(self))?;
         self.validate_partitions()?;
         if self.snapshot_commands == 0 {
             return Err(Failure::invalid("The snapshot threshold must be at least 1 command."));
@@ -423,16 +445,6 @@ impl NodeConfig {
         layout.validate()
     }
 
-    fn validate_session(&self) -> Result<(), Failure> {
-        let shortest = [(":session-ms", self.session_ms, SESSION_MS_MIN), (":pause-ms", self.pause_ms, PAUSE_MS_MIN)];
-        match shortest.into_iter().find(|(_, ms, least)| ms < least) {
-            Some((name, ms, least)) => {
-                Err(Failure::invalid(format!("{name} is {ms}; it must be at least {least} ms.")))
-            }
-            None => Ok(()),
-        }
-    }
-
     fn validate_times(&self) -> Result<(), Failure> {
         let (heartbeat, election) = (self.heartbeat_ms, self.election_timeout_ms);
         if heartbeat < HEARTBEAT_MS_MIN {
@@ -477,6 +489,14 @@ fn check_group(name: &str) -> Result<(), Failure> {
     Err(Failure::invalid(format!(
         "{name:?} cannot be the name of a group: use up to {GROUP_NAME_BYTES_MAX} of the characters a-z, 0-9, - and _, a letter first."
     )))
+}
+
+fn check_session(session_ms: u64, pause_ms: u64) -> Result<(), Failure> {
+    let shortest = [(":session-ms", session_ms, SESSION_MS_MIN), (":pause-ms", pause_ms, PAUSE_MS_MIN)];
+    match shortest.into_iter().find(|(_, ms, least)| ms < least) {
+        Some((name, ms, least)) => Err(Failure::invalid(format!("{name} is {ms}; it must be at least {least} ms."))),
+        None => Ok(()),
+    }
 }
 
 fn check_address(address: &str) -> Result<(), Failure> {
