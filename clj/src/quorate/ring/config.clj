@@ -6,6 +6,9 @@
     NAME                    the server's name (host:port). Its data belongs to the name, so a named server can change its address
     CLUSTER                 URLs of the other servers, separated by commas; NAME=URL for servers with a NAME
     JOIN                    true: only join an existing cluster, never create one; no effect once there is data (false)
+    READ_REPLICA            true: join as a non-voting member that leaves when it stops; implies JOIN (false)
+    CLIENT_PORT             port for `quorate.kv/connect` (none)
+    CLIENT_LISTEN           address that CLIENT_PORT binds (loopback)
     DATA_DIR                data directory (data/PORT)
     REPLICAS SPLIT_AT       either divides a new store into partitions: servers for each (3); keys at which one begins, between commas
     REPLACE_AFTER_MS        how long a server may be silent before others get its partitions (1800000)
@@ -43,7 +46,7 @@
   "All variables."
   #{"PORT" "HOST" "LISTEN" "RAFT_PORT" "NAME" "CLUSTER" "JOIN" "DATA_DIR" "COMMAND_TIMEOUT_MS" "TLS_CERT" "TLS_KEY" "TLS_CA" "HTTPS" "ADMIN_TOKEN" "INSECURE" "HTTP_CONNECTIONS"
     "HTTP_HEADER_BYTES" "HTTP_BODY_BYTES" "HTTP_IDLE_MS" "HTTP_HEADER_MS" "HTTP_BODY_MS" "HTTP_SEND_MS" "REPLICAS" "SPLIT_AT" "REPLACE_AFTER_MS"
-    "ALLOWED_HOSTS" "ASSUME_NO_TOKENS"})
+    "ALLOWED_HOSTS" "ASSUME_NO_TOKENS" "CLIENT_PORT" "CLIENT_LISTEN" "READ_REPLICA"})
 
 (defn- refuse [& sentence]
   (throw (ex-info (apply str sentence) {:error :ring/config})))
@@ -204,6 +207,27 @@
     (cond replicas {:replicas replicas, :raw-split-at split-at, :replace-after-ms after-ms}
           after-ms (refuse "REPLACE_AFTER_MS applies only to partitions; set REPLICAS or SPLIT_AT, or remove it."))))
 
+(defn- client-address
+  "The `host:port` to bind for clients; nil without CLIENT_PORT. `taken` maps the server's other ports to their uses."
+  [env listen taken remote-allowed?]
+  (let [port  (whole-number env "CLIENT_PORT" nil 1 65535)
+        given (setting env "CLIENT_LISTEN")
+        host  (or given (if (address/loopback? listen) listen "127.0.0.1"))]
+    (when (re-matches #"([^:]*|\[.*\]):\d*" host)
+      (refuse "CLIENT_LISTEN is \"" host "\"; give only the host, and set the port with CLIENT_PORT."))
+    (check-address "CLIENT_LISTEN" host)
+    (cond (nil? port)
+          (when given (refuse "CLIENT_LISTEN has no effect without CLIENT_PORT; set that too, or remove it."))
+
+          (taken port)
+          (refuse "CLIENT_PORT is " port ", which is this server's " (taken port) " port; choose a separate port.")
+
+          (not (or remote-allowed? (address/loopback? host)))
+          (refuse "CLIENT_LISTEN is " host ", but unencrypted clients are restricted to loopback; set TLS_CERT, "
+                  "TLS_KEY and TLS_CA, or INSECURE=true if you trust the network.")
+
+          :else (address/raft-address host port))))
+
 (defn- former-name
   "The name under which older releases stored the data of this address: they treated all loopback addresses as localhost. nil if it is
   the same name."
@@ -216,6 +240,8 @@
 
     :name :former-name :url :scheme :host :listen :port :raft-port :data-dir :join? :insecure? :command-timeout-ms
     :tls    {:cert :key :ca}, files, or nil
+    :read-replica?  whether to join without a vote
+    :client-address  host:port, or nil
     :admin-token  a text, or nil
     :allowed-hosts  the entries of ALLOWED_HOSTS
     :layout {:replicas :raw-split-at :replace-after-ms}, or nil without partitions
@@ -238,11 +264,13 @@
                     (refuse "HTTPS is true; set TLS_CERT, TLS_KEY and TLS_CA, too."))
         url       (address/url scheme host port)
         found     (peers env scheme own-name url)
-        join?     (truth env "JOIN")
+        raft-port (or (whole-number env "RAFT_PORT" nil 1 65535) (raft-port-of "This server" port))
+        replica?  (truth env "READ_REPLICA")
+        join?     (or (truth env "JOIN") replica?)
         insecure? (truth env "INSECURE")]
     (check-trust (or https? insecure?) (list* host listen (map :host found)))
     (when (and join? (empty? found))
-      (refuse "JOIN is true, but CLUSTER lists no server to join."))
+      (refuse (if replica? "READ_REPLICA" "JOIN") " is true, but CLUSTER lists no server to join."))
     {:name               own-name
      :former-name        (when-not given (former-name host port))
      :url                url
@@ -250,7 +278,9 @@
      :host               (address/without-brackets host)
      :listen             (address/without-brackets listen)
      :port               port
-     :raft-port          (or (whole-number env "RAFT_PORT" nil 1 65535) (raft-port-of "This server" port))
+     :raft-port          raft-port
+     :client-address     (client-address env listen (hash-map port "HTTP", raft-port "Raft") (or tls insecure?))
+     :read-replica?      replica?
      ;; The engine opens the directory, not the JVM, so the path only has to be decoded correctly.
      :data-dir           (or (file env "DATA_DIR" files/unread) (str "data/" port))
      :join?              join?

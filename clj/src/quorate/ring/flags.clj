@@ -15,7 +15,9 @@
   "The name of an option → its variable."
   (into (sorted-map) (map (juxt #(str/replace (text/lower %) "_" "-") identity)) config/variables))
 
-(def ^:private switches "Options that are true without a value." #{"join" "https" "insecure" "assume-no-tokens"})
+(def ^:private switches
+  "Options that are true without a value."
+  #{"join" "https" "insecure" "assume-no-tokens" "read-replica"})
 
 (defn- refuse [error & sentence]
   (throw (ex-info (apply str sentence) {:error error})))

@@ -99,6 +99,10 @@
                    (log/warn "The other members could not be queried over Raft:" (ex-message thrown))
                    []))))
 
+(defn- client-port [{:keys [client-address admin-token]}]
+  {:listen client-address
+   :tokens (if admin-token [{:token admin-token, :name "ADMIN_TOKEN", :admin? true}] [])})
+
 (defn open
   "Opens the node of the configuration; `:servers` maps names to raft addresses. Throws an ex-info with `:error` and a message of
   one sentence if the directory is locked, the raft port is in use, or the configuration is wrong."
@@ -110,6 +114,8 @@
                             :tls           tls
                             :insecure      insecure?}
                      layout                          (merge layout)
+                     (:client-address config)        (assoc :clients (client-port config))
+                     (:read-replica? config)         (assoc :read-replica? true)
                      (and listen (not= host listen)) (assoc :listen (address/host-port listen raft-port))))
           config))
 

@@ -33,9 +33,10 @@
 
 (defn- await-peer
   "Waits until a listed server answers: an empty server needs its name and raft port. Keeps the reason in `waiting`."
-  [client {:keys [peers keep-trying?]} waiting]
+  [client {:keys [peers keep-trying? read-replica?]} waiting]
   (let [deadline (+ (System/nanoTime) (* 1000000 (long join-ms)))
-        silence  (str "JOIN is true, but none of " (str/join ", " (map :url peers)) " answered")]
+        silence  (str (if read-replica? "READ_REPLICA" "JOIN") " is true, but none of "
+                      (str/join ", " (map :url peers)) " answered")]
     (loop []
       (if-let [peer (cluster/reachable client peers)]
         (do (reset! waiting nil)
@@ -131,7 +132,8 @@
         _       (println (str "Quorate " spi/version " is starting."))
         running (start (assoc config :keep-trying? true))]
     (.addShutdownHook (Runtime/getRuntime) (Thread. ^Runnable #(stop-in-time running) "quorate-shutdown"))
-    (println (str "Quorate serves " (:url config) " (raft on port " (:raft-port config) ", data in " (:data-dir config) ")."))
+    (println (str "Quorate serves " (:url config) " (raft on port " (:raft-port config)
+                  (some->> (:client-address config) (str ", clients on ")) ", data in " (:data-dir config) ")."))
     (flush)
     running))
 

@@ -16,7 +16,7 @@
 
 (deftest the-defaults-are-a-single-node-on-loopback
   (is (= {:name "localhost:3000" :former-name nil :url "http://localhost:3000" :scheme "http" :host "127.0.0.1" :listen "127.0.0.1" :port 3000 :raft-port 13000 :data-dir "data/3000"
-          :join? false :insecure? false :admin-token nil :allowed-hosts []
+          :join? false :insecure? false :admin-token nil :allowed-hosts [] :client-address nil :read-replica? false
           :assume-no-tokens? false :layout nil :tls nil :http server/defaults :command-timeout-ms 4000 :peers []}
          (config/from-env {}))))
 
@@ -29,6 +29,19 @@
            (first seen)))
     (is (apply = seen))
     (is (= ["localhost:4000" "localhost:5000"] (map :name (:peers (config/from-env (first envs))))) "in the order of the list")))
+
+(deftest the-client-port-binds-loopback-unless-told-otherwise
+  (are [env address] (= address (:client-address (config/from-env (assoc env "CLIENT_PORT" "23000"))))
+    {}                                             "127.0.0.1:23000"
+    {"HOST" "::1"}                                 "[::1]:23000"
+    {"LISTEN" "0.0.0.0", "INSECURE" "true"}        "127.0.0.1:23000"
+    {"CLIENT_LISTEN" "localhost"}                  "127.0.0.1:23000"
+    {"CLIENT_LISTEN" "::", "INSECURE" "true"}      "[::]:23000"
+    {"CLIENT_LISTEN" "0.0.0.0", "INSECURE" "true"} "0.0.0.0:23000"))
+
+(deftest a-read-replica-never-bootstraps
+  (is (= [true true] ((juxt :read-replica? :join?)
+                      (config/from-env {"READ_REPLICA" "true", "JOIN" "false", "CLUSTER" "http://localhost:4000"})))))
 
 (deftest nonsense-is-refused-with-a-sentence
   (are [env pattern] (re-find pattern (str (refusal env)))
@@ -44,6 +57,13 @@
     {"PORT" "65536"}                                      #"PORT"
     {"PORT" "60000"}                                      #"use an HTTP port up to 55535"
     {"RAFT_PORT" "-1"}                                    #"RAFT_PORT"
+    {"CLIENT_PORT" "0"}                                   #"CLIENT_PORT"
+    {"CLIENT_PORT" "3000"}                                #"HTTP port; choose a separate"
+    {"CLIENT_PORT" "13000"}                               #"Raft port; choose a separate"
+    {"CLIENT_LISTEN" "127.0.0.1"}                         #"without CLIENT_PORT"
+    {"CLIENT_LISTEN" "127.0.0.1:23000"}                   #"give only the host"
+    {"CLIENT_LISTEN" "0.0.0.0" "CLIENT_PORT" "23000"}     #"restricted to loopback"
+    {"READ_REPLICA" "true"}                               #"READ_REPLICA is true, but CLUSTER lists no server"
     {"JOIN" "maybe"}                                      #"JOIN is \"maybe\""
     {"JOIN" "true"}                                       #"lists no server to join"
     {"COMMAND_TIMEOUT_MS" "4s"}                           #"COMMAND_TIMEOUT_MS"

@@ -19,6 +19,7 @@
     nil                                    {}
     ["--port=3000" "--cluster=b=http://b"] {"PORT" "3000", "CLUSTER" "b=http://b"}
     ["--join" "--data-dir" "d" "--https"]  {"JOIN" "true", "DATA_DIR" "d", "HTTPS" "true"}
+    ["--read-replica" "--client-port=23"]  {"READ_REPLICA" "true", "CLIENT_PORT" "23"}
     ["--insecure" "false" "--cluster" ""]  {"INSECURE" "false", "CLUSTER" ""}))
 
 (deftest doubtful-flags-are-refused
