@@ -54,6 +54,8 @@ pub(super) struct Material {
     pub client: Arc<ClientConfig>,
     /// For connections from others.
     pub server: Arc<ServerConfig>,
+    /// For connections from clients, which have no certificate.
+    pub client_port: Arc<ServerConfig>,
 }
 
 impl Material {
@@ -69,9 +71,12 @@ impl Material {
         let provider = Arc::new(ring::default_provider());
         let client = client(&provider, roots.clone(), chain.clone(), key(&texts.key, &files.key)?);
         let client = client.map_err(|error| unusable(files, &error))?;
-        let server = server(&provider, roots, chain, key(&texts.key, &files.key)?);
-        let server = server.map_err(|error| unusable(files, &error))?;
-        Ok(Material { texts, client: Arc::new(client), server: Arc::new(server) })
+        let listener = |roots| {
+            let config = server(&provider, roots, chain.clone(), key(&texts.key, &files.key)?);
+            config.map(Arc::new).map_err(|error| unusable(files, &error))
+        };
+        let (server, client_port) = (listener(Some(roots))?, listener(None)?);
+        Ok(Material { texts, client: Arc::new(client), server, client_port })
     }
 }
 
@@ -101,6 +106,11 @@ fn key(text: &[u8], path: &Path) -> Result<PrivateKeyDer<'static>, Failure> {
         .map_err(|error| wrong(path, format!("contains no unencrypted PEM private key: {error}")))
 }
 
+/// Reads a CA file; blocks on the disk. Fails with `Invalid`.
+pub(super) fn read_roots(path: &Path) -> Result<RootCertStore, Failure> {
+    roots(&read(path)?, path)
+}
+
 fn roots(text: &[u8], path: &Path) -> Result<RootCertStore, Failure> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(text, path)? {
@@ -127,13 +137,16 @@ fn client(
 
 fn server(
     provider: &Arc<CryptoProvider>,
-    roots: Arc<RootCertStore>,
+    roots: Option<Arc<RootCertStore>>,
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
 ) -> Result<ServerConfig, rustls::Error> {
-    let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider.clone())
-        .build()
-        .map_err(|error| rustls::Error::General(error.to_string()))?;
+    let verifier = match roots {
+        None => WebPkiClientVerifier::no_client_auth(),
+        Some(roots) => WebPkiClientVerifier::builder_with_provider(roots, provider.clone())
+            .build()
+            .map_err(|error| rustls::Error::General(error.to_string()))?,
+    };
     let mut config = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&TLS13])?
         .with_client_cert_verifier(verifier)

@@ -11,7 +11,10 @@
 //! While the transport listens, it checks the files every [`LOOK_EVERY`] and uses new ones for later connections.
 //! Unusable files change nothing, and are reported if they are still unusable at the next check: files are replaced
 //! one by one.
+//!
+//! On the client port only the server has a certificate: see [`Tls::for_clients`] and [`ClientTls`].
 
+mod client;
 mod material;
 mod reload;
 mod sentence;
@@ -22,6 +25,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use parking_lot::RwLock;
+use rustls::ServerConfig;
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio::task::AbortHandle;
@@ -31,6 +35,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use crate::base::error::{Code, Failure};
 use crate::config::TlsFiles;
 
+pub use self::client::ClientTls;
 use self::material::Material;
 use self::stream::duplex;
 use super::wire::{Duplex, Listener, Wire, accept_tcp, connect_tcp, listen_tcp};
@@ -50,6 +55,8 @@ struct Shared {
     current: RwLock<Arc<Material>>,
     report: Box<Report>,
     look_every: Duration,
+    /// Whether the listener requires certificates.
+    mutual: bool,
 }
 
 impl Tls {
@@ -59,10 +66,16 @@ impl Tls {
         Tls::looking_every(LOOK_EVERY, files, report)
     }
 
+    /// Like [`Tls::new`], but the listener asks for no certificate: clients authenticate with tokens.
+    pub fn for_clients(files: TlsFiles, report: Box<Report>) -> Result<Tls, Failure> {
+        let current = RwLock::new(Arc::new(Material::read(&files)?));
+        Ok(Tls(Arc::new(Shared { files, current, report, look_every: LOOK_EVERY, mutual: false })))
+    }
+
     /// Like [`Tls::new`], with the interval between checks of the files.
     pub(super) fn looking_every(look_every: Duration, files: TlsFiles, report: Box<Report>) -> Result<Tls, Failure> {
         let current = RwLock::new(Arc::new(Material::read(&files)?));
-        Ok(Tls(Arc::new(Shared { files, current, report, look_every })))
+        Ok(Tls(Arc::new(Shared { files, current, report, look_every, mutual: true })))
     }
 
     fn material(&self) -> Arc<Material> {
@@ -123,13 +136,15 @@ impl Listener for TlsListener {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<Duplex>> {
         Box::pin(async move {
             let (stream, remote) = accept_tcp(&self.tcp).await?;
-            let handshake = receive(self.tls.material(), stream);
+            let material = self.tls.material();
+            let config = if self.tls.0.mutual { &material.server } else { &material.client_port };
+            let handshake = receive(config.clone(), stream);
             Ok(duplex(Box::pin(handshake), remote, false))
         })
     }
 }
 
-async fn receive(material: Arc<Material>, stream: TcpStream) -> io::Result<tokio_rustls::TlsStream<TcpStream>> {
-    let secured = TlsAcceptor::from(material.server.clone()).accept(stream).await;
+async fn receive(config: Arc<ServerConfig>, stream: TcpStream) -> io::Result<tokio_rustls::TlsStream<TcpStream>> {
+    let secured = TlsAcceptor::from(config).accept(stream).await;
     secured.map(Into::into).map_err(|error| sentence::of_accepted(&error))
 }

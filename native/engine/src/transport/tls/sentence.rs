@@ -18,6 +18,25 @@ pub(super) fn of_dialled(address: &str, error: &io::Error) -> io::Error {
     Failure::new(Code::Refused, format!("The server at {address} is not trusted: {why}.")).into()
 }
 
+/// Like [`of_dialled`], for a client. A closed connection is not final: a proxy may be waiting for its server.
+pub(super) fn for_client(address: &str, error: &io::Error) -> io::Error {
+    let Some(reason) = rustls_error(error) else {
+        let message = format!("the TLS handshake broke ({error}); check that this is a client port that uses TLS");
+        return io::Error::new(error.kind(), message);
+    };
+    let remedy = match reason {
+        Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
+            "Set :tls {:ca ..} to the cluster's CA"
+        }
+        Error::InvalidCertificate(
+            CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+        ) => "Connect by a host name in the certificate, or add this one to it",
+        Error::InvalidCertificate(_) => "Check this machine's clock, or replace the server's certificate",
+        _ => "Check that this is its client port, and use :tls on both sides or on neither",
+    };
+    Failure::new(Code::Refused, format!("The server at {address} is not trusted: {}. {remedy}.", why(reason))).into()
+}
+
 /// A handshake started by a client failed.
 pub(super) fn of_accepted(error: &io::Error) -> io::Error {
     match rustls_error(error) {

@@ -1,0 +1,140 @@
+//! The rights that commands need. The matches name every variant, so that a new one cannot go unchecked.
+//!
+//! Whatever reveals a value needs the right to read it. A writer learns only whether keys existed, and how many.
+
+use super::key_set::{ESCAPE, Range, TYPED};
+use super::rights::{QUEUES, Right, Rights};
+use crate::base::error::Failure;
+use crate::kv::layout::{Log, Queue};
+use crate::kv::op::{Append, Condition, Enqueue, Guard, Life, LogOp, QueueOp, Schedule, Txn, Write};
+
+/// Values under these two prefixes make the engine write to a queue that they name.
+const QUEUE_OPTIONS: &[u8] = b"\x01\x30\x21\x02quorate.queues\0options\0\x21\x01queue\0";
+const SCHEDULES: &[u8] = b"\x01\x30\x21\x02quorate.queues\0schedule\0";
+
+/// All writers of shared data take turns through small, short-lived keys here; see `quorate.impl.data.turns`.
+const TICKETS: &[u8] = b"\x01\x30\x21\x02quorate.data\0turn\0";
+const TICKET_MS_MAX: u64 = 10_000;
+const TICKET_BYTES_MAX: usize = 128;
+
+impl Rights {
+    /// Checks the guards and both branches of `txn`.
+    pub fn check_command(&self, txn: &Txn) -> Result<(), Failure> {
+        let Txn { guards, writes, else_writes } = txn;
+        guards.iter().try_for_each(|guard| self.check_guard(guard))?;
+        let mut writes = writes.iter().chain(else_writes).filter(|write| !self.takes_turn(write));
+        writes.try_for_each(|write| self.check_write(write))
+    }
+
+    fn check_guard(&self, Guard { key, condition }: &Guard) -> Result<(), Failure> {
+        match condition {
+            Condition::Exists
+            | Condition::Absent
+            | Condition::Value(_)
+            | Condition::ModRevision(_)
+            | Condition::CreateRevision(_) => self.check_key(Right::Read, key),
+            Condition::Unchanged(_) | Condition::AtMost(..) => self.check_range(Right::Read, &Range::under(key)),
+        }
+    }
+
+    fn takes_turn(&self, write: &Write) -> bool {
+        let (key, bytes) = match write {
+            Write::PutFor { key, value, life: Life::Ttl(..=TICKET_MS_MAX) } => (key, key.len() + value.len()),
+            Write::Delete { key } => (key, key.len()),
+            _ => return false,
+        };
+        let is_ticket = key.starts_with(TICKETS) && bytes <= TICKET_BYTES_MAX;
+        is_ticket && self.may_read(key) && self.write.overlaps(&Range::prefix(&[TYPED]))
+    }
+
+    fn check_write(&self, write: &Write) -> Result<(), Failure> {
+        match write {
+            Write::Put { key, value }
+            | Write::PutFor { key, value, life: _ }
+            | Write::PutKeeping { key, value, life: _ } => self.check_put(key, value),
+            Write::PutAside { key, value, ms: _, home } => {
+                self.check_put(key, value)?;
+                // The value can still be replaced before it moves, so checking it now would not be enough.
+                self.check_key(Right::Write, home)?;
+                self.check_inert(&Range::between(home, &[&home[..], &[0]].concat()))
+            }
+            Write::Delete { key } => self.check_key(Right::Write, key),
+            Write::Get { key } => self.check_key(Right::Read, key),
+            Write::Add { key, number: _ } | Write::AddFor { key, number: _, keep: _, life: _ } => {
+                self.check_key(Right::Write, key).and_then(|()| self.check_key(Right::Read, key))
+            }
+            Write::DeleteRange { from, to, limit: _ } => self.check_range(Right::Write, &Range::between(from, to)),
+            Write::Declare { prefix } | Write::Undeclare { prefix } => {
+                self.check_range(Right::Write, &Range::under(prefix))
+            }
+            Write::Append(Append { prefix, aside, end: _, value: _, weight: _ }) => {
+                self.check_destination(&Range::under(prefix))?;
+                aside.iter().try_for_each(|(aside, _)| self.check_destination(&Range::under(aside)))
+            }
+            Write::Take { prefix, aside, max: _ } => {
+                self.check_range(Right::Read, &Range::prefix(prefix))?;
+                [prefix, aside].into_iter().try_for_each(|keys| self.check_destination(&Range::prefix(keys)))
+            }
+            Write::Queue { name, op } => self.check_queue(Queue(name), op),
+            Write::Log { name, op: LogOp::Append { .. } | LogOp::Refresh { .. } | LogOp::Delete } => {
+                self.check_range(Right::Write, &Range::under(&Log(name).prefix()))
+            }
+        }
+    }
+
+    fn check_put(&self, key: &[u8], value: &[u8]) -> Result<(), Failure> {
+        self.check_key(Right::Write, key)?;
+        if key.starts_with(SCHEDULES) {
+            return self.check_inert(&Range::prefix(key));
+        }
+        if key.starts_with(QUEUE_OPTIONS) { self.check_options(value) } else { Ok(()) }
+    }
+
+    fn check_destination(&self, keys: &Range) -> Result<(), Failure> {
+        self.check_range(Right::Write, keys).and_then(|()| self.check_inert(keys))
+    }
+
+    /// Checks that arbitrary values in `keys` cannot redirect jobs to a queue that the client may not write.
+    fn check_inert(&self, keys: &Range) -> Result<(), Failure> {
+        let redirects = [QUEUE_OPTIONS, SCHEDULES].iter().any(|prefix| Range::prefix(prefix).overlaps(keys));
+        if redirects && !self.write.covers(&Range::under(QUEUES)) {
+            return Err(self.denied("write a queue's options or schedules as plain keys. Use the queue API"));
+        }
+        Ok(())
+    }
+
+    /// The right to a queue's jobs stands for its ids, options, schedules and current dead-letter queue.
+    fn check_queue(&self, queue: Queue, op: &QueueOp) -> Result<(), Failure> {
+        let jobs = Range::under(&queue.prefix());
+        self.check_range(Right::Write, &jobs)?;
+        match op {
+            QueueOp::Enqueue(Enqueue { options, id, replace: _, due: _, value: _ })
+            | QueueOp::Schedule(Schedule { options, id, recurrence: _, value: _ }) => {
+                self.check_id(id).and_then(|()| self.check_options(options))
+            }
+            QueueOp::Claim(_) => self.check_range(Right::Read, &jobs),
+            QueueOp::Cancel(job) | QueueOp::Reschedule(job, _) => self.check_id(&job.id),
+            QueueOp::Settle { .. } | QueueOp::ReleaseExcept(_) | QueueOp::Delete | QueueOp::Purge => Ok(()),
+        }
+    }
+
+    /// An id follows the queue's name in a key, where an escape would turn it into another name.
+    fn check_id(&self, id: &[u8]) -> Result<(), Failure> {
+        if id.starts_with(&[ESCAPE]) { Err(self.denied("use an id that is not an encoded key")) } else { Ok(()) }
+    }
+
+    fn check_options(&self, options: &[u8]) -> Result<(), Failure> {
+        let Some(dead) = dead_letter_queue(options) else { return Ok(()) };
+        self.check_range(Right::Write, &Range::under(&Queue(&dead).prefix())).map_err(|failure| {
+            Failure::new(failure.code, format!("Setting a dead-letter queue requires access to it. {failure}"))
+        })
+    }
+}
+
+/// Must agree with `kv::queues::options`.
+fn dead_letter_queue(options: &[u8]) -> Option<Vec<u8>> {
+    let text = std::str::from_utf8(options.strip_prefix(&[1])?).ok()?;
+    let tokens = text.split([' ', '\n', ',', '"', '{', '}', '[', ']', '(', ')']).filter(|token| !token.is_empty());
+    let name = tokens.skip_while(|token| *token != ":dead").nth(1)?;
+    (0..name.len()).step_by(2).map(|at| u8::from_str_radix(name.get(at..at + 2)?, 16).ok()).collect()
+}
