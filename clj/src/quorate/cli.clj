@@ -4,6 +4,7 @@
             [quorate.cli.answers :as answers :refer [stop]]
             [quorate.cli.arguments :as arguments]
             [quorate.cli.servers :as servers]
+            [quorate.cli.tokens :as tokens]
             [quorate.impl.version :as version]
             [quorate.ring.text :as text])
   (:import (java.io IOException)))
@@ -38,11 +39,12 @@
    "lead"    ["SERVER" "transfer leadership to a member" [1 1] servers/lead]
    "move"    ["PARTITION SERVER..." "move and pin a partition; list its leader first" [2 65] servers/move]
    "unpin"   ["PARTITION" "return a partition to automatic placement" [1 1] servers/unpin]
-   "tokens"  ["" "list access tokens" [0 0] servers/tokens]
-   "token"   ["NAME [--admin] [--read PREFIX] [--write PREFIX]"
-              "create a token; --read and --write may be repeated" [1 1] servers/make-token]
+   "tokens"  ["" "list access tokens" [0 0] tokens/list-all]
+   "token"   [(str "NAME [--admin] [--read PREFIX] [--write PREFIX] [--read-edn PREFIX] [--write-edn PREFIX] "
+                   "[--data NAME] [--lock NAME] [--queue NAME] [--log NAME] [--group NAME]")
+              "create a token; grants may be repeated" [1 1] tokens/create]
    "revoke"  ["NAME [--force]" "revoke a token; the last one needs --force and disables authentication" [1 1]
-              servers/revoke-token]
+              tokens/revoke]
    "backup"  ["FILE" "back up the cluster" [1 1] (late 'quorate.cli.directories/backup)]
    "restore" ["FILE DIR [--revision N]" "restore a backup into an empty directory, to bootstrap a new cluster" [2 2]
               (late 'quorate.cli.directories/restore)]

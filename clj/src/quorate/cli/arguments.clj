@@ -8,7 +8,8 @@
 (set! *warn-on-reflection* true)
 
 (def ^:private switches "Options without a value." #{"--json" "--force" "--admin"})
-(def ^:private repeatable #{"--read" "--write"})
+(def ^:private repeatable
+  #{"--read" "--write" "--read-edn" "--write-edn" "--data" "--lock" "--queue" "--log" "--group"})
 
 (defn- url [server]
   (let [url      (if (str/includes? server "://") server (str "http://" server))

@@ -155,23 +155,3 @@
   (let [number (partition-number number)]
     (ask context "POST" (str "/_partitions/" number "/unpin"))
     (say context {:unpinned number} (str "Partition " number " is unpinned."))))
-
-;; --- tokens
-
-(defn tokens [context []]
-  (show context "/_tokens" tables/tokens))
-
-(defn make-token
-  "Prints the new token, which cannot be retrieved later."
-  [{:keys [options] :as context} [token-name]]
-  (let [rights  (fn [option] (get-in options [option] []))
-        content {:name token-name, :read (rights "--read"), :write (rights "--write")
-                 :admin (contains? options "--admin")}
-        answer  (ask context "POST" "/_tokens"
-                     {:headers {"Accept" "application/edn"}, :body (.getBytes (json/write content) "UTF-8")})
-        made    (edn/read-string (http/text answer))]
-    (say context made (:token made))))
-
-(defn revoke-token [{:keys [force?] :as context} [token-name]]
-  (ask context "DELETE" (str "/_tokens/" (http/escaped token-name) (when force? "?force=true")))
-  (say context {:revoked token-name}))

@@ -93,10 +93,3 @@
   [{:keys [events]}]
   (for [{:keys [time-ms term text]} events]
     (str (.truncatedTo (Instant/ofEpochMilli time-ms) ChronoUnit/SECONDS) "  term " term "  " text)))
-
-(defn tokens
-  "The content of `/_tokens` as a table."
-  [{:keys [tokens]}]
-  (table (into [["TOKEN" "ADMIN" "READ" "WRITE"]]
-               (for [{:keys [name read write admin?]} tokens]
-                 [name (if admin? "yes" "no") (str/join " " (map pr-str read)) (str/join " " (map pr-str write))]))))

@@ -1,26 +1,22 @@
 (ns quorate.ring.access
   "Authorization. The cluster stores hashed tokens; while there are none, local clients have full access.
 
-  A *grant* is what a token allows: `{:name :read [prefix ..] :write [prefix ..] :admin? bool}`; nil stands for
-  everything."
+  A *grant* is what a token allows: `{:name :read [prefix ..] :write [prefix ..] :admin? bool}`, with the typed
+  grants of `quorate.spi.tokens`; nil stands for everything."
   (:require [clojure.edn :as edn]
             [clojure.string :as str]
             [quorate.ring.address :as address]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
-            [quorate.ring.sites :as sites])
-  (:import (java.nio.charset StandardCharsets)
-           (java.security MessageDigest)
-           (java.util HexFormat)))
+            [quorate.ring.sites :as sites]
+            [quorate.spi.tokens :as tokens])
+  (:import (java.nio.charset StandardCharsets)))
 
 (set! *warn-on-reflection* true)
 
 (def prefix "The key prefix of stored tokens." "_tokens/")
 
-(defn hashed
-  "The SHA-256 of a token, which is random, so that it needs no salt."
-  [^String token]
-  (.formatHex (HexFormat/of) (.digest (MessageDigest/getInstance "SHA-256") (.getBytes token StandardCharsets/UTF_8))))
+(def hashed "The hash under which a token is stored." tokens/hashed)
 
 (defn grants
   "The tokens of the `entries` of a scan, by hash."
@@ -42,12 +38,30 @@
   [token]
   (if token {(hashed token) {:name "ADMIN_TOKEN", :admin? true}} {}))
 
+(defn- unrestricted? [grant]
+  (or (nil? grant) (boolean (:admin? grant))))
+
 (defn may?
-  "Whether `grant` allows to `:read` or `:write` the key `k`, or all keys with that prefix."
+  "Whether `grant` allows to `:read` or `:write` the raw key `k`, or all keys with that prefix. `_queues/NAME` and
+  `_logs/NAME` stand for a queue and a log."
   [grant right k]
-  (or (nil? grant)
-      (:admin? grant)
-      (boolean (some #(str/starts-with? k %) (get grant right)))))
+  (or (unrestricted? grant)
+      (boolean (some #(str/starts-with? k %) (get grant right)))
+      (let [[_ kind object-name] (re-matches #"(?s)_(queues|logs)/(.*)" k)]
+        (and (some? kind) (tokens/allows-object? grant right (keyword kind) object-name)))))
+
+(defn may-typed?
+  "Like [[may?]] for a typed key or prefix, given as its `stored` bytes. Raw grants never apply."
+  [grant right stored]
+  (or (unrestricted? grant) (tokens/allows-key? grant right stored)))
+
+(defn may-use?
+  "Like [[may?]] for one of the `kind` :locks, :queues or :logs. Raw grants reach only queues and logs whose names are
+  strings."
+  [grant right kind object-name]
+  (if (and (string? object-name) (not= :locks kind))
+    (may? grant right (str "_" (name kind) "/" object-name))
+    (or (unrestricted? grant) (tokens/allows-object? grant right kind object-name))))
 
 (defn check
   "Rejects a request that `grant` does not allow."
@@ -85,8 +99,8 @@
   (and (reads? request-method) (not (or (open-to-all k) (diagnostics k)))))
 
 (defn- need
-  "What the request for the decoded path `k` needs: nil, `:any`, `:admin`, `:later` if that is in its body, or `[right
-  prefix]`."
+  "What the request for the decoded path `k` needs: nil, `:any`, `:admin`, `:later` if its route checks that, or
+  `[right prefix]`."
   [k {:keys [request-method query-string uri] :as request}]
   (let [place   (fn [] (str/join "/" (take 2 (request/segments uri)))) ; a queue or log, whatever is done with it
         known   ["prefix" "cursor" "limit" "values" "consistency" "after" "wait"]
@@ -94,6 +108,8 @@
         reads?  (reads? request-method)]
     (cond (open-to-all k)                                     nil
           (diagnostics k)                                     :any
+          (:keyspace request)                                 :later
+          (or (= "_locks" k) (str/starts-with? k "_locks/"))  :later
           (not (str/starts-with? k "_"))                      [(right request) k]
           (str/starts-with? k "_ttl/")                        [:read (subs k (count "_ttl/"))]
           (= "_txn" k)                                        :later

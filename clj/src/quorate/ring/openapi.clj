@@ -100,7 +100,9 @@
     {202 text, 204 nil, 400 text, 404 text, 409 text}]
    ["/_partitions/{number}/unpin" :post "Return a partition to automatic placement" [] nil {204 nil, 404 text}]
    ["/_tokens" :get "List tokens" [] nil {200 json}]
-   ["/_tokens" :post "Create a token: name, read and write (arrays of prefixes), admin" [] json {201 json, 409 text}]
+   ["/_tokens" :post
+    "Create a token: name, admin, and the arrays read, write, read_edn, write_edn, data, locks, queues, logs, groups"
+    [] json {201 json, 409 text}]
    ["/_tokens/{name}" :delete "Revoke a token" ["force"] nil {204 nil, 404 text, 409 text}]
    ["/_backup" :get "Download a backup" [] nil {200 octets}]
    ["/_cluster" :get "All servers with their status, and the partitions" [] nil {200 json}]

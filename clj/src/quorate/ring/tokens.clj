@@ -6,11 +6,13 @@
             [quorate.ring.access :as access]
             [quorate.ring.futures :refer [complete-after done then then-compose]]
             [quorate.ring.json :as json]
+            [quorate.ring.payloads :as payloads]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
             [quorate.ring.routes :as routes]
             [quorate.ring.store :as store]
-            [quorate.ring.values :as values])
+            [quorate.ring.values :as values]
+            [quorate.spi.tokens :as tokens])
   (:import (java.security SecureRandom)
            (java.util Arrays Base64)
            (java.util.concurrent CompletableFuture)))
@@ -49,21 +51,37 @@
 (defn- token-key ^bytes [token-name]
   (request/key-bytes (str access/prefix token-name)))
 
-(defn- prefixes [content part]
-  (let [found (get content part [])]
+(defn- typed
+  "A typed name or prefix is a string unless it looks like EDN."
+  [text]
+  (if (re-find #"^(?:[:\[\"#]|nil\z)" text) (payloads/read-edn "grant" text) text))
+
+(def ^:private grant-fields
+  "Each JSON field with its kind of grant, and the parser of its elements."
+  {"read"     [:read identity], "write" [:write identity], "groups" [:groups identity]
+   "read_edn" [:read-edn typed], "write_edn" [:write-edn typed]
+   "data"     [:data typed], "locks" [:locks typed], "queues" [:queues typed], "logs" [:logs typed]})
+
+(defn- grants-in [content [field [kind parse]]]
+  (let [found (get content field [])]
     (when-not (and (vector? found) (every? string? found))
-      (request/refuse 400 "\"" part "\" must be an array of key prefixes."))
-    found))
+      (request/refuse 400 "\"" field "\" must be an array of key prefixes or names, as strings."))
+    [kind (mapv parse found)]))
 
 (defn- wanted [octets]
-  (let [content (json/read-object (values/body-text octets) #{"name" "read" "write" "admin"})
+  (let [content    (json/read-object (values/body-text octets) (into #{"name" "admin"} (keys grant-fields)))
         token-name (get content "name")]
     (when-not (and (string? token-name) (re-matches #"[A-Za-z0-9._-]{1,100}" token-name))
       (request/refuse 400 "A token needs a \"name\" of 1 to 100 letters, digits and . _ -"))
     (when-not (boolean? (get content "admin" false))
       (request/refuse 400 "\"admin\" must be true or false, without quotes."))
-    {:name token-name, :read (prefixes content "read"), :write (prefixes content "write")
-     :admin? (true? (get content "admin"))}))
+    (into {:name token-name, :admin? (true? (get content "admin"))} (map #(grants-in content %)) grant-fields)))
+
+(defn- record ^String [grant token]
+  (try
+    (tokens/record (assoc (dissoc grant :name) :token token))
+    (catch clojure.lang.ExceptionInfo e
+      (request/refuse 400 (ex-message e)))))
 
 (defn- fresh-token []
   (let [octets (byte-array token-bytes)]
@@ -117,7 +135,7 @@
         (<= (long tokens-max) (count grants))
         (request/refuse 409 "The limit of " tokens-max " tokens is reached; revoke some."))
   (let [token  (fresh-token)
-        value  (pr-str (assoc (dissoc grant :name) :hash (access/hashed token)))
+        value  (record grant token)
         answer (response/json 201 {:name token-name, :token token})]
     {:guards [[:absent (token-key token-name)]]
      :write  [:put (token-key token-name) (.getBytes value "UTF-8")]
@@ -150,8 +168,10 @@
 
 (defn- listing [{:keys [store tokens]}]
   (then (stored (partial store/scan store))
-        #(response/json 200 {:tokens (sort-by :name (concat (vals (:grants %))
-                                                            (remove access/revision (vals tokens))))})))
+        (fn [{:keys [grants]}]
+          (response/json 200 {:tokens (->> (concat (vals grants) (remove access/revision (vals tokens)))
+                                           (map #(dissoc % :read-hex :write-hex))
+                                           (sort-by :name))}))))
 
 (defn mine?
   "Whether the decoded path `k` is about tokens."
