@@ -7,6 +7,7 @@
     CLUSTER                 URLs of the other servers, separated by commas; NAME=URL for servers with a NAME
     JOIN                    true: only join an existing cluster, never create one; no effect once there is data (false)
     READ_REPLICA            true: join as a non-voting member that leaves when it stops; implies JOIN (false)
+    READ_REPLICA_TTL_MS     how long it may be silent before the leader removes it (60000)
     CLIENT_PORT             port for `quorate.kv/connect` (none)
     CLIENT_LISTEN           address that CLIENT_PORT binds (loopback)
     DATA_DIR                data directory (data/PORT)
@@ -46,7 +47,7 @@
   "All variables."
   #{"PORT" "HOST" "LISTEN" "RAFT_PORT" "NAME" "CLUSTER" "JOIN" "DATA_DIR" "COMMAND_TIMEOUT_MS" "TLS_CERT" "TLS_KEY" "TLS_CA" "HTTPS" "ADMIN_TOKEN" "INSECURE" "HTTP_CONNECTIONS"
     "HTTP_HEADER_BYTES" "HTTP_BODY_BYTES" "HTTP_IDLE_MS" "HTTP_HEADER_MS" "HTTP_BODY_MS" "HTTP_SEND_MS" "REPLICAS" "SPLIT_AT" "REPLACE_AFTER_MS"
-    "ALLOWED_HOSTS" "ASSUME_NO_TOKENS" "CLIENT_PORT" "CLIENT_LISTEN" "READ_REPLICA"})
+    "ALLOWED_HOSTS" "ASSUME_NO_TOKENS" "CLIENT_PORT" "CLIENT_LISTEN" "READ_REPLICA" "READ_REPLICA_TTL_MS"})
 
 (defn- refuse [& sentence]
   (throw (ex-info (apply str sentence) {:error :ring/config})))
@@ -228,6 +229,12 @@
 
           :else (address/raft-address host port))))
 
+(defn- read-replica-ttl [env replica?]
+  (when-let [ttl-ms (whole-number env "READ_REPLICA_TTL_MS" nil 1000 999999999)]
+    (if replica?
+      ttl-ms
+      (refuse "READ_REPLICA_TTL_MS is a setting of the read replica itself; set READ_REPLICA=true, or remove it."))))
+
 (defn- former-name
   "The name under which older releases stored the data of this address: they treated all loopback addresses as localhost. nil if it is
   the same name."
@@ -240,7 +247,7 @@
 
     :name :former-name :url :scheme :host :listen :port :raft-port :data-dir :join? :insecure? :command-timeout-ms
     :tls    {:cert :key :ca}, files, or nil
-    :read-replica?  whether to join without a vote
+    :read-replica? :read-replica-ttl-ms  as `quorate.kv/open` takes them
     :client-address  host:port, or nil
     :admin-token  a text, or nil
     :allowed-hosts  the entries of ALLOWED_HOSTS
@@ -281,6 +288,7 @@
      :raft-port          raft-port
      :client-address     (client-address env listen (hash-map port "HTTP", raft-port "Raft") (or tls insecure?))
      :read-replica?      replica?
+     :read-replica-ttl-ms (read-replica-ttl env replica?)
      ;; The engine opens the directory, not the JVM, so the path only has to be decoded correctly.
      :data-dir           (or (file env "DATA_DIR" files/unread) (str "data/" port))
      :join?              join?

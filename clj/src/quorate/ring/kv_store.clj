@@ -115,7 +115,7 @@
                             :insecure      insecure?}
                      layout                          (merge layout)
                      (:client-address config)        (assoc :clients (client-port config))
-                     (:read-replica? config)         (assoc :read-replica? true)
+                     (:read-replica? config)         (merge (select-keys config [:read-replica? :read-replica-ttl-ms]))
                      (and listen (not= host listen)) (assoc :listen (address/host-port listen raft-port))))
           config))
 

@@ -16,7 +16,8 @@
 
 (deftest the-defaults-are-a-single-node-on-loopback
   (is (= {:name "localhost:3000" :former-name nil :url "http://localhost:3000" :scheme "http" :host "127.0.0.1" :listen "127.0.0.1" :port 3000 :raft-port 13000 :data-dir "data/3000"
-          :join? false :insecure? false :admin-token nil :allowed-hosts [] :client-address nil :read-replica? false
+          :join? false :insecure? false :admin-token nil :allowed-hosts []
+          :client-address nil :read-replica? false :read-replica-ttl-ms nil
           :assume-no-tokens? false :layout nil :tls nil :http server/defaults :command-timeout-ms 4000 :peers []}
          (config/from-env {}))))
 
@@ -64,6 +65,7 @@
     {"CLIENT_LISTEN" "127.0.0.1:23000"}                   #"give only the host"
     {"CLIENT_LISTEN" "0.0.0.0" "CLIENT_PORT" "23000"}     #"restricted to loopback"
     {"READ_REPLICA" "true"}                               #"READ_REPLICA is true, but CLUSTER lists no server"
+    {"READ_REPLICA_TTL_MS" "5000"}                        #"set READ_REPLICA=true"
     {"JOIN" "maybe"}                                      #"JOIN is \"maybe\""
     {"JOIN" "true"}                                       #"lists no server to join"
     {"COMMAND_TIMEOUT_MS" "4s"}                           #"COMMAND_TIMEOUT_MS"
