@@ -1,5 +1,5 @@
 # A command that lacks a tool names it and stops. `make deps` installs missing Debian packages.
-.PHONY: help deps build servers test test-packages test-platforms verify fix repl demo cluster jar dist clean bench profile bench-report bench-drop-in bench-coordination powercut torture damage eio full soak fuzz verify-data sim mutants upgrade model churn
+.PHONY: help deps build servers test test-packages test-platforms verify fix repl demo cluster jar dist clean bench profile bench-report bench-drop-in bench-coordination bench-clients scale powercut torture damage eio full soak fuzz verify-data sim mutants upgrade model churn
 .DEFAULT_GOAL := help
 
 help:    ## list the commands
@@ -23,9 +23,9 @@ fix: deps    ## format the Rust sources and apply clippy's automatic fixes
 	@dev/fix.sh
 repl: build    ## a REPL with dev/user.clj: (go) starts three nodes
 	@lein repl
-demo: servers    ## start three servers and show a failover, a lost quorum and a replaced disk
+demo: servers    ## start three servers and show a failover, a lost quorum, a replaced disk and a client
 	@dev/demo.sh
-cluster: servers    ## run three servers on ports 3000, 4000 and 5000 until Ctrl-C
+cluster: servers    ## run three servers on ports 3000, 4000 and 5000 (clients: 23000, 24000, 25000) until Ctrl-C
 	@dev/cluster.sh
 jar: deps    ## build the jars for other projects, fully optimised, with the native library of this machine
 	@dev/jar.sh
@@ -37,6 +37,8 @@ upgrade: deps    ## upgrade three servers of an earlier release one by one, unde
 	@dev/upgrade.sh "$(FROM)"
 model: deps    ## check queues, logs, locks and atoms against a model, under random faults: SEEDS=30 FROM=1 STEPS=500
 	@lein run -m quorate.model $(or $(FROM),1) $(or $(SEEDS),30) $(or $(STEPS),500)
+scale: deps    ## scale from 2 to 50 client processes and back, also by kill -9; no write may fail (8 GB of memory)
+	@QUORATE_FULL_SCALE=1 tests/cluster/run.sh quorate.cluster.scaling-test
 # A fixed, pre-touched heap leaves native memory as the only thing that can change the RSS.
 churn: deps    ## create and delete queues and atoms, and check that memory stays flat: COUNT=100000
 	@JVM_OPTS="-Xms256m -Xmx256m -XX:+AlwaysPreTouch -XX:TieredStopAtLevel=1" lein run -m quorate.churn $(or $(COUNT),100000)
@@ -48,6 +50,8 @@ bench-drop-in: deps    ## benchmark a fluree/raft-style state machine on three n
 	@QUORATE_PROFILE=release lein with-profile +bench run -m drop-in
 bench-coordination:    ## compare locks, queues and atoms with ZooKeeper and Curator (4 minutes): QUICK=1
 	@benches/coordination/run.sh $(if $(QUICK),--quick)
+bench-clients:    ## compare clients with jetcd and Curator (6 minutes): QUICK=1 SYSTEMS=quorate ONLY=put-64,put-1,get-64,idle
+	@benches/clients/run.sh $(if $(QUICK),--quick) $(if $(SYSTEMS),--systems $(SYSTEMS)) $(if $(ONLY),--only $(ONLY))
 profile: deps    ## optional, before `make jar` or `make dist`: record a profile for profile-guided optimization (20 minutes)
 	@dev/profile.sh
 verify-data:    ## check the data directory of a stopped node: DIR=
@@ -72,8 +76,8 @@ damage:    ## damage files of stopped nodes and restart them: ALONE=200 THREE=50
 	@$(CRASH) damage --alone $(or $(ALONE),200) --among-three $(or $(THREE),50) $(if $(SEED),--seed $(SEED))
 
 SIM = cargo run --locked --profile $(or $(PROFILE),checks) -p quorate-simulation
-sim:    ## run simulated clusters, one for each seed, on two threads: SEEDS=1000 FROM=1 PARTITIONS=1 OPERATOR=1 QUEUES=1 PROFILE=release
-	@$(SIM) -- run --seeds $(or $(SEEDS),1000) --from $(or $(FROM),1) $(if $(PARTITIONS),--partitions) $(if $(OPERATOR),--operator) $(if $(QUEUES),--queues)
+sim:    ## run simulated clusters, one for each seed, on two threads: SEEDS=1000 FROM=1 PARTITIONS=1 OPERATOR=1 QUEUES=1 CLIENTS=1 PROFILE=release
+	@$(SIM) -- run --seeds $(or $(SEEDS),1000) --from $(or $(FROM),1) $(if $(PARTITIONS),--partitions) $(if $(OPERATOR),--operator) $(if $(QUEUES),--queues) $(if $(CLIENTS),--clients)
 mutants:    ## plant known defects and see how soon the simulation finds each: ONLY=number FROM=number SEEDS=2000
 	@$(SIM) --features planted -- mutants --seeds $(or $(SEEDS),2000) $(if $(ONLY),--only $(ONLY)) $(if $(FROM),--from $(FROM))
 
