@@ -1,7 +1,7 @@
 (ns quorate.kv
   "A replicated key-value store: a write is acknowledged once it is on the disks of a majority, and every node has the same data.
 
-  - A **store** is the value of `open`: this server's node with the engine's built-in state machine. The functions of
+  - A **store** is the value of `open`: this server's node with the engine's built-in state machine; or of `connect`, a client. The functions of
     `quorate.raft` that query a node or change its cluster accept a store, too.
   - **Keys** are strings, keywords, numbers, any other EDN scalar, java.time values, URIs, byte arrays, and vectors of these. Equal keys are the
     same key: `1` and `1N`, `1.0M` and `1.00M`, `[1 2]` and `'(1 2)`. They sort by type, then by value, vectors by element.
@@ -34,28 +34,25 @@
   (:require [clojure.pprint :as pprint]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
-            [quorate.impl.codec.split-keys :as split-keys]
-            [quorate.impl.codec.wire :as wire]
             [quorate.impl.config :as config]
             [quorate.impl.config.from-java :as from-java]
             [quorate.impl.config.options :as options]
-            [quorate.impl.locks.fence :as fence]
             [quorate.impl.node :as node]
-            [quorate.impl.node.cluster-version :as cluster-version]
+            [quorate.impl.node.kv-calls :refer [coder-of runtime]]
             [quorate.impl.node.kv-entries :as kv-entries]
-            [quorate.impl.node.kv-ephemerals :as kv-ephemerals]
             [quorate.impl.node.kv-probes :as kv-probes]
+            [quorate.impl.node.kv-raw :as kv-raw]
+            [quorate.impl.node.kv-reads :as reads]
             [quorate.impl.node.kv-scans :as kv-scans]
             [quorate.impl.node.kv-watches :as kv-watches]
+            [quorate.impl.node.kv-writes :as writes]
             [quorate.impl.node.members :as members]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.reloadable :refer [defrecord-once]]
             [quorate.impl.threads.in-transaction :as in-transaction]
             [quorate.raft :as raft])
   (:import (java.io Writer)
-           (java.util List Map)
-           (java.util.function BiConsumer)
-           (quorate.impl Answer)))
+           (java.util Map)))
 
 (set! *warn-on-reflection* true)
 
@@ -87,21 +84,44 @@
   (assoc (attach (raft/start (assoc (config/from-java config) :machine :kv)))
          :own? true))
 
+(defn connect
+  "Connects to a cluster as a client, which needs no disk, port or vote, and returns a store like that of [[open]]. Blocks
+  until it is connected; from then on it reconnects by itself. Each write is applied once, even across a failover.
+
+      :servers              the client ports of one or more servers, [\"host:port\" ...] (required)
+      :token                required if the cluster has tokens
+      :tls                  {:ca file}: use TLS, and trust the CA in this PEM file
+      :insecure             true allows plaintext beyond loopback
+      :connect-timeout-ms   10000; raise it to wait for a cluster that is still starting
+      :this-server          the name in `d/members` and of lock holders (\"client-\" and a random suffix)
+      :group                a group of `quorate.raft/start-group`
+
+  As in `quorate.raft.configuration`: `:default-command-timeout :session-ms` (at most 300000) `:pause-ms :readers :writers
+  :error-fn :leader-change-fn :close-fn :log-level`.
+
+  Throws ex-info `:raft/config`, `:raft/denied` (token), `:raft/refused` (wrong port, certificate or state machine) or
+  `:raft/unavailable` (timeout). If its token is revoked later, or the cluster is replaced, the client closes itself:
+  `:error-fn` gets `:where :client-failed`, and further calls throw that error with `:closed? true`."
+  ^java.io.Closeable [config]
+  (assoc (attach (raft/connect (cond-> config (instance? Map config) (-> config/from-java (assoc :machine :kv)))))
+         :own? true))
+
+(defn raw
+  "A view of the raw keys of `store`, which HTTP and the CLI use by default, for the functions of this namespace. Keys are
+  strings (byte arrays if they are not UTF-8), and values are byte arrays. `:while` takes grants of `store`; `add!`,
+  `:append`, shared data, locks and queues refuse the view. Closing it closes `store`.
+
+  Keys that begin with `_` belong to the server, and include its tokens. Clients cannot access them."
+  ^java.io.Closeable [store]
+  (runtime store)
+  (assoc store ::coder kv-raw/coder, ::raw? true))
+
 (defn close
   "Closes the store, and its node unless it was attached. Returns the result of `quorate.raft/close`, or `:closed`."
   [store]
   (if (:own? store)
     (raft/close (:node store))
     :closed))
-
-(defn- runtime [store]
-  (or (:quorate.raft/runtime store) (throw (node/not-a-store store))))
-
-(defn- typed
-  "The coder for the keys and values of `store`, with the types of its node."
-  [store]
-  (runtime store)
-  (::coder store))
 
 ;; ----------------------------------------------------------------------------------------------------- options
 
@@ -116,9 +136,6 @@
 (def ^:private entries-options #{:timeout-ms :consistency :from :to :reverse?})
 (def ^:private watch-options #{:prefix? :from-revision})
 
-(defn- expiry [opts]
-  (some-> opts (select-keys kv-op/expiry-options)))
-
 (def ^:private deleted-keys "a deleted key has no expiry")
 (def ^:private per-write "pass it to each write, as in [:put k v {:ttl-ms n}]")
 
@@ -130,101 +147,6 @@
   (options/check! function known opts))
 
 ;; ------------------------------------------------------------------------------------------------------ writes
-
-(defn- command! ^Answer [store operation command opts decode]
-  (in-transaction/check-outside "A quorate.kv write")
-  (let [rt (runtime store)]
-    (node/request! rt wire/command operation command (node/timeout-of rt opts)
-                   (fn [payload] (decode (kv-op/outcome kv-op/encoded payload))))))
-
-(defn- guards-of
-  "The guards for the options of a single write."
-  [k {:keys [if-revision if-absent? if-exists?]}]
-  (cond-> []
-    if-revision (conj [:mod-revision k if-revision])
-    if-absent?  (conj [:absent k])
-    if-exists?  (conj [:exists k])))
-
-(defn- single [{:keys [succeeded? revision results] :as outcome}]
-  (if succeeded?
-    (merge {:succeeded? true, :revision revision} (first results))
-    {:succeeded? false, :revision revision, :current (:current outcome)}))
-
-(defn- proceed!
-  "Calls `f` with the result of `answer`. If that failed, or `f` throws, `out` fails likewise."
-  [^Answer out ^Answer answer f]
-  (.whenComplete answer
-                 (reify BiConsumer
-                   (accept [_ result failure]
-                     (try
-                       (if failure
-                         (.completeExceptionally out failure)
-                         (f result))
-                       (catch Throwable t
-                         (.completeExceptionally out t)))))))
-
-(defn- then
-  "A future of `(f result)`, failing as `answer` does."
-  ^Answer [store ^Answer answer f]
-  (let [out (node/answer (runtime store))]
-    (proceed! out answer (fn [result] (.complete out (f result))))
-    out))
-
-(defn- check-write [rt coder [kind k :as write]]
-  (when (= :raw kind)
-    (throw (errors/error :raft/invalid "There is no write :raw; for raw keys, use raw-txn!.")))
-  (when (and (= :undeclare kind) (split-keys/internal? (kv-op/prefix-bytes coder k)))
-    (throw (errors/error :raft/invalid
-                         (str "The prefix " (errors/brief k) " belongs to a queue or log; use quorate.queues/delete!."))))
-  (some->> (kv-op/version-2-feature write) (cluster-version/require! rt 2)))
-
-(defn- fencing-coder
-  "`coder` for guards that include the lock's key, which is typed even in a raw transaction."
-  [coder lock-key]
-  (reify kv-op/Coder
-    (key-bytes [_ k] (kv-op/key-bytes (if (identical? lock-key k) kv-op/typed coder) k))
-    (prefix-bytes [_ prefix] (kv-op/prefix-bytes coder prefix))
-    (value-bytes [_ v] (kv-op/value-bytes coder v))))
-
-(defn- detached
-  "The valid key or prefix `k`, sharing no array or Java list with the caller."
-  [k]
-  (cond
-    (bytes? k)         (aclone ^bytes k)
-    (instance? List k) (mapv detached k)
-    :else              k))
-
-(defn- transact! ^Answer [store coder operation txn {grant :while :as opts}]
-  (let [rt      (runtime store)
-        command (if grant
-                  (let [fenced (fence/guarded txn grant)]
-                    (kv-op/command coder fenced (fencing-coder coder (second (first (:if fenced))))))
-                  (kv-op/command coder txn))
-        ;; Copied, because the caller may reuse its lists and arrays before the outcome arrives.
-        copy    (fn [operations] (when operations (mapv #(update (vec %) 1 detached) operations)))
-        txn     {:if (copy (:if txn)), :then (copy (:then txn)), :else (copy (:else txn))}
-        check   #(check-write rt coder %)]
-    (run! check (:then txn))
-    (run! check (:else txn))
-    (command! store operation command opts
-              (fn [outcome]
-                (kv-ephemerals/written! rt coder (if (:succeeded? outcome) (:then txn) (:else txn)) outcome)
-                (kv-op/decoded-outcome coder txn (cond-> outcome grant fence/outcome))))))
-
-(defn- deadline
-  "The end of the timeout of `opts`, in nanoseconds of the system's timer."
-  [store opts]
-  (+ (System/nanoTime) (* 1000000 (long (node/timeout-of (runtime store) opts)))))
-
-(defn- until
-  "`opts` for a request that must end at `deadline-ns`."
-  [deadline-ns opts]
-  (assoc opts :timeout-ms (max 1 (quot (- (long deadline-ns) (System/nanoTime)) 1000000))))
-
-(defn- write-one! [store coder operation k write opts]
-  (then store
-        (transact! store coder operation {:if (guards-of k opts), :then [write]} opts)
-        single))
 
 (defn put!
   "Sets `key` to `value`. Returns a CompletableFuture of `{:succeeded? true :revision n :existed? bool}`; `:existed?` is true if
@@ -251,14 +173,14 @@
   ([store key value] (put! store key value nil))
   ([store key value opts]
    (let [opts (options/check! `put! put-options opts)]
-     (write-one! store (typed store) :put key [:put key value (expiry opts)] opts))))
+     (writes/write-one! store (coder-of store) :put key [:put key value (writes/expiry opts)] opts))))
 
 (defn delete!
   "Removes `key`. Returns a CompletableFuture of `{:succeeded? true :revision n :existed? bool}`. `opts`: the conditions of
   [[put!]], and `:while`."
   ([store key] (delete! store key nil))
   ([store key opts]
-   (write-one! store (typed store) :delete key [:delete key] (check-without-expiry! `delete! write-options deleted-keys opts))))
+   (writes/write-one! store (coder-of store) :delete key [:delete key] (check-without-expiry! `delete! write-options deleted-keys opts))))
 
 (defn add!
   "Adds the whole number `n` to the number of `key`; a key that does not exist counts as 0. Returns a CompletableFuture of `{:succeeded? true
@@ -270,23 +192,7 @@
   ([store key n] (add! store key n nil))
   ([store key n opts]
    (let [opts (options/check! `add! put-options opts)]
-     (write-one! store (typed store) :add key [:add key n (expiry opts)] opts))))
-
-(defn- java-operation
-  "The guard or write `operation`, a list whose first element may be a string; options are its fourth."
-  [operation]
-  (if (instance? List operation)
-    (let [[kind & more] operation]
-      (cond-> (into [(if (string? kind) (keyword kind) kind)] more)
-        (= 3 (count more)) (update 3 #(if (instance? Map %) (from-java/clojure-map %) %))))
-    operation))
-
-(defn- clojure-txn
-  "`txn` as a map of Clojure's. One of Java's has strings in place of keywords: `{\"if\" [[\"exists\" k]], \"then\" [[\"put\" k v]]}`."
-  [txn]
-  (if (and (instance? Map txn) (not (map? txn)))
-    (update-vals (from-java/clojure-map txn) #(if (instance? List %) (mapv java-operation %) %))
-    txn))
+     (writes/write-one! store (coder-of store) :add key [:add key n (writes/expiry opts)] opts))))
 
 (defn txn!
   "Runs an atomic transaction. `txn` is a map of vectors:
@@ -312,35 +218,7 @@
   There can be 4,096 declarations at a time, including queues and logs; see [[declared]]."
   ([store txn] (txn! store txn nil))
   ([store txn opts]
-   (transact! store (typed store) :txn (clojure-txn txn) (check-without-expiry! `txn! txn-options per-write opts))))
-
-(defn- cas-guards [key expected]
-  (if (= absent expected)
-    [[:absent key]]
-    [[:value key expected]]))
-
-(defn- same-value? [expected current]
-  (and current
-       (not= absent expected)
-       (or (= expected (:value current))
-           (and (bytes? expected) (bytes? (:value current))
-                (java.util.Arrays/equals ^bytes expected ^bytes (:value current))))))
-
-(defn- cas-result [{:keys [succeeded? revision current]}]
-  (if succeeded?
-    {:succeeded? true, :revision revision}
-    {:succeeded? false, :revision revision, :current current}))
-
-(defn- cas-step!
-  "One attempt with `guards`. If it fails although the current value equals `expected` (it was only encoded differently), the next
-  attempt guards by that value's revision."
-  [store key expected new opts ^Answer out deadline-ns guards]
-  (proceed! out
-            (transact! store (typed store) :cas {:if guards, :then [[:put key new (expiry opts)]]} (until deadline-ns opts))
-            (fn [{:keys [succeeded? current] :as result}]
-              (if (and (not succeeded?) (same-value? expected current))
-                (cas-step! store key expected new opts out deadline-ns [[:mod-revision key (:mod-revision current)]])
-                (.complete out (cas-result result))))))
+   (writes/transact! store (coder-of store) :txn (writes/clojure-txn txn) (check-without-expiry! `txn! txn-options per-write opts))))
 
 (defn cas!
   "Sets `key` to `new` if its value equals `expected` (`=`; byte arrays by content), or, with [[absent]], if the key does not exist.
@@ -349,23 +227,7 @@
   `:if-revision`. `opts`: the expiry options of [[put!]], and `:while`."
   ([store key expected new] (cas! store key expected new nil))
   ([store key expected new opts]
-   (let [opts (options/check! `cas! cas-options opts)
-         out  (node/answer (runtime store))]
-     (cas-step! store key expected new opts out (deadline store opts) (cas-guards key expected))
-     out)))
-
-(defn- delete-range-step! [store ranges guards ^Answer out deadline-ns removed]
-  (proceed! out
-            (command! store :delete-range (kv-op/delete-range-command (first ranges) (typed store) guards)
-                      (until deadline-ns nil) fence/outcome)
-            (fn [{:keys [revision results]}]
-              (let [{:keys [count more?]} (first results)
-                    removed (+ (long removed) (long count))]
-                (when-not more?
-                  (kv-ephemerals/range-deleted! (runtime store) (first ranges)))
-                (if-let [left (if more? ranges (next ranges))]
-                  (delete-range-step! store left guards out deadline-ns removed)
-                  (.complete out {:succeeded? true, :revision revision, :count removed}))))))
+   (writes/cas! store key expected new (options/check! `cas! cas-options opts))))
 
 (defn delete-range!
   "Removes all keys that begin with `prefix`, see [[scan]]. Returns a CompletableFuture of `{:succeeded? true :revision n :count n}`. More than
@@ -374,86 +236,28 @@
   `opts`: `:from k` (only from this key on), `:to k` (only keys before it), `:timeout-ms` (for all steps), `:while grant`."
   ([store prefix] (delete-range! store prefix nil))
   ([store prefix opts]
-   (let [opts    (check-without-expiry! `delete-range! range-options deleted-keys opts)
-         coder   (typed store)
-         guards  (when-let [grant (:while opts)] (:if (fence/guarded nil grant)))
-         whole   (kv-op/key-range coder prefix opts)
-         ;; A grant guards no partition: refused as a whole, before anything is removed.
-         ranges  (if guards [whole] (partitions/split-range (runtime store) whole))
-         out     (node/answer (runtime store))]
-     (delete-range-step! store ranges guards out (deadline store opts) 0)
-     out)))
+   (writes/delete-range! store prefix (check-without-expiry! `delete-range! range-options deleted-keys opts))))
 
 ;; ------------------------------------------------------------------------------------------------------- reads
-
-(defn- read! ^Answer [store operation request opts decode]
-  (let [rt (runtime store)]
-    (node/request! rt wire/read-kind operation request (node/timeout-of rt opts) decode)))
-
-(defn- get-with [store coder k opts]
-  (read! store :get (kv-op/get-request coder (node/consistency-of opts) k) opts
-         (fn [payload] (some-> (kv-op/get-answer kv-op/encoded payload) (update :value #(kv-op/value-at coder k % nil))))))
 
 (defn get
   "Reads `key`. Returns a CompletableFuture of `{:value v :revision n :create-revision n :mod-revision n}`, or of nil if the key does
   not exist. `:revision` is the store's revision at the time of the read. `opts`: `:consistency :timeout-ms`."
   ([store key] (get store key nil))
-  ([store key opts] (get-with store (typed store) key (options/check! `get read-options opts))))
-
-(defn- ttl-with [store coder k opts]
-  (read! store :ttl (kv-op/ttl-request coder (node/consistency-of opts) k) opts kv-op/ttl-answer))
+  ([store key opts] (reads/get-with store (coder-of store) key (options/check! `get read-options opts))))
 
 (defn ttl
   "Returns a CompletableFuture of the expiry of `key`: `{:ttl-ms remaining}`, `{:expires-at Instant}`, `{:ephemeral?
   true}`, `{}` if it is permanent, or nil if it does not exist. `opts`: `:consistency :timeout-ms`."
   ([store key] (ttl store key nil))
-  ([store key opts] (ttl-with store (typed store) key (options/check! `ttl read-options opts))))
-
-(defn- declaration [{^bytes prefix :key, totals :value}]
-  (merge (if (= kv-op/raw-space (first prefix))
-           {:prefix (kv-op/key-of kv-op/raw prefix), :raw? true}
-           {:prefix (split-keys/readable (split-keys/hex prefix))})
-         (select-keys totals [:count :bytes])))
-
-(defn- declared-step! [store opts ^Answer out deadline-ns found after]
-  (proceed! out
-            (read! store :declared (kv-op/declared-request (node/consistency-of opts) (byte-array 0) after 0)
-                   (until deadline-ns opts) kv-op/declared-answer)
-            (fn [page]
-              (let [found (into found (map declaration) (:entries page))]
-                (if (:next page)
-                  (declared-step! store opts out deadline-ns found (:next page))
-                  (.complete out found))))))
+  ([store key opts] (reads/ttl-with store (coder-of store) key (options/check! `ttl read-options opts))))
 
 (defn declared
   "Returns a CompletableFuture of the declared prefixes (see [[txn!]]) in order, including those of queues, logs and
   shared maps: `[{:prefix p :count keys :bytes n} ...]`. Raw prefixes have `:raw? true`. `opts`: `:consistency :timeout-ms`."
   ([store] (declared store nil))
   ([store opts]
-   (let [opts (options/check! `declared read-options opts)
-         out  (node/answer (runtime store))]
-     (declared-step! store opts out (deadline store opts) [] nil)
-     out)))
-
-(defn- update-step!
-  "One attempt to change `current`, the entry of `key` or nil. If it is no longer that, the next attempt takes what was found."
-  [store key f opts ^Answer out deadline-ns attempt current]
-  (let [value (f (:value current))
-        guard (if current [:mod-revision key (:mod-revision current)] [:absent key])]
-    (proceed! out
-              (transact! store (typed store) :update {:if [guard], :then [[:put key value (expiry opts)]]} opts)
-              (fn [{:keys [succeeded? revision current]}]
-                (cond
-                  succeeded?
-                  (.complete out {:succeeded? true, :revision revision, :value value})
-
-                  (> (System/nanoTime) (long deadline-ns))
-                  (throw (errors/error :data/contended
-                                       (str "The update conflicted with other writers on all " attempt " attempts; nothing was written. Try again, or use add!, or one key per writer.")
-                                       {:operation :update, :attempts attempt}))
-
-                  :else
-                  (update-step! store key f opts out deadline-ns (inc (long attempt)) current))))))
+   (reads/declared store (options/check! `declared read-options opts))))
 
 (defn update!
   "Sets `key` to `(f value)`, where `value` is the present one, nil if the key does not exist. If another write comes in between, `f` is called
@@ -467,22 +271,7 @@
   ([store key f] (update! store key f nil))
   ([store key f opts]
    (in-transaction/check-outside "kv/update!")
-   (let [opts        (options/check! `update! cas-options opts)
-         deadline-ns (deadline store opts)
-         out         (node/answer (runtime store))]
-     (kv-op/check-expiry opts)
-     (proceed! out (get store key (select-keys opts read-options)) (fn [current] (update-step! store key f opts out deadline-ns 1 current)))
-     ;; While `f` runs, there is no request for close to fail.
-     (node/fail-on-close! (runtime store) out)
-     out)))
-
-(def ^:private ^:const scan-limit 1000)
-
-(defn- scan-with [store coder prefix opts]
-  (let [request (kv-op/scan-request coder (node/consistency-of opts) prefix (merge {:limit scan-limit} opts))
-        others  (kv-op/others coder prefix)]
-    (read! store :scan request opts
-           (fn [payload] (kv-op/scan-answer coder (:keys-only? opts) others payload)))))
+   (writes/update! store key f (options/check! `update! cas-options opts))))
 
 (defn scan
   "Returns a CompletableFuture of the keys that begin with `prefix`, in order: for a string, strings that begin with it; for a vector,
@@ -494,7 +283,7 @@
   previous result), `:keys-only? true` (without `:value`), `:consistency`, `:timeout-ms`. Each result is a consistent snapshot; two
   results may come from different revisions."
   ([store prefix] (scan store prefix nil))
-  ([store prefix opts] (scan-with store (typed store) prefix (options/check! `scan scan-options opts))))
+  ([store prefix opts] (reads/scan-with store (coder-of store) prefix (options/check! `scan scan-options opts))))
 
 (defn entries
   "The entries of all keys that begin with `prefix`, see [[scan]], in order, as maps `{:key k :value v :create-revision n :mod-revision n}`. Reads
@@ -514,7 +303,7 @@
   (^java.io.Closeable [store prefix] (entries store prefix nil))
   (^java.io.Closeable [store prefix opts]
    (let [opts  (options/check! `entries entries-options opts)
-         coder (typed store)
+         coder (coder-of store)
          begin (kv-op/walk-request (node/consistency-of opts) (kv-op/key-range coder prefix opts) (:reverse? opts))]
      (kv-entries/entries (runtime store) coder prefix begin (node/timeout-of (runtime store) opts)))))
 
@@ -533,21 +322,7 @@
   "Returns a CompletableFuture of the number of keys that begin with `prefix`, see [[scan]]. `opts`: `:consistency :timeout-ms`."
   ([store prefix] (count-keys store prefix nil))
   ([store prefix opts]
-   (let [opts        (options/check! `count-keys read-options opts)
-         coder       (typed store)
-         consistency (node/consistency-of opts)
-         deadline-ns (deadline store opts)
-         ask         (fn [request] (read! store :count request (until deadline-ns opts) kv-op/count-answer))
-         all         (kv-op/count-request coder consistency prefix)]
-     (if-let [others (kv-op/others coder prefix)]
-       (let [out (node/answer (runtime store))]
-         ;; One after the other, since the engine counts only a few prefixes at a time.
-         (proceed! out (ask (kv-op/count-bytes-request consistency others))
-                   (fn [n]
-                     (proceed! out (ask all)
-                               (fn [m] (.complete out (max 0 (- (long m) (long n))))))))
-         out)
-       (ask all)))))
+   (reads/count-keys store prefix (options/check! `count-keys read-options opts))))
 
 ;; ------------------------------------------------------------------------------------------- the same, and wait
 
@@ -634,8 +409,8 @@
   (let [{:keys [prefix? from-revision] :or {from-revision 0}} (options/check! `watch! watch-options opts)]
     (when-not (ifn? f)
       (throw (errors/error :raft/invalid (str "A watch must be a function, not " (pr-str f) "."))))
-    (let [watch (kv-watches/watch! (runtime store) (typed store) key prefix? from-revision f)]
-      (kv-probes/add! (runtime store) watch (typed store) key prefix?)
+    (let [watch (kv-watches/watch! (runtime store) (coder-of store) key prefix? from-revision f)]
+      (kv-probes/add! (runtime store) watch (coder-of store) key prefix?)
       (swap! (:kv-user-watches (runtime store)) assoc watch {:watch watch, :key key, :prefix? (boolean prefix?)})
       watch)))
 
@@ -666,6 +441,8 @@
       :revision :keys     its revision and the number of its keys
       :problems           [{:server :problem} ...]"
   [store]
+  (when (partitions/partitioned? (runtime store))
+    (node/member (runtime store) "list partitions"))
   (:partitions (node/status (runtime store)) []))
 
 (defn move!
@@ -675,7 +452,8 @@
   `opts`: `:timeout-ms` (ten minutes); after `:raft/command-timeout` the move goes on, see [[partitions]]."
   ([store partition servers] (move! store partition servers nil))
   ([store partition servers opts]
-   (members/move! (runtime store) partition servers (:timeout-ms (options/check! `move! #{:timeout-ms} opts) members/moving-ms))))
+   (members/move! (node/member (runtime store) "move partitions") partition servers
+                  (:timeout-ms (options/check! `move! #{:timeout-ms} opts) members/moving-ms))))
 
 (defn move!!
   "[[move!]], and waits: returns true, or throws."
@@ -689,34 +467,34 @@
   ([store key-bytes value-bytes] (raw-put! store key-bytes value-bytes nil))
   ([store key-bytes value-bytes opts]
    (let [opts (options/check! `raw-put! put-options opts)]
-     (write-one! store kv-op/raw :put key-bytes [:put key-bytes value-bytes (expiry opts)] opts))))
+     (writes/write-one! store kv-op/raw :put key-bytes [:put key-bytes value-bytes (writes/expiry opts)] opts))))
 
 (defn raw-delete!
   "[[delete!]] for a key that is a byte array."
   ([store key-bytes] (raw-delete! store key-bytes nil))
   ([store key-bytes opts]
-   (write-one! store kv-op/raw :delete key-bytes [:delete key-bytes]
-               (check-without-expiry! `raw-delete! write-options deleted-keys opts))))
+   (writes/write-one! store kv-op/raw :delete key-bytes [:delete key-bytes]
+                      (check-without-expiry! `raw-delete! write-options deleted-keys opts))))
 
 (defn raw-get
   "[[get]] for a key that is a byte array; `:value` is one, too."
   ([store key-bytes] (raw-get store key-bytes nil))
-  ([store key-bytes opts] (get-with store kv-op/raw key-bytes (options/check! `raw-get read-options opts))))
+  ([store key-bytes opts] (reads/get-with store kv-op/raw key-bytes (options/check! `raw-get read-options opts))))
 
 (defn raw-ttl
   "[[ttl]] for a key that is a byte array."
   ([store key-bytes] (raw-ttl store key-bytes nil))
-  ([store key-bytes opts] (ttl-with store kv-op/raw key-bytes (options/check! `raw-ttl read-options opts))))
+  ([store key-bytes opts] (reads/ttl-with store kv-op/raw key-bytes (options/check! `raw-ttl read-options opts))))
 
 (defn raw-txn!
   "[[txn!]] where all keys and values are byte arrays. `:value` guards compare the bytes."
   ([store txn] (raw-txn! store txn nil))
-  ([store txn opts] (transact! store kv-op/raw :txn txn (check-without-expiry! `raw-txn! txn-options per-write opts))))
+  ([store txn opts] (writes/transact! store kv-op/raw :txn txn (check-without-expiry! `raw-txn! txn-options per-write opts))))
 
 (defn raw-scan
   "[[scan]] for a prefix that is a byte array, or nil; keys and values are byte arrays."
   ([store prefix-bytes] (raw-scan store prefix-bytes nil))
-  ([store prefix-bytes opts] (scan-with store kv-op/raw prefix-bytes (options/check! `raw-scan scan-options opts))))
+  ([store prefix-bytes opts] (reads/scan-with store kv-op/raw prefix-bytes (options/check! `raw-scan scan-options opts))))
 
 ;; ----------------------------------------------------------------------------------------------------- printing
 

@@ -30,6 +30,8 @@
       :raft/unavailable      no quorum, or no leader, in time; nothing was done
       :raft/shutdown         the node was closed
       :raft/state-machine    the reducer threw, or did not return a pair; its state is unchanged
+      :raft/denied           a client's token is unknown, or lacks a right; nothing was done
+      :raft/no-result        a client's entry was applied, but its result could not be encoded or decoded
       :raft/membership       impossible membership change; from fluree's operations it is
                              :raft/cannot-add-server or :raft/cannot-remove-server
       :raft/cross-partition  the keys are in several partitions of a store, and must be in one; nothing was done
@@ -52,6 +54,7 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.config :as config]
+            [quorate.impl.config.client :as client-config]
             [quorate.impl.config.conventions :as conventions]
             [quorate.impl.config.options :as options]
             [quorate.impl.fluree.channels :as channels]
@@ -95,15 +98,21 @@
 
 ;; ------------------------------------------------------------------------------------------------- start, close
 
+(defn- node-of [rt]
+  (let [node (with-meta (into (map->Node {::runtime rt}) (node/raft-state rt)) {::runtime rt})]
+    (Running/add (:closing rt) node)
+    ;; A client that fails closes itself.
+    (when (node/closed? rt)
+      (Running/remove (:closing rt)))
+    node))
+
 (defn- started
   "The node for `checked`, a checked configuration."
   [checked]
   (let [config (if (= :kv (:machine checked)) checked (channels/with-channels checked))
         rt     (opening/start config)]
     (channels/start! (:name rt) config (fn [event] (rpc/event! rt event)))
-    (let [node (with-meta (into (map->Node {::runtime rt}) (node/raft-state rt)) {::runtime rt})]
-      (Running/add (:closing rt) node)
-      node)))
+    (node-of rt)))
 
 (defn start
   "Starts this server's node and returns it: a map-like value with fluree's keys `:id :config :this-server :other-servers
@@ -139,6 +148,19 @@
   ^java.io.Closeable [config]
   (started (config/checked config)))
 
+(defn connect
+  "Connects to a cluster's state machine as a client, which needs no disk, port or vote. `config` and errors are those
+  of `quorate.kv/connect`; `:group` selects a group of [[start-group]].
+
+  Returns a node for [[submit]], [[new-entry]], [[outcome]], [[sync]], [[status]], leader watches and [[close]]. Each
+  entry is applied once, even across a failover. A client has no [[state]]: submit queries as entries. The members'
+  `:validate` does not see a client's entries; pass one here.
+
+  Results are encoded like entries, and exceptions arrive as ex-infos. If a result cannot be encoded or decoded, the call
+  fails with `:raft/no-result` although the entry was applied."
+  ^java.io.Closeable [config]
+  (node-of (opening/connect (client-config/checked config))))
+
 (defn start-group
   "Starts the group `group` beside `node`, and returns it: a node like that of [[start]], which all functions here take. A group is a state machine with a
   log, a leader and an index of its own, on the same servers. It uses the node's port, and a directory in its `:log-directory`. Start it on every
@@ -151,7 +173,7 @@
 
   [[close]] closes the group only; closing the node closes its groups. Throws ex-info like [[start]], and `:raft/locked` when the group runs."
   ^java.io.Closeable [node group config]
-  (let [rt    (runtime node)
+  (let [rt    (node/member (runtime node) "start a group" "Start it on the members, and connect with :group.")
         inner (started (config/for-group (:config rt) (:handle rt) group config))
         name  (config/group (:config inner))]
     (swap! (:groups rt) assoc name inner)
@@ -298,7 +320,8 @@
       :last-error                           {:where :message :at} of the last error in one of your functions, if any
       :messages-dropped                     with your own transport: messages dropped because :send-rpc-fn was too slow
 
-  More keys may follow.
+  More keys may follow. A member with a client port has `:clients`, `{:listen :connected :registered}`. A client has `:role :client`,
+  `:connected`, `:gateway` (the server it uses), `:reconnects`, and `:failed` (the `:error` of a permanent failure, or nil).
 
   After `close` it returns the last status, with `:role :closed`."
   [node]
@@ -346,7 +369,7 @@
 (defn logfile
   "The directory of the log files, a java.io.File."
   [node]
-  (raft-state/log-file (:config (runtime node))))
+  (raft-state/log-file (:config (node/member (runtime node) "read the log"))))
 
 (defn latest-stored-snapshot
   "The index of the last snapshot listed by `:snapshot-list-indexes` of `config`, in either convention; nil without that function or
@@ -379,7 +402,7 @@
   the one after a [[sync]] with the same `opts`. Throws ex-info `:raft/invalid` for a node without a reducer, and like `sync`."
   ([node] (state node nil))
   ([node opts]
-   (let [{:keys [machine]} (runtime node)
+   (let [{:keys [machine]} (node/member (runtime node) "read the state directly" "Submit a query as an entry.")
          opts (options/check! `state #{:timeout-ms :consistency} opts)]
      (when-not machine
        (throw (errors/error :raft/invalid "This node runs the key-value store: use quorate.kv.")))
@@ -401,6 +424,7 @@
   reduction reads the log anew, and blocks its thread. It throws ex-info `:raft/compacted` when the log does not reach back to `:from`."
   ([node] (history node nil))
   ([node opts]
+   (node/member (::runtime node) "read the log")
    (let [{:keys [from to] :as opts} (options/check! `history #{:from :to :readers} opts)
          {:keys [config] :as source} (history/source node (dissoc opts :from :to))
          types (codec/types config)]
@@ -414,6 +438,7 @@
   when there is no such entry yet, or no reducer."
   ([node index] (state-at node index nil))
   ([node index opts]
+   (node/member (::runtime node) "read the log")
    (when-not (nat-int? index)
      (throw (errors/error :raft/invalid (str "The index must be a non-negative integer, not " (pr-str index) "."))))
    (machine/current (history/machine-at (history/source node (options/check! `state-at #{:reducer :initial-state :readers} opts)) index))))
@@ -426,7 +451,7 @@
       :event    :election :majority :members :connection :disk :pause :problem or :refused
       :text     one or two sentences, such as \"b is no longer the leader: nothing was heard from it for 612 ms.\""
   [node]
-  (codec/read-text (node/control (runtime node) wire/op-explain (byte-array 0))))
+  (codec/read-text (node/control (node/member (runtime node) "list a server's events") wire/op-explain (byte-array 0))))
 
 ;; ------------------------------------------------------------------------------------------------ leader watches
 
@@ -510,8 +535,11 @@
 
 ;; --------------------------------------------------------------------------------------------------- membership
 
+(defn- administered [node]
+  (node/member (runtime node) "change the membership or the leader" "Do this on a member, or with the `quorate` command."))
+
 (defn- change-members! [node operation server address opts]
-  (let [rt (runtime node)]
+  (let [rt (administered node)]
     (members/change! rt operation server address (node/timeout-of rt opts))))
 
 (defn add-server!
@@ -527,7 +555,7 @@
   ([node server address opts]
    (let [opts (options/check! `add-server! #{:timeout-ms :learner?} opts)]
      (change-members! node (if (:learner? opts) :add-learner :add) server
-                      (members/address-of (runtime node) server address) opts))))
+                      (members/address-of (administered node) server address) opts))))
 
 (defn remove-server!
   "Removes `server`, which may be this one, from the cluster and from the groups that run on `node`. Returns a CompletableFuture of true;
@@ -554,7 +582,7 @@
   `:raft/invalid` for a store with partitions."
   ([node] (snapshot! node nil))
   ([node opts]
-   (let [rt (runtime node)]
+   (let [rt (node/member (runtime node) "take a snapshot")]
      (when (partitions/partitioned? rt)
        (throw (errors/error :raft/invalid "A partitioned store has no single snapshot; each partition takes its own (see :snapshot-threshold).")))
      (node/snapshot! rt (node/timeout-of rt (options/check! `snapshot! #{:timeout-ms} opts))))))

@@ -93,6 +93,23 @@
   [cluster server]
   (get @(:nodes cluster) (cluster/server cluster server)))
 
+(defn client
+  "Connects and returns a new client: a store, or a node if the cluster has a state machine. It follows the servers
+  through restarts, and is closed with the cluster.
+
+  `opts` are those of `quorate.kv/connect`, except that `:servers` has names (all by default). Types and timeouts
+  default to the cluster's. For a `:group` that is a store, add `:machine :kv`.
+
+  [[kill!]], [[pause!]], [[resume!]] and [[partition!]] accept a client in place of a name. A partition that does not
+  list a client leaves it connected to every server."
+  (^java.io.Closeable [cluster] (client cluster nil))
+  (^java.io.Closeable [cluster opts] (cluster/client! cluster opts)))
+
+(defn client-addresses
+  "The `:servers` for code that connects by itself, in the order of [[servers]]. They stay valid across restarts."
+  [cluster]
+  (cluster/client-addresses cluster 'clients (:servers cluster)))
+
 (defn leader
   "The leader's name, or nil. A leader counts only while it is connected to a majority that follows it."
   [cluster]
@@ -111,7 +128,7 @@
   Unlike in a real crash, pending requests fail with `:raft/shutdown`, disk writes in progress complete, and your own
   objects, such as atoms and open files, survive."
   [cluster server]
-  (cluster/kill! cluster (cluster/server cluster server)))
+  (cluster/kill! cluster (cluster/endpoint cluster server)))
 
 (defn restart!
   "Restarts `server` with its existing directory, closing it gracefully first if it is running. Returns the new node."
@@ -125,7 +142,7 @@
   [cluster & groups]
   (network/partition! (:network cluster)
                       (mapv (fn [group]
-                              (into #{} (map #(cluster/server cluster %))
+                              (into #{} (map #(cluster/endpoint cluster %))
                                     (if (instance? Collection group) group [group])))
                             groups)))
 
@@ -142,12 +159,12 @@
   election timeout, and requests to it time out. This does not simulate a GC pause, during which the engine keeps
   communicating and the node keeps its role."
   [cluster server]
-  (cluster/pause! cluster (cluster/server cluster server)))
+  (cluster/pause! cluster (cluster/endpoint cluster server)))
 
 (defn resume!
   "Resumes `server` after [[pause!]]."
   [cluster server]
-  (cluster/resume! cluster (cluster/server cluster server)))
+  (cluster/resume! cluster (cluster/endpoint cluster server)))
 
 ;; ------------------------------------------------------------------------------------------------------- fixture
 

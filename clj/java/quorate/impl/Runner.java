@@ -4,7 +4,6 @@ import clojure.lang.IFn;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
-import java.util.concurrent.locks.LockSupport;
 
 /**
  * A daemon thread that runs tasks in order. If the runner <i>relays</i>, a blocked item delays the others only for a
@@ -18,7 +17,6 @@ public final class Runner {
      */
     public static final int HELD_UP_MAX = 256;
 
-    private static final long LOOK_NS = TimeUnit.MILLISECONDS.toNanos(25);
     /** How many polls must see the same item before a takeover: for a waiting thread, and for a runnable one. */
     private static final int LOOKS_WAITING = 2;
 
@@ -34,8 +32,13 @@ public final class Runner {
     private final IFn failed;
     private final IFn full;
     private final AtomicBoolean stopping = new AtomicBoolean();
-    private final Thread lookout;
-    private volatile boolean dozing;
+    private final ClassLoader loader = Thread.currentThread().getContextClassLoader();
+    private volatile boolean watched;
+    /** This field and the next two are confined to the lookout. */
+    private Items seen;
+
+    private int seenAt;
+    private int looks;
     /** The current or last task. */
     private volatile Items present = Items.none();
 
@@ -54,7 +57,6 @@ public final class Runner {
         this.meanwhile = meanwhile;
         this.failed = failed;
         this.full = full;
-        this.lookout = meanwhile != null ? daemon(name + "-lookout", this::look) : null;
     }
 
     /**
@@ -65,9 +67,6 @@ public final class Runner {
     public static Runner start(String name, int capacity, Runnable meanwhile, IFn failed, IFn full) {
         Runner runner = new Runner(name, capacity, meanwhile, failed, full);
         runner.goOnWith(null);
-        if (meanwhile != null) {
-            runner.lookout.start();
-        }
         return runner;
     }
 
@@ -149,6 +148,7 @@ public final class Runner {
             super(name);
             this.rest = rest;
             setDaemon(true);
+            setContextClassLoader(loader);
         }
 
         Runner runner() {
@@ -164,7 +164,6 @@ public final class Runner {
                     Items task = uninterrupted(tasks::take);
                     if (task == END) {
                         ended = true;
-                        LockSupport.unpark(lookout);
                         return;
                     }
                     mine = perform(task);
@@ -178,8 +177,8 @@ public final class Runner {
     /** Runs {@code task}. Returns false if another thread took over meanwhile, so that this one must end. */
     private boolean perform(Items task) {
         present = task;
-        if (dozing) {
-            LockSupport.unpark(lookout);
+        if (!watched && meanwhile != null) {
+            guarded(this::watch);
         }
         try {
             task.run();
@@ -190,7 +189,7 @@ public final class Runner {
     }
 
     /** Calls one of the functions given to {@link #start}; their exceptions must not end the thread. */
-    private static void guarded(Runnable function) {
+    static void guarded(Runnable function) {
         try {
             function.run();
         } catch (Throwable t) {
@@ -212,7 +211,7 @@ public final class Runner {
      * relays, another thread takes over at once.
      */
     public static void aboutToWait() {
-        if (Thread.currentThread() instanceof Worker me && me.runner().lookout != null) {
+        if (Thread.currentThread() instanceof Worker me && me.runner().meanwhile != null) {
             guarded(me.runner().meanwhile);
             me.runner().relayFrom(me);
         }
@@ -259,7 +258,7 @@ public final class Runner {
                 }
                 // No thread can be created, but only a new one can run the rest, so this retries until it succeeds.
                 uninterrupted(() -> {
-                    wait(TimeUnit.NANOSECONDS.toMillis(LOOK_NS));
+                    wait(TimeUnit.NANOSECONDS.toMillis(Lookout.LOOK_NS));
                     return true;
                 });
             }
@@ -270,35 +269,34 @@ public final class Runner {
         return worker.getState() == Thread.State.RUNNABLE ? LOOKS_BUSY : LOOKS_WAITING;
     }
 
-    private void look() {
-        Items seen = null;
-        int at = Items.NONE;
-        int looks = 0;
-        while (!ended) {
-            Items task = present;
-            int place = task.place();
-            looks = task == seen && place == at ? looks + 1 : 0;
-            seen = task;
-            at = place;
-            if (place == Items.NONE) {
-                if (looks >= LOOKS_IDLE) {
-                    doze();
-                    looks = 0;
-                }
-            } else if (!(task.endsAt(place) && tasks.isEmpty()) && looks >= patience()) {
+    private synchronized void watch() {
+        Lookout.add(this);
+        watched = true;
+    }
+
+    /** One poll by the {@link Lookout}. */
+    void look() {
+        guarded(meanwhile);
+        Items task = present;
+        int place = task.place();
+        looks = task == seen && place == seenAt ? looks + 1 : 0;
+        seen = task;
+        seenAt = place;
+        if (place != Items.NONE) {
+            if (!(task.endsAt(place) && tasks.isEmpty()) && looks >= patience()) {
                 relay(task, place);
             }
-            LockSupport.parkNanos(this, LOOK_NS);
-            guarded(meanwhile);
+        } else if (ended || looks >= LOOKS_IDLE) {
+            unwatch();
         }
     }
 
-    /** Waits until there is a task. */
-    private void doze() {
-        dozing = true;
-        while (present.place() == Items.NONE && !ended) {
-            LockSupport.park(this);
+    private synchronized void unwatch() {
+        Lookout.remove(this);
+        watched = false;
+        // A task that began just now may have seen the old flag.
+        if (present.place() != Items.NONE) {
+            watch();
         }
-        dozing = false;
     }
 }

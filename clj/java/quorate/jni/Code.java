@@ -40,7 +40,9 @@ public enum Code {
     /** A number was to be added to a value that is none, or the sum is too large; nothing was changed. */
     NO_NUMBER(17),
     /** The keys are in several partitions, and must be in one; nothing was done. */
-    CROSS_PARTITION(18);
+    CROSS_PARTITION(18),
+    /** The client's token is unknown, or lacks a right; nothing was done. */
+    DENIED(19);
 
     private final int number;
 

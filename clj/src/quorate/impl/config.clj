@@ -7,6 +7,7 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.reader :as reader]
             [quorate.impl.codec.writer :as writer]
+            [quorate.impl.config.client-port :as client-port]
             [quorate.impl.config.conventions :as conventions]
             [quorate.impl.config.from-java :as from-java]
             [quorate.impl.config.layout :as layout]
@@ -23,7 +24,7 @@
 
 ;; ---------------------------------------------------------------------------------------------------- the keys
 
-(defn- server-name? [x]
+(defn server-name? [x]
   (or (and (string? x) (not= "" x)) (keyword? x)))
 
 (defn- servers? [x]
@@ -37,7 +38,7 @@
   (and (map? x) (every? key? (keys x)) (every? ifn? (vals x))))
 
 (defn- text? [x] (and (string? x) (not (str/blank? x))))
-(defn- path? [x] (or (text? x) (instance? File x)))
+(defn path? [x] (or (text? x) (instance? File x)))
 
 (defn- tls? [x]
   (and (map? x) (= #{:cert :key :ca} (set (keys x))) (every? path? (vals x))))
@@ -47,7 +48,7 @@
 (def ^:private flag ["true or false" boolean?])
 (def ^:private amount ["a positive integer" pos-int?])
 
-(def ^:private known
+(def known
   "All known keys: what the value must be, in words and as a predicate."
   {:this-server             ["the name of this server, a string or a keyword" server-name?]
    :servers                 ["a vector of server names, or a map from names to addresses" servers?]
@@ -101,6 +102,9 @@
    :tls                     ["a map of PEM files, {:cert file, :key file, :ca file}" tls?]
    :insecure                flag
    :join?                   flag
+   :read-replica?           flag
+   :read-replica-ttl-ms     ["a number of milliseconds, at least 1000" #(and (int? %) (<= 1000 (long %)))]
+   :clients                 ["checked separately, so that its tokens are never printed" any?]
    :strict-config           flag
    :log-level               ["one of :error :warn :info :debug :trace" #{:error :warn :info :debug :trace}]
    :engine                  [":node or :echo" #{:node :echo}]})
@@ -149,15 +153,17 @@
           :when (and (some? (get config k)) (nil? (:state-machine config)))]
     (log/warn (str "The configuration key " k " has no effect without a :state-machine."))))
 
-(defn- check-values [config]
-  (doseq [[k [says ok?]] known
+(defn check-values
+  "Checks `config` against `rules`, a map like [[known]]."
+  [rules config]
+  (doseq [[k [says ok?]] rules
           :when (contains? config k)
           :let [v (get config k)]]
     (when-not (or (ok? v)
                   (and (nil? v) (not= :this-server k) (not= :servers k)))
       (refuse! k (str k " must be " says ", not " (binding [*print-length* 8, *print-level* 3] (pr-str v)) ".")))))
 
-(defn- check-types
+(defn check-types
   "Refuses readers and writers that could never be called."
   [{:keys [readers writers]}]
   (doseq [tag (keys readers)]
@@ -306,7 +312,7 @@
                  (cond
                    (or (coll? v) (= :initial-state k)) config
                    ;; The keys of other maps, such as :servers, can be strings.
-                   (and (= :tls k) (instance? Map v))  (assoc config k (from-java/clojure-map v))
+                   (and (#{:tls :clients} k) (instance? Map v)) (assoc config k (from-java/clojure-map v))
                    (instance? Map v)                   (assoc config k (into {} v))
                    (instance? List v)                  (assoc config k (vec v))
                    :else                               config))
@@ -325,13 +331,14 @@
   "`config` with the defaults, after all checks that need neither disk nor network. Unknown keys cause a warning that names the nearest
   known key, or with `:strict-config` an error. Throws ex-info `:raft/config` with the `:key`."
   [config]
-  (let [config (doto (from-java config) check-named check-keys check-values check-types)
+  (let [config (doto (from-java config) check-named check-keys (->> (check-values known)) check-types)
         given  (into {} (remove (fn [[k v]] (and (nil? v) (not= :initial-state k)))) config)
         config (merge defaults (when (= :strict (:compat given)) {:forward? false}) given)
         names  (server-names config)
         config (fluree-snapshots (with-transport config names))]
     (check-machine config)
     (check-times config)
+    (some-> (:clients config) client-port/for-engine)
     (layout/check! config (contains? config ::group))
     (conventions/check! config)
     (with-addresses config names)
@@ -360,7 +367,7 @@
     (refuse! nil (str "The name of a group must be a string or a keyword, not " (pr-str group) ".")))
   (let [config (from-java config)
         text   (server-text group)]
-    (when-let [k (some #(when (some? (get (dissoc config :servers) %)) %) (conj of-the-node :listen :log-directory))]
+    (when-let [k (some #(when (some? (get (dissoc config :servers) %)) %) (conj of-the-node :listen :log-directory :clients :read-replica? :read-replica-ttl-ms))]
       (refuse! k (str k " is inherited from the node; remove it from the group's configuration.")))
     (checked (merge (select-keys node [:default-command-timeout :forward?])
                     config
@@ -373,6 +380,11 @@
   "The name of the group that `config` is of, a string; nil for a node."
   [config]
   (:group (::group config)))
+
+(defn client?
+  "True for the configuration of a client."
+  [config]
+  (identical? :client (:engine config)))
 
 (defn snapshot-directory
   "The path of the directory for the files of a README-style :snapshot-write."
@@ -388,8 +400,8 @@
   "Keys whose values are passed to the engine unchanged, and the engine's names for them."
   {:listen :listen, :snapshot-threshold :snapshot-commands, :log-keep-entries :log-keep-entries,
    :log-keep-bytes :log-keep-bytes, :keep-history :keep-history, :log-bytes :log-bytes, :retry-ms :retry-ms,
-   :session-ms :session-ms, :pause-ms :pause-ms,
-   :insecure :insecure, :join? :join-only, :log-level :log-level})
+   :session-ms :session-ms, :pause-ms :pause-ms, :read-replica-ttl-ms :read-replica-ttl-ms,
+   :insecure :insecure, :join? :join-only, :read-replica? :read-replica, :log-level :log-level})
 
 (def ^:private ^:const snapshot-margin-ms
   "The engine's timeout for a user's snapshot is this much longer than ours, because our error message is more precise."
@@ -418,7 +430,7 @@
 (defn- absolute [file]
   (.getAbsolutePath (io/file file)))
 
-(defn- for-node [{:keys [this-server transport tls reducer state-machine] :as config}]
+(defn- for-node [{:keys [this-server transport tls clients reducer state-machine] :as config}]
   (into (cond-> {:engine              :node
                  :name                (server-text this-server)
                  :servers             (update-keys (with-addresses config (names config)) server-text)
@@ -429,6 +441,7 @@
                  :forward             (:forward? config)}
           (= :user transport) (assoc :transport :host)
           tls                 (assoc :tls (update-vals tls absolute))
+          clients             (assoc :clients (client-port/for-engine clients))
           reducer             (assoc :machine-name "reducer")
           state-machine       (assoc :machine-name "state machine")
           true                (merge (snapshots-for-engine config) (layout/for-engine config)))

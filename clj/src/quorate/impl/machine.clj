@@ -38,6 +38,9 @@
   "The result of an entry that is part of a snapshot that this node installed."
   ::result-unknown)
 
+(def within-a-snapshot
+  "The entry took effect, but its result is unknown, because this node caught up from a snapshot.")
+
 (defn failure?
   "Whether the `result` of an entry is an exception."
   [result]

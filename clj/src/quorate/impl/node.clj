@@ -7,7 +7,7 @@
       quorate-events-NAME quorate-apply-NAME   poll the engine
       quorate-callbacks-NAME    runs callbacks and completes futures, in order
       quorate-watches-NAME      passes leader changes to the leader watches, runs the watches of keys, writes log lines
-      ...-2 and so on           continue for one of these two when a function of the user blocks it; `...-lookout` detects that
+      ...-2 and so on           continue for one of these two when a function of the user blocks it; `quorate-lookout` detects that
       quorate-lane-NAME-n       run leader watches and `:error-fn`, each in its own lane
       quorate-monitor-NAME quorate-timers-NAME quorate-snapshot-NAME   exist while they are needed
       quorate-transfer-NAME     sends users' snapshots to other nodes
@@ -18,10 +18,12 @@
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.config :as config]
             [quorate.impl.fluree.monitor :as monitor]
             [quorate.impl.fluree.raft-state :as raft-state]
             [quorate.impl.fluree.user-transport :as user-transport]
             [quorate.impl.machine :as machine]
+            [quorate.impl.machine.results :as results]
             [quorate.impl.machine.session :as session]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.reloadable :refer [defrecord-once deftype-once]]
@@ -40,7 +42,7 @@
 
 ;; ----------------------------------------------------------------------------------------------------- runtime
 
-(defrecord-once Inside [handle pending closing machine config monitor callbacks applied registered validate strict? types])
+(defrecord-once Inside [handle pending closing machine config monitor callbacks applied registered validate strict? types client?])
 
 (defn runtime
   "The map `m` as a runtime."
@@ -50,6 +52,7 @@
     (map->Inside (assoc m
                         :validate   (:validate config)
                         :strict?    (= :strict (:compat config))
+                        :client?    (config/client? config)
                         :parameters parameters
                         :routes     (not-empty (into (sorted-map) (:routes parameters)))))))
 
@@ -64,8 +67,10 @@
   (errors/error :raft/invalid (str "This is not a store: " (pr-str (class x)) ". Use quorate.kv/open to get one.")))
 
 (defn store-runtime
-  "The runtime of `store`. Throws ex-info `:raft/invalid` unless it runs the key-value store."
+  "The runtime of `store`. Throws ex-info `:raft/invalid` unless it runs the key-value store, and for a raw view."
   [store]
+  (when (:quorate.kv/raw? store)
+    (throw (errors/error :raft/invalid "Shared data, locks, queues and logs need the store itself, not its raw view.")))
   (let [rt (:quorate.raft/runtime store)]
     (if (= :kv (:machine (:config rt)))
       rt
@@ -75,6 +80,22 @@
   "True once close has drained the workers and campaigns."
   [^Inside rt]
   (.get ^AtomicBoolean (.-closing rt)))
+
+(defn closed-error
+  "The error for a call on a closed node: the permanent failure of a client, or else `shutdown`."
+  ([rt] (closed-error rt (errors/error :raft/shutdown "The store was closed.")))
+  ([rt shutdown]
+   (if-let [{:keys [code message]} (some-> (:failure rt) deref)]
+     (errors/from-code code message {:closed? true})
+     shutdown)))
+
+(defn member
+  "Returns `rt`. For a client, throws ex-info `:raft/invalid`, saying that it cannot do `what`."
+  ([rt what] (member rt what "Do this on a member of the cluster."))
+  ([rt what remedy]
+   (when (:client? rt)
+     (throw (errors/error :raft/invalid (str "A client cannot " what ". " remedy))))
+   rt))
 
 (defn server
   "The server's name as the user wrote it, for the engine's name; nil for nil. The name of a server that joined later is a keyword if
@@ -123,7 +144,7 @@
 (def ^:private places
   "The position of each key in a status."
   (zipmap [:name :group :groups :id :incarnation :cluster-id
-           :role :waiting-for :problem
+           :role :connected :gateway :failed :waiting-for :problem
            :term :leader :leader-address :voted-for :members :peers :level :level-behind :partitions :draining
            :index :snapshot-index :snapshot-term
            :last-log-index :committed-index :applied-log-index :purged-log-index :log-first-index
@@ -160,6 +181,7 @@
                     :foreign-peers (mapv #(update % :name (partial server rt)) (:foreign-peers raw))
                     :diverged (mapv #(update % :server (partial server rt)) (:diverged raw))
                     :callbacks-waiting (pending/waiting (:pending rt)))
+       (:client? rt)  (-> (dissoc :voted-for :foreign-peers :diverged) (update :failed errors/keywords))
        (:partitions raw) (partitions/readable (partial server rt))
        @(:last-error rt) (assoc :last-error @(:last-error rt))
        (:courier rt)  (assoc :messages-dropped (user-transport/dropped (:courier rt)))
@@ -191,7 +213,7 @@
 
 (defn- check-open [^Inside rt]
   (when (.get ^AtomicBoolean (.-closing rt))
-    (throw (errors/from-code 1 "The node is closed."))))
+    (throw (closed-error rt (errors/from-code 1 "The node is closed.")))))
 
 (defn- register! [^Inside rt kind body timeout-ms waiter]
   (check-open rt)
@@ -244,7 +266,9 @@
   pending/Waiter
   (done! [_ result]
     (when persist (call! rt persist true))
-    (when callback (report/reported [rt :callback] (callback result))))
+    (when callback
+      (report/reported [rt :callback]
+        (callback (if (.-client? ^Inside rt) (results/decode (.-types ^Inside rt) result) result)))))
   (failed! [_ ticket code message]
     (when (or callback persist)
       (let [failure (entry-failure rt ticket code message id)]
@@ -295,7 +319,7 @@
   [rt ^Answer out]
   (cond
     (.isDone out) nil
-    (closed? rt)  (.completeExceptionally out (errors/from-code 1 "The node was closed."))
+    (closed? rt)  (.completeExceptionally out (closed-error rt (errors/from-code 1 "The node was closed.")))
     :else         (runner/cancel-with! out (background/later! rt 60000 #(fail-on-close! rt out)))))
 
 (defn request!
@@ -342,7 +366,10 @@
 (defn control
   "The engine's synchronous answer to `op`."
   ^bytes [rt op body]
-  (session/control (:handle rt) op body))
+  (try
+    (session/control (:handle rt) op body)
+    (catch clojure.lang.ExceptionInfo e
+      (throw (if (errors/closed? e) (closed-error rt e) e)))))
 
 (defn metrics
   "The engine's metrics and the `:gauges` of this process, in Prometheus' text format."

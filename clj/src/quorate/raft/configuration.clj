@@ -35,6 +35,10 @@
                        and every node must have the reader before any node writes the tag. A tag has a namespace, or is the name of a
                        record class that no longer exists
       :join?           true: only join an existing cluster, never create one (false)
+      :read-replica?   true: join without a vote, and leave the cluster on close (false)
+      :read-replica-ttl-ms how long this read replica may be silent before the leader removes it, in ms (60000)
+      :clients         {:listen \"host:port\"}: opens a port for `quorate.kv/connect` and `quorate.raft/connect`. Optional:
+                       `:tokens`, such as [{:token secret, :admin? true}] (`docs/security.md`), and `:max` connections (4096)
       :tls             {:cert file, :key file, :ca file}, PEM files: servers use TLS, and both sides must present a certificate
                        signed by the CA; a server's certificate must name the host of its address (`docs/security.md`).
                        Changed files are reloaded while the node runs

@@ -9,6 +9,8 @@
 
 (def ^:const cross-partition-code "The engine's code of :raft/cross-partition." 18)
 
+(def ^:const denied-code "The engine's code of :raft/denied." 19)
+
 (def keywords
   "The engine's codes and their keywords."
   {1  :raft/shutdown
@@ -28,7 +30,8 @@
    15 :raft/compacted
    16 :raft/internal
    17 :data/no-number
-   18 :raft/cross-partition})
+   18 :raft/cross-partition
+   19 :raft/denied})
 
 (defn code
   "The engine's code of one of these keywords."
@@ -45,6 +48,12 @@
   ([keyword message] (error keyword message nil))
   ([keyword message data] (ex-info message (merge data {:error keyword})))
   ([keyword message data cause] (ex-info message (merge data {:error keyword}) cause)))
+
+(defn closed?
+  "True if `e` says that the node was closed, or that the client has failed permanently. Retrying cannot help."
+  [e]
+  (let [data (ex-data e)]
+    (or (= :raft/shutdown (:error data)) (true? (:closed? data)))))
 
 (defn brief
   "`x` as text for a message, abbreviated."

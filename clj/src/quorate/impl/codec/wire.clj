@@ -44,6 +44,7 @@
 (def ^:const op-submit-all 22)
 (def ^:const op-confirm-copy 23)
 (def ^:const op-parameters 25)
+(def ^:const op-results 26)
 
 (def gather-begins "The body of op-gather before many callbacks." (byte-array [1]))
 (def gather-ends "The body of op-gather after them." (byte-array [0]))

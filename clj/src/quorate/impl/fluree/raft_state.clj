@@ -57,6 +57,7 @@
     (-> (merge {:entries-max most, :entry-cache-size most, :catch-up-rounds 10} config)
         (assoc :servers (cond
                           (empty? addresses) given
+                          (:client? rt)      given
                           (map? given)       (merge addresses (select-keys given (keys addresses)))
                           :else              (vec (in-order config addresses))))
         (vary-meta assoc :quorate.raft/runtime rt))))
@@ -102,11 +103,11 @@
               :config           (shown-config rt status)
               :this-server      (:this-server rt)
               :other-servers    (vec (remove #{(:this-server rt)} (in-order (:config rt) members)))
-              :log-file         (log-file (:config rt))
+              :log-file         (when-not (:client? rt) (log-file (:config rt)))
               :snapshot-pending (some-> (:machine rt) machine/pending-index)
               :servers          members
               :msg-queue        nil}
              (position status)
-             (timing (:config rt) status)
+             (when-not (:client? rt) (timing (:config rt) status))
              (when-set rt))
       {:quorate.raft/runtime rt})))

@@ -1,6 +1,7 @@
 (ns quorate.impl.locks.election
   "Leader election on top of locks."
   (:require [clojure.tools.logging :as log]
+            [quorate.impl.codec.errors :as errors]
             [quorate.impl.locks.entries :as entries]
             [quorate.impl.locks.grant :as grant]
             [quorate.impl.locks.tracker :as tracker]
@@ -75,9 +76,9 @@
           (lead-once! store lock-name term f opts)
           true
           (catch clojure.lang.ExceptionInfo e
-            (when-not (= :raft/shutdown (:error (ex-data e)))
+            (when-not (errors/closed? e)
               (report/report! (:quorate.raft/runtime store) :lead e))
-            (not= :raft/shutdown (:error (ex-data e)))))
+            (not (errors/closed? e))))
     (when (and (end-term! term) (not (node/closed? (:quorate.raft/runtime store))))
       (Thread/sleep (long pause-ms))
       (recur store lock-name term f opts))))
@@ -149,7 +150,7 @@
   "Returns the value of `loaded`. If the locks cannot be read in time, as during a snapshot's installation, the ref
   starts without a holder."
   [rt tracker lock-name ^Answer loaded on-head]
-  (let [check #(when (node/closed? rt) (.completeExceptionally loaded (tracker/closed-error)))]
+  (let [check #(when (node/closed? rt) (.completeExceptionally loaded (node/closed-error rt)))]
     (tracker/poll! tracker loaded check)
     (check)
     (or (deref loaded (node/timeout-of rt nil) nil)
@@ -164,7 +165,7 @@
         lock-id  (entries/lock-id lock-name)
         _        (catch-up! rt lock-name)
         loaded   (node/answer rt)
-        tracker  (tracker/retain! rt loaded)
+        tracker  (tracker/retain! rt lock-id loaded)
         known    (atom {:token ::unknown})
         inner    (atom ::unknown)
         publish! (publisher rt inner)

@@ -39,18 +39,18 @@
   "Submits `write`, whose key and value are encoded. Throws ex-info if it is not accepted."
   [rt write waiter]
   (when (node/closed? rt)
-    (throw (tracker/closed-error)))
+    (throw (node/closed-error rt)))
   (let [command (kv-op/command entries/encoded {:then [write]})]
     (pending/register! (:pending rt) #(session/submit! (:handle rt) wire/command command command-timeout-ms) waiter)))
 
 ;; ------------------------------------------------------------------------------------------------ removing keys
 
 (defn- remove!
-  "Deletes the key `k`. Returns a future of whether it existed, which fails only if the node is closed."
+  "Deletes the key `k`. Returns a future of whether it existed, which fails only if retrying cannot help."
   ([rt k] (remove! rt k (node/answer rt)))
   ([rt k ^Answer out]
    (let [retry! (fn [failure]
-                  (if (= :raft/shutdown (:error (ex-data failure)))
+                  (if (or (errors/closed? failure) (= :raft/denied (:error (ex-data failure))))
                     (.completeExceptionally out failure)
                     (do (log/debug failure "Failed to remove a lock key; retrying.")
                         (background/later! rt retry-ms #(remove! rt k out)))))]
@@ -220,7 +220,7 @@
   [{:keys [rt out] :as attempt} ^long wait-ms]
   (let [began  (System/nanoTime)
         armed  (atom false)
-        expire #(give-up! attempt (if (node/closed? rt) (tracker/closed-error) (timeout-error attempt wait-ms)))]
+        expire #(give-up! attempt (if (node/closed? rt) (node/closed-error rt) (timeout-error attempt wait-ms)))]
     (fn []
       (let [left-ms (- wait-ms (quot (- (System/nanoTime) began) 1000000))]
         (cond
@@ -239,7 +239,7 @@
         lock-id (entries/lock-id (codec/check-key (:types rt) lock-name))
         value   (entries/value-bytes store (:note opts) (:permits opts 1))
         out     (Answer/claim)
-        tracker (tracker/retain! rt out)
+        tracker (tracker/retain! rt lock-id out)
         attempt (->Attempt rt tracker lock-name lock-id value opts out (atom nil) (atom false))
         check   (deadline-check attempt (long wait-ms))]
     (tracker/poll! tracker out check)

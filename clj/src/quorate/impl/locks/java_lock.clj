@@ -3,7 +3,6 @@
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.locks.entries :as entries]
             [quorate.impl.locks.grant :as grant]
-            [quorate.impl.locks.tracker :as tracker]
             [quorate.impl.node :as node])
   (:import (java.util.concurrent CompletableFuture TimeUnit)
            (java.util.concurrent.locks Lock)
@@ -52,7 +51,7 @@
 (defn- check-held! [rt grant]
   (when-not (grant/held? grant)
     (throw (if (node/closed? rt)
-             (tracker/closed-error)
+             (node/closed-error rt)
              (errors/error :locks/lost
                            (str "This thread has lost the lock " (pr-str (:name grant))
                                 ". Unlock it as often as it was locked, then lock it again.")

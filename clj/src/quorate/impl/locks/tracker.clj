@@ -2,9 +2,11 @@
   "Keeps a node's wait queues up to date. All locks share one watch and one timer, so that acquiring a lock takes one
   write and no read. Both end when the node stops using locks.
 
+  A client tracks each lock separately unless it uses many: its token may cover only some locks, and a thousand clients
+  should not all receive each other's events.
+
   Events are applied on the thread that polls the engine, where no user code can delay them."
   (:require [clojure.tools.logging :as log]
-            [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.locks.entries :as entries]
@@ -29,12 +31,15 @@
 (def ^:private ^:const retry-ms "Delay before retrying a failed scan." 200)
 (def ^:private ^:const page-ms "Timeout for reading one page." 10000)
 
+(def ^:private ^:const separate-max "A client with more locks than this tracks all of them." 64)
+(def ^:private all-locks "The scope of the shared tracker. Other scopes are lock ids." :tracker)
+
 ;; The monitor of `queues` also guards two volatiles: `scan` identifies the current scan, and `idle` counts the ticks
 ;; since the last use, or is nil once the tracker has ended.
-(defrecord-once Tracker [rt queues polled scan idle id-high id-low])
+(defrecord-once Tracker [rt scope queues polled scan idle id-high id-low])
 
-(defn closed-error []
-  (errors/error :raft/shutdown "The store was closed."))
+(defn- prefix [{:keys [scope]}]
+  (if (= all-locks scope) entries/root (entries/prefix scope)))
 
 (defn next-uuid
   "A unique id for a key. Counts up from a random UUID, because SecureRandom is slow and serializes its callers."
@@ -66,7 +71,7 @@
                        (load-page! tracker this-scan (:next page)))))
         opts     (cond-> {:consistency :local, :timeout-ms page-ms} after (assoc :after after))]
     (try
-      (.whenComplete ^CompletableFuture (entries/scan rt entries/root opts)
+      (.whenComplete ^CompletableFuture (entries/scan rt (prefix tracker) opts)
                      (reify BiConsumer
                        (accept [_ page failure] (if failure (failed! failure) (loaded! page)))))
       (catch clojure.lang.ExceptionInfo e
@@ -89,7 +94,7 @@
     nil))
 
 (defn- watch! [{:keys [rt] :as tracker}]
-  (let [request (kv-op/watch-request entries/encoded 0 true false entries/root)]
+  (let [request (kv-op/watch-request entries/encoded 0 true false (prefix tracker))]
     (pending/shared (:pending rt)
                     (fn []
                       (let [watch (.getLong (wire/buffer (node/control rt wire/op-watch request)))]
@@ -100,33 +105,33 @@
 
 (defn- end-if-idle!
   "Returns true if the tracker has ended. Queues of more than a page are kept, since reloading them would be slow."
-  [{:keys [rt queues ^Map polled scan idle]}]
+  [{:keys [rt scope queues ^Map polled scan idle]}]
   (locking queues
     (let [keep? (or (not (.isEmpty polled)) (wait-queue/in-use? queues) (< entries/page-size (wait-queue/size queues)))]
       (when (<= linger-ticks (long (vreset! idle (if keep? 0 (inc (long @idle))))))
         (vreset! idle nil)
         (vreset! scan nil)
-        (swap! (:wait-queues rt) dissoc :tracker)
+        (swap! (:wait-queues rt) dissoc scope)
         true))))
 
-(defn- tick-later! [{:keys [rt ^Map polled] :as tracker} watch]
+(defn- tick-later! [{:keys [rt scope ^Map polled] :as tracker} watch]
   (background/later! rt tick-ms
                      (fn []
                        ;; Read first, so that every function is called at least once after the node has closed.
                        (let [closed? (node/closed? rt)]
                          (run! (fn [f] (runner/guarded "Failed to check a lock." (f))) (.values polled))
                          (cond
-                           closed?                (swap! (:wait-queues rt) dissoc :tracker)
+                           closed?                (swap! (:wait-queues rt) dissoc scope)
                            (end-if-idle! tracker) (kv-watches/unwatch! rt watch)
                            :else                  (tick-later! tracker watch))))))
 
-(defn- start! [rt]
+(defn- start! [rt scope]
   (let [seed    (UUID/randomUUID)
-        tracker (->Tracker rt (wait-queue/queues) (ConcurrentHashMap.) (volatile! nil) (volatile! 0)
+        tracker (->Tracker rt scope (wait-queue/queues) (ConcurrentHashMap.) (volatile! nil) (volatile! 0)
                            (.getMostSignificantBits seed) (AtomicLong. (.getLeastSignificantBits seed)))
         watch   (watch! tracker)]
     (load! tracker)
-    (swap! (:wait-queues rt) assoc :tracker tracker)
+    (swap! (:wait-queues rt) assoc scope tracker)
     (tick-later! tracker watch)
     tracker))
 
@@ -139,18 +144,31 @@
 (defn unpoll! [tracker k]
   (.remove ^Map (:polled tracker) k))
 
+(defn- running! [{:keys [wait-queues] :as rt} scope]
+  (or (get @wait-queues scope)
+      (locking wait-queues (or (get @wait-queues scope) (start! rt scope)))))
+
+(defn- tracker-for! [{:keys [wait-queues client?] :as rt} lock-id]
+  (or (get @wait-queues all-locks)
+      (when (or (not client?) (<= separate-max (count @wait-queues)))
+        (try
+          (running! rt all-locks)
+          (catch clojure.lang.ExceptionInfo e
+            (when-not (= :raft/denied (:error (ex-data e)))
+              (throw e)))))
+      (running! rt lock-id)))
+
 (defn retain!
-  "Returns the node's tracker, which lasts at least until [[unpoll!]] of `k`, and then as long as it has claims or
-  watchers. Throws ex-info `:raft/shutdown`, or `:raft/overloaded` if the node has too many watches."
-  [rt k]
+  "Returns a tracker of the lock `lock-id`, which lasts at least until [[unpoll!]] of `k`, and then as long as it has
+  claims or watchers. Throws ex-info `:raft/shutdown`, `:raft/denied`, or `:raft/overloaded` for too many watches."
+  [rt lock-id k]
   (when (node/closed? rt)
-    (throw (closed-error)))
-  (let [state   (:wait-queues rt)
-        tracker (or (:tracker @state) (locking state (or (:tracker @state) (start! rt))))
+    (throw (node/closed-error rt)))
+  (let [tracker (tracker-for! rt lock-id)
         queues  (:queues tracker)]
     (or (locking queues
           (when @(:idle tracker)
             (vreset! (:idle tracker) 0)
             (poll! tracker k (fn []))
             tracker))
-        (recur rt k))))
+        (recur rt lock-id k))))

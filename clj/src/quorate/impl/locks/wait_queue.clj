@@ -2,7 +2,7 @@
   "The wait queues of all locks, built from a scan and watch events, and the decisions for this node's waiters. Does no
   I/O and is not thread-safe; see `quorate.impl.locks.tracker`.
 
-  The scan starts after the watch. No key is written twice, so pages and events can be merged in any order as long as
+  The scan starts after the watch. No key is created twice, so pages and events can be merged in any order as long as
   deletions during the scan are remembered. A write can be acknowledged before the watch has delivered earlier events,
   so nothing is decided for a waiter until the queues have caught up with its token."
   (:require [quorate.impl.locks.entries :as entries]

@@ -9,10 +9,15 @@
 
 (set! *warn-on-reflection* true)
 
+(defn readable
+  "The engine's `message` for the error `code`, with the keys of a denial decoded."
+  [code message]
+  (cond-> message (= errors/denied-code code) split-keys/in-words))
+
 (defn- refusal [code message]
   (if (= errors/cross-partition-code code)
     (split-keys/crossing message)
-    (errors/from-code code message)))
+    (errors/from-code code (readable code message))))
 
 (defmacro ^:private translated [& body]
   `(try

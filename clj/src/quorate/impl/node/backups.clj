@@ -48,6 +48,7 @@
   "A CompletableFuture of `{:index n :channel c}`, a snapshot of the whole cluster, open for reading. The caller closes
   it. Throws like [[check-agreed!]]."
   ^CompletableFuture [rt timeout-ms]
+  (node/member rt "take a backup" "Take it on a member, or with `quorate backup`.")
   (when (get-in rt [:config :state-machine])
     (throw (errors/error :raft/no-snapshots "A :state-machine manages its own snapshots; back those up instead.")))
   (check-agreed! rt)

@@ -145,7 +145,8 @@
 (defn close!
   "Closes the groups of the node. Writes a reducer's state, closes the engine, fails pending requests, ends the threads, calls `:close-fn`. Returns the result of
   `:close-fn`, or `:closed`; a second call returns the same. Takes seconds at most, plus the time for a snapshot; an interrupt does not end it.
-  With `abruptly?`, for tests and after a failed start, it neither writes the state nor calls `:close-fn`, as when the process dies."
+  With `abruptly?`, for tests and after a failed start, it neither writes the state nor calls `:close-fn`, as when the process dies.
+  A client that has failed is closed abruptly too, but with `:close-fn`."
   ([rt] (close! rt false))
   ([{:keys [ended] :as rt} abruptly?]
    (if (background/begin-close! rt)
@@ -175,7 +176,7 @@
        (background/end! rt join-ms)
        (registered/stop! (:registered rt) (partial node/pass! rt))
        (monitor/stop! (:monitor rt))
-       (let [result (if abruptly? :closed (closed-by-user rt))]
+       (let [result (if (and abruptly? (not @(:failure rt))) :closed (closed-by-user rt))]
          (stop-runners! rt)
          (Running/remove (:closing rt))
          (deliver ended result)

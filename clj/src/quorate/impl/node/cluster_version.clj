@@ -96,7 +96,7 @@
   (when-not (or (at-least? rt 2) (await-known! rt (node/timeout-of rt nil)))
     (let [what (str "Built-in support for " (.getName (class x)))]
       (when (node/closed? rt)
-        (throw (errors/from-code 1 "The node is closed.")))
+        (throw (node/closed-error rt (errors/from-code 1 "The node is closed."))))
       (require! rt 2 what)
       (when-not (at-least? rt 2)
         (throw (errors/error :raft/unavailable

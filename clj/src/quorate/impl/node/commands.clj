@@ -46,7 +46,7 @@
       (throw (refused (or said "") nil)))))
 
 (defn- check-machine [^Inside rt]
-  (when (nil? (.-machine rt))
+  (when (and (nil? (.-machine rt)) (= :kv (:machine (.-config rt))))
     (throw (errors/error :raft/invalid "This node runs the key-value store: use quorate.kv."))))
 
 (defn- encoded [^Inside rt entry id]

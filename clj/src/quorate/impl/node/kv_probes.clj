@@ -15,12 +15,15 @@
 
 (def ^:private probe-ms 1000)
 
-(defn- outage-error [number failure]
+(def ^:private client-probe-ms "Longer, because there can be thousands of clients." 5000)
+
+(defn- outage-error [rt number failure]
   (errors/error :raft/unavailable
-                (str "This server cannot reach, or lags behind, a majority"
+                (str (if (:client? rt) "This client cannot reach" "This server cannot reach, or lags behind,")
+                     " a majority"
                      (when (pos? (long number)) (str " of partition " number))
                      ", so its watches receive no changes. "
-                     "They resume automatically, or you can watch on another server. "
+                     "They resume automatically" (when-not (:client? rt) ", or you can watch on another server") ". "
                      (:reason (ex-data failure) (ex-message failure)))
                 nil failure))
 
@@ -28,10 +31,10 @@
   "Records the result of a probe; reports a `failure` once per watch and outage."
   [{:keys [kv-probes] :as rt} number failure]
   ;; These errors are local and do not indicate an outage.
-  (when-not (contains? #{:raft/overloaded :raft/shutdown} (:error (ex-data failure)))
+  (when-not (or (errors/closed? failure) (= :raft/overloaded (:error (ex-data failure))))
     (let [[before] (swap-vals! kv-probes update number update-vals (constantly (some? failure)))]
       (when-let [watches (and failure (keys (remove val (before number))))]
-        (report/report! rt :watch-outage (outage-error number failure) {:watches (set watches)})))))
+        (report/report! rt :watch-outage (outage-error rt number failure) {:watches (set watches)})))))
 
 (defn- probe!
   "Probes partition `number`, which contains `stored-key`, for as long as it has watches."
@@ -39,11 +42,14 @@
   (let [probes (swap! kv-probes #(cond-> % (empty? (% number)) (dissoc number)))
         finish (fn [failure]
                  (record! rt number failure)
-                 (background/later! rt probe-ms #(probe! rt number stored-key)))]
+                 (background/later! rt (if (:client? rt) client-probe-ms probe-ms) #(probe! rt number stored-key)))]
     (when (and (contains? probes number) (not (node/closed? rt)))
       (try
-        (.whenComplete (node/barrier! rt {} (when (partitions/partitioned? rt) stored-key))
-                       (reify BiConsumer (accept [_ _ failure] (finish failure))))
+        ;; A server keeps its clients only while it has a quorum of the root group.
+        (if (and (:client? rt) (zero? (long number)) (:leader @(:leadership rt)))
+          (finish nil)
+          (.whenComplete (node/barrier! rt {} (when (partitions/partitioned? rt) stored-key))
+                         (reify BiConsumer (accept [_ _ failure] (finish failure)))))
         (catch clojure.lang.ExceptionInfo refusal
           (finish refusal))))))
 

@@ -4,6 +4,8 @@
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.config :as config]
+            [quorate.impl.config.client :as client-config]
+            [quorate.impl.config.client-port :as client-port]
             [quorate.impl.fluree.monitor :as monitor]
             [quorate.impl.fluree.registered :as registered]
             [quorate.impl.fluree.user-transport :as user-transport]
@@ -16,6 +18,7 @@
             [quorate.impl.node :as node]
             [quorate.impl.node.closing :as closing]
             [quorate.impl.node.cluster-version :as cluster-version]
+            [quorate.impl.node.connecting :as connecting]
             [quorate.impl.node.members :as members]
             [quorate.impl.node.polling :as polling]
             [quorate.impl.threads.background :as background]
@@ -34,6 +37,8 @@
   "Tasks that wait for the watches thread: one per watch (WATCHES_MAX in limits.rs is 16,384), log lines up to a lower limit, and
   leader events."
   32768)
+
+(def ^:private ^:const client-ring-places "Fewer than a member's, since a JVM may have many clients." 1024)
 
 ;; ------------------------------------------------------------------------------------------------------ events
 
@@ -56,18 +61,29 @@
         old     @last-raft-state
         new     (merge (node/raft-state rt)
                        {:status (:role change), :term (:term change), :leader (:new-leader change)})]
-    (members/declare-configured! rt)
+    (when-not (:client? rt)
+      (members/declare-configured! rt))
     (swap! leadership changed-by change)
     (reset! last-raft-state new)
     (watches/notify! rt watchers (watches/leader-event change old new))
     (node/monitored! rt (:cause change) (dissoc change :event :old-role) started)))
+
+(defn- close-if-failed!
+  "Closes a client that has failed permanently, which releases everything that waits on it."
+  [rt]
+  (when-let [{:keys [failed problem]} (when-not (node/closed? rt) (node/live-status rt))]
+    (when (and failed (compare-and-set! (:failure rt) nil {:code failed, :message problem}))
+      (report/report! rt :client-failed (node/closed-error rt))
+      (.start (runner/daemon (str "quorate-close-" (:name rt)) #(closing/close! rt true))))))
 
 (defn- leader-event!
   "Reports a change of leader to the present watches, not to those added later."
   [{:keys [leader-watches watches] :as rt} text]
   (let [watchers @leader-watches]
     (when-not (runner/offer! watches (fn [] (leader-changed! rt watchers text)))
-      (log/warn "The watches of" (:name rt) "are too slow; a change of leader was not reported:" text))))
+      (log/warn "The watches of" (:name rt) "are too slow; a change of leader was not reported:" text))
+    (when (:client? rt)
+      (close-if-failed! rt))))
 
 (defn- watch-event!
   "Passes the event to the function that `quorate.impl.node.kv-watches` registered for the watch, if it still exists. The event may
@@ -124,7 +140,7 @@
         others     (vec (remove #{this} (config/names config)))
         leadership (atom {:status :follower, :leader nil, :term 0})
         base       {:config config, :this-server this, :other-servers others}
-        waiters    (pending/pending)
+        waiters    (if (config/client? config) (pending/pending client-ring-places) (pending/pending))
         ;; A callback may wait for an entry that is still in the outbox.
         callbacks  (runner/relay (str "quorate-callbacks-" text) Integer/MAX_VALUE #(.flush (pending/outbox waiters)))
         pool       (task-queues/pool (str "quorate-lane-" text))
@@ -135,13 +151,14 @@
             {:handle          handle
              :name            text
              :opaque-id       (rand-int 100000)
-             :servers         (into {} (map (juxt config/server-text identity)) (config/names config))
+             :servers         (into {} (map (juxt config/server-text identity)) (conj (config/names config) this))
              :identity        (atom nil)
              :machine         (machine-for config base leadership (report/often reports))
              :pending         waiters
              :applied         (AtomicLong.)
              :snapshots-begun (AtomicLong.)
              :problem         (atom nil)
+             :failure         (atom nil)   ; the :code and :message of a client's permanent failure
              :closing         (AtomicBoolean.)
              :ended           (promise)
              :last-status     (atom {})
@@ -265,7 +282,7 @@
   (user-snapshots/check! config)
   (let [handle (session/open (config/for-engine config))
         rt     (try
-                 (with-hooks (assembled config handle))
+                 (with-hooks (assembled (client-port/redacted config) handle))
                  (catch Throwable t
                    (session/close! handle)
                    (throw t)))]
@@ -274,4 +291,26 @@
       (catch Throwable t
         ;; The user's channels may serve another attempt.
         (closing/close! (update rt :config dissoc :command-chan :event-chan) true)
+        (throw t)))))
+
+(defn connect
+  "Connects a client for `config`, [[client-config/checked]], and returns its runtime. Throws like [[connecting/await!]];
+  then nothing of it is left."
+  [config]
+  (let [handle      (session/open (client-config/for-engine config))
+        [leader rt] (try
+                      [(connecting/await! handle (:connect-timeout-ms config))
+                       (with-hooks (assembled (dissoc config :token) handle))]
+                      (catch Throwable t
+                        (connecting/abandon! handle)
+                        (throw t)))]
+    (try
+      (when-let [f (:leader-change-fn config)]
+        (watches/add! rt watches/default-key f nil))
+      (reset! (:last-raft-state rt) (assoc (node/raft-state rt) :leader nil))
+      (some->> leader (leader-event! rt))
+      (doto rt start-threads!)
+      (catch Throwable t
+        (connecting/abandon! handle)
+        (closing/close! rt true)
         (throw t)))))

@@ -8,6 +8,7 @@
             [quorate.impl.codec.records :as records]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.machine :as machine]
+            [quorate.impl.machine.results :as results]
             [quorate.impl.machine.session :as session]
             [quorate.impl.node.answers :as answers]
             [quorate.impl.threads.pending :as pending]
@@ -23,7 +24,8 @@
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-(def ^:private ^:const buffer-bytes "Initial size of a poll's buffer." (* 1024 1024))
+(def ^:const buffer-bytes-min "Initial size of a poll's buffer." (* 16 1024))
+(def ^:private ^:const buffer-bytes "The size to which it grows under load." (* 1024 1024))
 (def ^:private ^:const poll-wait-ms "How long one poll waits for a record." 1000)
 (def ^:private ^:const retry-wait-ms "Pause after a failed poll, which prevents a busy loop." 100)
 (def ^:private ^:const gathered-max "Size of a batch for the callbacks thread, in objects; each outcome is two. What its callbacks submit is a large batch, see pace.rs." 1024)
@@ -31,23 +33,25 @@
 
 (def ^:private ^:const log-lines-max "Log lines are dropped while this many tasks wait for the watches thread." 4096)
 
-(defn- fresh-buffer ^ByteBuffer [handle queue ^long bytes]
+(defn fresh-buffer ^ByteBuffer [handle queue ^long bytes]
   (let [buffer (ByteBuffer/allocateDirect bytes)]
     (session/attach! handle queue buffer)
     buffer))
 
-(defn- poll-loop
+(defn poll-loop
   "Polls `queue` until it is closed. `(acknowledged)` is called before each poll. `(take! buffer n)` gets the n bytes of a poll.
   The last record does not end it: the library frees a session only when a poll of each queue has returned -1 (`Slot::finished`)."
   [handle queue acknowledged take!]
-  (loop [^ByteBuffer buffer (fresh-buffer handle queue buffer-bytes)]
+  (loop [^ByteBuffer buffer (fresh-buffer handle queue buffer-bytes-min)]
     (let [n (long (session/poll! handle queue (acknowledged) poll-wait-ms))]
       (cond
         (zero? n)  (recur buffer)
         (= n -1)   nil
         (neg? n)   (recur (fresh-buffer handle queue (- n)))
         :else      (do (take! buffer n)
-                       (recur buffer))))))
+                       (recur (if (< (.capacity buffer) (min buffer-bytes (* 2 n)))
+                                (fresh-buffer handle queue (min buffer-bytes (* 8 n)))
+                                buffer)))))))
 
 (defn- survives!
   "Calls `f`. Returns true if it returned, false if it threw; then logs the exception, unless the session is closed."
@@ -73,9 +77,10 @@
   (outcome! pending outcomes ticket
             (if (zero? (long status))
               payload
-              (answers/->Failed ticket status (String. payload java.nio.charset.StandardCharsets/UTF_8)))))
+              (answers/->Failed ticket status
+                                (session/readable status (String. payload java.nio.charset.StandardCharsets/UTF_8))))))
 
-(defn- engine-log! [level ^String target message]
+(defn engine-log! [level ^String target message]
   (log/log (str "quorate.engine." (.replace target "::" "."))
            (case (long level) 1 :error, 2 :warn, 3 :info, 4 :debug, :trace)
            nil message))
@@ -167,15 +172,12 @@
               (> (- now (aget since 0)) outcomes-wait-ns))
       (answers/settle! node outcomes))))
 
-(def ^:private within-a-snapshot
-  "The entry took effect, but its result is unknown, because this node caught up from a snapshot.")
-
 (defn- outcome-of [^Entry entry result]
   (if (identical? machine/result-unknown result)
-    (answers/->Failed (.-sequence entry) errors/timeout-code within-a-snapshot)
+    (answers/->Failed (.-sequence entry) errors/timeout-code machine/within-a-snapshot)
     result))
 
-(defn- apply-sink [{:keys [^Machine machine ^AtomicLong applied on-applied on-digest pending] :as node} ^ArrayList outcomes]
+(defn- apply-sink [{:keys [^Machine machine ^AtomicLong applied on-applied on-digest pending results] :as node} ^ArrayList outcomes]
   (let [since (long-array 1)]
     (reify records/Applies
       (entry! [_ entry]
@@ -183,6 +185,8 @@
               result (.step! machine entry)]
           (.setRelease applied (.-index entry))
           (on-applied (.-body entry) result)
+          (when-not (zero? (unsigned-bit-shift-right (.-incarnation entry) results/client-bit))
+            (results/add! results entry result))
           (when-let [waiter (and (.-local? entry) (pending/take! pending (.-sequence entry)))]
             (doto outcomes (.add waiter) (.add (outcome-of entry result)))
             (gathered! node outcomes since))))
@@ -200,12 +204,13 @@
         (reset! problem (ex-message e)))
       (throw e))))
 
-(defn- poll-applies! [{:keys [handle ^AtomicLong applied on-progress] :as node} outcomes sink]
+(defn- poll-applies! [{:keys [handle ^AtomicLong applied on-progress results] :as node} outcomes sink]
   (let [in (Records.)]
     (poll-loop handle wire/apply-queue (fn [] (.get applied))
                (fn [buffer n]
                  (try (records/dispatch-applies! in buffer n sink)
                       (finally (answers/settle! node outcomes)
+                               (results/flush! results)
                                (on-progress)))))))
 
 (defn start-applies!
@@ -217,6 +222,7 @@
   submissions. Returns the thread."
   ^Thread [{:keys [problem] :as node}]
   (let [outcomes (ArrayList.)
+        node     (assoc node :results (results/batch node))
         sink     (apply-sink node outcomes)]
     (doto (runner/daemon (str "quorate-apply-" (:name node))
                          (fn []

@@ -42,6 +42,7 @@
 (defn register!
   "Calls `callback` with the result of the entry with `id` when this node applies it. See [[registered/register!]]."
   [rt id timeout-ms callback]
+  (node/member rt "observe the entries of other processes")
   (let [started    (System/nanoTime)
         timeout-ms (if (nil? timeout-ms) registered/default-ms timeout-ms)]
     (node/check-timeout timeout-ms)
@@ -64,6 +65,7 @@
   true)
 
 (defn- change-member! [rt op operation data callback]
+  (node/member rt "change the membership")
   (let [started (System/nanoTime)]
     (members/operate! rt op data (fn [answer] (node/pass! rt callback answer)))
     (node/monitored! rt operation data started)))
@@ -71,6 +73,7 @@
 (defn rebuild!
   "Replaces this node's state with another member's. Returns a CompletableFuture of the index of that state."
   ^java.util.concurrent.CompletableFuture [{:keys [config] :as rt} timeout-ms]
+  (node/member rt "rebuild a replica")
   (when (:state-machine config)
     (throw (errors/error :raft/invalid
                          (str "The state of a :state-machine cannot be replaced while the node runs. Close the node, move its "

@@ -19,7 +19,7 @@
   for the monitor. Throws like [[commands/submit!]], and `:raft/shutdown`."
   ^Answer [rt entry id timeout-ms command-of]
   (let [answer       (node/answer rt)
-        closed-error #(errors/from-code 1 "The node is closed.")]
+        closed-error #(node/closed-error rt (errors/from-code 1 "The node is closed."))]
     (when (node/closed? rt)
       (throw (closed-error)))
     (commands/submit! rt entry id

@@ -4,6 +4,7 @@
             [clojure.string :as str]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.config :as config]
+            [quorate.impl.config.client :as client-config]
             [quorate.impl.fluree.channels :as channels]
             [quorate.impl.node.closing :as closing]
             [quorate.impl.testing.network :as network]
@@ -40,7 +41,8 @@
 (declare close!)
 
 ;; `nodes` is an atom of running nodes by server. `gates` is an atom of promises that block paused state machines.
-(defrecord Cluster [servers network directory config-of nodes gates]
+;; `clients` is an atom of open clients by network id, and `latest` an atom of the configuration last started.
+(defrecord Cluster [servers network directory config-of nodes gates clients latest]
   Closeable
   (close [cluster] (close! cluster)))
 
@@ -79,6 +81,7 @@
                    :this-server   server
                    :servers       (into {} (map (fn [s] [s (network/address network s)])) servers)
                    :listen        (str "127.0.0.1:" port)
+                   :clients       (merge {:listen "127.0.0.1:0"} (:clients config))
                    :log-directory (io/file directory server))
       (:reducer config)       (update :reducer (partial gated gates server))
       (:state-machine config) (update :state-machine (partial gated gates server)))))
@@ -87,6 +90,14 @@
   (if (or reducer state-machine)
     (raft/start config)
     (kv/open (dissoc config :machine))))
+
+(defn- open-any [config]
+  (try
+    (open-node config)
+    (catch clojure.lang.ExceptionInfo e
+      (if (re-find #"(?i)unknown.*clients|clients.*unknown|^.{0,60}EDN|at byte" (ex-message e))
+        (open-node (dissoc config :clients))
+        (throw e)))))
 
 (defn- prepare!
   "Returns the user's configuration of `server`. Also loads core.async if the node will use it: the caller may hold the
@@ -100,12 +111,13 @@
 (defn- start!
   "Starts the node of `server`, and returns it."
   [{:keys [network nodes gates] :as cluster} server config]
+  (reset! (:latest cluster) config)
   (swap! gates assoc server (doto (promise) (deliver true)))
   (loop [tries port-tries]
     (let [port (free-port)
           node (try
                  (network/up! network server port)
-                 (open-node (node-config cluster server config port))
+                 (open-any (node-config cluster server config port))
                  (catch clojure.lang.ExceptionInfo e
                    (network/down! network server)
                    (when-not (and (= :raft/address-in-use (:error (ex-data e))) (pos? (long tries)))
@@ -182,16 +194,59 @@
       (throw (errors/error :raft/unavailable
                            (str "No server leads a majority after " timeout-ms " ms: " (pr-str cluster) ".")))))
 
+;; ------------------------------------------------------------------------------------------------------- clients
+
+(defn- client-port [{:keys [nodes]} server]
+  (some->> (get @nodes server) raft/status :clients :listen (re-find #"\d+$") parse-long))
+
+(defn client-addresses
+  "The addresses at which the client `id` reaches `servers`."
+  [{:keys [network] :as cluster} id servers]
+  (when (:closed? @(:state network))
+    (refuse! "This test cluster is closed."))
+  (mapv (fn [to] (network/client-address! network id (server cluster to) #(client-port cluster to))) servers))
+
+(defn- client-defaults [{:keys [session-ms reducer state-machine] :as member}]
+  (assoc (select-keys (merge defaults member) [:default-command-timeout :log-level :pause-ms :readers :writers])
+         :connect-timeout-ms bootstrap-ms
+         :session-ms         (when session-ms (min (long session-ms) client-config/session-ms-max))
+         :machine            (when-not (or reducer state-machine) :kv)))
+
+(defn client!
+  "See [[quorate.test/client]]."
+  [{:keys [servers network clients latest] :as cluster} opts]
+  (let [id      (gensym "client")
+        opts    (config/from-java (or opts {}))
+        config  (merge (cond-> (client-defaults @latest) (:group opts) (dissoc :machine)) opts)
+        connect (if (:machine config) kv/connect raft/connect)
+        forget! (fn []
+                  (swap! clients dissoc id)
+                  (network/remove-client! network id))]
+    (try
+      (let [client (connect (update config :servers #(client-addresses cluster id (or % servers))))]
+        (swap! clients assoc id client)
+        (swap! (:at-close (:quorate.raft/runtime client)) conj forget!)
+        (assoc client ::id id))
+      (catch Throwable t
+        (forget!)
+        (throw t)))))
+
+(defn endpoint
+  "The network's id for `x`, a client or a server's name."
+  [cluster x]
+  (or (::id x) (server cluster x)))
+
 ;; -------------------------------------------------------------------------------------------------------- faults
 
 (defn resume! [{:keys [network gates]} server]
-  (deliver (get @gates server) true)
+  (some-> (get @gates server) (deliver true))
   (network/resume! network server)
   nil)
 
 (defn pause! [{:keys [network gates]} server]
   (network/pause! network server)
-  (swap! gates update server #(if (realized? %) (promise) %))
+  (when (contains? @gates server)
+    (swap! gates update server #(if (realized? %) (promise) %)))
   nil)
 
 (defn- stop!
@@ -207,6 +262,7 @@
   "Simulates a crash. Connections are cut first, so that peers see nothing of the shutdown."
   [{:keys [network] :as cluster} server]
   (network/down! network server)
+  (some-> (get @(:clients cluster) server) :quorate.raft/runtime (closing/close! true))
   (stop! cluster server #(closing/close! (:quorate.raft/runtime %) true)))
 
 (defn restart! [{:keys [network] :as cluster} server]
@@ -221,9 +277,10 @@
   (.delete file))
 
 (defn close!
-  "Closes the nodes and the network, and deletes the directory. Idempotent."
+  "Closes the clients, the nodes and the network, and deletes the directory. Idempotent."
   [{:keys [network directory nodes servers] :as cluster}]
   (try
+    (run! raft/close (vals @(:clients cluster)))
     (doseq [server servers]
       (stop! cluster server raft/close))
     (finally
@@ -246,7 +303,8 @@
   "Starts `n` nodes configured by `(config-of server)` and waits for them to form a cluster. Cleans up on failure."
   [n config-of]
   (let [servers (names n)
-        cluster (->Cluster servers (network/network servers) (new-directory) config-of (atom {}) (atom {}))]
+        cluster (->Cluster servers (network/network servers) (new-directory) config-of
+                           (atom {}) (atom {}) (atom {}) (atom nil))]
     (try
       (start-all! cluster)
       (when-not (until bootstrap-ms #(formed? cluster))

@@ -3,7 +3,7 @@
 
   A proxy identifies the connecting node from the HELLO frame (see `docs/formats.md`). On a partitioned link, bytes are
   delayed, as TCP does during packet loss. Connections to a node that is down are closed. Each connection uses two
-  threads."
+  threads. A client, identified by a symbol, has its own proxy for each server."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.threads.interrupts :as interrupts]
@@ -42,9 +42,11 @@
 (defn connected?
   "True if messages pass between the servers `a` and `b`; each is connected with itself, unless it is down or paused."
   [{:keys [state]} a b]
-  (let [{:keys [down paused groups closed?]} @state]
+  (let [{:keys [down paused groups closed?]} @state
+        ;; A partition affects only the clients that it lists.
+        exempt? (fn [x] (and (symbol? x) (not-any? #(contains? % x) groups)))]
     (not (or closed? (down a) (down b) (paused a) (paused b)
-             (some #(not= (contains? % a) (contains? % b)) groups)))))
+             (and (not-any? exempt? [a b]) (some #(not= (contains? % a) (contains? % b)) groups))))))
 
 (defn- dead? [{:keys [state]} [from to]]
   (let [{:keys [closed? down]} @state]
@@ -121,11 +123,10 @@
   (when (dead? net link)
     (.close socket)))
 
-(defn- connect!
-  "Connects `socket` to the node of `server`."
-  [{:keys [state]} ^Socket socket server]
-  (.connect socket (InetSocketAddress. (InetAddress/getLoopbackAddress) (int (get-in @state [:ports server])))
-            (int connect-ms))
+(defn- connect! [^Socket socket port]
+  (when-not port
+    (throw (IOException. "The server is not listening yet.")))
+  (.connect socket (InetSocketAddress. (InetAddress/getLoopbackAddress) (int port)) (int connect-ms))
   (.setTcpNoDelay socket true))
 
 (defn- forget! [{:keys [^ConcurrentHashMap links]} ^Socket socket]
@@ -133,31 +134,36 @@
   (.remove links socket))
 
 (defn- proxy!
-  "Proxies the connection `caller` to the server `to`."
-  [net to ^Socket caller]
+  "Proxies the connection `caller` to the server `to` at `(port)`. It comes from `client`, or else from a server."
+  [net {:keys [client to port]} ^Socket caller]
   (let [called (Socket.)]
     (try
       (.setTcpNoDelay caller true)
-      (let [hello (read-hello (.getInputStream caller))
-            from  (sender hello)
+      (let [hello (if client (byte-array 0) (read-hello (.getInputStream caller)))
+            from  (or client (sender hello))
             link  [from to]]
         (register! net caller link)
         (when (await-open net link hold-ms)
           (register! net called link)
-          (connect! net called to)
-          (.write (.getOutputStream called) hello)
+          (connect! called (port))
+          (.write (.getOutputStream called) ^bytes hello)
           (spawn! net (str to "-" from) (fn [] (pump! net [to from] called caller)))
           (pump! net link caller called)))
       (finally
         (forget! net caller)
         (forget! net called)))))
 
-(defn- accept! [net to ^ServerSocket listener]
+(defn- accept! [net {:keys [to] :as route} ^ServerSocket listener]
   (loop []
     (let [caller (.accept listener)]
       (register! net caller [nil to])
-      (spawn! net (str "to-" to) (fn [] (proxy! net to caller)))
+      (spawn! net (str "to-" to) (fn [] (proxy! net route caller)))
       (recur))))
+
+(defn- listen! [{:keys [^ConcurrentHashMap listeners] :as net} k route]
+  (let [listener (ServerSocket. 0 64 (InetAddress/getLoopbackAddress))]
+    (.put listeners k listener)
+    (spawn! net (str "at-" (:to route)) (fn [] (accept! net route listener)))))
 
 (defn- close-links!
   "Closes the connections whose `[from to]` satisfy `these?`."
@@ -174,15 +180,30 @@
   (let [net (->Network (ConcurrentHashMap.) (atom {:ports {}, :down (set servers), :paused #{}, :groups []})
                        (ConcurrentHashMap.) (ConcurrentHashMap/newKeySet) (Object.))]
     (doseq [server servers]
-      (let [listener (ServerSocket. 0 64 (InetAddress/getLoopbackAddress))]
-        (.put ^ConcurrentHashMap (:listeners net) server listener)
-        (spawn! net (str "at-" server) (fn [] (accept! net server listener)))))
+      (listen! net server {:to server, :port #(get-in @(:state net) [:ports server])}))
     net))
 
 (defn address
   "The address at which the others reach `server`."
   [{:keys [^ConcurrentHashMap listeners]} server]
   (str "127.0.0.1:" (.getLocalPort ^ServerSocket (.get listeners server))))
+
+(defn client-address!
+  "The address of the proxy from `client` to the client port of `server`, which is `(port)`. Opens it on first use."
+  [{:keys [listeners] :as net} client server port]
+  (locking listeners
+    (when-not (contains? listeners [client server])
+      (listen! net [client server] {:client client, :to server, :port port})))
+  (address net [client server]))
+
+(defn remove-client!
+  "Closes the proxies of `client`."
+  [{:keys [^ConcurrentHashMap listeners] :as net} client]
+  (doseq [[k ^Closeable listener] listeners
+          :when (and (vector? k) (= client (first k)))]
+    (.remove listeners k)
+    (.close listener))
+  (change! net update :down conj client))
 
 (defn up!
   "Connects `server`, whose node listens on `port`."

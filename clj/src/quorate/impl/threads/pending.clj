@@ -30,8 +30,6 @@
 ;; Marks a waiter that is answered on the thread that polls events: it must neither block nor call the user's functions.
 (definterface-once Immediate)
 
-(def ^:private ^:const ring-places "A power of two." 8192)
-
 ;; A place in the ring is null, `claimed` while its ticket is being written, or the waiter.
 (def ^:private claimed ::claimed)
 
@@ -39,10 +37,11 @@
                   ^AtomicLong waiting ^Outbox outbox])
 
 (defn pending
-  "An empty set of waiters."
-  []
-  (Pending. (AtomicReferenceArray. (int ring-places)) (AtomicLongArray. (int ring-places)) (ConcurrentHashMap.) (StampedLock.)
-            (AtomicLong.) (Outbox.)))
+  "An empty set of waiters. `ring-places` is a power of two."
+  ([] (pending 8192))
+  ([ring-places]
+   (Pending. (AtomicReferenceArray. (int ring-places)) (AtomicLongArray. (int ring-places)) (ConcurrentHashMap.) (StampedLock.)
+             (AtomicLong.) (Outbox.))))
 
 (defn outbox
   "The entries that have no ticket yet."
@@ -90,14 +89,14 @@
 
 (def ^:private ^:const partition-stride "Each partition counts its own tickets; the golden ratio of the ring keeps them apart." 5063)
 
-(defn- place ^long [^long ticket]
-  (bit-and (+ ticket (* partition-stride (partition-of ticket))) (dec (long ring-places))))
+(defn- place ^long [^AtomicReferenceArray ring ^long ticket]
+  (bit-and (+ ticket (* partition-stride (partition-of ticket))) (dec (.length ring))))
 
 (defn put!
   "Adds `waiter` for the answer to `ticket`; for [[registering]]."
   [^Pending p ^long ticket waiter]
   (let [^AtomicReferenceArray ring (.-ring p)
-        at (unchecked-int (place ticket))]
+        at (unchecked-int (place ring ticket))]
     (if (.compareAndSet ring at nil claimed)
       (do (.setOpaque ^AtomicLongArray (.-tickets p) at ticket)
           (.setRelease ring at waiter))
@@ -145,7 +144,7 @@
   is the same before and after reading the ticket, the ticket is the waiter's."
   [^Pending p ^long ticket]
   (let [^AtomicReferenceArray ring (.-ring p)
-        at     (unchecked-int (place ticket))
+        at     (unchecked-int (place ring ticket))
         waiter (.getAcquire ring at)]
     (when (and (some? waiter)
                (not (identical? claimed waiter))
@@ -170,7 +169,7 @@
   (let [^AtomicReferenceArray ring (.-ring p)
         tickets (into (vec (.keySet ^ConcurrentHashMap (.-others p)))
                       (keep (fn [at] (when (.get ring (int at)) (.get ^AtomicLongArray (.-tickets p) (int at)))))
-                      (range ring-places))]
+                      (range (.length ring)))]
     (->> (sort tickets)
          (keep (fn [ticket]
                  (when-let [waiter (take! p (long ticket))]

@@ -3,6 +3,7 @@
 
   Exceptions of a task are logged. The queue for callbacks is limited by `quorate.impl.threads.pending`, all others by their capacity."
   (:require [clojure.tools.logging :as log]
+            [quorate.impl.codec.errors :as errors]
             [quorate.impl.threads.interrupts :as interrupts])
   (:import (java.util.concurrent CompletableFuture ForkJoinPool ForkJoinPool$ForkJoinWorkerThreadFactory
                                  ScheduledThreadPoolExecutor ThreadFactory TimeUnit)
@@ -58,7 +59,7 @@
     (f)
     (catch Throwable t
       ;; Timers outlive their node.
-      (when-not (= :raft/shutdown (:error (ex-data t)))
+      (when-not (errors/closed? t)
         (log/error t "A timer's task threw.")))))
 
 (defn later!

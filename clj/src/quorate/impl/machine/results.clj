@@ -1,0 +1,101 @@
+(ns quorate.impl.machine.results
+  "Carries a state machine's results to clients. Every replica hands them to its engine, so they survive a failover.
+
+  A payload is an encoded value (see `quorate.impl.codec`), or a zero byte and the encoded cause chain of an exception,
+  `[{:message :data} ...]`. Exceptions arrive as ex-infos, since the client may not have their classes."
+  (:require [quorate.impl.codec :as codec]
+            [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.records]
+            [quorate.impl.codec.wire :as wire]
+            [quorate.impl.machine :as machine]
+            [quorate.impl.machine.session :as session]
+            [quorate.impl.reloadable :refer [defprotocol-once]])
+  (:import (quorate.impl.codec.records Entry)))
+
+(set! *warn-on-reflection* true)
+(set! *unchecked-math* :warn-on-boxed)
+
+(def ^:const client-bit "The incarnations of clients start at two to this power." 62)
+
+(def ^:private ^:const exception-format 0)
+(def ^:private ^:const causes-max 8)
+(def ^:private ^:const part-max "Limit for the message of one exception, and for its encoded data." 65536)
+(def ^:private ^:const batch-bytes 65536)
+(def ^:private ^:const batch-ns "Keeps a slow state machine from delaying its earlier results." 1000000)
+
+(defn- portable? [types x]
+  (try
+    (<= (alength (codec/encode types x)) part-max)
+    (catch Throwable _ false)))
+
+(defn- describe [types ^Throwable t]
+  (let [message (machine/said t)
+        data    (into {} (filter #(portable? types %)) (or (ex-data t) {:exception (.getName (class t))}))]
+    {:message (subs message 0 (min part-max (.length message)))
+     :data    (if (portable? types data) data (select-keys data [:error]))}))
+
+(defn- encode-exception [types t]
+  (let [chain (into [] (comp (take-while some?) (take causes-max) (map #(describe types %))) (iterate ex-cause t))]
+    (-> (wire/sink) (wire/u8! exception-format) (wire/raw! (codec/encode types chain)) wire/built)))
+
+(defn- no-result [why data cause]
+  (errors/error :raft/no-result (str "The entry was applied, so do not submit it again, but " why) data cause))
+
+(defn encode
+  "The payload for the `result` of the entry at `index`."
+  ^bytes [types index result]
+  (try
+    (if (machine/failure? result)
+      (encode-exception types result)
+      (codec/encode types result))
+    ;; Encoding runs user code: lazy sequences and :writers.
+    (catch Throwable t
+      (encode-exception types (no-result (str "its result cannot be sent to a client. " (machine/said t))
+                                         {:index index} t)))))
+
+(defn decode
+  "The result in `payload`, or an ex-info `:raft/no-result`."
+  [types ^bytes payload]
+  (try
+    (if (== exception-format (aget payload 0))
+      (reduce (fn [cause {:keys [message data]}] (ex-info message data cause))
+              nil
+              (rseq (codec/decode types payload 1 (alength payload))))
+      (codec/decode types payload))
+    (catch Throwable t
+      (no-result (str "this client cannot decode its result. " (machine/said t)) nil t))))
+
+(defprotocol-once Batch
+  "Confined to the apply thread."
+  (add! [_ entry result])
+  (flush! [_]))
+
+(defn- write! [out types ^Entry entry result]
+  (-> out (wire/u64! (.-node entry)) (wire/u64! (.-incarnation entry)) (wire/u64! (.-sequence entry)))
+  (if (identical? machine/result-unknown result)
+    (-> out (wire/u8! errors/timeout-code) (wire/blob! (wire/utf-8 machine/within-a-snapshot)))
+    (-> out (wire/u8! 0) (wire/blob! (encode types (.-index entry) result)))))
+
+(defn batch
+  "A Batch that sends results to the engine of a member."
+  [{:keys [handle config]}]
+  (let [types (codec/machine-types config)
+        out   (volatile! nil)
+        since (long-array 1)]
+    (reify Batch
+      (add! [this entry result]
+        (when-not @out
+          (vreset! out (wire/sink))
+          (aset since 0 (System/nanoTime)))
+        (write! @out types entry result)
+        (when (or (<= batch-bytes (wire/size @out)) (<= batch-ns (- (System/nanoTime) (aget since 0))))
+          (flush! this)))
+      (flush! [_]
+        (when-let [full @out]
+          (vreset! out nil)
+          (try
+            (session/control handle wire/op-results (wire/built full))
+            (catch clojure.lang.ExceptionInfo e
+              ;; The clients of a closed member ask another one.
+              (when-not (errors/closed? e)
+                (throw e)))))))))

@@ -1,0 +1,73 @@
+(ns quorate.impl.node.connecting
+  "Waits for a client's first connection. A runtime needs the cluster's routing table, so there is none yet, and the
+  calling thread polls the engine itself."
+  (:require [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.records :as records]
+            [quorate.impl.codec.wire :as wire]
+            [quorate.impl.machine.session :as session]
+            [quorate.impl.node.polling :as polling])
+  (:import (java.nio.charset StandardCharsets)))
+
+(set! *warn-on-reflection* true)
+(set! *unchecked-math* :warn-on-boxed)
+
+(def ^:private ^:const poll-ms "How soon an interrupt is noticed." 100)
+(def ^:private ^:const timeout-ms-max "The engine's limit for one request." 86400000)
+
+(defn- barrier!
+  "Returns the `[code message]` of a read barrier. Stores the latest leader event in the volatile `leader`."
+  [handle timeout-ms leader]
+  (let [outcome (volatile! nil)
+        sink    (reify records/Events
+                  (completion! [_ _ code payload]
+                    (vreset! outcome [code (String. ^bytes payload StandardCharsets/UTF_8)]))
+                  (leader! [_ text] (vreset! leader text))
+                  (log! [_ level target message] (polling/engine-log! level target message)))
+        buffer  (polling/fresh-buffer handle wire/events-queue polling/buffer-bytes-min)]
+    (session/submit! handle wire/barrier (byte-array [(:linearizable wire/consistencies)]) timeout-ms)
+    (loop [buffer buffer]
+      (when (Thread/interrupted)
+        (throw (InterruptedException. "Interrupted while connecting.")))
+      (let [n (long (session/poll! handle wire/events-queue 0 poll-ms))]
+        (when (pos? n)
+          (records/dispatch-events! buffer n sink))
+        (cond
+          @outcome @outcome
+          (= -1 n) [(errors/code :raft/internal) "The client stopped while connecting; see the log."]
+          (neg? n) (recur (polling/fresh-buffer handle wire/events-queue (- n)))
+          :else    (recur buffer))))))
+
+(defn await!
+  "Blocks until the client `handle` is connected. Returns its latest leader event, or nil. Throws InterruptedException,
+  a permanent failure, or ex-info `:raft/unavailable` after `timeout-ms`."
+  [handle ^long timeout-ms]
+  (let [start   (System/nanoTime)
+        left-ms #(- timeout-ms (quot (- (System/nanoTime) start) 1000000))
+        leader  (volatile! nil)]
+    (loop []
+      (let [[code message] (barrier! handle (-> (long (left-ms)) (min timeout-ms-max) (max 1)) leader)]
+        (cond
+          (zero? (long code))
+          @leader
+
+          (not (#{:raft/unavailable :raft/command-timeout :raft/overloaded} (errors/keywords code)))
+          (throw (errors/from-code code message {:operation :connect}))
+
+          (< poll-ms (long (left-ms)))
+          (do (Thread/sleep poll-ms)
+              (recur))
+
+          :else
+          (throw (errors/error :raft/unavailable
+                               (str "Could not connect within " timeout-ms " ms (:connect-timeout-ms). " message)
+                               {:operation :connect})))))))
+
+(defn abandon!
+  "Closes a client that has no runtime. The library frees a session only once its queue has been drained."
+  [handle]
+  (session/close! handle)
+  (try
+    (polling/poll-loop handle wire/events-queue (constantly 0) (fn [_ _]))
+    (catch clojure.lang.ExceptionInfo e
+      (when-not (errors/closed? e)
+        (throw e)))))

@@ -1,0 +1,199 @@
+(ns quorate.impl.node.kv-writes
+  "The writes of `quorate.kv`, whose options are already validated."
+  (:require [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.codec.split-keys :as split-keys]
+            [quorate.impl.codec.wire :as wire]
+            [quorate.impl.config.from-java :as from-java]
+            [quorate.impl.locks.fence :as fence]
+            [quorate.impl.node :as node]
+            [quorate.impl.node.cluster-version :as cluster-version]
+            [quorate.impl.node.kv-calls :refer [coder-of deadline proceed! runtime until]]
+            [quorate.impl.node.kv-ephemerals :as kv-ephemerals]
+            [quorate.impl.node.kv-reads :as reads]
+            [quorate.impl.node.partitions :as partitions]
+            [quorate.impl.threads.in-transaction :as in-transaction])
+  (:import (java.util List Map)
+           (quorate.impl Answer)))
+
+(set! *warn-on-reflection* true)
+
+(defn expiry [opts]
+  (some-> opts (select-keys kv-op/expiry-options)))
+
+(defn- command! ^Answer [store operation command opts decode]
+  (in-transaction/check-outside "A quorate.kv write")
+  (let [rt (runtime store)]
+    (node/request! rt wire/command operation command (node/timeout-of rt opts)
+                   (fn [payload] (decode (kv-op/outcome kv-op/encoded payload))))))
+
+(defn- guards-of
+  "The guards for the options of a single write."
+  [k {:keys [if-revision if-absent? if-exists?]}]
+  (cond-> []
+    if-revision (conj [:mod-revision k if-revision])
+    if-absent?  (conj [:absent k])
+    if-exists?  (conj [:exists k])))
+
+(defn- single [{:keys [succeeded? revision results] :as outcome}]
+  (if succeeded?
+    (merge {:succeeded? true, :revision revision} (first results))
+    {:succeeded? false, :revision revision, :current (:current outcome)}))
+
+(defn- check-write [store coder [kind k :as write]]
+  (when (and (:quorate.kv/raw? store) (#{:add :append :take} kind))
+    (throw (errors/error :raft/invalid (str "Raw values do not support " kind "; use the store itself, or update!."))))
+  (when (= :raw kind)
+    (throw (errors/error :raft/invalid "There is no write :raw; for raw keys, use raw-txn!.")))
+  (when (and (= :undeclare kind) (split-keys/internal? (kv-op/prefix-bytes coder k)))
+    (throw (errors/error :raft/invalid
+                         (str "The prefix " (errors/brief k)
+                              " belongs to a queue or log; use quorate.queues/delete!."))))
+  (some->> (kv-op/version-2-feature write) (cluster-version/require! (runtime store) 2)))
+
+(defn- fencing-coder
+  "`coder` for guards that include the lock's key, which is typed even in a raw transaction."
+  [coder lock-key]
+  (reify kv-op/Coder
+    (key-bytes [_ k] (kv-op/key-bytes (if (identical? lock-key k) kv-op/typed coder) k))
+    (prefix-bytes [_ prefix] (kv-op/prefix-bytes coder prefix))
+    (value-bytes [_ v] (kv-op/value-bytes coder v))))
+
+(defn- detached
+  "The valid key or prefix `k`, sharing no array or Java list with the caller."
+  [k]
+  (cond
+    (bytes? k)         (aclone ^bytes k)
+    (instance? List k) (mapv detached k)
+    :else              k))
+
+(defn- submit! ^Answer [store coder operation txn {grant :while :as opts} finish]
+  (let [rt      (runtime store)
+        command (if grant
+                  (let [fenced (fence/guarded txn grant)]
+                    (kv-op/command coder fenced (fencing-coder coder (second (first (:if fenced))))))
+                  (kv-op/command coder txn))
+        ;; Copied, because the caller may reuse its lists and arrays before the outcome arrives.
+        copy    (fn [operations] (when operations (mapv #(update (vec %) 1 detached) operations)))
+        txn     {:if (copy (:if txn)), :then (copy (:then txn)), :else (copy (:else txn))}
+        check   #(check-write store coder %)]
+    (run! check (:then txn))
+    (run! check (:else txn))
+    (command! store operation command opts
+              (fn [outcome]
+                (kv-ephemerals/written! rt coder (if (:succeeded? outcome) (:then txn) (:else txn)) outcome)
+                (finish (kv-op/decoded-outcome coder txn (cond-> outcome grant fence/outcome)))))))
+
+(defn transact! ^Answer [store coder operation txn opts]
+  (submit! store coder operation txn opts identity))
+
+(defn write-one!
+  "Submits `write` to the key `k`, under the conditions in `opts`."
+  [store coder operation k write opts]
+  (submit! store coder operation {:if (guards-of k opts), :then [write]} opts single))
+
+(defn- java-operation
+  "The guard or write `operation`, a list whose first element may be a string; options are its fourth."
+  [operation]
+  (if (instance? List operation)
+    (let [[kind & more] operation]
+      (cond-> (into [(if (string? kind) (keyword kind) kind)] more)
+        (= 3 (count more)) (update 3 #(if (instance? Map %) (from-java/clojure-map %) %))))
+    operation))
+
+(defn clojure-txn
+  "`txn` as a Clojure map. A Java map has strings in place of keywords:
+  `{\"if\" [[\"exists\" k]], \"then\" [[\"put\" k v]]}`."
+  [txn]
+  (if (and (instance? Map txn) (not (map? txn)))
+    (update-vals (from-java/clojure-map txn) #(if (instance? List %) (mapv java-operation %) %))
+    txn))
+
+(defn- cas-guards [key expected]
+  (if (= :quorate.kv/absent expected)
+    [[:absent key]]
+    [[:value key expected]]))
+
+(defn- same-value? [expected current]
+  (and current
+       (not= :quorate.kv/absent expected)
+       (or (= expected (:value current))
+           (and (bytes? expected) (bytes? (:value current))
+                (java.util.Arrays/equals ^bytes expected ^bytes (:value current))))))
+
+(defn- cas-result [{:keys [succeeded? revision current]}]
+  (if succeeded?
+    {:succeeded? true, :revision revision}
+    {:succeeded? false, :revision revision, :current current}))
+
+(defn- cas-step!
+  "One attempt with `guards`. If it fails although the current value equals `expected` (it was only encoded
+  differently), the next attempt guards by that value's revision."
+  [store key expected new opts ^Answer out deadline-ns guards]
+  (proceed! out
+            (transact! store (coder-of store) :cas {:if guards, :then [[:put key new (expiry opts)]]}
+                       (until deadline-ns opts))
+            (fn [{:keys [succeeded? current] :as result}]
+              (if (and (not succeeded?) (same-value? expected current))
+                (cas-step! store key expected new opts out deadline-ns [[:mod-revision key (:mod-revision current)]])
+                (.complete out (cas-result result))))))
+
+(defn- delete-range-step! [store ranges guards ^Answer out deadline-ns removed]
+  (proceed! out
+            (command! store :delete-range (kv-op/delete-range-command (first ranges) kv-op/typed guards)
+                      (until deadline-ns nil) fence/outcome)
+            (fn [{:keys [revision results]}]
+              (let [{:keys [count more?]} (first results)
+                    removed (+ (long removed) (long count))]
+                (when-not more?
+                  (kv-ephemerals/range-deleted! (runtime store) (first ranges)))
+                (if-let [left (if more? ranges (next ranges))]
+                  (delete-range-step! store left guards out deadline-ns removed)
+                  (.complete out {:succeeded? true, :revision revision, :count removed}))))))
+
+(defn- update-step!
+  "One attempt to change `current`, the entry of `key` or nil. A conflict retries with the entry it found."
+  [store key f opts ^Answer out deadline-ns attempt current]
+  (let [value (f (:value current))
+        guard (if current [:mod-revision key (:mod-revision current)] [:absent key])]
+    (proceed! out
+              (transact! store (coder-of store) :update {:if [guard], :then [[:put key value (expiry opts)]]} opts)
+              (fn [{:keys [succeeded? revision current]}]
+                (cond
+                  succeeded?
+                  (.complete out {:succeeded? true, :revision revision, :value value})
+
+                  (> (System/nanoTime) (long deadline-ns))
+                  (throw (errors/error :data/contended
+                                       (str "The update conflicted with other writers on all " attempt
+                                            " attempts; nothing was written. Try again, or use add!, or one key per"
+                                            " writer.")
+                                       {:operation :update, :attempts attempt}))
+
+                  :else
+                  (update-step! store key f opts out deadline-ns (inc (long attempt)) current))))))
+
+(defn cas! [store key expected new opts]
+  (let [out (node/answer (runtime store))]
+    (cas-step! store key expected new opts out (deadline store opts) (cas-guards key expected))
+    out))
+
+(defn delete-range! [store prefix opts]
+  (let [coder   (coder-of store)
+        guards  (when-let [grant (:while opts)] (:if (fence/guarded nil grant)))
+        whole   (kv-op/key-range coder prefix opts)
+        ;; A grant guards no partition: refused as a whole, before anything is removed.
+        ranges  (if guards [whole] (partitions/split-range (runtime store) whole))
+        out     (node/answer (runtime store))]
+    (delete-range-step! store ranges guards out (deadline store opts) 0)
+    out))
+
+(defn update! [store key f opts]
+  (let [deadline-ns (deadline store opts)
+        out         (node/answer (runtime store))]
+    (kv-op/check-expiry opts)
+    (proceed! out (reads/get-with store (coder-of store) key opts)
+              (fn [current] (update-step! store key f opts out deadline-ns 1 current)))
+    ;; While `f` runs, there is no request for close to fail.
+    (node/fail-on-close! (runtime store) out)
+    out))
