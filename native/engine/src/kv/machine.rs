@@ -131,13 +131,11 @@ impl KvMachine {
             meta.revision = command.index;
         }
         let mut effects = overlay.finish(&mut meta.entries);
-        let lives_changed = effects.changed.iter().any(|(key, _)| expiry::affects_summary(key));
+        let summary = expiry::SummaryUpdate::of(&effects)?;
         effects.changed.extend(self.take_notes(notes, &mut meta));
         self.commit(&mut effects, meta)?;
         self.spent = effects.spent();
-        if lives_changed {
-            self.publish_expiry_summary()?;
-        }
+        summary.publish(&self.shared.lives);
         Ok(Applied::Now(outcomes))
     }
 

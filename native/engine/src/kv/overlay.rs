@@ -187,21 +187,28 @@ impl<'a> Overlay<'a> {
     /// Like [`Overlay::keys`], but only one more key follows once their entries add up to `bytes`. sled reads the
     /// values even to list keys.
     pub fn keys_within(&self, from: &[u8], to: &[u8], max: usize, mut bytes: usize) -> Result<Vec<IVec>, Failure> {
+        self.scan(from, to, |entries| {
+            let mut keys = Vec::new();
+            for item in entries.take(max) {
+                let (key, stored) = item?;
+                keys.push(key);
+                if bytes == 0 {
+                    break;
+                }
+                bytes = bytes.saturating_sub(stored.len());
+            }
+            Ok(keys)
+        })
+    }
+
+    /// Calls `read` with the entries of `from..to` in order, all keys with their space byte.
+    pub fn scan<T>(&self, from: &[u8], to: &[u8], read: impl FnOnce(Merged<'_>) -> T) -> T {
         let within = |key: &IVec| from <= key.as_ref() && key.as_ref() < to;
         let own = self.slots.iter().filter(|(key, slot)| slot.changed && within(key));
         let own: Slots = own.map(|(key, slot)| (key, &slot.now)).collect();
         let visible = self.shared.visible.read();
         let layers = std::iter::once(&own).chain(visible.layers.slots());
-        let mut keys = Vec::new();
-        for item in Merged::over(layers, self.db, from, to, Order::Ascending).take(max) {
-            let (key, stored) = item?;
-            keys.push(key);
-            if bytes == 0 {
-                break;
-            }
-            bytes = bytes.saturating_sub(stored.len());
-        }
-        Ok(keys)
+        read(Merged::over(layers, self.db, from, to, Order::Ascending))
     }
 
     /// Frees what [`Overlay::first_keys`] has cached for `prefix`.

@@ -48,7 +48,7 @@ use crate::base::planted::{self, Defect};
 pub(super) use clock::now;
 pub(super) use mark::{MARK_BYTES, Mark, split};
 pub(super) use sessions::session_start;
-pub(super) use summary::affects_summary;
+pub(super) use summary::SummaryUpdate;
 pub use summary::{Lives, SessionId};
 pub(super) use timers::Timer;
 

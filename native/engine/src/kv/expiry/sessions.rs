@@ -9,7 +9,7 @@ use super::{ExpiryBudget, TICK_MAX_MS, clock};
 use crate::base::error::{Code, Failure};
 use crate::base::limits::SESSION_MS;
 use crate::kv::overlay::Overlay;
-use crate::kv::record::{EXPIRY, end_of_prefix, key_in};
+use crate::kv::record::{EXPIRY, end_of_prefix, just_after, key_in};
 use crate::kv::shared::View;
 
 const SESSION: u8 = 3;
@@ -57,22 +57,27 @@ pub fn renew(
 
 /// Ends `session` and the earlier ones of its node.
 pub fn end_up_to(overlay: &mut Overlay, session: SessionId, budget: &mut ExpiryBudget) -> Result<(), Failure> {
-    for ended in
-        all(overlay)?.into_iter().filter(|one| one.node == session.node && one.incarnation <= session.incarnation)
-    {
-        end(overlay, ended, budget)?;
+    let first = key_in(EXPIRY, &key(SessionId { incarnation: 0, ..session }));
+    for ended in overlay.keys(&first, &just_after(&key_in(EXPIRY, &key(session))), usize::MAX)? {
+        end(overlay, parse_key(&ended)?, budget)?;
     }
     Ok(())
 }
 
 /// Ends the sessions that were not renewed until `now`.
 pub fn end_overdue(overlay: &mut Overlay, now: u64, budget: &mut ExpiryBudget) -> Result<(), Failure> {
-    for session in all(overlay)? {
-        if read(overlay, session)?.is_some_and(|session| session.deadline <= now) {
-            end(overlay, session, budget)?;
+    // One sequential pass. An index by deadline would change the replicated state, and cost each renewal two writes.
+    let mut overdue = Vec::new();
+    overlay.scan(&ALL.0, &ALL.1, |sessions| {
+        for item in sessions {
+            let (key, stored) = item?;
+            if parse(Some(stored))?.is_some_and(|session| session.deadline <= now) {
+                overdue.push(parse_key(&key)?);
+            }
         }
-    }
-    Ok(())
+        Ok::<_, Failure>(())
+    })?;
+    overdue.into_iter().try_for_each(|session| end(overlay, session, budget))
 }
 
 fn end(overlay: &mut Overlay, session: SessionId, budget: &mut ExpiryBudget) -> Result<(), Failure> {
@@ -80,11 +85,6 @@ fn end(overlay: &mut Overlay, session: SessionId, budget: &mut ExpiryBudget) -> 
     let all = budget.remove(overlay, &from, &end_of_prefix(&from))?;
     // The next tick ends what is left.
     write(overlay, session, (!all).then_some(Session { deadline: OVER, began: budget.revision }))
-}
-
-fn all(overlay: &Overlay) -> Result<Vec<SessionId>, Failure> {
-    let keys = overlay.keys(&ALL.0, &ALL.1, usize::MAX)?;
-    keys.iter().map(|key| parse_key(key)).collect()
 }
 
 /// The session whose key, with its keyspace byte, is `key`. Fails with `Corrupt`.

@@ -307,3 +307,33 @@ fn wall_clock_expiry_counts_the_time_of_an_outage() {
     store.tick(0);
     assert!(!store.has("k") && !store.lives().timed);
 }
+
+#[test]
+fn among_thousands_of_sessions_only_the_ended_and_the_overdue_go() {
+    let (_dir, mut store) = store();
+    let nodes = (0..2_000).chain([u64::MAX]);
+    let all = nodes.flat_map(|node| [0, 7, u64::MAX].map(|incarnation| SessionId { node, incarnation }));
+    let mut expected: Vec<_> = all.filter(|id| id.incarnation == 7 || id.node % 5 == 0).collect();
+    for id in expected.iter().rev() {
+        let put = Txn::put_for(format!("{id:?}"), "v", Life::Session).encode().unwrap();
+        store.run(id.node, id.incarnation, put).unwrap();
+    }
+    let check = |store: &Store, expected: &[SessionId]| {
+        assert_eq!(store.lives().sessions, expected);
+        store.machine.publish_expiry_summary().unwrap();
+        assert_eq!(store.lives().sessions, expected, "after a full scan");
+    };
+    check(&store, &expected);
+    for (node, incarnation) in [(0, 0), (5, 7), (10, u64::MAX), (11, 6), (u64::MAX, u64::MAX)] {
+        store.run(node, incarnation, Upkeep::End.encode()).unwrap();
+        expected.retain(|id| id.node != node || id.incarnation > incarnation);
+        check(&store, &expected);
+    }
+    expected.retain(|id| id.node % 2 == 0 && id.incarnation == 7);
+    for id in &expected {
+        store.run(id.node, 7, Upkeep::Renew { last_ms: 2 * SESSION_MS }.encode()).unwrap();
+    }
+    store.pass(SESSION_MS + 1_000);
+    check(&store, &expected);
+    assert!(expected.iter().all(|id| store.has(&format!("{id:?}"))));
+}

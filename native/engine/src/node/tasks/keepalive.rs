@@ -101,8 +101,8 @@ fn session_lasts(core: &Core) -> Duration {
 
 /// Whether this node has a session, of this start or an earlier one.
 fn has_session(core: &Core, lives: &Lives) -> bool {
-    let me = core.pending.identity().map(|(node, _)| node);
-    lives.sessions.iter().any(|session| Some(session.node) == me)
+    let me = core.pending.identity();
+    me.is_some_and(|(me, _)| lives.sessions.binary_search_by_key(&me, |session| session.node).is_ok())
 }
 
 /// Rejects ephemeral writes if this node cannot hold a session: with `Invalid` if it does not forward, and so could
