@@ -1,7 +1,7 @@
 //! The configuration of a session, as an EDN map in UTF-8, read into the engine's own types.
 //!
 //! ```text
-//! {:engine :node               ; or :group, :archive, :echo
+//! {:engine :node               ; or :group, :client, :archive, :echo
 //!  :log-level :info            ; :off :error :warn :info :debug :trace, for the whole process
 //!
 //!  ; :node
@@ -15,6 +15,11 @@
 //!  :transport :tcp              ; or :host, then the addresses in :servers are the names, or nil
 //!  :snapshots true  :snapshot-timeout-ms 60000  :session-ms 10000  :pause-ms 30000
 //!  :replicas 3  :split-at "0167 016e"  :everywhere "0130"  :replace-after-ms 1800000  ; partitions, if :replicas; keys in hex
+//!  :clients {:listen "127.0.0.1:23000" :tokens ["record" ...] :max 4096}  :client-ttl-ms 600000
+//!  :read-replica false  :read-replica-ttl-ms 60000
+//!
+//!  ; :client; also :name, :machine, :insecure, :session-ms and :pause-ms
+//!  :servers ["127.0.0.1:23000" ...]  :token "secret"  :ca "ca.pem"  :group "orders"
 //!
 //!  ; :group, beside the running node with the handle :node; also the keys of :node from :machine to :keep-history, :forward and
 //!  ; :snapshots
@@ -35,7 +40,7 @@ use std::path::PathBuf;
 
 use edn_rs::Edn;
 use quorate_engine::Failure;
-use quorate_engine::config::{MachineKind, NodeConfig, TlsFiles, TransportKind};
+use quorate_engine::config::{ClientConfig, ClientPort, MachineKind, NodeConfig, TlsFiles, TransportKind};
 use quorate_engine::partitions::Layout;
 use tracing::level_filters::LevelFilter;
 
@@ -60,6 +65,8 @@ const MACHINE_KEYS: &[&str] = &[
     "snapshot-timeout-ms",
 ];
 const GROUP_KEYS: &[&str] = &["node", "group", "servers"];
+const CLIENT_KEYS: &[&str] = &["servers", "token", "ca", "insecure", "group", "machine", "session-ms", "pause-ms"];
+const MACHINES: &[(&str, MachineKind)] = &[("kv", MachineKind::KeyValue), ("hosted", MachineKind::Hosted)];
 const NODE_KEYS: &[&str] = &[
     "servers",
     "listen",
@@ -78,6 +85,10 @@ const NODE_KEYS: &[&str] = &[
     "split-at",
     "everywhere",
     "replace-after-ms",
+    "clients",
+    "client-ttl-ms",
+    "read-replica",
+    "read-replica-ttl-ms",
     #[cfg(feature = "echo")]
     "level",
 ];
@@ -98,6 +109,8 @@ pub enum Engine {
     Node(Box<NodeConfig>),
     /// A named group beside the node with this handle.
     Group(i64, Box<NodeConfig>),
+    /// A client of a cluster.
+    Client(Box<ClientConfig>),
     /// The history of a stopped node, in this data directory.
     Archive(PathBuf),
     /// The echo, see [`crate::echo`].
@@ -109,6 +122,7 @@ pub enum Engine {
 enum Kind {
     Node,
     Group,
+    Client,
     Archive,
     Echo,
 }
@@ -118,11 +132,18 @@ pub fn read(text: &[u8]) -> Result<Settings, Failure> {
     let text = std::str::from_utf8(text).map_err(|_| Failure::invalid("The configuration is not UTF-8."))?;
     edn_shape::check(text)?;
     let mut fields = Fields::parse(text)?;
-    let kinds = [("node", Kind::Node), ("group", Kind::Group), ("archive", Kind::Archive), ("echo", Kind::Echo)];
+    let kinds = [
+        ("node", Kind::Node),
+        ("group", Kind::Group),
+        ("client", Kind::Client),
+        ("archive", Kind::Archive),
+        ("echo", Kind::Echo),
+    ];
     let kind = fields.choice("engine", &kinds)?.unwrap_or(Kind::Node);
     fields.refuse_unknown(&match kind {
         Kind::Node => [NODE_KEYS, MACHINE_KEYS].concat(),
         Kind::Group => [GROUP_KEYS, MACHINE_KEYS].concat(),
+        Kind::Client => CLIENT_KEYS.to_vec(),
         Kind::Archive => ARCHIVE_KEYS.to_vec(),
         Kind::Echo => ECHO_KEYS.to_vec(),
     })?;
@@ -133,6 +154,7 @@ pub fn read(text: &[u8]) -> Result<Settings, Failure> {
             let node = fields.number("node")?.ok_or_else(|| missing("node"))?;
             Engine::Group(node as i64, Box::new(read_group(&mut fields)?))
         }
+        Kind::Client => Engine::Client(Box::new(read_client(&mut fields)?)),
         Kind::Archive => Engine::Archive(fields.data_dir()?.into()),
         #[cfg(any(test, feature = "echo"))]
         Kind::Echo => Engine::Echo(read_echo(&mut fields)?),
@@ -193,6 +215,10 @@ fn read_node(fields: &mut Fields) -> Result<NodeConfig, Failure> {
     set(&mut config.pause_ms, fields.number("pause-ms")?);
     set(&mut config.join_only, fields.flag("join-only")?);
     set(&mut config.replace_after_ms, fields.number("replace-after-ms")?);
+    set(&mut config.read_replica, fields.flag("read-replica")?);
+    set(&mut config.read_replica_ttl_ms, fields.number("read-replica-ttl-ms")?);
+    set(&mut config.client_ttl_ms, fields.number("client-ttl-ms")?);
+    config.clients = fields.client_port()?;
     let (borders, everywhere) = (fields.keys("split-at")?, fields.keys("everywhere")?);
     config.partitions = match fields.number("replicas")? {
         None if !borders.is_empty() => return Err(missing("replicas")),
@@ -208,6 +234,20 @@ fn read_node(fields: &mut Fields) -> Result<NodeConfig, Failure> {
     Ok(config)
 }
 
+fn read_client(fields: &mut Fields) -> Result<ClientConfig, Failure> {
+    let name = fields.string("name")?.ok_or_else(|| missing("name"))?;
+    let mut config = ClientConfig::new(name, fields.strings("servers")?.ok_or_else(|| missing("servers"))?);
+    // The usual error would quote the secret.
+    config.token = fields.string("token").map_err(|_| Failure::invalid(":token must be a string."))?;
+    config.ca = fields.string("ca")?.map(PathBuf::from);
+    config.group = fields.string("group")?;
+    set(&mut config.insecure, fields.flag("insecure")?);
+    set(&mut config.machine, fields.choice("machine", MACHINES)?);
+    set(&mut config.session_ms, fields.number("session-ms")?);
+    set(&mut config.pause_ms, fields.number("pause-ms")?);
+    Ok(config)
+}
+
 /// The rest of its configuration is its node's, see [`NodeConfig::within`].
 fn read_group(fields: &mut Fields) -> Result<NodeConfig, Failure> {
     let mut config = NodeConfig::new("", fields.servers()?.unwrap_or_default(), "");
@@ -217,8 +257,7 @@ fn read_group(fields: &mut Fields) -> Result<NodeConfig, Failure> {
 }
 
 fn read_machine(fields: &mut Fields, config: &mut NodeConfig) -> Result<(), Failure> {
-    let machines = [("kv", MachineKind::KeyValue), ("hosted", MachineKind::Hosted)];
-    set(&mut config.machine, fields.choice("machine", &machines)?);
+    set(&mut config.machine, fields.choice("machine", MACHINES)?);
     config.machine_name = fields.string("machine-name")?;
     set(&mut config.snapshot_commands, fields.number("snapshot-commands")?);
     set(&mut config.log_keep_entries, fields.number("log-keep-entries")?);
@@ -303,6 +342,33 @@ impl Fields {
             None => Ok(None),
             Some(Edn::Str(text)) => Ok(Some(text)),
             Some(other) => Err(wrong(key, "a string", &other)),
+        }
+    }
+
+    fn strings(&mut self, key: &str) -> Result<Option<Vec<String>>, Failure> {
+        let invalid = || Failure::invalid(format!(":{key} must be a vector of strings."));
+        let string = |item| if let Edn::Str(text) = item { Ok(text) } else { Err(invalid()) };
+        match self.take(key) {
+            None => Ok(None),
+            Some(Edn::Vector(items)) => items.to_vec().into_iter().map(string).collect::<Result<_, _>>().map(Some),
+            Some(_) => Err(invalid()),
+        }
+    }
+
+    fn client_port(&mut self) -> Result<Option<ClientPort>, Failure> {
+        let mut fields = match self.take("clients") {
+            None => return Ok(None),
+            Some(Edn::Map(map)) => Fields::of(map)?,
+            Some(other) => return Err(wrong("clients", "a map {:listen \"host:port\"}", &other)),
+        };
+        let mut port = ClientPort::new(fields.string("listen")?.ok_or_else(|| missing("listen in :clients"))?);
+        set(&mut port.tokens, fields.strings("tokens")?);
+        set(&mut port.max, fields.number("max")?.map(|max| max as usize));
+        match fields.0.into_keys().next() {
+            None => Ok(Some(port)),
+            Some(unknown) => Err(Failure::invalid(format!(
+                ":clients has the unknown key :{unknown}; the known keys are :listen :tokens :max."
+            ))),
         }
     }
 

@@ -23,6 +23,7 @@ pub fn start(
         #[cfg(any(test, feature = "echo"))]
         Engine::Echo(config) => Ok(Echo::start(config)?),
         Engine::Node(config) => quorate_engine::node::start(*config),
+        Engine::Client(config) => quorate_engine::client::start(*config),
         Engine::Group(node, config) => running(node)?.start_group(*config),
     }
 }

@@ -181,3 +181,27 @@ fn garbage_is_refused_and_never_panics() {
         assert!(read(text.as_bytes()).is_err(), "{text}");
     }
 }
+
+#[test]
+fn client_ports_and_read_replicas_are_read() {
+    let port = r#":clients {:listen "h:1" :tokens ["{:read [\"ä\\\"]\"]}" "b"] :max 7} :client-ttl-ms 5"#;
+    let config = node(&with(&format!("{port} :read-replica true :read-replica-ttl-ms 9")));
+    let tokens = vec![r#"{:read ["ä\"]"]}"#.into(), "b".into()];
+    assert_eq!(config.clients, Some(ClientPort { listen: "h:1".into(), tokens, max: 7 }));
+    assert_eq!((config.client_ttl_ms, config.read_replica, config.read_replica_ttl_ms), (5, true, 9));
+    assert_eq!(node(&with(r#":clients {:listen "h:1" :tokens []}"#)).clients, Some(ClientPort::new("h:1")));
+    assert!(refusal(&with(":clients {}")).contains(":listen in :clients"));
+    assert!(refusal(&with(r#":clients {:listen "h:1" :token "t"}"#)).contains("unknown key :token"));
+}
+
+#[test]
+fn a_client_is_read_and_errors_omit_its_token() {
+    let client = |more: &str| format!(r#"{{:engine :client :name "app" :servers ["a:1" "b:2"] {more}}}"#);
+    let text = client(r#":token "t" :ca "ca.pem" :group "g" :machine :hosted :session-ms 3 :pause-ms 4"#);
+    let Engine::Client(config) = read(text.as_bytes()).unwrap().engine else { panic!("{text} asks for a client") };
+    assert_eq!(config.servers, ["a:1", "b:2"]);
+    assert_eq!((config.token, config.ca, config.group), (Some("t".into()), Some("ca.pem".into()), Some("g".into())));
+    assert_eq!((config.machine, config.session_ms, config.pause_ms), (MachineKind::Hosted, 3, 4));
+    assert!(!refusal(&client(":token :secret")).contains("secret"));
+    assert!(refusal(&client(r#":data-dir "d""#)).contains(":data-dir is unknown"));
+}

@@ -31,6 +31,7 @@ use crate::node::state::problems::Problem;
 use crate::node::state::view::View;
 use crate::node::tasks::addresses;
 use crate::node::tasks::bootstrap;
+use crate::node::tasks::client_expiry;
 use crate::node::tasks::cluster_version;
 use crate::node::tasks::digest_exchange;
 use crate::node::tasks::elections;
@@ -197,6 +198,7 @@ fn duties<'a>(core: &'a Arc<Core>, raft: &'a RaftNode) -> FuturesUnordered<BoxFu
         ends(single_voter::watch(core, raft).boxed(), "The voter check stopped unexpectedly."),
         ends(event_recorder::run(core, raft).boxed(), "The event recorder ended."),
         ends(keepalive::run(core).boxed(), "Time and sessions ended."),
+        ends(client_expiry::run(core).boxed(), "Client expiry ended."),
         ends(hand_over_when_stuck(core, raft.clone()).boxed(), "The host monitor ended."),
     ])
 }

@@ -1,6 +1,7 @@
 //! A node's metrics in Prometheus' text format.
 
 use std::fmt::Write;
+use std::sync::atomic::Ordering;
 
 use openraft::async_runtime::WatchReceiver;
 
@@ -65,6 +66,7 @@ fn own(core: &Core) -> String {
         gauge(&mut out, "quorate_host_lag", "Commands that the host has yet to apply.", host.lag().1 as f64);
     }
     core.diagnostics.arrivals.tell(&mut out);
+    clients(core, &mut out);
     carried(core, &mut out);
     consensus(core, &mut out);
     members(core, &mut out);
@@ -95,6 +97,15 @@ fn shared(core: &Core, out: &mut String) {
         gauge(out, "quorate_partitions_without_leader", "Partitions that cannot accept writes.", unled as f64);
         gauge(out, "quorate_partitions_moving", "Partitions that are moving between servers.", moving as f64);
     }
+}
+
+fn clients(core: &Core, out: &mut String) {
+    if core.config.group.is_none() {
+        let connected = core.clients.connected.load(Ordering::Relaxed);
+        gauge(out, "quorate_clients", "Clients connected to this server.", connected as f64);
+    }
+    let registered = core.applier.clients.registered();
+    gauge(out, "quorate_client_registrations", "Clients registered for exactly-once writes.", registered as f64);
 }
 
 fn carried(core: &Core, out: &mut String) {

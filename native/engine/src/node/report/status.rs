@@ -1,6 +1,7 @@
 //! A node's status as an EDN map: its role, progress and problems.
 
 use std::fmt::Write;
+use std::sync::atomic::Ordering;
 
 use openraft::Instant;
 use openraft::async_runtime::WatchReceiver;
@@ -108,10 +109,20 @@ pub fn status(core: &Core) -> String {
         .raw("in-flight", in_flight)
         .raw("in-flight-bytes", in_flight_bytes)
         .raw("requests", core.requests.len());
-    let edn = placement(core, consensus(core, level(core, edn)));
+    let edn = placement(core, consensus(core, level(core, clients(core, edn))));
     let agreed = core.applier.divergence.agreed(identity.node);
     let edn = problems(core, edn).raw("agreed-index", agreed).raw("diverged", diverged(core));
     edn.raw("election", election(core)).raw("fsync", fsync(core)).raw("peers", peers(core)).end()
+}
+
+/// `:clients` of a node that has a client port.
+fn clients(core: &Core, edn: Edn) -> Edn {
+    let Some(address) = core.clients.address.get() else { return edn };
+    let clients = Edn::map()
+        .text("listen", address)
+        .raw("connected", core.clients.connected.load(Ordering::Relaxed))
+        .raw("registered", core.applier.clients.registered());
+    edn.raw("clients", clients.end())
 }
 
 /// `:group` of a group, `:groups` of a node that has some.
