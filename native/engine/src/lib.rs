@@ -23,6 +23,7 @@ mod base;
 mod runtime;
 mod stopped;
 
+pub mod client;
 pub mod config;
 pub mod kv;
 pub mod node;
@@ -39,11 +40,15 @@ pub use runtime::disk;
 // Internals, which may change in any release. They are public only for the bridge, the tools and the tests of this
 // workspace.
 #[doc(hidden)]
+pub mod access;
+#[doc(hidden)]
 pub mod consensus;
 #[doc(hidden)]
 pub mod datadir;
 #[doc(hidden)]
 pub mod hosted;
+#[doc(hidden)]
+pub mod protocol;
 #[doc(hidden)]
 pub mod raft_types;
 #[doc(hidden)]

@@ -166,6 +166,9 @@ pub enum Op {
     ConfirmCopy = 23,
     /// Empty body → an EDN map of limits, and `:routes`, from the first key of each range, in hex, to its partition.
     Parameters = 25,
+    /// The results of entries from clients, whose incarnation is at least 2^62: `(node u64 · incarnation u64 · sequence
+    /// u64 · status u8 (0, or a Code) · result or message: u32 length, bytes)*`. Empty answer.
+    Results = 26,
 }
 
 /// The result of a poll.
@@ -259,5 +262,6 @@ from_u8!(
     Recover,
     Restore,
     ConfirmCopy,
-    Parameters
+    Parameters,
+    Results
 );

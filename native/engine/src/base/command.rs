@@ -38,6 +38,16 @@ pub struct CommandId {
     pub sequence: u64,
 }
 
+/// Incarnations from this one on belong to clients' registrations.
+pub const CLIENT_INCARNATIONS: u64 = 1 << 62;
+
+impl CommandId {
+    /// Whether a client submitted the command. `node` is then the client's id.
+    pub fn is_client(&self) -> bool {
+        self.incarnation >= CLIENT_INCARNATIONS
+    }
+}
+
 impl fmt::Display for CommandId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:x}.{}.{}", self.node, self.incarnation, self.sequence)

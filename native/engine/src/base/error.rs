@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
 /// The kind of error, as a stable number. The bridge passes it to Java unchanged; Clojure turns it into a keyword.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
@@ -42,11 +44,13 @@ pub enum Code {
     NoNumber = 17,
     /// The keys are in several partitions, and must be in one; nothing was done.
     CrossPartition = 18,
+    /// A client's token is unknown or lacks a right; nothing was done.
+    Denied = 19,
 }
 
 impl Code {
     /// All codes.
-    pub const ALL: [Code; 18] = [
+    pub const ALL: [Code; 19] = [
         Code::Closed,
         Code::Invalid,
         Code::Overloaded,
@@ -65,6 +69,7 @@ impl Code {
         Code::Internal,
         Code::NoNumber,
         Code::CrossPartition,
+        Code::Denied,
     ];
 
     /// The code with this number, if there is one.
@@ -117,6 +122,20 @@ impl Failure {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)
+    }
+}
+
+impl Serialize for Failure {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        (self.code as u8, &self.message).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Failure {
+    /// An unknown code comes from a newer peer, and becomes `Internal`.
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Failure, D::Error> {
+        let (code, message) = Deserialize::deserialize(deserializer)?;
+        Ok(Failure { code: Code::of(code).unwrap_or(Code::Internal), message })
     }
 }
 

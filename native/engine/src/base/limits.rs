@@ -179,3 +179,25 @@ pub const DATAGRAMS_MAX: usize = 4_096;
 pub const DATAGRAMS_BYTES_MAX: usize = 16 << 20;
 /// Largest certificate or key file, in bytes.
 pub const TLS_FILE_BYTES_MAX: usize = 1 << 20;
+/// Registered clients of one Raft group. They must fit into [`BACKUP_PIECE_BYTES_MAX`]. Members must agree on it.
+pub const REGISTRATIONS_MAX: usize = 16_384;
+/// Bytes of results that a replica caches for all clients together; then the oldest are dropped.
+pub const CLIENT_RESULT_BYTES_MAX: usize = 256 << 20;
+/// The longest session TTL of a client, in milliseconds. A session must not outlive its registration.
+pub const CLIENT_SESSION_MS_MAX: u64 = 300_000;
+/// Connections to a client port that are not authenticated yet; then the oldest is closed.
+pub const CLIENT_HANDSHAKES_MAX: usize = 1_024;
+/// Largest message of a client, in bytes.
+pub const CLIENT_REQUEST_BYTES_MAX: usize = ENTRY_BYTES_MAX + (64 << 10);
+/// Reads that one client has sent to its gateway; further ones wait in the client.
+pub const CLIENT_READS_MAX: usize = 1_024;
+/// Open cursors of one client.
+pub const CLIENT_CURSORS_MAX: usize = 64;
+/// Bytes of one client's watched keys, plus 256 for each watch and partition. They must fit into one message.
+pub const CLIENT_WATCH_BYTES_MAX: usize = ENTRY_BYTES_MAX;
+/// The same for all clients of a gateway. They must fit into one request to a partition.
+pub const GATEWAY_WATCH_BYTES_MAX: usize = 40 << 20;
+/// Bytes of responses and watch events that wait for one client. Above [`KEPT_OUTCOME_BYTES_MAX`].
+pub const CLIENT_RESPONSE_BYTES_MAX: usize = 48 << 20;
+/// The same for all clients of a gateway.
+pub const GATEWAY_RESPONSE_BYTES_MAX: usize = 512 << 20;

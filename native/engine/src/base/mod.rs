@@ -9,4 +9,5 @@ pub mod error;
 pub mod limits;
 pub mod machine;
 pub mod planted;
+pub mod registrations;
 pub mod revision;

@@ -22,6 +22,12 @@ pub trait WatchSink: Send + Sync {
     fn wants_progress(&self) -> bool {
         false
     }
+
+    /// Whether the watch is limited elsewhere, as those of clients are, and so does not count towards the node's limit.
+    #[doc(hidden)]
+    fn has_own_quota(&self) -> bool {
+        false
+    }
 }
 
 /// One registered watch.
@@ -55,6 +61,8 @@ pub(super) struct Hub {
     /// Watches that missed something and have not been told yet.
     owing: BTreeSet<u64>,
     next_id: u64,
+    /// Watches that count towards the limit.
+    counted: usize,
 }
 
 impl Hub {
@@ -65,12 +73,13 @@ impl Hub {
             interest: Interest::default(),
             owing: BTreeSet::new(),
             next_id: 0,
+            counted: 0,
         }
     }
 
     /// Fails with `Overloaded` when there are [`WATCHES_MAX`] watches.
-    pub fn check_room(&self) -> Result<(), Failure> {
-        if self.watches.len() < WATCHES_MAX {
+    pub fn check_room(&self, sink: &dyn WatchSink) -> Result<(), Failure> {
+        if self.counted < WATCHES_MAX || sink.has_own_quota() {
             return Ok(());
         }
         Err(Failure::new(Code::Overloaded, format!("{WATCHES_MAX} watches are registered already.")))
@@ -78,7 +87,8 @@ impl Hub {
 
     /// Registers a watch that is up to date, or, with `owes`, one that must get a compacted event first.
     pub fn register(&mut self, watch: Watch, owes: bool) -> Result<u64, Failure> {
-        self.check_room()?;
+        self.check_room(watch.sink.as_ref())?;
+        self.counted += usize::from(!watch.sink.has_own_quota());
         self.next_id += 1;
         let id = self.next_id;
         self.interest.add(id, watch.exact, &watch.key);
@@ -92,6 +102,7 @@ impl Hub {
     /// Removes a watch. False when there is no such watch.
     pub fn unregister(&mut self, id: u64) -> bool {
         let Some(watch) = self.watches.remove(&id) else { return false };
+        self.counted -= usize::from(!watch.sink.has_own_quota());
         self.interest.remove(id, watch.exact, &watch.key);
         self.owing.remove(&id);
         true

@@ -100,6 +100,11 @@ impl RemoteWatches {
         Some(Wanted { from, keys })
     }
 
+    /// The revision up to which the watch `id` has its changes.
+    pub fn delivered(&self, id: u64) -> Option<u64> {
+        self.watches.get(&id).map(|watch| watch.from - 1)
+    }
+
     /// The id of the newest watch.
     pub fn newest(&self) -> u64 {
         self.last_id

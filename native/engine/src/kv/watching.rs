@@ -27,7 +27,7 @@ impl KvReader {
             check_prefix(key)?
         };
         let mut hub = self.shared.hub.lock();
-        hub.check_room()?;
+        hub.check_room(sink.as_ref())?;
         let past = from != 0 && from <= hub.history.current();
         let from = if from == 0 { hub.history.current() + 1 } else { from };
         let mut watch = Watch { sink, from, exact, key: key.to_vec() };
@@ -67,6 +67,12 @@ impl KvReader {
     /// otherwise the event waits for the next change.
     pub fn settle_watches(&self) {
         self.shared.hub.lock().settle();
+    }
+
+    /// Calls `observe` with the revision up to which the watches have their events, and delivers none meanwhile.
+    pub(crate) fn between_transactions<T>(&self, observe: impl FnOnce(u64) -> T) -> T {
+        let hub = self.shared.hub.lock();
+        observe(hub.history.current())
     }
 
     /// Delivers a progress event to watch `id`. False when there is no such watch, or it is behind.

@@ -55,6 +55,7 @@ pub async fn close_inline(core: &Core) {
 fn begin(core: &Core) {
     core.shutdown.closing.store(true, Ordering::Release);
     core.shutdown.notifier.notify_one();
+    core.clients.stop.send_modify(|stop| *stop = true);
     let mut due = core.pending.close();
     due.extend(core.requests.close());
     due.extend(core.due_in_partitions(|pending| pending.close()));
@@ -74,6 +75,7 @@ fn await_end(core: &Core, deadline: Instant) {
     let mut ended = join(main, "The node's main thread", deadline);
     ended &= join(applier, "The applying thread", deadline);
     ended &= reader.is_none_or(|reader| join(reader, "The reading thread", deadline));
+    ended &= core.clients.worker.lock().take().is_none_or(|gateway| join(gateway, "The gateway thread", deadline));
     if ended {
         release(core);
     }
@@ -82,7 +84,8 @@ fn await_end(core: &Core, deadline: Instant) {
 async fn await_tasks(core: &Core) {
     let Some(Workers { main, applier, reader }) = core.workers.lock().take() else { return };
     let mut ended = true;
-    for worker in [Some(main), Some(applier), reader].into_iter().flatten() {
+    let gateway = core.clients.worker.lock().take();
+    for worker in [Some(main), Some(applier), reader, gateway].into_iter().flatten() {
         if let Worker::Task(task) = worker {
             ended &= matches!(tokio::time::timeout(CLOSE_TIMEOUT, task).await, Ok(Ok(())));
         }

@@ -26,6 +26,7 @@ use crate::node::apply::shared::Shared;
 use crate::node::apply::snapshots::Snapshots;
 use crate::node::state::arrivals::Arrivals;
 use crate::node::state::asks::Asks;
+use crate::node::state::client_port::ClientPortState;
 use crate::node::state::event_log::EventLog;
 use crate::node::state::foreign::ForeignPeers;
 use crate::node::state::forwarded::ForwardQueue;
@@ -163,6 +164,8 @@ pub struct Core {
     pub leadership: watch::Sender<View>,
     /// Commands forwarded to this node.
     pub forwarded: ForwardQueue,
+    /// The client port.
+    pub clients: ClientPortState,
     /// Reads that wait for their barrier.
     pub reads: ReadQueue,
     /// Takes snapshots.

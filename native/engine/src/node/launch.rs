@@ -26,6 +26,7 @@ use crate::node::kind::{self, Machine};
 use crate::node::report::members;
 use crate::node::run::{self, Parts};
 use crate::node::state::asks::Asks;
+use crate::node::state::client_port::ClientPortState;
 use crate::node::state::divergence::Divergence;
 use crate::node::state::foreign::ForeignPeers;
 use crate::node::state::forwarded::ForwardQueue;
@@ -228,6 +229,7 @@ fn open_applier(
         handed: Mutex::default(),
         divergence: Divergence::default(),
         placed: watch::channel(Placed::default()).0,
+        clients: Default::default(),
         kept: ResultCache::default(),
     });
     let applier = Applier::open(machine, snapshots.latest()?, shared.clone())?.reviving(snapshots.clone());
@@ -276,6 +278,7 @@ fn assemble(
         observer,
         leadership: watch::channel(View::default()).0,
         forwarded: ForwardQueue::default(),
+        clients: ClientPortState::default(),
         reads: ReadQueue::default(),
         asks: Asks::default(),
         running: RwLock::new(None),

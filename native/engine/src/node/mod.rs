@@ -3,24 +3,26 @@
 //! [`Node::start`] checks the configuration, locks the directory, opens the state, binds the port, and returns; finding a
 //! cluster and everything after it happens on the node's own thread (`run`). Nothing here ever ends the process.
 //!
-//! Dependencies point one way: `start`, `session` → `partitions` → `launch`, `closing` → `run` → `report` → `tasks` → `core` → `apply` → `state`.
+//! Dependencies point one way: `start`, `session` → `gateway`, `events` → `partitions` → `launch`, `closing` → `run` → `report` → `tasks` → `core` → `apply` → `state`.
 
 pub(crate) mod apply;
 mod closing;
 mod core;
 #[cfg(test)]
 mod core_panics;
+pub(crate) mod events;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod fuzz;
+mod gateway;
 mod kind;
 mod launch;
-mod partitions;
-mod report;
+pub(crate) mod partitions;
+pub(crate) mod report;
 mod run;
 mod session;
 mod start;
-mod state;
+pub(crate) mod state;
 pub(crate) mod tasks;
 
 pub use self::kind::{Around, Machine};

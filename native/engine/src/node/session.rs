@@ -1,7 +1,5 @@
 //! A node as a [`Session`]: its events and committed commands as records for a host to poll.
 
-use std::collections::{HashMap, VecDeque};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -10,15 +8,12 @@ use parking_lot::Mutex;
 
 use crate::base::bundle;
 use crate::base::codec::Reader;
+use crate::base::command::CommandId;
 use crate::base::error::{Code, Failure};
-use crate::base::limits::{
-    DATAGRAMS_BYTES_MAX, DATAGRAMS_MAX, EVENTS_BYTES_MAX, EVENTS_MAX, LEADER_EVENTS_MAX, WATCHES_MAX,
-};
-use crate::base::machine::Outcome;
 use crate::config::NodeConfig;
 use crate::hosted::host_failure;
-use crate::kv::WatchSink;
 use crate::node::apply::history;
+use crate::node::events::{Events, HostWatches};
 use crate::node::partitions::reading::Question;
 use crate::node::partitions::watching::Watching;
 use crate::node::report::history::RetainedLog;
@@ -27,132 +22,16 @@ use crate::node::report::parameters::parameters;
 use crate::node::report::status;
 use crate::node::start::Node;
 use crate::node::state::messages::Change;
-use crate::node::state::observer::{LeaderEvent, Observer};
+use crate::node::state::observer::Observer;
 use crate::node::state::pending::{Fate, Reply};
 use crate::node::state::requests::Effect;
-use crate::records::{self, RecordQueue};
 use crate::session::{Consistency, Kind, Op, Polled, Queue, Session};
-
-/// Flags of a watch, see [`Op::Watch`].
-const WATCH_EXACT: u8 = 1;
-const WATCH_PROGRESS: u8 = 2;
-
-/// The events of a node, encoded for the host.
-struct Events {
-    server: String,
-    queue: RecordQueue,
-    /// A watch event was rejected since the last poll, because the queue was full.
-    refused: AtomicBool,
-    /// Leader events that wait for room in the queue, in order.
-    late: Mutex<VecDeque<Vec<u8>>>,
-}
-
-impl Events {
-    fn new(server: String) -> Events {
-        let queue = RecordQueue::with_aside(EVENTS_MAX, DATAGRAMS_MAX, DATAGRAMS_BYTES_MAX);
-        Events { server, queue, refused: AtomicBool::new(false), late: Mutex::default() }
-    }
-
-    /// The queue takes every answer, so a host that does not poll may not submit more.
-    fn check_room(&self) -> Result<(), Failure> {
-        let (records, bytes) = self.queue.size();
-        if records < EVENTS_MAX && bytes < EVENTS_BYTES_MAX {
-            return Ok(());
-        }
-        let message = format!(
-            "Too many events are waiting to be polled ({records}, {bytes} bytes). Poll them, \
-         then retry."
-        );
-        Err(Failure::new(Code::Overloaded, message))
-    }
-
-    /// Keeps leader events in order. They are dropped only if a host leaves too many unpolled.
-    fn offer_leader(&self, encoded: Vec<u8>) {
-        let mut late = self.late.lock();
-        if late.is_empty() && self.queue.offer(&encoded) {
-            return;
-        }
-        if late.len() >= LEADER_EVENTS_MAX {
-            tracing::warn!("{LEADER_EVENTS_MAX} leader events are waiting to be polled; dropping the oldest.");
-            late.pop_front();
-        }
-        late.push_back(encoded);
-    }
-
-    fn poll(&self, out: &mut [u8], wait: Duration) -> Polled {
-        let mut late = self.late.lock();
-        while let Some(first) = late.front()
-            && self.queue.offer(first)
-        {
-            late.pop_front();
-        }
-        drop(late);
-        self.queue.poll(out, wait)
-    }
-}
-
-impl Observer for Events {
-    fn completed(&self, outcomes: Vec<(u64, Outcome)>) {
-        let mut encoded = Vec::new();
-        for (ticket, outcome) in &outcomes {
-            records::completion(&mut encoded, *ticket, outcome);
-        }
-        self.queue.push(encoded);
-    }
-
-    fn leader(&self, event: &LeaderEvent) {
-        let mut encoded = Vec::new();
-        records::leader(&mut encoded, &status::leader_event(&self.server, event));
-        self.offer_leader(encoded);
-    }
-
-    fn datagram(&self, to: &str, datagram: &[u8]) -> bool {
-        let mut encoded = Vec::with_capacity(datagram.len() + to.len() + 16);
-        records::datagram(&mut encoded, to, datagram);
-        self.queue.offer_aside(encoded)
-    }
-
-    fn asked(&self, ticket: u64, from: &str, question: Bytes) -> Result<(), Failure> {
-        self.check_room()?;
-        let mut encoded = Vec::with_capacity(question.len() + from.len() + 32);
-        records::ask(&mut encoded, ticket, from, &question);
-        if self.queue.offer(encoded) {
-            return Ok(());
-        }
-        Err(Failure::new(Code::Unavailable, "This server's event queue is full. Try again later."))
-    }
-}
-
-/// The events of one watch, under the id that the host knows.
-struct Watch {
-    events: Arc<Events>,
-    id: u64,
-    progress: bool,
-}
-
-impl WatchSink for Watch {
-    fn event(&self, event: Vec<u8>) -> bool {
-        let mut encoded = Vec::with_capacity(event.len() + 16);
-        records::watch(&mut encoded, self.id, &event);
-        let taken = self.events.queue.offer(encoded);
-        if !taken {
-            self.events.refused.store(true, Ordering::Release);
-        }
-        taken
-    }
-
-    fn wants_progress(&self) -> bool {
-        self.progress
-    }
-}
 
 /// A node and its two queues.
 struct NodeSession {
     node: Node,
     events: Arc<Events>,
-    next_watch: AtomicU64,
-    /// The host's watch ids, each with the store's.
-    watches: Mutex<HashMap<u64, Watching>>,
+    watches: HostWatches<Watching>,
     /// Groups that were started, some of which may have ended.
     groups: Mutex<Vec<Weak<NodeSession>>>,
 }
@@ -168,8 +47,7 @@ fn open(
 ) -> Result<Arc<NodeSession>, Failure> {
     let events = Arc::new(Events::new(name));
     let node = start(events.clone())?;
-    let (next_watch, watches, groups) = (AtomicU64::new(1), Mutex::default(), Mutex::default());
-    Ok(Arc::new(NodeSession { node, events, next_watch, watches, groups }))
+    Ok(Arc::new(NodeSession { node, watches: HostWatches::new(events.clone()), events, groups: Mutex::default() }))
 }
 
 impl Session for NodeSession {
@@ -222,8 +100,9 @@ impl Session for NodeSession {
             Op::Metrics => Ok(self.node.metrics().into_bytes()),
             Op::Outcome => self.outcome(body),
             Op::SnapshotDone | Op::InstallDone => self.host_finished(body),
-            Op::Watch => self.watch(body),
-            Op::Unwatch => self.unwatch(body),
+            Op::Watch => self.watches.add(body, |from, exact, key, sink| self.node.watch(from, exact, key, sink)),
+            Op::Unwatch => self.watches.remove(body, |watch| self.node.unwatch(watch)),
+            Op::Results => self.results(body),
             Op::Identity => self.identity(),
             Op::Answered => self.answered(body),
             Op::Deliver => self.node.deliver(body).map(|()| Vec::new()),
@@ -255,7 +134,7 @@ impl Session for NodeSession {
     }
 
     fn start_group(&self, config: NodeConfig) -> Result<Arc<dyn Session>, Failure> {
-        let group = open(self.events.server.clone(), |events| self.node.start_group(config, events))?;
+        let group = open(self.node.core().config.name.clone(), |events| self.node.start_group(config, events))?;
         let mut groups = self.groups.lock();
         groups.retain(|group| group.strong_count() > 0);
         groups.push(Arc::downgrade(&group));
@@ -267,16 +146,14 @@ impl Session for NodeSession {
         // Their nodes have ended with this one; their queues have not.
         let groups = std::mem::take(&mut *self.groups.lock());
         groups.iter().filter_map(Weak::upgrade).for_each(|group| group.close());
-        let mut last = Vec::new();
-        records::events_closed(&mut last);
-        self.events.queue.close(last);
+        self.events.close();
     }
 }
 
 impl NodeSession {
     fn poll_events(&self, out: &mut [u8], wait: Duration) -> Polled {
         let polled = self.events.poll(out, wait);
-        if self.events.refused.swap(false, Ordering::AcqRel)
+        if self.events.take_refused()
             && let Some(kv) = &self.node.core().reader
         {
             kv.settle_watches();
@@ -348,8 +225,7 @@ impl NodeSession {
     fn submit_all(&self, bundle: Bytes) -> Result<Vec<u8>, Failure> {
         self.events.check_room()?;
         let first = self.node.submit_all(bundle::decode(bundle)?)?;
-        let (records, bytes) = self.events.queue.size();
-        let room = records < EVENTS_MAX / 2 && bytes < EVENTS_BYTES_MAX / 2 && self.node.core().pending.is_half_free();
+        let room = self.events.is_half_free() && self.node.core().pending.is_half_free();
         let mut out = Vec::new();
         out.put_u64_le(first);
         out.put_u8(room.into());
@@ -370,17 +246,7 @@ impl NodeSession {
         let (node, incarnation, sequence) = (reader.u64()?, reader.u64()?, reader.u64()?);
         let mine = self.node.core().pending.identity().is_some_and(|(me, _)| me == node);
         let fate = if mine { self.node.outcome(incarnation, sequence) } else { Fate::Unknown };
-        let mut out = Vec::new();
-        match fate {
-            Fate::Unknown => out.put_u8(0),
-            Fate::Pending => out.put_u8(1),
-            Fate::Applied(index) => {
-                out.put_u8(2);
-                out.put_u64_le(index);
-            }
-            Fate::Discarded => out.put_u8(3),
-        }
-        Ok(out)
+        Ok(fate.encode())
     }
 
     fn host_finished(&self, body: Bytes) -> Result<Vec<u8>, Failure> {
@@ -398,25 +264,20 @@ impl NodeSession {
         Ok(Vec::new())
     }
 
-    fn watch(&self, body: Bytes) -> Result<Vec<u8>, Failure> {
-        if self.watches.lock().len() >= WATCHES_MAX {
-            return Err(Failure::new(Code::Overloaded, format!("{WATCHES_MAX} watches are registered already.")));
+    fn results(&self, body: Bytes) -> Result<Vec<u8>, Failure> {
+        let (mut reader, mut results) = (Reader::new(body), Vec::new());
+        while reader.remaining() > 0 {
+            let id = CommandId { node: reader.u64()?, incarnation: reader.u64()?, sequence: reader.u64()? };
+            let outcome = match (reader.u8()?, reader.bytes()?) {
+                // Copied, so that one cached result does not keep the whole call in memory.
+                (0, result) => Ok(Bytes::copy_from_slice(&result)),
+                (code, text) => {
+                    Err(Failure::new(Code::of(code).unwrap_or(Code::Internal), String::from_utf8_lossy(&text)))
+                }
+            };
+            results.push((id, outcome));
         }
-        let mut reader = Reader::new(body);
-        let (from, flags, key) = (reader.u64()?, reader.u8()?, reader.bytes()?);
-        reader.end()?;
-        let (exact, progress) = (flags & WATCH_EXACT != 0, flags & WATCH_PROGRESS != 0);
-        let id = self.next_watch.fetch_add(1, Ordering::Relaxed);
-        let inner =
-            self.node.watch(from, exact, &key, Arc::new(Watch { events: self.events.clone(), id, progress }))?;
-        self.watches.lock().insert(id, inner);
-        Ok(id.to_le_bytes().to_vec())
-    }
-
-    fn unwatch(&self, body: Bytes) -> Result<Vec<u8>, Failure> {
-        if let Some(inner) = self.watches.lock().remove(&Reader::new(body).u64()?) {
-            self.node.unwatch(inner);
-        }
+        self.node.core().applier.clients.fill(results);
         Ok(Vec::new())
     }
 
@@ -434,64 +295,5 @@ impl NodeSession {
         out.put_u64_le(incarnation);
         out.put_slice(core.config.name.as_bytes());
         Ok(out)
-    }
-}
-
-#[cfg(test)]
-#[allow(clippy::unwrap_used)]
-mod tests {
-    use super::*;
-    use crate::node::state::observer::Role;
-
-    fn leader_event(term: u64) -> LeaderEvent {
-        let (old_leader, new_leader) = (None, Some("a".to_string()));
-        LeaderEvent {
-            old_leader,
-            new_leader,
-            old_role: Role::Follower,
-            new_role: Role::Leader,
-            term,
-            cause: "election",
-        }
-    }
-
-    #[test]
-    fn a_host_that_does_not_poll_is_refused_further_submissions_until_it_does() {
-        let events = Events::new("a".into());
-        let answers = (0..EVENTS_MAX as u64).map(|ticket| (ticket, Ok(Bytes::new())));
-        events.completed(answers.collect());
-        assert_eq!(events.check_room().unwrap_err().code, Code::Overloaded);
-        assert!(matches!(events.poll(&mut [0; 4096], Duration::ZERO), Polled::Bytes(1..)));
-        events.check_room().unwrap();
-        events.completed(vec![(1, Ok(Bytes::from(vec![0; EVENTS_BYTES_MAX])))]);
-        assert_eq!(events.check_room().unwrap_err().code, Code::Overloaded);
-    }
-
-    #[test]
-    fn leader_events_without_room_come_later_in_order_and_of_too_many_the_newest() {
-        let events = Events::new("a".into());
-        events.completed((0..EVENTS_MAX as u64).map(|ticket| (ticket, Ok(Bytes::new()))).collect());
-        (1..=LEADER_EVENTS_MAX as u64 + 3).for_each(|term| events.leader(&leader_event(term)));
-        assert_eq!(events.queue.len(), EVENTS_MAX);
-        let mut out = vec![0; 64 << 20];
-        assert!(matches!(events.poll(&mut out, Duration::ZERO), Polled::Bytes(1..)));
-        let Polled::Bytes(bytes) = events.poll(&mut out, Duration::ZERO) else { panic!("nothing came") };
-        let text = String::from_utf8_lossy(&out[..bytes]).into_owned();
-        let terms = text.split(":term ").skip(1).map(|rest| rest.split(' ').next().unwrap().parse().unwrap());
-        assert_eq!(terms.collect::<Vec<u64>>(), (4..=LEADER_EVENTS_MAX as u64 + 3).collect::<Vec<_>>());
-    }
-
-    #[test]
-    fn datagrams_that_no_host_polls_are_bounded_and_crowd_nothing_out() {
-        let events = Events::new("a".into());
-        let datagram = vec![0; 8 << 10];
-        let taken = (0..3 * DATAGRAMS_MAX).filter(|_| events.datagram("b", &datagram)).count();
-        assert!(taken > 0 && taken * datagram.len() <= DATAGRAMS_BYTES_MAX, "{taken}");
-        let tiny = (0..3 * DATAGRAMS_MAX).filter(|_| events.datagram("b", &[])).count();
-        assert!(taken + tiny <= DATAGRAMS_MAX, "{taken} {tiny}");
-        events.check_room().unwrap();
-        events.leader(&leader_event(1));
-        events.completed(vec![(1, Ok(Bytes::new()))]);
-        assert_eq!(events.queue.len(), 2);
     }
 }

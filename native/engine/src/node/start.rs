@@ -8,12 +8,14 @@ use futures_util::future::BoxFuture;
 use tokio::runtime::EnterGuard;
 use tokio::sync::oneshot;
 
+use crate::base::command::CommandId;
 use crate::base::error::Failure;
 use crate::base::machine::Outcome;
 use crate::config::{MachineKind, NodeConfig};
 use crate::kv::WatchSink;
 use crate::node::closing;
 use crate::node::core::Core;
+use crate::node::gateway;
 use crate::node::kind::Machine;
 use crate::node::launch::{self, Within};
 use crate::node::partitions::reading::{self, Question};
@@ -29,11 +31,9 @@ use crate::node::state::links;
 use crate::node::state::messages::Change;
 use crate::node::state::observer::Observer;
 use crate::node::state::pending::{Fate, Reply};
-use crate::node::state::read_queue::Then;
 use crate::node::state::requests::Effect;
 use crate::node::tasks::asking;
 use crate::node::tasks::keepalive;
-use crate::node::tasks::reads;
 use crate::node::tasks::rebuild;
 use crate::partitions::{PartitionStatus, group_name};
 use crate::runtime::chance::is_inline;
@@ -64,7 +64,9 @@ impl Node {
         let (core, applier, snapshots) = launch::open(config, machine, observer, Within::Process)?;
         let handle = launch::launch(&core, applier, snapshots)?;
         partitions::start(&core, &handle);
-        Ok(Node { core, handle })
+        let node = Node { core, handle };
+        gateway::start(&node.core, &node.handle)?;
+        Ok(node)
     }
 
     /// Starts a node without threads, for simulations: all its work is done by tasks of the current runtime, which must run on
@@ -85,7 +87,9 @@ impl Node {
         let (core, applier, snapshots) = launch::open(config, machine, observer, Within::Runtime(surroundings))?;
         let handle = launch::launch_inline(&core, applier, snapshots).await?;
         partitions::start(&core, &handle);
-        Ok(Node { core, handle })
+        let node = Node { core, handle };
+        gateway::start_inline(&node.core, &node.handle).await?;
+        Ok(node)
     }
 
     /// Starts the named group `config.group` beside this node: a state machine with a log, a leader and members of its own, on the
@@ -178,13 +182,7 @@ impl Node {
 
     /// Answers `ticket` from this node's state, or from the partitions.
     pub(crate) fn begin_read(&self, ticket: u64, consistency: Consistency, question: Question) {
-        match question {
-            _ if self.core.links.is_some() => {
-                self.spawn(reading::serve(self.core.clone(), ticket, consistency, question))
-            }
-            Question::Read(operation) => reads::submit(&self.core, ticket, consistency, Then::Read(operation)),
-            Question::Revision(_) => reads::submit(&self.core, ticket, consistency, Then::Index),
-        }
+        reading::begin(&self.core, &self.handle, ticket, consistency, question);
     }
 
     /// Starts a watch, see [`crate::kv::KvReader::watch`]. In a partition, past changes come after this has returned, and a watch from
@@ -417,6 +415,16 @@ impl Node {
         let host = self.core.host.as_ref();
         let host = host.ok_or_else(|| Failure::invalid("This node's state machine does not run in the host."))?;
         host.digested(index, digest, took)
+    }
+
+    /// Passes on a hosted machine's `outcome` for a command that [is a client's](CommandId::is_client).
+    pub fn host_result(&self, id: CommandId, outcome: Outcome) {
+        self.core.applier.clients.fill(vec![(id, outcome)]);
+    }
+
+    /// The address of the client port, if the node has one.
+    pub fn client_address(&self) -> Option<String> {
+        self.core.clients.address.get().cloned()
     }
 
     /// The members whose state differs from the majority's, as far as this node knows.

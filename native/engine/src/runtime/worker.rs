@@ -14,6 +14,8 @@ use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use tokio::runtime::{Builder, Runtime};
 
 use crate::base::error::Failure;
 use crate::runtime::chance::is_inline;
@@ -36,6 +38,26 @@ impl Worker {
             return Ok(Worker::Task(tokio::spawn(work)));
         }
         let thread = thread::Builder::new().name(name.to_string()).spawn(move || block_on(work));
+        thread.map(Worker::Thread).map_err(|error| Failure::io(format!("Starting the thread {name}"), &error))
+    }
+
+    /// A single-threaded runtime for [`Worker::start_in`]. Fails with `Io`.
+    pub fn runtime() -> Result<Runtime, Failure> {
+        // The blocking threads resolve names and read certificates.
+        let runtime = Builder::new_current_thread().enable_all().max_blocking_threads(8).build();
+        runtime.map_err(|error| Failure::io("Starting a runtime", &error))
+    }
+
+    /// Runs `work`, which may use sockets and timers, in `runtime` on a thread called `name`. Fails with `Io`.
+    pub fn start_in(runtime: Runtime, name: &str, work: BoxFuture<'static, ()>) -> Result<Worker, Failure> {
+        let thread = thread::Builder::new().name(name.to_string()).spawn(move || {
+            // As a task: tokio polls the sockets each time it wakes the future that a runtime blocks on.
+            if let Err(error) = runtime.block_on(runtime.spawn(work)) {
+                tracing::error!("A worker failed: {error}.");
+            }
+            // A name lookup may hang.
+            runtime.shutdown_background();
+        });
         thread.map(Worker::Thread).map_err(|error| Failure::io(format!("Starting the thread {name}"), &error))
     }
 

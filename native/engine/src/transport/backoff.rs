@@ -9,7 +9,7 @@ const LONGEST: Duration = Duration::from_secs(1);
 
 /// How long to wait after this many consecutive failures (at least one): doubles from 20 ms to 1 s; the actual wait
 /// is a random part of it, between half and all.
-pub(super) fn backoff(failures: u32) -> Duration {
+pub(crate) fn backoff(failures: u32) -> Duration {
     let whole = FIRST.saturating_mul(1 << failures.saturating_sub(1).min(10)).min(LONGEST);
     // Without random numbers, wait the full time.
     let part = random_u64().map_or(1.0, |number| f64::from(number as u32) / f64::from(u32::MAX));

@@ -29,7 +29,7 @@ pub(super) const OWN: u16 = 0;
 pub(super) const NAMED: u16 = u16::MAX;
 
 /// Kinds of frames.
-pub(super) mod kind {
+pub(crate) mod kind {
     pub const HELLO: u8 = 1;
     pub const WELCOME: u8 = 2;
     pub const REFUSED: u8 = 3;
@@ -59,7 +59,7 @@ const TLS_MAJOR: u8 = 3;
 
 /// A received frame; its body shares the read buffer.
 #[derive(Debug)]
-pub(super) struct Frame {
+pub(crate) struct Frame {
     pub kind: u8,
     pub body: Bytes,
 }
@@ -82,7 +82,7 @@ impl AsyncRead for Heard {
 }
 
 /// Reads frames of one group. `next` may be dropped at any time without losing bytes.
-pub(super) struct FrameReader {
+pub(crate) struct FrameReader {
     frames: FramedRead<Heard, LengthDelimitedCodec>,
     group: Option<u16>,
     remote: String,
@@ -90,21 +90,26 @@ pub(super) struct FrameReader {
 
 impl FrameReader {
     /// Reads from `half` frames of any group, each of at most `max` bytes. `remote` names the peer in errors.
-    pub(super) fn new(half: ReadHalf, max: usize, remote: String) -> FrameReader {
+    pub(crate) fn new(half: ReadHalf, max: usize, remote: String) -> FrameReader {
         let codec = LengthDelimitedCodec::builder().little_endian().max_frame_length(max).new_codec();
         let heard = Heard { half, at: Instant::now() };
         FrameReader { frames: FramedRead::with_capacity(heard, codec, READ_BYTES), group: None, remote }
     }
 
     /// When data last arrived, even if only part of a frame.
-    pub(super) fn heard_at(&self) -> Instant {
+    pub(crate) fn heard_at(&self) -> Instant {
         self.frames.get_ref().at
     }
 
     /// From now on, accepts only frames of `group`, of at most `max` bytes.
-    pub(super) fn admit(&mut self, group: u16, max: usize) {
+    pub(crate) fn admit(&mut self, group: u16, max: usize) {
         self.group = Some(group);
         self.frames.decoder_mut().set_max_frame_length(max);
+    }
+
+    /// Bytes that have arrived and are not part of a returned frame.
+    pub(crate) fn buffered(&self) -> &[u8] {
+        self.frames.read_buffer()
     }
 
     /// The sender, for log lines.
@@ -114,7 +119,7 @@ impl FrameReader {
 
     /// The next frame with its group; `None` when the peer ended the connection between two frames. Fails with
     /// `Refused` on a malformed or too large frame, with `Unavailable` when the connection breaks.
-    pub(super) async fn next_of_any_group(&mut self) -> Result<Option<(u16, Frame)>, Failure> {
+    pub(crate) async fn next_of_any_group(&mut self) -> Result<Option<(u16, Frame)>, Failure> {
         let body = match self.frames.next().await {
             None => return Ok(None),
             Some(Ok(body)) => body.freeze(),
@@ -158,7 +163,7 @@ impl FrameReader {
 }
 
 /// Queues frames and writes them out.
-pub(super) struct FrameSink {
+pub(crate) struct FrameSink {
     writer: WriteHalf,
     queue: Segments,
     unflushed: bool,
@@ -170,7 +175,7 @@ pub(super) struct FrameSink {
 
 impl FrameSink {
     /// Writes to `half` frames of `group`, each of at most `max` bytes. `remote` names the peer in errors.
-    pub(super) fn new(half: WriteHalf, group: u16, max: usize, remote: String) -> FrameSink {
+    pub(crate) fn new(half: WriteHalf, group: u16, max: usize, remote: String) -> FrameSink {
         FrameSink {
             writer: half,
             queue: Segments::default(),
@@ -183,13 +188,13 @@ impl FrameSink {
     }
 
     /// From now on, sends frames of `group`, of at most `max` bytes.
-    pub(super) fn admit(&mut self, group: u16, max: usize) {
+    pub(crate) fn admit(&mut self, group: u16, max: usize) {
         (self.group, self.max) = (group, max);
     }
 
     /// Queues a frame with the concatenated `parts` as its body. Large parts are shared, not copied. Fails with
     /// `TooLarge`, without queuing anything.
-    pub(super) fn push(&mut self, kind: u8, parts: &[Bytes]) -> Result<(), Failure> {
+    pub(crate) fn push(&mut self, kind: u8, parts: &[Bytes]) -> Result<(), Failure> {
         let len = HEADER_BYTES + parts.iter().map(Bytes::len).sum::<usize>();
         if len > self.max {
             let message =
@@ -213,7 +218,7 @@ impl FrameSink {
     }
 
     /// Whether [`FrameSink::flush`] has something to do.
-    pub(super) fn unflushed(&self) -> bool {
+    pub(crate) fn unflushed(&self) -> bool {
         self.unflushed
     }
 
@@ -224,7 +229,7 @@ impl FrameSink {
 
     /// Writes everything that is queued. May be dropped at any time and called again: no byte is lost or repeated.
     /// Fails with `Unavailable` when the connection breaks or makes no progress for [`WRITE_STALL`].
-    pub(super) async fn flush(&mut self) -> Result<(), Failure> {
+    pub(crate) async fn flush(&mut self) -> Result<(), Failure> {
         loop {
             match timeout_at(self.stalls_at(), poll_fn(|context| self.poll_flush(context))).await {
                 Ok(flushed) => return flushed,
@@ -266,7 +271,7 @@ impl FrameSink {
 }
 
 /// The [`Failure`] inside an `io::Error`, if a wire wrapped one.
-pub(super) fn failure_in(error: &io::Error) -> Option<&Failure> {
+pub(crate) fn failure_in(error: &io::Error) -> Option<&Failure> {
     error.get_ref().and_then(|inner| inner.downcast_ref())
 }
 

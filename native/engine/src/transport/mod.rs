@@ -7,17 +7,17 @@
 //! and snapshots have separate connections, so that neither waits for the other.
 
 mod append;
-mod backoff;
+pub(crate) mod backoff;
 pub mod carried;
 mod dialer;
-mod frame;
+pub(crate) mod frame;
 mod handshake;
 mod link;
 mod peer_validator;
 mod peers;
 mod segments;
 mod serve;
-mod server;
+pub(crate) mod server;
 mod service;
 mod slot;
 mod snapshot;
@@ -25,7 +25,7 @@ mod snapshot;
 #[allow(clippy::unwrap_used)]
 mod tests;
 pub mod tls;
-mod warnings;
+pub(crate) mod warnings;
 pub mod wire;
 
 pub use crate::base::cluster_version::CLUSTER_VERSION;

@@ -89,7 +89,7 @@ impl Drop for Transport {
     }
 }
 
-fn cannot_listen(address: &str, error: &io::Error) -> Failure {
+pub(crate) fn cannot_listen(address: &str, error: &io::Error) -> Failure {
     if error.kind() == io::ErrorKind::AddrInUse {
         let message = format!(
             "The address {address} is already in use. Stop the process that listens there, or use another address."

@@ -4,15 +4,15 @@ use crate::runtime::repetitions::Repetitions;
 
 /// Writes the same warning at most once a minute, with the number of suppressed ones, and only a few different ones.
 #[derive(Debug, Default)]
-pub(super) struct Warnings(Repetitions);
+pub(crate) struct Warnings(Repetitions);
 
 impl Warnings {
-    pub(super) fn new() -> Warnings {
+    pub(crate) fn new() -> Warnings {
         Warnings::default()
     }
 
     /// Logs `message`, or counts it as suppressed.
-    pub(super) fn warn(&self, message: impl std::fmt::Display) {
+    pub(crate) fn warn(&self, message: impl std::fmt::Display) {
         let message = message.to_string();
         if let Some(line) = self.0.line_about("transport", &without_ports(&message), message) {
             tracing::warn!("{line}");

@@ -4,9 +4,9 @@ use std::fs;
 use std::path::Path;
 
 /// From the bottom up: each may use only those before it.
-const ENGINE: &str = "base runtime raft_types datadir snapshot kv partitions config session records hosted transport \
-                      surroundings consensus node stopped";
-const NODE: &str = "state apply core tasks report run kind closing launch partitions start session";
+const ENGINE: &str = "base runtime raft_types datadir snapshot kv partitions access config session records hosted \
+                      transport protocol surroundings consensus node client stopped";
+const NODE: &str = "state apply core tasks report run kind closing launch partitions gateway events start session";
 
 /// The code of a file or a folder, without comments and tests.
 fn code(path: &Path) -> String {

@@ -40,6 +40,16 @@ pub enum Event {
 }
 
 impl Event {
+    /// The revision at which a watch continues after this event and the rest of its transaction.
+    pub fn next_revision(&self) -> u64 {
+        match self {
+            Event::Put { revision, .. } | Event::Delete { revision, .. } | Event::Progress { revision } => {
+                revision.saturating_add(1)
+            }
+            Event::Compacted { oldest } => *oldest,
+        }
+    }
+
     /// The event's bytes.
     pub fn encode(&self) -> Vec<u8> {
         match self {

@@ -15,7 +15,7 @@ use crate::base::command::CommandId;
 use crate::base::dedup::Verdict;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{BATCH_BYTES_MAX, REUSED_ITEMS_MAX};
-use crate::base::machine::{Applied as Answer, Committed, StateMachine};
+use crate::base::machine::{Applied as Answer, Committed, Outcome, StateMachine};
 use crate::base::planted::{self, Defect};
 use crate::consensus::log::LogStore;
 use crate::node::apply::apply_queue::{FrozenState, Hold, Replacement, Work, entry_bytes};
@@ -23,6 +23,7 @@ use crate::node::apply::bookkeeping::Books;
 use crate::node::apply::placed::other_layout;
 use crate::node::apply::shared::Shared;
 use crate::node::apply::until_closed::UntilClosed;
+use crate::node::state::client_results::Admitted;
 use crate::node::state::divergence::BatchClock;
 use crate::node::state::observer::Observer;
 use crate::node::state::pending::{Due, MAPPED, Reply};
@@ -72,6 +73,7 @@ impl Applier {
         let mut applier =
             Applier { machine, books, former, shared, revival: None, taken, failures: 0, clock, commands };
         // Before the snapshot counts: nobody may read what is not installed yet.
+        applier.shared.clients.reset(applier.next_log_index(), &applier.books.clients);
         applier.publish();
         if let Some(snapshot) = snapshot {
             applier.shared.has_snapshot(&snapshot);
@@ -251,7 +253,12 @@ impl Applier {
                 round.commands.reserve(decoded.commands.count());
                 decoded.commands.for_each(|command| {
                     let local = self.is_local(&command.id);
-                    match self.books.admit(&command) {
+                    let verdict = self.books.admit(&command);
+                    if verdict == Verdict::New && command.id.is_client() {
+                        let index = self.books.applied.index;
+                        round.clients.push(Admitted { id: command.id, low_water: command.low_water, index });
+                    }
+                    match verdict {
                         Verdict::New => round.commands.push(Committed {
                             id: command.id,
                             local,
@@ -277,6 +284,8 @@ impl Applier {
             round.disorder();
         }
         self.shared.pace.clone().pass(Stage::Apply).await;
+        // Before the machine sees the commands: a host may answer at once.
+        self.shared.clients.update(self.next_log_index(), &self.books.clients, &round.clients);
         let notes = match self.books.changes() {
             Ok(notes) => notes,
             Err(failure) => return self.stop_applying("recording what was applied", &failure).await,
@@ -292,8 +301,10 @@ impl Applier {
         };
         // Note what took effect before publishing the low-water mark: otherwise it would look discarded.
         self.keep(&round, &answer);
+        let results = round.client_results(&answer);
         let due = self.resolve(&round, answer);
         self.publish();
+        self.shared.clients.fill(results);
         self.answer(due);
         if round.commands.capacity() <= REUSED_ITEMS_MAX {
             self.commands = round.commands;
@@ -323,7 +334,7 @@ impl Applier {
         let (Answer::Now(outcomes), false) = (answer, users.is_empty()) else { return };
         let low =
             |user: &u64| self.books.sessions.window(*user).map(|window| (*user, (window.incarnation, window.low)));
-        let decided = |(command, outcome): (&Committed, &crate::base::machine::Outcome)| -> (CommandId, Decided) {
+        let decided = |(command, outcome): (&Committed, &Outcome)| -> (CommandId, Decided) {
             (command.id, (command.index, outcome.clone()))
         };
         let repeated = round.repeated.iter().map(|id| (*id, result_cache::unknown()));
@@ -374,6 +385,7 @@ impl Applier {
         self.books = books;
         self.shared.divergence.own.forget();
         self.shared.has_snapshot(snapshot);
+        self.shared.clients.reset(self.next_log_index(), &self.books.clients);
         let due = self.skip();
         self.publish();
         deliver(due, self.shared.observer.as_ref());
@@ -482,6 +494,8 @@ async fn read_log(log: Option<LogStore>, first: u64, last: u64) -> Result<Vec<En
 struct Round {
     commands: Vec<Committed>,
     stale: Vec<u64>,
+    /// Those of `commands` that came from clients.
+    clients: Vec<Admitted>,
     /// Commands of a partition's users that came before.
     repeated: Vec<CommandId>,
     /// Its last batch is the first after the end of a period: all members take a digest then.
@@ -489,6 +503,12 @@ struct Round {
 }
 
 impl Round {
+    fn client_results(&self, answer: &Answer) -> Vec<(CommandId, Outcome)> {
+        let (Answer::Now(outcomes), false) = (answer, self.clients.is_empty()) else { return Vec::new() };
+        let results = self.commands.iter().zip(outcomes).filter(|(command, _)| command.id.is_client());
+        results.map(|(command, outcome)| (command.id, outcome.clone())).collect()
+    }
+
     /// Exchanges the first two commands when the first is of this node.
     fn disorder(&mut self) {
         if let [first, second, ..] = self.commands.as_mut_slice()

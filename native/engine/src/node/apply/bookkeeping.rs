@@ -12,6 +12,7 @@ use crate::base::dedup::{SessionTable, Verdict, Window};
 use crate::base::error::{Code, Failure};
 use crate::base::machine::{Note, Notes};
 use crate::base::planted::{self, Defect};
+use crate::base::registrations::Registrations;
 use crate::node::apply::placed::Placed;
 use crate::partitions::map::CONTROL_NODE;
 use crate::raft_types::{LogId, Membership, StoredMembership};
@@ -20,6 +21,8 @@ const APPLIED_KEY: &[u8] = b"applied";
 const MEMBERSHIP_KEY: &[u8] = b"membership";
 const LEVEL_KEY: &[u8] = b"level";
 const PLACED_KEY: &[u8] = b"partitions";
+const CLIENTS_KEY: &[u8] = b"clients";
+const CLIENT_PREFIX: &[u8] = b"client/";
 const WINDOW_PREFIX: &[u8] = b"window/";
 
 /// How far the machine has applied.
@@ -40,6 +43,8 @@ pub struct Books {
     pub membership: StoredMembership,
     /// Which commands took effect.
     pub sessions: SessionTable,
+    /// The same for clients; stored once one has registered.
+    pub clients: Registrations,
     /// What concerns partitions; stored only if there are any.
     pub placed: Placed,
     /// The cluster's level, see `node::tasks::cluster_version`; stored from level 1 on, because releases without levels do not know this
@@ -62,13 +67,11 @@ impl Books {
                 MEMBERSHIP_KEY => books.membership = decode(value)?,
                 PLACED_KEY => books.placed = Placed::restore(decode(value)?),
                 LEVEL_KEY => books.level = known(decode(value)?)?,
-                key => {
-                    let node =
-                        key.strip_prefix(WINDOW_PREFIX).and_then(|rest| rest.try_into().ok()).map(u64::from_be_bytes);
-                    let node =
-                        node.ok_or_else(|| Failure::new(Code::Corrupt, format!("Unknown bookkeeping note {key:?}.")))?;
-                    books.sessions.restore(node, decode::<Window>(value)?);
+                CLIENTS_KEY => books.clients.counters = decode(value)?,
+                key if key.starts_with(CLIENT_PREFIX) => {
+                    books.clients.all.insert(id_in(key, CLIENT_PREFIX)?, decode(value)?);
                 }
+                key => books.sessions.restore(id_in(key, WINDOW_PREFIX)?, decode::<Window>(value)?),
             }
         }
         Ok(books)
@@ -83,6 +86,12 @@ impl Books {
         }
         if self.level > 0 {
             notes.push((LEVEL_KEY.to_vec(), encode(&self.level)?));
+        }
+        if self.clients.counters != Default::default() {
+            notes.push((CLIENTS_KEY.to_vec(), encode(&self.clients.counters)?));
+        }
+        for (client, registration) in &self.clients.all {
+            notes.push((client_key(*client), encode(registration)?));
         }
         for (node, window) in self.sessions.iter().filter(|_| !planted::is(Defect::SnapshotWithoutSessions)) {
             notes.push((window_key(node), encode(window)?));
@@ -101,6 +110,12 @@ impl Books {
         }
         if std::mem::take(&mut self.level_changed) {
             notes.push((LEVEL_KEY.to_vec(), Some(encode(&self.level)?)));
+        }
+        if std::mem::take(&mut self.clients.counters_changed) {
+            notes.push((CLIENTS_KEY.to_vec(), Some(encode(&self.clients.counters)?)));
+        }
+        for client in std::mem::take(&mut self.clients.changed) {
+            notes.push((client_key(client), self.clients.all.get(&client).map(encode).transpose()?));
         }
         for node in std::mem::take(&mut self.touched) {
             let window = self.sessions.window(node).map(encode).transpose()?;
@@ -140,6 +155,11 @@ impl Books {
     /// Judges a command in log order; a new one gets the next user-visible index. A control command is carried out here, and
     /// dropped like a repetition.
     pub fn admit(&mut self, command: &Command) -> Verdict {
+        if command.id.is_client() {
+            let verdict = self.clients.admit(command);
+            self.applied.index += u64::from(verdict == Verdict::New);
+            return verdict;
+        }
         let node = command.id.node;
         if node == CONTROL_NODE {
             self.control(&command.body);
@@ -196,6 +216,15 @@ fn known(level: u16) -> Result<u16, Failure> {
          {CLUSTER_VERSION}: use a newer one."
     );
     Err(Failure::new(Code::Corrupt, message))
+}
+
+fn id_in(key: &[u8], prefix: &[u8]) -> Result<u64, Failure> {
+    let id = key.strip_prefix(prefix).and_then(|rest| rest.try_into().ok()).map(u64::from_be_bytes);
+    id.ok_or_else(|| Failure::new(Code::Corrupt, format!("Unknown bookkeeping note {key:?}.")))
+}
+
+fn client_key(client: u64) -> Vec<u8> {
+    [CLIENT_PREFIX, &client.to_be_bytes()].concat()
 }
 
 fn window_key(node: u64) -> Vec<u8> {

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use crate::consensus::log::LogStore;
 use crate::node::apply::apply_queue::ApplyQueue;
 use crate::node::apply::placed::Placed;
+use crate::node::state::client_results::ClientResults;
 use crate::node::state::divergence::Divergence;
 use crate::node::state::observer::Observer;
 use crate::node::state::pending::Pending;
@@ -64,6 +65,8 @@ pub struct Shared {
     pub placed: watch::Sender<Placed>,
     /// Outcomes for those users.
     pub kept: ResultCache,
+    /// Registrations and outcomes of clients.
+    pub clients: ClientResults,
 }
 
 impl Shared {

@@ -7,7 +7,7 @@
 
 pub mod admin;
 pub mod backups;
-mod calls;
+pub mod calls;
 pub mod reading;
 mod rebalancer;
 mod reconciler;

@@ -4,11 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use futures_util::future::try_join_all;
+use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 
 use super::{calls, scan, watching};
 use crate::base::codec::Reader;
+use crate::base::command::CLIENT_INCARNATIONS;
 use crate::base::error::{Code, Failure};
 use crate::base::machine::Outcome;
 use crate::base::planted::{self, Defect};
@@ -16,7 +19,9 @@ use crate::kv::op::{CountAnswer, Read, ScanAnswer};
 use crate::node::core::Core;
 use crate::node::state::links::{Link, Links};
 use crate::node::state::messages::decode;
+use crate::node::state::read_queue::Then;
 use crate::node::tasks::partition_service::{self, Reading, Request};
+use crate::node::tasks::reads;
 use crate::partitions::map::user;
 use crate::partitions::{EVERYWHERE, end_of};
 use crate::session::Consistency;
@@ -46,8 +51,16 @@ pub enum Question {
     Revision(Bytes),
 }
 
-/// Answers the open request `ticket`, unless it times out.
-pub async fn serve(core: Arc<Core>, ticket: u64, consistency: Consistency, question: Question) {
+/// Answers the open request `ticket` from the node's own state, or from the partitions. `handle` is the core's runtime.
+pub fn begin(core: &Arc<Core>, handle: &Handle, ticket: u64, consistency: Consistency, question: Question) {
+    match question {
+        _ if core.links.is_some() => drop(handle.spawn(serve(core.clone(), ticket, consistency, question).boxed())),
+        Question::Read(operation) => reads::submit(core, ticket, consistency, Then::Read(operation)),
+        Question::Revision(_) => reads::submit(core, ticket, consistency, Then::Index),
+    }
+}
+
+async fn serve(core: Arc<Core>, ticket: u64, consistency: Consistency, question: Question) {
     let (Some(links), Some(deadline)) = (&core.links, core.requests.deadline(ticket)) else { return };
     let asking = Asking { core: &core, links, ticket, consistency, deadline };
     let answer = async {
@@ -82,7 +95,7 @@ impl Asking<'_> {
             }
             Read::Session { key, node, incarnation } => {
                 let owner = self.links.routes.owner(key);
-                let node = if owner == EVERYWHERE { *node } else { user(*node) };
+                let node = if owner == EVERYWHERE || *incarnation >= CLIENT_INCARNATIONS { *node } else { user(*node) };
                 let read = Read::Session { key: key.clone(), node, incarnation: *incarnation };
                 Ok(self.ask(owner, &read).await.map_err(|failure| self.unsupported(failure))?.body)
             }

@@ -14,7 +14,7 @@ use crate::node::core::Core;
 use crate::node::state::links::Link;
 use crate::node::state::messages::decode;
 use crate::node::tasks::partition_service::Request;
-use crate::partitions::EVERYWHERE;
+use crate::partitions::{EVERYWHERE, Routes};
 
 /// A watch, for [`crate::node::Node::unwatch`]: its id in each partition.
 #[derive(Debug)]
@@ -24,20 +24,31 @@ pub struct Watching(Vec<(u16, u64)>);
 pub fn watch(core: &Core, from: u64, exact: bool, key: &[u8], sink: Arc<dyn WatchSink>) -> Result<Watching, Failure> {
     let own = core.reader.as_ref().ok_or_else(|| Failure::invalid("This node has no key-value store to watch."))?;
     core.check_layout()?;
-    (if exact { check_key(key) } else { check_prefix(key) })?;
-    let owners = match &core.links {
-        None => vec![EVERYWHERE],
-        Some(links) if exact => vec![links.routes.owner(key)],
-        // Revisions of different partitions are not comparable.
-        Some(links) if from > 0 || sink.wants_progress() => vec![links.routes.of_prefix(key)?],
-        Some(links) => links.routes.owners(key),
-    };
+    let owners = owners(core.links.as_ref().map(|links| &links.routes), from, exact, key, sink.as_ref())?;
     // Only the node's own store can refuse, and it comes first.
     let begin = |owner| match core.link(owner) {
         None => Ok((owner, own.watch(from, exact, key, sink.clone())?)),
         Some(link) => Ok((owner, watch_remote(link, from, exact, key, sink.clone()))),
     };
     owners.into_iter().map(begin).collect::<Result<_, _>>().map(Watching)
+}
+
+/// The partitions that a watch covers. Fails with `Invalid`, `CrossPartition`.
+pub fn owners(
+    routes: Option<&Routes>,
+    from: u64,
+    exact: bool,
+    key: &[u8],
+    sink: &dyn WatchSink,
+) -> Result<Vec<u16>, Failure> {
+    (if exact { check_key(key) } else { check_prefix(key) })?;
+    Ok(match routes {
+        None => vec![EVERYWHERE],
+        Some(routes) if exact => vec![routes.owner(key)],
+        // Revisions of different partitions are not comparable.
+        Some(routes) if from > 0 || sink.wants_progress() => vec![routes.of_prefix(key)?],
+        Some(routes) => routes.owners(key),
+    })
 }
 
 fn watch_remote(link: &Link, from: u64, exact: bool, key: &[u8], sink: Arc<dyn WatchSink>) -> u64 {

@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 
 use crate::base::command::Command;
 use crate::base::error::{Code, Failure};
-use crate::base::limits::{IN_FLIGHT_BYTES_MAX, IN_FLIGHT_MAX};
+use crate::base::limits::{BATCH_COMMANDS_MAX, IN_FLIGHT_BYTES_MAX, IN_FLIGHT_MAX};
 
 /// Commands that another node forwarded, and where their result goes.
 pub struct Forwarded {
@@ -33,6 +33,9 @@ impl ForwardQueue {
     /// `Overloaded`; then nothing is queued.
     pub fn push(&self, commands: Vec<Command>) -> Result<oneshot::Receiver<Result<(), Failure>>, Failure> {
         let bytes: usize = commands.iter().map(|command| command.body.len()).sum();
+        if commands.len() > BATCH_COMMANDS_MAX {
+            return Err(Failure::invalid(format!("Too many commands were forwarded at once: {}.", commands.len())));
+        }
         let mut inbox = self.0.lock();
         if inbox.commands + commands.len() > IN_FLIGHT_MAX || inbox.bytes + bytes > IN_FLIGHT_BYTES_MAX {
             return Err(Failure::new(Code::Overloaded, "The leader has too many forwarded commands waiting."));

@@ -21,6 +21,11 @@ pub fn parts_of(ticket: u64) -> (u16, u64) {
     ((ticket >> PARTITION_AT) as u16, ticket & ((1 << PARTITION_AT) - 1))
 }
 
+/// The inverse of [`parts_of`].
+pub fn ticket_of(partition: u16, sequence: u64) -> u64 {
+    u64::from(partition) << PARTITION_AT | sequence
+}
+
 /// The client state for one partition.
 pub struct Link {
     /// The number of the partition.
@@ -44,7 +49,7 @@ pub struct Link {
 impl Link {
     /// The ticket of the command with this sequence number.
     pub fn ticket(&self, sequence: u64) -> u64 {
-        u64::from(self.number) << PARTITION_AT | sequence
+        ticket_of(self.number, sequence)
     }
 
     /// `due` with tickets in place of sequence numbers.

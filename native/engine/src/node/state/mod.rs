@@ -2,6 +2,8 @@
 
 pub mod arrivals;
 pub mod asks;
+pub mod client_port;
+pub mod client_results;
 pub mod divergence;
 pub mod event_log;
 pub mod exports;

@@ -52,6 +52,18 @@ pub enum Fate {
     Discarded,
 }
 
+impl Fate {
+    /// The response to [`crate::session::Op::Outcome`].
+    pub(crate) fn encode(self) -> Vec<u8> {
+        match self {
+            Fate::Unknown => vec![0],
+            Fate::Pending => vec![1],
+            Fate::Applied(index) => [&[2], &index.to_le_bytes()[..]].concat(),
+            Fate::Discarded => vec![3],
+        }
+    }
+}
+
 /// A flag in a command's cluster version: the command also waits for the partition map. See [`Pending::reach`].
 pub const MAPPED: u16 = 1 << 15;
 
@@ -347,6 +359,13 @@ impl Pending {
         due
     }
 
+    /// Removes the commands that were sent at least once, which are answered with `failure`.
+    pub fn abandon_sent(&self, failure: &Failure) -> Vec<Due> {
+        let sent = |(sequence, slot): (u64, &Slot)| slot.sent_at.map(|_| sequence);
+        let sequences: Vec<u64> = self.window.lock().enumerate().filter_map(sent).collect();
+        self.discard(sequences.into_iter(), failure)
+    }
+
     /// Notes that commands went to a hosted machine, which answers when it applies `index`, or has done so already.
     pub fn hand_over(&self, handed: impl Iterator<Item = (u64, u64)>) {
         let mut window = self.window.lock();
@@ -449,7 +468,8 @@ impl Pending {
     }
 }
 
-fn check_size(body: &[u8]) -> Result<(), Failure> {
+/// Fails with `TooLarge` unless `body` may be a command.
+pub fn check_size(body: &[u8]) -> Result<(), Failure> {
     if body.len() <= ENTRY_BYTES_MAX {
         return Ok(());
     }

@@ -5,6 +5,8 @@ pub mod asking;
 pub mod bootstrap;
 pub mod change_requests;
 pub mod check_quorum;
+pub mod client_commands;
+pub mod client_expiry;
 pub mod cluster_version;
 pub mod digest_exchange;
 pub mod elections;

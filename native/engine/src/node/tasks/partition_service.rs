@@ -24,9 +24,10 @@ use crate::node::state::pending::Reply;
 use crate::node::state::read_queue::Then;
 use crate::node::state::requests::Effect;
 use crate::node::state::result_cache;
-use crate::node::tasks::{reads, snapshot_export};
+use crate::node::tasks::{client_commands, reads, snapshot_export};
 use crate::partitions::map::{CONTROL_NODE, Control};
 use crate::partitions::{EVERYWHERE, Layout, group_name};
+use crate::protocol::Write;
 use crate::runtime::chance::wall_ms;
 use crate::session::Consistency;
 
@@ -57,6 +58,8 @@ pub enum Request {
     /// Replaces `Execute` from cluster version 2 on. A leader that was rolled back to 0.3.0 just as the version rose
     /// cannot decode this request, and so cannot commit commands that it does not understand.
     ExecuteV2(u16, Batch),
+    /// The write of the client with this id, checked by its gateway → [`Written`](crate::protocol::Written).
+    Client(u16, u64, Write),
 }
 
 /// Sequence number, index, and the result or the code and message of the failure.
@@ -87,6 +90,10 @@ pub async fn answer(core: &Arc<Core>, request: Request) -> Outcome {
         Request::Execute(number, batch) | Request::ExecuteV2(number, batch) => {
             let replica = leading(core, number)?;
             encode(&while_leading(&replica, execute(&replica, batch)).await?)
+        }
+        Request::Client(number, client, write) => {
+            let replica = leading(core, number)?;
+            encode(&while_leading(&replica, client_commands::write(&replica, client, write)).await?)
         }
         Request::Changes(number, wanted) => changes(leading(core, number)?, wanted).await,
         Request::Read(number, reading) if reading.consistency == Consistency::Local as u8 => {

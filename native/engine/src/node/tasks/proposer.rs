@@ -17,6 +17,7 @@ use crate::base::error::{Code, Failure};
 use crate::base::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
 use crate::node::apply::adapter::RaftNode;
 use crate::node::core::Core;
+use crate::node::state::forwarded::ForwardQueue;
 use crate::node::state::messages::FORWARD;
 use crate::node::state::problems::Problem;
 use crate::node::state::view::{Leader, View};
@@ -32,7 +33,19 @@ const STALE_ELECTIONS: u32 = 4;
 /// A batch in flight; resolves to the first command to send again, if any.
 type Flight = BoxFuture<'static, Option<u64>>;
 
+/// Tells the sender of queued commands whether they were committed.
+type Committed = oneshot::Sender<Result<(), Failure>>;
+
+/// Where commands come from.
+#[derive(Clone, Copy)]
+enum Source {
+    Own,
+    Members,
+    Clients,
+}
+
 struct Proposer {
+    sources: [Source; 3],
     core: Arc<Core>,
     raft: RaftNode,
     flights: FuturesUnordered<Flight>,
@@ -45,7 +58,8 @@ pub async fn run(core: Arc<Core>, raft: RaftNode) {
     foreign::first_probes(&core).await;
     // Without random numbers, the time will do.
     let seed = random_u64().unwrap_or_else(|_| wall_ms()) | 1;
-    let mut proposer = Proposer { core, raft, flights: FuturesUnordered::new(), pace: Pace::new(), seed };
+    let sources = [Source::Own, Source::Members, Source::Clients];
+    let mut proposer = Proposer { sources, core, raft, flights: FuturesUnordered::new(), pace: Pace::new(), seed };
     let mut leadership = proposer.core.leadership.subscribe();
     let mut office = (0, None);
     let mut tick = tokio::time::interval(Duration::from_millis(proposer.core.config.heartbeat_ms));
@@ -85,20 +99,21 @@ impl Proposer {
     async fn send(&mut self, view: &View) {
         if let Some(failure) = foreign::refusal(&self.core) {
             self.core.forwarded.refuse_all(&failure);
+            self.core.clients.relayed.refuse_all(&failure);
             return self.core.refuse_unsent(&failure);
         }
         match &view.leader {
             Some(Leader::Me) => self.propose().await,
             Some(Leader::Other { id, address, .. }) => {
                 self.core.forwarded.refuse_all(&Failure::not_leader());
-                if self.core.config.forward {
-                    self.forward(*id, address);
-                } else {
+                if !self.core.config.forward {
                     self.core.refuse_unsent(&Failure::not_leader());
                 }
+                self.forward(*id, address);
             }
             None => {
                 self.core.forwarded.refuse_all(&Failure::not_leader());
+                self.core.clients.relayed.refuse_all(&Failure::not_leader());
                 if let Some(failure) = self.core.problems.of(Problem::TakenOut) {
                     self.core.refuse_unsent(&failure);
                 }
@@ -108,9 +123,7 @@ impl Proposer {
 
     async fn propose(&mut self) {
         while self.pace.may_go(self.flights.len()) {
-            let mut batch = BatchBuilder::default();
-            let first = self.core.pending.take(BATCH_COMMANDS_MAX, BATCH_BYTES_MAX, Instant::now(), &mut batch);
-            let replies = self.add_forwarded(&mut batch);
+            let (batch, first, replies) = self.next_batch(true);
             if batch.is_empty() {
                 return;
             }
@@ -128,48 +141,43 @@ impl Proposer {
                     },
                     Err(error) => Err(Failure::new(Code::Unavailable, format!("The consensus core stopped: {error}"))),
                 };
-                let again = if outcome.is_err() { first } else { None };
-                if again.is_some() {
-                    tokio::time::sleep(RESEND).await;
-                }
-                replies.into_iter().for_each(|reply: oneshot::Sender<_>| drop(reply.send(outcome.clone())));
-                again
+                conclude(outcome, first, replies).await
             }));
         }
     }
 
-    /// Adds the commands that other nodes forwarded, as far as they fit. Returns where the results go.
-    fn add_forwarded(&self, batch: &mut BatchBuilder) -> Vec<oneshot::Sender<Result<(), Failure>>> {
-        let mut replies = Vec::new();
-        loop {
-            // A group that is larger than a batch by itself still goes, alone.
-            let alone = batch.is_empty();
-            let room_commands = if alone { usize::MAX } else { BATCH_COMMANDS_MAX.saturating_sub(batch.len()) };
-            let room_bytes = if alone { usize::MAX } else { BATCH_BYTES_MAX.saturating_sub(batch.body_bytes()) };
-            let Some(group) = self.core.forwarded.pop(room_commands, room_bytes) else { return replies };
-            batch.reserve(group.commands.len(), group.commands.iter().map(|command| command.body.len()).sum());
-            group.commands.iter().for_each(|command| batch.push(&command.id, command.low_water, &command.body));
-            replies.push(group.reply);
+    /// The next batch, the sequence number of this node's first command in it, and the senders of the others.
+    fn next_batch(&mut self, leads: bool) -> (BatchBuilder, Option<u64>, Vec<Committed>) {
+        let (mut batch, mut first, mut replies) = (BatchBuilder::default(), None, Vec::new());
+        // The sources take turns to go first. Otherwise a busy one would starve the others' large batches.
+        self.sources.rotate_left(1);
+        for source in self.sources {
+            match source {
+                Source::Own if (leads || self.core.config.forward) && batch.body_bytes() < BATCH_BYTES_MAX => {
+                    let (count, bytes) = (BATCH_COMMANDS_MAX - batch.len(), BATCH_BYTES_MAX - batch.body_bytes());
+                    first = self.core.pending.take(count, bytes, Instant::now(), &mut batch);
+                }
+                Source::Members if leads => add_queued(&self.core.forwarded, &mut batch, &mut replies),
+                Source::Clients => add_queued(&self.core.clients.relayed, &mut batch, &mut replies),
+                Source::Own | Source::Members => {}
+            }
         }
+        (batch, first, replies)
     }
 
     fn forward(&mut self, leader: u64, address: &str) {
         while self.pace.may_go(self.flights.len()) {
-            let mut batch = BatchBuilder::default();
-            let taken = self.core.pending.take(BATCH_COMMANDS_MAX, BATCH_BYTES_MAX, Instant::now(), &mut batch);
-            let Some(first) = taken else { return };
+            let (batch, first, replies) = self.next_batch(false);
+            if batch.is_empty() {
+                return;
+            }
             self.pace.gone(&batch);
             let body = batch.finish(0, 0).0;
             let timeout = Duration::from_millis(self.core.config.election_timeout_ms) * STALE_ELECTIONS;
             let (peers, address) = (self.core.network.peers.clone(), address.to_string());
             self.flights.push(Box::pin(async move {
-                match peers.call(&address, Some(leader), FORWARD, body, timeout).await {
-                    Ok(_) => None,
-                    Err(_) => {
-                        tokio::time::sleep(RESEND).await;
-                        Some(first)
-                    }
-                }
+                let outcome = peers.call(&address, Some(leader), FORWARD, body, timeout).await;
+                conclude(outcome.map(drop), first, replies).await
             }));
         }
     }
@@ -181,4 +189,33 @@ impl Proposer {
         self.seed ^= self.seed << 17;
         self.seed
     }
+}
+
+/// Adds the commands in `queue` as far as they fit.
+fn add_queued(queue: &ForwardQueue, batch: &mut BatchBuilder, replies: &mut Vec<Committed>) {
+    let (mut count, mut bytes, mut groups) = (batch.len(), batch.body_bytes(), Vec::new());
+    // A group that is larger than a batch by itself still goes, alone.
+    let room = |count, bytes| if count == 0 { usize::MAX } else { BATCH_BYTES_MAX.saturating_sub(bytes) };
+    while let Some(group) = queue.pop(BATCH_COMMANDS_MAX - count, room(count, bytes)) {
+        count += group.commands.len();
+        bytes += group.commands.iter().map(|command| command.body.len()).sum::<usize>();
+        groups.push(group);
+    }
+    if !groups.is_empty() {
+        batch.reserve(count - batch.len(), bytes - batch.body_bytes());
+    }
+    for group in groups {
+        group.commands.iter().for_each(|command| batch.push(&command.id, command.low_water, &command.body));
+        replies.push(group.reply);
+    }
+}
+
+/// Reports the `outcome` of a batch. Returns the first of this node's commands that must be sent again.
+async fn conclude(outcome: Result<(), Failure>, first: Option<u64>, replies: Vec<Committed>) -> Option<u64> {
+    let again = first.filter(|_| outcome.is_err());
+    if again.is_some() {
+        tokio::time::sleep(RESEND).await;
+    }
+    replies.into_iter().for_each(|reply| drop(reply.send(outcome.clone())));
+    again
 }

@@ -14,7 +14,6 @@ use tokio::time::Instant;
 
 use crate::base::command::Batch;
 use crate::base::error::{Code, Failure};
-use crate::base::limits::BATCH_COMMANDS_MAX;
 use crate::base::machine::Outcome;
 use crate::consensus::network::is_consensus_call;
 use crate::node::core::{Core, Running};
@@ -225,9 +224,6 @@ async fn take_forwarded(core: &Arc<Core>, body: Bytes) -> Result<Bytes, Failure>
         return Err(Failure::not_leader());
     }
     let commands = Batch(body).decode()?.commands;
-    if commands.len() > BATCH_COMMANDS_MAX {
-        return Err(Failure::invalid(format!("Too many commands were forwarded at once: {}.", commands.len())));
-    }
     if commands.iter().any(|command| command.id.node == CONTROL_NODE) {
         return Err(Failure::invalid("A control command cannot be forwarded."));
     }

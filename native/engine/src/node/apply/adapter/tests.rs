@@ -81,6 +81,7 @@ fn build(
         handed: Mutex::default(),
         divergence: Default::default(),
         placed: watch::channel(Default::default()).0,
+        clients: Default::default(),
         kept: Default::default(),
     });
     let thread = Applier::open(machine, None, shared.clone()).unwrap().spawn("suite").unwrap();

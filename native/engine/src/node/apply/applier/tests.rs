@@ -75,6 +75,7 @@ fn shared() -> Arc<Shared> {
         handed: Mutex::default(),
         divergence: Default::default(),
         placed: watch::channel(Default::default()).0,
+        clients: Default::default(),
         kept: Default::default(),
     })
 }

@@ -1,0 +1,120 @@
+//! Exchanges requests and responses with one gateway.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::mem;
+use std::pin::pin;
+use std::time::Duration;
+
+use futures_util::TryStreamExt;
+use futures_util::stream::FuturesUnordered;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::state::State;
+use super::writer::{Queue, Reply, Writer};
+use crate::base::error::{Code, Failure};
+use crate::node::apply::applier::deliver;
+use crate::node::state::pending::Due;
+use crate::protocol::{HEARTBEATS_PER_PING, Inbound, Outbound, Request, Response};
+
+/// A gateway that sends nothing for this long is abandoned, well before the default session TTL.
+const SILENCE_MAX: Duration = Duration::from_secs(3);
+
+struct Connection<'a> {
+    state: &'a State,
+    queue: &'a Queue,
+    /// The writes in flight, by partition.
+    writing: BTreeMap<u16, Reply>,
+    /// Since the last ping.
+    heartbeats: u32,
+}
+
+/// Returns when the client has closed in good order. Fails when it needs another gateway.
+pub async fn run(state: &State, inbound: Inbound, outbound: Outbound, idle_max: Duration) -> Result<(), Failure> {
+    let queue = &Queue::default();
+    let writers = state.windows().iter().map(|window| Writer { state, window, queue, idle_max }.run());
+    let connection = Connection { state, queue, writing: BTreeMap::new(), heartbeats: 0 };
+    tokio::select! {
+        biased;
+        closed = writers.collect::<FuturesUnordered<_>>().try_collect() => closed,
+        Err(failure) = connection.run(inbound, outbound) => Err(failure),
+    }
+}
+
+impl Connection<'_> {
+    async fn run(mut self, mut inbound: Inbound, mut outbound: Outbound) -> Result<Infallible, Failure> {
+        let mut silence = pin!(sleep(SILENCE_MAX));
+        loop {
+            if !outbound.unflushed() {
+                self.send(&mut outbound)?;
+            }
+            let paused_until = self.state.reads.lock().paused_until.filter(|_| !outbound.unflushed());
+            let mut responses = Vec::new();
+            tokio::select! {
+                biased;
+                flushed = outbound.flush(), if outbound.unflushed() => flushed?,
+                response = inbound.next() => responses.push(response?),
+                () = &mut silence => {
+                    if inbound.heard_at().elapsed() >= SILENCE_MAX {
+                        return Err(Failure::new(Code::Unavailable, "The server stopped sending heartbeats."));
+                    }
+                    silence.as_mut().reset(inbound.heard_at() + SILENCE_MAX);
+                }
+                () = self.state.outgoing.notified() => {}
+                () = sleep_until(paused_until.unwrap_or_else(Instant::now)), if paused_until.is_some() => {}
+            }
+            let (drained, mut due) = (inbound.drain(&mut responses), Vec::new());
+            let received = responses.into_iter().try_for_each(|response| self.receive(response, &mut due));
+            deliver(due, self.state.observer.as_ref());
+            received.and(drained)?;
+            tokio::task::consume_budget().await;
+        }
+    }
+
+    fn send(&mut self, outbound: &mut Outbound) -> Result<(), Failure> {
+        // Watches are taken last and sent first, so that they precede whatever was submitted after them.
+        let writes = mem::take(&mut *self.queue.lock());
+        let reads = self.state.reads.lock().take(&self.state.requests);
+        let mut requests = self.state.watches.lock().take_requests();
+        for (partition, write, reply) in writes {
+            self.writing.insert(partition, reply);
+            requests.push(Request::Write(partition, write));
+        }
+        requests.extend(reads.into_iter().map(Request::Read));
+        if self.heartbeats >= HEARTBEATS_PER_PING {
+            requests.push(Request::Ping);
+        }
+        if !requests.is_empty() {
+            self.heartbeats = 0;
+        }
+        requests.iter().try_for_each(|request| outbound.push(request))
+    }
+
+    fn receive(&mut self, response: Response, due: &mut Vec<Due>) -> Result<(), Failure> {
+        let state = self.state;
+        match response {
+            Response::Heartbeat(description) => {
+                self.heartbeats += 1;
+                state.heartbeat.notify_waiters();
+                state.watches.lock().settle();
+                if let Some(description) = description {
+                    state.announce("election", |view| {
+                        view.welcome.iter_mut().for_each(|welcome| welcome.description = description.clone());
+                    });
+                }
+            }
+            Response::Written(partition, result) => {
+                let reply = self.writing.remove(&partition);
+                // The writer waits for as long as this connection lasts.
+                drop(reply.ok_or_else(|| Failure::invalid("The server answered an unknown write."))?.send(result));
+            }
+            Response::Read(id, None) => state.reads.lock().retry(id),
+            Response::Read(id, Some(outcome)) => {
+                state.reads.lock().answered(id);
+                due.extend(state.requests.finish(id, outcome));
+            }
+            Response::Changes(partition, changes) => state.watches.lock().deliver(partition, changes)?,
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,136 @@
+//! Finds a gateway among the configured servers.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+
+use super::state::State;
+use crate::base::error::{Code, Failure};
+use crate::base::limits::FRAME_BYTES_MAX;
+use crate::config::MachineKind;
+use crate::partitions::Layout;
+use crate::protocol::{self, Hello, Inbound, Outbound, Welcome};
+use crate::runtime::chance::random_u64;
+use crate::transport::backoff::backoff;
+use crate::transport::frame::failure_in;
+use crate::transport::wire::Wire;
+
+/// How long a server has for the handshake: longer than it waits for a quorum, so that its reason arrives.
+const HANDSHAKE: Duration = Duration::from_millis(2_500);
+/// The start of a foreign protocol, such as a TLS alert, must read as a length above this.
+const WELCOME_BYTES_MAX: usize = FRAME_BYTES_MAX / 4;
+
+/// An established connection.
+pub type Dialled = (Inbound, Outbound, Welcome);
+
+/// Tries the servers in turn, in an order that differs from client to client.
+pub struct Dialer<'a> {
+    state: &'a State,
+    wire: Arc<dyn Wire>,
+    servers: VecDeque<&'a str>,
+}
+
+/// Why a server did not become the gateway.
+struct Rejection {
+    failure: Failure,
+    /// Whether it accepted the connection, and so may be a server that is merely not ready.
+    reached: bool,
+}
+
+impl<'a> Dialer<'a> {
+    pub fn new(state: &'a State, wire: Arc<dyn Wire>) -> Dialer<'a> {
+        let mut servers: Vec<&str> = state.config.servers.iter().map(String::as_str).collect();
+        servers.sort_by_cached_key(|_| random_u64().unwrap_or(0));
+        Dialer { state, wire, servers: servers.into() }
+    }
+
+    /// Connects, trying the previous gateway last. Fails only when further attempts are pointless.
+    pub async fn connect(&mut self) -> Result<Dialled, Failure> {
+        let (mut rounds, mut rejections) = (0, BTreeMap::new());
+        loop {
+            for _ in 0..self.servers.len() {
+                let address = self.servers[0];
+                self.servers.rotate_left(1);
+                // A slow network gets more time once the quick attempts have failed.
+                match self.attempt(address, HANDSHAKE * (1 + rounds / 4).min(4)).await {
+                    Ok(dialled) => return Ok(dialled),
+                    Err(rejection) => rejections.insert(address, rejection),
+                };
+                self.state.view.send_modify(|view| view.problem = Some(summary(&rejections)));
+            }
+            if let Some(code) = self.verdict(&rejections) {
+                return Err(Failure::new(code, summary(&rejections)));
+            }
+            rounds = rounds.saturating_add(1);
+            sleep(backoff(rounds)).await;
+        }
+    }
+
+    /// The code of a permanent failure: some server has rejected the client for good, and no other gives any hope.
+    fn verdict(&self, rejections: &BTreeMap<&str, Rejection>) -> Option<Code> {
+        let mut verdict = None;
+        for Rejection { failure, reached } in rejections.values() {
+            match failure.code {
+                Code::Denied => verdict = Some(Code::Denied),
+                Code::Membership => verdict = verdict.or(Some(Code::Refused)),
+                Code::Refused if self.state.cluster.get().is_none() => verdict = verdict.or(Some(Code::Refused)),
+                _ if *reached => return None,
+                _ => {}
+            }
+        }
+        verdict
+    }
+
+    async fn attempt(&self, address: &str, within: Duration) -> Result<Dialled, Rejection> {
+        let mut reached = false;
+        let handshake = async {
+            let connection = self.wire.connect(address).await.map_err(|error| {
+                failure_in(&error).cloned().unwrap_or_else(|| Failure::new(Code::Unavailable, format!("{error}.")))
+            })?;
+            reached = true;
+            let (mut inbound, mut outbound) = protocol::open(connection, WELCOME_BYTES_MAX);
+            outbound.push(&self.hello())?;
+            outbound.flush().await?;
+            let welcome = inbound.next().await?;
+            self.check(&welcome)?;
+            inbound.allow(FRAME_BYTES_MAX);
+            Ok((inbound, outbound, welcome))
+        };
+        let silent = |_| Err(Failure::new(Code::Unavailable, format!("No answer within {} ms.", within.as_millis())));
+        let dialled = timeout(within, handshake).await.unwrap_or_else(silent);
+        dialled.map_err(|failure| Rejection { failure, reached })
+    }
+
+    fn hello(&self) -> Hello {
+        let State { config, nonce, cluster, .. } = self.state;
+        Hello {
+            name: config.name.clone(),
+            token: config.token.clone(),
+            nonce: *nonce,
+            group: config.group.clone(),
+            hosted: config.machine == MachineKind::Hosted,
+            cluster: cluster.get().map(|cluster| cluster.id),
+        }
+    }
+
+    fn check(&self, welcome: &Welcome) -> Result<(), Failure> {
+        welcome.layout.iter().try_for_each(Layout::validate)?;
+        let groups = 1 + usize::from(welcome.layout.as_ref().map_or(0, Layout::partitions));
+        let changed = self.state.view.borrow().welcome.as_ref().is_some_and(|before| before.layout != welcome.layout);
+        if changed || welcome.revisions.len() != groups {
+            return Err(Failure::new(Code::Refused, "The server's partition layout is inconsistent."));
+        }
+        Ok(())
+    }
+}
+
+fn summary(rejections: &BTreeMap<&str, Rejection>) -> String {
+    let reasons = rejections.iter().map(|(address, rejection)| format!("{address}: {}", rejection.failure));
+    let advice = match rejections.values().any(|one| one.reached || one.failure.code != Code::Unavailable) {
+        true => "",
+        false => " Check that the servers run and have a client port (CLIENT_PORT, or :clients {:listen ..}).",
+    };
+    format!("Cannot connect to the cluster. {}{advice}", reasons.collect::<Vec<_>>().join(" "))
+}

@@ -1,0 +1,243 @@
+//! Starting, using and closing a client from Rust.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::runtime::{EnterGuard, Handle};
+use tokio::sync::oneshot;
+
+use super::run::{CLOSE_TIMEOUT, run};
+use super::state::State;
+use super::status::status;
+use crate::base::codec::Reader;
+use crate::base::error::Failure;
+use crate::base::machine::Outcome;
+use crate::config::{ClientConfig, MachineKind};
+use crate::kv::WatchSink;
+use crate::kv::op::{Read, Txn, Upkeep, Write, check_prefix};
+use crate::node::partitions::watching;
+use crate::node::state::links::{parts_of, ticket_of};
+use crate::node::state::requests::Effect;
+use crate::node::{Fate, Observer, Reply};
+use crate::protocol::Query;
+use crate::runtime::worker::Worker;
+use crate::session::Consistency;
+use crate::transport::tls::ClientTls;
+use crate::transport::wire::{LoopbackTcp, Tcp, Wire};
+
+/// A client of a cluster. Dropping it closes it.
+pub struct Client {
+    pub(super) state: Arc<State>,
+    worker: Mutex<Option<Worker>>,
+    /// The runtime of a client without a thread.
+    inline: Option<Handle>,
+}
+
+impl Client {
+    /// Starts a client, which connects in the background; a [`Client::barrier`] waits for that. Fails with `Invalid`,
+    /// `Io`.
+    pub fn start(config: ClientConfig, observer: Arc<dyn Observer>) -> Result<Client, Failure> {
+        let state = Arc::new(State::new(config, observer)?);
+        let wire: Arc<dyn Wire> = match &state.config.ca {
+            Some(ca) => Arc::new(ClientTls::new(ca.clone())?),
+            None if state.config.insecure => Arc::new(Tcp),
+            None => Arc::new(LoopbackTcp),
+        };
+        let worker = Worker::start_in(Worker::runtime()?, "quorate-client", run(state.clone(), wire).boxed())?;
+        Ok(Client { state, worker: Mutex::new(Some(worker)), inline: None })
+    }
+
+    /// Starts a client as a task of the current runtime, for simulations. Fails with `Invalid`.
+    pub fn start_inline(
+        config: ClientConfig,
+        observer: Arc<dyn Observer>,
+        wire: Arc<dyn Wire>,
+    ) -> Result<Client, Failure> {
+        let handle = Handle::try_current().map_err(|_| Failure::invalid("An inline client needs a tokio runtime."))?;
+        let state = Arc::new(State::new(config, observer)?);
+        let worker = Worker::Task(handle.spawn(run(state.clone(), wire).boxed()));
+        Ok(Client { state, worker: Mutex::new(Some(worker)), inline: Some(handle) })
+    }
+
+    /// The deadlines of an inline client use the clock of its runtime.
+    fn clock(&self) -> Option<EnterGuard<'_>> {
+        self.inline.as_ref().map(Handle::enter)
+    }
+
+    /// As [`crate::node::Node::submit`]. Commands for one partition take effect in the order of their submission, each
+    /// at most once. Also fails with `Unavailable` before the first connection, and with [`Client::failure`].
+    pub fn submit(&self, body: Bytes, timeout: Duration, reply: Reply) -> Result<u64, Failure> {
+        let (_clock, cluster) = (self.clock(), self.state.cluster()?);
+        let (mut partition, mut needs_session) = (0, false);
+        if self.state.config.machine == MachineKind::KeyValue {
+            let txn = Txn::decode(body.clone())?;
+            partition = cluster.routes.as_ref().map_or(Ok(0), |routes| routes.of_txn(&txn))?;
+            needs_session = txn.writes.iter().chain(&txn.else_writes).any(Write::needs_session);
+        }
+        let window = &cluster.windows[usize::from(partition)];
+        let sequence = window.pending.submit(body, 0, timeout, reply)?;
+        if needs_session {
+            window.session_writes.send_modify(|writes| *writes += 1);
+        }
+        self.state.submitted.notify_one();
+        Ok(ticket_of(partition, sequence))
+    }
+
+    /// As [`Client::submit`], with the outcome as a future.
+    pub fn write(&self, body: Bytes, timeout: Duration) -> BoxFuture<'static, Outcome> {
+        later(|reply| self.submit(body, timeout, reply))
+    }
+
+    /// As [`crate::node::Node::read`]. A local read sees the gateway's state, and never goes back in time.
+    pub fn read(&self, consistency: Consistency, operation: Bytes, timeout: Duration) -> BoxFuture<'static, Outcome> {
+        later(|reply| self.query(consistency, false, operation, timeout, reply))
+    }
+
+    /// As [`crate::node::Node::barrier`]. Its failure says why the client cannot connect.
+    pub fn barrier(&self, consistency: Consistency, timeout: Duration) -> BoxFuture<'static, Result<u64, Failure>> {
+        let answer = later(|reply| self.query(consistency, true, Bytes::new(), timeout, reply));
+        answer.map(|index| Reader::new(index?).u64()).boxed()
+    }
+
+    pub(super) fn query(
+        &self,
+        consistency: Consistency,
+        barrier: bool,
+        body: Bytes,
+        timeout: Duration,
+        reply: Reply,
+    ) -> Result<u64, Failure> {
+        let (_clock, state) = (self.clock(), &self.state);
+        state.check_open()?;
+        let body = if barrier { check_prefix(&body).map(|()| body)? } else { self.with_incarnation(body)? };
+        let id = state
+            .requests
+            .open(timeout, reply, Effect::None)
+            .or_else(|refusal| state.check_open().and(Err(refusal)))?;
+        state.reads.lock().push(Query { id, consistency: consistency as u8, timeout_ms: 0, barrier, body });
+        state.submitted.notify_one();
+        state.outgoing.notify_one();
+        Ok(id)
+    }
+
+    /// Callers know one constant identity, but a session belongs to a registration in one partition.
+    fn with_incarnation(&self, operation: Bytes) -> Result<Bytes, Failure> {
+        let Read::Session { key, node, incarnation } = Read::decode(&operation)? else { return Ok(operation) };
+        let cluster = self.state.cluster()?;
+        let window = &cluster.windows[usize::from(cluster.routes.as_ref().map_or(0, |routes| routes.owner(&key)))];
+        let incarnation = window.registration.lock().map_or(incarnation, |(registered, _)| registered);
+        Ok(Read::Session { key, node, incarnation }.encode().into())
+    }
+
+    /// As [`crate::node::Node::watch`], but past changes arrive after this has returned, and revision 0 stands for the
+    /// one after the newest that the client has heard of. `sink` must not call the client. Also fails with `Denied`.
+    pub fn watch(&self, from: u64, exact: bool, key: &[u8], sink: Arc<dyn WatchSink>) -> Result<u64, Failure> {
+        if self.state.config.machine != MachineKind::KeyValue {
+            return Err(Failure::invalid("This client has no key-value store to watch."));
+        }
+        let partitions = watching::owners(self.state.cluster()?.routes.as_ref(), from, exact, key, sink.as_ref())?;
+        self.state.view.borrow().welcome.iter().try_for_each(|welcome| welcome.rights.check_watch(exact, key))?;
+        let id = self.state.watches.lock().add(&partitions, from, exact, key, &sink)?;
+        self.state.outgoing.notify_one();
+        Ok(id)
+    }
+
+    /// Ends a watch. No event arrives after this has returned.
+    pub fn unwatch(&self, id: u64) {
+        self.state.watches.lock().remove(id);
+        self.state.outgoing.notify_one();
+    }
+
+    /// What became of the command with this ticket. A client may never learn that after a timeout.
+    pub fn outcome(&self, ticket: u64) -> Fate {
+        let (partition, sequence) = parts_of(ticket);
+        match self.state.windows().get(usize::from(partition)).map(|one| one.pending.outcome(sequence, u64::MAX)) {
+            None | Some(Fate::Discarded) => Fate::Unknown,
+            Some(fate) => fate,
+        }
+    }
+
+    /// The `node` in the ids of its commands.
+    pub fn id(&self) -> u64 {
+        self.state.id
+    }
+
+    /// The status as an EDN map.
+    pub fn status(&self) -> String {
+        status(&self.state)
+    }
+
+    /// The name of the server that it is connected to.
+    pub fn gateway(&self) -> Option<String> {
+        self.state.view.borrow().gateway().map(|welcome| welcome.server.clone())
+    }
+
+    /// Why the client has stopped for good, such as a revoked token or a restored cluster.
+    pub fn failure(&self) -> Option<Failure> {
+        self.state.failure.get().cloned()
+    }
+
+    /// How long its session in the root group certainly lasts, and the revision at which that began.
+    pub fn session_left(&self) -> (Duration, u64) {
+        let (_clock, ttl) = (self.clock(), Duration::from_millis(self.state.config.session_ms));
+        self.state.check_open().map_or((Duration::ZERO, 0), |()| self.state.session.left(ttl))
+    }
+
+    /// Ends the client's sessions and registrations, waiting up to two seconds, and answers what is still pending with
+    /// `Closed`. May be called again, but not from a callback. An inline client only begins to close.
+    pub fn close(&self) {
+        self.begin_closing();
+        // Held to the end, so that a concurrent call also waits.
+        let mut worker = self.worker.lock();
+        if let Some(Err(failure)) = worker.take_if(|_| self.inline.is_none()).map(Worker::join) {
+            tracing::error!("The client did not close cleanly: {failure}");
+        }
+    }
+
+    /// [`Client::close`] for an inline client.
+    pub async fn close_inline(&self) {
+        self.begin_closing();
+        let worker = self.worker.lock().take_if(|_| self.inline.is_some());
+        if let Some(Worker::Task(task)) = worker
+            && let Err(error) = task.await
+        {
+            tracing::error!("The client did not close cleanly: {error}.");
+        }
+    }
+
+    fn begin_closing(&self) {
+        let (_clock, windows) = (self.clock(), self.state.windows());
+        // Under the flag's lock: a writer that sees the flag also sees these commands.
+        self.state.closing.send_modify(|closing| {
+            for window in windows.iter().filter(|window| !*closing && *window.session_writes.borrow() > 0) {
+                let ending = window.pending.submit(Upkeep::End.encode(), 0, CLOSE_TIMEOUT, Reply::Call(Box::new(drop)));
+                if let Err(failure) = ending {
+                    tracing::info!("The client's locks and ephemeral keys remain until they expire: {failure}");
+                }
+            }
+            *closing = true;
+        });
+        windows.iter().for_each(|window| window.pending.wake.notify_one());
+    }
+}
+
+impl Drop for Client {
+    fn drop(&mut self) {
+        self.close();
+    }
+}
+
+/// The outcome of the request that `submit` makes.
+fn later(submit: impl FnOnce(Reply) -> Result<u64, Failure>) -> BoxFuture<'static, Outcome> {
+    let (reply, answer) = oneshot::channel();
+    // The caller may have dropped the future.
+    let submitted = submit(Reply::Call(Box::new(move |outcome| drop(reply.send(outcome)))));
+    Box::pin(async move {
+        submitted?;
+        answer.await.map_err(|_| Failure::closed())?
+    })
+}

@@ -1,0 +1,22 @@
+//! A client of a cluster: it has no name in the membership, no disk, no port and no vote.
+//!
+//! It keeps one connection to any server, its gateway. Command ids and watch positions belong to the client, so a
+//! failover means connecting to another server and sending everything unanswered again.
+//!
+//! Dependencies point one way: `session` → `handle` → `run` → `dial`, `connection`, `keepalive` → `writer` → `state`
+//! → `reads`, `watches`.
+
+mod connection;
+mod dial;
+mod handle;
+mod keepalive;
+mod reads;
+mod run;
+mod session;
+mod state;
+mod status;
+mod watches;
+mod writer;
+
+pub use handle::Client;
+pub use session::start;

@@ -1,0 +1,121 @@
+//! A client's thread: it stays connected, enforces deadlines, and answers everything that is left at the end.
+
+use std::future::pending;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use tokio::time::{Instant, sleep};
+
+use super::dial::Dialer;
+use super::state::State;
+use super::{connection, keepalive};
+use crate::base::error::{Code, Failure};
+use crate::base::limits::TIMEOUT_MAX;
+use crate::node::apply::applier::deliver;
+use crate::node::state::pending::Due;
+use crate::transport::backoff::backoff;
+use crate::transport::wire::Wire;
+
+/// How long closing may take to end the sessions and registrations.
+pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often deadlines are checked while there are any.
+const DEADLINES: Duration = Duration::from_millis(10);
+/// A connection that lasted this long resets the backoff.
+const STABLE: Duration = Duration::from_secs(2);
+
+/// Runs the client until it is closed or fails permanently.
+pub async fn run(state: Arc<State>, wire: Arc<dyn Wire>) {
+    // In a set, so that they are polled only when woken.
+    let mut duties =
+        FuturesUnordered::from_iter([closed(&state).boxed(), deadlines(&state).boxed(), sessions(&state).boxed()]);
+    let life = async {
+        tokio::select! {
+            biased;
+            _ = duties.next() => Ok(()),
+            ended = stay_connected(&state, wire) => ended,
+        }
+    };
+    let panicked = |_| Err(Failure::internal("The client's thread panicked. Close the client and connect again."));
+    if let Err(failure) = AssertUnwindSafe(life).catch_unwind().await.unwrap_or_else(panicked) {
+        let problem = state.failure.get_or_init(|| failure).to_string();
+        state.view.send_modify(|view| view.problem = Some(problem));
+        expire(&state, Instant::now() + TIMEOUT_MAX * 2);
+        state.announce("failed", |view| view.connected = false);
+    }
+    state.view.send_modify(|view| view.connected = false);
+    state.windows().iter().for_each(|window| state.answer(window, window.pending.close()));
+    deliver(state.requests.close(), state.observer.as_ref());
+}
+
+async fn stay_connected(state: &State, wire: Arc<dyn Wire>) -> Result<(), Failure> {
+    let (mut dialer, mut failures, name) = (Dialer::new(state, wire), 0u32, &state.config.name);
+    loop {
+        let (inbound, outbound, welcome) = dialer.connect().await?;
+        let (server, idle_max) = (welcome.server.clone(), Duration::from_millis(welcome.registration_ttl_ms / 10));
+        tracing::info!("{name} is connected to {server:?}.");
+        state.connected(welcome);
+        let began = Instant::now();
+        let Err(failure) = connection::run(state, inbound, outbound, idle_max).await else { return Ok(()) };
+        let problem = format!("{name} lost its connection to {server:?} and is reconnecting. {failure}");
+        tracing::info!("{problem}");
+        state.announce("disconnected", |view| (view.connected, view.problem) = (false, Some(problem)));
+        failures = if began.elapsed() < STABLE { failures.saturating_add(1) } else { 1 };
+        sleep(backoff(failures)).await;
+    }
+}
+
+/// Returns when closing has nothing to wait for, or has taken too long.
+async fn closed(state: &State) {
+    drop(state.closing.subscribe().wait_for(|closing| *closing).await);
+    let mut windows = state.windows().iter();
+    if windows.any(|window| window.registration.lock().is_some() || window.pending.in_flight().0 > 0) {
+        sleep(CLOSE_TIMEOUT).await;
+        tracing::info!("The client closes without a quorum; its locks and ephemeral keys remain until they expire.");
+    }
+}
+
+async fn sessions(state: &State) {
+    drop(state.view.subscribe().wait_for(|view| view.welcome.is_some()).await);
+    let renewals = state.windows().iter().map(|window| keepalive::run(state, window));
+    renewals.collect::<FuturesUnordered<_>>().collect::<()>().await;
+    pending().await
+}
+
+/// Sleeps while nothing is in flight, so that an idle client costs nothing.
+async fn deadlines(state: &State) {
+    loop {
+        if state.in_flight() == 0 {
+            state.submitted.notified().await;
+        }
+        sleep(DEADLINES).await;
+        state.windows().iter().for_each(|window| window.pending.tell());
+        expire(state, Instant::now());
+    }
+}
+
+fn expire(state: &State, now: Instant) {
+    for window in state.windows() {
+        let (mut due, problem) = (window.pending.expire(now, |_| None), window.problem.lock().clone());
+        explain(state, &mut due, problem);
+        state.answer(window, due);
+    }
+    let mut due = state.requests.expire(now);
+    due.iter().for_each(|(ticket, ..)| state.reads.lock().expired(*ticket));
+    explain(state, &mut due, None);
+    deliver(due, state.observer.as_ref());
+}
+
+/// Adds the cause to the errors of requests that ran out of time.
+fn explain(state: &State, due: &mut [Due], problem: Option<String>) {
+    let Some(problem) = state.view.borrow().problem.clone().or(problem) else { return };
+    for failure in due.iter_mut().filter_map(|(_, _, outcome)| outcome.as_mut().err()) {
+        *failure = match (failure.code, state.failure.get()) {
+            (Code::Timeout, _) => Failure::new(Code::Timeout, format!("{failure} {problem}")),
+            (_, Some(permanent)) => permanent.clone(),
+            (code, None) => Failure::new(code, format!("{problem} The request has no effect.")),
+        };
+    }
+}

@@ -1,0 +1,251 @@
+//! The events queue of a session, and the watches that feed it.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use crate::base::codec::Reader;
+use crate::base::error::{Code, Failure};
+use crate::base::limits::{
+    DATAGRAMS_BYTES_MAX, DATAGRAMS_MAX, EVENTS_BYTES_MAX, EVENTS_MAX, LEADER_EVENTS_MAX, WATCHES_MAX,
+};
+use crate::base::machine::Outcome;
+use crate::kv::WatchSink;
+use crate::node::report::status;
+use crate::node::state::observer::{LeaderEvent, Observer};
+use crate::records::{self, RecordQueue};
+use crate::session::Polled;
+
+/// Flags of a watch, see [`crate::session::Op::Watch`].
+const WATCH_EXACT: u8 = 1;
+const WATCH_PROGRESS: u8 = 2;
+
+/// The events of a node, encoded for the host.
+pub struct Events {
+    server: String,
+    queue: RecordQueue,
+    /// A watch event was rejected since the last poll, because the queue was full.
+    refused: AtomicBool,
+    /// Leader events that wait for room in the queue, in order.
+    late: Mutex<VecDeque<Vec<u8>>>,
+}
+
+impl Events {
+    pub fn new(server: String) -> Events {
+        let queue = RecordQueue::with_aside(EVENTS_MAX, DATAGRAMS_MAX, DATAGRAMS_BYTES_MAX);
+        Events { server, queue, refused: AtomicBool::new(false), late: Mutex::default() }
+    }
+
+    /// The queue takes every answer, so a host that does not poll may not submit more.
+    pub fn check_room(&self) -> Result<(), Failure> {
+        let (records, bytes) = self.queue.size();
+        if records < EVENTS_MAX && bytes < EVENTS_BYTES_MAX {
+            return Ok(());
+        }
+        let message = format!(
+            "Too many events are waiting to be polled ({records}, {bytes} bytes). Poll them, \
+         then retry."
+        );
+        Err(Failure::new(Code::Overloaded, message))
+    }
+
+    /// Whether at least half of the queue is free.
+    pub fn is_half_free(&self) -> bool {
+        let (records, bytes) = self.queue.size();
+        records < EVENTS_MAX / 2 && bytes < EVENTS_BYTES_MAX / 2
+    }
+
+    /// Whether a watch event has been rejected since the last call.
+    pub fn take_refused(&self) -> bool {
+        self.refused.swap(false, Ordering::AcqRel)
+    }
+
+    /// Ends the queue with its CLOSED record.
+    pub fn close(&self) {
+        let mut last = Vec::new();
+        records::events_closed(&mut last);
+        self.queue.close(last);
+    }
+
+    /// Keeps leader events in order. They are dropped only if a host leaves too many unpolled.
+    fn offer_leader(&self, encoded: Vec<u8>) {
+        let mut late = self.late.lock();
+        if late.is_empty() && self.queue.offer(&encoded) {
+            return;
+        }
+        if late.len() >= LEADER_EVENTS_MAX {
+            tracing::warn!("{LEADER_EVENTS_MAX} leader events are waiting to be polled; dropping the oldest.");
+            late.pop_front();
+        }
+        late.push_back(encoded);
+    }
+
+    pub fn poll(&self, out: &mut [u8], wait: Duration) -> Polled {
+        let mut late = self.late.lock();
+        while let Some(first) = late.front()
+            && self.queue.offer(first)
+        {
+            late.pop_front();
+        }
+        drop(late);
+        self.queue.poll(out, wait)
+    }
+}
+
+impl Observer for Events {
+    fn completed(&self, outcomes: Vec<(u64, Outcome)>) {
+        let mut encoded = Vec::new();
+        for (ticket, outcome) in &outcomes {
+            records::completion(&mut encoded, *ticket, outcome);
+        }
+        self.queue.push(encoded);
+    }
+
+    fn leader(&self, event: &LeaderEvent) {
+        let mut encoded = Vec::new();
+        records::leader(&mut encoded, &status::leader_event(&self.server, event));
+        self.offer_leader(encoded);
+    }
+
+    fn datagram(&self, to: &str, datagram: &[u8]) -> bool {
+        let mut encoded = Vec::with_capacity(datagram.len() + to.len() + 16);
+        records::datagram(&mut encoded, to, datagram);
+        self.queue.offer_aside(encoded)
+    }
+
+    fn asked(&self, ticket: u64, from: &str, question: Bytes) -> Result<(), Failure> {
+        self.check_room()?;
+        let mut encoded = Vec::with_capacity(question.len() + from.len() + 32);
+        records::ask(&mut encoded, ticket, from, &question);
+        if self.queue.offer(encoded) {
+            return Ok(());
+        }
+        Err(Failure::new(Code::Unavailable, "This server's event queue is full. Try again later."))
+    }
+}
+
+/// The events of one watch, under the id that the host knows.
+struct Watch {
+    events: Arc<Events>,
+    id: u64,
+    progress: bool,
+}
+
+impl WatchSink for Watch {
+    fn event(&self, event: Vec<u8>) -> bool {
+        let mut encoded = Vec::with_capacity(event.len() + 16);
+        records::watch(&mut encoded, self.id, &event);
+        let taken = self.events.queue.offer(encoded);
+        if !taken {
+            self.events.refused.store(true, Ordering::Release);
+        }
+        taken
+    }
+
+    fn wants_progress(&self) -> bool {
+        self.progress
+    }
+}
+
+/// A host's watches. `W` identifies a watch in the node or client.
+pub struct HostWatches<W> {
+    events: Arc<Events>,
+    next: AtomicU64,
+    open: Mutex<HashMap<u64, W>>,
+}
+
+impl<W> HostWatches<W> {
+    pub fn new(events: Arc<Events>) -> HostWatches<W> {
+        HostWatches { events, next: AtomicU64::new(1), open: Mutex::default() }
+    }
+
+    /// Answers [`crate::session::Op::Watch`]. `start` takes the arguments of `Node::watch`.
+    pub fn add(
+        &self,
+        body: Bytes,
+        start: impl FnOnce(u64, bool, &[u8], Arc<dyn WatchSink>) -> Result<W, Failure>,
+    ) -> Result<Vec<u8>, Failure> {
+        if self.open.lock().len() >= WATCHES_MAX {
+            return Err(Failure::new(Code::Overloaded, format!("{WATCHES_MAX} watches are registered already.")));
+        }
+        let mut reader = Reader::new(body);
+        let (from, flags, key) = (reader.u64()?, reader.u8()?, reader.bytes()?);
+        reader.end()?;
+        let (exact, progress) = (flags & WATCH_EXACT != 0, flags & WATCH_PROGRESS != 0);
+        let id = self.next.fetch_add(1, Ordering::Relaxed);
+        let started = start(from, exact, &key, Arc::new(Watch { events: self.events.clone(), id, progress }))?;
+        self.open.lock().insert(id, started);
+        Ok(id.to_le_bytes().to_vec())
+    }
+
+    /// Answers [`crate::session::Op::Unwatch`].
+    pub fn remove(&self, body: Bytes, end: impl FnOnce(W)) -> Result<Vec<u8>, Failure> {
+        if let Some(started) = self.open.lock().remove(&Reader::new(body).u64()?) {
+            end(started);
+        }
+        Ok(Vec::new())
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use super::*;
+    use crate::node::state::observer::Role;
+
+    fn leader_event(term: u64) -> LeaderEvent {
+        let (old_leader, new_leader) = (None, Some("a".to_string()));
+        LeaderEvent {
+            old_leader,
+            new_leader,
+            old_role: Role::Follower,
+            new_role: Role::Leader,
+            term,
+            cause: "election",
+        }
+    }
+
+    #[test]
+    fn a_host_that_does_not_poll_is_refused_further_submissions_until_it_does() {
+        let events = Events::new("a".into());
+        let answers = (0..EVENTS_MAX as u64).map(|ticket| (ticket, Ok(Bytes::new())));
+        events.completed(answers.collect());
+        assert_eq!(events.check_room().unwrap_err().code, Code::Overloaded);
+        assert!(matches!(events.poll(&mut [0; 4096], Duration::ZERO), Polled::Bytes(1..)));
+        events.check_room().unwrap();
+        events.completed(vec![(1, Ok(Bytes::from(vec![0; EVENTS_BYTES_MAX])))]);
+        assert_eq!(events.check_room().unwrap_err().code, Code::Overloaded);
+    }
+
+    #[test]
+    fn leader_events_without_room_come_later_in_order_and_of_too_many_the_newest() {
+        let events = Events::new("a".into());
+        events.completed((0..EVENTS_MAX as u64).map(|ticket| (ticket, Ok(Bytes::new()))).collect());
+        (1..=LEADER_EVENTS_MAX as u64 + 3).for_each(|term| events.leader(&leader_event(term)));
+        assert_eq!(events.queue.len(), EVENTS_MAX);
+        let mut out = vec![0; 64 << 20];
+        assert!(matches!(events.poll(&mut out, Duration::ZERO), Polled::Bytes(1..)));
+        let Polled::Bytes(bytes) = events.poll(&mut out, Duration::ZERO) else { panic!("nothing came") };
+        let text = String::from_utf8_lossy(&out[..bytes]).into_owned();
+        let terms = text.split(":term ").skip(1).map(|rest| rest.split(' ').next().unwrap().parse().unwrap());
+        assert_eq!(terms.collect::<Vec<u64>>(), (4..=LEADER_EVENTS_MAX as u64 + 3).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn datagrams_that_no_host_polls_are_bounded_and_crowd_nothing_out() {
+        let events = Events::new("a".into());
+        let datagram = vec![0; 8 << 10];
+        let taken = (0..3 * DATAGRAMS_MAX).filter(|_| events.datagram("b", &datagram)).count();
+        assert!(taken > 0 && taken * datagram.len() <= DATAGRAMS_BYTES_MAX, "{taken}");
+        let tiny = (0..3 * DATAGRAMS_MAX).filter(|_| events.datagram("b", &[])).count();
+        assert!(taken + tiny <= DATAGRAMS_MAX, "{taken} {tiny}");
+        events.check_room().unwrap();
+        events.leader(&leader_event(1));
+        events.completed(vec![(1, Ok(Bytes::new()))]);
+        assert_eq!(events.queue.len(), 2);
+    }
+}

@@ -1,0 +1,72 @@
+//! A limit on memory that all connections share.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// The bytes that all connections use for one purpose.
+pub struct Budget {
+    used: AtomicUsize,
+    max: usize,
+}
+
+/// One connection's part of a [`Budget`], returned when it is dropped.
+pub struct Share {
+    budget: Arc<Budget>,
+    used: usize,
+    max: usize,
+}
+
+/// Every connection may use this much, however much the others have taken.
+const GUARANTEED_BYTES: usize = 4 << 10;
+
+impl Budget {
+    pub fn new(max: usize) -> Arc<Budget> {
+        Arc::new(Budget { used: AtomicUsize::new(0), max })
+    }
+
+    /// A share of up to `max` bytes.
+    pub fn share(self: &Arc<Budget>, max: usize) -> Share {
+        Share { budget: self.clone(), used: 0, max }
+    }
+}
+
+impl Share {
+    /// Takes `bytes` if both limits allow it.
+    pub fn try_take(&mut self, bytes: usize) -> bool {
+        let wanted = self.used + bytes;
+        let fits = wanted <= GUARANTEED_BYTES
+            || wanted <= self.max && self.budget.used.load(Ordering::Relaxed) + bytes <= self.budget.max;
+        if fits {
+            self.used = wanted;
+            self.budget.used.fetch_add(bytes, Ordering::Relaxed);
+        }
+        fits
+    }
+
+    pub fn release(&mut self, bytes: usize) {
+        self.used -= bytes;
+        self.budget.used.fetch_sub(bytes, Ordering::Relaxed);
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        self.release(self.used);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shares_are_limited_singly_and_together() {
+        let budget = Budget::new(30_000);
+        let [mut a, mut b, mut c] = [(); 3].map(|()| budget.share(20_000));
+        assert!(a.try_take(20_000) && !a.try_take(1));
+        assert!(b.try_take(10_000) && !b.try_take(1));
+        assert!(c.try_take(GUARANTEED_BYTES) && !c.try_take(1));
+        drop(a);
+        assert!(b.try_take(10_000));
+    }
+}

@@ -1,0 +1,151 @@
+//! Serves the connection of an authenticated client.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::mem;
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+
+use super::context::{Caller, Gateway};
+use super::handshake::Credentials;
+use super::lease::Lease;
+use super::outbox::Outbox;
+use super::reads::Reads;
+use super::watches::Watches;
+use super::writes;
+use crate::base::error::{Code, Failure};
+use crate::base::limits::{CLIENT_READS_MAX, CLIENT_RESPONSE_BYTES_MAX, CLIENT_WATCH_BYTES_MAX};
+use crate::base::planted::{self, Defect};
+use crate::protocol::{Description, HEARTBEAT, HEARTBEATS_PER_PING, Inbound, Outbound, Request, Response};
+
+/// The client is sent away after this many heartbeats without a leader. The lease covers only the root group.
+const LEADERLESS_HEARTBEATS_MAX: u32 = 3;
+
+struct Connection<'a> {
+    gateway: &'a Gateway,
+    caller: &'a Caller,
+    outbox: &'a Outbox,
+    reads: &'a Reads<'a>,
+    watches: Watches<'a>,
+    /// Writes and listings in progress.
+    work: FuturesUnordered<BoxFuture<'a, ()>>,
+    /// Partitions whose write has not been answered.
+    writing: BTreeSet<u16>,
+    /// Reads that have not been answered.
+    reading: usize,
+    heartbeat_due: bool,
+    leaderless: u32,
+    described: Description,
+}
+
+/// Runs until the connection has to end, and fails with the reason.
+pub async fn serve(
+    gateway: &Gateway,
+    lease: &Lease,
+    caller: &Caller,
+    mut credentials: Credentials,
+    inbound: &mut Inbound,
+    outbound: &mut Outbound,
+) -> Result<Infallible, Failure> {
+    let outbox = Arc::new(Outbox::new(gateway.responses.share(CLIENT_RESPONSE_BYTES_MAX)));
+    let reads = Reads::new(gateway, caller, outbox.clone());
+    let mut connection = Connection::new(gateway, caller, &outbox, &reads);
+    let (mut heartbeat, mut leadership) = (gateway.heartbeat.subscribe(), caller.target.leadership.subscribe());
+    loop {
+        let mut requests = Vec::new();
+        tokio::select! {
+            biased;
+            flushed = outbound.flush(), if outbound.unflushed() => flushed.map(|()| outbox.sent())?,
+            _ = heartbeat.changed() => connection.check_health(inbound)?,
+            _ = leadership.changed() => connection.heartbeat_due = true,
+            Some(()) = connection.work.next() => {}
+            request = inbound.next() => requests.push(request?),
+            () = outbox.wake.notified() => {}
+        }
+        // Takes what has already arrived, so that the reads share a barrier. This also keeps a stream of watch events
+        // from starving the requests.
+        inbound.drain(&mut requests)?;
+        credentials.confirm(lease, &caller.rights).await?;
+        requests.into_iter().try_for_each(|request| connection.handle(request))?;
+        while let Some(Some(())) = connection.work.next().now_or_never() {}
+        if !outbound.unflushed() {
+            connection.respond(outbound)?;
+        }
+        tokio::task::consume_budget().await;
+    }
+}
+
+impl<'a> Connection<'a> {
+    fn new(gateway: &'a Gateway, caller: &'a Caller, outbox: &'a Arc<Outbox>, reads: &'a Reads<'a>) -> Connection<'a> {
+        Connection {
+            gateway,
+            caller,
+            outbox,
+            reads,
+            watches: Watches::new(caller, outbox.clone(), gateway.watches.share(CLIENT_WATCH_BYTES_MAX)),
+            work: FuturesUnordered::new(),
+            writing: BTreeSet::new(),
+            reading: 0,
+            heartbeat_due: false,
+            leaderless: 0,
+            described: Description::default(),
+        }
+    }
+
+    fn check_health(&mut self, inbound: &Inbound) -> Result<(), Failure> {
+        let led = self.caller.target.leadership.borrow().leader.is_some();
+        self.leaderless = if led { 0 } else { self.leaderless + 1 };
+        self.heartbeat_due = true;
+        if self.leaderless > LEADERLESS_HEARTBEATS_MAX || self.caller.target.is_closing() {
+            return Err(Failure::new(Code::Unavailable, "The server has no leader."));
+        }
+        if inbound.heard_at().elapsed() > HEARTBEAT * HEARTBEATS_PER_PING * 3 {
+            return Err(Failure::new(Code::Unavailable, "The client stopped sending pings."));
+        }
+        Ok(())
+    }
+
+    fn handle(&mut self, request: Request) -> Result<(), Failure> {
+        match request {
+            Request::Ping => {}
+            Request::Write(partition, write) if !self.writing.contains(&partition) => {
+                self.caller.check_partition(partition)?;
+                self.writing.insert(partition);
+                self.work.push(writes::serve(self.gateway, self.caller, self.outbox, partition, write).boxed());
+            }
+            Request::Read(query) if self.reading < CLIENT_READS_MAX => {
+                self.reading += 1;
+                self.work.extend(self.reads.begin(query));
+            }
+            Request::Write(..) | Request::Read(_) => return Err(Failure::invalid("Too many requests are in flight.")),
+            Request::Watch(partition, subscriptions) => self.watches.add(partition, &subscriptions)?,
+            Request::Unwatch(partition, id) => self.watches.remove(partition, id),
+        }
+        Ok(())
+    }
+
+    fn respond(&mut self, outbound: &mut Outbound) -> Result<(), Failure> {
+        // Taken before the events and sent after them, so that a watch has a change before its writer is answered.
+        let responses = self.outbox.take_responses();
+        let due = self.heartbeat_due || !responses.is_empty() || self.outbox.has_events();
+        if due && (responses.is_empty() || !planted::is(Defect::ClientReplyBeforeEvents)) {
+            self.watches.send(outbound)?;
+        }
+        for response in responses {
+            match response {
+                Response::Written(partition, _) => drop(self.writing.remove(&partition)),
+                Response::Read(..) => self.reading -= 1,
+                Response::Heartbeat(_) | Response::Changes(..) => {}
+            }
+            outbound.push(&response)?;
+        }
+        if mem::take(&mut self.heartbeat_due) {
+            let before = mem::replace(&mut self.described, self.caller.describe());
+            outbound.push(&Response::Heartbeat((before != self.described).then(|| self.described.clone())))?;
+        }
+        Ok(())
+    }
+}

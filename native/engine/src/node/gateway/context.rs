@@ -1,0 +1,77 @@
+//! What the connections of a gateway share, and what is known about each client.
+
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Either, select};
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+
+use super::budget::Budget;
+use crate::access::Rights;
+use crate::base::error::Failure;
+use crate::config::ClientPort;
+use crate::node::core::Core;
+use crate::protocol::Description;
+use crate::runtime::watch;
+use crate::transport::warnings::Warnings;
+
+/// The state of one client port.
+pub struct Gateway {
+    pub core: Arc<Core>,
+    pub port: ClientPort,
+    /// The runtime of the core thread.
+    pub handle: Handle,
+    /// Changes when heartbeats are due. They are sent together, so that the keepalives they prompt share a log entry.
+    pub heartbeat: watch::Sender<()>,
+    pub responses: Arc<Budget>,
+    pub watches: Arc<Budget>,
+    pub warnings: Warnings,
+}
+
+impl Gateway {
+    /// Runs `work` on the core thread, which owns the connections to other members. Dropping the future cancels it.
+    pub async fn on_core<T: Send + 'static>(&self, work: BoxFuture<'static, Result<T, Failure>>) -> Result<T, Failure> {
+        let (mut reply, answer) = oneshot::channel();
+        let task = async move {
+            let result = match select(work, reply.closed().boxed()).await {
+                Either::Left((result, _)) => result,
+                Either::Right(_) => return,
+            };
+            drop(reply.send(result));
+        };
+        self.handle.spawn(task.boxed());
+        answer.await.map_err(|_| Failure::closed())?
+    }
+}
+
+/// An authenticated client.
+pub struct Caller {
+    pub id: u64,
+    /// The group that it uses.
+    pub target: Arc<Core>,
+    /// Its rights in that group.
+    pub rights: Arc<Rights>,
+}
+
+impl Caller {
+    /// Fails with `Invalid` unless the store has this partition.
+    pub fn check_partition(&self, partition: u16) -> Result<(), Failure> {
+        if partition == 0 || self.target.link(partition).is_some() {
+            return Ok(());
+        }
+        Err(Failure::invalid(format!("There is no partition {partition}.")))
+    }
+
+    /// The present state of its group.
+    pub fn describe(&self) -> Description {
+        let view = self.target.leadership.borrow().clone();
+        let version = self.target.applier.progress.borrow().level;
+        let membership = &self.target.applier.handed.lock().1;
+        let members = membership.nodes().map(|(id, member)| {
+            (member.name.clone(), member.address.clone(), membership.voter_ids().any(|voter| voter == *id))
+        });
+        let leader = view.leader_name().map(str::to_owned);
+        Description { leader, term: view.term, version, members: members.collect() }
+    }
+}

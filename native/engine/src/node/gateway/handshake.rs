@@ -1,0 +1,111 @@
+//! Decides whether to admit a client. `Unavailable` tells it to try again; `Denied` and `Refused` are final.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::context::{Caller, Gateway};
+use super::lease::{self, Lease};
+use crate::access::{Rights, Tokens, client_id};
+use crate::base::error::{Code, Failure};
+use crate::node::core::Core;
+use crate::partitions::GROUP_PREFIX;
+use crate::protocol::{Hello, REQUIRED_CLUSTER_VERSION, Welcome};
+
+/// A client's credentials, which are checked again whenever the tokens change.
+pub struct Credentials {
+    hello: Hello,
+    loopback: bool,
+    /// The tokens against which they were last checked.
+    tokens: Arc<Tokens>,
+}
+
+impl Credentials {
+    fn rights(&self) -> Result<Rights, Failure> {
+        let Hello { token, group, hosted, .. } = &self.hello;
+        self.tokens.authenticate(token.as_deref(), self.loopback)?.for_target(group.as_deref(), *hosted)
+    }
+
+    /// Fails unless the client still has exactly these `rights`.
+    pub async fn confirm(&mut self, lease: &Lease, rights: &Rights) -> Result<(), Failure> {
+        let tokens = lease.current().await?;
+        if !Arc::ptr_eq(&tokens, &self.tokens) {
+            self.tokens = tokens;
+            if self.rights()? != *rights {
+                return Err(unavailable("The token's rights have changed."));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Authenticates the client at `remote`. The barrier also ensures that this server has all that the client has seen.
+pub async fn admit(
+    gateway: &Gateway,
+    lease: &Lease,
+    hello: Hello,
+    remote: &str,
+) -> Result<(Caller, Credentials, Welcome), Failure> {
+    let tokens = lease.fresh().await?;
+    let loopback = remote.parse::<SocketAddr>().is_ok_and(|remote| remote.ip().to_canonical().is_loopback());
+    let credentials = Credentials { hello, loopback, tokens };
+    let (rights, hello) = (credentials.rights()?, &credentials.hello);
+    let target = target(gateway, hello).await?;
+    let cluster = check(&target, hello)?;
+    let caller = Caller { id: client_id(hello.token.as_deref(), &hello.nonce), target, rights: Arc::new(rights) };
+    let target = &caller.target;
+    let mut revisions = vec![target.applier.progress.borrow().index];
+    revisions.extend(target.all_links().map(|link| link.heard.load(Ordering::Acquire)));
+    let welcome = Welcome {
+        server: target.config.name.clone(),
+        cluster,
+        layout: target.config.partitions.clone(),
+        rights: Rights::clone(&caller.rights),
+        machine: target.config.machine_name.clone(),
+        registration_ttl_ms: target.config.client_ttl_ms,
+        revisions,
+        description: caller.describe(),
+    };
+    Ok((caller, credentials, welcome))
+}
+
+async fn target(gateway: &Gateway, hello: &Hello) -> Result<Arc<Core>, Failure> {
+    let Some(name) = &hello.group else { return Ok(gateway.core.clone()) };
+    let group = gateway.core.groups.get(name).filter(|_| !name.starts_with(GROUP_PREFIX));
+    let missing =
+        || unavailable(format!("The group {name:?} does not run on this server. Start it, or correct :group."));
+    let group = group.ok_or_else(missing)?;
+    lease::catch_up(gateway, &group).await?;
+    Ok(group)
+}
+
+/// Checks that `target` is what the client expects and is ready for it. Returns its cluster id.
+fn check(target: &Core, hello: &Hello) -> Result<[u8; 16], Failure> {
+    let cluster = target.identity.read().cluster;
+    let cluster = cluster.ok_or_else(|| target.not_ready())?;
+    if hello.cluster.is_some_and(|known| known != cluster) {
+        // Not `Refused`, which a client that was connected before takes for a passing misconfiguration.
+        return Err(Failure::new(
+            Code::Membership,
+            "The cluster id has changed, as it does after a restore or a recovery, so this client's locks, watches and \
+             caches are invalid. Close it and connect again.",
+        ));
+    }
+    if hello.hosted == target.reader.is_some() {
+        let message = match hello.hosted {
+            true => "This is a key-value store. Use kv/connect, or name a state machine with :group.",
+            false => "This is an application's state machine, not a key-value store. Use raft/connect.",
+        };
+        return Err(Failure::new(Code::Refused, message));
+    }
+    target.require(REQUIRED_CLUSTER_VERSION, "A client")?;
+    target.check_layout().map_err(|failure| unavailable(failure.message))?;
+    if target.links.is_some() && target.map().is_none() {
+        return Err(unavailable("The partitions have not been bootstrapped yet."));
+    }
+    Ok(cluster)
+}
+
+fn unavailable(message: impl Into<String>) -> Failure {
+    Failure::new(Code::Unavailable, message)
+}

@@ -1,0 +1,185 @@
+//! Binds the client port and accepts connections.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::budget::Budget;
+use super::context::Gateway;
+use super::lease::Lease;
+use super::{connection, handshake};
+use crate::base::error::{Code, Failure};
+use crate::base::limits::{
+    CLIENT_HANDSHAKES_MAX, CLIENT_REQUEST_BYTES_MAX, GATEWAY_RESPONSE_BYTES_MAX, GATEWAY_WATCH_BYTES_MAX,
+    HANDSHAKE_FRAME_BYTES_MAX,
+};
+use crate::config::ClientPort;
+use crate::node::core::Core;
+use crate::protocol::{self, HEARTBEAT, Hello};
+use crate::runtime::watch;
+use crate::runtime::worker::Worker;
+use crate::transport::server::cannot_listen;
+use crate::transport::tls::Tls;
+use crate::transport::warnings::Warnings;
+use crate::transport::wire::{Duplex, Listener, LoopbackTcp, Tcp, Wire};
+
+const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
+const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The pause after a failure to accept a connection, for example for lack of file descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// Starts the gateway's thread if the node has a client port. `handle` is the core's runtime. Fails with
+/// `AddressInUse`, `Invalid`, `Io`.
+pub fn start(core: &Arc<Core>, handle: &Handle) -> Result<(), Failure> {
+    let Some(port) = &core.config.clients else { return Ok(()) };
+    let runtime = Worker::runtime()?;
+    let serving = runtime.block_on(bind(core, port, handle))?;
+    let worker = Worker::start_in(runtime, &format!("quorate-gateway-{}", core.config.name), serving)?;
+    *core.clients.worker.lock() = Some(worker);
+    Ok(())
+}
+
+/// [`start`] for a node without threads.
+pub async fn start_inline(core: &Arc<Core>, handle: &Handle) -> Result<(), Failure> {
+    let Some(port) = &core.config.clients else { return Ok(()) };
+    let serving = bind(core, port, handle).await?;
+    *core.clients.worker.lock() = Some(Worker::Task(handle.spawn(serving)));
+    Ok(())
+}
+
+fn wire(core: &Core) -> Result<Arc<dyn Wire>, Failure> {
+    Ok(match (&core.surroundings, &core.config.tls) {
+        (Some(around), _) => around.wire.clone(),
+        // The Raft port reads the same files, and puts their problems in the status.
+        (None, Some(files)) => Arc::new(Tls::for_clients(files.clone(), Box::new(drop))?),
+        (None, None) if core.config.insecure => Arc::new(Tcp),
+        (None, None) => Arc::new(LoopbackTcp),
+    })
+}
+
+/// Binds the port, and returns the future that serves it until the node closes.
+async fn bind(core: &Arc<Core>, port: &ClientPort, handle: &Handle) -> Result<BoxFuture<'static, ()>, Failure> {
+    let gateway = Arc::new(Gateway {
+        core: core.clone(),
+        port: port.clone(),
+        handle: handle.clone(),
+        heartbeat: watch::channel(()).0,
+        responses: Budget::new(GATEWAY_RESPONSE_BYTES_MAX),
+        watches: Budget::new(GATEWAY_WATCH_BYTES_MAX),
+        warnings: Warnings::new(),
+    });
+    let lease = Arc::new(Lease::new(gateway.clone())?);
+    let listener = wire(core)?.listen(&port.listen).await.map_err(|error| cannot_listen(&port.listen, &error))?;
+    tracing::info!("Listening for clients on {}.", core.clients.address.get_or_init(|| listener.address()));
+    let mut stop = core.clients.stop.subscribe();
+    let serving = async move {
+        tokio::select! {
+            biased;
+            () = stop.wait_for(|stop| *stop).map(drop) => {}
+            () = lease.run() => {}
+            () = beat(&gateway) => {}
+            () = accept(listener, &gateway, &lease) => {}
+        }
+    };
+    Ok(serving.boxed())
+}
+
+async fn beat(gateway: &Gateway) {
+    loop {
+        sleep(HEARTBEAT).await;
+        gateway.heartbeat.send_modify(|()| ());
+    }
+}
+
+async fn accept(mut listener: Box<dyn Listener>, gateway: &Arc<Gateway>, lease: &Arc<Lease>) {
+    let mut connections = JoinSet::new();
+    // Dropping a sender evicts its connection, so silent ones cannot keep clients out.
+    let mut handshakes: VecDeque<oneshot::Sender<()>> = VecDeque::new();
+    loop {
+        tokio::select! {
+            biased;
+            Some(ended) = connections.join_next() => {
+                if let Err(error) = ended {
+                    tracing::error!("The task of a client's connection failed: {error}.");
+                }
+            }
+            accepted = listener.accept() => match accepted {
+                Ok(connection) => {
+                    if handshakes.len() >= CLIENT_HANDSHAKES_MAX {
+                        handshakes.retain(|handshake| !handshake.is_closed());
+                        handshakes.truncate(CLIENT_HANDSHAKES_MAX - 1);
+                    }
+                    let (evict, evicted) = oneshot::channel();
+                    handshakes.push_front(evict);
+                    connections.spawn(serve(connection, gateway.clone(), lease.clone(), evicted).boxed());
+                }
+                Err(error) => {
+                    gateway.warnings.warn(format_args!("Cannot accept clients: {error}."));
+                    sleep(ACCEPT_PAUSE).await;
+                }
+            },
+        }
+    }
+}
+
+async fn serve(connection: Duplex, gateway: Arc<Gateway>, lease: Arc<Lease>, evicted: oneshot::Receiver<()>) {
+    let remote = connection.remote.clone();
+    let (mut inbound, mut outbound) = protocol::open(connection, HANDSHAKE_FRAME_BYTES_MAX);
+    let served = async {
+        let slow = || Failure::new(Code::Unavailable, "The handshake took too long.");
+        let handshake = async {
+            let hello: Hello = timeout(HELLO_TIMEOUT, inbound.next()).await.map_err(|_| slow())??;
+            tracing::debug!("The client {:?} connects from {remote}.", hello.name);
+            handshake::admit(&gateway, &lease, hello, &remote).await
+        };
+        let (caller, credentials, welcome) = tokio::select! {
+            biased;
+            admitted = handshake => admitted?,
+            _ = evicted => return Err(slow()),
+        };
+        let _slot = Slot::take(&gateway)?;
+        inbound.allow(CLIENT_REQUEST_BYTES_MAX);
+        outbound.push(&welcome)?;
+        connection::serve(&gateway, &lease, &caller, credentials, &mut inbound, &mut outbound).await
+    };
+    let Err(reason) = served.await;
+    match reason.code {
+        Code::Unavailable => tracing::debug!("The client at {remote} is disconnected: {:?}", reason.message),
+        // Quoted, because the peer may have chosen the text.
+        _ => gateway.warnings.warn(format_args!("The client at {remote} was refused: {:.300}", quoted(&reason))),
+    }
+    // The client may be gone already.
+    drop(timeout(GOODBYE_TIMEOUT, outbound.goodbye(&reason)).await);
+}
+
+fn quoted(reason: &Failure) -> String {
+    format!("{:?}", reason.message)
+}
+
+/// Counts towards the limit on connections.
+struct Slot<'a>(&'a AtomicUsize);
+
+impl Slot<'_> {
+    fn take(gateway: &Gateway) -> Result<Slot<'_>, Failure> {
+        let (slot, max) = (Slot(&gateway.core.clients.connected), gateway.port.max);
+        if slot.0.fetch_add(1, Ordering::Relaxed) < max {
+            return Ok(slot);
+        }
+        let message = format!("The server has reached its limit of {max} clients. Close some, or add a server.");
+        Err(Failure::new(Code::Overloaded, message))
+    }
+}
+
+impl Drop for Slot<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}

@@ -1,0 +1,151 @@
+//! Checks a client's reads, and runs them as reads of this node.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use tokio::sync::{Semaphore, oneshot};
+use tokio::time::Instant;
+
+use super::context::{Caller, Gateway};
+use super::cursors::{self, Cursors};
+use super::outbox::Outbox;
+use crate::base::error::{Code, Failure};
+use crate::base::limits::{READS_MAX, TIMEOUT_MAX};
+use crate::base::machine::Outcome;
+use crate::kv::op::{Read, check_prefix};
+use crate::node::partitions::reading::{self, Question};
+use crate::node::state::pending::Reply;
+use crate::node::state::requests::Effect;
+use crate::protocol::{Query, Response};
+use crate::session::Consistency;
+
+/// Listings of one connection that run at a time. Their pages are filtered before they count towards its budget.
+const LISTINGS_MAX: usize = 16;
+
+/// The reads of one connection.
+pub struct Reads<'a> {
+    gateway: &'a Gateway,
+    caller: &'a Caller,
+    outbox: Arc<Outbox>,
+    cursors: Arc<Cursors>,
+    listings: Semaphore,
+}
+
+/// The terms of one query.
+#[derive(Clone, Copy)]
+struct Terms {
+    id: u64,
+    consistency: Consistency,
+    deadline: Instant,
+}
+
+impl<'a> Reads<'a> {
+    pub fn new(gateway: &'a Gateway, caller: &'a Caller, outbox: Arc<Outbox>) -> Reads<'a> {
+        let cursors = Arc::new(Cursors::new(Arc::downgrade(&caller.target), gateway.handle.clone()));
+        Reads { gateway, caller, outbox, cursors, listings: Semaphore::new(LISTINGS_MAX) }
+    }
+
+    /// Starts `query`, and returns what remains to be done. Exactly one response reaches the outbox.
+    pub fn begin(&self, query: Query) -> Option<BoxFuture<'_, ()>> {
+        let id = query.id;
+        // The other half is reserved for this node's own application.
+        if self.caller.target.requests.len() >= READS_MAX / 2 {
+            self.outbox.push(Response::Read(id, None));
+            return None;
+        }
+        self.try_begin(query).map_err(|failure| respond(&self.outbox, id, Err(failure))).ok()?
+    }
+
+    fn try_begin(&self, query: Query) -> Result<Option<BoxFuture<'_, ()>>, Failure> {
+        let (terms, outbox) = (self.terms(&query)?, self.outbox.clone());
+        let reply = move |outcome| respond(&outbox, terms.id, outcome);
+        if query.barrier {
+            check_prefix(&query.body)?;
+            return self.run(terms, Question::Revision(query.body), reply).map(|()| None);
+        }
+        if self.caller.target.reader.is_none() {
+            return Err(Failure::invalid("There is no key-value store to read from."));
+        }
+        let read = Read::decode(&query.body)?;
+        self.caller.rights.check_read(&read)?;
+        match read {
+            Read::Session { node, .. } if node != self.caller.id => {
+                return Err(Failure::new(Code::Denied, "A client can only inspect its own session."));
+            }
+            Read::Get { .. } | Read::Expiry { .. } | Read::Total { .. } | Read::Session { .. } => {
+                self.run(terms, Question::Read(query.body), reply)?;
+            }
+            Read::End { walk } => {
+                self.cursors.close(walk);
+                reply(Ok(Bytes::from_static(&[0; 8])));
+            }
+            listing => return Ok(Some(self.list(terms, listing).boxed())),
+        }
+        Ok(None)
+    }
+
+    fn terms(&self, query: &Query) -> Result<Terms, Failure> {
+        let consistency = match Consistency::try_from(query.consistency)? {
+            // The handshake's barrier covers only the root group; a partition's replica may be behind the client.
+            Consistency::Local if self.caller.target.links.is_some() => Consistency::Linearizable,
+            consistency => consistency,
+        };
+        let deadline = Instant::now() + Duration::from_millis(query.timeout_ms.into()).min(TIMEOUT_MAX);
+        Ok(Terms { id: query.id, consistency, deadline })
+    }
+
+    async fn list(&self, terms: Terms, read: Read) {
+        let _turn = self.listings.acquire().await;
+        let cursor = if let Read::Next { walk } = read { walk } else { terms.id };
+        let outcome = self.caller.rights.read(read, |read| self.fetch(terms, cursor, read)).await;
+        if !offer(&self.outbox, terms.id, outcome) {
+            // Otherwise the retry would skip this page.
+            self.cursors.close(cursor);
+            self.outbox.push(Response::Read(terms.id, None));
+        }
+    }
+
+    async fn fetch(&self, terms: Terms, cursor: u64, mut read: Read) -> Outcome {
+        if let Read::Next { walk } = &mut read {
+            *walk = self.cursors.take(cursor).ok_or_else(cursors::lost)?;
+        }
+        let (walks, cursors) = (matches!(read, Read::Walk { .. } | Read::Next { .. }), self.cursors.clone());
+        let (reply, answer) = oneshot::channel();
+        // In the callback, so that the cursor is closed even if the connection has ended by then.
+        self.run(terms, Question::Read(read.encode().into()), move |page: Outcome| {
+            drop(reply.send(if walks { page.and_then(|page| cursors.keep(cursor, page)) } else { page }));
+        })?;
+        answer.await.map_err(|_| Failure::closed())?
+    }
+
+    fn run(
+        &self,
+        terms: Terms,
+        question: Question,
+        reply: impl FnOnce(Outcome) + Send + 'static,
+    ) -> Result<(), Failure> {
+        let (target, left) = (&self.caller.target, terms.deadline - Instant::now());
+        let ticket = target.requests.open(left, Reply::Call(Box::new(reply)), Effect::None)?;
+        reading::begin(target, &self.gateway.handle, ticket, terms.consistency, question);
+        Ok(())
+    }
+}
+
+/// Queues `outcome`, unless there is no room or it only says that this server is closing.
+fn offer(outbox: &Outbox, id: u64, outcome: Outcome) -> bool {
+    let bytes = match &outcome {
+        Ok(answer) => answer.len(),
+        Err(failure) if failure.code == Code::Closed => return false,
+        Err(failure) => failure.message.len(),
+    };
+    outbox.offer(Response::Read(id, Some(outcome)), bytes)
+}
+
+fn respond(outbox: &Outbox, id: u64, outcome: Outcome) {
+    if !offer(outbox, id, outcome) {
+        outbox.push(Response::Read(id, None));
+    }
+}

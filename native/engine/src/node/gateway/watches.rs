@@ -1,0 +1,160 @@
+//! One client's watches, as watches of this node. An idle one costs nothing.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+
+use super::budget::Share;
+use super::context::Caller;
+use super::outbox::Outbox;
+use crate::access::Rights;
+use crate::base::error::{Code, Failure};
+use crate::kv::WatchSink;
+use crate::kv::op::{Event, check_prefix};
+use crate::protocol::{Changes, Outbound, Response, Subscription};
+
+struct Sink {
+    rights: Arc<Rights>,
+    outbox: Arc<Outbox>,
+    partition: u16,
+    id: u64,
+    progress: bool,
+}
+
+impl WatchSink for Sink {
+    /// Never refuses: the outbox reports a gap together with the position that skips it.
+    fn event(&self, event: Vec<u8>) -> bool {
+        let encoded = Bytes::from(event);
+        match Event::decode(encoded.clone()) {
+            Ok(Event::Put { key, .. } | Event::Delete { key, .. }) if !self.rights.may_read(&key) => {}
+            Ok(event) => self.outbox.event(self.partition, self.id, encoded, event.next_revision()),
+            Err(failure) => tracing::error!("The store produced a malformed event: {failure}"),
+        }
+        true
+    }
+
+    fn wants_progress(&self) -> bool {
+        self.progress
+    }
+
+    fn has_own_quota(&self) -> bool {
+        true
+    }
+}
+
+#[derive(Default)]
+struct Partition {
+    /// The node's id and the cost of each watch, by the client's id.
+    watches: BTreeMap<u64, (u64, usize)>,
+    covered: u64,
+    /// The `revision` and `upto` that were last sent.
+    reported: (u64, u64),
+}
+
+/// The watches of one connection. Dropping it ends them.
+pub struct Watches<'a> {
+    caller: &'a Caller,
+    outbox: Arc<Outbox>,
+    share: Share,
+    partitions: Vec<Partition>,
+}
+
+impl<'a> Watches<'a> {
+    pub fn new(caller: &'a Caller, outbox: Arc<Outbox>, share: Share) -> Watches<'a> {
+        let partitions = (0..=caller.target.all_links().count()).map(|_| Partition::default()).collect();
+        Watches { caller, outbox, share, partitions }
+    }
+
+    /// Starts watches. A failure ends the connection; clients check rights and their own limit beforehand.
+    pub fn add(&mut self, partition: u16, subscriptions: &[Subscription]) -> Result<(), Failure> {
+        self.caller.check_partition(partition)?;
+        subscriptions.iter().try_for_each(|one| self.admit(partition, one))?;
+        let (target, watches) = (&self.caller.target, &mut self.partitions[usize::from(partition)].watches);
+        let sink = |one: &Subscription| {
+            let (rights, outbox) = (self.caller.rights.clone(), self.outbox.clone());
+            Arc::new(Sink { rights, outbox, partition, id: one.id, progress: one.progress })
+        };
+        match (target.link(partition), &target.reader) {
+            // Under one lock, so that a transaction reaches all of them at once.
+            (Some(link), _) => link.watches.send_modify(|remote| {
+                let heard = link.heard.load(Ordering::Acquire);
+                for one in subscriptions {
+                    let id = remote.watch(one.from, one.from <= heard, one.exact, &one.key, sink(one));
+                    watches.insert(one.id, (id, one.cost()));
+                }
+            }),
+            (None, Some(reader)) => {
+                for one in subscriptions {
+                    watches.insert(one.id, (reader.watch(one.from, one.exact, &one.key, sink(one))?, one.cost()));
+                }
+            }
+            (None, None) => return Err(Failure::invalid("There is no key-value store to watch.")),
+        }
+        Ok(())
+    }
+
+    fn admit(&mut self, partition: u16, one: &Subscription) -> Result<(), Failure> {
+        let covered = &mut self.partitions[usize::from(partition)].covered;
+        if one.id <= *covered || one.from == 0 {
+            return Err(Failure::invalid("A watch needs a new id and a revision."));
+        }
+        *covered = one.id;
+        check_prefix(&one.key)?;
+        self.caller.rights.check_watch(one.exact, &one.key)?;
+        if !self.share.try_take(one.cost()) {
+            let message = "The server's clients have too many watches. Close some, or add a server.";
+            return Err(Failure::new(Code::Overloaded, message));
+        }
+        Ok(())
+    }
+
+    /// Ends a watch, if it exists.
+    pub fn remove(&mut self, partition: u16, id: u64) {
+        let removed = self.partitions.get_mut(usize::from(partition)).and_then(|one| one.watches.remove(&id));
+        if let Some((id, cost)) = removed {
+            self.share.release(cost);
+            self.end(partition, id);
+        }
+    }
+
+    fn end(&self, partition: u16, id: u64) {
+        match (self.caller.target.link(partition), &self.caller.target.reader) {
+            (Some(link), _) => link.watches.send_modify(|remote| remote.unwatch(id)),
+            (None, Some(reader)) => drop(reader.unwatch(id)),
+            (None, None) => {}
+        }
+    }
+
+    /// Sends the queued events, and the position of each partition that has advanced.
+    pub fn send(&mut self, outbound: &mut Outbound) -> Result<(), Failure> {
+        let target = &self.caller.target;
+        for (number, partition) in (0..).zip(&mut self.partitions) {
+            let covered = partition.covered;
+            let take = |revision, upto| Changes { revision, covered, upto, events: self.outbox.take_events(number) };
+            let changes = match (target.link(number), &target.reader) {
+                (Some(link), _) => {
+                    let (remote, heard) = (link.watches.borrow(), link.heard.load(Ordering::Acquire));
+                    let delivered = partition.watches.values().filter_map(|(id, _)| remote.delivered(*id));
+                    take(heard, delivered.fold(heard, u64::min))
+                }
+                (None, Some(reader)) => reader.between_transactions(|revision| take(revision, revision)),
+                (None, None) => take(target.applier.progress.borrow().index, 0),
+            };
+            if !changes.events.is_empty() || partition.reported != (changes.revision, changes.upto) {
+                partition.reported = (changes.revision, changes.upto);
+                outbound.push(&Response::Changes(number, changes))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Watches<'_> {
+    fn drop(&mut self) {
+        for (number, partition) in (0..).zip(&self.partitions) {
+            partition.watches.values().for_each(|(id, _)| self.end(number, *id));
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! Checks a client's commands, and relays them to the group that owns their keys.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use tokio::time::timeout;
+
+use super::context::{Caller, Gateway};
+use super::outbox::Outbox;
+use crate::base::error::{Code, Failure};
+use crate::base::limits::{BATCH_COMMANDS_MAX, CLIENT_SESSION_MS_MAX};
+use crate::kv::op::{Txn, Upkeep};
+use crate::node::core::Core;
+use crate::node::partitions::{calls, watching};
+use crate::node::state::messages::decode;
+use crate::node::state::pending::check_size;
+use crate::node::tasks::client_commands;
+use crate::node::tasks::partition_service::Request;
+use crate::protocol::{Commands, Executed, Response, Write, Written};
+
+/// Performs `write` within a bounded time, and queues the response.
+pub async fn serve(gateway: &Gateway, caller: &Caller, outbox: &Outbox, partition: u16, write: Write) {
+    let result = match write {
+        Write::Execute(commands) => execute(gateway, caller, partition, commands).await,
+        control => gateway.on_core(relay(caller.target.clone(), caller.id, partition, control).boxed()).await,
+    };
+    let size = |(_, _, outcome): &Executed| outcome.as_ref().map_or_else(|failure| failure.message.len(), Bytes::len);
+    let bytes = if let Ok(Written::Executed(all)) = &result { all.iter().map(size).sum() } else { 0 };
+    if !outbox.offer(Response::Written(partition, result), bytes) {
+        // The results stay cached for the retry.
+        let failure = Failure::new(Code::Unavailable, "Too many responses are waiting to be sent.");
+        outbox.push(Response::Written(partition, Err(failure)));
+    }
+}
+
+async fn execute(gateway: &Gateway, caller: &Caller, partition: u16, mut batch: Commands) -> Result<Written, Failure> {
+    if batch.bodies.len() > BATCH_COMMANDS_MAX
+        || !batch.bodies.is_sorted_by(|(one, _), (next, _)| one < next)
+        // The log's encoding needs the successor of each sequence number.
+        || batch.bodies.last().is_some_and(|(sequence, _)| *sequence == u64::MAX)
+    {
+        return Err(Failure::invalid("The batch has too many commands, or invalid sequence numbers."));
+    }
+    let mut refused: Vec<Executed> = Vec::new();
+    batch.bodies.retain(|(sequence, body)| {
+        check(caller, partition, body).map_err(|failure| refused.push((*sequence, 0, Err(failure)))).is_ok()
+    });
+    if batch.bodies.is_empty() {
+        return Ok(Written::Executed(refused));
+    }
+    let relaying = relay(caller.target.clone(), caller.id, partition, Write::Execute(batch));
+    let mut written = if partition == 0 { relaying.await } else { gateway.on_core(relaying.boxed()).await }?;
+    if let Written::Executed(executed) = &mut written {
+        executed.append(&mut refused);
+    }
+    Ok(written)
+}
+
+fn check(caller: &Caller, partition: u16, body: &Bytes) -> Result<(), Failure> {
+    check_size(body)?;
+    if caller.target.reader.is_none() {
+        return Ok(());
+    }
+    match Upkeep::decode(body) {
+        Some(Upkeep::End | Upkeep::Renew { last_ms: ..=CLIENT_SESSION_MS_MAX }) => return Ok(()),
+        Some(Upkeep::Renew { .. }) => {
+            return Err(Failure::invalid(format!("A client's session lasts at most {CLIENT_SESSION_MS_MAX} ms.")));
+        }
+        Some(Upkeep::Tick { .. }) => return Err(Failure::new(Code::Denied, "Only the leader advances the clock.")),
+        None => {}
+    }
+    let txn = Txn::decode(body.clone())?;
+    caller.rights.check_command(&txn)?;
+    caller.target.require(txn.level(), "This operation")?;
+    match &caller.target.links {
+        Some(links) if links.routes.of_txn(&txn)? != partition => {
+            Err(Failure::invalid(format!("The command does not belong to partition {partition}.")))
+        }
+        _ => Ok(()),
+    }
+}
+
+async fn relay(core: Arc<Core>, client: u64, partition: u16, write: Write) -> Result<Written, Failure> {
+    let Some(link) = core.link(partition) else { return client_commands::write(&core, client, write).await };
+    let within = core.call_timeout();
+    let leader = timeout(within, calls::leader(link)).await.map_err(|_| calls::no_leader(link))?;
+    let request = Request::Client(partition, client, write);
+    let written = decode(&calls::call_leader(&core, link, &leader, request, within).await?)?;
+    if let Written::Executed(executed) = &written {
+        let revision = executed.iter().map(|(_, index, _)| *index).max().unwrap_or(0);
+        timeout(within, watching::show(link, revision)).await.map_err(|_| calls::no_leader(link))?;
+    }
+    Ok(written)
+}

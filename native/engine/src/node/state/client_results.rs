@@ -1,0 +1,286 @@
+//! Caches the results of clients' commands on every replica, so that any gateway can answer a retry.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::base::command::CommandId;
+use crate::base::error::{Code, Failure};
+use crate::base::limits::{BATCH_COMMANDS_MAX, CLIENT_RESULT_BYTES_MAX, KEPT_OUTCOME_BYTES_MAX};
+use crate::base::machine::Outcome;
+use crate::base::registrations::{Counters, Registration, Registrations};
+use crate::protocol::Executed;
+
+/// A client's command that is about to be applied.
+pub struct Admitted {
+    pub id: CommandId,
+    pub low_water: u64,
+    pub index: u64,
+}
+
+/// What a replica knows about a batch of commands.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Lookup {
+    /// The registration has expired; they may or may not have taken effect before that.
+    Expired,
+    /// The last one has not been applied here.
+    Unapplied,
+    /// The outcomes so far. A hosted state machine may still be working on the others.
+    Applied(Vec<Executed>),
+}
+
+struct Slot {
+    sequence: u64,
+    index: u64,
+    /// `None` until the state machine has answered.
+    outcome: Option<Outcome>,
+}
+
+struct Client {
+    registration: Registration,
+    /// In ascending order of sequence numbers.
+    slots: VecDeque<Slot>,
+    bytes: usize,
+}
+
+#[derive(Default)]
+struct Table {
+    /// A reopened state machine replays entries below this log index.
+    next_log_index: u64,
+    counters: Counters,
+    clients: BTreeMap<u64, Client>,
+    bytes: usize,
+}
+
+/// A copy of the registrations, with each client's unacknowledged results.
+#[derive(Default)]
+pub struct ClientResults {
+    table: Mutex<Table>,
+    /// Wakes all waiters when a lookup may have a new answer.
+    pub changed: Notify,
+}
+
+impl ClientResults {
+    /// Starts over from a snapshot or from stored state, which have no results.
+    pub fn reset(&self, next_log_index: u64, registrations: &Registrations) {
+        let mut table = self.table.lock();
+        if next_log_index >= table.next_log_index {
+            let clients = registrations.all.iter().map(|(id, one)| (*id, Client::new(*one))).collect();
+            *table = Table { next_log_index, counters: registrations.counters, clients, bytes: 0 };
+        }
+        drop(table);
+        self.changed.notify_waiters();
+    }
+
+    /// Copies the changed `registrations`, and reserves slots for the results of `admitted`.
+    pub fn update(&self, next_log_index: u64, registrations: &Registrations, admitted: &[Admitted]) {
+        if registrations.changed.is_empty() && !registrations.counters_changed {
+            return;
+        }
+        let mut table = self.table.lock();
+        if next_log_index <= table.next_log_index {
+            return;
+        }
+        (table.next_log_index, table.counters) = (next_log_index, registrations.counters);
+        let mut removed = false;
+        for id in &registrations.changed {
+            removed |= table.replace(*id, registrations.all.get(id));
+        }
+        admitted.iter().for_each(|command| table.change(&command.id, |client| client.reserve(command)));
+        drop(table);
+        if removed {
+            self.changed.notify_waiters();
+        }
+    }
+
+    /// Stores the state machine's `outcomes`. Those that nobody waits for are dropped.
+    pub fn fill(&self, outcomes: Vec<(CommandId, Outcome)>) {
+        if outcomes.is_empty() {
+            return;
+        }
+        let mut table = self.table.lock();
+        outcomes.into_iter().for_each(|(id, outcome)| table.change(&id, |client| client.fill(id.sequence, outcome)));
+        table.evict();
+        drop(table);
+        self.changed.notify_waiters();
+    }
+
+    /// Looks up the commands with these ascending `sequences`.
+    pub fn lookup(&self, client: u64, incarnation: u64, sequences: &[u64]) -> Lookup {
+        let table = self.table.lock();
+        match table.clients.get(&client).filter(|client| client.registration.incarnation() == incarnation) {
+            Some(client) if sequences.last() <= Some(&client.registration.last) => {
+                Lookup::Applied(sequences.iter().map_while(|sequence| client.executed(*sequence)).collect())
+            }
+            None if table.counters.has_issued(incarnation) => Lookup::Expired,
+            _ => Lookup::Unapplied,
+        }
+    }
+
+    /// The incarnation with which `client` is registered.
+    pub fn incarnation(&self, client: u64) -> Option<u64> {
+        self.table.lock().clients.get(&client).map(|client| client.registration.incarnation())
+    }
+
+    /// The number of registrations.
+    pub fn registered(&self) -> usize {
+        self.table.lock().clients.len()
+    }
+
+    /// The current epoch of the registrations.
+    pub fn epoch(&self) -> u64 {
+        self.table.lock().counters.epoch
+    }
+}
+
+impl Table {
+    /// Adopts a new or removed registration. Returns whether an earlier one has ended.
+    fn replace(&mut self, id: u64, new: Option<&Registration>) -> bool {
+        let old = self.clients.get(&id).map(|client| client.registration.incarnation());
+        if old == new.map(Registration::incarnation) {
+            return false;
+        }
+        self.bytes -= self.clients.remove(&id).map_or(0, |client| client.bytes);
+        if let Some(mut registration) = new.copied() {
+            // Its commands of the same round have yet to be reserved.
+            registration.last = 0;
+            self.clients.insert(id, Client::new(registration));
+        }
+        old.is_some()
+    }
+
+    fn change(&mut self, id: &CommandId, change: impl FnOnce(&mut Client)) {
+        if let Some(client) = self.clients.get_mut(&id.node)
+            && client.registration.incarnation() == id.incarnation
+        {
+            self.bytes -= client.bytes;
+            change(client);
+            self.bytes += client.bytes;
+        }
+    }
+
+    /// Drops the oldest results when over budget. An idle client has them already, but has not acknowledged them.
+    fn evict(&mut self) {
+        if self.bytes <= CLIENT_RESULT_BYTES_MAX {
+            return;
+        }
+        let mut clients: Vec<&mut Client> = self.clients.values_mut().collect();
+        clients.sort_by_key(|client| client.slots.back().map(|slot| slot.index));
+        for client in clients {
+            if self.bytes <= CLIENT_RESULT_BYTES_MAX / 4 * 3 {
+                break;
+            }
+            self.bytes -= client.bytes;
+            *client = Client::new(client.registration);
+        }
+    }
+}
+
+impl Client {
+    fn new(registration: Registration) -> Client {
+        Client { registration, slots: VecDeque::new(), bytes: 0 }
+    }
+
+    fn reserve(&mut self, command: &Admitted) {
+        if command.id.sequence <= self.registration.last {
+            return;
+        }
+        self.registration.last = command.id.sequence;
+        while let Some(first) = self.slots.front()
+            && (first.sequence < command.low_water || self.slots.len() >= BATCH_COMMANDS_MAX)
+        {
+            self.bytes -= size_of::<Slot>() + first.outcome.as_ref().map_or(0, size);
+            self.slots.pop_front();
+        }
+        if self.slots.is_empty() {
+            self.slots.shrink_to(64);
+        }
+        self.slots.push_back(Slot { sequence: command.id.sequence, index: command.index, outcome: None });
+        self.bytes += size_of::<Slot>();
+    }
+
+    fn position(&self, sequence: u64) -> Option<usize> {
+        self.slots.binary_search_by_key(&sequence, |slot| slot.sequence).ok()
+    }
+
+    fn fill(&mut self, sequence: u64, mut outcome: Outcome) {
+        let Some(at) = self.position(sequence).filter(|at| self.slots[*at].outcome.is_none()) else { return };
+        if self.bytes + size(&outcome) > KEPT_OUTCOME_BYTES_MAX {
+            let message = format!(
+                "The command was applied, but the results of this client's batch exceed {KEPT_OUTCOME_BYTES_MAX} \
+                 bytes. Keep fewer commands with large results in flight."
+            );
+            outcome = Err(Failure::new(Code::Timeout, message));
+        }
+        self.bytes += size(&outcome);
+        self.slots[at].outcome = Some(outcome);
+    }
+
+    fn executed(&self, sequence: u64) -> Option<Executed> {
+        let Some(slot) = self.position(sequence).map(|at| &self.slots[at]) else {
+            let message = "The cluster processed the command once, but this server no longer has its result, for \
+                           example after a restart. Read the data to see its effect.";
+            return Some((sequence, 0, Err(Failure::new(Code::Timeout, message))));
+        };
+        Some((sequence, slot.index, slot.outcome.clone()?))
+    }
+}
+
+fn size(outcome: &Outcome) -> usize {
+    outcome.as_ref().map_or_else(|failure| failure.message.len(), |result| result.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::base::command::Command;
+    use crate::base::registrations::Control;
+
+    /// Registers `node` and admits its first command, at a log index equal to its id.
+    fn first_command(results: &ClientResults, registrations: &mut Registrations, node: u64) -> CommandId {
+        registrations.changed.clear();
+        registrations.admit(&Control::Register.command(node));
+        let id = CommandId { node, incarnation: registrations.all[&node].incarnation(), sequence: 1 };
+        registrations.admit(&Command { id, low_water: 1, body: Bytes::new() });
+        results.update(node, registrations, &[Admitted { id, low_water: 1, index: node }]);
+        id
+    }
+
+    fn has_result(results: &ClientResults, id: CommandId) -> bool {
+        let Lookup::Applied(all) = results.lookup(id.node, id.incarnation, &[1]) else { panic!("not applied") };
+        all[0].2.is_ok()
+    }
+
+    #[test]
+    fn a_result_is_awaited_then_known_and_unknown_after_a_snapshot() {
+        let (results, registrations) = (ClientResults::default(), &mut Registrations::default());
+        let id = first_command(&results, registrations, 5);
+        assert_eq!(results.lookup(5, id.incarnation, &[1]), Lookup::Applied(Vec::new()));
+        assert_eq!(results.lookup(5, id.incarnation, &[1, 2]), Lookup::Unapplied);
+        assert_eq!(results.lookup(5, id.incarnation + 1, &[1]), Lookup::Unapplied, "this replica may lag");
+        results.fill(vec![(id, Ok("result".into()))]);
+        results.reset(4, &Registrations::default());
+        assert!(has_result(&results, id), "a replay changes nothing");
+        results.reset(6, registrations);
+        assert!(!has_result(&results, id));
+        registrations.admit(&Control::Unregister(id.incarnation).command(5));
+        results.update(7, registrations, &[]);
+        assert_eq!(results.lookup(5, id.incarnation, &[1]), Lookup::Expired);
+    }
+
+    #[test]
+    fn all_clients_share_one_budget_and_the_oldest_results_go_first() {
+        let (results, registrations) = (ClientResults::default(), &mut Registrations::default());
+        let large = Bytes::from(vec![0; 8 << 20]);
+        let mut ids = Vec::new();
+        for client in 1..=100 {
+            ids.push(first_command(&results, registrations, client));
+            results.fill(vec![(ids[ids.len() - 1], Ok(large.clone()))]);
+            assert!(results.table.lock().bytes <= CLIENT_RESULT_BYTES_MAX);
+        }
+        assert!(!has_result(&results, ids[0]) && has_result(&results, ids[99]));
+    }
+}

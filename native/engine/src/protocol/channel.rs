@@ -1,0 +1,132 @@
+//! Sends and receives messages as frames.
+//!
+//! The layout is that of `transport::frame`, with the protocol version in place of the group. The frame kinds differ
+//! from those of the Raft port, so each side can tell when it has reached the wrong one.
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::time::Instant;
+
+use super::VERSION;
+use crate::base::error::{Code, Failure};
+use crate::base::limits::FRAME_BYTES_MAX;
+use crate::transport::frame::{FrameReader, FrameSink, kind};
+use crate::transport::wire::Duplex;
+
+const MESSAGE: u8 = 64;
+/// The reason why the sender closes the connection. The same in all versions.
+const GOODBYE: u8 = 65;
+
+/// The receiving half of a connection.
+pub struct Inbound(FrameReader);
+
+/// The sending half of a connection.
+pub struct Outbound(FrameSink);
+
+/// Splits `connection`. Incoming messages may have up to `max` bytes.
+pub fn open(connection: Duplex, max: usize) -> (Inbound, Outbound) {
+    let Duplex { reader, writer, remote } = connection;
+    let sink = FrameSink::new(writer, VERSION, FRAME_BYTES_MAX, remote.clone());
+    (Inbound(FrameReader::new(reader, max, remote)), Outbound(sink))
+}
+
+impl Inbound {
+    /// Changes the size limit.
+    pub fn allow(&mut self, max: usize) {
+        self.0.admit(VERSION, max);
+    }
+
+    /// When bytes last arrived.
+    pub fn heard_at(&self) -> Instant {
+        self.0.heard_at()
+    }
+
+    /// The next message; cancellation loses none. Fails with the peer's reason for closing, with `Refused` if the peer
+    /// speaks another protocol, and with `Unavailable` if the connection breaks.
+    pub async fn next<T: DeserializeOwned>(&mut self) -> Result<T, Failure> {
+        let received = self.0.next_of_any_group().await.map_err(|failure| self.explain(failure))?;
+        let Some((version, frame)) = received else {
+            return Err(Failure::new(Code::Unavailable, "The connection was closed."));
+        };
+        let message = match frame.kind {
+            MESSAGE if version == VERSION => return decode(&frame.body),
+            GOODBYE => return Err(decode(&frame.body)?),
+            MESSAGE => format!("Client protocol version {version} is not supported, only {VERSION}. Upgrade Quorate."),
+            kind::REFUSED => wrong_port("a Raft port"),
+            kind::HELLO => "A member dialled the client port. List the Raft ports in its :servers.".into(),
+            _ => wrong_port("not a Quorate client port"),
+        };
+        Err(Failure::new(Code::Refused, message))
+    }
+
+    /// Adds the messages that have already arrived, without waiting. Fails as [`Inbound::next`].
+    pub fn drain<T: DeserializeOwned>(&mut self, messages: &mut Vec<T>) -> Result<(), Failure> {
+        while (messages.is_empty() || self.has_message())
+            && let Some(message) = self.next().now_or_never()
+        {
+            messages.push(message?);
+        }
+        Ok(())
+    }
+
+    fn has_message(&self) -> bool {
+        let frame = self.0.buffered().split_first_chunk();
+        frame.is_some_and(|(length, rest)| u32::from_le_bytes(*length) as usize <= rest.len())
+    }
+
+    fn explain(&self, failure: Failure) -> Failure {
+        let message = match self.0.buffered() {
+            _ if failure.code != Code::Refused => return failure,
+            [] => return failure,
+            [b'H', b'T', b'T', b'P', ..] => wrong_port("an HTTP port"),
+            [20..=23, 3, ..] => {
+                "Only one side uses TLS. Give clients :tls {:ca ..} if and only if the servers have :tls.".into()
+            }
+            _ => format!("{failure} {}", wrong_port("probably not a Quorate client port")),
+        };
+        Failure::new(Code::Refused, message)
+    }
+}
+
+impl Outbound {
+    /// Queues `message`. Fails with `TooLarge`.
+    pub fn push<T: Serialize>(&mut self, message: &T) -> Result<(), Failure> {
+        self.0.push(MESSAGE, &[encode(message)?])
+    }
+
+    /// Whether [`Outbound::flush`] has something to do.
+    pub fn unflushed(&self) -> bool {
+        self.0.unflushed()
+    }
+
+    /// Writes what is queued; cancellation loses nothing. Fails with `Unavailable` if the connection breaks or stalls.
+    pub async fn flush(&mut self) -> Result<(), Failure> {
+        self.0.flush().await
+    }
+
+    /// Tells the peer why the connection ends. Fails as [`Outbound::flush`].
+    pub async fn goodbye(&mut self, reason: &Failure) -> Result<(), Failure> {
+        self.0.push(GOODBYE, &[encode(reason)?])?;
+        self.flush().await
+    }
+}
+
+fn wrong_port(what: &str) -> String {
+    format!("This is {what}. Connect to the server's CLIENT_PORT, or the address in its :clients {{:listen ..}}.")
+}
+
+fn encode<T: Serialize>(message: &T) -> Result<Bytes, Failure> {
+    let encoded = postcard::to_extend(message, Vec::with_capacity(256));
+    encoded.map(Bytes::from).map_err(|error| Failure::internal(format!("A message cannot be encoded: {error}.")))
+}
+
+fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
+    let reason = match postcard::take_from_bytes(body) {
+        Ok((message, [])) => return Ok(message),
+        Ok(_) => "trailing bytes".to_owned(),
+        Err(error) => error.to_string(),
+    };
+    Err(Failure::new(Code::Refused, format!("A message of the client protocol is malformed: {reason}.")))
+}

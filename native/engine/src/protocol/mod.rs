@@ -1,0 +1,192 @@
+//! The protocol between a client and its gateway, the server that it is connected to.
+//!
+//! The client sends a [`Hello`] and gets a [`Welcome`]. Then [`Request`]s and [`Response`]s flow in order on the one
+//! connection. Messages are encoded with postcard: any change to their types needs a new [`VERSION`].
+
+mod channel;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::access::Rights;
+use crate::base::error::Failure;
+use crate::base::machine::Outcome;
+use crate::partitions::Layout;
+
+pub use channel::{Inbound, Outbound, open};
+
+/// The version of this protocol.
+pub const VERSION: u16 = 1;
+/// The cluster version from which members understand registrations.
+pub const REQUIRED_CLUSTER_VERSION: u16 = 2;
+/// The interval between a gateway's heartbeats.
+pub const HEARTBEAT: Duration = Duration::from_secs(1);
+/// A client sends a ping after this many heartbeats.
+pub const HEARTBEATS_PER_PING: u32 = 10;
+
+/// The client's first message. Not `Debug`, because it holds secrets.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Hello {
+    /// The client's name, for the log.
+    pub name: String,
+    /// The access token.
+    pub token: Option<String>,
+    /// The secret from which the client's id is derived.
+    pub nonce: [u8; 16],
+    /// The named group to use, if not the root group.
+    pub group: Option<String>,
+    /// Whether the client expects an application's state machine instead of the key-value store.
+    pub hosted: bool,
+    /// The cluster that the client was connected to before.
+    pub cluster: Option<[u8; 16]>,
+}
+
+/// The gateway's first message.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Welcome {
+    /// The gateway's name.
+    pub server: String,
+    /// The cluster's id.
+    pub cluster: [u8; 16],
+    /// The partitions, if there are any.
+    pub layout: Option<Layout>,
+    /// What the token permits, so that the client can refuse a watch immediately.
+    pub rights: Rights,
+    /// The name of the state machine, if it has one.
+    pub machine: Option<String>,
+    /// How long an idle registration lasts.
+    pub registration_ttl_ms: u64,
+    /// The newest known revision of the root group and of each partition.
+    pub revisions: Vec<u64>,
+    /// The state of the cluster.
+    pub description: Description,
+}
+
+/// The cluster as the gateway sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Description {
+    /// The leader's name.
+    pub leader: Option<String>,
+    /// The Raft term.
+    pub term: u64,
+    /// The cluster version.
+    pub version: u16,
+    /// Each member's name and address, and whether it votes.
+    pub members: Vec<(String, String, bool)>,
+}
+
+/// A message to the gateway. Partition 0 is the root group, or the named group of the [`Hello`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Request {
+    /// Keeps the connection open.
+    Ping,
+    /// A write to a partition. The next one must wait for the [`Response::Written`].
+    Write(u16, Write),
+    /// A read or a barrier.
+    Read(Query),
+    /// Starts watches on a partition, all at once. Their ids must ascend within a connection.
+    Watch(u16, Vec<Subscription>),
+    /// Ends a watch on a partition.
+    Unwatch(u16, u64),
+}
+
+/// A request that goes through a partition's log. All are idempotent.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Write {
+    /// Registers the client, or refreshes its registration.
+    Register,
+    /// Ends the registration with this incarnation.
+    Unregister(u64),
+    /// Applies commands.
+    Execute(Commands),
+}
+
+/// A batch of commands, beginning with the oldest that the client still waits for.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Commands {
+    /// From [`Written::Registered`].
+    pub incarnation: u64,
+    /// The commands with their ascending sequence numbers.
+    pub bodies: Vec<(u64, Bytes)>,
+}
+
+/// A command's sequence number, its index (0 if it has none or that is unknown), and its outcome.
+pub type Executed = (u64, u64, Outcome);
+
+/// The result of a [`Write`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Written {
+    /// The client is registered with this incarnation.
+    Registered(u64),
+    /// The registration has ended.
+    Expired,
+    /// The outcomes that are known so far. The client resends the other commands.
+    Executed(Vec<Executed>),
+}
+
+/// A read or a barrier.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Query {
+    /// Unique within the client's lifetime. It also becomes the id of a cursor that the read opens.
+    pub id: u64,
+    /// See [`crate::session::Consistency`].
+    pub consistency: u8,
+    /// How long the caller still waits.
+    pub timeout_ms: u32,
+    /// Whether `body` is the key of a [`crate::session::Kind::Barrier`] instead of a read operation.
+    pub barrier: bool,
+    /// The operation or the key.
+    pub body: Bytes,
+}
+
+/// A watch on one partition.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Subscription {
+    /// The client's id for the watch.
+    pub id: u64,
+    /// The first revision to deliver.
+    pub from: u64,
+    /// Whether `key` is one key instead of a prefix.
+    pub exact: bool,
+    /// Whether the watch wants progress events.
+    pub progress: bool,
+    /// The key or prefix.
+    pub key: Bytes,
+}
+
+impl Subscription {
+    /// What it counts towards the limits on watches, in bytes.
+    pub fn cost(&self) -> usize {
+        self.key.len() + 256
+    }
+}
+
+/// A message to the client.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Response {
+    /// The gateway is in contact with a quorum. Includes the description if it has changed.
+    Heartbeat(Option<Description>),
+    /// The result of the partition's write. After a failure it may still take effect.
+    Written(u16, Result<Written, Failure>),
+    /// The outcome of the query with this id; `None` asks the client to send it again after a pause.
+    Read(u64, Option<Outcome>),
+    /// A partition's changes. They precede the responses to the writes that made them.
+    Changes(u16, Changes),
+}
+
+/// Watch events in whole transactions, and the position from which to resume.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Changes {
+    /// The partition's newest known revision.
+    pub revision: u64,
+    /// The newest watch that the gateway has received.
+    pub covered: u64,
+    /// With `events`, the watches up to `covered` have all their changes up to this revision.
+    pub upto: u64,
+    /// Watch ids with encoded events.
+    pub events: Vec<(u64, Bytes)>,
+}
