@@ -82,8 +82,8 @@
   "Returns a watchable ref of the locally known holder of the role or lock `name`: `{:server \"b\" :token n :note x}`
   or nil. `:server` is the holder's configured name. Close the ref when you are done with it.
 
-  Blocks until this node has caught up with the cluster. Without a quorum, it logs a warning after the node's command
-  timeout and starts from the local state."
+  The first value comes from the local replica, or from a client's server; call `quorate.raft/sync` first if it must be
+  current. It never waits for a quorum."
   ^java.io.Closeable [store name]
   (node/store-runtime store)
   (election/leader store name))

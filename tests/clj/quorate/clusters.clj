@@ -64,6 +64,14 @@
 
 (def log-bytes "With the default, each node begins by writing 48 MiB of zeros." (* 8 1024 1024))
 
+(defn under-test
+  "What a test should use for `member`, one of `_members`. `quorate.connect.suites` substitutes a client."
+  ^java.io.Closeable [member _members]
+  member)
+
+(defn client? [store]
+  (:client? (:quorate.raft/runtime store)))
+
 (defn with-nodes
   "Starts a node for each of `names` with `(start config)`, waits until they form a cluster, and calls `(f nodes)` with a map by name.
   Calls `close` on every node at the end, even if it is closed already."
@@ -78,6 +86,6 @@
                   (start {:this-server server, :servers servers, :log-directory (io/file directory server), :log-level :error
                           :log-bytes log-bytes})))
          (is (eventually 30 #(formed? (vals @nodes))) (pr-str (map raft/status (vals @nodes))))
-         (f @nodes)
+         (f (update-vals @nodes #(under-test % (vals @nodes))))
          (finally
            (run! close (vals @nodes))))))))

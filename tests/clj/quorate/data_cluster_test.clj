@@ -8,7 +8,8 @@
             [quorate.impl.data.ref :as ref]
             [quorate.impl.data.subscription :as subscription]
             [quorate.kv :as kv]
-            [quorate.raft :as raft])
+            [quorate.raft :as raft]
+            [quorate.test :as qt])
   (:import (clojure.lang ExceptionInfo)))
 
 (set! *warn-on-reflection* true)
@@ -74,31 +75,31 @@
            (bus/stop! network)))))))
 
 (deftest a-connection-lost-during-a-change
-  (with-network
-    (fn [{:keys [cut]} nodes]
-      (let [a (d/atom (nodes "a") :n 0)]
-        (testing "a change that has time takes effect once"
-          (let [changes (future (dotimes [_ 60] (swap! a inc)))]
-            (dotimes [i 6]
-              (reset! cut #{(nth ["a" "b" "c"] (mod i 3))})
-              (Thread/sleep 150)
-              (reset! cut #{})
-              (Thread/sleep 150))
-            (is (nil? (deref changes 60000 :late)))
-            (is (= 60 @a (deref (d/atom (nodes "b") :n) 30000 :late)))))
-        (testing "for one that has none, the cluster tells later what became of it"
-          (let [hasty (d/atom (nodes "a") :n nil {:timeout-ms 500})]
-            (reset! cut #{"a"})
-            (let [{:keys [error id]} (try (swap! hasty inc) nil (catch ExceptionInfo e (ex-data e)))]
-              (is (contains? #{:raft/command-timeout :raft/unavailable} error))
-              (is (= 60 @a))
-              (reset! cut #{})
-              (let [{:keys [outcome]} (eventually 30 #(let [found (raft/outcome (nodes "a") id)]
-                                                        (when-not (= :pending (:outcome found)) found)))]
-                (is (contains? #{:applied :never} outcome))
-                (is (= (if (= :applied outcome) 61 60) (deref a 30000 :late)))))))))))
+  (with-open [cluster (qt/cluster 3 {:timeout-ms 1000, :default-command-timeout 30000})]
+    (let [nodes #(qt/node cluster %)
+          a     (d/atom (nodes "a") :n 0)]
+      (testing "a change that has time takes effect once"
+        (let [changes (future (dotimes [_ 60] (swap! a inc)))]
+          (dotimes [i 6]
+            (qt/partition! cluster (nth ["a" "b" "c"] (mod i 3)))
+            (Thread/sleep 150)
+            (qt/heal! cluster)
+            (Thread/sleep 150))
+          (is (nil? (deref changes 60000 :late)))
+          (is (= 60 @a (deref (d/atom (nodes "b") :n) 30000 :late)))))
+      (testing "for one that has none, the cluster tells later what became of it"
+        (let [hasty (d/atom (nodes "a") :n nil {:timeout-ms 500})]
+          (qt/partition! cluster "a")
+          (let [{:keys [error id]} (try (swap! hasty inc) nil (catch ExceptionInfo e (ex-data e)))]
+            (is (contains? #{:raft/command-timeout :raft/unavailable} error))
+            (is (= 60 @a))
+            (qt/heal! cluster)
+            (let [{:keys [outcome]} (eventually 30 #(let [found (raft/outcome (nodes "a") id)]
+                                                      (when-not (= :pending (:outcome found)) found)))]
+              (is (contains? #{:applied :never} outcome))
+              (is (= (if (= :applied outcome) 61 60) (deref a 30000 :late))))))))))
 
-(deftest what-a-node-missed-is-one-change
+(deftest ^{:members-only "a replica installs a snapshot"} what-a-node-missed-is-one-change
   ;; The others have compacted the entries it missed, so it installs a snapshot and its watches lose events.
   (with-network
     (fn [{:keys [cut]} nodes]

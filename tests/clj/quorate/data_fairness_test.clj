@@ -16,6 +16,7 @@
 
 (use-fixtures :once
   (fn [tests]
+    (reset! reports [])
     (with-open [cluster (qt/cluster 3 {:default-command-timeout 120000, :timeout-ms 1000, :log-level :error
                                        :session-ms 4000, :error-fn #(swap! reports conj %)})]
       (binding [*cluster* cluster]

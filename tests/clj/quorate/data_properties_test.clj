@@ -21,7 +21,7 @@
      (fn [directory]
        (with-open [store (kv/open {:this-server "s", :servers ["s"], :log-directory directory, :log-level :error})]
          (is (eventually #(raft/leader? store)))
-         (binding [*store* store]
+         (binding [*store* (clusters/under-test store [store])]
            (tests)))))))
 
 (def ^:private some-key

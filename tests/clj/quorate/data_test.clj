@@ -21,10 +21,11 @@
   (let [store (kv/open {:this-server "s", :servers ["s"], :log-directory directory, :log-level :error
                         :error-fn (fn [report] (swap! errors conj report))})]
     (is (eventually #(raft/leader? store)))
-    store))
+    (clusters/under-test store [store])))
 
 (use-fixtures :once
   (fn [tests]
+    (reset! errors [])
     (clusters/with-directory
      (fn [directory]
        (with-open [^java.io.Closeable store (open-store directory)]

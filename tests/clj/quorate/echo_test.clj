@@ -41,7 +41,6 @@
   [^String prefix]
   (count (filter (fn [^Thread t]
                    (and (.startsWith (.getName t) prefix)
-                        (not (.endsWith (.getName t) "-lookout"))
                         (= Thread$State/WAITING (.getState t))))
                  (keys (Thread/getAllStackTraces)))))
 

@@ -21,7 +21,7 @@
      (let [store (kv/open {:this-server "s", :servers ["s"], :log-directory directory, :log-level :error})]
        (try
          (is (eventually #(raft/leader? store)))
-         (f store)
+         (f (clusters/under-test store [store]))
          (finally (kv/close store)))))))
 
 (defmacro ^:private error-of [& body]
@@ -71,7 +71,8 @@
                                                     (reify Function (apply [_ x] (inc (:value x)))))
                      5 TimeUnit/SECONDS)))
       (is (re-find #"^#<quorate/Answer \{.*:value 1" (let [f (kv/get store "k")] @f (pr-str f))))
-      (is (re-find #"^#<quorate.kv/Store s leader" (pr-str store))))))
+      (is (re-find (if (clusters/client? store) #"^#<quorate.kv/Store s client" #"^#<quorate.kv/Store s leader")
+                   (pr-str store))))))
 
 (deftest conditional-writes
   (with-store
@@ -410,7 +411,7 @@
       (doseq [call [#(kv/put! {} "k" 1) #(kv/get {} "k") #(kv/scan {} nil) #(kv/count-keys {} nil) #(kv/cas! {} "k" 1 2) #(kv/watch! {} "k" {} println)]]
         (is (= :raft/invalid (error-of (call))))))))
 
-(deftest attaching-leaves-the-node-to-its-owner
+(deftest ^{:members-only "starts a node"} attaching-leaves-the-node-to-its-owner
   (clusters/with-directory
    (fn [directory]
      (let [node (raft/start {:this-server "s", :servers ["s"], :log-directory directory, :log-level :error, :machine :kv})]

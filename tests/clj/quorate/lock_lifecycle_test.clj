@@ -10,6 +10,7 @@
             [quorate.impl.machine.session :as session]
             [quorate.kv :as kv]
             [quorate.locks :as l]
+            [quorate.raft :as raft]
             [quorate.test :as qt])
   (:import (clojure.lang ExceptionInfo)
            (java.util.concurrent CompletableFuture TimeUnit)
@@ -49,8 +50,8 @@
 (defn- release-all! [grants]
   (run! deref (mapv l/release! grants)))
 
-(defn- tracker-of [store]
-  (:tracker @(:wait-queues (runtime store))))
+(defn- trackers-of [store]
+  (filter :polled (vals @(:wait-queues (runtime store)))))
 
 (deftest a-lock-is-reentrant-by-store-and-name
   (doseq [[one same] [[:account :account] [[1 2] '(1N 2)] [(byte-array 1) (byte-array 1)] [nil nil]]]
@@ -63,7 +64,7 @@
     (.unlock (l/lock *a* same))
     (is (thrown? IllegalMonitorStateException (.unlock (l/lock *a* one))))
     (is (eventually #(empty? (l/locks *a*)))))
-  (is (= {} (dissoc @(:wait-queues (runtime *a*)) :tracker))))
+  (is (every? :polled (vals @(:wait-queues (runtime *a*)))) "only trackers remain"))
 
 (deftest names-are-limited-by-the-size-of-a-key
   (let [name-of #(.repeat "x" (- (long %) 2))]
@@ -109,10 +110,10 @@
 (deftest a-new-leader-ref-knows-the-holder
   (dotimes [n 20]
     (let [held (l/acquire!! *a* :role {:note n})]
-      (with-open [leader (l/leader *b* :role)]
+      (with-open [leader (l/leader (doto *b* raft/sync) :role)]
         (is (= {:server "a", :note n, :token (:token held)} @leader)))
       @(l/release! held)
-      (with-open [leader (l/leader *b* :role)]
+      (with-open [leader (l/leader (doto *b* raft/sync) :role)]
         (is (nil? @leader))))))
 
 (deftest locks-can-be-listed-and-inspected
@@ -161,7 +162,8 @@
                                       (when (= handle to) (swap! kinds conj kind))
                                       (submit! to kind body ms))]
         (dotimes [n 5]
-          @(l/release! (l/acquire!! *a* n))))
+          ;; A client also scans each lock on first use.
+          @(l/release! (l/acquire!! *a* (if (clusters/client? *a*) :keeps-the-tracker n)))))
       (is (= (repeat 10 wire/command) @kinds)))))
 
 (deftest missed-events-are-recovered-from-a-scan-of-several-pages
@@ -177,7 +179,7 @@
       @(l/release! held)
       (kv/delete!! *b* (:entry revoked))
       (run! l/locks [*a* *b*]))
-    (run! #(#'tracker/event! (tracker-of %) {:type :compacted}) [*a* *b*])
+    (run! #(#'tracker/event! % {:type :compacted}) (mapcat trackers-of [*a* *b*]))
     (is (l/held? @waiting))
     (is (= revoked (deref lost patience-ms nil)))
     (is (l/held? kept))
@@ -189,7 +191,7 @@
   (with-open [_ (l/leader *a* :keeps-the-tracker)]
     (doseq [names (partition-all 1000 (range (Long/getLong "quorate.test.lock-names" 5000)))]
       (release-all! (mapv deref (mapv #(l/acquire! *a* [:order %] {:on-lost identity}) names))))
-    (let [{:keys [^Queues queues polled]} (tracker-of *a*)]
+    (doseq [{:keys [^Queues queues polled]} (trackers-of *a*)]
       (is (eventually #(locking queues
                          (and (zero? (wait-queue/size queues))
                               (every? empty? [polled (.-lines queues) (.-claims queues) (.-undecided queues)])))))))
@@ -224,14 +226,22 @@
             queued (wait)]
         (is (waiters? store :lock 4))
         (qt/kill! cluster "b")
-        (testing "a leader ref opens without a quorum"
-          (with-open [leader (l/leader (assoc-in store [runtime :config :default-command-timeout] 50) :lock)]
-            (is (= "a" (:server @leader)))))
-        (let [unsent (conj (wait) (future (error-of (l/leader store :lock))))]
-          (is (eventually #(= 8 (count (:polled (tracker-of store))))))
+        (testing "a leader ref opens without a quorum, and does not wait for one"
+          (let [patient (assoc-in store [runtime :config :default-command-timeout] 3600000)]
+            (is (= "a" (deref (future (with-open [leader (l/leader patient :lock)] (:server @leader)))
+                              patience-ms :blocked)))))
+        (let [unsent (wait)]
+          (is (eventually #(= 8 (count (mapcat :polled (trackers-of store))))))
           (kv/close store)
-          (is (= (repeat 9 :raft/shutdown) (map #(deref % patience-ms :waiting) (concat queued unsent))))
+          (is (= (repeat 8 :raft/shutdown) (map #(deref % patience-ms :waiting) (concat queued unsent))))
           (is (= :raft/shutdown (error-of (.lock lock)))))))))
+
+(deftest ^{:members-only "a member that is still starting"} a-leader-ref-opens-before-the-cluster-has-formed
+  (clusters/with-directory
+   (fn [directory]
+     (with-open [store (kv/open {:this-server "a", :servers (zipmap ["a" "b"] (clusters/free-addresses 2))
+                                 :log-directory directory, :log-level :error, :default-command-timeout 3600000})]
+       (is (nil? (deref (future @(l/leader store :role)) patience-ms :blocked)))))))
 
 (deftest locks-work-in-a-partitioned-store
   (with-open [cluster (qt/cluster 1 (assoc config :split-at ["m" [:z]]))]

@@ -16,6 +16,8 @@
 
 (def servers ["a" "b" "c"])
 
+(def ^:private ledger-name "Unpartitioned, like the locks and queues that guard it." [:quorate/everywhere :ledger])
+
 (defn world
   "A new world on `cluster`. Anything that must happen eventually gets `patience` seconds."
   [cluster patience]
@@ -94,7 +96,8 @@
 (defn start-process! [world server]
   (let [store (qt/node (:cluster world) server)]
     (swap! (:processes world) assoc server
-           {:server server, :store store, :ledger (d/map store :ledger), :canary (atom nil), :expired? (atom false)})))
+           {:server server, :store store, :ledger (d/map store ledger-name)
+            :canary (atom nil), :expired? (atom false)})))
 
 (defn renew-canaries!
   "Makes each healthy process hold a lock of its own, which reveals whether its session has survived."
@@ -125,7 +128,7 @@
 (defn booked
   "The ledger entries that match `pattern`, in commit order."
   [world pattern]
-  (->> (into [] (kv/entries (store world nil) [:ledger]))
+  (->> (into [] (kv/entries (store world nil) ledger-name))
        (sort-by (juxt :create-revision :key))
        (map :value)
        (matching pattern)))

@@ -78,7 +78,7 @@
           (catch clojure.lang.ExceptionInfo e
             (when-not (errors/closed? e)
               (report/report! (:quorate.raft/runtime store) :lead e))
-            (not (errors/closed? e))))
+            (not (or (errors/closed? e) (= :raft/denied (:error (ex-data e)))))))
     (when (and (end-term! term) (not (node/closed? (:quorate.raft/runtime store))))
       (Thread/sleep (long pause-ms))
       (recur store lock-name term f opts))))
@@ -134,17 +134,11 @@
         (.add backlog leader))
       (task-queues/offer! lane drain))))
 
-(defn- catch-up!
-  "Waits until this node has applied what the cluster has committed. Programs open the ref while their cluster is still
-  starting, so the lack of a quorum is not an error."
-  [rt lock-name]
-  (try
-    @(node/barrier! rt nil entries/root)
-    (catch clojure.lang.ExceptionInfo e
-      (when-not (contains? #{:raft/unavailable :raft/command-timeout :raft/not-leader} (:error (ex-data e)))
-        (throw e))
-      (log/warn "The holder of" (pr-str lock-name) "may be out of date until this server has caught up:"
-                (ex-message e)))))
+(defn- readable?
+  "False while reading the locks would have to wait for the cluster."
+  [rt]
+  (let [{:keys [role connected]} (node/status rt)]
+    (if (:client? rt) connected (not= :waiting role))))
 
 (defn- await-load!
   "Returns the value of `loaded`. If the locks cannot be read in time, as during a snapshot's installation, the ref
@@ -153,8 +147,8 @@
   (let [check #(when (node/closed? rt) (.completeExceptionally loaded (node/closed-error rt)))]
     (tracker/poll! tracker loaded check)
     (check)
-    (or (deref loaded (node/timeout-of rt nil) nil)
-        (do (log/warn "The holder of" (pr-str lock-name) "reads as nil until this server has loaded its locks.")
+    (or (deref loaded (if (readable? rt) (node/timeout-of rt nil) 0) nil)
+        (do (log/warn "The holder of" (pr-str lock-name) "reads as nil until this process has loaded the lock.")
             (tracker/change! tracker (fn [_] (when-not (.isDone loaded) (on-head nil))))
             @loaded))))
 
@@ -163,9 +157,8 @@
   ^Closeable [store lock-name]
   (let [rt       (:quorate.raft/runtime store)
         lock-id  (entries/lock-id lock-name)
-        _        (catch-up! rt lock-name)
         loaded   (node/answer rt)
-        tracker  (tracker/retain! rt lock-id loaded)
+        tracker  (tracker/observe! rt lock-id loaded)
         known    (atom {:token ::unknown})
         inner    (atom ::unknown)
         publish! (publisher rt inner)

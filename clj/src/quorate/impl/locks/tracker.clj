@@ -150,6 +150,7 @@
 
 (defn- tracker-for! [{:keys [wait-queues client?] :as rt} lock-id]
   (or (get @wait-queues all-locks)
+      (get @wait-queues lock-id)
       (when (or (not client?) (<= separate-max (count @wait-queues)))
         (try
           (running! rt all-locks)
@@ -158,17 +159,25 @@
               (throw e)))))
       (running! rt lock-id)))
 
-(defn retain!
-  "Returns a tracker of the lock `lock-id`, which lasts at least until [[unpoll!]] of `k`, and then as long as it has
-  claims or watchers. Throws ex-info `:raft/shutdown`, `:raft/denied`, or `:raft/overloaded` for too many watches."
-  [rt lock-id k]
+(defn- retain-with! [find! rt lock-id k]
   (when (node/closed? rt)
     (throw (node/closed-error rt)))
-  (let [tracker (tracker-for! rt lock-id)
+  (let [tracker (find! rt lock-id)
         queues  (:queues tracker)]
     (or (locking queues
           (when @(:idle tracker)
             (vreset! (:idle tracker) 0)
             (poll! tracker k (fn []))
             tracker))
-        (recur rt lock-id k))))
+        (recur find! rt lock-id k))))
+
+(defn retain!
+  "Returns a tracker of the lock `lock-id`, which lasts at least until [[unpoll!]] of `k`, and then as long as it has
+  claims or watchers. Throws ex-info `:raft/shutdown`, `:raft/denied`, or `:raft/overloaded` for too many watches."
+  [rt lock-id k]
+  (retain-with! tracker-for! rt lock-id k))
+
+(defn observe!
+  "[[retain!]] for a caller that only reads. In a client's shared tracker, a lock that it may not read would look free."
+  [rt lock-id k]
+  (retain-with! (if (:client? rt) running! tracker-for!) rt lock-id k))
