@@ -1,5 +1,5 @@
 # A command that lacks a tool names it and stops. `make deps` installs missing Debian packages.
-.PHONY: help deps build servers test test-packages test-platforms verify fix repl demo cluster jar dist clean bench profile bench-report bench-drop-in bench-coordination bench-clients scale powercut torture damage eio full soak fuzz verify-data sim mutants upgrade model churn
+.PHONY: help deps build servers test test-clients test-packages test-platforms verify fix repl demo cluster jar dist clean bench profile bench-report bench-drop-in bench-coordination bench-clients scale powercut torture damage eio full soak fuzz verify-data sim mutants upgrade model churn
 .DEFAULT_GOAL := help
 
 help:    ## list the commands
@@ -12,6 +12,8 @@ servers:    ## build everything that `lein ring server` needs
 	@dev/build-servers.sh
 test:    ## run all tests; the last line counts passed, failed and skipped ones
 	@dev/test.sh
+test-clients: deps    ## run the kv, data, lock, queue, log and model tests through clients: ON="embedded partitioned server"
+	@lein run -m quorate.connect.suites $(ON)
 test-packages:    ## get Quorate in each way there is, from empty folders: deps.edn, Leiningen, Maven, Gradle (3 minutes after `make jar`)
 	@dev/deps.sh packages
 	@tests/packages/run.sh
