@@ -117,7 +117,7 @@ others() {
     check "lines of at most 120 columns" line_lengths
     # Optional: neither Debian nor conda-forge packages it.
     [ -z "${CLJ_KONDO:-}" ] || check clj-kondo clj-kondo --lint clj tests
-    check_with shellcheck shellcheck -x .ci/run bin/* dev/*.sh dev/platforms/*.sh tests/*.sh tests/*/*.sh benches/*/*.sh
+    check_with shellcheck shellcheck -x .ci/run bin/* dev/*.sh dev/platforms/*.sh tests/*.sh tests/*/*.sh benches/*.sh benches/*/*.sh
     check_with biome page_lints
     check_with gofmt go_format
     check_with mypy mypy --strict --cache-dir /dev/null benches/*.py tests/*/*.py

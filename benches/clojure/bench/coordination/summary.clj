@@ -1,23 +1,9 @@
 (ns bench.coordination.summary
   "Summarizes the coordination benchmark's rows as Markdown. Every ratio is formed within a round."
-  (:require [clojure.string :as str])
-  (:import (java.util Locale)))
+  (:require [bench.tables :refer [spread table]]
+            [clojure.string :as str]))
 
 (set! *warn-on-reflection* true)
-
-(defn- spread
-  "The median of `xs` with their range, or nil if there are none."
-  [pattern xs]
-  (when-let [sorted (not-empty (vec (sort (map double xs))))]
-    (let [n      (count sorted)
-          median (/ (+ (sorted (quot n 2)) (sorted (quot (dec n) 2))) 2)]
-      (String/format Locale/ROOT (str pattern " (" pattern " to " pattern ")")
-                     (to-array [median (first sorted) (peek sorted)])))))
-
-(defn- table [head lines]
-  (when-let [lines (seq (filter #(every? some? %) lines))]
-    (str/join (for [cells (list* head (map (constantly "---") head) lines)]
-                (str "| " (str/join " | " cells) " |\n")))))
 
 (defn- ratios [above below]
   (map #(/ (double (:ops_per_s %1)) (double (:ops_per_s %2))) above below))
