@@ -13,6 +13,7 @@
             [clojure.test :refer [deftest is testing]]
             [quorate.clusters :as clusters]
             [quorate.impl.config :as config]
+            [quorate.impl.config.client :as client]
             [quorate.kv]
             [quorate.raft :as raft]
             [quorate.ring.config :as ring]
@@ -27,7 +28,7 @@
 (def ^:private pages
   "The pages whose code runs."
   ["README.md" "docs/getting-started.md" "docs/clojure.md" "docs/distributed-data.md" "docs/locks.md" "docs/queues.md"
-   "docs/schedules.md" "docs/logs.md" "docs/errors.md" "docs/testing.md"
+   "docs/schedules.md" "docs/logs.md" "docs/errors.md" "docs/testing.md" "docs/clients.md"
    "docs/changing-a-reducer.md" "docs/replay.md" "docs/groups.md" "docs/partitions.md"])
 
 ;; -------------------------------------------------------------------------------------------------- reading a page
@@ -225,6 +226,10 @@
                 (named page #":[a-z?-]+"))
     (same-names (conj (variables ring/from-env) "QUORATE_LOG")  ; The engine reads this variable.
                 (named page #"[A-Z][A-Z_]+"))))
+
+(deftest every-client-option-is-described
+  (same-names (into #{} (map str) (keys (dissoc @#'client/known :machine)))  ; kv/connect sets it.
+              (named "docs/clients.md" #":[a-z?-]+")))
 
 (deftest the-defaults-are-those-of-the-code
   (let [rows (rows "docs/configuration.md")]
