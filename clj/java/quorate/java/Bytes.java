@@ -12,8 +12,8 @@ final class Bytes {
             return (byte[]) value;
         }
         throw QuorateException.invalid(what
-                + " is not bytes: a counter, a set or a Clojure program wrote it. Read it with that API, or"
-                + " use another name.");
+                + " is not bytes: it is a counter, a set or Clojure data. Read keys through store.edn(),"
+                + " and structures with Codec.edn() or Codec.record(..).");
     }
 
     /** Whether {@link #ofKey} takes {@code value}. */
@@ -65,11 +65,17 @@ final class Bytes {
 
     /** Decodes a copy, because all readers share the bytes. Returns null for null. */
     static <T> T read(Codec<T> codec, Object value) {
+        if (value != null && codec instanceof EdnCodec<T> edn) {
+            return made(edn.fromData().apply(value), "decode");
+        }
         return value == null ? null : made(codec.decode(of(value, "This value").clone()), "decode");
     }
 
     /** Encodes to a copy, because the bytes may be sent later. Returns null for null. */
-    static <T> byte[] write(Codec<T> codec, T value) {
+    static <T> Object write(Codec<T> codec, T value) {
+        if (value != null && codec instanceof EdnCodec<T> edn) {
+            return made(edn.toData().apply(value), "encode");
+        }
         return value == null ? null : made(codec.encode(value), "encode").clone();
     }
 }

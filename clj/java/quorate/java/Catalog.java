@@ -12,7 +12,7 @@ import java.util.stream.StreamSupport;
 
 /**
  * Lists and inspects what a store contains, without opening or creating anything. The methods block, and omit names
- * that are not strings, which only Clojure code can use. See {@link KvStore#catalog}.
+ * that are not strings, except under {@link KvStore#edn}. See {@link KvStore#catalog}.
  */
 public final class Catalog {
     private static final IFn QUEUES = Clj.function("quorate.queues", "queues");
@@ -55,16 +55,18 @@ public final class Catalog {
     }
 
     private final Object store;
+    private final KeySpace keys;
 
-    Catalog(Object store) {
+    Catalog(Object store, KeySpace keys) {
         this.store = store;
+        this.keys = keys;
     }
 
     private Stream<String> strings(IFn list, Function<Object, Object> name) {
         Iterator<Object> names = Clj.iterator(Clj.call(() -> list.invoke(store)), name);
         return StreamSupport.stream(Spliterators.spliteratorUnknownSize(names, Spliterator.ORDERED), false)
-                .filter(String.class::isInstance)
-                .map(String.class::cast);
+                .filter(keys::shows)
+                .map(keys::text);
     }
 
     /**
@@ -102,7 +104,7 @@ public final class Catalog {
      */
     public LockInfo lock(String name) {
         Args.given(name, "name");
-        Object info = Clj.call(() -> LOCK_INFO.invoke(store, name));
+        Object info = Clj.call(() -> LOCK_INFO.invoke(store, keys.key(name)));
         Function<Object, Leader> party = entry -> Leader.of(entry).orElseThrow();
         return new LockInfo(Clj.list(Clj.get(info, "holders"), party), Clj.list(Clj.get(info, "waiters"), party));
     }
@@ -124,7 +126,7 @@ public final class Catalog {
      */
     public Optional<DataInfo> data(String name) {
         Args.given(name, "name");
-        return Optional.ofNullable(Clj.call(() -> DATA_INFO.invoke(store, name)))
+        return Optional.ofNullable(Clj.call(() -> DATA_INFO.invoke(store, keys.key(name))))
                 .map(info -> new DataInfo(Clj.truth(info, "atom?"), Clj.number(info, "keys")));
     }
 

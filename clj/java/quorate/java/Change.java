@@ -18,7 +18,7 @@ public record Change(Kind kind, String key, byte[] value, long revision) {
     public enum Kind {
         /** The key has a new value. */
         PUT,
-        /** The key has a new value that is not bytes: a Clojure program wrote it. */
+        /** The key has a new value that is not bytes. Watch it through {@link KvStore#edn}. */
         UNREADABLE,
         /** The key was deleted or has expired. */
         DELETE,
@@ -26,18 +26,20 @@ public record Change(Kind kind, String key, byte[] value, long revision) {
         MISSED
     }
 
-    private static Change written(String key, Object value, long revision) {
-        return Bytes.readable(value)
-                ? new Change(Kind.PUT, key, Bytes.ofKey(key, value), revision)
+    private static Change written(KeySpace keys, String key, Object value, long revision) {
+        return keys.readable(value)
+                ? new Change(Kind.PUT, key, keys.bytes(key, value), revision)
                 : new Change(Kind.UNREADABLE, key, null, revision);
     }
 
     /** Converts an event of {@code quorate.kv/watch!}; null if it is not a change. */
-    static Change of(Object event) {
+    static Change of(KeySpace keys, Object event) {
         Keyword type = Clj.get(event, "type");
         return switch (type.getName()) {
-            case "put" -> written(Clj.get(event, "key"), Clj.get(event, "value"), Clj.number(event, "revision"));
-            case "delete" -> new Change(Kind.DELETE, Clj.get(event, "key"), null, Clj.number(event, "revision"));
+            case "put" ->
+                written(keys, keys.text(Clj.get(event, "key")), Clj.get(event, "value"), Clj.number(event, "revision"));
+            case "delete" ->
+                new Change(Kind.DELETE, keys.text(Clj.get(event, "key")), null, Clj.number(event, "revision"));
             case "compacted" -> new Change(Kind.MISSED, null, null, Clj.number(event, "oldest"));
             default -> null;
         };

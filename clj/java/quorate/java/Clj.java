@@ -208,16 +208,18 @@ final class Clj {
     @SuppressWarnings("unchecked")
     static <A, T> CompletableFuture<T> then(Callable<Object> answer, Function<A, T> convert) {
         CompletableFuture<A> future = (CompletableFuture<A>) asked(answer);
-        return future == null ? CompletableFuture.completedFuture(null) : future.handle((value, failure) -> {
-            if (failure != null) {
-                throw failure(failure);
-            }
-            try {
-                return convert.apply(value);
-            } catch (RuntimeException unreadable) {
-                throw failure(unreadable);
-            }
-        });
+        return future == null
+                ? CompletableFuture.completedFuture(null)
+                : future.handle((value, failure) -> {
+                    if (failure != null) {
+                        throw failure(failure);
+                    }
+                    try {
+                        return convert.apply(value);
+                    } catch (Exception unreadable) {
+                        throw failure(unreadable);
+                    }
+                });
     }
 
     /**

@@ -1,5 +1,6 @@
 package quorate.java;
 
+import java.util.function.BiFunction;
 import java.util.function.Function;
 
 /**
@@ -8,12 +9,31 @@ import java.util.function.Function;
  *
  * <pre>{@code
  * Codec<UUID> ids = Codec.text().as(UUID::fromString, UUID::toString);
- * Codec<Order> orders = Codec.bytes().as(Order::parseFrom, Order::toByteArray);
+ * Codec<Item> items = Codec.record(Item.class);
+ * Codec<Order> orders = Codec.of(bytes -> json.readValue(bytes, Order.class), json::writeValueAsBytes);
  * }</pre>
  *
  * @param <T> the type of the values
  */
 public interface Codec<T> {
+    /**
+     * A function that may throw checked exceptions.
+     *
+     * @param <A> the type of the argument
+     * @param <B> the type of the result
+     */
+    @FunctionalInterface
+    interface Conversion<A, B> {
+        /**
+         * Converts a value.
+         *
+         * @param value never null
+         * @return never null
+         * @throws Exception if it cannot be converted
+         */
+        B apply(A value) throws Exception;
+    }
+
     /**
      * Encodes a value. Equal values must produce equal bytes on every server.
      *
@@ -31,7 +51,7 @@ public interface Codec<T> {
     T decode(byte[] bytes);
 
     /**
-     * Derives a codec for another type.
+     * Derives a codec for another type. If the functions throw checked exceptions, use {@link #asChecked}.
      *
      * @param read converts from this codec's type
      * @param write converts to this codec's type
@@ -53,6 +73,77 @@ public interface Codec<T> {
                 return read.apply(inner.decode(bytes));
             }
         };
+    }
+
+    /**
+     * Like {@link #as}, for functions that throw checked exceptions. Those become the cause of a
+     * {@link QuorateException}: {@code UNDECODABLE} when reading, {@code INVALID} when writing.
+     *
+     * @param read converts from this codec's type
+     * @param write converts to this codec's type
+     * @param <U> the other type
+     * @return the codec
+     */
+    default <U> Codec<U> asChecked(Conversion<T, U> read, Conversion<U, T> write) {
+        Args.given(read, "read");
+        Args.given(write, "write");
+        return as(
+                unchecked(read, "decode", QuorateException::undecodable),
+                unchecked(write, "encode", QuorateException::invalid));
+    }
+
+    private static <A, B> Function<A, B> unchecked(
+            Conversion<A, B> conversion, String verb, BiFunction<String, Throwable, QuorateException> wrap) {
+        return value -> {
+            try {
+                return conversion.apply(value);
+            } catch (RuntimeException failure) {
+                throw failure;
+            } catch (InterruptedException interrupt) {
+                Thread.currentThread().interrupt();
+                throw QuorateException.of(interrupt);
+            } catch (Exception failure) {
+                throw wrap.apply("The codec cannot " + verb + " this value; fix one of them. " + failure, failure);
+            }
+        };
+    }
+
+    /**
+     * Creates a codec from two functions, which may throw checked exceptions as in {@link #asChecked}.
+     *
+     * @param read converts from bytes
+     * @param write converts to bytes
+     * @param <T> the type of the values
+     * @return the codec
+     */
+    static <T> Codec<T> of(Conversion<byte[], T> read, Conversion<T, byte[]> write) {
+        return bytes().asChecked(read, write);
+    }
+
+    /**
+     * Stores values as Clojure data instead of bytes, as do the codecs derived from this one. {@link Edn} lists the
+     * types. Called directly, it converts to and from EDN text in UTF-8, with maps and sets in no particular order.
+     *
+     * @return the codec
+     */
+    static Codec<Object> edn() {
+        return new EdnCodec<>(data -> data instanceof byte[] bytes ? bytes.clone() : data, Edn::copy);
+    }
+
+    /**
+     * Stores records as Clojure maps, like {@link #edn}: the component {@code unitPrice} becomes {@code :unit-price},
+     * and the enum constant {@code ON_HOLD} becomes {@code :on-hold}. Reading ignores unknown keys; a missing key is
+     * null or an empty {@code Optional}, and an error for a primitive.
+     *
+     * @param type a record of primitives, strings, numbers, enums, byte arrays, UUIDs, URIs, {@code java.time} values,
+     *     other records, and any {@code List}, {@code Set}, {@code Map} or {@code Optional} of these
+     * @param <T> the type of the values
+     * @return the codec
+     * @throws QuorateException if a component has another type
+     */
+    static <T extends Record> Codec<T> record(Class<T> type) {
+        Args.given(type, "type");
+        return RecordMapper.codec(type);
     }
 
     /**

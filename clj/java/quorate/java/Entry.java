@@ -13,10 +13,10 @@ import java.util.Objects;
  * @param created the revision at which the key was created
  */
 public record Entry(String key, byte[] value, long revision, long created) {
-    static Entry of(String key, Object entry) {
+    static Entry of(KeySpace keys, String key, Object entry) {
         return new Entry(
                 key,
-                Bytes.ofKey(key, Clj.get(entry, "value")),
+                keys.bytes(key, Clj.get(entry, "value")),
                 Clj.number(entry, "mod-revision"),
                 Clj.number(entry, "create-revision"));
     }

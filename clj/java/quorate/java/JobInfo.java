@@ -91,7 +91,9 @@ public final class JobInfo<T> {
      */
     public Optional<String> deadReason() {
         return Optional.ofNullable(Clj.get(inner, "value"))
-                .filter(Map.class::isInstance)
+                .filter(value -> value instanceof Map<?, ?> map
+                        && map.containsKey(Clj.key("job"))
+                        && map.containsKey(Clj.key("attempts")))
                 .map(letter -> Clj.text(letter, "reason"));
     }
 

@@ -65,7 +65,8 @@ public final class JobQueue<T> {
      * @param retryAfter the initial retry backoff
      * @param limit the maximum number of unfinished jobs
      * @param limitBytes their maximum total size
-     * @param deadLettersTo the name passed to {@link QueueOption#deadLettersTo}
+     * @param deadLettersTo the name passed to {@link QueueOption#deadLettersTo}; {@link KvStore#edn} also shows the
+     *     default name
      */
     public record Options(
             long attempts,
@@ -73,7 +74,7 @@ public final class JobQueue<T> {
             OptionalLong limit,
             OptionalLong limitBytes,
             Optional<String> deadLettersTo) {
-        static Options of(Object options) {
+        static Options of(KeySpace keys, Object options) {
             Object limit = Clj.get(options, "limit");
             Object dead = Clj.get(options, "dead");
             return new Options(
@@ -81,24 +82,31 @@ public final class JobQueue<T> {
                     Duration.ofMillis(Clj.number(options, "retry-ms")),
                     Clj.optionalNumber(limit, "count"),
                     Clj.optionalNumber(limit, "bytes"),
-                    dead instanceof String name ? Optional.of(name) : Optional.empty());
+                    Optional.ofNullable(dead).filter(keys::shows).map(keys::text));
         }
     }
 
     private final Object queue;
+    private final KeySpace keys;
     private final Function<T, Object> write;
     private final Function<Object, T> read;
 
-    private JobQueue(Object queue, Function<T, Object> write, Function<Object, T> read) {
+    private JobQueue(Object queue, KeySpace keys, Function<T, Object> write, Function<Object, T> read) {
         this.queue = queue;
+        this.keys = keys;
         this.write = write;
         this.read = read;
     }
 
-    static <T> JobQueue<T> open(Object store, String name, Codec<T> codec, QueueOption... options) {
+    static <T> JobQueue<T> open(Object store, KeySpace keys, String name, Codec<T> codec, QueueOption... options) {
         Option.refuse(options, "pass it to configure", "unlimited", "defaultDeadLetters");
-        Object queue = Clj.call(() -> QUEUE.invoke(store, name, Option.map(options)));
-        return new JobQueue<>(queue, job -> Bytes.write(codec, job), job -> Bytes.read(codec, job));
+        Object queue = Clj.call(() -> QUEUE.invoke(store, keys.key(name), optionMap(keys, options)));
+        return new JobQueue<>(queue, keys, job -> Bytes.write(codec, job), job -> Bytes.read(codec, job));
+    }
+
+    private static IPersistentMap optionMap(KeySpace keys, QueueOption[] options) {
+        IPersistentMap map = Option.map(options);
+        return map == null ? null : Clj.with(map, "dead", keys.lookup(Clj.get(map, "dead")));
     }
 
     /**
@@ -193,6 +201,7 @@ public final class JobQueue<T> {
     public JobQueue<DeadLetter<T>> deadLetters() {
         return new JobQueue<>(
                 Clj.call(() -> DEAD_LETTERS.invoke(queue)),
+                keys,
                 letter -> letter.written(write),
                 letter -> DeadLetter.of(letter, read));
     }
@@ -334,7 +343,7 @@ public final class JobQueue<T> {
         Args.given(value, "value");
         Args.given(recurrence, "recurrence");
         return Clj.then(
-                () -> SCHEDULE.invoke(queue, id, write.apply(value), Schedule.options(recurrence)),
+                () -> SCHEDULE.invoke(queue, keys.key(id), write.apply(value), Schedule.options(recurrence)),
                 Instant.class::cast);
     }
 
@@ -346,7 +355,7 @@ public final class JobQueue<T> {
      */
     public CompletableFuture<Boolean> unschedule(String id) {
         Args.given(id, "id");
-        return Clj.then(() -> UNSCHEDULE.invoke(queue, id), Boolean.class::cast);
+        return Clj.then(() -> UNSCHEDULE.invoke(queue, keys.key(id)), Boolean.class::cast);
     }
 
     /**
@@ -355,7 +364,7 @@ public final class JobQueue<T> {
      * @return the schedules, ordered by id
      */
     public List<Schedule<T>> schedules() {
-        return Clj.list(Clj.call(() -> SCHEDULES.invoke(queue)), schedule -> new Schedule<>(schedule, read));
+        return Clj.list(Clj.call(() -> SCHEDULES.invoke(queue)), schedule -> new Schedule<>(schedule, keys, read));
     }
 
     /**
@@ -382,7 +391,7 @@ public final class JobQueue<T> {
         Args.given(changes, "changes");
         Transactions.outside("configure");
         Option.refuse(changes, "it belongs to a handle, so pass it when opening the queue", "timeout");
-        return Clj.then(() -> CONFIGURE.invoke(queue, Option.map(changes)), Options::of);
+        return Clj.then(() -> CONFIGURE.invoke(queue, optionMap(keys, changes)), stored -> Options.of(keys, stored));
     }
 
     /**
@@ -391,7 +400,7 @@ public final class JobQueue<T> {
      * @return the options in effect
      */
     public Options options() {
-        return Options.of(Clj.call(() -> OPTIONS.invoke(queue)));
+        return Options.of(keys, Clj.call(() -> OPTIONS.invoke(queue)));
     }
 
     /**

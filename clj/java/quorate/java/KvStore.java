@@ -19,7 +19,8 @@ import java.util.function.Supplier;
 /**
  * A replicated key-value store, with the shared values, maps, locks and queues built on it. Thread-safe.
  *
- * <p>Keys are strings and values are byte arrays. Clojure code sees the same keys through {@code quorate.kv}.
+ * <p>Keys are strings and values are byte arrays. Clojure code sees the same keys through {@code quorate.kv}. For its
+ * other keys and values use {@link #edn}, and for those of the HTTP API use {@link #raw}.
  */
 public final class KvStore implements AutoCloseable {
     private static final IFn OPEN = Clj.function("quorate.kv", "open");
@@ -33,7 +34,7 @@ public final class KvStore implements AutoCloseable {
     private static final IFn UNWATCH = Clj.function("quorate.kv", "unwatch!");
     private static final IFn PARTITIONS = Clj.function("quorate.kv", "partitions");
     private static final IFn MOVE = Clj.function("quorate.kv", "move!");
-    private static final IFn STATUS = Clj.function("quorate.raft", "status");
+    private static final IFn RAW = Clj.function("quorate.kv", "raw");
     private static final IFn ADD = Clj.function("quorate.kv", "add!");
     private static final IFn TTL = Clj.function("quorate.kv", "ttl");
 
@@ -113,14 +114,57 @@ public final class KvStore implements AutoCloseable {
 
         @Override
         public KvStore open() {
-            return started(Clj.call(() -> OPEN.invoke(config())));
+            return start(OPEN);
         }
     }
 
     final Object store;
 
-    private KvStore(Object store) {
+    /** The Clojure store as seen by this view. */
+    private final Object view;
+
+    private final KeySpace keys;
+
+    KvStore(Object store) {
+        this(store, store, KeySpace.TEXT);
+    }
+
+    private KvStore(Object store, Object view, KeySpace keys) {
         this.store = store;
+        this.view = view;
+        this.keys = keys;
+    }
+
+    // Views.
+
+    /**
+     * Returns a view of the keys that the HTTP API and the {@code quorate} command use by default, which are separate
+     * from all others. It has no structures, but a {@link Grant} can guard its writes. If a key is not UTF-8, its bytes
+     * from 0x80 up appear as the characters U+DC80 to U+DCFF.
+     *
+     * @return a view of the same store; closing either closes both
+     */
+    public KvStore raw() {
+        return new KvStore(store, Clj.call(() -> RAW.invoke(store)), KeySpace.RAW);
+    }
+
+    /**
+     * Returns a view that reaches everything a Clojure program writes. Keys, prefixes, names, map keys, set elements
+     * and schedule ids are {@link Edn EDN text}, such as {@code :config} or {@code [:user 7]}; a string needs its
+     * quotes. The values of keys are EDN text in UTF-8. Open structures with {@link Codec#edn} or {@link Codec#record}.
+     *
+     * @return a view of the same store; closing either closes both
+     */
+    public KvStore edn() {
+        return new KvStore(store, store, KeySpace.EDN);
+    }
+
+    private Object structures() {
+        if (keys == KeySpace.RAW) {
+            throw QuorateException.invalid(
+                    "The raw view has only plain keys; use the store itself for shared data, locks, queues and logs.");
+        }
+        return store;
     }
 
     // Keys.
@@ -141,7 +185,7 @@ public final class KvStore implements AutoCloseable {
         // put! would build the same transaction.
         return options.length == 0
                 ? transact(Txn.putting(key, value))
-                : Clj.then(() -> PUT.invoke(store, key, value, Option.map(options)), Written::of);
+                : Clj.then(() -> PUT.invoke(view, keys.key(key), keys.value(value), Option.map(options)), Written::of);
     }
 
     /**
@@ -156,7 +200,7 @@ public final class KvStore implements AutoCloseable {
         Args.given(options, "options");
         Transactions.outside("KvStore.delete");
         Option.refuse(options, "a delete has no lifetime", "expiresAfter", "expiresAt", "whileOpen", "keepTtl");
-        return Clj.then(() -> DELETE.invoke(store, key, Option.map(options)), Written::of);
+        return Clj.then(() -> DELETE.invoke(view, keys.key(key), Option.map(options)), Written::of);
     }
 
     /**
@@ -172,7 +216,8 @@ public final class KvStore implements AutoCloseable {
         Args.given(key, "key");
         Args.given(options, "options");
         Transactions.outside("KvStore.add");
-        return Clj.then(() -> ADD.invoke(store, key, n, Option.map(options)), sum -> Clj.optionalNumber(sum, "value"));
+        return Clj.then(
+                () -> ADD.invoke(view, keys.key(key), n, Option.map(options)), sum -> Clj.optionalNumber(sum, "value"));
     }
 
     /**
@@ -184,7 +229,9 @@ public final class KvStore implements AutoCloseable {
     public CompletableFuture<Optional<Expiry>> ttl(String key) {
         Args.given(key, "key");
         Transactions.outside("KvStore.ttl");
-        return Clj.then(() -> TTL.invoke(store, key), found -> Optional.ofNullable(found).map(Expiry::of));
+        return Clj.then(
+                () -> TTL.invoke(view, keys.key(key)),
+                found -> Optional.ofNullable(found).map(Expiry::of));
     }
 
     /**
@@ -209,8 +256,8 @@ public final class KvStore implements AutoCloseable {
         Args.given(consistency, "consistency");
         Transactions.outside("KvStore.get");
         return Clj.then(
-                () -> GET.invoke(store, key, consistency.options()),
-                found -> Optional.ofNullable(found).map(entry -> Entry.of(key, entry)));
+                () -> GET.invoke(view, keys.key(key), consistency.options()),
+                found -> Optional.ofNullable(found).map(entry -> Entry.of(keys, key, entry)));
     }
 
     /**
@@ -225,10 +272,10 @@ public final class KvStore implements AutoCloseable {
     public CompletableFuture<ScanPage> scan(Prefix prefix, String after, int limit) {
         Args.given(prefix, "prefix");
         Transactions.outside("KvStore.scan");
-        return Clj.then(
-                () -> SCAN.invoke(
-                        store, prefix.text(), Clj.map("after", after, "limit", Args.atLeast(1, limit, "limit"))),
-                ScanPage::of);
+        IPersistentMap first = Clj.map("limit", Args.atLeast(1, limit, "limit"));
+        // Not Clj.with, which would drop the key nil.
+        IPersistentMap options = after == null ? first : first.assoc(Clj.key("after"), keys.key(after));
+        return Clj.then(() -> SCAN.invoke(view, keys.prefix(prefix), options), page -> ScanPage.of(keys, page));
     }
 
     /**
@@ -240,7 +287,7 @@ public final class KvStore implements AutoCloseable {
     public CompletableFuture<Written> transact(Txn txn) {
         Args.given(txn, "txn");
         Transactions.outside("KvStore.transact");
-        return Clj.then(() -> TXN.invoke(store, txn.asMap(), txn.options()), Written::of);
+        return Clj.then(() -> TXN.invoke(view, txn.asMap(keys), txn.options()), Written::of);
     }
 
     /**
@@ -254,7 +301,7 @@ public final class KvStore implements AutoCloseable {
     public Watch watch(Prefix prefix, Consumer<Change> listener) {
         Args.given(prefix, "prefix");
         Args.given(listener, "listener");
-        return watchFrom(prefix, 0, listener);
+        return watchFrom(keys.prefix(prefix), true, 0, listener);
     }
 
     /**
@@ -268,14 +315,27 @@ public final class KvStore implements AutoCloseable {
     public Watch watchAfter(Prefix prefix, long revision, Consumer<Change> listener) {
         Args.given(prefix, "prefix");
         Args.given(listener, "listener");
-        return watchFrom(prefix, Args.atLeast(0, revision, "revision") + 1, listener);
+        return watchFrom(keys.prefix(prefix), true, Args.atLeast(0, revision, "revision") + 1, listener);
     }
 
-    private Watch watchFrom(Prefix prefix, long revision, Consumer<Change> listener) {
+    /**
+     * Like {@link #watch}, for a single key.
+     *
+     * @param key the key; it need not exist
+     * @param listener receives each later change
+     * @return the watch, which also ends when the store closes
+     */
+    public Watch watchKey(String key, Consumer<Change> listener) {
+        Args.given(key, "key");
+        Args.given(listener, "listener");
+        return watchFrom(keys.key(key), false, 0, listener);
+    }
+
+    private Watch watchFrom(Object key, boolean prefix, long revision, Consumer<Change> listener) {
         AtomicBoolean closed = new AtomicBoolean();
-        Object watch = Clj.call(() -> WATCH.invoke(
-                store, prefix.text(), Clj.map("prefix?", true, "from-revision", revision), Clj.fn(event -> {
-                    Change change = Change.of(event);
+        Object watch = Clj.call(() ->
+                WATCH.invoke(view, key, Clj.map("prefix?", prefix, "from-revision", revision), Clj.fn(event -> {
+                    Change change = Change.of(keys, event);
                     if (change != null && !closed.get()) {
                         listener.accept(change);
                     }
@@ -321,7 +381,7 @@ public final class KvStore implements AutoCloseable {
         Args.given(key, "key");
         Args.given(codec, "codec");
         Args.given(options, "options");
-        return SharedValue.open(store, key, codec, initial, options);
+        return SharedValue.open(structures(), keys.key(key), codec, initial, options);
     }
 
     /**
@@ -344,7 +404,7 @@ public final class KvStore implements AutoCloseable {
     public SharedCounter counter(String key, DataOption... options) {
         Args.given(key, "key");
         Args.given(options, "options");
-        return SharedCounter.open(store, key, options);
+        return SharedCounter.open(structures(), keys.key(key), options);
     }
 
     /**
@@ -360,7 +420,7 @@ public final class KvStore implements AutoCloseable {
         Args.given(name, "name");
         Args.given(codec, "codec");
         Args.given(options, "options");
-        return SharedMap.open(store, name, codec, options);
+        return SharedMap.open(structures(), keys, name, codec, options);
     }
 
     /**
@@ -373,7 +433,7 @@ public final class KvStore implements AutoCloseable {
     public SharedSet set(String name, DataOption... options) {
         Args.given(name, "name");
         Args.given(options, "options");
-        return SharedSet.open(store, name, options);
+        return SharedSet.open(structures(), keys, name, options);
     }
 
     /**
@@ -413,7 +473,7 @@ public final class KvStore implements AutoCloseable {
      * @return a view that can be watched for arrivals and departures
      */
     public View<Map<String, Member>> members(String note) {
-        return Member.all(store, note);
+        return Member.all(structures(), note);
     }
 
     // Locks.
@@ -429,7 +489,7 @@ public final class KvStore implements AutoCloseable {
      */
     public Lock lock(String name) {
         Args.given(name, "name");
-        return Locks.lock(store, name);
+        return Locks.lock(structures(), keys.key(name));
     }
 
     /**
@@ -442,7 +502,7 @@ public final class KvStore implements AutoCloseable {
     public CompletableFuture<Grant> acquire(String name, LockOption... options) {
         Args.given(name, "name");
         Args.given(options, "options");
-        return Locks.acquire(store, name, options);
+        return Locks.acquire(structures(), keys.key(name), options);
     }
 
     /**
@@ -457,7 +517,7 @@ public final class KvStore implements AutoCloseable {
     public Registration lead(String role, String note, Action<Grant> action) {
         Args.given(role, "role");
         Args.given(action, "action");
-        return Locks.lead(store, role, note, action);
+        return Locks.lead(structures(), keys.key(role), note, action);
     }
 
     /**
@@ -468,7 +528,7 @@ public final class KvStore implements AutoCloseable {
      */
     public View<Optional<Leader>> leader(String name) {
         Args.given(name, "name");
-        return Locks.leader(store, name);
+        return Locks.leader(structures(), keys.key(name));
     }
 
     // Queues and logs.
@@ -486,7 +546,7 @@ public final class KvStore implements AutoCloseable {
         Args.given(name, "name");
         Args.given(codec, "codec");
         Args.given(options, "options");
-        return JobQueue.open(store, name, codec, options);
+        return JobQueue.open(structures(), keys, name, codec, options);
     }
 
     /**
@@ -502,7 +562,7 @@ public final class KvStore implements AutoCloseable {
         Args.given(name, "name");
         Args.given(codec, "codec");
         Args.given(options, "options");
-        return SharedLog.open(store, name, codec, options);
+        return SharedLog.open(structures(), keys, name, codec, options);
     }
 
     // Partitions.
@@ -540,7 +600,7 @@ public final class KvStore implements AutoCloseable {
      * @return the catalog, which needs no closing
      */
     public Catalog catalog() {
-        return new Catalog(store);
+        return new Catalog(structures(), keys);
     }
 
     /**
@@ -549,10 +609,28 @@ public final class KvStore implements AutoCloseable {
      * @return the current status
      */
     public Status status() {
-        return Status.of(Clj.call(() -> STATUS.invoke(store)));
+        return Status.of(cluster().status());
     }
 
-    /** Stops the server. Pending calls fail. */
+    /**
+     * Gives access to membership, backups, metrics and leader changes.
+     *
+     * @return the cluster, which needs no closing
+     */
+    public Cluster cluster() {
+        return new Cluster(store);
+    }
+
+    /**
+     * Returns the underlying Clojure store, for functions that have no Java wrapper.
+     *
+     * @return the first argument of the functions in {@code quorate.kv}
+     */
+    public Object unwrap() {
+        return view;
+    }
+
+    /** Stops the server, or disconnects the client. Pending calls fail. */
     @Override
     public void close() {
         Clj.call(() -> CLOSE.invoke(store));

@@ -14,28 +14,28 @@ final class Locks {
 
     private Locks() {}
 
-    static Lock lock(Object store, String name) {
+    static Lock lock(Object store, Object name) {
         return new ClusterLock((Lock) Clj.call(() -> LOCK.invoke(store, name)));
     }
 
-    static CompletableFuture<Grant> acquire(Object store, String name, LockOption... options) {
+    static CompletableFuture<Grant> acquire(Object store, Object name, LockOption... options) {
         Transactions.outside("acquire");
         return Clj.handedOver(() -> ACQUIRE.invoke(store, name, Option.map(options)), grant -> {
             if (grant == null) {
                 throw QuorateException.lockTimeout(
-                        "The lock \"" + name + "\" is not free now; retry, or set a timeout.");
+                        "The lock " + Edn.write(name) + " is not free now; retry, or set a timeout.");
             }
             return new Grant(grant);
         });
     }
 
-    static Registration lead(Object store, String role, String note, Action<Grant> action) {
+    static Registration lead(Object store, Object role, String note, Action<Grant> action) {
         Object campaign =
                 Clj.call(() -> LEAD.invoke(store, role, Clj.action(Grant::new, action), Clj.map("note", note)));
         return () -> Clj.close(campaign);
     }
 
-    static View<Optional<Leader>> leader(Object store, String name) {
+    static View<Optional<Leader>> leader(Object store, Object name) {
         return new View<>(Clj.call(() -> LEADER.invoke(store, name)), Leader::of);
     }
 }

@@ -1,7 +1,7 @@
 package quorate.java;
 
 /**
- * The entry point for embedding replicated, durable state.
+ * The entry point for embedding replicated, durable state, or connecting to it.
  *
  * <pre>{@code
  * try (KvStore store = Quorate.kv("a").servers(addresses).directory(path).open()) {
@@ -18,6 +18,23 @@ package quorate.java;
  */
 public final class Quorate {
     private Quorate() {}
+
+    /**
+     * Configures a client of a running cluster.
+     *
+     * @param servers the {@code host:port} of each server's client port; one reachable server is enough
+     * @return a builder
+     */
+    public static ClientOptions connect(String... servers) {
+        Args.given(servers, "servers");
+        for (String server : servers) {
+            Args.given(server, "servers");
+        }
+        return new ClientOptions(
+                Clj.map("servers", Clj.vector((Object[]) servers.clone())),
+                Clj.function("quorate.kv", "connect"),
+                Clj.function("quorate.raft", "connect"));
+    }
 
     /**
      * Configures a key-value store.

@@ -32,7 +32,7 @@ public final class QuorateException extends RuntimeException {
         CORRUPT(":raft/corrupt"),
         /** The disk failed. */
         IO(":raft/io"),
-        /** The data or the native library is of another version, or a server belongs to another cluster. */
+        /** A wrong version of the data or native library, or a wrong cluster, port or certificate. */
         REFUSED(":raft/refused"),
         /** The membership change was rejected. */
         MEMBERSHIP(":raft/membership"),
@@ -59,7 +59,11 @@ public final class QuorateException extends RuntimeException {
         /** A stored value cannot be decoded. It can still be deleted or skipped. */
         UNDECODABLE(":raft/undecodable"),
         /** The session timed out and its ephemeral keys were deleted. Reported to {@link ServerOptions#onError}. */
-        SESSION_EXPIRED(":kv/session-expired");
+        SESSION_EXPIRED(":kv/session-expired"),
+        /** The client's token is unknown or lacks the right. The request had no effect. */
+        DENIED(":raft/denied"),
+        /** The command was applied, but its result could not be encoded or decoded. */
+        NO_RESULT(":raft/no-result");
 
         private final List<String> codes;
 
@@ -134,11 +138,23 @@ public final class QuorateException extends RuntimeException {
     }
 
     static QuorateException invalid(String message) {
-        return new QuorateException(Reason.INVALID, ":raft/invalid", null, message, null);
+        return invalid(message, null);
+    }
+
+    static QuorateException invalid(String message, Throwable cause) {
+        return new QuorateException(Reason.INVALID, ":raft/invalid", null, message, cause);
     }
 
     static QuorateException undecodable(String message) {
-        return new QuorateException(Reason.UNDECODABLE, ":raft/undecodable", null, message, null);
+        return undecodable(message, null);
+    }
+
+    static QuorateException undecodable(String message, Throwable cause) {
+        return new QuorateException(Reason.UNDECODABLE, ":raft/undecodable", null, message, cause);
+    }
+
+    static QuorateException noResult(String message, Throwable cause) {
+        return new QuorateException(Reason.NO_RESULT, ":raft/no-result", null, message, cause);
     }
 
     static QuorateException lockTimeout(String message) {

@@ -1,7 +1,6 @@
 package quorate.java;
 
 import clojure.lang.AFn;
-import clojure.lang.ExceptionInfo;
 import clojure.lang.IFn;
 import clojure.lang.IPersistentMap;
 import clojure.lang.RT;
@@ -10,7 +9,6 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
-import quorate.impl.Answer;
 
 /**
  * A replicated state machine: every server applies the same commands in the same order.
@@ -22,10 +20,8 @@ import quorate.impl.Answer;
 public final class ReplicatedState<S, C, R> implements AutoCloseable {
     private static final IFn START = Clj.function("quorate.raft", "start");
     private static final IFn CLOSE = Clj.function("quorate.raft", "close");
-    private static final IFn NEW_ENTRY = Clj.function("quorate.raft", "new-entry");
     private static final IFn SYNC = Clj.function("quorate.raft", "sync");
     private static final IFn STATE = Clj.function("quorate.raft", "state");
-    private static final IFn STATUS = Clj.function("quorate.raft", "status");
     private static final Symbol TAG = Symbol.intern("quorate.java", "state");
 
     /**
@@ -87,6 +83,7 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
         private final S initial;
         private final Apply<S, C, R> apply;
         private StateCodec<C, S> codec;
+        private Codec<R> results;
 
         Builder(String name, S initial, Apply<S, C, R> apply) {
             super(name);
@@ -122,6 +119,18 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
             return codec(new StateCodec<>(commands, states));
         }
 
+        /**
+         * Sets the codec for results, which a {@link StateClient} needs.
+         *
+         * @param results encodes the result of every command, unless it is null
+         * @return this object
+         */
+        public Builder<S, C, R> results(Codec<R> results) {
+            Args.given(results, "results");
+            this.results = results;
+            return this;
+        }
+
         @Override
         IPersistentMap config() {
             if (codec == null) {
@@ -135,7 +144,7 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
                     "initial-state",
                     new Held<>(initial, states),
                     "reducer",
-                    reducer(codec.commands(), states),
+                    reducer(codec.commands(), states, results),
                     "readers",
                     Map.of(TAG, Clj.fn(bytes -> new Held<>(Bytes.read(states, bytes), states))),
                     "writers",
@@ -144,12 +153,12 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
 
         @Override
         ReplicatedState<S, C, R> started(Object node) {
-            return new ReplicatedState<>(node, codec.commands());
+            return new ReplicatedState<>(new Commands<>(node, codec.commands(), results));
         }
 
         @Override
         public ReplicatedState<S, C, R> open() {
-            return started(Clj.call(() -> START.invoke(config())));
+            return start(START);
         }
 
         /**
@@ -177,12 +186,12 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
             if (!Clj.truth(report, "ok?")) {
                 throw new IllegalStateException(Clj.text(report, "message") + " Commands: "
                         + Clj.<List<Object>>get(report, "entries").stream()
-                                .map(bytes -> commands.decode((byte[]) bytes))
+                                .map(entry -> Bytes.read(commands, entry))
                                 .toList());
             }
         }
 
-        private IFn reducer(Codec<C> commands, Codec<S> states) {
+        private IFn reducer(Codec<C> commands, Codec<S> states, Codec<R> results) {
             return new AFn() {
                 @Override
                 @SuppressWarnings("unchecked")
@@ -192,40 +201,21 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
                             step,
                             "The transition function returned null; return a Step, with the same state if nothing"
                                     + " changes.");
-                    return RT.vector(new Held<>(step.state(), states), step.result());
+                    return RT.vector(new Held<>(step.state(), states), Commands.encoded(results, step.result()));
                 }
             };
         }
 
-        private static <T> byte[] encoded(Held<T> held) {
+        private static <T> Object encoded(Held<T> held) {
             return Bytes.write(held.codec(), held.value());
         }
     }
 
-    /**
-     * Completes a future with the outcome of a command, without the further futures that {@code quorate.raft/submit}
-     * would need.
-     */
-    private static final class Result<R> extends AFn {
-        @SuppressWarnings("unchecked")
-        private final CompletableFuture<R> future = (CompletableFuture<R>) new Answer();
-
-        @Override
-        @SuppressWarnings("unchecked")
-        public Object invoke(Object outcome) {
-            if (outcome instanceof ExceptionInfo failure
-                    && QuorateException.of(failure).code().startsWith(":raft/")) {
-                return future.completeExceptionally(QuorateException.of(failure));
-            }
-            return future.complete((R) outcome);
-        }
-    }
-
     final Object node;
-    private final Codec<C> commands;
+    private final Commands<C, R> commands;
 
-    private ReplicatedState(Object node, Codec<C> commands) {
-        this.node = node;
+    private ReplicatedState(Commands<C, R> commands) {
+        this.node = commands.node();
         this.commands = commands;
     }
 
@@ -235,16 +225,8 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
      * @param command the command
      * @return its result, once it is committed and applied on this server
      */
-    @SuppressWarnings("unchecked")
     public CompletableFuture<R> submit(C command) {
-        Args.given(command, "command");
-        Transactions.outside("submit");
-        byte[] entry = Bytes.write(commands, command);
-        Result<R> result = new Result<>();
-        return (CompletableFuture<R>) Clj.asked(() -> {
-            NEW_ENTRY.invoke(node, entry, result);
-            return result.future;
-        });
+        return commands.submit(command);
     }
 
     /**
@@ -284,7 +266,25 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
      * @return the current status
      */
     public Status status() {
-        return Status.of(Clj.call(() -> STATUS.invoke(node)));
+        return Status.of(cluster().status());
+    }
+
+    /**
+     * Gives access to membership, backups, metrics and leader changes.
+     *
+     * @return the cluster, which needs no closing
+     */
+    public Cluster cluster() {
+        return new Cluster(node);
+    }
+
+    /**
+     * Returns the underlying Clojure node, for functions that have no Java wrapper.
+     *
+     * @return the first argument of the functions in {@code quorate.raft}
+     */
+    public Object unwrap() {
+        return node;
     }
 
     /** Stops the server. Pending calls fail. */

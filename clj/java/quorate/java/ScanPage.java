@@ -10,12 +10,12 @@ import java.util.List;
  * @param revision the revision of the snapshot
  */
 public record ScanPage(List<Entry> entries, String next, long revision) {
-    static ScanPage of(Object answer) {
+    static ScanPage of(KeySpace keys, Object answer) {
         return new ScanPage(
                 Clj.<List<Object>>get(answer, "entries").stream()
-                        .map(entry -> Entry.of(Clj.get(entry, "key"), entry))
+                        .map(entry -> Entry.of(keys, keys.text(Clj.get(entry, "key")), entry))
                         .toList(),
-                Clj.truth(answer, "more?") ? Clj.text(answer, "next") : null,
+                Clj.truth(answer, "more?") ? keys.text(Clj.get(answer, "next")) : null,
                 Clj.number(answer, "revision"));
     }
 

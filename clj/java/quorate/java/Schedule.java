@@ -15,10 +15,12 @@ import java.util.function.Function;
  */
 public final class Schedule<T> {
     private final Object inner;
+    private final KeySpace keys;
     private final Function<Object, T> read;
 
-    Schedule(Object inner, Function<Object, T> read) {
+    Schedule(Object inner, KeySpace keys, Function<Object, T> read) {
         this.inner = inner;
+        this.keys = keys;
         this.read = read;
     }
 
@@ -28,7 +30,7 @@ public final class Schedule<T> {
      * @return as passed to {@link JobQueue#schedule}
      */
     public String id() {
-        return Clj.text(inner, "id");
+        return keys.text(Clj.get(inner, "id"));
     }
 
     /**

@@ -1,9 +1,10 @@
 package quorate.java;
 
-import clojure.lang.ExceptionInfo;
+import clojure.lang.IFn;
 import clojure.lang.IPersistentMap;
-import clojure.lang.Keyword;
 import java.nio.file.Path;
+import java.time.Duration;
+import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
 import java.util.function.Consumer;
@@ -16,6 +17,7 @@ import java.util.function.Consumer;
  */
 public abstract class ServerOptions<N, B extends ServerOptions<N, B>> {
     private IPersistentMap config;
+    private Duration startupWait;
 
     ServerOptions(String name) {
         config = Clj.map("this-server", name, "servers", List.of(name), "log-directory", "data/" + name);
@@ -29,8 +31,22 @@ public abstract class ServerOptions<N, B extends ServerOptions<N, B>> {
     /** Wraps a node that was started with {@link #config}. */
     abstract N started(Object node);
 
+    /** Implements {@link #open} with the Clojure function that starts the node. */
+    final N start(IFn function) {
+        Object node = Clj.call(() -> function.invoke(config()));
+        if (startupWait != null) {
+            try {
+                new Cluster(node).awaitQuorum(startupWait);
+            } catch (RuntimeException failure) {
+                Clj.close(node);
+                throw failure;
+            }
+        }
+        return started(node);
+    }
+
     /**
-     * Starts the server. It connects to its peers in the background, and calls wait until it has.
+     * Starts the server. It connects to its peers in the background, unless {@link #waitForCluster} is set.
      *
      * @return the store or state machine; closing it stops the server
      * @throws QuorateException if the directory or the port is in use, or a setting is wrong
@@ -84,6 +100,78 @@ public abstract class ServerOptions<N, B extends ServerOptions<N, B>> {
     }
 
     /**
+     * Makes {@link #open} block until the cluster has a quorum and this server has caught up. Otherwise the first calls
+     * time out if the other servers start much later.
+     *
+     * @param time after which {@code open} stops the server and fails with {@link QuorateException.Reason#UNAVAILABLE}
+     * @return this object
+     */
+    public B waitForCluster(Duration time) {
+        Args.given(time, "time");
+        startupWait = Duration.ofMillis(Args.requestMillis(time));
+        return self();
+    }
+
+    /**
+     * Joins an existing cluster as a read replica: a member that never votes, leaves when it is closed, and is removed
+     * if it stays unreachable. {@link #servers} must list it and at least one member.
+     *
+     * @return this object
+     */
+    public B readReplica() {
+        return set("read-replica?", true);
+    }
+
+    /**
+     * Sets how long this {@link #readReplica} may be unreachable before it is removed. It rejoins by itself.
+     *
+     * @param ttl at least a second; defaults to a minute
+     * @return this object
+     */
+    public B readReplicaTtl(Duration ttl) {
+        Args.given(ttl, "ttl");
+        return set("read-replica-ttl-ms", Args.positiveMillis(ttl));
+    }
+
+    /**
+     * Opens the client port, for {@link Quorate#connect}. Beyond loopback it requires {@link #tls} and a token.
+     *
+     * @param listen {@code host:port}; for port 0, see {@link Cluster#clientAddress}
+     * @return this object
+     */
+    public B clients(String listen) {
+        Args.given(listen, "listen");
+        return setForClients("listen", listen);
+    }
+
+    /**
+     * Sets the tokens that the {@link #clients client port} accepts, in addition to those stored in the cluster.
+     *
+     * @param tokens pass the same to every server
+     * @return this object
+     */
+    public B clientTokens(Token... tokens) {
+        Args.given(tokens, "tokens");
+        Arrays.stream(tokens).forEach(token -> Args.given(token, "tokens"));
+        return setForClients(
+                "tokens", Clj.vector(Arrays.stream(tokens).map(Token::asMap).toArray()));
+    }
+
+    /**
+     * Limits the connections to the {@link #clients client port}.
+     *
+     * @param connections defaults to 4,096
+     * @return this object
+     */
+    public B maxClients(int connections) {
+        return setForClients("max", Args.atLeast(1, connections, "connections"));
+    }
+
+    private B setForClients(String name, Object value) {
+        return set("clients", Clj.with((IPersistentMap) config.valAt(Clj.key("clients"), Clj.map()), name, value));
+    }
+
+    /**
      * Sets a numeric configuration key.
      *
      * @param name the key without its colon, such as {@code default-command-timeout}
@@ -111,13 +199,11 @@ public abstract class ServerOptions<N, B extends ServerOptions<N, B>> {
      * Sets a string or keyword configuration key.
      *
      * @param name the key without its colon, such as {@code listen}
-     * @param value the value; keywords include their colon, as in {@code ":debug"}
+     * @param value the value; a keyword's colon is optional
      * @return this object
      */
     public B set(String name, String value) {
-        Args.given(name, "name");
-        Args.given(value, "value");
-        return set(name, value.matches(":[a-z].*") ? Keyword.intern(value.substring(1)) : value);
+        return set(name, Settings.text(name, value));
     }
 
     final B set(String name, Object value) {
@@ -134,12 +220,7 @@ public abstract class ServerOptions<N, B extends ServerOptions<N, B>> {
      * @return this object
      */
     public B onError(Consumer<Throwable> listener) {
-        Args.given(listener, "listener");
-        return set("error-fn", Clj.fn(report -> {
-            Throwable error = Clj.get(report, "error");
-            listener.accept(error instanceof ExceptionInfo ? QuorateException.reported(report) : error);
-            return null;
-        }));
+        return set("error-fn", Settings.errorFn(listener));
     }
 
     /** The settings so far. */

@@ -25,7 +25,7 @@ public final class SharedCounter extends View<Long> {
                 "The counter's key holds a non-numeric value; set the counter first, or use another key.");
     }
 
-    static SharedCounter open(Object store, String key, DataOption... options) {
+    static SharedCounter open(Object store, Object key, DataOption... options) {
         Object noInitialValue = Clj.key("quorate.kv/absent");
         return new SharedCounter(Clj.call(() -> ATOM.invoke(store, key, noInitialValue, Option.map(options))));
     }

@@ -75,16 +75,18 @@ public final class SharedLog<T> {
     }
 
     private final Object log;
+    private final KeySpace keys;
     private final Codec<T> codec;
 
-    private SharedLog(Object log, Codec<T> codec) {
+    private SharedLog(Object log, KeySpace keys, Codec<T> codec) {
         this.log = log;
+        this.keys = keys;
         this.codec = codec;
     }
 
-    static <T> SharedLog<T> open(Object store, String name, Codec<T> codec, LogOption... options) {
+    static <T> SharedLog<T> open(Object store, KeySpace keys, String name, Codec<T> codec, LogOption... options) {
         Option.refuse(options, "pass it to configure", "unlimited", "keepUntilSeen");
-        return new SharedLog<>(Clj.call(() -> LOG.invoke(store, name, Option.map(options))), codec);
+        return new SharedLog<>(Clj.call(() -> LOG.invoke(store, keys.key(name), Option.map(options))), keys, codec);
     }
 
     /**
@@ -154,7 +156,7 @@ public final class SharedLog<T> {
     public LogReader<T> reader(String name, ReaderOption... options) {
         Args.given(name, "name");
         Args.given(options, "options");
-        return new LogReader<>(Clj.call(() -> READER.invoke(log, name, Option.map(options))), codec);
+        return new LogReader<>(Clj.call(() -> READER.invoke(log, keys.key(name), Option.map(options))), codec);
     }
 
     /**
@@ -165,7 +167,7 @@ public final class SharedLog<T> {
     public Map<String, Position> readers() {
         Map<String, Position> positions = new LinkedHashMap<>();
         ((Map<?, ?>) Clj.call(() -> READERS.invoke(log)))
-                .forEach((name, reader) -> positions.put(String.valueOf(name), Position.of(reader)));
+                .forEach((name, reader) -> positions.put(keys.text(name), Position.of(reader)));
         return positions;
     }
 
@@ -177,7 +179,7 @@ public final class SharedLog<T> {
      */
     public CompletableFuture<Boolean> forget(String reader) {
         Args.given(reader, "reader");
-        return Clj.then(() -> FORGET.invoke(log, reader), (Boolean there) -> there);
+        return Clj.then(() -> FORGET.invoke(log, keys.key(reader)), (Boolean there) -> there);
     }
 
     /**
@@ -189,7 +191,7 @@ public final class SharedLog<T> {
         Object state = Clj.call(((IDeref) log)::deref);
         Map<String, Long> behind = new LinkedHashMap<>();
         Clj.<Map<Object, Object>>get(state, "readers")
-                .forEach((name, reader) -> behind.put(name.toString(), Clj.number(reader, "behind")));
+                .forEach((name, reader) -> behind.put(keys.text(name), Clj.number(reader, "behind")));
         return new State(
                 Clj.number(state, "count"), Clj.number(state, "bytes"), Clj.numberOr(state, "oldest", 0), behind);
     }

@@ -24,7 +24,7 @@ import java.util.function.Function;
 import java.util.function.Predicate;
 
 /**
- * A distributed map with string keys. See {@link KvStore#map}.
+ * A distributed map with string keys, which are EDN text under {@link KvStore#edn}. See {@link KvStore#map}.
  *
  * <p>Reads never block: they use a local cache of the whole map, which includes this process's own writes. The mutators
  * of {@link ConcurrentMap} block until the change is committed, or throw {@link QuorateException}; the {@code Async}
@@ -38,15 +38,17 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
     private static final IFn MAP = Clj.function("quorate.data", "map");
 
     private final View<Map<String, V>> view;
+    private final KeySpace keys;
     private final Codec<V> codec;
 
-    private SharedMap(Object ref, Codec<V> codec) {
-        this.view = new View<>(ref, entries -> new Snapshot<>((IPersistentMap) entries, codec));
+    private SharedMap(Object ref, KeySpace keys, Codec<V> codec) {
+        this.view = new View<>(ref, entries -> new Snapshot<>((IPersistentMap) entries, keys, codec));
+        this.keys = keys;
         this.codec = codec;
     }
 
-    static <V> SharedMap<V> open(Object store, String name, Codec<V> codec, DataOption... options) {
-        return new SharedMap<>(Clj.call(() -> MAP.invoke(store, name, Option.map(options))), codec);
+    static <V> SharedMap<V> open(Object store, KeySpace keys, String name, Codec<V> codec, DataOption... options) {
+        return new SharedMap<>(Clj.call(() -> MAP.invoke(store, keys.key(name), Option.map(options))), keys, codec);
     }
 
     /** A codec's exception propagates unchanged, so the key is attached as a suppressed exception. */
@@ -64,21 +66,23 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
     /** The entries at one moment. */
     private static final class Snapshot<V> extends AbstractMap<String, V> {
         private final IPersistentMap entries;
+        private final KeySpace keys;
         private final Codec<V> codec;
 
-        Snapshot(IPersistentMap entries, Codec<V> codec) {
+        Snapshot(IPersistentMap entries, KeySpace keys, Codec<V> codec) {
             this.entries = entries;
+            this.keys = keys;
             this.codec = codec;
         }
 
         @Override
         public V get(Object key) {
-            return decode(codec, entries, key);
+            return decode(codec, entries, keys.lookup(key));
         }
 
         @Override
         public boolean containsKey(Object key) {
-            return entries.containsKey(key);
+            return entries.containsKey(keys.lookup(key));
         }
 
         /** The inherited version would decode the values. */
@@ -97,7 +101,7 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
 
                 @Override
                 public Iterator<String> iterator() {
-                    return Clj.iterator(RT.keys(entries), Object::toString);
+                    return Clj.iterator(RT.keys(entries), keys::text);
                 }
             };
         }
@@ -114,7 +118,7 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
                 public Iterator<Entry<String, V>> iterator() {
                     return Clj.iterator(entries, entry -> {
                         Object key = ((Entry<?, ?>) entry).getKey();
-                        return new SimpleImmutableEntry<>(key.toString(), get(key));
+                        return new SimpleImmutableEntry<>(keys.text(key), decode(codec, entries, key));
                     });
                 }
             };
@@ -124,6 +128,7 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
     /** A conditional update of one entry. It may be retried; the last run counts. */
     private final class Edit extends AFn {
         private final String key;
+        private final Object storedKey;
         private final Predicate<V> condition;
         private final BiFunction<String, V, V> change;
         private V before;
@@ -132,6 +137,7 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
 
         Edit(String key, Predicate<V> condition, BiFunction<String, V, V> change) {
             this.key = key;
+            this.storedKey = keys.key(key);
             this.condition = condition;
             this.change = change;
         }
@@ -139,16 +145,16 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
         @Override
         public Object invoke(Object map) {
             IPersistentMap entries = (IPersistentMap) map;
-            before = decode(codec, entries, key);
+            before = decode(codec, entries, storedKey);
             done = condition.test(before);
             if (!done) {
                 return entries;
             }
             after = change.apply(key, before);
             if (after == null) {
-                return before == null ? entries : entries.without(key);
+                return entries.containsKey(storedKey) ? entries.without(storedKey) : entries;
             }
-            return entries.assoc(key, Bytes.write(codec, after));
+            return entries.assoc(storedKey, Bytes.write(codec, after));
         }
     }
 
@@ -162,7 +168,8 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
         return edit(key, condition, (name, present) -> value);
     }
 
-    private boolean removeKey(String key) {
+    private boolean removeKey(String text) {
+        Object key = keys.key(text);
         boolean[] existed = new boolean[1];
         view.swap(Clj.fn(map -> {
             existed[0] = ((IPersistentMap) map).containsKey(key);
@@ -296,15 +303,19 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
         boolean removed = false;
         for (Entry<String, V> entry : view.get().entrySet()) {
             if (condition.test(entry)) {
-                byte[] tested = Bytes.write(codec, entry.getValue());
+                byte[] tested = encoded(entry.getValue());
                 removed |= edit(
                                 entry.getKey(),
-                                present -> Arrays.equals(tested, Bytes.write(codec, present)),
+                                present -> Arrays.equals(tested, encoded(present)),
                                 (name, present) -> null)
                         .done;
             }
         }
         return removed;
+    }
+
+    private byte[] encoded(V value) {
+        return value == null ? null : codec.encode(value).clone();
     }
 
     /** The keys or the entries. */

@@ -24,15 +24,16 @@ public final class SharedSet extends AbstractSet<String> implements AutoCloseabl
     private static final IFn SET = Clj.function("quorate.data", "set");
 
     private final View<Set<String>> view;
+    private final KeySpace keys;
 
-    private SharedSet(Object ref) {
+    private SharedSet(Object ref, KeySpace keys) {
+        this.keys = keys;
         this.view = new View<>(
-                ref,
-                elements -> ((Set<?>) elements).stream().map(Object::toString).collect(Collectors.toUnmodifiableSet()));
+                ref, elements -> ((Set<?>) elements).stream().map(keys::text).collect(Collectors.toUnmodifiableSet()));
     }
 
-    static SharedSet open(Object store, String name, DataOption... options) {
-        return new SharedSet(Clj.call(() -> SET.invoke(store, name, Option.map(options))));
+    static SharedSet open(Object store, KeySpace keys, String name, DataOption... options) {
+        return new SharedSet(Clj.call(() -> SET.invoke(store, keys.key(name), Option.map(options))), keys);
     }
 
     private IPersistentSet elements() {
@@ -46,7 +47,7 @@ public final class SharedSet extends AbstractSet<String> implements AutoCloseabl
 
     @Override
     public boolean contains(Object element) {
-        return elements().contains(element);
+        return elements().contains(keys.lookup(element));
     }
 
     /** Iterates over a snapshot. The iterator's {@code remove} writes through to the set. */
@@ -118,11 +119,12 @@ public final class SharedSet extends AbstractSet<String> implements AutoCloseabl
      */
     public CompletableFuture<Boolean> addAsync(String element) {
         Args.given(element, "element");
+        Object key = keys.key(element);
         boolean[] there = new boolean[1];
         return view.send(
                 Clj.fn(set -> {
-                    there[0] = ((IPersistentSet) set).contains(element);
-                    return ((IPersistentSet) set).cons(element);
+                    there[0] = ((IPersistentSet) set).contains(key);
+                    return ((IPersistentSet) set).cons(key);
                 }),
                 done -> !there[0]);
     }
@@ -135,11 +137,12 @@ public final class SharedSet extends AbstractSet<String> implements AutoCloseabl
      */
     public CompletableFuture<Boolean> removeAsync(String element) {
         Args.given(element, "element");
+        Object key = keys.key(element);
         boolean[] there = new boolean[1];
         return view.send(
                 Clj.fn(set -> {
-                    there[0] = ((IPersistentSet) set).contains(element);
-                    return there[0] ? ((IPersistentSet) set).disjoin(element) : set;
+                    there[0] = ((IPersistentSet) set).contains(key);
+                    return there[0] ? ((IPersistentSet) set).disjoin(key) : set;
                 }),
                 done -> there[0]);
     }

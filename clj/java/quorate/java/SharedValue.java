@@ -23,7 +23,7 @@ public final class SharedValue<T> extends View<T> {
         this.codec = codec;
     }
 
-    static <T> SharedValue<T> open(Object store, String key, Codec<T> codec, T initial, DataOption... options) {
+    static <T> SharedValue<T> open(Object store, Object key, Codec<T> codec, T initial, DataOption... options) {
         return new SharedValue<>(
                 Clj.call(() -> ATOM.invoke(store, key, Bytes.write(codec, initial), Option.map(options))), codec);
     }
@@ -47,8 +47,8 @@ public final class SharedValue<T> extends View<T> {
      * @return a future that completes on commit
      */
     public CompletableFuture<Void> set(T value) {
-        byte[] bytes = Bytes.write(codec, value);
-        return send(Clj.fn(before -> bytes), done -> null);
+        Object stored = Bytes.write(codec, value);
+        return send(Clj.fn(before -> stored), done -> null);
     }
 
     /**
@@ -72,10 +72,10 @@ public final class SharedValue<T> extends View<T> {
      * @return whether it was set
      */
     public CompletableFuture<Boolean> compareAndSet(T expected, T value) {
-        byte[] bytes = Bytes.write(codec, value);
+        Object stored = Bytes.write(codec, value);
         // Copied, because the caller may mutate it before it is used.
         T wanted = Bytes.read(codec, Bytes.write(codec, expected));
-        return sendIf(present -> Objects.deepEquals(wanted, Bytes.read(codec, present)), bytes);
+        return sendIf(present -> Objects.deepEquals(wanted, Bytes.read(codec, present)), stored);
     }
 
     /**

@@ -5,7 +5,7 @@ import java.util.List;
 import java.util.Locale;
 
 /**
- * A server's view of itself and the cluster.
+ * A server's or client's view of itself and the cluster.
  *
  * @param name the server's name
  * @param role its Raft role
@@ -30,7 +30,9 @@ public record Status(
         /** Leads the cluster. */
         LEADER,
         /** Has been closed. */
-        CLOSED
+        CLOSED,
+        /** Is a client, not a member. */
+        CLIENT
     }
 
     static Status of(Object status) {

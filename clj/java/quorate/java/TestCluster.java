@@ -1,6 +1,7 @@
 package quorate.java;
 
 import clojure.lang.IFn;
+import clojure.lang.IPersistentMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
@@ -25,6 +26,8 @@ public final class TestCluster<N> implements AutoCloseable {
     private static final IFn CLUSTER = Clj.function("quorate.test", "cluster");
     private static final IFn SERVERS = Clj.function("quorate.test", "servers");
     private static final IFn NODE = Clj.function("quorate.test", "node");
+    private static final IFn CLIENT = Clj.function("quorate.test", "client");
+    private static final IFn CLIENT_ADDRESSES = Clj.function("quorate.test", "client-addresses");
     private static final IFn LEADER = Clj.function("quorate.test", "leader");
     private static final IFn UNTIL_LEADER = Clj.function("quorate.test", "until-leader");
     private static final IFn KILL = Clj.function("quorate.test", "kill!");
@@ -99,6 +102,47 @@ public final class TestCluster<N> implements AutoCloseable {
             throw new IllegalStateException("The server " + server + " was killed; restart it first.");
         }
         return settings.get(server).started(node);
+    }
+
+    /**
+     * Connects a new client to a cluster of key-value stores.
+     *
+     * @return the client, which is closed with the cluster
+     */
+    public KvStore client() {
+        return connect().open();
+    }
+
+    /**
+     * Like {@link Quorate#connect} with this cluster's addresses, for a client with a token or of a state machine.
+     *
+     * @return a builder, whose clients are closed with the cluster
+     */
+    public ClientOptions connect() {
+        return new ClientOptions(Clj.map(), connector(Clj.key("kv")), connector(null));
+    }
+
+    private IFn connector(Object machine) {
+        return Clj.fn(options -> CLIENT.invoke(cluster, ((IPersistentMap) options).assoc(Clj.key("machine"), machine)));
+    }
+
+    /**
+     * Returns the client ports, for an application that calls {@link Quorate#connect} itself.
+     *
+     * @return {@code host:port} in the order of {@link #servers}; they stay valid across restarts
+     */
+    public List<String> clientAddresses() {
+        return Clj.list(Clj.call(() -> CLIENT_ADDRESSES.invoke(cluster)), String.class::cast);
+    }
+
+    /**
+     * Simulates a client crash. Its locks, jobs and ephemeral keys remain until its session times out.
+     *
+     * @param client from {@link #client} or {@link #connect}
+     */
+    public void killClient(KvStore client) {
+        Args.given(client, "client");
+        Clj.call(() -> KILL.invoke(cluster, client.store));
     }
 
     /**

@@ -59,7 +59,8 @@ public final class Txn {
     }
 
     /**
-     * Requires the key to have this value. Never matches a counter; use {@link #ifRevision} instead.
+     * Requires the key to have this value. For counters, and for EDN maps and sets, whose order may differ, use
+     * {@link #ifRevision} instead.
      *
      * @param key the key
      * @param value the value
@@ -155,8 +156,23 @@ public final class Txn {
         return this;
     }
 
-    IPersistentMap asMap() {
-        return Clj.map("if", guards.length() == 0 ? null : guards, "then", writes);
+    IPersistentMap asMap(KeySpace keys) {
+        return Clj.map("if", guards.length() == 0 ? null : translated(keys, guards), "then", translated(keys, writes));
+    }
+
+    private static IPersistentVector translated(KeySpace keys, IPersistentVector operations) {
+        if (keys == KeySpace.TEXT) {
+            return operations;
+        }
+        IPersistentVector all = Clj.vector();
+        for (int i = 0; i < operations.length(); i++) {
+            IPersistentVector operation = (IPersistentVector) operations.nth(i);
+            if (operation.nth(2, null) instanceof byte[] value) {
+                operation = operation.assocN(2, keys.value(value));
+            }
+            all = all.cons(operation.assocN(1, keys.key((String) operation.nth(1))));
+        }
+        return all;
     }
 
     IPersistentMap options() {

@@ -1,6 +1,6 @@
 package quorate.java;
 
-/** A subscription to key changes, which lasts until it or its store is closed. */
+/** A subscription to changes, which lasts until it or its store is closed. */
 public interface Watch extends Registration {
     /** Cancels the watch and drops queued events. Does not wait for a running listener. */
     @Override

@@ -1,0 +1,152 @@
+package quorate.java;
+
+import clojure.lang.IFn;
+import clojure.lang.IPersistentMap;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.function.Consumer;
+
+/** Configures a client, which has no disk, port or vote and fails over by itself. See {@link Quorate#connect}. */
+public final class ClientOptions {
+    private final IFn connectStore;
+    private final IFn connectState;
+    private IPersistentMap config;
+
+    ClientOptions(IPersistentMap config, IFn connectStore, IFn connectState) {
+        this.config = config;
+        this.connectStore = connectStore;
+        this.connectState = connectState;
+    }
+
+    private ClientOptions with(String name, Object value) {
+        Args.given(name, "name");
+        config = Clj.with(config, name, value);
+        return this;
+    }
+
+    /**
+     * Authenticates with a token. A cluster without tokens serves only loopback clients.
+     *
+     * @param secret from {@code quorate token}, or that of a {@link Token}
+     * @return this object
+     */
+    public ClientOptions token(String secret) {
+        Args.given(secret, "secret");
+        return with("token", secret);
+    }
+
+    /**
+     * Enables TLS, which is required beyond loopback. A client needs no certificate of its own.
+     *
+     * @param authority the certificate of the cluster's CA, in PEM format
+     * @return this object
+     */
+    public ClientOptions trust(Path authority) {
+        Args.given(authority, "authority");
+        return with("tls", Clj.map("ca", authority.toString()));
+    }
+
+    /**
+     * Sets how long opening waits for the cluster. Raise it if this process may start first. A wrong token or
+     * certificate fails at once.
+     *
+     * @param time defaults to ten seconds
+     * @return this object
+     */
+    public ClientOptions connectTimeout(Duration time) {
+        Args.given(time, "time");
+        return with("connect-timeout-ms", Args.requestMillis(time));
+    }
+
+    /**
+     * Names this process in {@link KvStore#members} and as the holder of locks.
+     *
+     * @param name defaults to {@code client-} and a random suffix
+     * @return this object
+     */
+    public ClientOptions name(String name) {
+        Args.given(name, "name");
+        return with("this-server", name);
+    }
+
+    /**
+     * Connects to a named Raft group instead of the servers' main store or state machine.
+     *
+     * @param name the group's name
+     * @return this object
+     */
+    public ClientOptions group(String name) {
+        Args.given(name, "name");
+        return with("group", name);
+    }
+
+    /**
+     * Handles background failures, like {@link ServerOptions#onError}.
+     *
+     * @param listener the handler; by default exceptions are only logged
+     * @return this object
+     */
+    public ClientOptions onError(Consumer<Throwable> listener) {
+        return with("error-fn", Settings.errorFn(listener));
+    }
+
+    /**
+     * Sets a numeric configuration key.
+     *
+     * @param name the key without its colon, such as {@code default-command-timeout}
+     * @param value times are in milliseconds
+     * @return this object
+     */
+    public ClientOptions set(String name, long value) {
+        return with(name, value);
+    }
+
+    /**
+     * Sets a boolean configuration key.
+     *
+     * @param name the key without its colon, such as {@code insecure}
+     * @param value the setting
+     * @return this object
+     */
+    public ClientOptions set(String name, boolean value) {
+        return with(name, value);
+    }
+
+    /**
+     * Sets a string or keyword configuration key.
+     *
+     * @param name the key without its colon, such as {@code log-level}
+     * @param value the value; a keyword's colon is optional
+     * @return this object
+     */
+    public ClientOptions set(String name, String value) {
+        return with(name, Settings.text(name, value));
+    }
+
+    /**
+     * Connects to a key-value store, blocking until a server with a quorum accepts.
+     *
+     * @return the store; closing it releases this client's locks, jobs and ephemeral keys
+     * @throws QuorateException with the reason {@code DENIED} for a wrong token, {@code REFUSED} for a wrong port or
+     *     certificate, or {@code UNAVAILABLE} after the {@link #connectTimeout}
+     */
+    public KvStore open() {
+        return new KvStore(Clj.call(() -> connectStore.invoke(config)));
+    }
+
+    /**
+     * Connects to a replicated state machine. Blocks and throws like {@link #open}. For a Clojure reducer, use
+     * {@link Codec#edn} or {@link Codec#record}.
+     *
+     * @param commands the servers' command codec
+     * @param results the codec that they passed to {@link ReplicatedState.Builder#results}
+     * @param <C> the type of the commands
+     * @param <R> the type of their results
+     * @return the client, which the caller must close
+     */
+    public <C, R> StateClient<C, R> openState(Codec<C> commands, Codec<R> results) {
+        Args.given(commands, "commands");
+        Args.given(results, "results");
+        return new StateClient<>(new Commands<>(Clj.call(() -> connectState.invoke(config)), commands, results));
+    }
+}

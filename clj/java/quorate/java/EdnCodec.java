@@ -1,0 +1,23 @@
+package quorate.java;
+
+import java.util.function.Function;
+
+/** A codec whose values are stored as Clojure data instead of bytes. Used directly, it reads and writes EDN text. */
+record EdnCodec<T>(Function<Object, T> fromData, Function<T, Object> toData) implements Codec<T> {
+    @Override
+    public byte[] encode(T value) {
+        return Edn.print(toData.apply(value));
+    }
+
+    @Override
+    public T decode(byte[] bytes) {
+        return fromData.apply(Edn.parse(bytes));
+    }
+
+    @Override
+    public <U> Codec<U> as(Function<T, U> read, Function<U, T> write) {
+        Args.given(read, "read");
+        Args.given(write, "write");
+        return new EdnCodec<>(fromData.andThen(read), write.andThen(toData));
+    }
+}

@@ -1,0 +1,291 @@
+package quorate.java;
+
+import clojure.lang.BigInt;
+import clojure.lang.IPersistentMap;
+import clojure.lang.PersistentHashSet;
+import java.lang.invoke.MethodType;
+import java.lang.reflect.Constructor;
+import java.lang.reflect.Executable;
+import java.lang.reflect.InvocationTargetException;
+import java.lang.reflect.Method;
+import java.lang.reflect.ParameterizedType;
+import java.lang.reflect.RecordComponent;
+import java.lang.reflect.Type;
+import java.math.BigDecimal;
+import java.math.BigInteger;
+import java.net.URI;
+import java.time.Instant;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.Collection;
+import java.util.Collections;
+import java.util.Date;
+import java.util.HashMap;
+import java.util.LinkedHashMap;
+import java.util.LinkedHashSet;
+import java.util.List;
+import java.util.Locale;
+import java.util.Map;
+import java.util.Optional;
+import java.util.Set;
+import java.util.UUID;
+import java.util.function.Function;
+import java.util.function.UnaryOperator;
+
+/** Maps Java records to Clojure maps, for {@link Codec#record}. Only declared types are ever instantiated. */
+final class RecordMapper {
+    private static final Set<Class<?>> SCALARS =
+            Set.of(String.class, Boolean.class, Character.class, UUID.class, URI.class);
+
+    private static final Map<Class<?>, Function<BigDecimal, Object>> EXACT_NUMBERS = Map.of(
+            Byte.class, BigDecimal::byteValueExact,
+            Short.class, BigDecimal::shortValueExact,
+            Integer.class, BigDecimal::intValueExact,
+            Long.class, BigDecimal::longValueExact,
+            BigInteger.class, BigDecimal::toBigIntegerExact,
+            BigDecimal.class, number -> number);
+
+    /** Converts the values of one type. The functions never see null; {@code absent} stands for nil. */
+    private record Mapping(UnaryOperator<Object> fromData, UnaryOperator<Object> toData, Object absent) {
+        Mapping(UnaryOperator<Object> fromData, UnaryOperator<Object> toData) {
+            this(fromData, toData, null);
+        }
+
+        Object read(Object data) {
+            return data == null ? absent : fromData.apply(data);
+        }
+
+        Object write(Object value) {
+            return value == null ? null : toData.apply(value);
+        }
+    }
+
+    private record Component(Object key, Method accessor, Mapping mapping, String where) {
+        Object read(Map<?, ?> data) {
+            Object value = mapping.read(data.get(key));
+            if (value == null && accessor.getReturnType().isPrimitive()) {
+                throw QuorateException.undecodable(
+                        "The stored map has no " + key + " for " + where + "; use a boxed type or an Optional.");
+            }
+            return value;
+        }
+    }
+
+    /** Includes the records still being analyzed, so that a record can refer to itself. */
+    private final Map<Class<?>, Mapping> records = new HashMap<>();
+
+    private RecordMapper() {}
+
+    static <T> Codec<T> codec(Class<T> type) {
+        Mapping mapping = new RecordMapper().of(type, type.getSimpleName());
+        return new EdnCodec<>(data -> type.cast(mapping.read(data)), mapping::write);
+    }
+
+    private Mapping of(Type type, String where) {
+        if (type instanceof ParameterizedType generic) {
+            return container(generic, where);
+        }
+        if (!(type instanceof Class<?> plain)) {
+            throw unsupported(type, where);
+        }
+        if (plain.isRecord()) {
+            return records.containsKey(plain) ? records.get(plain) : record(plain);
+        }
+        return scalar(MethodType.methodType(plain).wrap().returnType(), where);
+    }
+
+    private static Mapping scalar(Class<?> type, String where) {
+        if (EXACT_NUMBERS.containsKey(type)) {
+            return new Mapping(data -> exactly(type, expect(Number.class, data, where), where), RecordMapper::widened);
+        }
+        if (type == Double.class) {
+            return new Mapping(data -> expect(Number.class, data, where).doubleValue(), value -> value);
+        }
+        if (type == Float.class) {
+            return new Mapping(data -> expect(Number.class, data, where).floatValue(), n -> ((Float) n).doubleValue());
+        }
+        if (type == byte[].class) {
+            return new Mapping(data -> expect(byte[].class, data, where).clone(), value -> ((byte[]) value).clone());
+        }
+        if (type == Instant.class) {
+            // Clojure's #inst is a Date.
+            return new Mapping(
+                    data -> data instanceof Date date ? date.toInstant() : expect(type, data, where), value -> value);
+        }
+        if (SCALARS.contains(type) || type.getPackageName().equals("java.time") && !type.isArray()) {
+            return new Mapping(data -> expect(type, data, where), value -> value);
+        }
+        if (type.isEnum()) {
+            return constants(type, where);
+        }
+        throw unsupported(type, where);
+    }
+
+    private static Object widened(Object number) {
+        if (number instanceof BigInteger big) {
+            return BigInt.fromBigInteger(big);
+        }
+        return number instanceof BigDecimal ? number : ((Number) number).longValue();
+    }
+
+    private static Object exactly(Class<?> type, Number number, String where) {
+        try {
+            return type.isInstance(number) ? number : EXACT_NUMBERS.get(type).apply(new BigDecimal(number.toString()));
+        } catch (ArithmeticException | NumberFormatException inexact) {
+            throw QuorateException.undecodable("The stored number does not fit " + where + "; use a wider type.");
+        }
+    }
+
+    private static Mapping constants(Class<?> type, String where) {
+        Map<Object, Object> byKeyword = new HashMap<>();
+        Map<Object, Object> byConstant = new HashMap<>();
+        for (Object constant : type.getEnumConstants()) {
+            Object keyword = keyword(((Enum<?>) constant).name(), byKeyword.keySet(), type);
+            byKeyword.put(keyword, constant);
+            byConstant.put(constant, keyword);
+        }
+        return new Mapping(
+                data -> Optional.ofNullable(byKeyword.get(data))
+                        .orElseThrow(() -> QuorateException.undecodable("The stored value of " + where + " is none of "
+                                + byKeyword.keySet() + "; add a constant for it.")),
+                byConstant::get);
+    }
+
+    private Mapping container(ParameterizedType type, String where) {
+        Type raw = type.getRawType();
+        if (!List.of(Optional.class, List.class, Set.class, Map.class).contains(raw)) {
+            throw unsupported(type, where);
+        }
+        Mapping first = of(type.getActualTypeArguments()[0], where);
+        if (raw == Optional.class) {
+            return new Mapping(
+                    data -> Optional.of(first.read(data)),
+                    value -> first.write(((Optional<?>) value).orElse(null)),
+                    Optional.empty());
+        }
+        if (raw == List.class) {
+            return new Mapping(
+                    data -> each(data, first::read, where),
+                    value -> Clj.vector(each(value, first::write, where).toArray()));
+        }
+        if (raw == Set.class) {
+            return new Mapping(
+                    data -> Collections.unmodifiableSet(new LinkedHashSet<>(each(data, first::read, where))),
+                    value -> PersistentHashSet.create(each(value, first::write, where)));
+        }
+        return map(first, of(type.getActualTypeArguments()[1], where), where);
+    }
+
+    private static List<Object> each(Object items, UnaryOperator<Object> convert, String where) {
+        Collection<?> all = expect(Collection.class, items, where);
+        return all.stream().map(convert).toList();
+    }
+
+    private static Mapping map(Mapping keys, Mapping values, String where) {
+        return new Mapping(
+                data -> {
+                    Map<?, ?> stored = expect(Map.class, data, where);
+                    Map<Object, Object> map = new LinkedHashMap<>();
+                    stored.forEach((key, value) -> map.put(keys.read(key), values.read(value)));
+                    return Collections.unmodifiableMap(map);
+                },
+                map -> {
+                    IPersistentMap data = Clj.map();
+                    for (Map.Entry<?, ?> entry : ((Map<?, ?>) map).entrySet()) {
+                        data = data.assoc(keys.write(entry.getKey()), values.write(entry.getValue()));
+                    }
+                    return data;
+                });
+    }
+
+    private Mapping record(Class<?> type) {
+        Constructor<?> constructor = canonicalConstructor(type);
+        List<Component> components = new ArrayList<>();
+        Mapping mapping =
+                new Mapping(data -> construct(constructor, components, data), value -> deconstruct(components, value));
+        records.put(type, mapping);
+        for (RecordComponent component : type.getRecordComponents()) {
+            String where = type.getSimpleName() + "." + component.getName();
+            Object key = keyword(
+                    component.getName(), components.stream().map(Component::key).toList(), type);
+            components.add(
+                    new Component(key, opened(component.getAccessor()), of(component.getGenericType(), where), where));
+        }
+        return mapping;
+    }
+
+    private static Constructor<?> canonicalConstructor(Class<?> type) {
+        try {
+            return opened(type.getDeclaredConstructor(Arrays.stream(type.getRecordComponents())
+                    .map(RecordComponent::getType)
+                    .toArray(Class<?>[]::new)));
+        } catch (NoSuchMethodException stripped) {
+            throw QuorateException.invalid(type + " has no canonical constructor; keep it when shrinking.", stripped);
+        }
+    }
+
+    private static Object construct(Constructor<?> constructor, List<Component> components, Object data) {
+        String name = constructor.getDeclaringClass().getSimpleName();
+        Map<?, ?> fields = expect(Map.class, data, name);
+        try {
+            return constructor.newInstance(
+                    components.stream().map(component -> component.read(fields)).toArray());
+        } catch (ReflectiveOperationException failure) {
+            throw QuorateException.undecodable(
+                    "The constructor of " + name + " rejected the stored value; relax it or replace the value. "
+                            + cause(failure),
+                    cause(failure));
+        }
+    }
+
+    private static Object deconstruct(List<Component> components, Object record) {
+        IPersistentMap data = Clj.map();
+        for (Component component : components) {
+            try {
+                Object value = component.mapping().write(component.accessor().invoke(record));
+                data = value == null ? data : data.assoc(component.key(), value);
+            } catch (ReflectiveOperationException failure) {
+                throw QuorateException.invalid(
+                        "The accessor " + component.where() + " must not throw. " + cause(failure), cause(failure));
+            }
+        }
+        return data;
+    }
+
+    private static Throwable cause(ReflectiveOperationException failure) {
+        return failure instanceof InvocationTargetException ? failure.getCause() : failure;
+    }
+
+    private static <E extends Executable> E opened(E member) {
+        if (!member.trySetAccessible()) {
+            Class<?> type = member.getDeclaringClass();
+            throw QuorateException.invalid(type.getName() + " is not accessible. Add \"opens " + type.getPackageName()
+                    + " to quorate\" to its module.");
+        }
+        return member;
+    }
+
+    /** Both {@code unitPrice} and {@code UNIT_PRICE} become {@code :unit-price}. */
+    private static Object keyword(String name, Collection<Object> taken, Class<?> owner) {
+        Object keyword = Edn.keyword(
+                name.replaceAll("(?<=[a-z0-9])(?=[A-Z])|(?<=.)_", "-").toLowerCase(Locale.ROOT));
+        if (taken.contains(keyword)) {
+            throw QuorateException.invalid(
+                    "Two names in " + owner.getSimpleName() + " would be stored as " + keyword + "; rename one.");
+        }
+        return keyword;
+    }
+
+    private static <T> T expect(Class<T> type, Object data, String where) {
+        if (!type.isInstance(data)) {
+            throw QuorateException.undecodable(where + " expects " + type.getSimpleName() + ", but the store has "
+                    + data.getClass().getSimpleName() + ". Change the record, or use the codec that wrote the value.");
+        }
+        return type.cast(data);
+    }
+
+    private static QuorateException unsupported(Type type, String where) {
+        return QuorateException.invalid("Codec.record does not support " + type.getTypeName() + " in " + where
+                + ". Change the type, or use Codec.of with a serialization library.");
+    }
+}

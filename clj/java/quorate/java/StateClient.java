@@ -1,0 +1,63 @@
+package quorate.java;
+
+import java.util.concurrent.CompletableFuture;
+
+/**
+ * A client of a {@link ReplicatedState} or a Clojure reducer. It has no copy of the state, so submit queries as
+ * commands. Thread-safe. See {@link ClientOptions#openState}.
+ *
+ * @param <C> the type of the commands
+ * @param <R> the type of their results
+ */
+public final class StateClient<C, R> implements AutoCloseable {
+    private final Commands<C, R> commands;
+
+    StateClient(Commands<C, R> commands) {
+        this.commands = commands;
+    }
+
+    /**
+     * Submits a command. A failover never applies it twice.
+     *
+     * @param command the command
+     * @return its result, once it is committed and applied
+     */
+    public CompletableFuture<R> submit(C command) {
+        return commands.submit(command);
+    }
+
+    /**
+     * Looks up the outcome of a command that timed out.
+     *
+     * @param failure a {@link QuorateException.Reason#COMMAND_TIMEOUT} from this client
+     * @return the outcome, as far as this client knows
+     */
+    public Outcome outcome(QuorateException failure) {
+        Args.given(failure, "failure");
+        return Outcome.of(commands.node(), failure);
+    }
+
+    /**
+     * Returns this client's view of itself and the cluster.
+     *
+     * @return the current status
+     */
+    public Status status() {
+        return Status.of(cluster().status());
+    }
+
+    /**
+     * Gives access to the member list, metrics and leader changes.
+     *
+     * @return the cluster, which needs no closing
+     */
+    public Cluster cluster() {
+        return new Cluster(commands.node());
+    }
+
+    /** Disconnects. Pending calls fail. */
+    @Override
+    public void close() {
+        Clj.close(commands.node());
+    }
+}

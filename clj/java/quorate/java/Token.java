@@ -1,0 +1,163 @@
+package quorate.java;
+
+import clojure.lang.IPersistentMap;
+import clojure.lang.IPersistentVector;
+import java.util.function.Function;
+
+/**
+ * A client's secret and its rights, for {@link ServerOptions#clientTokens}. Immutable.
+ *
+ * <pre>{@code
+ * Token shop = Token.of("shop", secret).read("cart/").write("cart/").data("stock").queues("mail");
+ * }</pre>
+ */
+public final class Token {
+    private final IPersistentMap fields;
+    private final KeySpace keys;
+
+    private Token(IPersistentMap fields, KeySpace keys) {
+        this.fields = fields;
+        this.keys = keys;
+    }
+
+    /**
+     * Creates a token without rights.
+     *
+     * @param name identifies it in error messages; letters, digits and {@code ._-}
+     * @param secret a long random string, which clients pass to {@link ClientOptions#token}
+     * @return the token
+     */
+    public static Token of(String name, String secret) {
+        Args.given(name, "name");
+        Args.given(secret, "secret");
+        return new Token(Clj.map("name", name, "token", secret), KeySpace.TEXT);
+    }
+
+    /**
+     * Grants every right.
+     *
+     * @return a new token
+     */
+    public Token admin() {
+        return new Token(Clj.with(fields, "admin?", true), keys);
+    }
+
+    /**
+     * Makes later calls take EDN text, as {@link KvStore#edn} does. Raw prefixes and groups are unaffected.
+     *
+     * @return a new token
+     */
+    public Token edn() {
+        return new Token(fields, KeySpace.EDN);
+    }
+
+    /**
+     * Allows reading and watching keys.
+     *
+     * @param prefixes an empty one matches all keys
+     * @return a new token
+     */
+    public Token read(String... prefixes) {
+        return grant("read-edn", prefixes, "prefixes", text -> keys.prefix(Prefix.of(text)));
+    }
+
+    /**
+     * Allows writing keys. Conditions and {@link KvStore#add} also need {@link #read}.
+     *
+     * @param prefixes an empty one matches all keys
+     * @return a new token
+     */
+    public Token write(String... prefixes) {
+        return grant("write-edn", prefixes, "prefixes", text -> keys.prefix(Prefix.of(text)));
+    }
+
+    /**
+     * Like {@link #read}, for the keys of {@link KvStore#raw}.
+     *
+     * @param prefixes an empty one matches all keys
+     * @return a new token
+     */
+    public Token readRaw(String... prefixes) {
+        return grant("read", prefixes, "prefixes", text -> text);
+    }
+
+    /**
+     * Like {@link #write}, for the keys of {@link KvStore#raw}.
+     *
+     * @param prefixes an empty one matches all keys
+     * @return a new token
+     */
+    public Token writeRaw(String... prefixes) {
+        return grant("write", prefixes, "prefixes", text -> text);
+    }
+
+    /**
+     * Allows using shared values, counters, maps and sets.
+     *
+     * @param names their names
+     * @return a new token
+     */
+    public Token data(String... names) {
+        return grant("data", names, "names", keys::key);
+    }
+
+    /**
+     * Allows using locks and roles.
+     *
+     * @param names their names
+     * @return a new token
+     */
+    public Token locks(String... names) {
+        return grant("locks", names, "names", keys::key);
+    }
+
+    /**
+     * Allows using queues.
+     *
+     * @param names their names
+     * @return a new token
+     */
+    public Token queues(String... names) {
+        return grant("queues", names, "names", keys::key);
+    }
+
+    /**
+     * Allows using logs.
+     *
+     * @param names their names
+     * @return a new token
+     */
+    public Token logs(String... names) {
+        return grant("logs", names, "names", keys::key);
+    }
+
+    /**
+     * Grants full access to named Raft groups.
+     *
+     * @param names their names
+     * @return a new token
+     */
+    public Token groups(String... names) {
+        return grant("groups", names, "names", text -> text);
+    }
+
+    private Token grant(String right, String[] texts, String argument, Function<String, Object> convert) {
+        Args.given(texts, argument);
+        IPersistentVector all = (IPersistentVector) fields.valAt(Clj.key(right), Clj.vector());
+        for (String text : texts) {
+            Args.given(text, argument);
+            all = all.cons(convert.apply(text));
+        }
+        return new Token(Clj.with(fields, right, all), keys);
+    }
+
+    IPersistentMap asMap() {
+        return fields;
+    }
+
+    /** Omits the secret. */
+    @Override
+    public String toString() {
+        return "Token" + fields.without(Clj.key("token"));
+    }
+}
