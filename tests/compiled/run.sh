@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests the compiled classes: those in the jar with a plain `java` and in the Maven project examples/bank, and those that `lein ring server` starts from.
+# Tests the compiled classes: those in the jar with a plain `java` and in the Maven examples, and those that `lein ring server` starts from.
 # The last line is "N passed, N failed".
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -52,6 +52,7 @@ END
 
 # Maven's local repository, with the new jar in place of an installed one.
 maven_repository() {
+    [ ! -d "$work/m2" ] || return 0
     mkdir -p "$work/m2" "${HOME:?}/.m2/repository"
     find "$HOME/.m2/repository" -mindepth 1 -maxdepth 1 ! -name quorate -exec ln -s -t "$work/m2" {} +
     local place=$work/m2/quorate/quorate/0.4.0
@@ -66,6 +67,14 @@ the_tests_of_the_maven_project_pass() {
     cp -r examples/bank "$work/bank"
     (cd "$work/bank" && mvn -B -q -Dmaven.repo.local="$work/m2" "-DargLine=-Dquorate.library=$QUORATE_LIBRARY" test) || return 1
     grep -h 'tests=' "$work"/bank/target/surefire-reports/*.xml | grep -q 'tests="2" errors="0" skipped="0" failures="0"'
+}
+
+spring_boot_example() {
+    maven_repository
+    cp -r examples/spring-boot "$work/shop"
+    (cd "$work/shop" && mvn -B -q -Dmaven.repo.local="$work/m2" package)
+    tests/compiled/spring-boot.sh "$work/shop/target/shop.jar" \
+        "$library:$server:$dependencies$(jars '/(jetty|slf4j|jackson|tools.cli)')"
 }
 
 # The server's namespaces are in the other jar.
@@ -186,6 +195,7 @@ check "a module that requires quorate runs" on_the_module_path
 check "a fluree/raft program runs with quorate-fluree" fluree_program
 check "the tests with Ring's own adapter pass" stock_ring
 check "the tests of examples/bank pass, with Maven" the_tests_of_the_maven_project_pass
+check "the Spring Boot fat jar waits for its cluster and survives an outage" spring_boot_example
 check "lein ring server serves, from the archive of classes" lein_ring_serves
 check "it refuses in one sentence" lein_ring_refuses
 check "classes of former sources are deleted, unless they may be in use" unused_classes_are_deleted
