@@ -3,6 +3,7 @@
   (:require [clojure.string :as str]
             [quorate.cli.answers :as answers :refer [stop]]
             [quorate.cli.arguments :as arguments]
+            [quorate.cli.keys :as keys]
             [quorate.cli.servers :as servers]
             [quorate.cli.tokens :as tokens]
             [quorate.impl.version :as version]
@@ -28,11 +29,16 @@
    "health"  ["[--wait SECONDS]" "check that the server can read and write" [0 0] servers/health]
    "members" ["" "same as status" [0 0] servers/status]
    "explain" ["" "show recent events on the server" [0 0] servers/explain]
-   "keys"    ["[PREFIX]" "list keys" [0 1] servers/list-keys]
-   "get"     ["KEY" "print a value" [1 1] servers/get-key]
-   "put"     ["KEY [VALUE]" "write a value, by default from standard input" [1 2] servers/put-key]
-   "delete"  ["KEY" "delete a key" [1 1] servers/delete-key]
-   "watch"   ["[PREFIX]" "stream changes" [0 1] servers/watch]
+   "keys"    ["[PREFIX] [--keys text|edn]" "list keys" [0 1] keys/list-keys]
+   "get"     ["KEY [--keys text|edn]" "print a value" [1 1] keys/get-key]
+   "put"     ["KEY [VALUE] [--keys text|edn] [--value bytes|edn] [--while TICKET]"
+              "write a value, by default from standard input" [1 2] keys/put-key]
+   "delete"  ["KEY [--keys text|edn] [--while TICKET]" "delete a key" [1 1] keys/delete-key]
+   "watch"   ["[PREFIX] [--keys text|edn]" "stream changes" [0 1] keys/watch]
+   "lock"    ["NAME [--keys edn] [--ttl SECONDS] [--wait SECONDS] [--permits N] [--note TEXT] -- COMMAND..."
+              "run a command while holding a lock" [2 Long/MAX_VALUE] (late 'quorate.cli.locks/lock)]
+   "locks"   ["[NAME] [--keys edn]" "list held locks, or one lock's holders and waiters" [0 1]
+              (late 'quorate.cli.locks/list-locks)]
    "add"     ["SERVER" "print the command that starts a new member" [1 1] servers/add-member]
    "replace" ["SERVER NEW [--force]" "wait for NEW to join, then remove SERVER" [2 2] servers/replace-member]
    "remove"  ["SERVER [--force]" "remove a member; --force skips the quorum check" [1 1] servers/remove-member]
@@ -71,7 +77,8 @@
        (str/join "\n" (for [[command [arguments says]] commands]
                         (text/fmt "  %-35s %s"
                                   (str command " "
-                                       (cond-> arguments (< 30 (count arguments)) (str/replace #"\[--.*" "[OPTIONS]")))
+                                       (cond-> arguments
+                                         (< 30 (count arguments)) (str/replace #"\[--.*\]( \.\.\.)?" "[OPTIONS]")))
                                   says)))
        "\n\nExamples:\n"
        "  quorate serve --port 3000 --cluster http://localhost:4000,http://localhost:5000\n"
@@ -79,9 +86,11 @@
        "  quorate backup monday.backup --server http://localhost:4000\n\n"
        "--server defaults to QUORATE_SERVER, then http://localhost:3000. QUORATE_TOKEN is the access token,\n"
        "and QUORATE_CA names the CA certificate for HTTPS.\n"
-       "Exit status: 0 success, 1 not found, rejected or corrupt, 2 usage error, 3 server unavailable."))
+       "--keys text selects the string keys of Clojure and Java programs, and --keys edn all of their keys.\n"
+       "Exit status: 0 success, 1 not found, rejected or corrupt, 2 usage error, 3 server unavailable.\n"
+       "lock exits with its command's status, or 124 if --wait ran out, 125 if the lock was lost."))
 
-(def ^:private only-text "Commands that cannot print JSON." #{"serve" "log" "replay" "load" "help"})
+(def ^:private only-text "Commands that cannot print JSON." #{"serve" "log" "lock" "replay" "load" "help"})
 
 (defn- described [command]
   (or (get commands command) (stop 2 "Unknown command " command "; see quorate help.")))
@@ -103,10 +112,7 @@
                   (f context own)))))
 
 (defn- refused [status sentence]
-  (flush)
-  (binding [*out* *err*]
-    (println sentence)
-    (flush))
+  (some-> (not-empty sentence) answers/warn)
   status)
 
 (defn run

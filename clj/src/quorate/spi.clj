@@ -1,15 +1,18 @@
 (ns quorate.spi
   "What a front end, such as the HTTP server, needs from a node beyond the other public namespaces.
 
-  `node` is a node, a store, or a store's queue or log. Keys are raw byte arrays, and server names are always strings."
+  `node` is a node, a store, or a store's queue or log. Keys are raw byte arrays unless `node` is a typed
+  [[byte-view]], and server names are always strings."
   (:require [quorate.impl.codec :as codec]
-            [quorate.impl.codec.split-keys :as split-keys]
             [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.reader :as reader]
+            [quorate.impl.codec.split-keys :as split-keys]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.codec.writer :as writer]
             [quorate.impl.config :as config]
+            [quorate.impl.locks.leased :as leased]
             [quorate.impl.machine.archive :as archive]
             [quorate.impl.node :as node]
             [quorate.impl.node.backups :as backups]
@@ -23,6 +26,7 @@
             [quorate.impl.threads.task-queues :as task-queues]
             [quorate.impl.version :as version])
   (:import (clojure.lang ExceptionInfo)
+           (java.util Arrays)
            (java.util.concurrent CompletableFuture)))
 
 (set! *warn-on-reflection* true)
@@ -128,22 +132,37 @@
 
 ;; --- key-value stores
 
+(defn store?
+  "Whether `x` is a store of `quorate.kv`."
+  [x]
+  (some? (:quorate.kv/coder x)))
+
+(defn byte-view
+  "`store` with byte arrays as keys and values, here and in `quorate.kv`: raw ones or, if `typed?`, the results of
+  [[encode-key]], [[encode-prefix]] and [[encode-value]]."
+  [store typed?]
+  (let [coder (if typed? kv-op/encoded kv-op/raw)]
+    (assoc store :quorate.kv/coder coder, ::coder coder)))
+
+(defn- coder [node]
+  (::coder node kv-op/raw))
+
 (defn partition-of
   "The number of the partition that owns the key `k`."
   [node k]
-  (partitions/owner (runtime node) (kv-op/key-bytes kv-op/raw k)))
+  (partitions/owner (runtime node) (kv-op/key-bytes (coder node) k)))
 
 (defn check-prefix
   "Throws `:raft/cross-partition` if `prefix` spans several partitions."
   [node prefix]
-  (changes/check-prefix (runtime node) prefix))
+  (changes/check-prefix (runtime node) (coder node) prefix))
 
 (defn changes!
   "A future of `{:changes :next :compacted?}` for the keys under `prefix` since the revision `after`. Waits up to
   `wait-ms` for the first change. An empty result needs a quorum within `timeout-ms`. Completing or cancelling the
   future ends the wait."
   ^CompletableFuture [node prefix after wait-ms timeout-ms]
-  (changes/since! (runtime node) prefix after wait-ms timeout-ms))
+  (changes/since! (runtime node) (coder node) prefix after wait-ms timeout-ms))
 
 (defn watch-prefix!
   "Calls `f` with each change under `prefix`. Returns a function that ends the watch."
@@ -209,3 +228,73 @@
   "Removes entries up to and including `cursor`. Returns a future of their number."
   ^CompletableFuture [log cursor]
   (pages/remove! log cursor))
+
+;; --- typed keys
+
+(def internal-prefix "The encoded prefix of the keys of locks, queues and logs." split-keys/internal-prefix)
+
+(defn encode-key
+  "The stored form of the typed key `k`. Throws `:raft/unreadable`. May block on a java.time value, like
+  [[encode-value]], while `node` is starting."
+  ^bytes [node k]
+  (kv-op/key-bytes (kv-op/typed-with (:types (runtime node))) k))
+
+(defn encode-prefix
+  "The stored form of a prefix as in `quorate.kv/scan`. Any other key selects only itself."
+  ^bytes [x]
+  (if (or (nil? x) (string? x) (sequential? x))
+    (kv-op/prefix-bytes kv-op/typed x)
+    (kv-op/key-bytes kv-op/typed x)))
+
+(defn decode-key
+  "The inverse of [[encode-key]]."
+  [stored]
+  (keys/decode stored))
+
+(defn key-edn
+  "A stored key as EDN; nil if it has no such form, like a keyword that contains a space."
+  [stored]
+  (try
+    (String. (codec/text-bytes (keys/decode stored)) "UTF-8")
+    (catch ExceptionInfo _ nil)))
+
+(defn encode-value
+  "The stored form of `value`. Throws `:raft/unreadable` if `node` could not read it back."
+  ^bytes [node value]
+  (codec/encode (:types (runtime node)) value))
+
+(defn value-content
+  "A stored value as `{:bytes array}` or `{:edn array}`, in UTF-8."
+  [node ^bytes stored]
+  (if (= codec/format-edn (first stored))
+    {:edn (Arrays/copyOfRange stored 1 (alength stored))}
+    (let [value (codec/decode stored)]
+      (if (bytes? value) {:bytes value} {:edn (wire/utf-8 (write-edn node value))}))))
+
+;; --- locks under a TTL
+
+(defn enqueue-lock!
+  "Joins a lock's wait queue with `:ttl-ms`, `:permits` and `:note`. Returns a future of a lease, `{:name :id :token}`,
+  that any server accepts."
+  ^CompletableFuture [node lock-name opts timeout-ms]
+  (leased/enqueue! (runtime node) lock-name opts timeout-ms))
+
+(defn renew-lock!
+  "Restarts the TTL. Returns a future of `lease` with `:held?`, `:ahead` and `:ttl-ms`. Fails with `:locks/lost`."
+  ^CompletableFuture [node lease timeout-ms]
+  (leased/renew! (runtime node) lease timeout-ms))
+
+(defn await-lock!
+  "A future that completes when the renewed `lease` may have changed, or after `wait-ms`. Completing it ends the wait."
+  ^CompletableFuture [node lease wait-ms]
+  (leased/await-turn! (runtime node) lease wait-ms))
+
+(defn release-lock!
+  "Ends `lease`. The future fails with `:locks/lost` if it has already ended."
+  ^CompletableFuture [node lease timeout-ms]
+  (leased/release! (runtime node) lease timeout-ms))
+
+(defn lock-fence!
+  "A future of the `:while` option of `quorate.kv` for `lease`; of nil while it waits. Fails with `:locks/lost`."
+  ^CompletableFuture [node lease timeout-ms]
+  (leased/fence! (runtime node) lease timeout-ms))

@@ -31,11 +31,28 @@
   [{:keys [json?]} data & lines]
   (run! println (if json? [(json/write data)] lines)))
 
-(defn- sentence
+(defn warn
+  "Prints a line to standard error."
+  [line]
+  (flush)
+  (binding [*out* *err*]
+    (println line)
+    (flush)))
+
+(defn- with-options [text]
+  (-> text (str/replace "?force=true" "--force") (str/replace "?keys=" "--keys ")))
+
+(defn hint
+  "Prints the `:hint` of an empty listing to standard error. JSON output already includes it."
+  [{:keys [json?]} listing]
+  (when-not json?
+    (some-> (:hint listing) with-options warn)))
+
+(defn sentence
   "The server's sentence, with this program's options. The JDK drops the body of a 401 after a request with a body
   (`HttpURLConnection.setFixedLengthStreamingMode`)."
   [{:keys [status] :as answer}]
-  (or (not-empty (str/replace (str/trim (http/text answer)) "?force=true" "--force"))
+  (or (not-empty (with-options (str/trim (http/text answer))))
       (if (= 401 status)
         "Authentication required: set QUORATE_TOKEN to a valid token."
         (str "The server responded with status " status "."))))

@@ -52,17 +52,44 @@
       (stop 2 switch " takes no value."))
     [(into {} (map option-value) options) (mapv unprotect arguments)]))
 
+(defn choice
+  "The value of `option`, which must be one of `choices`; nil if it is absent."
+  [{:keys [options]} option choices]
+  (when-let [value (options option)]
+    (or (some #{value} choices)
+        (stop 2 option " must be one of " (str/join ", " choices) ", not " value "."))))
+
+(defn whole
+  "The value of `option` as an integer of at least `least`; `default` if it is absent."
+  [{:keys [options]} option least default]
+  (if-let [value (options option)]
+    (if (and (re-matches #"[0-9]{1,9}" value) (<= (long least) (long (parse-long value))))
+      (parse-long value)
+      (stop 2 option " must be an integer of at least " least ", not " value "."))
+    default))
+
+(defn- check-separator
+  "Without `--`, this program would take the options of the command that it runs."
+  [usage words arguments]
+  (when (and (str/includes? usage " -- ") (not= (rest arguments) (rest (drop-while #(not= "--" %) words))))
+    (stop 2 usage)))
+
 (defn parsed
   "`[context arguments]` of the `words` after `command`, which takes `--server` and the options in its `usage`. The
-  context has the `:server`, a URL, `:json?`, `:force?`, and all `:options` by their names. Ends the command with status
-  2 for anything else."
+  context has the `:server`, a URL, `:json?`, `:force?`, the `:keyspace` unless it is raw, and all `:options` by their
+  names. `lock` accepts several `:servers`. Ends the command with status 2 for anything else."
   [command usage words]
   (run! check-decoded words)
-  (let [[options arguments] (split command (into #{"--server"} (re-seq #"--[a-z-]+" usage)) words)]
-    [{:server  (url (or (options "--server") (not-empty (System/getenv "QUORATE_SERVER")) "localhost:3000"))
-      :json?   (options "--json")
-      :force?  (options "--force")
-      :options options}
+  (let [[options arguments] (split command (into #{"--server"} (re-seq #"--[a-z-]+" usage)) words)
+        given               (or (options "--server") (not-empty (System/getenv "QUORATE_SERVER")) "localhost:3000")
+        servers             (mapv url (if (= "lock" command) (str/split given #"," -1) [given]))]
+    (check-separator usage words arguments)
+    [{:server   (first servers)
+      :servers  servers
+      :json?    (options "--json")
+      :force?   (options "--force")
+      :keyspace (#{"text" "edn"} (choice {:options options} "--keys" ["raw" "text" "edn"]))
+      :options  options}
      arguments]))
 
 (defn help?

@@ -26,14 +26,14 @@
                             (.getSocketFactory (certificates/trusting ca))))))
 
 (defn ask
-  "Sends a request to `server`, a URL. `options`: `:headers`, `:body`, bytes, `:wait-ms`. Returns `{:status :length
-  :type :revision :body}`, with a stream, or `{:error why}` without an answer."
-  [server method path {:keys [headers ^bytes body wait-ms]}]
+  "Sends a request to `server`, a URL. `options`: `:headers`, `:body`, bytes, its `:type`, `:wait-ms`. Returns
+  `{:status :length :type :revision :body}`, with a stream, or `{:error why}` without an answer."
+  [server method path {:keys [headers ^bytes body type wait-ms]}]
   (try
     (let [^HttpURLConnection connection (.openConnection (.toURL (URI. (str (str/replace server #"/$" "") path))))]
       (doto connection
         (.setRequestMethod method)
-        (.setConnectTimeout connect-ms)
+        (.setConnectTimeout (int (min connect-ms (long (or wait-ms read-ms)))))
         (.setReadTimeout (int (or wait-ms read-ms))))
       (trust! connection)
       (when-let [token (some-> (System/getenv "QUORATE_TOKEN") str/trim not-empty)]
@@ -42,7 +42,7 @@
         (.setRequestProperty connection k v))
       (when body
         ;; By default the JDK labels the body as a form, which an application's middleware would consume.
-        (.setRequestProperty connection "Content-Type" "application/octet-stream")
+        (.setRequestProperty connection "Content-Type" (or type "application/octet-stream"))
         (.setDoOutput connection true)
         (.setFixedLengthStreamingMode connection (alength body))
         (with-open [out (.getOutputStream connection)]

@@ -1,72 +1,12 @@
 (ns quorate.cli.servers
   "Commands that ask a running server. Each takes the context, see `quorate.cli`, and its arguments."
-  (:require [clojure.edn :as edn]
-            [clojure.string :as str]
-            [quorate.cli.answers :refer [ask data flush! say show stop whole]]
+  (:require [clojure.string :as str]
+            [quorate.cli.answers :refer [ask data say show stop whole]]
+            [quorate.cli.arguments :as arguments]
             [quorate.cli.http :as http]
-            [quorate.cli.tables :as tables]
-            [quorate.ring.json :as json]))
+            [quorate.cli.tables :as tables]))
 
 (set! *warn-on-reflection* true)
-
-;; --- keys
-
-(defn- key-path [k]
-  (when (or (contains? #{"" "metrics"} k) (str/starts-with? k "_"))
-    (stop 1 "Invalid key " (pr-str k) ": the empty key, metrics and keys that start with _ are reserved."))
-  (str "/" (http/escaped k)))
-
-(defn list-keys
-  "Prints all keys; with `--json` one answer of the server in each line."
-  [context [prefix]]
-  (loop [cursor nil]
-    (let [page (data context (str "/_keys?limit=1000&prefix=" (http/escaped (or prefix ""))
-                                  (when cursor (str "&cursor=" cursor))))]
-      (apply say context page (map #(tables/stored (:key %) (:key-base64 %)) (:keys page)))
-      (flush!)
-      (when-let [next (:next page)]
-        (recur next)))))
-
-(defn get-key [{:keys [json?] :as context} [k]]
-  (let [answer (ask context "GET" (key-path k))
-        value  (whole answer)]
-    (if json?
-      ;; Loaded on demand: it requires tools.logging, which a server must configure first.
-      (say context
-           (merge {:key k, :revision (:revision answer)} ((requiring-resolve 'quorate.ring.values/as-json) value)))
-      (.writeBytes System/out value))))
-
-(def ^:private value-bytes-max "The largest value that any server accepts." (* 8 1024 1024))
-
-(defn- standard-input ^bytes []
-  (let [octets (.readNBytes System/in (inc (int value-bytes-max)))]
-    (when (< (long value-bytes-max) (alength octets))
-      (stop 1 "The value has more than " value-bytes-max " bytes; store it in parts."))
-    octets))
-
-(defn put-key [context [k value]]
-  (let [answer (ask context "PUT" (key-path k)
-                    {:body (if (contains? #{nil "-"} value) (standard-input) (.getBytes ^String value "UTF-8"))})]
-    (say context {:key k, :revision (:revision answer)})))
-
-(defn delete-key [context [k]]
-  (ask context "DELETE" (key-path k))
-  (say context {:deleted k}))
-
-(defn watch
-  "Prints changes, one in each line, until it is interrupted or nobody reads them. Ends with status 3 if the
-  server is cut off."
-  [context [prefix]]
-  (let [path (str "/_changes?prefix=" (http/escaped (or prefix "")))]
-    (loop [after (:next (data context path))]
-      (let [{:keys [changes compacted next]} (data context (str path "&wait=20&after=" after))]
-        (when compacted
-          (say context {:type "compacted"} "... some changes were missed"))
-        (doseq [{:keys [type key key-base64 value base64 revision] :as change} changes]
-          (say context change
-               (str revision " " type " " (tables/stored key key-base64) " " (tables/stored value base64))))
-        (flush!)
-        (recur next)))))
 
 ;; --- members
 
@@ -74,11 +14,8 @@
 
 (defn health
   "Prints ok and any warnings, after up to `--wait` seconds; otherwise ends with the reason."
-  [{:keys [options] :as context} []]
-  (let [seconds  (if-let [wait (options "--wait")]
-                   (or (some-> (re-matches #"[0-9]{1,9}" wait) parse-long)
-                       (stop 2 "--wait must be a number of seconds, not " wait "."))
-                   0)
+  [context []]
+  (let [seconds  (arguments/whole context "--wait" 0 0)
         deadline (+ (System/nanoTime) (* 1000000000 (long seconds)))]
     (loop []
       (let [[lines failed] (try [(str/split-lines (http/text (ask context "GET" "/_health")))]

@@ -24,6 +24,16 @@
         (some->> text (re-find #"^\"|^base64:|[\p{Cc}\p{Zl}\p{Zp}]")) (json/write text)
         :else                                                   text))
 
+(defn edn-text
+  "The EDN `text` with the characters escaped that could control a terminal."
+  [text]
+  (str/replace text #"[\p{Cc}\p{Zl}\p{Zp}]" #(text/fmt "\\u%04x" (int (first %)))))
+
+(defn key-text
+  "[[stored]] for a key or name in `keyspace`. EDN is not quoted again, so that it can be passed to another command."
+  [keyspace text base64]
+  (if (and text (= "edn" keyspace)) (edn-text text) (stored text base64)))
+
 (defn- ms [us]
   (if us (text/fmt "%.1f ms" (/ (double us) 1000.0)) "-"))
 

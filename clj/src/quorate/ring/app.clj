@@ -56,6 +56,7 @@
                        :report    #(cluster/own-report config (status))
                        :registry  registry
                        :trends    (:trends samples)
+                       :anonymous-typed (if (:embedded? config) :all :loopback)
                        :sites     (sites/allowed config)
                        :polls     polls
                        :executor  pool}))

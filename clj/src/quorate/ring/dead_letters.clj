@@ -6,6 +6,7 @@
             [quorate.ring.handles :as handles]
             [quorate.ring.jobs :as jobs]
             [quorate.ring.leases :as leases]
+            [quorate.ring.names :as names]
             [quorate.ring.payloads :as payloads]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
@@ -16,10 +17,8 @@
 (defn- check-access
   "Rights to a queue cover only its default dead-letter queue. Any other may hold jobs that are not the client's."
   [grant right queue {dead-name :name}]
-  (cond (= [(:name queue) :dead] dead-name) nil
-        (string? dead-name)                 (access/check grant right (str "_queues/" dead-name))
-        (and grant (not (:admin? grant)))
-        (request/refuse 403 "The name of this dead-letter queue is not a string, so it needs an admin token.")))
+  (when-not (= [(:name queue) :dead] dead-name)
+    (names/check-right grant right :queues dead-name)))
 
 (defn- open-both
   "A future of `[queue dead-letter-queue]`."

@@ -8,8 +8,11 @@
             [quorate.ring.access :as access]
             [quorate.ring.conditions :as conditions]
             [quorate.ring.futures :refer [done fail-after otherwise then then-compose]]
+            [quorate.ring.hints :as hints]
             [quorate.ring.keys :as keys]
+            [quorate.ring.keyspaces :as keyspaces]
             [quorate.ring.limits :as limits]
+            [quorate.ring.locks :as locks]
             [quorate.ring.logs :as logs]
             [quorate.ring.long-polls :as long-polls]
             [quorate.ring.members :as members]
@@ -24,6 +27,7 @@
             [quorate.ring.tokens :as tokens]
             [quorate.ring.transactions :as transactions]
             [quorate.ring.values :as values]
+            [quorate.ring.views :as views]
             [quorate.ring.writes :as writes])
   (:import (java.io Closeable)
            (java.util.concurrent CompletableFuture Executor Semaphore TimeoutException)
@@ -81,7 +85,7 @@
     (tokens-offline purpose)
     (cond->> (otherwise (within context (tokens-known)) access-unchecked)
       ;; Without a quorum, this is where long polls wait.
-      (or (= "_changes" k) (queues? k) (logs? k)) (long-polls/track polls))))
+      (or (= "_changes" k) (queues? k) (logs? k) (locks/mine? k)) (long-polls/track polls))))
 
 (defn- admit
   "`(proceed context k request)` with the client's grant in the context, or a refusal; perhaps as a future."
@@ -120,31 +124,28 @@
 
 ;; --- keys
 
-(def ^:private no-such-key "There is no such key.")
+(defn- value-response [context condition {:keys [value revision]}]
+  (-> (case (conditions/failed condition revision)
+        :match      (response/sentence 412 (conditions/sentence :match))
+        :none-match (response/empty-body 304)
+        nil         (keyspaces/value-response context value))
+      (response/header "Cache-Control" "no-cache")
+      (response/header "X-Content-Type-Options" "nosniff")
+      (response/header "ETag" (conditions/etag revision))))
 
-(defn- get-key [{:keys [store]} k {:keys [headers query-string]}]
+(defn- get-key [{:keys [store] :as context} k {:keys [headers query-string] :as request}]
   (let [consistency (request/consistency query-string)
         condition   (conditions/of-headers headers)]
-    (then (store/fetch store (request/key-bytes k) consistency)
-          (fn [{:keys [value revision] :as found}]
-            ;; A missing key is 404 whatever the conditions are (RFC 9110, 13.2.1).
-            (if (nil? found)
-              (response/sentence 404 no-such-key)
-              (-> (case (conditions/failed condition revision)
-                    :match      (response/sentence 412 (conditions/sentence :match))
-                    :none-match (response/empty-body 304)
-                    nil         (response/answer 200 "application/octet-stream" value))
-                  (response/header "Cache-Control" "no-cache")
-                  (response/header "X-Content-Type-Options" "nosniff")
-                  (response/header "ETag" (conditions/etag revision))))))))
+    (then-compose (store/fetch store (keyspaces/checked-key context :read k) consistency)
+                  ;; A missing key is 404 whatever the conditions are (RFC 9110, 13.2.1).
+                  #(if % (done (value-response context condition %)) (hints/no-such-key context request k)))))
 
 (defn- written
-  "The response to a write, by its outcome; `(well revision)` if it took effect."
+  "The response to a write, by its outcome; `(well revision)` if it took effect, and nil if there was no key to delete."
   [^CompletableFuture outcome well]
   (then outcome (fn [{:keys [revision failed]}]
                   (cond revision (well revision)
-                        failed   (response/sentence 412 (conditions/sentence failed))
-                        :else    (response/sentence 404 no-such-key)))))
+                        failed   (response/sentence 412 (conditions/sentence failed))))))
 
 (def ^:private created (response/text 201 "created"))
 
@@ -183,10 +184,14 @@
 
 (defn- with-body
   "Gives the body to `use`, which returns a future of an answer. Small ones need no budget, since the number of connections is limited."
-  [context {:keys [small-body] :as request} use]
-  (if small-body
-    (use small-body)
-    (with-read-body context request use)))
+  [{:keys [executor] :as context} {:keys [small-body keyspace] :as request} use]
+  ;; Encoding a typed value may block, which the thread that has read the body must not.
+  (let [use (if keyspace
+              #(.thenComposeAsync (done %) (reify Function (apply [_ octets] (use octets))) ^Executor executor)
+              use)]
+    (if small-body
+      (use small-body)
+      (with-read-body context request use))))
 
 (defn- put-key
   "Checks everything that does not need the body before asking the client to send it (RFC 9110, 10.1.1)."
@@ -194,10 +199,12 @@
   (request/no-part headers)
   (request/no-encoding headers)
   (request/check-length headers body-bytes-max)
-  (let [k         (request/key-bytes k)
+  (keyspaces/check-content-type context headers)
+  (let [k         (keyspaces/checked-key context :write k)
         condition (conditions/of-headers headers)
         life      (times/query-expiry query-string)
-        put       (fn [] (with-body context request #(put-value context k condition life %)))]
+        put       (fn [] (with-body context request
+                           #(put-value context k condition life (keyspaces/sent-value context request %))))]
     ;; In other adapters reading blocks, which the thread that completes the check must not do.
     (if (and condition (:read-body request) (request/expects-continue? headers))
       (then-compose (within context (store/fetch store k :linearizable))
@@ -207,10 +214,11 @@
                         (put))))
       (put))))
 
-(defn- delete-key [{:keys [store]} k {:keys [headers query-string]}]
+(defn- delete-key [{:keys [store] :as context} k {:keys [headers query-string] :as request}]
   (request/no-query query-string)
-  (written (writes/write! store [:delete (request/key-bytes k)] (conditions/of-headers headers))
-           (constantly (response/empty-body 204))))
+  (-> (writes/write! store [:delete (keyspaces/checked-key context :write k)] (conditions/of-headers headers))
+      (written (constantly (response/empty-body 204)))
+      (then-compose #(if % (done %) (hints/no-such-key context request k)))))
 
 ;; --- routing
 
@@ -247,7 +255,7 @@
   [{:keys [store] :as context} listing others {:keys [request-method] :as request}]
   (cond (not (contains? #{:get :head} request-method)) (response/not-allowed (into ["GET" "HEAD"] others))
         (nil? store)                                   (starting context)
-        :else                                          (listing store request)))
+        :else                                          (listing context request)))
 
 (defn- serve-key [context k {:keys [request-method] :as request}]
   (let [verb (case request-method
@@ -277,12 +285,14 @@
         (partitions/mine? k)            (serve-service partitions/route context request)
         (queues? k)                     (serve-service queues/route
                                                        (assoc context :readmit #(readmit context request %)) request)
+        (locks/mine? k)                 (serve-service locks/route
+                                                       (assoc context :readmit #(readmit context request %)) request)
         (logs? k)                       (serve-service logs/route context request)
         (str/starts-with? k "_ttl/")    (serve-list context keys/ttl [] request)
         (tokens/mine? k)                (serve-service tokens/route context request)
         (transactions/mine? k request)  (serve-service transactions/route context request)
         (= "_keys" k)                   (serve-list context keys/listing ["POST"] request)
-        (= "_changes" k)                (serve-list context (partial keys/changes (:polls context)) [] request)
+        (= "_changes" k)                (serve-list context keys/changes [] request)
         :else                           (serve-key context k request)))
 
 (defn- serve-operations
@@ -293,7 +303,9 @@
     (response/sentence 404 "This node runs its own state machine, so it has no keys, queues, logs or stored tokens.")))
 
 (defn- serve-admitted [context k request]
-  (let [answer ((if (:operations-only? context) serve-operations serve) context k request)]
+  (let [answer (if (:operations-only? context)
+                 (serve-operations context k request)
+                 (serve (views/enter context k request) k request))]
     (if (and (instance? CompletableFuture answer) (access/reveals-data? k request))
       (then-compose answer #(release context request %))
       answer)))
@@ -302,7 +314,8 @@
   "A response, or a future of one, unless the client may not do that."
   [context {:keys [uri] :as request}]
   (request/check-path uri)
-  (admit (assoc context :tokens (tokens-now context)) (request/path-key uri) request serve-admitted))
+  (let [k (request/path-key uri)]
+    (admit (assoc context :tokens (tokens-now context)) k (views/parse k request) serve-admitted)))
 
 (defn- keep-streaming
   "An EventSource never reconnects after an error status, so it gets the reason as an event."
@@ -370,6 +383,7 @@
     :sites               optional: `quorate.ring.sites/allowed`. Without it, any `Host` is served
     :waiting-for         optional, a function: why the store is not open yet, or nil
     :anybody?            whether clients on other machines need no token while there are none
+    :anonymous-typed     optional: which admitted clients reach typed keys and locks without a token, `:all` or `:loopback`
     :operations-only?    optional: the node has no key-value store
     :members             a function: a CompletableFuture of the content of `/_cluster`
     :report              a function: the content of `/_node` for other servers, EDN
@@ -385,7 +399,7 @@
   (let [options (map->Context (assoc options
                                      :body-budget (Semaphore. (int body-budget-bytes))
                                      :tokens-fn   (:tokens options)))]
-    (fn [{:keys [uri read-body] :as request} respond raise]
-      (if (or (nil? read-body) (quick? uri))
+    (fn [{:keys [uri query-string read-body] :as request} respond raise]
+      (if (or (nil? read-body) (and (quick? uri) (not (views/requested? query-string))))
         (handle options request respond raise)
         (.execute executor #(handle options request respond raise))))))

@@ -53,13 +53,6 @@
                                                  (constantly %)))
                    (done %))))
 
-(defn listing
-  "The route that lists the `:queues` or `:logs` that the client may read. Only string names have a path."
-  [{:keys [store grant]} kind request]
-  (let [visible? #(and (string? %) (access/may? grant :read (str "_" (name kind) "/" %)))]
-    (action #(store/names store kind) request []
-            (fn [names _] (done (response/json 200 {kind (filterv visible? names)}))))))
-
 ;; --- options
 
 (defn- amount [field n]

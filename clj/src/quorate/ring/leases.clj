@@ -29,8 +29,8 @@
 
 (defn- job-path
   "Keeps the queue's name as the client escaped it."
-  [{:keys [^String uri prefix]} ticket]
-  (str prefix (subs uri 0 (.lastIndexOf uri "/")) "/jobs/" ticket))
+  [{:keys [^String uri prefix keyspace]} ticket]
+  (str prefix (subs uri 0 (.lastIndexOf uri "/")) "/jobs/" ticket (when keyspace "?keys=edn")))
 
 (defn- hand-over
   "Leases `job`. Even if it cannot be decoded, the client gets its path and can dead-letter it."

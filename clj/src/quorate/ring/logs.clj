@@ -5,6 +5,7 @@
             [quorate.ring.futures :refer [done then then-compose]]
             [quorate.ring.handles :as handles]
             [quorate.ring.long-polls :as long-polls]
+            [quorate.ring.names :as names]
             [quorate.ring.payloads :as payloads]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
@@ -102,7 +103,8 @@
   [{:keys [store] :as context} {:keys [uri request-method] :as request}]
   (let [[root log-name & segments] (request/segments uri)]
     (some-> (cond (not= "_logs" root)   nil
-                  (nil? log-name)       {:get (handles/listing context :logs request)}
+                  (nil? log-name)       {:get (names/listing context request :logs #(store/names store :logs))}
                   (str/blank? log-name) nil
-                  :else                 (log-routes context #(store/log store log-name) request segments))
+                  :else                 (let [log-name (names/of-segment context request :logs log-name)]
+                                          (log-routes context #(store/log store log-name) request segments)))
             (routes/by-method request-method))))

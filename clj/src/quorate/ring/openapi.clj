@@ -24,17 +24,21 @@
    "force"       ["boolean" "Proceed even if no quorum, or no token, would remain"]
    "id"          ["string" "A job id chosen by the client; it is unique while the job exists"]
    "keep_ttl"    ["boolean" "An existing key keeps its expiry; ttl and expires_at apply only to a new key"]
+   "keys"        ["string" "raw (default), text for the JVM's string keys, or edn for keys and names in EDN"]
    "limit"       ["integer" "Maximum number of results"]
+   "note"        ["string" "A text shown when the lock is inspected"]
+   "permits"     ["integer" "How many may hold the lock at once; all callers must agree"]
    "prefix"      ["string" "Key prefix"]
    "ref"         ["string" "A generated job id, or the ref field of a listed job"]
    "replace"     ["boolean" "Replace the waiting job with this id"]
    "start"       ["string" "The first tick of every, in RFC 3339 format"]
    "state"       ["string" "ready, delayed or held"]
    "to"          ["string" "The partition's servers, comma-separated, leader first"]
-   "ttl"         ["integer" "Seconds after which the key is deleted"]
+   "ttl"         ["integer" "Seconds after which the key or lock ticket expires"]
    "upto"        ["string" "The last entry to remove"]
    "values"      ["boolean" "Include values"]
    "wait"        ["integer" "Long-poll timeout in seconds, up to 20"]
+   "while"       ["string" "A lock ticket; the write fails with 410 unless it holds its lock"]
    "zone"        ["string" "The time zone of cron; UTC by default"]})
 
 (def ^:private octets "application/octet-stream")
@@ -46,14 +50,21 @@
   [["/{key}" :get "Read a value; its revision is the ETag" ["consistency"] nil
     {200 octets, 304 nil, 404 text, 412 text}]
    ["/{key}" :put "Write a value; If-Match and If-None-Match are conditions" ["ttl" "expires_at" "keep_ttl"] octets
-    {201 text, 412 text, 413 text}]
+    {201 text, 400 text, 412 text, 413 text, 415 text}]
    ["/{key}" :delete "Delete a key" [] nil {204 nil, 404 text, 412 text}]
    ["/_ttl/{key}" :get "Read a key's expiry" [] nil {200 json, 404 text}]
    ["/_keys" :get "List keys" ["prefix" "cursor" "limit" "values" "consistency"] nil {200 json}]
-   ["/_keys" :post "Write many keys, one JSON object per line: key, value or base64, ttl" [] "application/x-ndjson"
-    {200 json, 400 text}]
+   ["/_keys" :post "Write many keys, one JSON object per line: key; value, base64 or edn; ttl" []
+    "application/x-ndjson" {200 json, 400 text}]
    ["/_changes" :get "Changes of keys since a revision" ["prefix" "after" "wait"] nil {200 json, 400 text, 503 text}]
-   ["/_txn" :post "Run an atomic transaction" [] json {200 json, 400 text}]
+   ["/_txn" :post "Run an atomic transaction" [] json {200 json, 400 text, 409 text}]
+   ["/_locks" :get "List the held locks that the token may use" [] nil {200 json}]
+   ["/_locks/{name}" :get "List a lock's holders and waiters" [] nil {200 json}]
+   ["/_locks/{name}" :post "Acquire a lock (200) or join its wait queue (202)" ["ttl" "wait" "permits" "note"] nil
+    {200 json, 202 json, 400 text, 503 text}]
+   ["/_locks/{name}/{ticket}" :put "Renew a ticket and wait for the lock" ["wait"] nil
+    {200 json, 202 json, 410 text, 503 text}]
+   ["/_locks/{name}/{ticket}" :delete "Release a lock or leave its wait queue" [] nil {204 nil, 410 text}]
    ["/_queues" :get "List the queues that the token may read" [] nil {200 json}]
    ["/_queues/{name}" :get "Count jobs" [] nil {200 json}]
    ["/_queues/{name}" :post "Enqueue a job" ["delay" "id" "at" "replace"] octets {201 text, 503 text}]
@@ -114,8 +125,18 @@
    ["/_openapi.json" :get "This description" [] nil {200 json}]
    ["/metrics" :get "Metrics for Prometheus" [] nil {200 text}]])
 
-(defn- schema [content-type]
-  {content-type {:schema (if (= json content-type) {} {:type "string"})}})
+(defn- with-views
+  "Adds the parameters of `quorate.ring.views` to an operation."
+  [[path method :as operation]]
+  (let [keyed? (re-find #"\{key\}|^/_(keys|changes|txn)" path)]
+    (cond-> operation
+      (or keyed? (re-find #"^/_(queues|logs|locks)" path)) (update 3 conj "keys")
+      (and keyed? (not= :get method))                      (-> (update 3 conj "while")
+                                                               (update 5 assoc 409 text, 410 text)))))
+
+(defn- schema [path content-type]
+  (cond-> {content-type {:schema (if (= json content-type) {} {:type "string"})}}
+    (and (= octets content-type) (not= "/_backup" path)) (assoc "application/edn" {:schema {:type "string"}})))
 
 (defn- path-parameters [path]
   (for [[_ parameter] (re-seq #"\{([a-z]+)\}" path)]
@@ -130,8 +151,8 @@
                              (for [[status content-type] answers]
                                [(str status) (cond-> {:description (cond (= 202 status) "In progress"
                                                                          (< (long status) 400) "Done", :else "Error")}
-                                               content-type (assoc :content (schema content-type)))]))}
-    body (assoc :requestBody {:content (schema body)})))
+                                               content-type (assoc :content (schema path content-type)))]))}
+    body (assoc :requestBody {:content (schema path body)})))
 
 (def description
   "The description as data."
@@ -140,7 +161,7 @@
    :security   [{} {:token []}]
    :components {:securitySchemes {:token {:type "http", :scheme "bearer"}}}
    :paths      (reduce (fn [paths [path method :as one]] (assoc-in paths [path (name method)] (operation one)))
-                       (array-map) operations)})
+                       (array-map) (map with-views operations))})
 
 (defn document
   "The description as JSON, in UTF-8."

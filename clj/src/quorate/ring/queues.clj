@@ -7,6 +7,7 @@
             [quorate.ring.handles :as handles]
             [quorate.ring.jobs :as jobs]
             [quorate.ring.leases :as leases]
+            [quorate.ring.names :as names]
             [quorate.ring.payloads :as payloads]
             [quorate.ring.request :as request]
             [quorate.ring.routes :as routes]
@@ -43,7 +44,8 @@
   (let [[root queue-name & segments] (request/segments uri)]
     ;; An escaped slash belongs to its segment, so the root may be something else.
     (some-> (cond (not= "_queues" root)   nil
-                  (nil? queue-name)       {:get (handles/listing context :queues request)}
+                  (nil? queue-name)       {:get (names/listing context request :queues #(store/names store :queues))}
                   (str/blank? queue-name) nil
-                  :else                   (queue-routes context #(store/queue store queue-name) request segments))
+                  :else                   (let [queue-name (names/of-segment context request :queues queue-name)]
+                                            (queue-routes context #(store/queue store queue-name) request segments)))
             (routes/by-method request-method))))

@@ -108,6 +108,8 @@
           (= :raft/undecodable error)      (sentence 500 (ex-message cause))
           (= :raft/unreadable error)       (sentence 400 (ex-message cause))
           (= :queues/lost error)           (sentence 410 (ex-message cause))
+          (= :locks/lost error)            (sentence 410 (ex-message cause))
+          (= :data/no-number error)        (sentence 409 (ex-message cause))
           (= :queues/full error)           (unavailable (ex-message cause))
           (= :raft/too-large error)        (sentence 413 (ex-message cause))
           (= :raft/cross-partition error)  (sentence 400 (ex-message cause))

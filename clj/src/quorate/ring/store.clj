@@ -32,9 +32,9 @@
     `:next` is the revision for the next call. Waits up to `wait-ms` for the first. `:compacted?` is true if older changes are no longer known: then read
     the keys again. With nil as `after` there are no changes, only `:next`, the present revision.")
   (queue [store queue-name]
-    "A CompletableFuture of the queue of `quorate.queues` with this name, a string.")
+    "A CompletableFuture of the queue of `quorate.queues` with this name.")
   (log [store log-name]
-    "A CompletableFuture of the log of `quorate.queues` with this name, a string.")
+    "A CompletableFuture of the log of `quorate.queues` with this name.")
   (names [store kind]
     "A CompletableFuture of the names of all `:queues` or `:logs`.")
   (ttl [store k]

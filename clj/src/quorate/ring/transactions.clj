@@ -1,9 +1,10 @@
 (ns quorate.ring.transactions
   "Several keys in one request: `POST /_txn`, which is atomic, and `POST /_keys`, a bulk load in batches."
   (:require [clojure.string :as str]
-            [quorate.ring.access :as access]
-            [quorate.ring.futures :refer [done otherwise then-compose]]
+            [quorate.ring.futures :refer [done otherwise then then-compose]]
             [quorate.ring.json :as json]
+            [quorate.ring.keyspaces :as keyspaces]
+            [quorate.ring.payloads :as payloads]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
             [quorate.ring.routes :as routes]
@@ -22,46 +23,73 @@
 ;; --- what clients send
 
 (defn- key-of
-  "The bytes of a key that clients may use."
-  ^bytes [k]
+  "The bytes of a key that the client has the `right` to use."
+  ^bytes [context right k]
   (cond (not (string? k))               (request/refuse 400 "A key must be a string, not " (json/shown k) ".")
+        (:keyspace context)             nil
         (contains? #{"" "metrics"} k)   (request/refuse 400 "The key \"" k "\" is reserved.")
-        (str/starts-with? k "_")        (request/refuse 400 "Keys that start with _ are reserved.")
-        :else                           (request/key-bytes k)))
+        (str/starts-with? k "_")        (request/refuse 400 "Keys that start with _ are reserved."))
+  (keyspaces/checked-key context right k))
+
+(defn- check-typed [context field item]
+  (when-not (:keyspace context)
+    (request/refuse 400 field " needs typed keys; add ?keys=text or ?keys=edn: " (json/shown item) ".")))
+
+(def ^:private value-fields ["value" "base64" "edn"])
+
+(defn- parse-value [context field ^String text item]
+  (case field
+    "value"  (.getBytes text StandardCharsets/UTF_8)
+    "base64" (try (.decode (Base64/getDecoder) text)
+                  (catch IllegalArgumentException _
+                    (request/refuse 400 "Invalid base64: " (json/shown item) ".")))
+    "edn"    (do (check-typed context field item)
+                 (payloads/read-edn "value" text))))
 
 (defn- value-of
-  "The bytes in `value`, a text, or `base64`; nil if there is neither."
-  ^bytes [{:strs [value base64] :as item}]
-  (cond (and value base64)      (request/refuse 400 "Specify value or base64, not both: " (json/shown item) ".")
-        (string? value)         (.getBytes ^String value StandardCharsets/UTF_8)
-        (string? base64)        (try (.decode (Base64/getDecoder) ^String base64)
-                                     (catch IllegalArgumentException _
-                                       (request/refuse 400 "Invalid base64: " (json/shown item) ".")))
-        (or value base64)       (request/refuse 400 "A value must be a string: " (json/shown item) ".")))
+  "What to store for the one of the [[value-fields]] that `item` has; nil if it has none."
+  ^bytes [context item]
+  (let [[field other] (filter item value-fields)]
+    (cond other                  (request/refuse 400 "Specify " field " or " other ", not both: " (json/shown item) ".")
+          (string? (item field)) (keyspaces/stored-value context (parse-value context field (item field) item))
+          field                  (request/refuse 400 "A value must be a string: " (json/shown item) "."))))
 
-(defn- guard [{:strs [revision exists] k "key" :as item}]
-  (json/only #{"key" "revision" "exists" "value" "base64"} item)
-  (let [k (key-of k), value (value-of item)]
+(def ^:private guard-fields (into #{"key" "revision" "exists"} value-fields))
+
+(defn- guard [context {:strs [revision exists] k "key" :as item}]
+  (json/only guard-fields item)
+  (let [k (key-of context :read k), value (value-of context item)]
     (cond (and (nat-int? revision) (nil? exists) (nil? value)) [:mod-revision k revision]
           (and (boolean? exists) (nil? revision) (nil? value)) [(if exists :exists :absent) k]
           (and value (nil? revision) (nil? exists))            [:value k value]
-          :else (request/refuse 400 "A condition needs a key and one of revision, exists, value or base64: "
+          :else (request/refuse 400 "A condition needs a key and one of revision, exists, value, base64 or edn: "
                                 (json/shown item) "."))))
 
-(def ^:private put-fields (into #{"put" "value" "base64"} times/expiry-fields))
-(def ^:private write-fields (conj put-fields "delete" "get"))
-(def ^:private line-fields (into #{"key" "value" "base64" "revision"} times/expiry-fields))
+(def ^:private put-fields (into #{"put"} cat [value-fields times/expiry-fields]))
+(def ^:private add-fields (into #{"add" "by"} times/expiry-fields))
+(def ^:private write-fields (conj put-fields "add" "by" "delete" "get"))
+(def ^:private line-fields (into #{"key" "revision"} cat [value-fields times/expiry-fields]))
 
-(defn- put [k item]
-  [:put (key-of k) (or (value-of item) (request/refuse 400 "Missing value: " (json/shown item) "."))
+(defn- put [context k item]
+  [:put (key-of context :write k)
+   (or (value-of context item) (request/refuse 400 "Missing value: " (json/shown item) "."))
    (times/expiry item)])
 
-(defn- write [{:strs [delete get] :as item}]
+(defn- add
+  "Returns the sum, so it needs both rights."
+  [context {:strs [by] k "add" :or {by 1} :as item}]
+  (check-typed context "add" item)
+  (when-not (int? by)
+    (request/refuse 400 "by must be a 64-bit integer: " (json/shown item) "."))
+  [:add (keyspaces/check context :read (key-of context :write k) k) by (times/expiry item)])
+
+(defn- write [context {:strs [delete get] :as item}]
   (json/only write-fields item)
-  (cond (contains? item "put")  (put (item "put") (json/only put-fields item))
-        delete                  [:delete (key-of ((json/only #{"delete"} item) "delete"))]
-        get                     [:get (key-of ((json/only #{"get"} item) "get"))]
-        :else                   (request/refuse 400 "An operation needs put, delete or get, with a key: "
+  (cond (contains? item "put")  (put context (item "put") (json/only put-fields item))
+        (contains? item "add")  (add context (json/only add-fields item))
+        delete                  [:delete (key-of context :write ((json/only #{"delete"} item) "delete"))]
+        get                     [:get (key-of context :read ((json/only #{"get"} item) "get"))]
+        :else                   (request/refuse 400 "An operation needs put, add, delete or get, with a key: "
                                                 (json/shown item) ".")))
 
 (defn- items [f part content]
@@ -74,41 +102,34 @@
 
 ;; --- transactions
 
-(defn- entry [{:keys [value mod-revision revision]}]
-  (merge (when value (values/as-json value)) {:revision (or mod-revision revision)}))
+(defn- entry [context {:keys [value mod-revision revision]}]
+  (merge (when value (keyspaces/value-json context value)) {:revision (or mod-revision revision)}))
 
-(defn- result [{:keys [existed?] :as found}]
+(defn- result [context {:keys [existed? value] :as found}]
   (cond (nil? found)      nil
         (some? existed?)  {:existed existed?}
-        :else             (entry found)))
+        (int? value)      {:sum value}
+        :else             (entry context found)))
 
-(defn- check
-  "Rejects what the client's token does not allow."
-  [grant operations]
-  (doseq [[kind ^bytes k] operations]
-    (access/check grant (if (contains? #{:put :delete} kind) :write :read) (String. k StandardCharsets/UTF_8)))
-  operations)
-
-(defn- transact [{:keys [store grant]} octets]
+(defn- transact [{:keys [store] :as context} octets]
   (let [content (json/read-object (values/body-text octets) #{"if" "then" "else"})]
-    (then-compose (store/transact store {:if   (check grant (items guard "if" content))
-                                         :then (check grant (items write "then" content))
-                                         :else (check grant (items write "else" content))})
-                  (fn [{:keys [succeeded? revision results failed-guard current]}]
-                    (done
-                     (response/json 200
-                                    (cond-> {:succeeded succeeded?, :revision revision, :results (mapv result results)}
-                                      failed-guard (assoc :failed-condition failed-guard
-                                                          :current (some-> current entry)))))))))
+    (then (store/transact store {:if   (items #(guard context %) "if" content)
+                                 :then (items #(write context %) "then" content)
+                                 :else (items #(write context %) "else" content)})
+          (fn [{:keys [succeeded? revision results failed-guard current]}]
+            (response/json 200 (cond-> {:succeeded succeeded?, :revision revision
+                                        :results   (mapv #(result context %) results)}
+                                 failed-guard (assoc :failed-condition failed-guard
+                                                     :current (some->> current (entry context)))))))))
 
 ;; --- many keys
 
-(defn- line [n text]
+(defn- line [context n text]
   (try
     (let [{k "key" :as item} (json/read-object text line-fields)]
-      (put k item))
+      (put context k item))
     (catch clojure.lang.ExceptionInfo e
-      (request/refuse (:status (ex-data e) 400) "Line " (inc (long n)) ": " (ex-message e)))))
+      (request/refuse (:status (response/failure e)) "Line " (inc (long n)) ": " (ex-message e)))))
 
 (defn- failed-after
   "The response for a part that failed; `so-far` says what is written."
@@ -150,9 +171,9 @@
 
 (defn- load-keys
   "All lines are read before the first one is written, so that a mistake in one changes nothing."
-  [{:keys [store grant]} octets]
+  [{:keys [store] :as context} octets]
   (let [lines (remove (comp str/blank? second) (map-indexed vector (str/split-lines (values/body-text octets))))
-        puts  (check grant (mapv (fn [[n text]] (line n text)) lines))
+        puts  (mapv (fn [[n text]] (line context n text)) lines)
         parts (partition-all part-lines puts)]
     (if (and (store/partitioned? store) (next (distinct (map #(store/partition-of store (second %)) puts))))
       (write-partitioned store parts 0)

@@ -23,6 +23,7 @@
            handle (handler/handler {:store-now (constantly store)
                                     :members #(CompletableFuture/completedFuture {:members []}), :report (constantly {})
                                     :trends (constantly {}), :tokens (constantly {}), :anybody? true
+                                    :anonymous-typed :all
                                     :registry (metrics/registry), :command-timeout-ms 5000, :body-bytes-max 100000
                                     :body-ms 5000, :executor (ForkJoinPool/commonPool)})]
        (try

@@ -31,7 +31,7 @@
   [text]
   (boolean (some #(str/starts-with? text %) everywhere)))
 
-(def ^:private internal-prefix (stored (second everywhere)))
+(def internal-prefix "See [[internal?]]." (stored (second everywhere)))
 
 (defn internal?
   "True if the encoded key or prefix `k` belongs to a lock, queue or log."

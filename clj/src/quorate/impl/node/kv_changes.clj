@@ -21,9 +21,9 @@
   1000)
 
 (defn check-prefix
-  "Throws ex-info `:raft/cross-partition` unless the keys that begin with the byte array `prefix` are in one partition."
-  [rt prefix]
-  (when-let [split-key (partitions/split-key-within rt (kv-op/prefix-bytes kv-op/raw prefix))]
+  "Throws ex-info `:raft/cross-partition` unless the keys that begin with `prefix` are in one partition."
+  [rt coder prefix]
+  (when-let [split-key (partitions/split-key-within rt (kv-op/prefix-bytes coder prefix))]
     (throw (errors/error :raft/cross-partition
                          (str "Revisions are per partition, "
                               (if (seq prefix)
@@ -33,7 +33,7 @@
 
 (defn- watched!
   "Implements [[since!]] once this node has applied `index`, which is at least `after`."
-  ^CompletableFuture [rt prefix after wait-ms index]
+  ^CompletableFuture [rt coder prefix after wait-ms index]
   (let [out     (node/answer rt)
         ;; Confined to the watch's thread.
         found   (volatile! [])
@@ -46,7 +46,7 @@
                     (if (and (<= (long changes-max) (count changes)) (not= revision last-revision))
                       (answer! changes last-revision)
                       (vreset! found (conj changes change)))))
-        watch   (kv-watches/watch! rt kv-op/raw prefix true (inc (long after)) true
+        watch   (kv-watches/watch! rt coder prefix true (inc (long after)) true
                                    (fn [{:keys [type revision oldest] :as event}]
                                      (when-not (.isDone out)
                                        (case type
@@ -84,19 +84,19 @@
                                   (reify Function (apply [_ _] found))))))))
 
 (defn since!
-  "Returns a CompletableFuture of `{:changes [..] :next n}`: the changes (see [[kv-op/event]]) under the byte array
+  "Returns a CompletableFuture of `{:changes [..] :next n}`: the changes (see [[kv-op/event]]) under
   `prefix` after revision `after`, and the revision for the next call. Transactions are never split. Waits up to
   `wait-ms` for the first change; completing or cancelling the future ends the wait.
 
   `:compacted? true` means that history is only available from `:next`. It is also set if `after` is ahead of the
   cluster, for example after a restore. Without a quorum, fails within `timeout-ms` rather than reporting no changes."
-  ^CompletableFuture [rt prefix after wait-ms timeout-ms]
-  (let [stored (when (partitions/partitioned? rt) (kv-op/prefix-bytes kv-op/raw prefix))
+  ^CompletableFuture [rt coder prefix after wait-ms timeout-ms]
+  (let [stored (when (partitions/partitioned? rt) (kv-op/prefix-bytes coder prefix))
         ;; The status reports the root group's index, not the partition's.
         index  (when-not stored (:index (node/live-status rt)))
         ended  (CompletableFuture.)
         watch! (fn [index]
-                 (let [wait (watched! rt prefix after wait-ms index)]
+                 (let [wait (watched! rt coder prefix after wait-ms index)]
                    (runner/cancel-with! ended wait)
                    (require-quorum wait rt stored timeout-ms)))
         result (if (and index (<= (long after) (long index)))

@@ -1,0 +1,115 @@
+(ns quorate.cli.locks
+  "`quorate lock`, which runs a command under a lock, and `quorate locks`."
+  (:require [quorate.cli.answers :as answers :refer [stop]]
+            [quorate.cli.arguments :as arguments]
+            [quorate.cli.child :as child]
+            [quorate.cli.http :as http]
+            [quorate.cli.lease :as lease]
+            [quorate.cli.tables :as tables])
+  (:import (java.io IOException)
+           (java.util Queue)
+           (java.util.concurrent ArrayBlockingQueue)))
+
+(set! *warn-on-reflection* true)
+
+;; Fractions of the TTL since the last renewal.
+(def ^:private ^:const start-before 0.3)
+(def ^:private ^:const terminate-at 0.7)
+(def ^:private ^:const kill-at 0.9)
+
+(def ^:private ^:const poll-ms 50)
+(def ^:private ^:const survey-polls "How often the command's descendants are looked up." 10)
+(def ^:private ^:const orphans-ms "How long the descendants of an interrupted command get to exit." 3000)
+
+(def ^:private not-acquired 124)
+(def ^:private lost 125)
+(def ^:private cannot-run 127)
+
+(defn- problem [{:keys [state]}]
+  (or (:problem @state) "The server did not respond in time."))
+
+(defn- await-lock
+  "Returns the fencing token."
+  [{:keys [state] :as lease} ^Queue signals wait]
+  (let [deadline-ms (when wait (+ (lease/now-ms) (* 1000 (long wait))))]
+    (loop []
+      (let [{:keys [token lost?]} @state]
+        (cond (.peek signals)                                 (stop (+ 128 (long (.peek signals))))
+              (or lost? (<= 1.0 (lease/used lease)))          (stop 3 "The lock was not acquired. " (problem lease))
+              (and token (< (lease/used lease) start-before)) token
+
+              (and (nil? token) deadline-ms (<= (long deadline-ms) (lease/now-ms)))
+              (stop not-acquired "The lock is held by others; see quorate locks NAME, or raise --wait.")
+
+              :else (do (Thread/sleep poll-ms)
+                        (recur)))))))
+
+(defn- past? [{:keys [state] :as lease} fraction]
+  (or (:lost? @state) (<= (double fraction) (lease/used lease))))
+
+(defn- stop-child!
+  "A renewal that succeeds meanwhile does not extend the command's grace period."
+  [child lease grace-ms]
+  (let [deadline-ms (+ (lease/now-ms) (long grace-ms))]
+    (child/stop! child #(or (past? lease kill-at) (<= deadline-ms (lease/now-ms))))))
+
+(defn- supervise
+  "Returns the command's exit status."
+  [child lease ^Queue signals]
+  (loop [polls 0, signalled? false]
+    (let [status (child/await-exit child poll-ms)
+          signal (.poll signals)]
+      (cond (past? lease (if status 1.0 terminate-at))
+            (let [reason (problem lease)]
+              (stop-child! child lease (* (- kill-at terminate-at) (double (:ttl-ms lease))))
+              (stop lost "The lock could not be renewed, so the command was stopped. " reason))
+
+            ;; A shell dies of a signal at once, and its children would go on without the lock.
+            status (do (when (or signalled? signal (< 128 (long status)))
+                         (stop-child! child lease orphans-ms))
+                       status)
+            :else  (do (cond signal                          (child/signal! child signal)
+                             (zero? (rem polls survey-polls)) (child/survey! child))
+                       (recur (inc polls) (boolean (or signalled? signal))))))))
+
+(defn- run-command [command lease token signals]
+  (let [child (try (child/start command {"QUORATE_FENCING_TOKEN" (str token), "QUORATE_LOCK_TICKET" (:ticket lease)})
+                   (catch IOException e (stop cannot-run (ex-message e) ".")))]
+    (try
+      (supervise child lease signals)
+      (catch Throwable thrown
+        (child/stop! child (constantly true))
+        (throw thrown))
+      (finally
+        (child/dismiss-watchdog! child)))))
+
+(defn- hold [{:keys [servers options] :as context} lock-name command signals]
+  (let [wait  (arguments/whole context "--wait" 0 nil)
+        lease (lease/open servers lock-name (arguments/whole context "--ttl" 3 15)
+                          {"keys" (:keyspace context), "note" (options "--note")
+                           "permits" (str (arguments/whole context "--permits" 1 1))})]
+    (try
+      (run-command command lease (await-lock lease signals wait) signals)
+      (finally
+        (some->> (lease/close! lease) (str "The lock was not released and will expire with its TTL. ") answers/warn)))))
+
+(defn lock
+  "Runs a command while holding a lock, and ends with its exit status."
+  [context [lock-name & command]]
+  (let [signals (ArrayBlockingQueue. 16)]
+    (stop (child/with-signals #(.offer signals %) #(hold context lock-name command signals)))))
+
+(defn- contenders [{:keys [holders waiters]}]
+  (for [[role entries] [["holder" holders] ["waiter" waiters]]
+        {:keys [token server note note-edn]} entries]
+    (str role " " token " " (tables/stored (str server) nil)
+         (when-let [text (or note note-edn)] (str " " (tables/stored text nil))))))
+
+(defn list-locks
+  "Prints the names of all held locks, or the holders and waiters of one."
+  [{:keys [keyspace] :as context} [lock-name]]
+  (let [found (answers/data context (str "/_locks" (some->> lock-name http/escaped (str "/"))
+                                         (some->> keyspace (str "?keys="))))]
+    (apply answers/say context found
+           (if lock-name (contenders found) (map #(tables/key-text keyspace % nil) (:locks found))))
+    (answers/hint context found)))

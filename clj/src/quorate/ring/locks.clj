@@ -1,0 +1,136 @@
+(ns quorate.ring.locks
+  "Locks, below `/_locks`. HTTP clients have no session, so they hold and await a lock under a TTL."
+  (:require [clojure.string :as str]
+            [clojure.tools.logging :as log]
+            [quorate.locks :as locks]
+            [quorate.ring.futures :refer [done otherwise then then-compose]]
+            [quorate.ring.keyspaces :as keyspaces]
+            [quorate.ring.long-polls :as long-polls]
+            [quorate.ring.names :as names]
+            [quorate.ring.request :as request]
+            [quorate.ring.response :as response]
+            [quorate.ring.routes :as routes]
+            [quorate.ring.tickets :as tickets]
+            [quorate.ring.values :as values]
+            [quorate.spi :as spi]))
+
+(set! *warn-on-reflection* true)
+
+(def ^:private ttl-seconds 15)
+(def ^:private ttl-seconds-max 86400)
+(def ^:private ^:const text-bytes-max "A name must fit into Location, and every server keeps notes in memory." 512)
+
+(defn mine?
+  "Whether the decoded path `k` is one of these."
+  [k]
+  (or (= "_locks" k) (str/starts-with? k "_locks/")))
+
+;; --- holding and waiting
+
+(defn- now-ms ^long []
+  (quot (System/nanoTime) 1000000))
+
+(defn- deadline [wait]
+  (+ (now-ms) (* 1000 (long (request/whole "wait" wait 0 values/wait-seconds-max 0)))))
+
+(defn- renew-until
+  "Renews `lease` until it is held, `deadline-ms` has passed or the client is gone. Returns a future of the lease."
+  [{{:keys [kv timeout-ms]} :store, :keys [polls] :as context} {:keys [when-gone] :as request} lease deadline-ms]
+  (then-compose
+   (spi/renew-lock! kv lease timeout-ms)
+   (fn [{:keys [held? ttl-ms] :as lease}]
+     (let [left-ms (- (long deadline-ms) (now-ms))]
+       (if (or held? (<= left-ms 0))
+         (done lease)
+         (let [turn (long-polls/track polls (spi/await-lock! kv lease (min left-ms (quot (long ttl-ms) 3))))]
+           (when when-gone
+             (when-gone #(.complete turn ::gone)))
+           (then-compose turn #(if (= ::gone %)
+                                 (request/refuse 400 "The client closed the connection; keep it open while waiting.")
+                                 (renew-until context request lease deadline-ms)))))))))
+
+(defn- lease-response
+  "A waiter gets no fencing token, so a client that takes 202 for success fails when it looks for one."
+  [lock-path {:keys [held? token ahead ttl-ms] :as lease}]
+  (let [ticket (tickets/ticket lease)
+        fields (merge {:held held?}
+                      (if held? {:token token} {:ahead ahead})
+                      {:ttl (quot (long ttl-ms) 1000), :ticket ticket})]
+    (cond-> (response/header (response/json (if held? 200 202) fields) "Location" (str lock-path "/" ticket))
+      held? (response/header "Fencing-Token" token))))
+
+(defn- renew! [{:keys [readmit] :as context} {:keys [prefix uri] :as request} lease deadline-ms]
+  (then-compose (renew-until context request lease deadline-ms)
+                (fn [lease] (readmit #(lease-response (str prefix (re-find #"^/[^/]*/[^/]*" uri)) lease)))))
+
+(defn- release! [{{:keys [kv timeout-ms]} :store} lease]
+  (then (spi/release-lock! kv lease timeout-ms) (constantly (response/empty-body 204))))
+
+(defn- release-if-failed
+  "A client that gets no ticket cannot release its lease, which would block others until it expires."
+  [context lease {:keys [status] :as answer}]
+  (when (<= 400 (long status))
+    (otherwise (then-compose (done lease) #(release! context %))
+               #(log/debug % "Failed to release an undelivered lock ticket; it expires with its TTL.")))
+  answer)
+
+(defn- check-size [what text]
+  (when (and text (< text-bytes-max (alength (request/key-bytes text))))
+    (request/refuse 400 "A lock's " what " has at most " text-bytes-max " bytes over HTTP; use a shorter one.")))
+
+(defn- acquire! [{{:keys [kv timeout-ms]} :store, :as context} request segment {:strs [ttl wait permits note]}]
+  (check-size "name" segment)
+  (check-size "note" note)
+  (let [lock-name   (names/of-segment context request :locks segment)
+        edn         (if (:keyspace context) segment (pr-str segment))
+        deadline-ms (deadline wait)
+        opts        {:ttl-ms  (* 1000 (long (request/whole "ttl" ttl 1 ttl-seconds-max ttl-seconds)))
+                     :permits (request/whole "permits" permits 1 Integer/MAX_VALUE 1)
+                     :note    note}]
+    (then-compose (spi/enqueue-lock! kv lock-name opts timeout-ms)
+                  (fn [lease]
+                    (-> (then-compose (done (assoc lease :edn edn)) #(renew! context request % deadline-ms))
+                        (otherwise response/failure)
+                        (then #(release-if-failed context lease %)))))))
+
+(defn- lease-at
+  "The ticket determines the lock, so its path needs no `keys` parameter."
+  [context segment ticket]
+  (let [lease (tickets/redeem context ticket)]
+    (when-not (or (= segment (:name lease)) (= segment (:edn lease)))
+      (request/refuse 400 "This ticket belongs to another lock; use the Location that came with it."))
+    lease))
+
+;; --- inspection
+
+(defn- contender [kv {:keys [note ttl-ms] :as entry}]
+  (cond-> (select-keys entry [:token :server :undecodable])
+    ttl-ms       (assoc :ttl (quot (long ttl-ms) 1000))
+    (some? note) (merge (if (string? note) {:note note} {:note-edn (spi/write-edn kv note)}))))
+
+(defn- inspect [{{:keys [kv timeout-ms]} :store} lock-name]
+  (spi/run-blocking! kv #(response/json 200 (update-vals (locks/info kv lock-name {:timeout-ms timeout-ms})
+                                                         (partial mapv (partial contender kv))))))
+
+(defn- all-names [{{:keys [kv timeout-ms]} :store}]
+  (spi/run-blocking! kv #(locks/locks kv {:timeout-ms timeout-ms})))
+
+(defn route
+  "The route for a request; see `quorate.ring.queues/route`."
+  [context {:keys [uri request-method query-string] :as request}]
+  (keyspaces/check-typed context request)
+  (let [[root segment ticket & more] (request/segments uri)
+        action (fn [known f] {:answer #(f (request/parameters query-string known))})
+        lease  #(lease-at context segment ticket)]
+    (some-> (cond (or (not= "_locks" root) more) nil
+                  (nil? segment)                 {:get (names/listing context request :locks #(all-names context))}
+                  (str/blank? segment)           nil
+
+                  (nil? ticket)
+                  {:get  (action [] (fn [_] (inspect context (names/of-segment context request :locks segment))))
+                   :post (action ["ttl" "wait" "permits" "note"] #(acquire! context request segment %))}
+
+                  :else
+                  {:put    (action ["wait"] #(renew! context request (lease) (deadline (% "wait"))))
+                   :delete (action [] (fn [_] (release! context (lease))))})
+            (routes/by-method request-method))))

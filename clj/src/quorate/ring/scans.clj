@@ -1,0 +1,33 @@
+(ns quorate.ring.scans
+  "Scans that hide reserved keys."
+  (:require [quorate.ring.futures :refer [done then then-compose]]
+            [quorate.ring.keyspaces :as keyspaces]
+            [quorate.ring.store :as store])
+  (:import (java.util Arrays)))
+
+(set! *warn-on-reflection* true)
+
+(defn- past-reserved
+  "Moves the cursor `k` past the reserved keys, so that it reveals neither a token's name nor a lock's ticket."
+  ^bytes [context ^bytes k]
+  (let [end (byte-array (conj (vec (keyspaces/reserved-prefix context)) -1))]
+    (if (and (keyspaces/reserved? context k) (neg? (Arrays/compareUnsigned k end))) end k)))
+
+(defn visible
+  "The entries or changes whose keys are not reserved."
+  [context entries]
+  (filterv #(not (keyspaces/reserved? context (:key %))) entries))
+
+(defn- filtered-page [context prefix opts]
+  (then (store/scan (:store context) prefix opts)
+        (fn [{:keys [entries next] :as page}]
+          (assoc page :entries (visible context entries), :next (some->> next (past-reserved context))))))
+
+(defn page
+  "`store/scan` without reserved keys. A page that has no others is skipped."
+  [context prefix opts]
+  (then-compose (filtered-page context prefix opts)
+                (fn [{:keys [entries next] :as page}]
+                  (if (and next (empty? entries))
+                    (filtered-page context prefix (assoc opts :after next))
+                    (done page)))))

@@ -1,0 +1,40 @@
+(ns quorate.ring.api
+  "Real HTTP servers on a test cluster, and concise requests to them."
+  (:require [clojure.string :as str]
+            [clojure.walk :as walk]
+            [quorate.cli.http :refer [escaped]]
+            [quorate.ring :as ring]
+            [quorate.ring.client :as client]
+            [quorate.ring.json :as json]))
+
+(set! *warn-on-reflection* true)
+
+(def patient "A node configuration for overloaded machines." {:default-command-timeout 60000})
+(def admin "0123456789abcdef")
+
+(defn serve
+  "A server that stops with `store`. Assoc a `:token` to send that."
+  [store & {:as opts}]
+  {:url (:url (ring/serve store (merge {:port 0, :timeout-ms 50000} opts))), :token (:admin-token opts)})
+
+(defn call
+  "Sends `line`, such as \"GET /[:a 1]?keys=edn\". A map `:body` is sent as JSON, and `:edn` as application/edn.
+  The response's JSON is in `:json`."
+  [{:keys [url token]} line & {:keys [body edn headers]}]
+  (let [[method target] (str/split line #" " 2)
+        response        (client/request method (str url (str/replace target #"[^\w/?&=%.-]+" escaped))
+                                        :token token, :body (or edn (cond-> body (map? body) json/write))
+                                        :headers (cond-> headers edn (assoc "Content-Type" "application/edn")))]
+    (cond-> response
+      (= "application/json" (:type response)) (assoc :json (walk/keywordize-keys (json/read (:text response)))))))
+
+(def status (comp :status call))
+(def text (comp str/trim :text call))
+(def data (comp :json call))
+
+(defn with-token
+  "`server` as seen with a new token that has these `grants`."
+  [server grants]
+  (let [made (call server "POST /_tokens" :body (merge {:name (str (random-uuid))} grants))]
+    (assert (= 201 (:status made)) made)
+    (assoc server :token (:token (:json made)))))
