@@ -45,8 +45,7 @@
         k       ((if (= :key what) keyspaces/key-bytes keyspaces/prefix-bytes) context text)]
     (cond (or (keyspaces/reserved? context k) (not (keyspaces/may? context :read k))) (done false)
           (= :key what) (store/fetch (:store context) k :local)
-          :else         (then (scans/page context k {:limit 1, :keys-only? true, :consistency :local})
-                              (comp seq :entries)))))
+          :else         (scans/any-key? context k))))
 
 (defn- sentence [given [keyspace what text]]
   (str (cond (= :key what) (if (= given text) "It exists" (str "The key " text " exists"))

@@ -23,11 +23,19 @@
         (fn [{:keys [entries next] :as page}]
           (assoc page :entries (visible context entries), :next (some->> next (past-reserved context))))))
 
-(defn page
-  "`store/scan` without reserved keys. A page that has no others is skipped."
-  [context prefix opts]
+(defn- nonempty-page [context prefix opts]
   (then-compose (filtered-page context prefix opts)
                 (fn [{:keys [entries next] :as page}]
                   (if (and next (empty? entries))
                     (filtered-page context prefix (assoc opts :after next))
                     (done page)))))
+
+(defn page
+  "`store/scan` without reserved keys. Among typed or partitioned keys they often fill a page, which is skipped."
+  [{:keys [keyspace store] :as context} prefix opts]
+  ((if (or keyspace (store/partitioned? store)) nonempty-page filtered-page) context prefix opts))
+
+(defn any-key?
+  "A future of whether this server knows of an unreserved key under `prefix`."
+  [context prefix]
+  (then (nonempty-page context prefix {:limit 1, :keys-only? true, :consistency :local}) (comp some? first :entries)))
