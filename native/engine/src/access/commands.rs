@@ -2,15 +2,24 @@
 //!
 //! Whatever reveals a value needs the right to read it. A writer learns only whether keys existed, and how many.
 
+use bytes::Bytes;
+
 use super::key_set::{ESCAPE, Range, TYPED};
 use super::rights::{QUEUES, Right, Rights};
+use crate::base::codec::Reader;
 use crate::base::error::Failure;
+use crate::kv::dead_letter_queue;
 use crate::kv::layout::{Log, Queue};
 use crate::kv::op::{Append, Condition, Enqueue, Guard, Life, LogOp, QueueOp, Schedule, Txn, Write};
 
-/// Values under these two prefixes make the engine write to a queue that they name.
+// A value under these prefixes can name another queue, to which jobs then move.
+const JOBS: &[u8] = b"\x01\x30\x21\x02quorate.queues\0queue\0";
 const QUEUE_OPTIONS: &[u8] = b"\x01\x30\x21\x02quorate.queues\0options\0\x21\x01queue\0";
 const SCHEDULES: &[u8] = b"\x01\x30\x21\x02quorate.queues\0schedule\0";
+
+/// The first byte of a dead letter, and those of the other values that wrap a value.
+const LETTER: u8 = 5;
+const WRAPPERS: [u8; 2] = [3, 4];
 
 /// All writers of shared data take turns through small, short-lived keys here; see `quorate.impl.data.turns`.
 const TICKETS: &[u8] = b"\x01\x30\x21\x02quorate.data\0turn\0";
@@ -54,7 +63,8 @@ impl Rights {
             | Write::PutKeeping { key, value, life: _ } => self.check_put(key, value),
             Write::PutAside { key, value, ms: _, home } => {
                 self.check_put(key, value)?;
-                // The value can still be replaced before it moves, so checking it now would not be enough.
+                // Anybody may replace the value before it moves, so checking this one is not enough.
+                self.check_key(Right::Read, key)?;
                 self.check_key(Right::Write, home)?;
                 self.check_inert(&Range::between(home, &[&home[..], &[0]].concat()))
             }
@@ -84,10 +94,10 @@ impl Rights {
 
     fn check_put(&self, key: &[u8], value: &[u8]) -> Result<(), Failure> {
         self.check_key(Right::Write, key)?;
-        if key.starts_with(SCHEDULES) {
+        if key.starts_with(JOBS) || key.starts_with(SCHEDULES) {
             return self.check_inert(&Range::prefix(key));
         }
-        if key.starts_with(QUEUE_OPTIONS) { self.check_options(value) } else { Ok(()) }
+        if key.starts_with(QUEUE_OPTIONS) { self.check_options(key, value) } else { Ok(()) }
     }
 
     fn check_destination(&self, keys: &Range) -> Result<(), Failure> {
@@ -96,9 +106,9 @@ impl Rights {
 
     /// Checks that arbitrary values in `keys` cannot redirect jobs to a queue that the client may not write.
     fn check_inert(&self, keys: &Range) -> Result<(), Failure> {
-        let redirects = [QUEUE_OPTIONS, SCHEDULES].iter().any(|prefix| Range::prefix(prefix).overlaps(keys));
+        let redirects = [JOBS, QUEUE_OPTIONS, SCHEDULES].iter().any(|prefix| Range::prefix(prefix).overlaps(keys));
         if redirects && !self.write.covers(&Range::under(QUEUES)) {
-            return Err(self.denied("write a queue's options or schedules as plain keys. Use the queue API"));
+            return Err(self.denied("write a queue's jobs, options or schedules as plain keys. Use the queue API"));
         }
         Ok(())
     }
@@ -108,13 +118,15 @@ impl Rights {
         let jobs = Range::under(&queue.prefix());
         self.check_range(Right::Write, &jobs)?;
         match op {
-            QueueOp::Enqueue(Enqueue { options, id, replace: _, due: _, value: _ })
-            | QueueOp::Schedule(Schedule { options, id, recurrence: _, value: _ }) => {
-                self.check_id(id).and_then(|()| self.check_options(options))
+            QueueOp::Enqueue(Enqueue { options, id, replace: _, due: _, value })
+            | QueueOp::Schedule(Schedule { options, id, recurrence: _, value }) => {
+                self.check_id(id)?;
+                self.check_options(&jobs.from, options)?;
+                self.check_letters(value.clone())
             }
-            QueueOp::Claim(_) => self.check_range(Right::Read, &jobs),
+            QueueOp::Claim(_) | QueueOp::Settle { .. } => self.check_range(Right::Read, &jobs),
             QueueOp::Cancel(job) | QueueOp::Reschedule(job, _) => self.check_id(&job.id),
-            QueueOp::Settle { .. } | QueueOp::ReleaseExcept(_) | QueueOp::Delete | QueueOp::Purge => Ok(()),
+            QueueOp::ReleaseExcept(_) | QueueOp::Delete | QueueOp::Purge => Ok(()),
         }
     }
 
@@ -123,18 +135,34 @@ impl Rights {
         if id.starts_with(&[ESCAPE]) { Err(self.denied("use an id that is not an encoded key")) } else { Ok(()) }
     }
 
-    fn check_options(&self, options: &[u8]) -> Result<(), Failure> {
+    /// Retrying a dead letter moves its job, which may be a letter too, to the queue that it names.
+    fn check_letters(&self, mut job: Bytes) -> Result<(), Failure> {
+        if self.write.covers(&Range::under(QUEUES)) {
+            return Ok(());
+        }
+        let malformed = || self.denied("enqueue a value that is neither a job nor a dead letter");
+        while job.starts_with(&[LETTER]) {
+            let source;
+            (source, job) = open_letter(job).map_err(|_| malformed())?;
+            self.check_range(Right::Write, &Range::under(&Queue(&source).prefix()))?;
+        }
+        if job.first().is_some_and(|format| WRAPPERS.contains(format)) { Err(malformed()) } else { Ok(()) }
+    }
+
+    /// Choosing the dead-letter queue amounts to reading the queue of the key `source`, and writing the other.
+    fn check_options(&self, source: &[u8], options: &[u8]) -> Result<(), Failure> {
         let Some(dead) = dead_letter_queue(options) else { return Ok(()) };
+        self.check_key(Right::Read, source)?;
         self.check_range(Right::Write, &Range::under(&Queue(&dead).prefix())).map_err(|failure| {
             Failure::new(failure.code, format!("Setting a dead-letter queue requires access to it. {failure}"))
         })
     }
 }
 
-/// Must agree with `kv::queues::options`.
-fn dead_letter_queue(options: &[u8]) -> Option<Vec<u8>> {
-    let text = std::str::from_utf8(options.strip_prefix(&[1])?).ok()?;
-    let tokens = text.split([' ', '\n', ',', '"', '{', '}', '[', ']', '(', ')']).filter(|token| !token.is_empty());
-    let name = tokens.skip_while(|token| *token != ":dead").nth(1)?;
-    (0..name.len()).step_by(2).map(|at| u8::from_str_radix(name.get(at..at + 2)?, 16).ok()).collect()
+/// The source queue's name and the job; see `kv::queues::dead_letters`.
+fn open_letter(letter: Bytes) -> Result<(Bytes, Bytes), Failure> {
+    let mut reader = Reader::new(letter);
+    let (_format, _attempts, source) = (reader.u8()?, reader.u32()?, reader.bytes()?);
+    let (_place, _reason) = (reader.bytes()?, reader.bytes()?);
+    Ok((source, reader.take(reader.remaining())?))
 }

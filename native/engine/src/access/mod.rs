@@ -8,6 +8,9 @@ mod key_set;
 mod reads;
 mod record;
 mod rights;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
 mod tokens;
 
 pub use rights::Rights;

@@ -2,7 +2,7 @@
 //!
 //! A listing that goes beyond a client's grants is denied, so that missing keys are not mistaken for absent ones. The
 //! exceptions are reserved keys and other clients' locks, queues and logs, which are filtered out: a scan of all raw
-//! keys spans the former, and a process follows all of its locks with one watch.
+//! keys spans the former, and a process with many locks follows them with one watch.
 
 use bytes::Bytes;
 

@@ -53,7 +53,7 @@ impl Rights {
         match group {
             None if self.admin || !hosted => Ok(self.clone()),
             None => Err(self.denied("use the root group's state machine. Use an admin token")),
-            Some(group) if group.strip_prefix(GROUP_PREFIX).is_some_and(|number| number.parse::<u16>().is_ok()) => {
+            Some(group) if group.starts_with(GROUP_PREFIX) => {
                 Err(self.denied("use a partition as a group. Connect without :group"))
             }
             Some(group) if self.admin || self.groups.iter().any(|granted| granted == group) => {

@@ -48,6 +48,7 @@ mod watching;
 pub use expiry::{Lives, SessionId};
 pub use hub::WatchSink;
 pub use machine::KvMachine;
+pub(crate) use queues::dead_letter_queue;
 pub use queues::layout;
 pub use reader::KvReader;
 pub(crate) use snapshot::renumber_snapshot;

@@ -23,6 +23,7 @@ use super::op::{LogOp, QueueOp, Written};
 use super::step::{Abort, Step};
 use crate::base::error::Failure;
 use layout::{Log, Queue};
+pub(crate) use options::dead_letter_queue;
 
 /// Runs a command on the queue `name`.
 pub(super) fn queue(step: &mut Step, name: &[u8], op: &QueueOp) -> Result<Written, Abort> {

@@ -55,7 +55,7 @@ impl QueueOptions {
             limit: Limit::parse(&value),
             attempts: number(&value, ":attempts").unwrap_or(ATTEMPTS).max(1),
             retry_ms: number(&value, ":retry-ms").unwrap_or(RETRY_MS),
-            dead: field(&value, ":dead").and_then(unhex).filter(|name| layout::check_length(name, b"").is_ok()),
+            dead: dead_letter_queue(&value),
         })
     }
 
@@ -63,6 +63,11 @@ impl QueueOptions {
     pub fn backoff_ms(&self, attempt: u32) -> u64 {
         self.retry_ms.saturating_mul(2u64.saturating_pow(attempt.saturating_sub(1))).min(BACKOFF_MAX_MS)
     }
+}
+
+/// The name of the dead-letter queue that a queue's `options` set.
+pub fn dead_letter_queue(options: &[u8]) -> Option<Vec<u8>> {
+    field(options, ":dead").and_then(unhex).filter(|name| layout::check_length(name, b"").is_ok())
 }
 
 /// Retention by age and size. Without any, entries are kept until all readers have consumed them.
