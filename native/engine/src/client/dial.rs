@@ -19,7 +19,7 @@ use crate::transport::wire::Wire;
 
 /// How long a server has for the handshake: longer than it waits for a quorum, so that its reason arrives.
 const HANDSHAKE: Duration = Duration::from_millis(2_500);
-/// The start of a foreign protocol, such as a TLS alert, must read as a length above this.
+/// The start of a text protocol, such as HTTP, reads as a length above this.
 const WELCOME_BYTES_MAX: usize = FRAME_BYTES_MAX / 4;
 
 /// An established connection.

@@ -6,6 +6,7 @@ mod support;
 
 mod asks;
 mod carried;
+mod clients;
 mod cluster;
 mod copies;
 mod divergence;

@@ -1,0 +1,104 @@
+//! Writes, reads and sessions when the gateway or the leader fails.
+
+use futures_util::future::join_all;
+use quorate_engine::Code;
+use quorate_engine::session::Consistency;
+
+use super::network::APP;
+use super::world::*;
+use crate::support::inline::NAMES;
+
+#[test]
+fn a_write_whose_response_is_lost_counts_once_and_returns_its_result() {
+    // By role: the gateway fails, the leader fails, and the gateway is the leader.
+    for (layout, (gateway, victim)) in LAYOUTS.into_iter().flat_map(|one| [(1, 1), (1, 0), (0, 0)].map(|at| (one, at)))
+    {
+        run(layout, async |world| {
+            let roles = world.roles();
+            let client = world.connect_at(roles[gateway], &NAMES).await;
+            client.write(command(&quorate_engine::kv::op::Txn::put("registered", "")), LONG).await.unwrap();
+            world.network.hold(roles[gateway], APP);
+            let answers = join_all((0..10).map(|_| increment(&client)));
+            pause(100).await;
+            assert_eq!(world.count(roles[2], "n").await, 1, "the writes have committed");
+            world.network.separate(roles[victim], &NAMES);
+            world.nodes.remove(roles[victim]).unwrap().close_inline().await;
+            assert!(answers.await.into_iter().map(number).eq(1..=10));
+            assert_eq!(number(increment(&client).await), 11);
+        });
+    }
+}
+
+#[test]
+fn a_client_leaves_an_isolated_or_frozen_gateway_before_its_session_expires() {
+    for (role, unreachable) in [(0, &NAMES[..]), (1, &NAMES), (0, &["a", "b", "c", APP]), (1, &[APP])] {
+        run(LAYOUTS[0], async |world| {
+            let roles = world.roles();
+            let client = world.connect_at(roles[role], &NAMES).await;
+            let began = lock(&client).await;
+            pause(2_400).await;
+            world.network.separate(roles[role], unreachable);
+            for _ in 0..150 {
+                pause(100).await;
+                assert!(matches!(client.session_left(), (left, since) if !left.is_zero() && since == began));
+            }
+            assert_ne!(client.gateway().unwrap(), roles[role]);
+            assert_eq!(world.count(roles[2], "lock").await, 1);
+        });
+    }
+}
+
+#[test]
+fn after_expiry_a_sent_write_is_unknown_and_the_client_recovers() {
+    run(
+        |config| config.client_ttl_ms = 15_000,
+        async |world| {
+            let client = world.connect(&["a"]).await;
+            lock(&client).await;
+            pause(100).await;
+            world.network.hold("a", APP);
+            let sent = increment(&client);
+            world.await_registrations(0).await;
+            assert_eq!(world.count("a", "lock").await, 0);
+            assert!(client.session_left().0.is_zero());
+            let unsent = increment(&client);
+            world.network.heal();
+            let failure = sent.await.unwrap_err();
+            assert!(failure.code == Code::Timeout && failure.message.contains("registration expired"), "{failure}");
+            assert_eq!(number(unsent.await), 2);
+            let began = lock(&client).await;
+            pause(15_000).await;
+            assert_eq!((client.session_left().1, world.count("a", "lock").await), (began, 1));
+            client.close_inline().await;
+            assert_eq!(world.count("a", "lock").await, 0);
+        },
+    );
+}
+
+#[test]
+fn an_idle_client_writes_again_without_an_error() {
+    run(
+        |config| config.client_ttl_ms = 2_000,
+        async |world| {
+            let client = world.connect(&NAMES).await;
+            assert_eq!(number(increment(&client).await), 1);
+            pause(45_000).await;
+            world.await_registrations(0).await;
+            assert_eq!(number(increment(&client).await), 2);
+            assert!(client.status().contains(":reconnects 0"), "{}", client.status());
+        },
+    );
+}
+
+#[test]
+fn during_an_upgrade_connecting_names_the_outdated_server() {
+    run(
+        |config| config.level -= u16::from(config.name == "c"),
+        async |world| {
+            let client = world.start(&["a", "b"]);
+            let failure = client.barrier(Consistency::Linearizable, LONG / 10).await.unwrap_err();
+            assert!(failure.code == Code::Unavailable && failure.message.contains("(not yet c)"), "{failure}");
+            assert_eq!(client.failure(), None, "it keeps trying");
+        },
+    );
+}

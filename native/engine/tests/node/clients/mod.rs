@@ -1,0 +1,8 @@
+//! Clients of three nodes, in one runtime with paused time and on a network that the tests control.
+
+mod failover;
+mod limits;
+mod network;
+mod raw;
+mod watches;
+mod world;

@@ -1,0 +1,118 @@
+//! Requests that the real client never sends.
+
+use bytes::Bytes;
+use quorate_engine::client::Client;
+use quorate_engine::command::CLIENT_INCARNATIONS;
+use quorate_engine::kv::op::{Read, Txn, Upkeep, WalkAnswer};
+use quorate_engine::limits::{CLIENT_CURSORS_MAX, FRAME_BYTES_MAX, WALKS_MAX};
+use quorate_engine::protocol::{self, Commands, Hello, Inbound, Outbound, Request, Response, Welcome, Write, Written};
+use quorate_engine::session::Consistency;
+use quorate_engine::{Code, Failure};
+
+use super::network::APP;
+use super::world::*;
+
+struct Raw(Inbound, Outbound);
+
+impl Raw {
+    async fn connect(world: &World, nonce: u8) -> Raw {
+        let connection = world.network.wire(APP).connect(&address("a")).await.unwrap();
+        let (mut inbound, mut outbound) = protocol::open(connection, FRAME_BYTES_MAX);
+        let (name, token, nonce) = (APP.into(), Some(TOKEN.into()), [nonce; 16]);
+        outbound.push(&Hello { name, token, nonce, group: None, hosted: false, cluster: None }).unwrap();
+        outbound.flush().await.unwrap();
+        inbound.next::<Welcome>().await.unwrap();
+        Raw(inbound, outbound)
+    }
+
+    async fn write(&mut self, partition: u16, write: Write) -> Result<Written, Failure> {
+        self.1.push(&Request::Write(partition, write))?;
+        self.1.flush().await?;
+        loop {
+            if let Response::Written(_, written) = self.0.next().await? {
+                return written;
+            }
+        }
+    }
+
+    async fn register(&mut self) -> u64 {
+        let Ok(Written::Registered(incarnation)) = self.write(0, Write::Register).await else { panic!("refused") };
+        incarnation
+    }
+
+    async fn execute(&mut self, incarnation: u64, sequence: u64, body: Bytes) -> Result<Written, Failure> {
+        self.write(0, Write::Execute(Commands { incarnation, bodies: vec![(sequence, body)] })).await
+    }
+}
+
+#[test]
+fn a_command_replayed_after_expiry_has_no_effect() {
+    run(
+        |config| config.client_ttl_ms = 2_000,
+        async |world| {
+            let (mut raw, add) = (Raw::connect(world, 1).await, command(&Txn::add("n", 1)));
+            let old = raw.register().await;
+            let first = raw.execute(old, 1, add.clone()).await.unwrap();
+            assert_eq!(raw.execute(old, 1, add.clone()).await, Ok(first));
+            world.await_registrations(0).await;
+            assert_ne!(raw.register().await, old);
+            assert_eq!(raw.execute(old, 1, add).await, Ok(Written::Expired));
+            assert_eq!(number(increment(&world.connect(&["a"]).await).await), 2);
+        },
+    );
+}
+
+#[test]
+fn ticks_long_sessions_misrouted_keys_and_foreign_ids_are_refused() {
+    run(LAYOUTS[1], async |world| {
+        let (mut raw, foreign) = (Raw::connect(world, 1).await, Raw::connect(world, 2).await.register().await);
+        let (own, before) = (raw.register().await, world.nodes["a"].index());
+        for (body, code) in [
+            (Upkeep::Tick { term: 1, elapsed_ms: 1_000 }.encode(), Code::Denied),
+            (Upkeep::Renew { last_ms: u64::MAX }.encode(), Code::Invalid),
+            (command(&Txn::put("of a partition", "")), Code::Invalid),
+            ("malformed".into(), Code::Invalid),
+        ] {
+            let Ok(Written::Executed(executed)) = raw.execute(own, 1, body).await else { panic!("no outcome") };
+            assert_eq!(executed[0].2.as_ref().unwrap_err().code, code);
+        }
+        let put = command(&Txn::put("lock", ""));
+        for incarnation in [0, 1, CLIENT_INCARNATIONS, foreign] {
+            assert_eq!(raw.execute(incarnation, 1, put.clone()).await, Ok(Written::Expired));
+        }
+        assert_eq!(raw.execute(own, u64::MAX, put).await.unwrap_err().code, Code::Invalid);
+        raw.write(0, Write::Unregister(foreign)).await.unwrap();
+        assert_eq!(raw.write(9, Write::Register).await.unwrap_err().code, Code::Invalid);
+        pause(500).await;
+        world.await_registrations(2).await;
+        assert_eq!(world.nodes["a"].index(), before);
+    });
+}
+
+async fn walk(client: &Client, read: Read) -> Result<WalkAnswer, Failure> {
+    WalkAnswer::decode(client.read(Consistency::Local, read.encode().into(), LONG).await?)
+}
+
+#[test]
+fn cursors_belong_to_their_connection_and_end_with_it() {
+    run(LAYOUTS[0], async |world| {
+        let (owner, other) = (world.connect(&["a"]).await, world.connect(&["a"]).await);
+        let writes = (0..5_000).flat_map(|key| Txn::put(format!("k{key}"), "").writes).collect();
+        owner.write(command(&Txn { writes, ..Txn::put("", "") }), LONG).await.unwrap();
+        let all = || Read::Walk { from: "k".into(), to: "l".into(), descending: false };
+        let first = walk(&owner, all()).await.unwrap();
+        for id in [first.walk, 1] {
+            assert_eq!(walk(&other, Read::Next { walk: id }).await.unwrap_err().code, Code::Compacted);
+        }
+        let second = walk(&owner, Read::Next { walk: first.walk }).await.unwrap();
+        assert!(second.part.entries[0].key > first.part.entries.last().unwrap().key);
+        for _ in 0..=WALKS_MAX / CLIENT_CURSORS_MAX {
+            world.network.cut_clients();
+            for _ in 0..CLIENT_CURSORS_MAX {
+                walk(&owner, all()).await.unwrap();
+            }
+            assert_eq!(walk(&owner, all()).await.unwrap_err().code, Code::Overloaded);
+        }
+        assert_eq!(walk(&owner, Read::Next { walk: first.walk }).await.unwrap_err().code, Code::Compacted);
+    });
+}

@@ -1,0 +1,173 @@
+//! Watches never skip a change silently, and never repeat one.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use quorate_engine::client::Client;
+use quorate_engine::kv::WatchSink;
+use quorate_engine::kv::op::{Event, Txn, Write};
+use quorate_engine::limits::CLIENT_RESPONSE_BYTES_MAX;
+use tokio::time::Instant;
+
+use super::network::APP;
+use super::world::*;
+use crate::support::inline::NAMES;
+
+#[derive(Default)]
+struct Seen {
+    events: Mutex<Vec<Event>>,
+    full: AtomicBool,
+}
+
+impl WatchSink for Seen {
+    fn event(&self, event: Vec<u8>) -> bool {
+        let room = !self.full.load(Ordering::Relaxed);
+        self.events.lock().extend(room.then(|| Event::decode(event.into()).unwrap()));
+        room
+    }
+
+    fn wants_progress(&self) -> bool {
+        true
+    }
+}
+
+impl Seen {
+    fn watching(client: &Client, keys: &[&str]) -> Arc<Seen> {
+        let seen = Arc::new(Seen::default());
+        for key in keys {
+            client.watch(0, true, key.as_bytes(), seen.clone()).unwrap();
+        }
+        seen
+    }
+
+    /// The revisions of the puts, with 0 for a gap.
+    fn changes(&self) -> Vec<u64> {
+        let revision = |event: &Event| match event {
+            Event::Put { revision, .. } => Some(*revision),
+            Event::Compacted { .. } => Some(0),
+            _ => None,
+        };
+        self.events.lock().iter().filter_map(revision).collect()
+    }
+}
+
+fn puts(keys: impl IntoIterator<Item = &'static str>) -> bytes::Bytes {
+    let writes = keys.into_iter().map(|key| Write::Put { key: key.into(), value: "".into() }).collect();
+    command(&Txn { writes, ..Txn::put("", "") })
+}
+
+#[test]
+fn a_watch_that_is_cut_before_its_first_event_misses_nothing_and_sees_transactions_whole() {
+    for layout in LAYOUTS {
+        run(layout, async |world| {
+            let client = world.connect(&NAMES).await;
+            world.network.separate(APP, &NAMES);
+            let seen = Seen::watching(&client, &["x", "y"]);
+            let revision = outcome(world.nodes["a"].write(puts(["x", "y"]), LONG).await).revision;
+            world.network.cut_clients();
+            world.network.heal();
+            until(|| seen.changes().len() == 2).await;
+            assert!(matches!(
+                seen.events.lock()[..],
+                [Event::Put { .. }, Event::Put { .. }, Event::Progress { .. }, _]
+            ));
+            world.network.cut_clients();
+            let next = outcome(client.write(puts(["x"]), LONG).await).revision;
+            assert_eq!(seen.changes(), [revision, revision, next], "the watch has a write before its response");
+        });
+    }
+}
+
+#[test]
+fn a_lagging_server_takes_neither_reads_nor_events_back() {
+    for layout in LAYOUTS {
+        run(layout, async |world| {
+            let [leader, lagging, _] = world.roles();
+            let client = world.connect_at(leader, &[leader, lagging]).await;
+            let seen = Seen::watching(&client, &["x"]);
+            world.network.separate(lagging, &NAMES);
+            let revision = outcome(client.write(puts(["x"]), LONG).await).revision;
+            world.network.separate(APP, &[leader]);
+            world.network.cut_clients();
+            let (found, ()) = tokio::join!(get_locally(&client, "x"), async {
+                pause(500).await;
+                world.network.heal();
+                world.network.separate(APP, &[leader]);
+            });
+            assert_eq!((client.gateway().unwrap(), found.found.unwrap().modified), (lagging.into(), revision));
+            let next = outcome(client.write(puts(["x"]), LONG).await).revision;
+            assert_eq!(seen.changes(), [revision, next]);
+        });
+    }
+}
+
+#[test]
+fn unrelated_writes_compact_only_a_disconnected_watch() {
+    run(LAYOUTS[0], async |world| {
+        let (connected, away) = (world.connect(&["a"]).await, world.connect(&["b"]).await);
+        let seen = [&connected, &away].map(|client| Seen::watching(client, &["x"]));
+        world.network.separate(APP, &["b"]);
+        for _ in 0..200 {
+            world.nodes["a"].write(puts(["other"; 1_000]), LONG).await.unwrap();
+        }
+        pause(1_100).await;
+        world.network.cut_clients();
+        world.network.heal();
+        let revision = world.put("a", "x").await;
+        until(|| seen.iter().all(|seen| seen.changes().contains(&revision))).await;
+        assert_eq!(seen.map(|seen| seen.changes()), [vec![revision], vec![0, revision]]);
+    });
+}
+
+#[test]
+fn a_write_outside_the_watched_keys_waits_for_no_timer() {
+    for layout in LAYOUTS {
+        run(layout, async |world| {
+            let client = world.connect(&NAMES).await;
+            Seen::watching(&client, &["x"]);
+            increment(&client).await.unwrap();
+            // Simulated time, in which a sync takes 3 ms.
+            let began = Instant::now();
+            for _ in 0..10 {
+                increment(&client).await.unwrap();
+            }
+            assert!(began.elapsed() < Duration::from_millis(200), "{:?}", began.elapsed());
+        });
+    }
+}
+
+#[test]
+fn a_watch_whose_sink_was_full_is_told() {
+    run(LAYOUTS[0], async |world| {
+        let client = world.connect(&NAMES).await;
+        let seen = Seen::watching(&client, &["x"]);
+        seen.full.store(true, Ordering::Relaxed);
+        let lost = outcome(client.write(puts(["x"]), LONG).await).revision;
+        seen.full.store(false, Ordering::Relaxed);
+        until(|| *seen.events.lock() == [Event::Compacted { oldest: lost + 1 }]).await;
+    });
+}
+
+#[test]
+fn a_client_that_does_not_read_costs_bounded_memory_and_is_told_of_the_gap() {
+    run(LAYOUTS[0], async |world| {
+        let client = world.connect(&["a"]).await;
+        let seen = Seen::watching(&client, &["x"; 40]);
+        get_locally(&client, "x").await;
+        world.network.hold("a", APP);
+        for _ in 0..3 {
+            world.nodes["a"].write(command(&Txn::put("x", vec![0; 1 << 20])), LONG).await.unwrap();
+        }
+        let (answers, ()) = tokio::join!(join_all((0..8).map(|_| get_locally(&client, "x"))), async {
+            pause(500).await;
+            world.network.heal();
+        });
+        assert!(answers.iter().all(|answer| answer.found.is_some()), "reads wait for room");
+        let gaps = seen.changes().iter().filter(|revision| **revision == 0).count();
+        assert_eq!(gaps, 40);
+        assert!(seen.changes().len() - gaps <= CLIENT_RESPONSE_BYTES_MAX >> 20);
+    });
+}
