@@ -160,7 +160,6 @@ impl State {
             routes: welcome.layout.as_ref().map(Routes::of),
             windows: (0..welcome.revisions.len() as u16).map(|partition| self.window(partition)).collect(),
         });
-        self.windows().iter().for_each(|window| window.pending.rewind(0));
         self.announce("connected", |view| {
             *view = View { welcome: Some(welcome), connected: true, connections: view.connections + 1, problem: None };
         });

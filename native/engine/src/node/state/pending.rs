@@ -189,7 +189,7 @@ impl Pending {
         window.count += slots.len();
         window.bytes += bytes;
         let first = window.base + window.slots.len() as u64;
-        window.untold |= window.next_send == first && slots.len() > 0;
+        window.untold |= window.next_send.max(window.base) == first && slots.len() > 0;
         for slot in slots {
             window.earliest = Some(window.earliest.map_or(slot.deadline, |earliest| earliest.min(slot.deadline)));
             window.slots.push_back(Some(slot));
