@@ -78,7 +78,8 @@ async fn bind(core: &Arc<Core>, port: &ClientPort, handle: &Handle) -> Result<Bo
     });
     let lease = Arc::new(Lease::new(gateway.clone())?);
     let listener = wire(core)?.listen(&port.listen).await.map_err(|error| cannot_listen(&port.listen, &error))?;
-    tracing::info!("Listening for clients on {}.", core.clients.address.get_or_init(|| listener.address()));
+    let address = core.clients.address.get_or_init(|| listener.address());
+    tracing::info!("Listening for clients on {address}.");
     let mut stop = core.clients.stop.subscribe();
     let serving = async move {
         tokio::select! {
