@@ -159,6 +159,11 @@ pub(super) fn owned_keys(
     Ok(found.iter().map(|key| key[1 + MARK_BYTES..].to_vec()).collect())
 }
 
+/// Whether the entry `stored` has any kind of expiry.
+pub(super) fn expires(stored: &[u8]) -> bool {
+    Mark::of(stored).is_some()
+}
+
 /// When the entry `stored` expires, as an EDN value.
 pub(super) fn describe(view: &View, stored: &[u8]) -> Result<Bytes, Failure> {
     let fields = match Mark::of(stored).map(|mark| mark.parts()) {

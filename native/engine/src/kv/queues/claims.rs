@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use bytes::Bytes;
 
 use super::entries::Header;
+use super::isolation::{Allowed, Neighbours};
 use super::layout::{Queue, State};
 use super::options::QueueOptions;
 use super::{dead_letters, isolation, jobs};
@@ -25,6 +26,13 @@ pub enum Settled {
     DeadLettered = 2,
 }
 
+/// What to do with a suspect.
+enum Admission {
+    Deliver,
+    Skip,
+    Reserve,
+}
+
 /// A claim in progress.
 struct Claim<'a> {
     queue: Queue<'a>,
@@ -33,6 +41,8 @@ struct Claim<'a> {
     isolating: bool,
     /// Caches [`isolation::highest_suspect`].
     highest_suspect: Option<u32>,
+    /// Caches that [`isolation::neighbours`] found suspects.
+    beside_suspects: bool,
     jobs: Vec<(Bytes, Bytes)>,
     /// Jobs that were left at the head of the queue.
     skipped: usize,
@@ -43,12 +53,20 @@ pub fn claim(step: &mut Step, queue: Queue, max: usize) -> Result<Written, Abort
     if step.overlay.first_keys(&ready, 1)?.is_empty() {
         return Ok(Written::Claimed { jobs: Vec::new(), again: false });
     }
-    let isolated = isolation::current(step)?;
-    if isolated.as_ref().is_some_and(|job| job.starts_with(&queue.jobs(State::Held))) {
+    let allowed = isolation::allowed(step, queue)?;
+    if allowed == Allowed::Nothing {
         return Ok(Written::Claimed { jobs: Vec::new(), again: true });
     }
-    let (attempts, isolating) = (QueueOptions::read(step, queue)?.attempts, isolated.is_some());
-    let mut claim = Claim { queue, attempts, isolating, highest_suspect: None, jobs: Vec::new(), skipped: 0 };
+    let (attempts, isolating) = (QueueOptions::read(step, queue)?.attempts, allowed == Allowed::NoSuspects);
+    let mut claim = Claim {
+        queue,
+        attempts,
+        isolating,
+        highest_suspect: None,
+        beside_suspects: false,
+        jobs: Vec::new(),
+        skipped: 0,
+    };
     let again = claim.fill(step, &ready, max)?;
     Ok(Written::Claimed { jobs: claim.jobs, again })
 }
@@ -75,11 +93,23 @@ impl Claim<'_> {
     }
 
     /// Whether a suspect may make this attempt beside what the session holds.
-    fn admit_suspect(&mut self, step: &mut Step, attempt: u32) -> Result<bool, Abort> {
+    fn admit_suspect(&mut self, step: &mut Step, attempt: u32) -> Result<Admission, Abort> {
         let held = self.highest_suspect.map_or_else(|| isolation::highest_suspect(step, self.queue), Ok)?;
-        let admitted = !self.isolating && (held == 0 || u64::from(held.max(attempt)) < self.attempts);
-        self.highest_suspect = Some(if admitted { held.max(attempt) } else { held });
-        Ok(admitted)
+        self.highest_suspect = Some(held);
+        if self.isolating || (held > 0 && u64::from(held.max(attempt)) >= self.attempts) {
+            return Ok(Admission::Skip);
+        }
+        if u64::from(attempt) < self.attempts {
+            self.highest_suspect = Some(held.max(attempt));
+            return Ok(Admission::Deliver);
+        }
+        let neighbours = if self.beside_suspects { Neighbours::Suspects } else { isolation::neighbours(step)? };
+        self.beside_suspects = neighbours == Neighbours::Suspects;
+        Ok(match neighbours {
+            Neighbours::None => Admission::Deliver,
+            Neighbours::Ordinary => Admission::Reserve,
+            Neighbours::Suspects => Admission::Skip,
+        })
     }
 
     /// Delivers, skips or dead-letters the ready job at `place`. Returns whether the claim may continue.
@@ -94,9 +124,13 @@ impl Claim<'_> {
             return Ok(true);
         }
         let isolate = suspect && u64::from(attempt) == self.attempts;
-        if suspect && !self.admit_suspect(step, attempt)? {
-            self.skipped += 1;
-            return Ok(true);
+        match if suspect { self.admit_suspect(step, attempt)? } else { Admission::Deliver } {
+            Admission::Deliver => {}
+            Admission::Skip => {
+                self.skipped += 1;
+                return Ok(true);
+            }
+            Admission::Reserve => return isolation::reserve(step, &ready).map(|()| false),
         }
         // The first job is exempt from the size budget.
         if value.len() > step.budget.found_bytes && step.budget.found_bytes < ENTRY_BYTES_MAX {
@@ -104,6 +138,7 @@ impl Claim<'_> {
         }
         let held = self.queue.job(State::Held, place);
         step.budget.found_bytes = step.budget.found_bytes.saturating_sub(held.len() + value.len());
+        let header = header.claimed_at(step.command.time_ms);
         let value = Header { taken: attempt, unsettled: true, suspect, ..header }.join(payload);
         if !planted::is(Defect::TakenStaysReady) {
             step.delete(&ready)?;

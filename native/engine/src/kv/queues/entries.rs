@@ -55,6 +55,16 @@ impl Header {
         (Header { taken: taken & TAKEN_MAX, unsettled, suspect, sums }, rest)
     }
 
+    /// When a job was last claimed, in epoch milliseconds. Jobs have no weight, so this takes its place.
+    pub fn claimed_ms(self) -> u64 {
+        self.sums.weight
+    }
+
+    /// Sets [`Header::claimed_ms`].
+    pub fn claimed_at(self, epoch_ms: u64) -> Header {
+        Header { sums: Sums { weight: epoch_ms, ..self.sums }, ..self }
+    }
+
     /// The reverse of [`Header::split`].
     pub fn join(self, payload: &[u8]) -> Vec<u8> {
         let flags = (u32::from(self.unsettled) * UNSETTLED) | (u32::from(self.suspect) * SUSPECT);

@@ -2,11 +2,13 @@
 //!
 //! A job whose consumer crashed is a *suspect*. Its last attempt is isolated:
 //!
-//! - it never shares a session with another suspect of its queue;
-//! - until it is settled, that session gets no other job of the queue and no suspect of any queue. This ends after
-//!   [`ISOLATION_MS`], so that a long job does not stall the queue.
+//! - It never shares a session with another suspect of its queue.
+//! - It waits for the session's other jobs, in all queues, until they are settled or have run for [`QUIET_MS`]
+//!   (suspects: [`ISOLATION_MS`]). The session gets no new jobs while it waits for the ordinary ones.
+//! - Until it is settled, the session gets no job at all for [`QUIET_MS`], and no suspect or job of the same queue for
+//!   [`ISOLATION_MS`].
 //!
-//! It does not wait for suspects of other queues, because those may in turn be waiting for its result.
+//! Every wait across queues is bounded, because a job may depend on the result of one in another queue.
 
 use super::entries::{BYTE_ARRAY, Header};
 use super::layout::{self, Queue, State};
@@ -17,13 +19,63 @@ use crate::kv::op::Life;
 use crate::kv::step::{Abort, Step};
 
 const ISOLATION_MS: u64 = 60_000;
+/// A job that has run for this long without a crash is presumed harmless.
+const QUIET_MS: u64 = 10_000;
+/// How long a reservation lasts unless its consumer claims again.
+const RESERVATION_MS: u64 = 2_000;
 
-/// The key of the job that the sender's session runs in isolation.
-pub fn current(step: &mut Step) -> Result<Option<Vec<u8>>, Failure> {
-    let Some(marker) = step.value(&layout::isolated(step.command.id.node))? else { return Ok(None) };
-    let job = marker.get(1..).unwrap_or_default();
-    let held = step.overlay.get(job)?.is_some_and(|stored| expiry::is_owned_by(&stored, step.command));
-    Ok(held.then(|| job.to_vec()))
+/// What a session may claim from a queue.
+#[derive(PartialEq, Eq)]
+pub enum Allowed {
+    Anything,
+    NoSuspects,
+    Nothing,
+}
+
+/// The jobs of a session that may yet crash its process.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Neighbours {
+    None,
+    Ordinary,
+    Suspects,
+}
+
+/// The key of the job that the sender's session runs in isolation or, if that job is ready, is reserved for.
+fn marked(step: &mut Step) -> Result<Option<Vec<u8>>, Failure> {
+    let marker = step.value(&layout::isolated(step.command.id.node))?;
+    Ok(marker.map(|marker| marker.get(1..).unwrap_or_default().to_vec()))
+}
+
+/// How long ago a held job was claimed. A jump of the clock, in either direction, only ends a wait early.
+fn age_ms(step: &Step, header: Header) -> u64 {
+    step.command.time_ms.abs_diff(header.claimed_ms())
+}
+
+pub fn allowed(step: &mut Step, queue: Queue) -> Result<Allowed, Failure> {
+    let Some(job) = marked(step)? else { return Ok(Allowed::Anything) };
+    let Some(value) = step.value(&job)? else { return Ok(Allowed::Anything) };
+    let header = Header::split(&value).0;
+    if step.overlay.get(&job)?.is_some_and(|stored| expiry::is_owned_by(&stored, step.command)) {
+        let alone = job.starts_with(&queue.jobs(State::Held)) || age_ms(step, header) < QUIET_MS;
+        return Ok(if alone { Allowed::Nothing } else { Allowed::NoSuspects });
+    }
+    // A held job always expires, with its session or its lease.
+    let ready = step.overlay.get(&job)?.is_some_and(|stored| !expiry::expires(&stored));
+    Ok(if ready && !job.starts_with(&queue.jobs(State::Ready)) { Allowed::Nothing } else { Allowed::Anything })
+}
+
+pub fn neighbours(step: &mut Step) -> Result<Neighbours, Failure> {
+    let mut found = Neighbours::None;
+    for key in expiry::owned_keys(step.overlay, step.command, &layout::all_queues(), DELETE_RANGE_MAX)? {
+        let header = Header::split(&step.value(&key)?.unwrap_or_default()).0;
+        if header.suspect && age_ms(step, header) < ISOLATION_MS {
+            return Ok(Neighbours::Suspects);
+        }
+        if age_ms(step, header) < QUIET_MS {
+            found = Neighbours::Ordinary;
+        }
+    }
+    Ok(found)
 }
 
 /// The highest attempt among the suspects of `queue` that the sender's session holds; 0 if it holds none.
@@ -38,14 +90,23 @@ pub fn highest_suspect(step: &mut Step, queue: Queue) -> Result<u32, Failure> {
     Ok(highest)
 }
 
-pub fn begin(step: &mut Step, job: &[u8]) -> Result<(), Abort> {
+fn mark(step: &mut Step, job: &[u8], ms: u64) -> Result<(), Abort> {
     let marker = [&[BYTE_ARRAY], job].concat();
-    step.put_for(&layout::isolated(step.command.id.node), &marker, Some(Life::Ttl(ISOLATION_MS))).map(drop)
+    step.put_for(&layout::isolated(step.command.id.node), &marker, Some(Life::Ttl(ms))).map(drop)
+}
+
+/// Withholds other queues' jobs from the sender's session, so that the ready `job` gets its turn in a busy process.
+pub fn reserve(step: &mut Step, job: &[u8]) -> Result<(), Abort> {
+    mark(step, job, RESERVATION_MS)
+}
+
+pub fn begin(step: &mut Step, job: &[u8]) -> Result<(), Abort> {
+    mark(step, job, ISOLATION_MS)
 }
 
 /// Ends the isolation of the held `job`, if it has any.
 pub fn end(step: &mut Step, job: &[u8]) -> Result<(), Failure> {
-    if current(step)?.is_some_and(|isolated| isolated == job) {
+    if marked(step)?.is_some_and(|isolated| isolated == job) {
         step.delete(&layout::isolated(step.command.id.node))?;
     }
     Ok(())

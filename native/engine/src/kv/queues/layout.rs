@@ -5,7 +5,7 @@
 //! [::queue name state r p id?]   a job that is :ready, :later or :held, enqueued at revision r by write p
 //! [::id name id]                 [r p] of the job with this id (0.3.0 stored true)
 //! [::schedule name id]           a recurring job
-//! [::isolated node]              the job that this node runs in isolation
+//! [::isolated node]              the job that this node runs, or is about to run, in isolation
 //! [::log name r p]               a log entry
 //! [::reader name reader]         a reader's position
 //! [::options kind name]          the options of a :queue or :log
@@ -166,6 +166,11 @@ pub(super) fn check_length(name: &[u8], id: &[u8]) -> Result<(), Failure> {
 
 pub(super) fn isolated(node: u64) -> Vec<u8> {
     key("isolated", &[&integer(node), &[END]])
+}
+
+/// The prefix of the jobs of all queues.
+pub(super) fn all_queues() -> Vec<u8> {
+    key("queue", &[])
 }
 
 /// The queue's name and the id in the key of a schedule.
