@@ -169,6 +169,8 @@ pub const PAUSE_MS_MIN: u64 = 2_000;
 pub const REPLACE_AFTER_MS: u64 = 30 * 60_000;
 /// Default of [`NodeConfig::read_replica_ttl_ms`].
 pub const READ_REPLICA_TTL_MS: u64 = 60_000;
+/// Shortest [`NodeConfig::read_replica_ttl_ms`] that is accepted: the leader probes every second.
+pub const READ_REPLICA_TTL_MS_MIN: u64 = 1_000;
 /// Shortest heartbeat that is accepted.
 pub const HEARTBEAT_MS_MIN: u64 = 5;
 /// Longest election timeout that is accepted.
@@ -213,8 +215,9 @@ impl NodeConfig {
         }
     }
 
-    /// The configuration with names as addresses when the host carries the messages; else unchanged.
+    /// The configuration with names as addresses when the host carries the messages. A read replica only joins.
     pub fn normalized(mut self) -> NodeConfig {
+        self.join_only |= self.read_replica;
         if self.transport == TransportKind::Host {
             self.servers = self.servers.into_keys().map(|name| (name.clone(), name)).collect();
             self.listen = None;
@@ -287,6 +290,7 @@ impl NodeConfig {
             keep_history: 0,
             partitions: None,
             clients: None,
+            read_replica: false,
             ..self.clone()
         }
     }
@@ -344,6 +348,7 @@ impl NodeConfig {
         check_session(self.session_ms, self.pause_ms)?;
         self.clients.iter().try_for_each(|port| port.validate(self))?;
         self.validate_partitions()?;
+        self.validate_read_replica()?;
         if self.snapshot_commands == 0 {
             return Err(Failure::invalid("The snapshot threshold must be at least 1 command."));
         }
@@ -443,6 +448,19 @@ impl NodeConfig {
             ));
         }
         layout.validate()
+    }
+
+    fn validate_read_replica(&self) -> Result<(), Failure> {
+        let (ttl, least) = (self.read_replica_ttl_ms, READ_REPLICA_TTL_MS_MIN);
+        if ttl < least {
+            return Err(Failure::invalid(format!(":read-replica-ttl-ms is {ttl}; it must be at least {least} ms.")));
+        }
+        if self.read_replica && self.peers().next().is_none() {
+            return Err(Failure::invalid(
+                "A read replica joins an existing cluster: list at least one of its voters in :servers (CLUSTER).",
+            ));
+        }
+        Ok(())
     }
 
     fn validate_times(&self) -> Result<(), Failure> {
@@ -547,6 +565,8 @@ mod tests {
         assert!(refusal(|c| c.servers.insert("c".into(), "nowhere".into()).map_or((), drop)).contains("host:port"));
         assert!(refusal(|c| c.servers.insert("c".into(), "".into()).map_or((), drop)).contains("no address"));
         assert!(refusal(|c| c.election_timeout_ms = 150).contains("cannot work"));
+        assert!(refusal(|c| c.read_replica_ttl_ms = 999).contains("at least 1000"));
+        assert!(refusal(|c| (c.read_replica, _) = (true, c.servers.split_off("b"))).contains("one of its voters"));
         assert!(refusal(|c| c.heartbeat_ms = 0).contains("too short"));
         assert!(refusal(|c| c.snapshot_commands = 0).contains("at least 1"));
         assert!(refusal(|c| c.log_bytes = LOG_BYTES_MIN - 1).contains("too small"));

@@ -7,12 +7,17 @@ use std::time::{Duration, Instant};
 use crate::node::apply::applier;
 use crate::node::core::{Core, Workers};
 use crate::node::tasks::keepalive;
+use crate::node::tasks::membership::departure::LEAVE_TIMEOUT;
 use crate::runtime::worker::Worker;
 
 /// How long closing waits for the threads of a node, and before that for those of its groups.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often it checks.
 const JOIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+fn close_timeout(core: &Core) -> Duration {
+    if core.config.read_replica { CLOSE_TIMEOUT + LEAVE_TIMEOUT } else { CLOSE_TIMEOUT }
+}
 
 /// The groups that end with `core`; a group ends alone.
 fn groups(core: &Core) -> Vec<Arc<Core>> {
@@ -32,13 +37,13 @@ pub fn close(core: &Core) {
     }
     groups.iter().for_each(|group| begin(group));
     if threads {
-        let deadline = Instant::now() + CLOSE_TIMEOUT;
+        let deadline = Instant::now() + close_timeout(core);
         groups.iter().for_each(|group| await_end(group, deadline));
     }
     // Only now: the groups run on the node's thread.
     begin(core);
     if threads {
-        await_end(core, Instant::now() + CLOSE_TIMEOUT);
+        await_end(core, Instant::now() + close_timeout(core));
     }
 }
 
@@ -87,7 +92,7 @@ async fn await_tasks(core: &Core) {
     let gateway = core.clients.worker.lock().take();
     for worker in [Some(main), Some(applier), reader, gateway].into_iter().flatten() {
         if let Worker::Task(task) = worker {
-            ended &= matches!(tokio::time::timeout(CLOSE_TIMEOUT, task).await, Ok(Ok(())));
+            ended &= matches!(tokio::time::timeout(close_timeout(core), task).await, Ok(Ok(())));
         }
     }
     match ended {

@@ -21,7 +21,8 @@ const ALLOWED: Allowance = Allowance { fixed: 4 << 20, per_byte: 64 };
 #[test]
 fn fuzz_messages_between_nodes() {
     let pair = || vec![("a".to_string(), "127.0.0.1:1".to_string()), ("b".to_string(), "127.0.0.1:2".to_string())];
-    let member = Member { name: "a".into(), address: "127.0.0.1:1".into() };
+    let member = Member::new("a".into(), "127.0.0.1:1".into());
+    let replica = Member { kind: crate::raft_types::MemberKind::ReadReplica { ttl_ms: 9 }, ..member.clone() };
     let ballot = Ballot { round: 3, proposer: 9 };
     let about = About {
         name: "a".into(),
@@ -37,6 +38,7 @@ fn fuzz_messages_between_nodes() {
         encode(&Accept { ballot, cluster: [7; 16], servers: pair() }).unwrap().to_vec(),
         encode(&Promise { agreed: true, promised: ballot, accepted: Some((ballot, [7; 16])) }).unwrap().to_vec(),
         encode(&Invite { cluster: [7; 16], name: "a".into() }).unwrap().to_vec(),
+        encode(&Change::JoinReplica { id: 7, member: replica, if_member: true }).unwrap().to_vec(),
         encode(&Change::Join { id: 7, member }).unwrap().to_vec(),
     ];
     fuzz("messages between nodes", &samples, &[], ALLOWED, |input| {

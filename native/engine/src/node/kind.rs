@@ -57,6 +57,12 @@ pub fn check(data: &mut DataDir, machine: &Machine, config: &NodeConfig) -> Resu
 /// Fails with `Invalid` unless `config` has the partition layout of the restored `books`. After bootstrap, the
 /// directory's kind could not be corrected.
 pub fn check_restored(books: &Books, config: &NodeConfig) -> Result<(), Failure> {
+    if config.read_replica {
+        return Err(Failure::invalid(
+            "A restored or recovered directory bootstraps a new cluster, which a read replica cannot do. Start it \
+             without :read-replica? (READ_REPLICA), or give the replica an empty directory.",
+        ));
+    }
     let layout = books.placed.map.as_ref().map(|map| &map.layout);
     if books.applied.log_id.is_none() || layout == config.partitions.as_ref() {
         return Ok(());

@@ -40,12 +40,13 @@ use crate::node::tasks::foreign;
 use crate::node::tasks::forming;
 use crate::node::tasks::keepalive;
 use crate::node::tasks::leadership;
-use crate::node::tasks::membership;
+use crate::node::tasks::membership::departure::Departure;
+use crate::node::tasks::membership::{self, read_replica, replica_registry};
 use crate::node::tasks::proposer;
 use crate::node::tasks::reads;
 use crate::node::tasks::removal_check;
 use crate::node::tasks::single_voter;
-use crate::raft_types::{LogId, Member, Membership};
+use crate::raft_types::{LogId, Member, MemberKind, Membership};
 use crate::runtime::durable::blocking;
 use crate::snapshot::SnapshotDir;
 use crate::transport::Transport;
@@ -101,7 +102,15 @@ pub async fn run(core: Arc<Core>, parts: Parts) {
             () = carry(&core) => {}
         }
     }
+    let departure = Departure::of(&core);
     stop(&core).await;
+    if let Some(departure) = departure {
+        tokio::select! {
+            biased;
+            () = departure.run(&core) => {}
+            () = carry(&core) => {}
+        }
+    }
     if let Some(transport) = &parts.transport {
         transport.close().await;
     }
@@ -193,6 +202,7 @@ fn duties<'a>(core: &'a Arc<Core>, raft: &'a RaftNode) -> FuturesUnordered<BoxFu
         ends(core.snapshots.run(raft.clone(), &core.config).boxed(), "Snapshots ended."),
         settle_in(core, raft.clone()).boxed(),
         ends(membership::finish_changes(core.clone(), raft.clone()).boxed(), "Membership work ended."),
+        ends(replica_registry::expire(core, raft).boxed(), "Read replica expiry ended."),
         ends(cluster_version::run(core, raft.clone()).boxed(), "The cluster version monitor ended."),
         ends(addresses::route(core, raft).boxed(), "Member discovery stopped unexpectedly."),
         ends(single_voter::watch(core, raft).boxed(), "The voter check stopped unexpectedly."),
@@ -321,8 +331,14 @@ async fn settle_in(core: &Arc<Core>, raft: RaftNode) -> Failure {
         Ok(newcomer) => newcomer,
         Err(failure) => return failure,
     };
+    let joined = |members: &Membership| {
+        let non_voting = members.get_node(&known).is_some_and(|me| me.kind != MemberKind::Regular);
+        non_voting || members.voter_ids().any(|id| id == known)
+    };
     let settled = async {
-        if newcomer {
+        if core.config.read_replica {
+            tokio::join!(addresses::announce(core, &raft), read_replica::stay(core, &raft));
+        } else if newcomer {
             tokio::select! {
                 biased;
                 () = agreed(&raft, |members| members.voter_ids().any(|id| id == known)) => {}
@@ -337,9 +353,8 @@ async fn settle_in(core: &Arc<Core>, raft: RaftNode) -> Failure {
         if newcomer {
             agreed(&raft, |members| members.get_node(&known).is_some()).await;
             // A newcomer that is restarted before it has its vote must ask for it again.
-            let voter = || agreed(&raft, |members| members.voter_ids().any(|id| id == known));
             while !core.added_as_learner.load(Ordering::Acquire) {
-                if timeout(core.partition_poll_interval(), voter()).await.is_ok() {
+                if timeout(core.partition_poll_interval(), agreed(&raft, joined)).await.is_ok() {
                     break;
                 }
             }
@@ -373,7 +388,7 @@ async fn initialize(core: &Arc<Core>, raft: &RaftNode, node: u64) -> Result<(), 
     let members: BTreeMap<u64, Member> = founders
         .unwrap_or_default()
         .into_iter()
-        .map(|(name, address)| (forming::hash(&name), Member { name, address }))
+        .map(|(name, address)| (forming::hash(&name), Member::new(name, address)))
         .collect();
     if planted::is(Defect::WipedKeepsId) && members.is_empty() {
         return Ok(());
@@ -422,7 +437,7 @@ async fn ask_to_join(core: &Arc<Core>, raft: &RaftNode, id: u64) {
     if servers.is_empty() {
         return let_in.await;
     }
-    let member = Member { name: core.config.name.clone(), address: core.config.address().to_string() };
+    let member = Member::new(core.config.name.clone(), core.config.address().to_string());
     let Ok(body) = encode(&Change::Join { id, member }) else { return };
     loop {
         for (name, address) in &servers {

@@ -1,5 +1,6 @@
 //! openraft's type configuration, and short names for its types.
 
+mod member;
 pub mod runtime;
 
 use std::cmp::Ordering;
@@ -11,14 +12,7 @@ use serde::{Deserialize, Serialize};
 use self::runtime::CoreRuntime;
 use crate::base::command::Batch;
 
-/// What the cluster knows about a member besides its id: stored in the membership record, hence in the log.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Member {
-    /// The name that users know it by.
-    pub name: String,
-    /// Where its transport listens, `host:port`; empty for a single node without a transport.
-    pub address: String,
-}
+pub use self::member::{Member, MemberKind};
 
 /// The state machine's answer to openraft. It is empty: the submitting node takes results from its own state machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

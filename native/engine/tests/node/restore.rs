@@ -2,11 +2,13 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::sync::Arc;
 
-use crate::support::{Cluster, LONG, block_on};
-use quorate_engine::archive;
+use crate::support::{Cluster, Events, LONG, block_on};
 use quorate_engine::error::{Code, Failure};
+use quorate_engine::node::Node;
 use quorate_engine::session::{Op, Session};
+use quorate_engine::{NodeConfig, archive};
 
 fn control(session: &dyn Session, op: Op, body: &[u8]) -> Result<Vec<u8>, Failure> {
     session.control(op, body.to_vec().into())
@@ -39,6 +41,9 @@ fn one_survivor_founds_a_new_cluster_which_the_others_join_empty() {
     cluster.sees("b", "k19", "v");
     ["a", "b", "c"].iter().for_each(|name| cluster.stop(name));
     recover(&cluster, "b");
+    let replica = NodeConfig { read_replica: true, ..cluster.config("b") };
+    let refused = Node::start(replica, Arc::new(Events::default())).err().unwrap();
+    assert!(refused.message.contains("which a read replica cannot do"), "{refused}");
     cluster.start("b");
     cluster.put("b", "alone", "v").unwrap();
     // One comes back with its old data: both report that they belong to different clusters.

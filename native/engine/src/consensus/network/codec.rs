@@ -225,7 +225,7 @@ mod tests {
     }
 
     fn request() -> Request {
-        let member = Member { name: "server1".into(), address: "127.0.0.1:1".into() };
+        let member = Member::new("server1".into(), "127.0.0.1:1".into());
         let membership = Membership::new(vec![BTreeSet::from([1])], BTreeMap::from([(1, member)])).unwrap();
         let payloads = [
             EntryPayload::Blank,

@@ -133,7 +133,7 @@ impl<'a> Group<'a> {
         match self.members.get_node(&id).filter(|_| self.votes(id)) {
             None => Some(Change::Add { name, address, voter: true }),
             Some(known) if self.core.config.reach(server, &known.address) == address => None,
-            Some(_) => Some(Change::Readdress { id, member: Member { name, address } }),
+            Some(_) => Some(Change::Readdress { id, member: Member::new(name, address) }),
         }
     }
 

@@ -35,9 +35,11 @@ pub async fn run(core: &Arc<Core>, links: &Links) {
     }
 }
 
-/// The names of the members. Drops the reports of non-members.
+/// The names of the members that may hold partitions. Drops the reports of all others.
 fn members(core: &Core, links: &Links) -> BTreeSet<String> {
-    let names: BTreeSet<String> = core.applier.handed.lock().1.nodes().map(|(_, one)| one.name.clone()).collect();
+    let members = core.applier.handed.lock().1.clone();
+    let holders = members.nodes().filter(|(_, one)| !one.is_read_replica());
+    let names: BTreeSet<String> = holders.map(|(_, one)| one.name.clone()).collect();
     let mut heard = links.heard.lock();
     heard.retain(|server, _| names.contains(server));
     for name in &names {

@@ -137,6 +137,8 @@ fn members(core: &Core, out: &mut String) {
     let membership = running.raft.server_metrics().borrow_watched().membership_config.clone();
     gauge(out, "quorate_members", "Members of the cluster.", membership.nodes().count() as f64);
     gauge(out, "quorate_voters", "Members with a vote.", membership.voter_ids().count() as f64);
+    let replicas = membership.nodes().filter(|(_, member)| member.is_read_replica()).count();
+    gauge(out, "quorate_read_replicas", "Members that are read replicas.", replicas as f64);
     let me = *running.raft.node_id();
     let stats = core.network.peers.stats();
     let others: Vec<_> = membership.nodes().filter(|(id, _)| **id != me).collect();

@@ -56,6 +56,11 @@ impl Edn {
         }
     }
 
+    /// `:key true`, or nothing.
+    pub fn flag(self, key: &str, set: bool) -> Edn {
+        if set { self.raw(key, true) } else { self }
+    }
+
     /// The closed map.
     pub fn end(mut self) -> String {
         self.0.push('}');
@@ -92,7 +97,7 @@ pub fn status(core: &Core) -> String {
         Some(Leader::Other { address, .. }) => Some(address.as_str()),
         None => None,
     };
-    let edn = Edn::map().text("name", &core.config.name);
+    let edn = Edn::map().text("name", &core.config.name).flag("read-replica", core.config.read_replica);
     let edn = groups(core, edn)
         .raw("id", quote(&format!("{:x}", identity.node)))
         .text("version", env!("CARGO_PKG_VERSION"))
@@ -238,6 +243,7 @@ fn members(
             .text("id", &format!("{id:x}"))
             .text("address", &member.address)
             .raw("voter", voters.contains(id))
+            .flag("read-replica", member.is_read_replica())
             .number_or_nil("matched-log-index", matched.map(|log_id| log_id.index))
             .number_or_nil(
                 "next-index",

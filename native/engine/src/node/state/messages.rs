@@ -28,6 +28,8 @@ pub const REMEMBERED: u8 = 6;
 /// A leader says `true` to a server that it added without a vote, or asks whether one did: a `bool` → a `bool`. 31e8860 does not
 /// know this call.
 pub const AS_LEARNER: u8 = 7;
+/// Empty → the Raft id of a running read replica, an `Option<u64>`. Releases before 0.4.0 reject it with `Invalid`.
+pub const READ_REPLICA: u8 = 8;
 /// A follower's commands, as a batch → empty, once they are committed.
 pub const FORWARD: u8 = 32;
 /// "Up to where must I have applied for a linearizable read?" One byte, 1 for the lease policy → log index `u64`.
@@ -205,6 +207,20 @@ pub enum Change {
     Transfer {
         /// Its name.
         name: String,
+    },
+    /// A read replica asks to join. Releases before 0.4.0 cannot decode this, so they cannot give it a vote.
+    JoinReplica {
+        /// Its raft id.
+        id: u64,
+        /// Name, address and TTL.
+        member: Member,
+        /// Fail unless it is still a member.
+        if_member: bool,
+    },
+    /// Remove the member if it is a read replica that no longer runs.
+    EvictReplica {
+        /// Its raft id.
+        id: u64,
     },
 }
 

@@ -341,6 +341,12 @@ impl Pending {
         due
     }
 
+    /// No command from this sequence number on has been sent.
+    pub fn unsent_from(&self) -> u64 {
+        let window = self.window.lock();
+        window.enumerate().filter(|(_, slot)| slot.sent_at.is_some()).last().map_or(window.base, |(last, _)| last + 1)
+    }
+
     /// Removes commands that were never sent, which are answered with `failure`. Commands that were sent once are not sent
     /// again, but stay, since they may still take effect.
     pub fn refuse_unsent(&self, failure: &Failure) -> Vec<Due> {

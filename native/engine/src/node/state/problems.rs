@@ -18,6 +18,8 @@ pub enum Problem {
     Bootstrap,
     /// The other members removed this server: it refuses everything.
     TakenOut,
+    /// The cluster refuses this server as a read replica.
+    ReadReplica,
     /// Two servers run under one identity.
     Twice,
     /// The data directory is a copy that is not known to be up to date.

@@ -90,7 +90,7 @@ pub async fn announce(core: &Arc<Core>, raft: &RaftNode) {
         return;
     }
     let (id, address) = (*raft.node_id(), core.config.address());
-    let change = Change::Readdress { id, member: Member { name: core.config.name.clone(), address: address.into() } };
+    let change = Change::Readdress { id, member: Member::new(core.config.name.clone(), address.into()) };
     let Ok(body) = encode(&change) else { return };
     let mut metrics = raft.server_metrics();
     loop {

@@ -15,9 +15,10 @@ use crate::node::core::{Core, Identity};
 use crate::node::state::messages::{ABOUT, About, ClusterId, Stage, decode};
 use crate::node::state::problems::Problem;
 use crate::node::tasks::forming;
+use crate::node::tasks::membership::replica_registry;
 use crate::node::tasks::recovery;
 use crate::node::tasks::returning;
-use crate::raft_types::StoredMembership;
+use crate::raft_types::{Member, StoredMembership};
 use crate::runtime::chance::random_u64;
 
 /// How long a node waits for another to introduce itself.
@@ -120,6 +121,13 @@ fn belongs_elsewhere(survey: &Survey, accepted: Option<ClusterId>) -> Option<&Ab
 }
 
 async fn consider_founding(core: &Arc<Core>, survey: Survey, grace: Instant) -> Result<(), Failure> {
+    if let Some(replica) = listed_replica(core, &survey).await {
+        core.wait_for(format!(
+            "Waiting: {replica} is a read replica, but every server listed at bootstrap becomes a voter. Remove it \
+             from :servers (CLUSTER) on the voters."
+        ));
+        return Ok(());
+    }
     let mine: Vec<(String, String)> = core.config.servers.clone().into_iter().collect();
     let (agreeing, differing): (Vec<_>, Vec<_>) = survey.found.iter().partition(|about| about.servers == mine);
     if !differing.is_empty() {
@@ -144,6 +152,20 @@ async fn consider_founding(core: &Arc<Core>, survey: Survey, grace: Instant) -> 
         Some(cluster) => found(core, cluster),
         None => Ok(()),
     }
+}
+
+/// A configured server that is known to be a read replica.
+async fn listed_replica<'a>(core: &'a Core, survey: &Survey) -> Option<&'a String> {
+    let root = core.parent.upgrade().map(|node| node.applier.handed.lock().1.clone()).unwrap_or_default();
+    for (name, address) in core.config.peers().filter(|_| !core.config.is_partition()) {
+        let server = Member::new(name.clone(), address.clone());
+        if root.nodes().any(|(_, member)| member.name == *name && member.is_read_replica())
+            || !survey.silent.contains(name) && matches!(replica_registry::probe(core, &server).await, Ok(Some(_)))
+        {
+            return Some(name);
+        }
+    }
+    None
 }
 
 fn names(core: &Core) -> String {

@@ -11,7 +11,7 @@ use crate::node::core::Core;
 use crate::node::state::loss::Loss;
 use crate::node::state::messages::{CHANGE, Change, encode};
 use crate::node::state::view::Leader;
-use crate::node::tasks::membership::change_here;
+use crate::node::tasks::membership::{change_here, no_such_member};
 use crate::raft_types::LogId;
 
 /// After this many election timeouts without a majority, changes are refused: no election takes that long.
@@ -27,12 +27,15 @@ const INTRODUCTION: Duration = Duration::from_millis(600);
 pub async fn change(core: &Arc<Core>, change: Change, deadline: Instant) -> Result<(), Failure> {
     let introduced = Instant::now() + INTRODUCTION;
     let (before, mut asked) = (last_change(core), false);
+    // The refusal which shows that an earlier attempt succeeded, although its answer was lost.
+    let mut already_done = None;
     loop {
         if let Some(loss) = no_majority(core) {
             let begun = asked || last_change(core) != before;
             return Err(if begun { unfinished(&loss) } else { not_possible(&loss) });
         }
         let leader = core.leadership.borrow().leader.clone();
+        let if_repeated = leader.as_ref().and_then(|_| refusal_once_done(core, &change));
         let outcome = match leader {
             Some(Leader::Me) => change_here(core, change.clone(), deadline).await,
             Some(Leader::Other { id, address, .. }) => {
@@ -47,7 +50,9 @@ pub async fn change(core: &Arc<Core>, change: Change, deadline: Instant) -> Resu
             None => Err(Failure::not_leader()),
         };
         match outcome {
+            Err(failure) if already_done.as_ref() == Some(&failure) => return Ok(()),
             Err(failure) if is_retryable(&failure, introduced) && Instant::now() + RETRY < deadline => {
+                already_done = already_done.or(if_repeated);
                 tokio::time::sleep(RETRY).await;
             }
             Err(failure) if failure.code == Code::NotLeader => {
@@ -57,6 +62,13 @@ pub async fn change(core: &Arc<Core>, change: Change, deadline: Instant) -> Resu
             outcome => return outcome,
         }
     }
+}
+
+/// Removing a current member is the only change that fails when it is repeated.
+fn refusal_once_done(core: &Core, change: &Change) -> Option<Failure> {
+    let Change::Remove { name } = change else { return None };
+    let members = core.raft().ok()?.server_metrics().borrow_watched().membership_config.clone();
+    members.nodes().any(|(_, member)| member.name == *name).then(|| no_such_member(name))
 }
 
 /// The voters that are missing for a change, if there has been no majority for long.

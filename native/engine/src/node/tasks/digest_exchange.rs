@@ -76,6 +76,7 @@ async fn tell(core: &Arc<Core>, membership: &StoredMembership, told: &mut BTreeM
         return;
     }
     let Ok(body) = encode(&(digests, positions)) else { return };
+    told.retain(|id, _| membership.get_node(id).is_some());
     let behind = membership.nodes().filter(|(id, _)| **id != me && told.get(id) != Some(&version));
     let calls = behind.map(|(id, member)| {
         let (address, body) = (core.config.reach(&member.name, &member.address).to_string(), body.clone());

@@ -17,7 +17,7 @@ use crate::node::state::problems::Problem;
 use crate::node::state::view::{Leader, View};
 use crate::node::tasks::quorum::{self, POLLS_PER_TIMEOUT};
 use crate::node::tasks::{check_quorum, event_recorder};
-use crate::raft_types::{StoredMembership, TypeConfig};
+use crate::raft_types::{Member, StoredMembership, TypeConfig};
 use crate::runtime::watch;
 
 /// A missing majority is detected only if this many round trips fit into an election timeout.
@@ -69,7 +69,7 @@ async fn follow(
         let until = office.until((view.term, view.leader_id()), leads && alone, sign, now);
         let doubtful = until <= now || *doubted.borrow_and_update() == Some(view.term);
         // On slow connections such signs come too late. Then only an election decides, until the connections break.
-        let over = doubtful && slowest_round_trip(core) * ROUND_TRIPS_FOR_SIGNS <= office.timeout;
+        let over = doubtful && slowest_round_trip(core, raft) * ROUND_TRIPS_FOR_SIGNS <= office.timeout;
         publish(core, if over { without_majority(view) } else { view });
         tokio::select! {
             biased;
@@ -123,8 +123,10 @@ impl LeaderState {
     }
 }
 
-fn slowest_round_trip(core: &Core) -> Duration {
-    let peers = core.network.peers.stats();
+fn slowest_round_trip(core: &Core, raft: &RaftNode) -> Duration {
+    let members = raft.server_metrics().borrow_watched().membership_config.clone();
+    let mut peers = core.network.peers.stats();
+    peers.retain(|peer| !peer.node.and_then(|id| members.get_node(&id)).is_some_and(Member::is_read_replica));
     let round_trips = peers.iter().filter(|peer| peer.connected).filter_map(|peer| peer.round_trip_us);
     Duration::from_micros(round_trips.max().unwrap_or(0))
 }
@@ -145,7 +147,9 @@ fn view(core: &Core, metrics: &RaftServerMetrics<TypeConfig>) -> View {
         ServerState::Shutdown => Role::Closed,
     };
     // Nobody tells a removed server who leads.
-    if core.problems.has(Problem::TakenOut) {
+    // A restarted read replica has usually left, whatever its log says; its writes must wait until it has rejoined.
+    let rejoining = core.config.read_replica && role == Role::Learner && core.diagnostics.arrivals.last().is_none();
+    if rejoining || core.problems.has(Problem::TakenOut) {
         let term = metrics.vote.leader_id.term;
         return View { term, role: Role::Waiting, leader: None, me: metrics.id, my_name: core.config.name.clone() };
     }

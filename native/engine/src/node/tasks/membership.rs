@@ -3,6 +3,10 @@
 //! A newcomer is a learner until it has caught up, then it gets its vote. A node that lost its disk comes back under a new
 //! raft id and takes the place of its former self in one change, so a vote is never cast twice under one id.
 
+pub mod departure;
+pub mod read_replica;
+pub mod replica_registry;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +26,7 @@ use crate::node::state::view::Leader;
 use crate::node::tasks::change_requests::{late, majority_lost, unfinished};
 use crate::node::tasks::keepalive;
 use crate::node::tasks::partition_service;
-use crate::raft_types::{Member, Membership, TypeConfig};
+use crate::raft_types::{Member, MemberKind, Membership, TypeConfig};
 
 pub use crate::node::tasks::change_requests::change;
 
@@ -40,10 +44,14 @@ const HALF_WAY_LOOK: Duration = Duration::from_secs(1);
 const LEASE_RETRY: Duration = Duration::from_millis(10);
 const LEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
+type Changes = Vec<ChangeMembers<u64, Member>>;
+
 /// Carries out `change` on the leader. Fails with `NotLeader` and as [`change`]. A change that was begun is
 /// finished even when the caller stops waiting: half-way, the cluster needs two majorities.
 pub async fn change_here(core: &Arc<Core>, change: Change, deadline: Instant) -> Result<(), Failure> {
     let raft = core.raft()?;
+    // Before the lock, so that an unreachable read replica delays no other change.
+    replica_registry::check(core, &change).await?;
     let turn = tokio::time::timeout_at(deadline, core.changing.clone().lock_owned()).await;
     let turn = turn.map_err(|_| {
         Failure::new(
@@ -69,10 +77,15 @@ pub async fn change_here(core: &Arc<Core>, change: Change, deadline: Instant) ->
 async fn carry_out(core: &Arc<Core>, raft: &RaftNode, change: Change) -> Result<(), Failure> {
     match change {
         Change::Add { name, address, voter } => {
-            let member = Member { address: core.config.reach(&name, &address).to_string(), name };
-            let id = identify(core, &member).await?;
-            join(core, raft, id, member.clone(), voter).await?;
-            if voter { Ok(()) } else { as_learner(core, &member, true).await.map(drop) }
+            let address = core.config.reach(&name, &address).to_string();
+            add(core, raft, Member::new(name, address), voter).await
+        }
+        Change::JoinReplica { id, member, if_member } => {
+            replica_registry::admit(core, raft, id, member, if_member).await
+        }
+        Change::EvictReplica { id } => replica_registry::evict(core, raft, id).await,
+        Change::Join { id, member } if is_non_voting(&membership(raft), id, &member.name) => {
+            join(core, raft, id, member, false).await
         }
         Change::Join { id, member }
             if membership(raft).get_node(&id).is_some() && as_learner(core, &member, false).await? =>
@@ -84,6 +97,53 @@ async fn carry_out(core: &Arc<Core>, raft: &RaftNode, change: Change) -> Result<
         Change::Remove { name } => remove(core, raft, &name).await,
         Change::Transfer { name } => transfer(core, raft, &name).await,
     }
+}
+
+/// Adds, promotes or demotes a server at an operator's request.
+async fn add(core: &Arc<Core>, raft: &RaftNode, member: Member, voter: bool) -> Result<(), Failure> {
+    let id = identify(core, &member).await?;
+    if voter && replica_registry::probe(core, &member).await?.is_some() {
+        let message = format!(
+            "{:?} is a read replica and cannot vote. Restart it without :read-replica? (READ_REPLICA) first.",
+            member.name
+        );
+        return Err(Failure::new(Code::Membership, message));
+    }
+    join(core, raft, id, member.clone(), voter).await?;
+    if voter { Ok(()) } else { as_learner(core, &member, true).await.map(drop) }
+}
+
+/// Whether a server that asks to join is meant to have no vote, or replaces a member that was.
+fn is_non_voting(present: &Membership, id: u64, name: &str) -> bool {
+    match present.get_node(&id) {
+        Some(known) => known.kind != MemberKind::Regular,
+        None => present.nodes().any(|(_, known)| known.name == name && known.kind != MemberKind::Regular),
+    }
+}
+
+/// The kind to record for a member, as far as the cluster version allows.
+fn kind_for(core: &Core, voter: bool) -> MemberKind {
+    let recordable = core.applier.progress.borrow().level >= MemberKind::VERSION;
+    if recordable && !voter { MemberKind::Learner } else { MemberKind::Regular }
+}
+
+/// Records the kind of learners that were added before the cluster version allowed it.
+async fn record_learners(core: &Core, raft: &RaftNode) {
+    let (present, kind) = (membership(raft), kind_for(core, false));
+    for id in present.learner_ids().filter(|_| kind == MemberKind::Learner) {
+        let Some(member) = present.get_node(&id).filter(|member| member.kind == MemberKind::Regular) else { continue };
+        if as_learner(core, member, false).await == Ok(true)
+            && let Ok(_one_at_a_time) = core.changing.try_lock()
+            && membership(raft) == present
+            && let Err(failure) = continue_change(raft, set_kind(id, member, kind), false).await
+        {
+            tracing::debug!("Cannot record {} as a learner yet: {failure}", member.name);
+        }
+    }
+}
+
+fn set_kind(id: u64, member: &Member, kind: MemberKind) -> ChangeMembers<u64, Member> {
+    ChangeMembers::SetNodes([(id, Member { kind, ..member.clone() })].into())
 }
 
 /// Completes changes that a former leader left half-way, whenever this node leads. Runs until dropped.
@@ -98,6 +158,7 @@ pub async fn finish_changes(core: Arc<Core>, raft: RaftNode) {
         if !is_half_way(&raft) {
             told = false;
             finish_replacement(&core, &raft).await;
+            record_learners(&core, &raft).await;
             continue;
         }
         let Ok(_one_at_a_time) = core.changing.clone().try_lock_owned() else { continue };
@@ -133,7 +194,7 @@ async fn finish_replacement(core: &Arc<Core>, raft: &RaftNode) {
             continue_change(raft, leaves, false).await
         }
         Ok(id) if id == learner => match as_learner(core, &member, false).await {
-            Ok(stays) => join(core, raft, learner, member.clone(), !stays).await,
+            Ok(stays) => join(core, raft, learner, member.clone(), !stays && member.kind == MemberKind::Regular).await,
             Err(failure) => Err(failure),
         },
         // Neither answers. The next look may know more.
@@ -154,6 +215,15 @@ fn namesakes(present: &Membership) -> Option<(u64, u64, Member)> {
     })
 }
 
+/// Fails with `Unavailable` until the last change is committed in full.
+fn check_settled(raft: &RaftNode) -> Result<(), Failure> {
+    let metrics = raft.server_metrics().borrow_watched().clone();
+    if metrics.membership_config == metrics.committed_membership_config && !is_half_way(raft) {
+        return Ok(());
+    }
+    Err(Failure::new(Code::Unavailable, "Another membership change is in progress. Try again later."))
+}
+
 fn is_half_way(raft: &RaftNode) -> bool {
     membership(raft).get_joint_config().len() > 1
 }
@@ -167,7 +237,16 @@ fn by_name(membership: &Membership, name: &str) -> Option<(u64, Member)> {
 }
 
 async fn about(core: &Core, address: &str) -> Result<About, Failure> {
-    decode(&core.network.peers.call(address, None, ABOUT, Bytes::new(), ABOUT_TIMEOUT).await?)
+    about_within(core, address, ABOUT_TIMEOUT).await
+}
+
+async fn about_within(core: &Core, address: &str, timeout: Duration) -> Result<About, Failure> {
+    decode(&core.network.peers.call(address, None, ABOUT, Bytes::new(), timeout).await?)
+}
+
+/// The timeout of a probe that must not mistake a slow server for a dead one.
+fn probe_timeout(core: &Core) -> Duration {
+    core.call_timeout().clamp(Duration::from_secs(2), Duration::from_secs(10))
 }
 
 /// Whether `member` was added without a vote by this or a former leader; `added`: it is told that it was.
@@ -212,7 +291,11 @@ async fn identify(core: &Arc<Core>, member: &Member) -> Result<u64, Failure> {
 }
 
 async fn join(core: &Arc<Core>, raft: &RaftNode, id: u64, member: Member, voter: bool) -> Result<(), Failure> {
+    replica_registry::free_address(core, raft, &member).await?;
     let present = membership(raft);
+    // A new leader may not have applied the cluster version yet, but a recorded kind proves it.
+    let inherits = !voter && is_non_voting(&present, id, &member.name);
+    let kind = if inherits { MemberKind::Learner } else { kind_for(core, voter) };
     // There are several if a server lost its disk again while it was catching up.
     let namesakes = || present.nodes().filter(|(other, known)| **other != id && known.name == member.name);
     for (former, known) in namesakes() {
@@ -236,18 +319,23 @@ async fn join(core: &Arc<Core>, raft: &RaftNode, id: u64, member: Member, voter:
         }
         partition_service::check_newcomer(core, &member.name, core.config.reach(&member.name, &member.address)).await?;
         let who = format!("{} ({id:x}) at {}", member.name, member.address);
-        raft.add_learner(id, member.clone(), false).await.map_err(refused)?;
+        raft.add_learner(id, Member { kind, ..member.clone() }, false).await.map_err(refused)?;
         tracing::info!("Adding {who} to the cluster.");
     }
+    let outdated = present.get_node(&id).filter(|known| match known.kind {
+        MemberKind::Regular => kind != MemberKind::Regular,
+        MemberKind::Learner | MemberKind::ReadReplica { .. } => voter,
+    });
+    let changes = Vec::from_iter(outdated.map(|known| set_kind(id, known, kind)));
     if present.voter_ids().any(|present| present == id) {
-        return if voter { Ok(()) } else { take_vote(raft, id).await };
+        return if voter { Ok(()) } else { take_vote(raft, id, changes).await };
     }
     tokio::select! {
         biased;
         caught_up = catch_up(raft, id) => caught_up?,
         failure = superseded(core, id, &member) => return Err(failure),
     }
-    promote(raft, id, voter, namesakes().map(|(former, _)| *former).collect()).await
+    promote(raft, id, voter, namesakes().map(|(former, _)| *former).collect(), changes).await
 }
 
 /// The raft id of the server at the address of `member`, if one answers.
@@ -267,12 +355,13 @@ async fn superseded(core: &Core, id: u64, member: &Member) -> Failure {
     }
 }
 
-/// Makes a voter a learner.
-async fn take_vote(raft: &RaftNode, id: u64) -> Result<(), Failure> {
+/// Makes a voter a learner, together with `changes`.
+async fn take_vote(raft: &RaftNode, id: u64, mut changes: Changes) -> Result<(), Failure> {
     if raft.voter_ids().count() == 1 {
         return Err(Failure::new(Code::Membership, "The only voter of a cluster cannot become a learner."));
     }
-    continue_change(raft, ChangeMembers::RemoveVoters([id].into()), true).await?;
+    changes.push(ChangeMembers::RemoveVoters([id].into()));
+    continue_change(raft, ChangeMembers::Batch(changes), true).await?;
     // openraft lets a leader without a vote lead on (`step_down_watcher.rs`).
     match most_caught_up(raft, id) {
         Some(heir) if id == *raft.node_id() => raft.trigger().transfer_leader(heir).await.map_err(stopped),
@@ -281,9 +370,8 @@ async fn take_vote(raft: &RaftNode, id: u64) -> Result<(), Failure> {
 }
 
 /// Gives the learner `id` its vote (or leaves it one) and takes `former` out, in one change.
-async fn promote(raft: &RaftNode, id: u64, voter: bool, former: Vec<u64>) -> Result<(), Failure> {
+async fn promote(raft: &RaftNode, id: u64, voter: bool, former: Vec<u64>, mut changes: Changes) -> Result<(), Failure> {
     let present = membership(raft);
-    let mut changes = Vec::new();
     if voter {
         changes.push(ChangeMembers::AddVoterIds([id].into()));
     }
@@ -343,9 +431,9 @@ async fn catch_up(raft: &RaftNode, id: u64) -> Result<(), Failure> {
 async fn readdress(raft: &RaftNode, id: u64, member: Member) -> Result<(), Failure> {
     let present = membership(raft);
     match present.get_node(&id) {
-        Some(known) if *known == member => Ok(()),
+        Some(known) if known.name == member.name && known.address == member.address => Ok(()),
         Some(known) if known.name == member.name => {
-            let change = ChangeMembers::SetNodes([(id, member)].into());
+            let change = set_kind(id, &member, known.kind);
             raft.change_membership(change, true).await.map(drop).map_err(refused)
         }
         _ => Err(Failure::new(Code::Membership, format!("There is no member {:?} with the id {id:x}.", member.name))),
@@ -373,7 +461,11 @@ pub fn no_such_member(name: &str) -> Failure {
 
 async fn remove(core: &Core, raft: &RaftNode, name: &str) -> Result<(), Failure> {
     let present = membership(raft);
-    let (id, member) = by_name(&present, name).ok_or_else(|| no_such_member(name))?;
+    let Some((id, member)) = by_name(&present, name) else {
+        // A former leader's removal could still be undone.
+        check_settled(raft)?;
+        return Err(no_such_member(name));
+    };
     if core.applier.placed.borrow().map.as_ref().is_some_and(|map| map.held_by(name) > 0) {
         let message = format!("{name:?} has partitions: remove it through a server that knows the store's split keys.");
         return Err(Failure::new(Code::Membership, message));
@@ -413,7 +505,7 @@ async fn transfer(core: &Arc<Core>, raft: &RaftNode, name: &str) -> Result<(), F
     }
     // A leader that hands over takes no writes until somebody else is elected.
     let heir = present.get_node(&id).map_or("", |member| core.config.reach(&member.name, &member.address));
-    about(core, heir).await.map_err(|failure| {
+    about_within(core, heir, probe_timeout(core)).await.map_err(|failure| {
         Failure::new(
             Code::Membership,
             format!("Leadership was not transferred: the server {name:?} does not answer. {failure}"),
@@ -509,7 +601,7 @@ mod tests {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let leads = |node: &&Node| node.core().leadership.borrow().leader == Some(Leader::Me);
         for (former, (name, address)) in (90..).zip(&servers) {
-            let member = Member { name: name.clone(), address: address.clone() };
+            let member = Member::new(name.clone(), address.clone());
             let mut added = None;
             eventually("the addition", || {
                 added = nodes.iter().find(leads).and_then(|node| node.core().raft().ok());
@@ -547,7 +639,7 @@ mod tests {
         let heir = nodes.iter().find(|node| !leads(node)).unwrap();
         ask(Change::Transfer { name: heir.core().config.name.clone() });
         let id = newcomer.core().identity.read().node;
-        ask(Change::Join { id, member: Member { name: "d".into(), address } });
+        ask(Change::Join { id, member: Member::new("d".into(), address) });
         let members = membership(&heir.core().raft().unwrap());
         assert!(members.get_node(&id).is_some());
         assert!(members.voter_ids().all(|voter| voter != id), "{members}");

@@ -114,8 +114,8 @@ fn excluding(me: u64, answers: &[About]) -> Option<String> {
     let lacks = |about: &&About| about.members.iter().all(|(id, _)| *id != me);
     let without: BTreeSet<u64> = answers.iter().filter(lacks).map(|about| about.node).collect();
     let agreed = answers.iter().filter(lacks).find(|about| {
-        let said = about.members.iter().filter(|(id, _)| without.contains(id)).count();
-        said * 2 > about.members.len()
+        let lasting = about.members.iter().filter(|(_, member)| !member.is_read_replica());
+        lasting.clone().filter(|(id, _)| without.contains(id)).count() * 2 > lasting.count()
     })?;
     Some(agreed.members.iter().map(|(_, member)| member.name.as_str()).collect::<Vec<_>>().join(", "))
 }
@@ -126,7 +126,7 @@ mod tests {
     use crate::raft_types::Member;
 
     fn said(node: u64, members: &[u64]) -> About {
-        let member = |id: &u64| (*id, Member { name: format!("s{id}"), address: String::new() });
+        let member = |id: &u64| (*id, Member::new(format!("s{id}"), String::new()));
         let members = members.iter().map(member).collect();
         About { name: String::new(), node, cluster: None, stage: Stage::Member, servers: Vec::new(), members }
     }

@@ -47,7 +47,10 @@ pub async fn run(core: &Arc<Core>) -> Result<(), Failure> {
     let mut possible_since: Option<Instant> = None;
     loop {
         let answers = evidence::collect(core, &mut former).await;
-        let verdict = verdict::decide(&former, &answers);
+        let verdict = match verdict::decide(&former, &answers) {
+            Verdict::Removed(_) if core.config.read_replica => Verdict::Rejoin,
+            verdict => verdict,
+        };
         // Answers are given at different moments, so a member that resumes in between looks outdated for one round.
         let may_pass = matches!(verdict::doubt(&former, &answers), Some(Doubt::Silent(_) | Doubt::Unreliable(_)));
         let possible = may_pass && !matches!(verdict, Verdict::Wait(_));

@@ -19,10 +19,11 @@ use crate::consensus::network::is_consensus_call;
 use crate::node::core::{Core, Running};
 use crate::node::state::messages::{
     ABOUT, ACCEPT, AS_LEARNER, ASK, About, CHANGE, Change, DIGESTS, FORWARD, Facts, GIVE_STATE, INVITE, Invite, JOIN,
-    LEAVE, MEMBER_REPORT, PARTITIONS, PREPARE, READ_INDEX, REMEMBERED, Remembered, Stage, decode, encode,
+    LEAVE, MEMBER_REPORT, PARTITIONS, PREPARE, READ_INDEX, READ_REPLICA, REMEMBERED, Remembered, Stage, decode, encode,
 };
 use crate::node::tasks::partition_service;
 use crate::partitions::map::CONTROL_NODE;
+use crate::raft_types::MemberKind;
 
 use crate::node::tasks::asking;
 use crate::node::tasks::bootstrap;
@@ -154,6 +155,12 @@ pub fn nobody() -> Identity {
 
 async fn answer(core: Arc<Core>, from: &Peer, kind: u8, body: Bytes) -> Result<Bytes, Failure> {
     match kind {
+        // An older leader asks this before it adds a server, and would give it a vote.
+        ABOUT if core.config.read_replica && from.life.level < MemberKind::VERSION => {
+            Err(Failure::new(Code::Refused, "It is a read replica, which needs release 0.4.0 on all members."))
+        }
+        READ_REPLICA if core.is_closing() => Err(Failure::new(Code::Unavailable, "The server is closing.")),
+        READ_REPLICA => encode(&core.config.read_replica.then(|| core.identity.read().node)),
         ABOUT => encode(&about(&core)),
         REMEMBERED => encode(&remembered(&core, decode(&body)?)),
         PREPARE => {

@@ -43,7 +43,7 @@ pub async fn watch(core: &Core, raft: &RaftNode) {
 async fn check(core: &Core, raft: &RaftNode) -> Option<Failure> {
     let membership = raft.server_metrics().borrow_watched().membership_config.clone();
     let [voter] = membership.voter_ids().collect::<Vec<_>>()[..] else { return None };
-    let others = membership.nodes().filter(|(id, _)| **id != voter);
+    let others = membership.nodes().filter(|(id, member)| **id != voter && !member.is_read_replica());
     let mut learners: Vec<&str> = others.map(|(_, member)| member.name.as_str()).collect();
     if learners.is_empty() || core.changing.try_lock().is_err() {
         return None;

@@ -39,7 +39,7 @@ async fn write(core: &Arc<Core>, log: &mut LogStore, me: u64, others: BTreeMap<u
     let last = extent.last.max(extent.purged).ok_or_else(nothing)?;
     let vote = log.read_vote().await.map_err(writing)?;
     let term = vote.map_or(0, |vote| vote.leader_id.term).max(last.leader_id.term) + 1;
-    let mine = Member { name: core.config.name.clone(), address: core.config.address().to_owned() };
+    let mine = Member::new(core.config.name.clone(), core.config.address().to_owned());
     let members: BTreeMap<u64, Member> = others.into_iter().chain([(me, mine)]).collect();
     let membership = Membership::new(vec![BTreeSet::from([me])], members);
     let membership = membership.map_err(|error| Failure::internal(format!("The membership is invalid: {error}.")))?;

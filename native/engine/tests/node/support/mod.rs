@@ -2,6 +2,7 @@
 #![allow(dead_code, clippy::unwrap_used)]
 
 pub mod certificates;
+pub mod fleet;
 pub mod hooked_disk;
 pub mod host;
 pub mod inline;

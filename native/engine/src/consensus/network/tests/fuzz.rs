@@ -28,7 +28,7 @@ fn vote() -> Vote {
 }
 
 fn membership() -> Membership {
-    let member = |id: u64| (id, Member { name: format!("server{id}"), address: format!("127.0.0.1:{id}") });
+    let member = |id: u64| (id, Member::new(format!("server{id}"), format!("127.0.0.1:{id}")));
     let members: BTreeMap<u64, Member> = (1..=5).map(member).collect();
     Membership::new(vec![BTreeSet::from([1, 2, 3]), BTreeSet::from([3, 4, 5])], members).unwrap()
 }

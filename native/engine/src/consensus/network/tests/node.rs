@@ -109,7 +109,7 @@ impl Node {
     }
 
     pub fn member(&self) -> Member {
-        Member { name: format!("server{}", self.id), address: self.transport.address().to_owned() }
+        Member::new(format!("server{}", self.id), self.transport.address().to_owned())
     }
 
     /// Writes and waits until it is applied here.

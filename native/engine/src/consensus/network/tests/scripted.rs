@@ -69,7 +69,7 @@ impl Follower {
     }
 
     pub async fn client(&self) -> Client {
-        let member = Member { name: "server1".into(), address: self.transport.address().to_owned() };
+        let member = Member::new("server1".into(), self.transport.address().to_owned());
         Network::new(self.peers.clone(), 2).new_client(1, &member).await
     }
 }

@@ -111,7 +111,7 @@ impl Scene {
         for follower in &followers {
             let transport = Transport::listen("127.0.0.1:0", Arc::new(Reservations(follower.clone()))).await.unwrap();
             let name = format!("server{}", follower.id);
-            members.insert(follower.id, Member { name, address: transport.address().to_owned() });
+            members.insert(follower.id, Member::new(name, transport.address().to_owned()));
             transports.push(transport);
         }
         leader.raft.initialize(members.clone()).await.unwrap();

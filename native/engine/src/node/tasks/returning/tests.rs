@@ -11,7 +11,7 @@ use crate::node::state::messages::{CopyState, Facts, Remembered, decode, encode}
 use crate::raft_types::{LeaderId, LogId, Member, Membership, StoredMembership};
 
 fn members(index: u64, voters: &[&[u64]], learners: &[u64]) -> StoredMembership {
-    let member = |id: &u64| (*id, Member { name: format!("s{id}"), address: String::new() });
+    let member = |id: &u64| (*id, Member::new(format!("s{id}"), String::new()));
     let nodes: BTreeMap<_, _> = voters.concat().iter().chain(learners).map(member).collect();
     let sets = voters.iter().map(|set| set.iter().copied().collect()).collect();
     let log_id = LogId { leader_id: LeaderId { term: 1, node_id: 1 }, index };

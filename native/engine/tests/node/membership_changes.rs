@@ -1,0 +1,97 @@
+//! Membership changes under lost disks, lost answers and slow servers.
+
+use std::time::Duration;
+
+use quorate_engine::NodeConfig;
+use tokio::time::sleep;
+
+use crate::support::fleet::{Fleet, address, members, pass, put, run};
+use crate::support::inline::TIMEOUT;
+
+async fn lose_disk(fleet: &mut Fleet, name: &str) {
+    fleet.kill(name).await;
+    fleet.wipe(name);
+    put(fleet.start(fleet.config(name)).await).await;
+    pass(3).await;
+}
+
+#[test]
+fn a_member_that_loses_its_disk_votes_only_if_it_did_before() {
+    run(async |fleet| {
+        fleet.start_voters().await;
+        for (voter, expected) in [(false, "a b (c)"), (true, "a b c")] {
+            fleet.node("a").add_member("c", &address("c"), voter, TIMEOUT).await.unwrap();
+            for _ in 0..2 {
+                lose_disk(fleet, "c").await;
+                assert_eq!(members(fleet.node("a")), expected);
+            }
+        }
+    });
+}
+
+#[test]
+fn a_learner_added_during_an_upgrade_stays_one_after_losing_its_disk() {
+    run(async |fleet| {
+        fleet.tune = |config| config.level = if config.name == "c" { 1 } else { config.level };
+        fleet.start_voters().await;
+        fleet.tune = |_| {};
+        fleet.start(NodeConfig { servers: [("d".into(), address("d"))].into(), ..fleet.config("d") }).await;
+        fleet.node("a").add_member("d", &address("d"), false, TIMEOUT).await.unwrap();
+        lose_disk(fleet, "c").await;
+        lose_disk(fleet, "d").await;
+        assert_eq!(members(fleet.node("a")), "a b c (d)");
+    });
+}
+
+#[test]
+fn a_removal_succeeds_although_the_leader_dies_before_it_answers() {
+    run(async |fleet| {
+        fleet.start_voters().await;
+        fleet.start(fleet.config("d")).await;
+        fleet.await_members("a b c d").await;
+        fleet.lead("c").await;
+        put(fleet.node("b")).await;
+        fleet.deafen(&["b"]);
+        let removal = fleet.node("b").remove_member("d", TIMEOUT);
+        fleet.await_members("a b c").await;
+        fleet.kill("c").await;
+        fleet.disconnect("b");
+        fleet.deafen(&[]);
+        removal.await.unwrap();
+        assert!(fleet.node("b").remove_member("d", TIMEOUT).await.unwrap_err().message.contains("no member"));
+    });
+}
+
+#[test]
+fn leadership_is_transferred_to_a_server_that_answers_slowly() {
+    run(async |fleet| {
+        fleet.tune = |config| config.election_timeout_ms = 2_000;
+        fleet.start_voters().await;
+        fleet.lead("a").await;
+        fleet.deafen(&["b"]);
+        let transfer = fleet.node("a").transfer_leader("b", TIMEOUT);
+        sleep(Duration::from_millis(1_200)).await;
+        fleet.deafen(&[]);
+        transfer.await.unwrap();
+        assert_eq!(fleet.node("b").leader().as_deref(), Some("b"));
+    });
+}
+
+#[test]
+fn only_the_voter_whose_close_costs_the_quorum_warns() {
+    run(async |fleet| {
+        fleet.start_voters().await;
+        fleet.lead("a").await;
+        let log = tempfile::NamedTempFile::new().unwrap();
+        // With a single dispatcher, tracing lets other tests' threads disable a log statement for this one too.
+        let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
+        let subscriber = tracing_subscriber::fmt().with_writer(log.reopen().unwrap()).finish();
+        let _logging = tracing::subscriber::set_default(subscriber);
+        for name in ["c", "b", "a"] {
+            fleet.close(name).await;
+        }
+        let log = std::fs::read_to_string(log.path()).unwrap();
+        assert_eq!(log.matches("not a quorum").count(), 1, "{log}");
+        assert!(log.contains("Closing b leaves 1 of 3 voters") && log.contains("data directory: b, c."), "{log}");
+    });
+}
