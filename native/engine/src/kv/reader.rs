@@ -9,6 +9,7 @@ use super::expiry::{self, Lives, SessionId};
 use super::merged::{Order, Stored};
 use super::op::{CountAnswer, Entry, GetAnswer, Read, ScanWriter};
 use super::panics::panic_message;
+use super::queues;
 use super::record::{DATA, Record, TOTAL, end_of_prefix, key_in};
 use super::shared::Shared;
 use super::totals::{self, Total};
@@ -93,9 +94,9 @@ impl KvReader {
     fn total(&self, prefix: &[u8]) -> Result<Vec<u8>, Failure> {
         let visible = self.shared.visible.read();
         let revision = visible.revision;
-        let stored = visible.view()?.get(&key_in(TOTAL, prefix))?;
-        drop(visible);
-        Ok(GetAnswer { revision, found: stored.as_deref().map(totals::entry).transpose()? }.encode())
+        let view = visible.view()?;
+        let found = view.get(&key_in(TOTAL, prefix))?.map(|stored| queues::read_total(&view, prefix, &stored));
+        Ok(GetAnswer { revision, found: found.transpose()? }.encode())
     }
 
     fn expiry(&self, key: &[u8]) -> Result<Vec<u8>, Failure> {

@@ -2,10 +2,12 @@
 
 use sled::IVec;
 
-use super::layout::ESCAPE;
+use super::layout::{ESCAPE, Log, Queue};
 use crate::base::error::Failure;
-use crate::kv::op::Written;
-use crate::kv::record::{DATA, key_in};
+use crate::kv::merged::Merged;
+use crate::kv::op::{Entry, Written};
+use crate::kv::record::{DATA, Record, TOTAL, end_of_prefix, key_in};
+use crate::kv::shared::View;
 use crate::kv::step::{Abort, Step};
 use crate::kv::totals::{self, Total};
 
@@ -21,6 +23,42 @@ pub fn create(step: &mut Step, prefix: &[u8], options_key: &[u8], options: &[u8]
         step.put(options_key, if options.is_empty() { DEFAULT_OPTIONS } else { options })?;
     }
     Ok(step.total(prefix)?.unwrap_or_default())
+}
+
+/// A total also covers the names that start with the same bytes, such as "a\0" for "a". This is the range of theirs.
+fn longer_names(prefix: &[u8]) -> (Vec<u8>, Vec<u8>) {
+    let from = [&[TOTAL], prefix, &[ESCAPE]].concat();
+    let to = end_of_prefix(&from);
+    (from, to)
+}
+
+fn subtract(mut total: Total, others: Merged<'_>) -> Result<Total, Failure> {
+    let mut others = others.collect::<Result<Vec<_>, _>>()?;
+    // Their totals nest in the same way.
+    others.dedup_by(|inner, outer| inner.0.starts_with(&outer.0));
+    for (_, stored) in others {
+        let other = Total::of(&Record::parse(&stored)?)?;
+        total.count = total.count.saturating_sub(other.count);
+        total.bytes = total.bytes.saturating_sub(other.bytes);
+    }
+    Ok(total)
+}
+
+/// The part of the `total` of `prefix` that belongs to that very queue or log.
+pub fn without_longer_names(step: &Step, prefix: &[u8], total: Total) -> Result<Total, Failure> {
+    let (from, to) = longer_names(prefix);
+    step.overlay.scan(&from, &to, |others| subtract(total, others))
+}
+
+/// The `stored` total of `prefix` for a reader: [`without_longer_names`], if it is that of a queue or log.
+pub fn read_total(view: &View, prefix: &[u8], stored: &[u8]) -> Result<Entry, Failure> {
+    let record = Record::parse(stored)?;
+    let mut total = Total::of(&record)?;
+    if prefix.starts_with(&Queue(b"").prefix()) || prefix.starts_with(&Log(b"").prefix()) {
+        let (from, to) = longer_names(prefix);
+        total = subtract(total, view.range(&from, &to))?;
+    }
+    Ok(Entry { create: record.create, modified: record.modified, value: total.text() })
 }
 
 /// The error for a write to the full queue or log with `prefix`.

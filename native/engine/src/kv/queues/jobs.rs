@@ -11,7 +11,7 @@ use crate::base::planted::{self, Defect};
 use crate::kv::op::{Due, Enqueue, JobRef, Life, check_key};
 use crate::kv::record::Record;
 use crate::kv::step::{Abort, Step};
-use crate::kv::totals::Sums;
+use crate::kv::totals::{Sums, Total};
 
 /// The result of an enqueue.
 pub enum Enqueued {
@@ -43,11 +43,14 @@ pub fn enqueue(step: &mut Step, queue: Queue, job: &Enqueue) -> Result<Enqueued,
         }
     }
     let total = catalog::create(step, &prefix, &queue.options(), &job.options)?;
-    let count = total.count.saturating_sub(planted::is(Defect::LimitOffByOne).into());
-    // A replacement does not add to the count.
-    let count = if matches!(result, Enqueued::Replaced) { 0 } else { count };
-    let used = Sums { count, bytes: total.bytes, weight: 0 };
-    if QueueOptions::read(step, queue)?.limit.is_reached_by(used) {
+    let limit = QueueOptions::read(step, queue)?.limit;
+    let is_full = |total: Total| {
+        let count = total.count.saturating_sub(planted::is(Defect::LimitOffByOne).into());
+        // A replacement does not add to the count.
+        let count = if matches!(result, Enqueued::Replaced) { 0 } else { count };
+        limit.is_reached_by(Sums { count, bytes: total.bytes, weight: 0 })
+    };
+    if is_full(total) && is_full(catalog::without_longer_names(step, &prefix, total)?) {
         return Err(catalog::full(step, &prefix));
     }
     let place = Place { revision: step.command.index, position: step.position as u64, id: &job.id };

@@ -22,6 +22,7 @@ mod tests;
 use super::op::{LogOp, QueueOp, Written};
 use super::step::{Abort, Step};
 use crate::base::error::Failure;
+pub(super) use catalog::read_total;
 use layout::{Log, Queue};
 pub(crate) use options::dead_letter_queue;
 

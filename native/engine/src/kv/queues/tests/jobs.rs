@@ -3,7 +3,7 @@ use crate::base::error::Code;
 use crate::base::limits::{DECLARED_MAX, DELETE_RANGE_MAX, ENTRY_BYTES_MAX};
 use crate::base::machine::Frozen;
 use crate::kv::layout::integer;
-use crate::kv::op::{Append, Due, JobRef};
+use crate::kv::op::{Append, Due, GetAnswer, JobRef, Read};
 use crate::kv::renumber_snapshot;
 use crate::kv::snapshot::KvFrozen;
 
@@ -169,4 +169,17 @@ fn large_jobs_are_purged_in_bounded_steps() {
     for (count, more) in [(16, true), (4, false)] {
         assert_eq!(store.write(on_queue(MAIL, QueueOp::Purge)), Written::Removed { count, more });
     }
+}
+
+#[test]
+fn a_queue_does_not_count_the_jobs_of_names_that_extend_its_own() {
+    let (_dir, mut store) = store();
+    store.write(edn(MAIL.options(), "{:limit-count 2}"));
+    for name in [&b"\x20mail\0\xffb\0"[..], b"\x20mail\0\xffb\0\xffc\0", b"\x20mail\0\xffd\0"] {
+        store.write(on_queue(Queue(name), QueueOp::Enqueue(job("other"))));
+    }
+    assert_eq!(["a", "b", "c"].map(|name| store.writes([enqueue(job(name))]).succeeded()), [true, true, false]);
+    let answer = store.reader.read(&Read::Total { prefix: MAIL.prefix().into() }.encode()).unwrap();
+    let total = GetAnswer::decode(answer.into()).unwrap().found.unwrap().value;
+    assert!(total.starts_with(b"\x01{:count 2,"), "{total:?}");
 }
