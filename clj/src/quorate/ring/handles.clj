@@ -1,5 +1,5 @@
 (ns quorate.ring.handles
-  "What the routes of queues and logs share: listing, options and deletion. Each request opens its own handle."
+  "What the routes of queues and logs share: options and deletion. Each request opens its own handle."
   (:require [quorate.queues :as queues]
             [quorate.ring.access :as access]
             [quorate.ring.futures :refer [done then then-compose]]

@@ -168,6 +168,21 @@
         (is (= 401 @waiting) "a revoked token gets no lock")
         (is (l/acquire!! store "l"))))))
 
+(deftest http-and-a-jvm-client-exclude-each-other
+  (with-open [cluster (qt/cluster 1 api/patient)]
+    (let [client (qt/client cluster api/patient)
+          http   (api/serve (qt/node cluster "a"))
+          grant  (l/acquire!! client "l")
+          lease  (call http "POST /_locks/l?ttl=600")]
+      (is (= 202 (:status lease)))
+      @(l/release! grant)
+      (is (= 200 (:status (renew http lease))))
+      (is (nil? (l/acquire!! client "l" {:timeout-ms 0})))
+      (is (= 201 (status http (str "PUT /k?while=" (:ticket (:json lease))) :body "v")))
+      (is (= "v" (slurp (:value (kv/get!! (kv/raw client) "k")))))
+      (release http lease)
+      (is (l/acquire!! client "l")))))
+
 (deftest contenders-on-all-servers-exclude-each-other-and-survive-a-failover
   (with-open [cluster (qt/cluster 3 api/patient)]
     (let [https    (into {} (for [server ["a" "b" "c"]] [server (api/serve (qt/node cluster server))]))
