@@ -15,6 +15,7 @@
             [quorate.spi :as spi]
             [quorate.test :as qt])
   (:import (clojure.lang ExceptionInfo)
+           (java.io IOException)
            (java.net Socket)))
 
 (set! *warn-on-reflection* true)
@@ -144,8 +145,12 @@
               (.getBytes "POST /_locks/gone?wait=20&ttl=600 HTTP/1.1\r\nHost: localhost\r\n\r\n"))
       (is (waiters? *store* "gone" 1)))
     (is (waiters? *store* "gone" 0) "the client disconnected")
-    (future (call {:url (:url server)} "POST /_locks/gone?wait=20&ttl=600"))
-    (is (waiters? *store* "gone" 1)))
+    (let [waiting (future (try (status {:url (:url server)} "POST /_locks/gone?wait=20&ttl=600")
+                               (catch IOException _ :dropped)))]
+      (is (waiters? *store* "gone" 1))
+      (.close server)
+      ;; A stopping server waits only briefly for its responses.
+      (is (#{503 :dropped} @waiting))))
   (is (waiters? *store* "gone" 0) "the server stopped"))
 
 (deftest a-ticket-needs-its-secret-and-the-right-to-its-lock

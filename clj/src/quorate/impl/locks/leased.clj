@@ -96,7 +96,7 @@
         ;; Claims are notified on the thread that polls the engine.
         claim   (wait-queue/->Claim (entries/key-id (key-of lease)) token permits false
                                     (fn [_] (background/later! rt 0 wake!)))
-        tracker (tracker/retain! rt woken)]
+        tracker (tracker/retain! rt (entries/lock-id (:name lease)) woken)]
     (tracker/change! tracker #(wait-queue/join! % claim))
     (tracker/unpoll! tracker woken)
     (futures/on-complete! woken (fn [_ _] (tracker/change! tracker #(withdraw! % claim))))
