@@ -5,7 +5,6 @@
             [quorate.impl.codec.wire :refer [utf-8]]
             [quorate.impl.node :as node]
             [quorate.impl.node.cluster-version :as cluster-version]
-            [quorate.impl.node.kv-ephemerals :as kv-ephemerals]
             [quorate.impl.node.kv-scans :as kv-scans]
             [quorate.kv :as kv]
             [quorate.test :as qt])
@@ -108,8 +107,8 @@
         alive  {:while-alive? true}
         losses (fn [] (filter #(= :ephemeral-keys-lost (:where %)) @reports))
         lost   (fn [] (map #(if (bytes? %) (String. ^bytes %) %) (mapcat :keys (losses))))
-        many   (mapv #(vector :many %) (range (+ 10 kv-ephemerals/listed-max)))
-        named  (into #{[:a :lost] [:quorate/everywhere 1] "_raw"} (take kv-ephemerals/listed-max many))]
+        many   (mapv #(vector :many %) (range 1100))
+        named  (into #{[:a :lost] [:quorate/everywhere 1] "_raw"} many)]
     (kv/txn!! a {:then (for [k [:lost :deleted :range :expiring :taken-over]] [:put [:a k] 1 alive])})
     (kv/txn!! a {:then [[:delete [:a :deleted]] [:put [:a :expiring] 1 {:ttl-ms 1}]
                         [:put [:a :lost] 2 {:keep-ttl? true}]]})
@@ -124,7 +123,7 @@
     (qt/heal! cluster)
     (is (eventually 120 #(<= 3 (count (losses)))))
     (is (= [(count named) []] [(count (lost)) (remove named (lost))]))
-    (is (= [false false true] (sort (map :more? (losses)))))
+    (is (= 3 (count (losses))))
     (is (= #{:kv/session-expired} (set (map (comp :error ex-data :error) (losses)))))
     (is (eventually 60 #(and (idle? a) (empty? @(inside a :kv-ephemerals)))))))
 

@@ -203,6 +203,10 @@ public class EntryMap extends APersistentMap implements IObj, IKVReduce, IEditab
 
     @Override
     public Object kvreduce(IFn f, Object init) {
+        // update-vals sets every entry, but must write only those that change. Nothing else tells it from assoc!.
+        if (init instanceof TransientEntryMap edited && f.getClass().getName().startsWith("clojure.core$update_vals")) {
+            edited.skipUnchanged();
+        }
         Object result = init;
         for (Iterator entries = iterator(); entries.hasNext();) {
             Map.Entry entry = (Map.Entry) entries.next();

@@ -8,9 +8,15 @@ import clojure.lang.ITransientMap;
 /** The transient form of an {@link EntryMap}. It delegates instead of copying, so reads and changes stay tracked. */
 final class TransientEntryMap extends AFn implements ITransientMap, ITransientAssociative2 {
     private volatile EntryMap current;
+    private boolean skipsUnchanged;
 
     TransientEntryMap(EntryMap initial) {
         current = initial;
+    }
+
+    /** From now on, setting an entry to the value that it is known to have neither writes it nor renews its TTL. */
+    void skipUnchanged() {
+        skipsUnchanged = true;
     }
 
     private EntryMap current() {
@@ -28,9 +34,8 @@ final class TransientEntryMap extends AFn implements ITransientMap, ITransientAs
 
     @Override
     public TransientEntryMap assoc(Object key, Object value) {
-        // update-vals sets every entry, but must write only those that change.
-        if (!current().isKnown(key, value)) {
-            current = (EntryMap) current.assoc(key, value);
+        if (!(skipsUnchanged && current().isKnown(key, value))) {
+            current = (EntryMap) current().assoc(key, value);
         }
         return this;
     }

@@ -75,7 +75,7 @@
   (loop []
     (let [left-ms (quot (- deadline-ns (System/nanoTime)) 1000000)]
       (cond
-        (node/closed? (.-rt cache)) (throw (errors/error :raft/shutdown "The store was closed."))
+        (node/closed? (.-rt cache)) (throw (node/closed-error (.-rt cache)))
         (pos? left-ms)              (or (second (observer/take! o (min left-ms (long poll-ms))))
                                         (recur))))))
 

@@ -7,6 +7,7 @@
   source: using it after the eviction loads the structure again, from the local replica."
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.data.cache :as cache]
+            [quorate.impl.data.history :as history]
             [quorate.impl.data.pipeline :as pipeline]
             [quorate.impl.data.subscription :as subscription]
             [quorate.impl.data.turns :as turns]
@@ -14,7 +15,8 @@
             [quorate.impl.node :as node]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.reloadable :refer [deftype-once]]
-            [quorate.impl.threads.background :as background])
+            [quorate.impl.threads.background :as background]
+            [quorate.impl.threads.in-transaction :as in-transaction])
   (:import (java.lang.ref WeakReference)
            (java.nio ByteBuffer)
            (java.util LinkedHashSet)
@@ -90,10 +92,12 @@
   nil)
 
 (defn release!
-  "Removes the pin of a single call. This never evicts, because a closed reference that is used is likely to be used
-  again, perhaps by a running transaction."
+  "Removes the pin of a single call. Even an empty source lingers, because a closed reference that is used is likely to
+  be used again. A transaction leaves its sources to the sweep, or it could evict those that it has read."
   [{:keys [cache source weak]}]
-  (remove-pin! cache source weak)
+  (locking cache
+    (when-not (or (seq (:pins (remove-pin! cache source weak))) (cache/evicted? source) (.get in-transaction/running))
+      (linger! cache source)))
   nil)
 
 (defn- evict-if-deleted!
@@ -166,8 +170,10 @@
       (prune! cache source))
     {:cache cache, :source source, :weak weak, :observer observer}))
 
-(defn- subscribe! [^Handle h source timeout-ms local?]
-  (let [cache (.-cache h)]
+(defn- subscribe! [^Handle h source timeout-ms]
+  (let [^Cache cache (.-cache h)
+        ;; A client cannot read without a quorum anyway.
+        local?       (and (not (:client? (.-rt cache))) (or (some? @(.-source h)) (history/loaded? cache (.-view h))))]
     (try
       (locking cache
         (when-not (:watch @(upkeep cache))
@@ -175,6 +181,7 @@
         (vswap! (usage source) assoc :name (.-structure-name h)
                 :watch (subscription/follow! cache source #(evict-if-deleted! cache source))))
       (subscription/load! cache source timeout-ms local?)
+      (history/loaded! cache (.-view h))
       (catch Throwable t
         (locking cache
           (subscription/fail-loading! source t)
@@ -183,7 +190,7 @@
 
 (defn open!
   "Loads the structure unless it is cached, and returns a pin owned by `h`. Blocks. Throws ex-info `:raft/unavailable`,
-  `:raft/overloaded` or `:raft/shutdown`. Only a handle's first load needs a quorum."
+  `:raft/overloaded` or `:raft/shutdown`. Only a member's first load of it needs a quorum."
   [^Handle h timeout-ms]
   (let [cache (.-cache h)
         _     (make-room! cache (.-id h))
@@ -193,11 +200,11 @@
             [(add-pin! cache source h nil) new?]))]
     (try
       (if new?
-        (subscribe! h source timeout-ms (some? @(.-source h)))
+        (subscribe! h source timeout-ms)
         (subscription/await! source timeout-ms))
       ;; Closing the node ends the wait without a state.
       (when-not (cache/state source)
-        (throw (errors/error :raft/shutdown "The store was closed.")))
+        (throw (node/closed-error (.-rt ^Cache cache))))
       (vreset! (.-source h) source)
       pin
       (catch Throwable t

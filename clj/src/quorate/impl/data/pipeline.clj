@@ -5,7 +5,8 @@
   and are sent as one batch when it completes. Threads of one process therefore do not conflict with each other, and
   many updates cost a single write. If a command conflicts with another process, every update built on it is discarded
   and retried by its own thread."
-  (:require [quorate.impl.codec.kv-op :as kv-op]
+  (:require [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.data.cache :as cache]
             [quorate.impl.data.change :as change]
             [quorate.impl.data.turns :as turns]
@@ -249,7 +250,7 @@
 (defn- timeout-error
   "The error for an update that ran out of time. `failure` is that of the batch it was queued behind, or nil."
   [failure refused]
-  (if (contains? #{:raft/unavailable :raft/shutdown} (:error (ex-data failure)))
+  (if (or (errors/closed? failure) (= :raft/unavailable (:error (ex-data failure))))
     failure
     (change/contended refused)))
 

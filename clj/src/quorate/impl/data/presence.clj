@@ -1,6 +1,7 @@
 (ns quorate.impl.data.presence
   "Keeps this process's entry in `quorate.data/members` for as long as one of its references is open."
-  (:require [quorate.impl.codec.keys :as keys]
+  (:require [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.data.cache :as cache]
             [quorate.impl.data.change :as change]
@@ -44,8 +45,7 @@
         (catch ExceptionInfo e
           (case (:error (ex-data e))
             (:raft/unavailable :raft/command-timeout :raft/overloaded :data/contended) (retry!)
-            :raft/shutdown nil
-            (throw e)))))))
+            (when-not (errors/closed? e) (throw e))))))))
 
 (defn join!
   "Registers this process with `note` and returns the reference; see `quorate.data/members`."

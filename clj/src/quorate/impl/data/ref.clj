@@ -42,7 +42,7 @@
   (try
     (handle/source! h timeout-ms)
     (catch clojure.lang.ExceptionInfo e
-      (if (or (unreachable? e) (= :raft/shutdown (:error (ex-data e))))
+      (if (or (unreachable? e) (errors/closed? e))
         (handle/last-source h)
         (throw e)))))
 

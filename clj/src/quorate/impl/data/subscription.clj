@@ -199,7 +199,7 @@
   (try
     (some->> watch (kv-watches/unwatch! rt))
     (catch clojure.lang.ExceptionInfo e
-      (when-not (= :raft/shutdown (:error (ex-data e)))
+      (when-not (errors/closed? e)
         (throw e)))))
 
 ;; ------------------------------------------------------------------------------------------------------- opening

@@ -1,7 +1,6 @@
 (ns quorate.impl.data.watches
   "Calls user watches for each change, in order. Each watch has its own lane, so a slow one does not delay others."
-  (:require [quorate.impl.codec.errors :as errors]
-            [quorate.impl.data.cache :as cache]
+  (:require [quorate.impl.data.cache :as cache]
             [quorate.impl.data.handle :as handle]
             [quorate.impl.data.observer :as observer]
             [quorate.impl.node :as node]
@@ -46,7 +45,7 @@
     (throw (IllegalStateException.
             "d/await cannot be called in a watch, because it would deadlock; call it on another thread.")))
   (let [seen   (promise)
-        closed #(errors/error :raft/shutdown "The store was closed.")]
+        closed #(node/closed-error (.-rt cache))]
     (loop []
       (case (task-queues/offer! (.-lane w) (fn [] (deliver seen true)))
         :taken (while (not (deref seen poll-ms false))

@@ -3,8 +3,9 @@
 
   A node has one session per partition. While it has ephemeral keys there, it periodically reads the revision at which
   its current session began: keys written before that belonged to an expired one. The runtime's `:kv-ephemerals` maps
-  each such partition to `:listed`, a sorted map from hex key to revision, and `:unlisted`, the first and last revision
-  of the keys that did not fit."
+  each such partition to `:listed`, a sorted map from hex key to revision, `:oldest`, a lower bound on those
+  revisions, and `:kept`, the size after the last pruning. Pruning drops the keys that other processes have deleted,
+  which keeps the map proportional to the live ones."
   (:require [clojure.string :as str]
             [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
@@ -21,9 +22,13 @@
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-(def ^:const listed-max "Keys that are remembered per partition." 1024)
-(def ^:private ^:const listed-bytes-max "Longer keys are not remembered." 1024)
-(def ^:private ^:const check-ms 1000)
+(def ^:private ^:const prune-min "Fewer keys are not worth pruning." 1024)
+(def ^:private ^:const reads-max "Lookups in flight." 256)
+
+(defn- check-ms
+  "There may be thousands of clients."
+  [rt]
+  (if (:client? rt) 5000 1000))
 
 (def ^:private linearizable (:linearizable wire/consistencies))
 
@@ -33,67 +38,87 @@
 (defn- then ^CompletableFuture [^CompletableFuture future f]
   (.thenCompose future (reify Function (apply [_ x] (or (f x) (CompletableFuture/completedFuture nil))))))
 
-(defn- report-loss! [rt number lost more?]
+(defn- report-loss! [rt number lost]
   (let [lost    (mapv #(kv-op/key-of (if (str/starts-with? % "02") kv-op/raw kv-op/typed) (split-keys/stored %)) lost)
         message (str "This server's session" (when (pos? (long number)) (str " in partition " number))
-                     (if (seq lost)
-                       (str " expired, so its ephemeral keys were deleted: " (errors/brief lost))
-                       " expired, which deleted any ephemeral keys that it still had (not all could be tracked)")
+                     " expired, so its ephemeral keys were deleted: " (errors/brief lost)
                      ". Write them again; to survive longer outages or pauses, raise :session-ms or :pause-ms.")]
-    (report/report! rt :ephemeral-keys-lost (errors/error :kv/session-expired message) {:keys lost, :more? more?})))
+    (report/report! rt :ephemeral-keys-lost (errors/error :kv/session-expired message) {:keys lost})))
 
-(defn- without-expired [{[from to] :unlisted, :as state} ^long upto]
-  (-> state
-      (update :listed #(into (sorted-map) (filter (fn [[_ revision]] (< upto (long revision)))) %))
-      (assoc :unlisted (when (and to (< upto (long to))) [(max (long from) (inc upto)) to]))))
+(defn- select!
+  "A future of those `[key revision]` pairs whose key's expiry, nil if it is missing, satisfies `pred`."
+  [rt pairs pred]
+  (let [expiry! #(read! rt (kv-op/ttl-request kv-op/encoded linearizable (split-keys/stored %)) kv-op/ttl-answer)
+        batch!  (fn [found batch]
+                  (let [reads (mapv (comp expiry! key) batch)]
+                    (then (CompletableFuture/allOf (into-array CompletableFuture reads))
+                          (fn [_]
+                            (CompletableFuture/completedFuture
+                             (into found (keep-indexed #(when (pred @(reads %1)) %2)) batch))))))]
+    (reduce (fn [earlier batch] (then earlier #(batch! % batch)))
+            (CompletableFuture/completedFuture [])
+            (partition-all reads-max pairs))))
+
+(defn- forget!
+  "Forgets and returns those `pairs` that this node has not written or deleted since."
+  [{:keys [kv-ephemerals]} number pairs]
+  (filterv (fn [[k revision]]
+             (let [same? #(= revision (get-in % [number :listed k]))]
+               (same? (first (swap-vals! kv-ephemerals #(cond-> % (same? %) (update-in [number :listed] dissoc k)))))))
+           pairs))
 
 (defn- expire!
-  "Reports and forgets the keys written up to revision `upto`, omitting those that somebody has written since. Returns
-  a future, or nil if there are none."
+  "Reports and forgets the keys written up to revision `upto`, omitting those that somebody has written since."
   [{:keys [kv-ephemerals] :as rt} number upto]
-  (let [{:keys [listed unlisted]} (get @kv-ephemerals number)
-        expired? #(<= (long %) (long upto))
-        more?    (boolean (some-> unlisted first expired?))
-        exists?  #(read! rt (kv-op/ttl-request kv-op/encoded linearizable (split-keys/stored %)) kv-op/ttl-answer)
-        reads    (into (sorted-map) (for [[k revision] listed :when (expired? revision)] [k (exists? k)]))]
-    (when (or more? (seq reads))
-      (then (CompletableFuture/allOf (into-array CompletableFuture (vals reads)))
-            (fn [_]
-              (swap! kv-ephemerals update number without-expired upto)
-              (let [lost (keys (remove (comp deref val) reads))]
-                (when (or lost more?)
-                  (report-loss! rt number lost more?))))))))
+  (let [{:keys [listed oldest]} (get @kv-ephemerals number)
+        expired (when (<= (long oldest) (long upto)) (filterv #(<= (long (val %)) (long upto)) listed))]
+    (then (select! rt expired nil?)
+          (fn [missing]
+            (let [lost (forget! rt number missing)]
+              (forget! rt number expired)
+              (when (= [] expired)
+                (swap! kv-ephemerals update number
+                       #(cond-> % (identical? listed (:listed %)) (assoc :oldest (inc (long upto))))))
+              (when (seq lost)
+                (report-loss! rt number (keys lost)))
+              nil)))))
+
+(defn- reconcile!
+  "Reports lost keys, and prunes whenever their number has doubled. The session is read after the lookups, so that a
+  key that expired with it is never taken for deleted."
+  [{:keys [kv-ephemerals] :as rt} number stored-key]
+  (let [{:keys [listed kept] :or {kept 0}} (get @kv-ephemerals number)
+        prune?  (< (max (long prune-min) (* 2 (long kept))) (count listed))
+        stale   (select! rt (when prune? listed) (complement :ephemeral?))
+        session (then stale (fn [_] (read! rt (kv-op/session-request linearizable stored-key (node/ask-identity! rt))
+                                           kv-op/session-answer)))]
+    (-> (then session #(expire! rt number %))
+        (then (fn [_]
+                (when (and prune? (not (neg? (long @session))))
+                  (swap! kv-ephemerals assoc-in [number :kept] (- (count listed) (count (forget! rt number @stale)))))
+                nil)))))
 
 (defn- check!
   "Checks the session in partition `number`, which contains `stored-key`, for as long as it has keys."
   [{:keys [kv-ephemerals] :as rt} number stored-key]
-  (let [idle?  (fn [{:keys [listed unlisted]}] (and (empty? listed) (nil? unlisted)))
-        state  (swap! kv-ephemerals #(cond-> % (idle? (% number)) (dissoc number)))
-        again! (fn [failure]
-                 (when failure
-                   (log/debug failure "Cannot check the session yet."))
-                 (background/later! rt check-ms #(check! rt number stored-key)))]
-    (when (and (contains? state number) (not (node/closed? rt)))
-      (try
-        (-> (read! rt (kv-op/session-request linearizable stored-key (node/ask-identity! rt)) kv-op/session-answer)
-            (then #(expire! rt number %))
-            (.whenComplete (reify BiConsumer (accept [_ _ failure] (again! failure)))))
-        (catch clojure.lang.ExceptionInfo refusal
-          (again! refusal))))))
+  (when (and (contains? (swap! kv-ephemerals #(cond-> % (empty? (:listed (% number))) (dissoc number))) number)
+             (not (node/closed? rt)))
+    (.whenComplete ^CompletableFuture (reconcile! rt number stored-key)
+                   (reify BiConsumer
+                     (accept [_ _ failure]
+                       (some-> failure (log/debug "Cannot check the session yet."))
+                       (background/later! rt (check-ms rt) #(check! rt number stored-key)))))))
 
-(defn- with-key [{:keys [listed unlisted] :or {listed (sorted-map)}} k revision]
-  (if (and k (or (< (count listed) listed-max) (contains? listed k)))
-    {:listed (assoc listed k revision), :unlisted unlisted}
-    {:listed listed, :unlisted [(nth unlisted 0 revision) revision]}))
-
-(defn- track! [{:keys [kv-ephemerals] :as rt} ^bytes stored-key revision]
+(defn- track! [{:keys [kv-ephemerals] :as rt} stored-key revision]
   ;; Locks and queues report their own losses.
   (when-not (split-keys/internal? stored-key)
     (let [number   (partitions/owner rt stored-key)
-          k        (when (<= (alength stored-key) listed-bytes-max) (split-keys/hex stored-key))
-          [before] (swap-vals! kv-ephemerals update number with-key k revision)]
+          k        (split-keys/hex stored-key)
+          [before] (swap-vals! kv-ephemerals update number
+                               #(-> (update % :listed (fnil assoc (sorted-map)) k revision)
+                                    (update :oldest (fnil min revision) revision)))]
       (when-not (contains? before number)
-        (background/later! rt check-ms #(check! rt number stored-key))))))
+        (background/later! rt (check-ms rt) #(check! rt number stored-key))))))
 
 (defn- untrack!
   "Forgets the keys `(select listed)` in the partition of `stored-key`."
