@@ -23,7 +23,7 @@
             [quorate.impl.queues.leases :as leases]
             [quorate.impl.queues.pages :as pages]
             [quorate.impl.queues.schedules :as schedules]
-            [quorate.impl.threads.task-queues :as task-queues]
+            [quorate.impl.threads.blocking-calls :as blocking-calls]
             [quorate.impl.version :as version])
   (:import (clojure.lang ExceptionInfo)
            (java.util Arrays)
@@ -106,14 +106,11 @@
                (throw e)))))))
 
 (defn run-blocking!
-  "A future of `(f)`, which runs on one of the node's threads and may block."
+  "A future of `(f)`, which runs on one of the node's threads and may block. Fails with ex-info `:raft/overloaded` if
+  they stay busy."
   ^CompletableFuture [node f]
-  (let [result (CompletableFuture.)
-        task   #(try (.complete result (f))
-                     (catch Throwable thrown (.completeExceptionally result thrown)))]
-    (when-not (= :taken (task-queues/offer! (task-queues/lane (:pool (runtime node))) task))
-      (.completeExceptionally result (errors/error :raft/shutdown "This node is closed; use another server.")))
-    result))
+  (let [rt (runtime node)]
+    (blocking-calls/submit! rt (node/timeout-of rt nil) f)))
 
 ;; --- backups
 

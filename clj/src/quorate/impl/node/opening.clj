@@ -22,6 +22,7 @@
             [quorate.impl.node.members :as members]
             [quorate.impl.node.polling :as polling]
             [quorate.impl.threads.background :as background]
+            [quorate.impl.threads.blocking-calls :as blocking-calls]
             [quorate.impl.threads.pending :as pending]
             [quorate.impl.threads.report :as report]
             [quorate.impl.threads.runner :as runner]
@@ -169,6 +170,7 @@
              :kv-probes       (atom {})
              :kv-user-watches (atom {})
              :kv-scans        (atom {})
+             :blocking-calls  (blocking-calls/registry)
              :kv-ephemerals   (atom {})
              :cluster-version (atom {:version 0})
              :cache           (atom nil)   ; of quorate.impl.data.cache
