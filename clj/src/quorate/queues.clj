@@ -296,33 +296,43 @@
   [queue]
   (queue/handle @(dead-letters/queue! (inside queue))))
 
+(defn- letter-options [function known queue opts]
+  (let [{:keys [from] :as opts} (options/check! function known opts)]
+    (when (and from (not (identical? (:rt (inside from)) (:rt (inside queue)))))
+      (throw (errors/error :raft/invalid ":from must be a queue of the same store." {:key :from})))
+    (cond-> opts from (update :from inside))))
+
 (defn retry-dead!
-  "Moves the dead letters of `queue` back into it with fresh attempts, each atomically. `letter-id` selects one, by its
-  id in [[dead-letters]]. Returns a CompletableFuture of the number moved. A letter stays if it is held or its job's
-  `:id` is in use again. Fails with ex-info `:queues/full`, which has the number `:retried`."
-  ([queue]
+  "Moves the dead letters of `queue` back into it with fresh attempts, each atomically. Returns a CompletableFuture of
+  the number moved. A letter stays if it is held or its job's `:id` is in use again. Fails with ex-info `:queues/full`,
+  which has the number `:retried`. The second argument is a letter's id, or a map of:
+
+      :id k            only the letter with this id in [[dead-letters]]
+      :from queue      the dead-letter queue to search, such as a former one (the current one)
+      :unverified? b   also moves letters that a producer or 0.3.0 wrote to a queue chosen with :dead (false)"
+  ([queue] (retry-dead! queue {}))
+  ([queue id-or-opts]
    (transaction/check-outside "q/retry-dead!")
-   (dead-letters/retry! (inside queue)))
-  ([queue letter-id]
-   (transaction/check-outside "q/retry-dead!")
-   (dead-letters/retry! (inside queue) letter-id)))
+   (dead-letters/retry! (inside queue) (letter-options `retry-dead! #{:id :from :unverified?} queue
+                                                       (if (map? id-or-opts) id-or-opts {:id id-or-opts})))))
 
 (defn retry-dead!!
   "Blocking [[retry-dead!]]: returns the number of letters or throws."
   ([queue] (blocking "q/retry-dead!!" (retry-dead! queue)))
-  ([queue letter-id] (blocking "q/retry-dead!!" (retry-dead! queue letter-id))))
+  ([queue id-or-opts] (blocking "q/retry-dead!!" (retry-dead! queue id-or-opts))))
 
 (defn purge-dead!
   "Removes the dead letters of `queue`, except held ones. Other queues' letters in a shared dead-letter queue remain.
-  Returns a CompletableFuture of the number removed."
-  [queue]
-  (transaction/check-outside "q/purge-dead!")
-  (dead-letters/purge! (inside queue)))
+  Returns a CompletableFuture of the number removed. `opts`: `:from`, as for [[retry-dead!]]."
+  ([queue] (purge-dead! queue nil))
+  ([queue opts]
+   (transaction/check-outside "q/purge-dead!")
+   (dead-letters/purge! (inside queue) (letter-options `purge-dead! #{:from} queue opts))))
 
 (defn purge-dead!!
   "Blocking [[purge-dead!]]: returns the number of letters or throws."
-  [queue]
-  (blocking "q/purge-dead!!" (purge-dead! queue)))
+  ([queue] (purge-dead!! queue nil))
+  ([queue opts] (blocking "q/purge-dead!!" (purge-dead! queue opts))))
 
 ;; ------------------------------------------------------------------------------------------------ recurring jobs
 
@@ -405,16 +415,18 @@
 
       :from x           where a new reader starts: :start (the default), :now or an offset
       :auto-commit? b   if false, only [[seen!]] commits, and every traversal starts after the last [[seen!]] (true)
+      :strict? b        keeps auto-commit from covering unprocessed entries; see below. Unset, it only warns
       :offsets? b       delivers `{:value x :offset n}` instead of x; see [[seen!]] (false)
       :on-lost f        called with the reader if it loses ownership or is deleted
 
   Reducing or iterating blocks for new entries until the reader or the store is closed. Not thread-safe. An entry is
   consumed when the reducing function returns; if that throws, or the entry cannot be decoded, it is redelivered until
-  you [[skip!]] it. A seq or iterator cannot see exceptions, so there an entry is consumed when the next is requested.
-  Consumed entries are committed every 100 ms and on close.
+  you [[skip!]] it. A seq or iterator cannot see exceptions, so there an entry is consumed when the next is requested:
+  with `:strict? true`, only by the same seq or iterator. Consumed entries are committed every 100 ms and on close.
 
   `sequence` with a transducer, `iterator-seq` and a seq of an `eduction` read 32 elements ahead. With those, turn off
-  auto-commit and pass [[seen!]] the entry, or commits will cover entries that you have not processed.
+  auto-commit and pass [[seen!]] the entry, or commits will cover entries that you have not processed. A strict reader
+  with auto-commit refuses them with ex-info `:raft/invalid`.
 
   A reader that loses ownership stops delivering and stands by; without auto-commit, it first throws ex-info
   `:queues/lost` once. It always throws that after [[forget!]] or [[delete!]].
@@ -423,7 +435,7 @@
   and `:to` (exclusive). The reader remains usable and resumes at `:to`."
   (^java.io.Closeable [log name] (reader log name nil))
   (^java.io.Closeable [log name opts]
-   (let [{:keys [from] :as opts} (options/check! `reader #{:from :auto-commit? :offsets? :on-lost} opts)]
+   (let [{:keys [from] :as opts} (options/check! `reader #{:from :auto-commit? :strict? :offsets? :on-lost} opts)]
      ;; Java passes "now" and "start" as strings.
      (reader/reader (a-log log) name (cond-> opts (string? from) (assoc :from (keyword from)))))))
 

@@ -4,6 +4,7 @@ import clojure.lang.IFn;
 import java.util.Iterator;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Consumer;
+import java.util.function.Function;
 import java.util.function.Supplier;
 
 /**
@@ -25,13 +26,61 @@ public final class LogReader<T> implements Iterable<T>, AutoCloseable {
     private static final IFn SKIP = Clj.function("quorate.queues", "skip!");
     private static final IFn HELD = Clj.function("quorate.queues", "held?");
     private static final IFn FAILED = Clj.function("quorate.impl.queues.reader", "failed!");
+    private static final IFn WITH_OFFSETS = Clj.function("quorate.impl.queues.reader", "with-offsets");
 
     private final Object reader;
-    private final Codec<T> codec;
+    private final Function<Object, T> decode;
 
     LogReader(Object reader, Codec<T> codec) {
+        this(entry -> Bytes.read(codec, entry), reader);
+    }
+
+    private LogReader(Function<Object, T> decode, Object reader) {
         this.reader = reader;
-        this.codec = codec;
+        this.decode = decode;
+    }
+
+    /**
+     * A value and its position in the log.
+     *
+     * @param <T> the type of the value
+     */
+    public static final class Entry<T> {
+        private final Object delivered;
+        private final T value;
+
+        private Entry(Object delivered, T value) {
+            this.delivered = delivered;
+            this.value = value;
+        }
+
+        /**
+         * Returns the value.
+         *
+         * @return what was appended
+         */
+        public T value() {
+            return value;
+        }
+
+        /**
+         * Returns the offset, which the entries of one transaction share.
+         *
+         * @return what {@link SharedLog#append} returned
+         */
+        public long offset() {
+            return (Long) Clj.get(delivered, "offset");
+        }
+    }
+
+    /**
+     * Views this reader as entries, which {@link #seen(Entry)} can commit individually.
+     *
+     * @return a view that shares this reader's position
+     */
+    public Iterable<Entry<T>> entries() {
+        Function<Object, Entry<T>> entry = found -> new Entry<>(found, decode.apply(Clj.get(found, "value")));
+        return new LogReader<>(entry, WITH_OFFSETS.invoke(reader));
     }
 
     /**
@@ -44,7 +93,7 @@ public final class LogReader<T> implements Iterable<T>, AutoCloseable {
     public void forEach(Consumer<? super T> handler) {
         Args.given(handler, "handler");
         Clj.call(() -> {
-            ((Iterable<?>) reader).forEach(entry -> handler.accept(Bytes.read(codec, entry)));
+            ((Iterable<?>) reader).forEach(entry -> handler.accept(decode.apply(entry)));
             return null;
         });
     }
@@ -54,13 +103,14 @@ public final class LogReader<T> implements Iterable<T>, AutoCloseable {
      * {@link QuorateException.Reason#TRIMMED} and then continues with the next.
      *
      * <p>An iterator cannot see exceptions in the loop's body, so an entry counts as consumed when the next is
-     * requested, even by a new iterator. To retry failures, use {@link #forEach} or {@link ReaderOption#manualCommit}.
+     * requested, even by a new iterator. To retry failures, use {@link #forEach}, {@link ReaderOption#strict} or
+     * {@link ReaderOption#manualCommit}.
      *
      * @return a blocking iterator
      */
     @Override
     public Iterator<T> iterator() {
-        Iterator<T> entries = Clj.iterator(reader, entry -> redeliveredOnFailure(() -> Bytes.read(codec, entry)));
+        Iterator<T> entries = Clj.iterator(reader, entry -> redeliveredOnFailure(() -> decode.apply(entry)));
         return new Iterator<>() {
             @Override
             public boolean hasNext() {
@@ -94,7 +144,7 @@ public final class LogReader<T> implements Iterable<T>, AutoCloseable {
     /**
      * Skips the entry that was delivered last, typically because its handler or the codec threw.
      *
-     * @return whether there was an unconsumed entry; fails like {@link #seen}
+     * @return whether there was an unconsumed entry; fails like {@link #seen()}
      */
     public CompletableFuture<Boolean> skip() {
         return Clj.then(() -> SKIP.invoke(reader), Boolean.class::cast);
@@ -118,6 +168,18 @@ public final class LogReader<T> implements Iterable<T>, AutoCloseable {
      */
     public CompletableFuture<Void> seen() {
         return Clj.then(() -> SEEN.invoke(reader), written -> null);
+    }
+
+    /**
+     * Commits up to and including an entry, however far the reader has read ahead. Never moves backwards. Requires
+     * {@link ReaderOption#manualCommit}.
+     *
+     * @param entry one of this reader's {@link #entries}
+     * @return a future like that of {@link #seen()}
+     */
+    public CompletableFuture<Void> seen(Entry<T> entry) {
+        Args.given(entry, "entry");
+        return Clj.then(() -> SEEN.invoke(reader, entry.delivered), written -> null);
     }
 
     /** Commits the offset and hands over to the next reader with this name. */

@@ -35,6 +35,17 @@ public final class ReaderOption extends Option {
     }
 
     /**
+     * Decides what happens to the entry at which a {@code for} loop threw or stopped. Without this option, the next
+     * loop consumes it, and the reader logs a warning once.
+     *
+     * @param strict true to redeliver that entry unless it was committed or skipped, false to consume it silently
+     * @return the option
+     */
+    public static ReaderOption strict(boolean strict) {
+        return new ReaderOption("strict", "strict?", strict);
+    }
+
+    /**
      * Calls a listener when the reader loses ownership or is deleted.
      *
      * @param listener replaces the report to {@link ServerOptions#onError}

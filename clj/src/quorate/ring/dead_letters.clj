@@ -41,14 +41,14 @@
                       (if undecodable {:undecodable undecodable} (payloads/as-json dead job)))})
     (payloads/as-json dead letter)))
 
-(defn- retry! [[queue] parameters]
-  (then (if (empty? parameters)
-          (queues/retry-dead! queue)
-          (queues/retry-dead! queue (jobs/given-id parameters)))
+(defn- retry!
+  "Uses the dead-letter queue that was authorized, even if the queue has been given another since."
+  [[queue dead] parameters]
+  (then (queues/retry-dead! queue (cond-> {:from dead} (seq parameters) (assoc :id (jobs/given-id parameters))))
         #(response/json 200 {:retried %})))
 
-(defn- purge! [[queue] _]
-  (then (queues/purge-dead! queue) #(response/json 200 {:purged %})))
+(defn- purge! [[queue dead] _]
+  (then (queues/purge-dead! queue {:from dead}) #(response/json 200 {:purged %})))
 
 (defn- management-routes [context open request segments]
   (let [both #(open-both context open request)

@@ -158,13 +158,14 @@
 (defn- drain! [world {:keys [queue] :as step}]
   (let [opened (handle world step)
         parked (set (ids-with world queue :parked))]
-    (w/stop-all! world {:role :taker, :queue queue})
+    ;; In all queues, because a job that runs in isolation holds up the others.
+    (w/stop-all! world {:role :taker})
     (when (= :timed queue)
       (w/await-none! world :handler-outlives-timeout #(w/hung world {:queue queue})))
     (work! world (assoc step :threads 2))
     (w/await-none! world :job-stranded
                    (fn []
-                     (w/wake! world {:queue queue})
+                     (w/wake! world {:role :worker})
                      ;; The count is atomic, whereas a listing can miss a job that changes state.
                      (raft/sync (w/store world (:server step)))
                      (when (> (:count @opened) (count parked))

@@ -176,17 +176,18 @@
 (deftest dead-letters-can-be-retried-and-purged
   (both-versions
    (let [dead          (fresh)
+         opts          {:unverified? (compat/needed? (:inside dead))}
          [queue other] (repeatedly #(fresh {:dead (:name dead), :limit {:count 3}}))]
      (kill! other :foreign nil)
      (run! #(kill! queue % {:id %}) [:a :b :c :d])
-     (is (= [0 1] (mapv #(q/retry-dead!! queue %) (take 2 (listed dead :id)))))
+     (is (= [0 1] (mapv #(q/retry-dead!! queue (assoc opts :id %)) (take 2 (listed dead :id)))))
      (q/put!! queue :newer {:id :b})
-     (is (= :queues/full (error-of (q/retry-dead!! queue))))
+     (is (= :queues/full (error-of (q/retry-dead!! queue opts))))
      (is (= [[:a :a 0] [:b :newer 0] [:c :c 0]] (listed queue (juxt :id :value :attempts))))
      (is (= 2 (q/purge-dead!! queue)))
      (q/delete!! queue)
      (is (= [:foreign] (map :job (listed dead))))
-     (is (= [1 [:foreign] []] [(q/retry-dead!! other) (listed other) (listed dead)])))))
+     (is (= [1 [:foreign] []] [(q/retry-dead!! other opts) (listed other) (listed dead)])))))
 
 (deftest a-queue-is-not-its-own-dead-letter-queue
   (let [queue (fresh)

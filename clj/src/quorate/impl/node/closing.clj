@@ -113,13 +113,15 @@
         (without-snapshot! rt (or (:reason (ex-data e)) (machine/said e)))))))
 
 (defn- drain-queues!
-  "Hands back the jobs that this node holds. Gives up without a leader; they then return when the session ends."
+  "Hands back the jobs that this node holds. Gives up without a leader or progress; they then return when the session ends."
   [rt]
-  (let [end      (+ (now-ms) (long join-ms))
-        drained? (fn [] (every? true? (mapv (fn [drain!] (drain!)) (keep :drain! (vals @(:queues rt))))))]
-    (runner/guarded "Releasing the node's jobs failed."
-      (while (and (not (drained?)) (< (now-ms) end) (:leader (node/status rt)))
-        (interrupts/uninterrupted (fn [] (Thread/sleep 5)))))))
+  (runner/guarded "Releasing the node's jobs failed."
+    (loop [before nil, end 0]
+      (let [progress (mapv (fn [drain!] (drain!)) (keep :drain! (vals @(:queues rt))))
+            end      (if (= before progress) end (+ (now-ms) (long join-ms)))]
+        (when (and (not-every? true? progress) (< (now-ms) end) (:leader (node/status rt)))
+          (interrupts/uninterrupted (fn [] (Thread/sleep 5)))
+          (recur progress (long end)))))))
 
 (defn- stop-transfers! [{:keys [transfers]}]
   (when (realized? transfers)

@@ -1,7 +1,8 @@
 (ns quorate.impl.queues.active
   "A node's registry of queue and log state that is in use, such as waiting consumers. Entries are maps with `:close!`,
   which is called once the engine has closed. Owners remove their entries when idle, and check `node/closed?` after
-  adding one. Before the engine closes, an optional `:drain!` is called repeatedly until it returns true.")
+  adding one. Before the engine closes, an optional `:drain!` is called repeatedly until it returns true. Any
+  other result describes its progress: closing gives up if that stops changing.")
 
 (defn lookup [rt id]
   (get @(:queues rt) id))

@@ -64,7 +64,7 @@
   (let [phase (atom :in-flight)] ; or :waiting or :late
     (letfn [(full! []
               (.completeExceptionally out (if (node/closed? rt)
-                                            (errors/error :raft/shutdown "The store was closed.")
+                                            (node/closed-error rt)
                                             (try (why-full) (catch Throwable t t)))))
             (park! [seen]
               (if (compare-and-set! phase :in-flight :waiting)

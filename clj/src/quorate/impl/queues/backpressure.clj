@@ -71,7 +71,7 @@
     (when-not (locking waiting
                 (let [{:keys [unsubscribe! signal ended?]} @state]
                   (cond
-                    (node/closed? rt)         (throw (errors/error :raft/shutdown "The store was closed."))
+                    (node/closed? rt)         (throw (node/closed-error rt))
                     ended?                    false
                     (nil? unsubscribe!)       (do (start! target parked subscribe!) false)
                     (not= signal seen-before) false

@@ -24,15 +24,24 @@
   ^Answer [queue]
   (futures/then (layout/options! queue :linearizable) #(layout/sibling queue (:dead %))))
 
+(defn- source! [queue {:keys [from]}]
+  (if from (futures/completed from) (queue! queue)))
+
+(defn- letter? [payload]
+  (= dead-letter/format-byte (first payload)))
+
 (defn- parse-map
-  "Parses a letter written before cluster version 2. It does not say whether its id was generated, so the id is kept."
+  "Parses a letter written before cluster version 2. It does not say whether its id was generated, so the id is kept.
+  Any producer can write such a map, so its `:bytes` must not bring in a letter that seems to be the engine's."
   [{:keys [types name]} payload]
   (try
     (let [{:keys [queue job bytes id] :as letter} (codec/decode types payload)]
-      (when (and (map? letter) (contains? letter :job) (contains? letter :queue))
-        {:origin (entries/element-bytes queue)
-         :job    (if (bytes? bytes) bytes (codec/encode types job))
-         :opts   {:id id}}))
+      (when (and (map? letter) (contains? letter :job) (contains? letter :queue)
+                 (not (and (bytes? bytes) (letter? bytes))))
+        {:origin      (entries/element-bytes queue)
+         :job         (if (bytes? bytes) bytes (codec/encode types job))
+         :opts        {:id id}
+         :unverified? true}))
     (catch Exception e
       (log/warn e "Skipped an undecodable entry of the dead-letter queue" (pr-str name) "; remove it with cancel!."))))
 
@@ -40,7 +49,7 @@
   "The encoded `:origin` queue and `:job` of a letter, and the `:opts` to enqueue it with. Nil for other values."
   [dead value]
   (let [payload (layout/payload value)]
-    (if (= dead-letter/format-byte (first payload))
+    (if (letter? payload)
       (let [{:keys [queue job], [_ _ & id] :position} (dead-letter/parse payload 0 (alength payload))]
         {:origin (entries/element-bytes queue), :job job, :opts (when id {:id (first id)})})
       (parse-map dead payload))))
@@ -57,8 +66,8 @@
 (defn- count-letters!
   "Reduces pages of letters with `(f dead n letters)`. Ignores newer letters, or jobs that keep failing would keep a
   retry going forever."
-  [queue f]
-  (futures/then (futures/all [(queue! queue) (layout/read! queue :linearizable (:options-key queue))])
+  [queue opts f]
+  (futures/then (futures/all [(source! queue opts) (layout/read! queue :linearizable (:options-key queue))])
                 (fn [[dead {:keys [revision]}]]
                   (let [old? #(<= (long (first (:position %))) (long revision))]
                     (layout/reduce-pages! dead :local (:all dead) {:limit 256}
@@ -83,24 +92,35 @@
                       (< (long failed-guard) (count guards)) n
                       :else                                  (throw (full queue n)))))))
 
-(defn- retry-each! [queue dead n letters]
+(defn- trusted
+  "Omits the letters that a producer without access to `queue` could have forged."
+  [queue {:keys [unverified?]} dead letters]
+  (if (or unverified?
+          (not-any? :unverified? letters)
+          (= (:id dead) (:id (layout/sibling queue (layout/default-dead-name queue)))))
+    letters
+    (do (log/warn "Did not retry" (count (filter :unverified? letters)) "letters in" (pr-str (:name dead))
+                  "that a producer or Quorate 0.3.0 wrote. If they really come from" (pr-str (:name queue))
+                  "then call retry-dead! with :unverified? true.")
+        (remove :unverified? letters))))
+
+(defn- retry-each! [queue opts dead n letters]
   (futures/iterate! (fn [[n [letter & more]]]
                       (if letter
                         (futures/then (retry-one! queue dead n letter) #(vector % more))
                         (futures/completed (reduced n))))
-                    [n letters]))
+                    [n (trusted queue opts dead letters)]))
 
 (defn retry!
   "See [[quorate.queues/retry-dead!]]."
-  (^Answer [queue]
-   (cluster-version/require! (:rt queue) 2 "Retrying dead letters")
-   (count-letters! queue (partial retry-each! queue)))
-  (^Answer [queue letter-id]
-   (cluster-version/require! (:rt queue) 2 "Retrying a dead letter")
-   (futures/then (queue! queue)
-                 (fn [dead]
-                   (futures/then (inspection/find! dead letter-id)
-                                 #(retry-each! queue dead 0 (letters-of queue dead (when % [%]))))))))
+  ^Answer [queue opts]
+  (cluster-version/require! (:rt queue) 2 "Retrying dead letters")
+  (if (contains? opts :id)
+    (futures/then (source! queue opts)
+                  (fn [dead]
+                    (futures/then (inspection/find! dead (:id opts))
+                                  #(retry-each! queue opts dead 0 (letters-of queue dead (when % [%]))))))
+    (count-letters! queue opts (partial retry-each! queue opts))))
 
 (defn- cancel-each! [{:keys [rt timeout-ms] :as dead} n letters]
   (if (seq letters)
@@ -116,9 +136,9 @@
 
 (defn purge!
   "See [[quorate.queues/purge-dead!]]."
-  ^Answer [queue]
+  ^Answer [queue opts]
   (cluster-version/require! (:rt queue) 2 "Purging dead letters")
-  (count-letters! queue cancel-each!))
+  (count-letters! queue opts cancel-each!))
 
 (defn- own?
   "True if `letter` came from `queue` and, if its job is itself a letter, that came from the queue's `:parent`."
@@ -130,15 +150,16 @@
 
 (defn- remove-own!
   "Removes the letters of `queue` from `dead`, even held ones. A future of whether other queues have letters there."
-  [queue dead]
-  (let [own? (partial own? queue)]
-    (layout/reduce-pages! dead :local (:all dead) {:limit 256}
-                          (fn [shared? entries]
-                            (let [letters (filter :origin (map #(letter-at dead %) entries))]
-                              (-> (futures/completed (filter own? letters))
-                                  (futures/then #(cancel-each! dead 0 %))
-                                  (futures/then (fn [_] (or shared? (not-every? own? letters)))))))
-                          false)))
+  [queue {:keys [rt timeout-ms] :as dead}]
+  (layout/reduce-pages! dead :local (:all dead) {:limit 256}
+                        (fn [shared? entries]
+                          (let [letters (filter :origin (map #(letter-at dead %) entries))
+                                writes  (mapv #(ops/cancel dead nil (:place %)) (filter #(own? queue %) letters))
+                                shared? (or shared? (< (count writes) (count letters)))]
+                            (if (seq writes)
+                              (futures/then (entries/submit! rt :purge [] writes timeout-ms) (constantly shared?))
+                              shared?)))
+                        false))
 
 (defn- delete-batch!
   "A future of :shared, :deleted, :more or, if another queue's letter may have arrived since the check, :conflict."
@@ -150,6 +171,8 @@
                                  (cond (not succeeded?) :conflict, (some :more? results) :more, :else :deleted)))]
     (-> total
         (futures/then (fn [_] (remove-own! queue dead)))
+        ;; Held letters sort first, so the scan misses one that is taken between two pages.
+        (futures/then #(and % (remove-own! queue dead)))
         (futures/then #(if % :shared (delete!))))))
 
 (defn- contended [dead]

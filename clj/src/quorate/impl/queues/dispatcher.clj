@@ -2,15 +2,16 @@
   "Dispatches a queue's jobs to local consumers. Polls are shared: each requests one job per waiting consumer that is
   not already covered by a poll in flight.
 
-  When the queue runs dry, a watch triggers the next poll. The watch is registered before the final poll, so no job is
-  missed. However short its timeout, a consumer is told that the queue is empty only after a poll sent after its call
-  has come up short.
+  When the queue runs dry, a watch triggers the next poll; see `arrivals`. The watch is registered before the final
+  poll, so no job is missed. However short its timeout, a consumer is told that the queue is empty only after a poll
+  sent after its call has come up short.
 
   A queue has a dispatcher only while this process waits for or holds its jobs."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.node :as node]
             [quorate.impl.queues.active :as active]
+            [quorate.impl.queues.arrivals :as arrivals]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.futures :as futures]
             [quorate.impl.queues.holdings :as holdings]
@@ -38,15 +39,14 @@
 ;;     :in-flight   outstanding commands
 ;;     :asked       the jobs they request
 ;;     :sent        total polls
-;;     :notified?   a job arrived since the last poll
+;;     :notified    truthy if a job arrived since the last poll; see [[arrivals/polled!]]
 ;;     :watch       an id or nil
 ;;     :retry?      the next tick should poll
 ;;     :unknown?    a failed poll may have taken jobs
+;;     :abandoned?  closing has given up jobs that are yet to be released
+;;     :released    the batches of them that are
 ;;     :phase       :new, :running, :retired, or :closed with the node
 ;; A taker's `:sent` counts the polls before its arrival. Its `:found-empty` completes when a later one comes up short.
-
-(defn- closed []
-  (errors/error :raft/shutdown "The store was closed."))
 
 (defn- done? [taker]
   (.isDone ^Answer (:out taker)))
@@ -92,28 +92,23 @@
 
 (declare poll!)
 
-(defn- notify! [{:keys [waiting state lane] :as dispatcher}]
-  (when-not (:notified? @state)
+(defn- notify! [{:keys [waiting state lane] :as dispatcher} ticket]
+  (when-not (:notified @state)
     ;; The events thread must not wait for the monitor.
     (task-queues/offer! lane (fn []
-                               (locking waiting (swap! state assoc :notified? true))
+                               (locking waiting (swap! state assoc :notified ticket))
                                (poll! dispatcher)))))
 
-(defn- must-recover?
-  "Recovery needs cluster version 2. Until then, polling goes on."
-  [{:keys [queue state]}]
-  (and (:unknown? @state) (not (compat/needed? queue))))
-
 (defn- begin-poll!
-  "Reserves a poll and returns `[job-count poll-number]`, or nil if none is needed or allowed."
-  [{:keys [^ArrayDeque waiting state] :as dispatcher}]
+  "Reserves a poll and returns `[job-count poll-number ticket]`, or nil if none is needed or allowed."
+  [{:keys [^ArrayDeque waiting state]}]
   (locking waiting
     (prune! waiting)
-    (let [{:keys [^long in-flight ^long asked ^long sent]} @state
+    (let [{:keys [^long in-flight ^long asked ^long sent notified]} @state
           n (min (- (.size waiting) asked) (long take-max))]
-      (when (and (pos? n) (< in-flight in-flight-max) (not (must-recover? dispatcher)))
-        (swap! state assoc :in-flight (inc in-flight), :asked (+ asked n), :sent (inc sent), :notified? false)
-        [n (inc sent)]))))
+      (when (and (pos? n) (< in-flight in-flight-max) (not (:unknown? @state)))
+        (swap! state assoc :in-flight (inc in-flight), :asked (+ asked n), :sent (inc sent), :notified nil)
+        [n (inc sent) notified]))))
 
 (defn- end-command! [{:keys [waiting state]} asked flags]
   (locking waiting
@@ -131,28 +126,20 @@
 
 (defn- watch!
   "Registers the watch if consumers need it. Returns true if a job may have arrived unnoticed by the last poll."
-  [{:keys [rt queue ^ArrayDeque waiting state] :as dispatcher}]
+  [{:keys [arrivals queue ^ArrayDeque waiting state] :as dispatcher}]
   (locking waiting
     (when-not (or (:watch @state) (.isEmpty waiting))
-      (swap! state assoc :notified? true, :watch (notifier/register! rt (:ready queue) false #(notify! dispatcher))))
-    (:notified? @state)))
+      (swap! state assoc :notified true, :watch (arrivals/watch! arrivals queue #(notify! dispatcher %))))
+    (:notified @state)))
 
 (defn- failed! [{:keys [rt state] :as dispatcher} failure]
   (swap! state assoc :retry? true)
-  (if (or (node/closed? rt) (#{:raft/shutdown :raft/invalid :raft/too-large} (:error (ex-data failure))))
+  (if (or (node/closed? rt) (errors/closed? failure) (entries/rejected? failure))
     (fail-all! dispatcher failure)
     (log/debug failure "Taking jobs failed; trying again.")))
 
-(defn- end-failed-poll! [{:keys [queue state] :as dispatcher} asked failure]
-  (let [unknown? (not (#{:raft/invalid :raft/too-large :raft/overloaded :raft/shutdown} (:error (ex-data failure))))]
-    (try
-      (when (and unknown? (not (:unknown? @state)) (compat/needed? queue))
-        (log/warn "A take from the queue" (pr-str (:name queue)) "failed. Any jobs it claimed stay held until all"
-                  "servers run 0.4.0 or this one restarts:" (ex-message failure)))
-      (finally
-        (end-command! dispatcher asked (when unknown? {:unknown? true}))))))
-
-(defn- polled! [dispatcher [asked number] {[{:keys [entries again?]}] :results}]
+(defn- polled! [dispatcher [asked number ticket] {[{:keys [entries again?]}] :results}]
+  (arrivals/polled! (:arrivals dispatcher) (when-not again? ticket) (seq entries))
   (end-command! dispatcher asked (when again? {:retry? true}))
   (when (or (= asked (count entries))
             (and again? (seq entries))
@@ -175,7 +162,8 @@
           (futures/on-complete! (fn [outcome failure]
                                   (try
                                     (when failure
-                                      (end-failed-poll! dispatcher asked failure)
+                                      (end-command! dispatcher asked (when (entries/in-doubt? failure)
+                                                                       {:unknown? true}))
                                       (throw failure))
                                     (polled! dispatcher poll outcome)
                                     (catch Throwable t
@@ -185,7 +173,7 @@
   "Releases whatever failed polls have taken, once the others have been answered."
   [{:keys [queue holdings waiting state] :as dispatcher}]
   (when (locking waiting
-          (and (must-recover? dispatcher) (= 0 (:in-flight @state)) (swap! state assoc :in-flight 1)))
+          (and (:unknown? @state) (= 0 (:in-flight @state)) (swap! state assoc :in-flight 1)))
     (futures/on-complete! (holdings/release-unknown! holdings queue)
                           (fn [_ failure]
                             (end-command! dispatcher 0 {:unknown? (some? failure)})
@@ -201,14 +189,14 @@
     (prune! waiting)
     (when (.isEmpty waiting)
       (some->> (:watch (first (swap-vals! state dissoc :watch))) (notifier/remove! rt))
-      (when (and (settled? dispatcher) (not (:unknown? @state)))
+      (when (and (= :running (:phase @state)) (settled? dispatcher) (not (:unknown? @state)))
         (swap! state assoc :phase :retired)
         (active/remove! rt (:id queue))))))
 
 (defn- tick! [{:keys [rt queue holdings state] :as dispatcher}]
   (when-not (node/closed? rt)
     (try
-      (holdings/check! holdings queue)
+      (holdings/check! holdings queue tick-ms)
       (recover! dispatcher)
       (when (:retry? (first (swap-vals! state dissoc :retry?)))
         (poll! dispatcher))
@@ -217,23 +205,41 @@
         (when (= :running (:phase @state))
           (background/later! rt tick-ms #(tick! dispatcher)))))))
 
-(defn- close! [{:keys [waiting state] :as dispatcher}]
+(defn- close! [{:keys [rt waiting state] :as dispatcher}]
   (locking waiting (swap! state assoc :phase :closed))
-  (fail-all! dispatcher (closed)))
+  (fail-all! dispatcher (node/closed-error rt)))
+
+(defn- release-batch!
+  "Releases some of the session's jobs, once none is being taken or settled."
+  [{{:keys [rt timeout-ms] :as queue} :queue, :keys [waiting state] :as dispatcher}]
+  (when (locking waiting
+          (and (some @state [:abandoned? :unknown?]) (settled? dispatcher) (swap! state assoc :in-flight 1)))
+    (futures/on-complete! (futures/attempt #(entries/submit! rt :release [] [(ops/release-except queue [])] timeout-ms))
+                          (fn [{:keys [results]} failure]
+                            (some-> failure (log/debug "Releasing jobs failed; trying again."))
+                            (end-command! dispatcher 0 (when-not failure
+                                                         {:abandoned? (some :more? results)
+                                                          :unknown?   false
+                                                          :released   (inc (long (:released @state 0)))}))))))
 
 (defn- drain!
-  "Releases all jobs before the session ends, which would count as a failed attempt. Returns true when finished."
-  [{:keys [holdings] :as dispatcher}]
+  "Releases all jobs before the session ends, which would count as a failed attempt. See `active` for the result."
+  [{:keys [queue holdings waiting state] :as dispatcher}]
   (close! dispatcher)
-  (run! #(job/finish! % job/release) (holdings/jobs holdings))
-  (recover! dispatcher)
-  (settled? dispatcher))
+  (when (and (not (compat/needed? queue)) (seq (filterv job/abandon! (holdings/jobs holdings))))
+    (locking waiting (swap! state assoc :abandoned? true)))
+  (let [left (holdings/jobs holdings)]
+    (run! #(job/finish! % job/release) (take take-max left))
+    (release-batch! dispatcher)
+    (or (and (settled? dispatcher) (not-any? @state [:abandoned? :unknown?]))
+        [(count left) (:released @state)])))
 
 (defn- create [{:keys [rt] :as queue}]
   (let [dispatcher {:rt       rt
                     :queue    (assoc queue :timeout-ms job/background-timeout-ms)
                     :waiting  (ArrayDeque.)
                     :holdings (holdings/holdings)
+                    :arrivals (arrivals/arrivals)
                     :state    (atom {:phase :new, :in-flight 0, :asked 0, :sent 0})
                     :lane     (task-queues/lane (:pool rt))}]
     (assoc dispatcher :close! #(close! dispatcher), :drain! #(drain! dispatcher))))
@@ -247,7 +253,7 @@
     (or (locking waiting
           (let [{:keys [phase sent]} @state]
             (when (or (= :closed phase) (node/closed? rt))
-              (throw (closed)))
+              (throw (node/closed-error rt)))
             (when (>= (.size waiting) waiting-max)
               (throw (errors/error :raft/overloaded
                                    (str waiting-max " consumers are already waiting on this queue. "

@@ -7,6 +7,7 @@
       [:quorate.queues/id name id]                   [r p] of the job with this id (0.3.0: true)
       [:quorate.queues/options kind name]            stored options; see `quorate.impl.queues.catalog`
       [:quorate.queues/schedule name id]             a recurring job
+      [:quorate.queues/take uuid]                    the receipt of a take, at cluster version 1
       [:quorate.queues/log name r p]                 a log entry
       [:quorate.queues/reader name reader]           a reader's position; see `quorate.impl.queues.reader`
       [:quorate.queues/readers name]                 the number of readers
@@ -14,6 +15,7 @@
 
   Keys and values are passed as bytes; see `quorate.impl.data.encoded`."
   (:require [quorate.impl.codec :as codec]
+            [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.wire :as wire]
@@ -92,6 +94,16 @@
   [failure]
   (let [{:keys [error required-version]} (ex-data failure)]
     (and (contains? #{:raft/command-timeout :raft/unavailable} error) (nil? required-version))))
+
+(defn rejected?
+  "True if `failure` means that a command had no effect, and would fail again."
+  [failure]
+  (contains? #{:raft/invalid :raft/too-large :raft/unreadable :raft/denied} (:error (ex-data failure))))
+
+(defn in-doubt?
+  "True if a command may have taken effect despite `failure`, and the node is still open to find out."
+  [failure]
+  (not (or (rejected? failure) (errors/closed? failure) (= :raft/overloaded (:error (ex-data failure))))))
 
 (defn join!
   "Like [[transaction/join!]], but fences the transaction by `grant` unless it is nil."

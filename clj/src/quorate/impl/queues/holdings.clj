@@ -38,11 +38,12 @@
     jobs))
 
 (defn check!
-  "Looks for lost jobs in the background. A lookup that fails is repeated by a later check."
-  [^Map holdings queue]
-  (let [all (jobs holdings)]
+  "Looks for lost jobs among those held for `min-ms`, in the background. A later check repeats a failed lookup."
+  [^Map holdings queue ^long min-ms]
+  (let [all  (jobs holdings)
+        old? #(<= (* 1000000 min-ms) (- (System/nanoTime) (long (:sent-ns (:inside %)))))]
     (run! job/check-session! all)
-    (doseq [{{:keys [held token]} :inside, :as job} (take checks-max all)
+    (doseq [{{:keys [held token]} :inside, :as job} (take checks-max (filter old? all))
             :when (locking holdings (.get holdings (id job)))]
       (futures/then (futures/attempt #(layout/read! queue :local held))
                     (fn [{:keys [revision mod-revision]}]

@@ -104,20 +104,24 @@
   (when-let [forget! (:forget! (:inside job))]
     (forget! job)))
 
+(defn- denied? [failure]
+  (= :raft/denied (:error (ex-data failure))))
+
 (defn- persist!
   "Resubmits `action` until it has an outcome or the node closes. If `repeated?`, a job that is no longer held was
   probably settled by the earlier command."
   [job action repeated? ^Answer out]
   (futures/on-complete! (submit! job action background-timeout-ms nil)
                         (fn [{:keys [succeeded?]} failure]
-                          (if (and failure (not (node/closed? (runtime job))))
+                          (if (and failure (not (node/closed? (runtime job))) (not (denied? failure)))
                             (do (log/log (if repeated? :debug :warn) failure
                                          (str "Failed to settle " (pr-str job) "; retrying."))
                                 (background/later! (runtime job) resend-ms #(persist! job action true out)))
                             (do (end! job (if succeeded? :ended :lost))
-                                (if (or succeeded? repeated? failure)
-                                  (.complete out nil)
-                                  (.completeExceptionally out (not-held job)))))))
+                                (cond
+                                  (denied? failure)                 (.completeExceptionally out failure)
+                                  (or succeeded? repeated? failure) (.complete out nil)
+                                  :else                             (.completeExceptionally out (not-held job)))))))
   out)
 
 (defn- final-action [{:keys [intent aborted? outage? refused?]} action]
@@ -135,12 +139,19 @@
   (when-let [{:keys [intent enlisted] :as before} (begin! job)]
     (persist! job (final-action before action) (or intent enlisted) (Answer.))))
 
+(defn abandon!
+  "Ends `job` without a command and returns true, unless its holder has asked to settle it. The caller releases it."
+  [job]
+  (let [idle? #(and (= :held (:phase %)) (nil? (:intent %)))]
+    (when (idle? (first (swap-vals! (state job) #(cond-> % (idle? %) (assoc :phase :ending)))))
+      (end! job :ended)
+      true)))
+
 (defn- settle-failed! [job {:keys [kind] :as action} grant failure]
   ;; A fenced action must not be repeated without its lock, and a rejected one would only be rejected again.
-  (let [rejected? (#{:raft/too-large :raft/invalid :raft/unreadable} (:error (ex-data failure)))
-        intent    (cond
-                    (= :lease kind)            release
-                    (not (or grant rejected?)) action)]
+  (let [intent (cond
+                 (= :lease kind)                              release
+                 (not (or grant (entries/rejected? failure))) action)]
     (when (or (:dropped? (swap! (state job) assoc :phase :held, :intent intent, :refused? (nil? intent)))
               (= release intent))
       (finish! job closed))))
@@ -178,7 +189,7 @@
                            (:succeeded? outcome) (do (end! job :ended) (result outcome))
                            :else                 (do (end! job :lost) (throw (not-held job))))))
        (futures/failed (if (node/closed? (runtime job))
-                         (errors/error :raft/shutdown "The store was closed.")
+                         (node/closed-error (runtime job))
                          (not-held job)))))))
 
 ;; ---------------------------------------------------------------------------------------------------- ownership

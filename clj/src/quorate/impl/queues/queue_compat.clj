@@ -1,13 +1,16 @@
 (ns quorate.impl.queues.queue-compat
   "Queues during a rolling upgrade from 0.3.0. Below cluster version 2 the engine has no queue commands, so the client
   applies the stored options itself, with generic writes."
-  (:require [quorate.impl.codec :as codec]
+  (:require [clojure.tools.logging :as log]
+            [quorate.impl.codec :as codec]
             [quorate.impl.data.transaction :as transaction]
+            [quorate.impl.node :as node]
             [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.queues.append :as append]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.futures :as futures]
-            [quorate.impl.queues.layout :as layout])
+            [quorate.impl.queues.layout :as layout]
+            [quorate.impl.threads.background :as background])
   (:import (java.nio ByteBuffer ByteOrder)
            (java.util Arrays)
            (quorate.impl Answer)))
@@ -16,7 +19,8 @@
 (set! *unchecked-math* :warn-on-boxed)
 
 (def ^:private ^:const backoff-max-ms 3600000)
-(def ^:private id-marker (codec/encode true))
+(def ^:private ^:const resend-ms 250)
+(def ^:private marker (codec/encode true))
 
 (defn needed? [{:keys [rt]}]
   (not (cluster-version/at-least? rt 2)))
@@ -74,20 +78,54 @@
       (entries/join! t (:rt queue) (:while opts) {})
       (append/add! queue timeout-ms
                    (assoc request
-                          :writes (cond-> [append [:declare prefix]] id-key (conj [:put id-key id-marker]))
+                          :writes (cond-> [append [:declare prefix]] id-key (conj [:put id-key marker]))
                           :limits #(limit-guards queue (freed t queue))
                           :check  (when id-key [[:absent id-key] (result :duplicate nil)])
                           :result #(result :added %))))))
 
 ;; ---------------------------------------------------------------------------------------------------- consuming
 
+(defn- persistently!
+  "A future of `(f)`, a future, which is repeated until it succeeds or the node closes."
+  [rt f]
+  (futures/handle (futures/attempt f)
+                  (fn [result failure]
+                    (cond
+                      (nil? failure)    result
+                      (node/closed? rt) (throw (node/closed-error rt))
+                      :else             (let [due (Answer.)]
+                                          (log/debug failure "Part of a take failed; trying again.")
+                                          (background/later! rt resend-ms #(.complete due nil))
+                                          (futures/then due (fn [_] (persistently! rt f))))))))
+
+(defn- lost-outcome!
+  "Reconstructs the outcome of a take: its jobs have the same revision as its `receipt`, if that was written."
+  [{:keys [held] :as queue} receipt]
+  (futures/then (layout/read! queue :linearizable receipt)
+                (fn [{revision :mod-revision}]
+                  (let [taken (filter #(= revision (:mod-revision %)))]
+                    (futures/then (layout/reduce-pages! queue :local held nil #(into %1 taken %2) [])
+                                  (fn [jobs] {:revision revision, :results [{:entries jobs, :again? true}]}))))))
+
+(defn- take! [{:keys [rt ready held] :as queue} n timeout-ms]
+  (let [receipt (entries/key-bytes [:quorate.queues/take (random-uuid)])]
+    (-> (entries/submit! rt :take [] [[:take ready held n] [:put receipt marker {:while-alive? true}]] timeout-ms)
+        (futures/handle (fn [outcome failure]
+                          (cond
+                            (nil? failure)              outcome
+                            (entries/in-doubt? failure) (persistently! rt #(lost-outcome! queue receipt))
+                            :else                       (throw failure))))
+        (futures/then (fn [outcome]
+                        (persistently! rt #(entries/submit! rt :receipt [] [[:delete receipt]] timeout-ms))
+                        outcome)))))
+
 (defn claim!
-  "A future of the outcome of taking `n` jobs. The caller must dead-letter those beyond its `:attempts-max`."
-  ^Answer [{:keys [rt ready held] :as queue} n timeout-ms]
-  (futures/then (layout/options! queue :local)
+  "A future of the outcome of taking `n` jobs, which is never in doubt. The caller must dead-letter those beyond its
+  `:attempts-max`."
+  ^Answer [{:keys [rt] :as queue} n timeout-ms]
+  (futures/then (persistently! rt #(layout/options! queue :local))
                 (fn [{:keys [attempts]}]
-                  (futures/then (entries/submit! rt :take [] [[:take ready held n]] timeout-ms)
-                                #(assoc % :attempts-max attempts)))))
+                  (futures/then (take! queue n timeout-ms) #(assoc % :attempts-max attempts)))))
 
 (defn- refunded [^bytes raw]
   (let [out (.order (ByteBuffer/wrap (aclone raw)) ByteOrder/LITTLE_ENDIAN)]

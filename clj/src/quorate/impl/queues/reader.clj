@@ -25,8 +25,9 @@
 
 ;; What the other namespaces call `reader`. `key` holds the position and was `created` at that revision. The atom
 ;; `state` is :open, :closed or :deleted. The volatile `lease` has the latest lease, which may have ended, and
-;; `skipped` the numbers of skipped entries that no commit covers yet.
-(defrecord-once Inside [rt log name key created auto-commit? offsets? on-lost state lease skipped signal])
+;; `skipped` the numbers of skipped entries that no commit covers yet. The atom `warned` has the warnings it logged.
+(defrecord-once Inside [rt log name key created auto-commit? offsets? on-lost state lease skipped signal strict?
+                        warned])
 
 (defn- reduce-entries [reader f init]
   (delivery/begin! reader)
@@ -46,9 +47,11 @@
   "`hasNext` delivers nothing, so a [[seen!]] after it does not cover an entry that the caller has not received."
   [reader]
   (delivery/begin! reader)
-  (let [promised (volatile! nil)]
+  (let [promised (volatile! nil)
+        checked  (delay (delivery/check-read-ahead! reader))]
     (reify Iterator
       (hasNext [_]
+        @checked
         (some? (vreset! promised (delivery/peek! reader))))
       (next [_]
         (let [entry (or (delivery/peek! reader) @promised (throw (NoSuchElementException. "The reader is closed.")))]
@@ -98,7 +101,7 @@
 
 (defn reader
   "See [[quorate.queues/reader]]."
-  ^Reader [{log :inside} reader-name {:keys [from auto-commit? offsets? on-lost]
+  ^Reader [{log :inside} reader-name {:keys [from auto-commit? strict? offsets? on-lost]
                                       :or   {from :start, auto-commit? true}}]
   (transaction/check-outside "Opening a reader")
   (when-not (or (contains? #{:start :now} from) (nat-int? from))
@@ -108,13 +111,18 @@
         self (volatile! nil)]
     (vreset! self (Reader. (->Inside (:rt log) log reader-name k (position/register! log k from) auto-commit? offsets?
                                      (when on-lost #(on-lost @self)) (atom :open) (volatile! nil) (volatile! #{})
-                                     (Semaphore. 0))))))
+                                     (Semaphore. 0) strict? (atom #{}))))))
 
 (defn held?
   "See [[quorate.queues/held?]]."
   [^Reader handle]
   (let [reader (.-inside handle)]
     (ownership/held? reader @(:lease reader))))
+
+(defn with-offsets
+  "A view of the same reader that delivers entries for [[seen-up-to!]]. For Java, where that changes the element type."
+  ^Reader [^Reader handle]
+  (Reader. (assoc (.-inside handle) :offsets? true)))
 
 (defn failed!
   "Has the current entry redelivered. For wrappers of the iterator that can fail after `next`."
@@ -157,7 +165,8 @@
     (when (or (:auto-commit? reader) (not (identical? (:state reader) (::delivery/reader origin))))
       (throw (errors/error :raft/invalid
                            (str "To commit up to an entry, open the reader with :auto-commit? false and :offsets? true,"
-                                " and pass seen! a map that this reader delivered."))))
+                                " and pass seen! a map that this reader delivered (in Java: manualCommit() and"
+                                " entries())."))))
     (delivery/resolve-doubt! reader lease)
     (if (identical? (:state lease) (::delivery/lease origin))
       (commit-up-to! reader lease (::delivery/position origin))

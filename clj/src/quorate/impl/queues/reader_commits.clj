@@ -61,7 +61,8 @@
          (cond
            failure
            (do (logging/debug failure "Failed to commit a reader's position.")
-               (retry! reader lease)
+               (when-not (entries/rejected? failure)
+                 (retry! reader lease))
                (throw failure))
 
            (or succeeded? (and (= 2 failed-guard) (>= (position/number (codec/decode (:value current))) n)))

@@ -1,9 +1,11 @@
 (ns quorate.impl.queues.reader-delivery
   "Decides which entry a reader gets next: waits for ownership and for entries, redelivers after a failure, and reports
   gaps. Runs on the reader's thread."
-  (:require [quorate.impl.codec :as codec]
+  (:require [clojure.tools.logging :as logging]
+            [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.data.transaction :as transaction]
+            [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.log-reads :as reads]
             [quorate.impl.queues.notifier :as notifier]
             [quorate.impl.queues.reader-attempts :as attempts]
@@ -57,16 +59,47 @@
     (when (and (not (resolve-doubt! reader lease)) @(:current lease))
       (attempts/enlist! t reader lease @(:current lease) false))))
 
+(defn- warn-once! [{:keys [strict? warned] :as reader} text]
+  (when (and (nil? strict?) (not (contains? (first (swap-vals! warned conj text)) text)))
+    (logging/warn (ownership/describe reader) text "If this is intended, open it with :strict? false.")))
+
+(defn check-read-ahead!
+  "Warns or throws if the calling iterator feeds a chunked seq. Only the stack tells that from a plain loop."
+  [{:keys [auto-commit? strict?] :as reader}]
+  (when (and auto-commit?
+             (not (false? strict?))
+             (some #(= "chunkIteratorSeq" (.getMethodName ^StackTraceElement %)) (.getStackTrace (Throwable.))))
+    (let [text (str "is read ahead by sequence, eduction or iterator-seq, so auto-commit would cover unprocessed"
+                    " entries. Use run! or transduce, or :auto-commit? false with (seen! reader entry).")]
+      (if strict?
+        (throw (errors/error :raft/invalid (str (ownership/describe reader) " " text) {:key :strict?}))
+        (warn-once! reader text)))))
+
+(defn- resume-abandoned!
+  "Handles the last entry of a seq or iterator that was not continued. A `doseq` that threw looks just like `first`,
+  which programs written for 0.3.0 call repeatedly to advance."
+  [reader lease]
+  (when (and @(:current lease) (not @(:failed? lease)) (not (attempts/enlisted? lease)))
+    (if (:strict? reader)
+      (failed! reader)
+      (warn-once! reader (str "consumes the entry at which an earlier seq or iterator stopped, even if handling it"
+                              " failed. To have it redelivered, use run! or forEach, or :strict? true.")))))
+
+(defn- rewind-to-commit! [{:keys [skipped]} {:keys [cursor confirmed current] :as lease}]
+  (vreset! current nil)
+  (vreset! skipped (into #{} (filter #(> (long %) (long @confirmed))) @skipped))
+  (let [mark (commits/resume-mark lease)]
+    (when-not (identical? mark (cursor/mark cursor))
+      (cursor/seek! cursor mark))))
+
 (defn begin!
   "Prepares for a new traversal."
-  [{:keys [skipped] :as reader}]
-  (when-let [{:keys [cursor confirmed current] :as lease} @(:lease reader)]
-    (when-not (or (resolve-doubt! reader lease) (:auto-commit? reader))
-      (vreset! current nil)
-      (vreset! skipped (into #{} (filter #(> (long %) (long @confirmed))) @skipped))
-      (let [mark (commits/resume-mark lease)]
-        (when-not (identical? mark (cursor/mark cursor))
-          (cursor/seek! cursor mark))))))
+  [reader]
+  (when-let [lease @(:lease reader)]
+    (when-not (resolve-doubt! reader lease)
+      (if (:auto-commit? reader)
+        (resume-abandoned! reader lease)
+        (rewind-to-commit! reader lease)))))
 
 (defn- report-gap!
   "Commits past a gap, so that it is reported only once, and throws `:queues/trimmed`. Returns if the lease has ended,
@@ -87,6 +120,12 @@
                                 " offset " to ".")
                            {:name (:name log), :reader name, :from from, :to to})))))
 
+(defn- signalled?
+  "Waits for a signal or the end of the lease. Returns nil when it is time to check the store instead."
+  [{:keys [^Semaphore signal] :as reader} lease]
+  (some (fn [_] (or (.tryAcquire signal ownership/poll-ms TimeUnit/MILLISECONDS) (not (ownership/held? reader lease))))
+        (range (ownership/polls-per-read reader))))
+
 (defn- await-page!
   "Blocks until the cursor has entries or the lease has ended."
   [{:keys [rt log ^Semaphore signal] :as reader} {:keys [cursor] :as lease}]
@@ -98,7 +137,7 @@
             (commits/consume! lease position)
             (cursor/seek! cursor position)
             (commits/schedule! reader lease))
-          (when-not (.tryAcquire signal ownership/poll-ms TimeUnit/MILLISECONDS)
+          (when-not (signalled? reader lease)
             (ownership/check-exists! reader)
             (when-let [gap (and (ownership/held? reader lease) (cursor/gap-at-end cursor))]
               (report-gap! reader lease gap)))
@@ -108,13 +147,28 @@
   ;; The page might belong to a new log with the same name.
   (ownership/check-exists! reader))
 
+(defn- despite-outage!
+  "Calls `f`, which the caller repeats, and returns nil. Unlike a member's, a client's local reads fail in an outage."
+  [{:keys [rt lease]} f]
+  (try
+    (f)
+    (catch ExceptionInfo e
+      (when-not (and (:client? rt) (entries/outage? e))
+        (throw e))
+      (logging/debug e "A reader cannot reach the cluster; trying again.")
+      ;; Drop a page that was fetched but not verified.
+      (when-let [cursor (:cursor @lease)]
+        (cursor/seek! cursor (cursor/mark cursor)))
+      (Thread/sleep (long ownership/poll-ms))))
+  nil)
+
 (defn- stand-by! [reader lease]
   ;; A transaction, or whoever commits manually, must discard the batch collected so far.
   (when (and lease (or (attempts/enlisted? lease)
                        (and (not (:auto-commit? reader)) (compare-and-set! (:state lease) :lost :released))))
     (throw (ownership/lost-error reader)))
   ;; The lock outlasts any transaction, and a rerun does not acquire it again.
-  (in-transaction/suspended #(ownership/acquire! reader)))
+  (despite-outage! reader (fn [] (in-transaction/suspended #(ownership/acquire! reader)))))
 
 (defn- redelivery [lease]
   (when @(:failed? lease) @(:current lease)))
@@ -130,7 +184,7 @@
             (if (contains? @(:skipped reader) (position/number entry))
               (cursor/pass! cursor entry)
               entry))
-          (do (await-page! reader lease) nil)))))
+          (despite-outage! reader #(await-page! reader lease))))))
 
 (defn peek!
   "Blocks for the next entry without delivering it. Returns nil once the reader or its store is closed. Throws ex-info
@@ -148,7 +202,7 @@
           :else                                  (do (stand-by! reader lease) (recur)))))
     (catch ExceptionInfo e
       (let [{:keys [error]} (ex-data e)]
-        (when-not (or (= :raft/shutdown error) (and (= :queues/lost error) (ownership/closed? reader)))
+        (when-not (or (errors/closed? e) (and (= :queues/lost error) (ownership/closed? reader)))
           (throw e))))))
 
 (defn- undecodable [{:keys [log name] :as reader} entry cause]

@@ -63,6 +63,11 @@
   [reader]
   (or (identical? :closed @(:state reader)) (node/closed? (:rt reader))))
 
+(defn polls-per-read
+  "How many [[poll-ms]] a blocked reader lets pass between reads of the store. A client's reads cross the network."
+  ^long [reader]
+  (if (:client? (:rt reader)) 10 1))
+
 (defn wake!
   "Wakes the reader's thread if it is waiting for entries."
   [reader]
@@ -143,12 +148,13 @@
 (defn await!
   "The result of `answer`, or nil once the reader is closed or deleted."
   [reader answer]
-  (loop []
+  (loop [polls 1]
     (when (open? reader)
       (let [result (deref answer poll-ms ::pending)]
         (if (= ::pending result)
-          (do (check-exists! reader)
-              (recur))
+          (do (when (zero? (rem polls (polls-per-read reader)))
+                (check-exists! reader))
+              (recur (inc polls)))
           result)))))
 
 (defn- watch-deletion!
@@ -169,7 +175,7 @@
       (check-exists! reader)
       (when (open? reader) stored))
     (catch clojure.lang.ExceptionInfo e
-      (when-not (#{:raft/command-timeout :raft/unavailable} (:error (ex-data e)))
+      (when-not (entries/outage? e)
         (throw e))
       (logging/debug e "Failed to read a reader's position; standing by again."))))
 

@@ -97,10 +97,10 @@
       (some->> (next-job! worker) (process! worker))
       (catch InterruptedException _ nil)
       (catch clojure.lang.ExceptionInfo e
-        (if (= :raft/shutdown (:error (ex-data e)))
-          (stop! worker)
-          (do (report! worker nil e)
-              (Thread/sleep (long pause-ms))))))))
+        (cond
+          (errors/closed? e)                    (stop! worker)
+          (= :raft/denied (:error (ex-data e))) (do (report! worker nil e) (stop! worker))
+          :else                                 (do (report! worker nil e) (Thread/sleep (long pause-ms))))))))
 
 (deftype-once Workers [by-thread grace-ms]
   Closeable

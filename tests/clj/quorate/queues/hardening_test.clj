@@ -1,0 +1,172 @@
+(ns quorate.queues.hardening-test
+  "Queues at scale, beside bad neighbours, and in races."
+  (:require [clojure.test :refer [deftest is testing use-fixtures]]
+            [quorate.clusters :refer [eventually]]
+            [quorate.impl.data.change :as change]
+            [quorate.impl.queues.arrivals :as arrivals]
+            [quorate.impl.queues.futures :as futures]
+            [quorate.impl.queues.layout :as layout]
+            [quorate.impl.queues.queue-compat :as compat]
+            [quorate.kv :as kv]
+            [quorate.queues :as q]
+            [quorate.queues.support :as support :refer [awaited error-of fresh listed next-job store]]
+            [quorate.ring.servers :as servers]
+            [quorate.spi :as spi]
+            [quorate.test :as qt]))
+
+(set! *warn-on-reflection* true)
+
+(use-fixtures :once support/fixture)
+
+(defn- intercepting
+  "Calls `body` while every command is replaced by `(f operation submit)`."
+  [f body]
+  (let [send! change/send!]
+    (with-redefs [change/send! (fn [rt operation & more] (f operation #(apply send! rt operation more)))]
+      (body))))
+
+(defn- commands [body]
+  (let [sent (atom [])]
+    (intercepting (fn [operation submit] (swap! sent conj operation) (submit)) body)
+    (frequencies @sent)))
+
+(defn- timeout []
+  (ex-info "Timed out." {:error :raft/command-timeout}))
+
+(defn- reopened [queue]
+  (q/queue (store) (:name queue)))
+
+(defn- times! [n f]
+  (into [] (mapcat #(mapv deref (mapv f %))) (partition-all 512 (range n))))
+
+(defn- bury! [queue n]
+  (times! n #(q/put! queue %))
+  (let [jobs (times! n (fn [_] (q/take! queue)))]
+    (times! n #(q/dead! (jobs %) "no"))))
+
+(defn- check-bulk-release [n]
+  ;; Releases the jobs that other tests left held.
+  (qt/restart! qt/*cluster* "a")
+  (let [queue (doto (fresh) (q/put!! :finished))
+        job   (next-job queue)]
+    (times! n #(q/put! queue %))
+    (times! n (fn [_] (q/take! queue)))
+    (intercepting (fn [_ _] (throw (timeout))) #(error-of (q/done!! job)))
+    (is (= {:done 1, :release (inc (quot n 4096))} (commands #(qt/restart! qt/*cluster* "a"))))
+    (is (= {[:ready 0] n}
+           (->> (iteration #(q/jobs (reopened queue) {:limit 1000, :after %}) :kf :next, :vf :jobs)
+                (into [] (comp cat (map (juxt :state :attempts))))
+                frequencies)))
+    (q/delete!! (reopened queue))))
+
+(deftest closing-releases-jobs-in-bulk
+  (check-bulk-release 4200))
+
+(deftest a-take-with-an-unknown-result-strands-nothing-at-cluster-version-1
+  (with-redefs [compat/needed? (constantly true)]
+    (doseq [applied? [true false]]
+      (let [queue (doto (fresh) (q/put!! :kept) (q/put!! :claimed))
+            kept  (next-job queue)
+            lost? (atom false)
+            job   (intercepting (fn [operation submit]
+                                  (if (and (= :take operation) (compare-and-set! lost? false true))
+                                    (futures/then (if applied? (submit) (futures/completed nil))
+                                                  (fn [_] (throw (timeout))))
+                                    (submit)))
+                                #(next-job queue))]
+        (is (= [:claimed 1] [(some-> job deref) (:attempt job)]))
+        (is (every? q/done!! [kept job]))
+        (is (eventually 60 #(empty? (:entries (kv/scan!! (store) [:quorate.queues/take])))))))))
+
+(deftest forged-letters-are-not-retried
+  (let [shared (fresh)
+        victim (doto (fresh {:dead (:name shared)}) (bury! 1))
+        id     (q/put!! shared {:queue (:name victim), :job :forged, :id "x"})]
+    (testing "nor can one be passed off as the engine's"
+      (let [{:keys [ready] :as inside} (:inside shared)
+            real (layout/payload (:value (first (:entries @(layout/page! inside :linearizable ready nil)))))]
+        (q/put!! (q/dead-letters shared) {:queue (:name shared), :job nil, :bytes real, :id "y"})
+        (is (= 0 (q/retry-dead!! shared)))))
+    (is (= [0 1 [0]] [(q/retry-dead!! victim id) (q/retry-dead!! victim) (listed victim)]))
+    (is (= [1 [0 :forged]] [(q/retry-dead!! victim {:unverified? true}) (listed victim)]))))
+
+(deftest http-touches-only-the-dead-letter-queue-that-it-authorized
+  (let [server (servers/server (store) :command-timeout-ms support/wait-ms)
+        lookup q/dead-letters]
+    (doseq [action ["retry" "purge"]]
+      (let [secret (fresh)
+            queue  (doto (fresh {:dead (:name secret)}) (bury! 1) (q/configure!! {:dead nil}) (bury! 1))
+            public (lookup queue)]
+        (with-redefs [q/dead-letters #(let [dead (lookup %)] (q/configure!! % {:dead (:name secret)}) dead)]
+          (is (= 200 (servers/status server :post (str "/_queues/" (:name queue) "/dead/" action)))))
+        (is (= [0 1] (map (comp count listed) [public secret])))))))
+
+(deftest blocking-calls-use-a-bounded-number-of-threads
+  (let [gate    (promise)
+        threads (atom #{})
+        call!   (fn [_] (spi/run-blocking! (store) #(do (swap! threads conj (Thread/currentThread)) @gate)))
+        calls   (mapv call! (range 200))]
+    (try
+      (is (eventually 60 #(<= 64 (count @threads))))
+      (when (is (= 64 (count @threads)))
+        (let [refused (filterv future-done? (mapv call! (range 16384)))]
+          (is (= {:raft/overloaded 136} (frequencies (map #(error-of @(futures/then % identity)) refused))))))
+      (finally (deliver gate true)))
+    (is (every? true? (map awaited calls)))))
+
+(deftest deleting-removes-letters-that-are-taken-meanwhile
+  (let [queue (doto (fresh) (bury! 260))
+        dead  (q/dead-letters queue)
+        other (doto (fresh {:dead (:name dead)}) (bury! 1))
+        taken (delay (times! 260 (fn [_] (q/take! dead))))]
+    (intercepting (fn [operation submit] (when (= :purge operation) @taken) (submit)) #(q/delete!! queue))
+    (is (= [(:name other)] (distinct (map :queue (listed dead)))))))
+
+(defn- rival
+  "A handle with a dispatcher of its own, as in another process."
+  [queue]
+  (assoc-in queue [:inside :id] (Object.)))
+
+(defn- with-backoff [ms body]
+  (with-redefs [arrivals/backoff-min-ms ms, arrivals/backoff-max-ms ms]
+    (body)))
+
+(defn- await-idle! [handles]
+  (is (eventually 60 #(every? (fn [{{:keys [rt id]} :inside}]
+                                (let [{:keys [watch notified in-flight]} @(:state (get @(:queues rt) id))]
+                                  (and watch (not notified) (= 0 in-flight))))
+                              handles))))
+
+(deftest waiting-processes-do-not-all-race-for-every-job
+  (let [queue  (fresh)
+        rivals (vec (repeatedly 50 #(rival queue)))
+        takes  (mapv q/take! rivals)]
+    (await-idle! rivals)
+    (with-backoff 3600000
+      (fn []
+        (q/put!! queue :first)
+        (let [winner (eventually 60 #(some (fn [[r taking]] (when (realized? taking) r)) (map vector rivals takes)))
+              losers (remove #{winner} rivals)]
+          (is (eventually 60 #(every? (fn [{{:keys [rt id]} :inside}]
+                                        (pos? (:backoff-ms @(:arrivals (get @(:queues rt) id)))))
+                                      losers)))
+          (is (>= 30 (:take (commands #(dotimes [n 10]
+                                         (let [taking (q/take! winner)]
+                                           (await-idle! [winner])
+                                           (q/put!! queue n)
+                                           (q/done!! (awaited taking)))))))))))
+    (run! future-cancel takes)))
+
+(deftest processes-that-back-off-still-get-every-job
+  (let [queue  (fresh)
+        rivals (vec (repeatedly 8 #(rival queue)))
+        takes  (mapv q/take! rivals)]
+    (await-idle! rivals)
+    (dotimes [n 8]
+      (q/put!! queue n)
+      (is (eventually 60 #(= (inc n) (count (filter realized? takes))))))))
+
+(deftest a-process-does-not-back-off-from-its-own-threads
+  (let [state (doto (arrivals/arrivals) (arrivals/polled! nil true))]
+    (is (= [0 0 0 32 128 512 512] (mapv #(:backoff-ms (arrivals/polled! state % false)) [0 nil true 1 1 1 1])))
+    (is (= 0 (:backoff-ms (arrivals/polled! state 1 true))))))
