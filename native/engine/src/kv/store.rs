@@ -27,7 +27,7 @@ const CLEAR_BATCH: usize = 1_024;
 const LAYER_PART: usize = 128;
 /// How long to wait for the file lock of a sled that was just closed in this process: it is released after its last
 /// background write.
-const UNLOCK_WAIT: Duration = Duration::from_secs(1);
+const UNLOCK_WAIT: Duration = Duration::from_secs(5);
 const UNLOCK_POLL: Duration = Duration::from_millis(5);
 
 /// An open sled database and the files that it consists of.
