@@ -193,10 +193,14 @@ pub const CLIENT_REQUEST_BYTES_MAX: usize = ENTRY_BYTES_MAX + (64 << 10);
 pub const CLIENT_READS_MAX: usize = 1_024;
 /// Open cursors of one client.
 pub const CLIENT_CURSORS_MAX: usize = 64;
-/// Bytes of one client's watched keys, plus 256 for each watch and partition. They must fit into one message.
-pub const CLIENT_WATCH_BYTES_MAX: usize = ENTRY_BYTES_MAX;
-/// The same for all clients of a gateway. They must fit into one request to a partition.
-pub const GATEWAY_WATCH_BYTES_MAX: usize = 40 << 20;
+/// The same for all clients of a gateway; the rest of [`WALKS_MAX`] is for the node's own application.
+pub const GATEWAY_CURSORS_MAX: usize = WALKS_MAX / 4 * 3;
+/// Bytes of one client's commands that wait for one partition. Its keepalives queue behind them.
+pub const CLIENT_IN_FLIGHT_BYTES_MAX: usize = 64 << 20;
+/// Memory for one client's watches, at 256 bytes plus four times the key for each. The keys must fit into one message.
+pub const CLIENT_WATCH_BYTES_MAX: usize = 4 * ENTRY_BYTES_MAX;
+/// The same for all clients of a gateway. The keys must fit into one request to a partition.
+pub const GATEWAY_WATCH_BYTES_MAX: usize = 224 << 20;
 /// Bytes of responses and watch events that wait for one client. Above [`KEPT_OUTCOME_BYTES_MAX`].
 pub const CLIENT_RESPONSE_BYTES_MAX: usize = 48 << 20;
 /// The same for all clients of a gateway.

@@ -15,7 +15,7 @@ use super::writer::{Queue, Reply, Writer};
 use crate::base::error::{Code, Failure};
 use crate::node::apply::applier::deliver;
 use crate::node::state::pending::Due;
-use crate::protocol::{HEARTBEATS_PER_PING, Inbound, Outbound, Request, Response};
+use crate::protocol::{Inbound, Outbound, PING, Request, Response};
 
 /// A gateway that sends nothing for this long is abandoned, well before the default session TTL.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
@@ -25,15 +25,14 @@ struct Connection<'a> {
     queue: &'a Queue,
     /// The writes in flight, by partition.
     writing: BTreeMap<u16, Reply>,
-    /// Since the last ping.
-    heartbeats: u32,
+    last_sent: Instant,
 }
 
 /// Returns when the client has closed in good order. Fails when it needs another gateway.
 pub async fn run(state: &State, inbound: Inbound, outbound: Outbound, idle_max: Duration) -> Result<(), Failure> {
     let queue = &Queue::default();
     let writers = state.windows().iter().map(|window| Writer { state, window, queue, idle_max }.run());
-    let connection = Connection { state, queue, writing: BTreeMap::new(), heartbeats: 0 };
+    let connection = Connection { state, queue, writing: BTreeMap::new(), last_sent: Instant::now() };
     tokio::select! {
         biased;
         closed = writers.collect::<FuturesUnordered<_>>().try_collect() => closed,
@@ -81,11 +80,11 @@ impl Connection<'_> {
             requests.push(Request::Write(partition, write));
         }
         requests.extend(reads.into_iter().map(Request::Read));
-        if self.heartbeats >= HEARTBEATS_PER_PING {
+        if self.last_sent.elapsed() >= PING {
             requests.push(Request::Ping);
         }
         if !requests.is_empty() {
-            self.heartbeats = 0;
+            self.last_sent = Instant::now();
         }
         requests.iter().try_for_each(|request| outbound.push(request))
     }
@@ -94,7 +93,6 @@ impl Connection<'_> {
         let state = self.state;
         match response {
             Response::Heartbeat(description) => {
-                self.heartbeats += 1;
                 state.heartbeat.notify_waiters();
                 state.watches.lock().settle();
                 if let Some(description) = description {

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::state::State;
 use crate::base::error::{Code, Failure};
@@ -17,8 +19,12 @@ use crate::transport::backoff::backoff;
 use crate::transport::frame::failure_in;
 use crate::transport::wire::Wire;
 
-/// How long a server has for the handshake: longer than it waits for a quorum, so that its reason arrives.
-const HANDSHAKE: Duration = Duration::from_millis(2_500);
+/// How long a server has for the handshake.
+const HANDSHAKE: Duration = Duration::from_secs(8);
+/// The next server is tried after this long, in parallel, so that a silent one cannot cost the session.
+const HEAD_START: Duration = Duration::from_secs(1);
+/// A client that was connected before gives up after this many hopeless rounds. One address may be a load balancer.
+const HOPELESS_ROUNDS: u32 = 4;
 /// The start of a text protocol, such as HTTP, reads as a length above this.
 const WELCOME_BYTES_MAX: usize = FRAME_BYTES_MAX / 4;
 
@@ -42,29 +48,50 @@ struct Rejection {
 impl<'a> Dialer<'a> {
     pub fn new(state: &'a State, wire: Arc<dyn Wire>) -> Dialer<'a> {
         let mut servers: Vec<&str> = state.config.servers.iter().map(String::as_str).collect();
+        servers.sort_unstable();
+        servers.dedup();
         servers.sort_by_cached_key(|_| random_u64().unwrap_or(0));
+        let waiting = format!("No server has answered yet: {}.", state.config.servers.join(", "));
+        state.view.send_modify(|view| view.problem = Some(waiting));
         Dialer { state, wire, servers: servers.into() }
     }
 
     /// Connects, trying the previous gateway last. Fails only when further attempts are pointless.
     pub async fn connect(&mut self) -> Result<Dialled, Failure> {
-        let (mut rounds, mut rejections) = (0, BTreeMap::new());
+        let (address, dialled) = self.race().await?;
+        self.servers.retain(|server| *server != address);
+        self.servers.push_back(address);
+        Ok(dialled)
+    }
+
+    async fn race(&self) -> Result<(&'a str, Dialled), Failure> {
+        let (mut idle, count) = (self.servers.clone(), self.servers.len() as u32);
+        let (mut attempts, mut rejections) = (FuturesUnordered::new(), BTreeMap::new());
+        let (mut failures, mut hopeless, mut next) = (0u32, 0, Instant::now());
+        let hopeless_max = self.state.cluster.get().map_or(1, |_| HOPELESS_ROUNDS * count);
         loop {
-            for _ in 0..self.servers.len() {
-                let address = self.servers[0];
-                self.servers.rotate_left(1);
-                // A slow network gets more time once the quick attempts have failed.
-                match self.attempt(address, HANDSHAKE * (1 + rounds / 4).min(4)).await {
-                    Ok(dialled) => return Ok(dialled),
-                    Err(rejection) => rejections.insert(address, rejection),
-                };
-                self.state.view.send_modify(|view| view.problem = Some(summary(&rejections)));
-            }
-            if let Some(code) = self.verdict(&rejections) {
+            let (address, rejection) = tokio::select! {
+                biased;
+                Some((address, attempted)) = attempts.next() => match attempted {
+                    Ok(dialled) => return Ok((address, dialled)),
+                    Err(rejection) => (address, rejection),
+                },
+                () = sleep_until(next), if !idle.is_empty() => {
+                    attempts.extend(idle.pop_front().map(|to| self.attempt(to).map(move |result| (to, result))));
+                    next = Instant::now() + HEAD_START;
+                    continue;
+                }
+            };
+            idle.push_back(address);
+            rejections.insert(address, rejection);
+            self.state.view.send_modify(|view| view.problem = Some(summary(&rejections)));
+            let verdict = self.verdict(&rejections).filter(|_| rejections.len() == self.servers.len());
+            hopeless = verdict.map_or(0, |_| hopeless + 1);
+            if let Some(code) = verdict.filter(|_| hopeless >= hopeless_max) {
                 return Err(Failure::new(code, summary(&rejections)));
             }
-            rounds = rounds.saturating_add(1);
-            sleep(backoff(rounds)).await;
+            failures = failures.saturating_add(1);
+            next = Instant::now() + backoff(failures.div_ceil(count)) / count;
         }
     }
 
@@ -83,7 +110,7 @@ impl<'a> Dialer<'a> {
         verdict
     }
 
-    async fn attempt(&self, address: &str, within: Duration) -> Result<Dialled, Rejection> {
+    async fn attempt(&self, address: &str) -> Result<Dialled, Rejection> {
         let mut reached = false;
         let handshake = async {
             let connection = self.wire.connect(address).await.map_err(|error| {
@@ -98,8 +125,9 @@ impl<'a> Dialer<'a> {
             inbound.allow(FRAME_BYTES_MAX);
             Ok((inbound, outbound, welcome))
         };
-        let silent = |_| Err(Failure::new(Code::Unavailable, format!("No answer within {} ms.", within.as_millis())));
-        let dialled = timeout(within, handshake).await.unwrap_or_else(silent);
+        let silent =
+            |_| Err(Failure::new(Code::Unavailable, format!("No answer within {} ms.", HANDSHAKE.as_millis())));
+        let dialled = timeout(HANDSHAKE, handshake).await.unwrap_or_else(silent);
         dialled.map_err(|failure| Rejection { failure, reached })
     }
 

@@ -14,7 +14,8 @@ use super::run::{CLOSE_TIMEOUT, run};
 use super::state::State;
 use super::status::status;
 use crate::base::codec::Reader;
-use crate::base::error::Failure;
+use crate::base::error::{Code, Failure};
+use crate::base::limits::{CLIENT_IN_FLIGHT_BYTES_MAX, IN_FLIGHT_MAX};
 use crate::base::machine::Outcome;
 use crate::config::{ClientConfig, MachineKind};
 use crate::kv::WatchSink;
@@ -23,7 +24,7 @@ use crate::node::partitions::watching;
 use crate::node::state::links::{parts_of, ticket_of};
 use crate::node::state::requests::Effect;
 use crate::node::{Fate, Observer, Reply};
-use crate::protocol::Query;
+use crate::protocol::{Query, too_many_watches};
 use crate::runtime::worker::Worker;
 use crate::session::Consistency;
 use crate::transport::tls::ClientTls;
@@ -79,6 +80,13 @@ impl Client {
             needs_session = txn.writes.iter().chain(&txn.else_writes).any(Write::needs_session);
         }
         let window = &cluster.windows[usize::from(partition)];
+        let (count, bytes) = window.pending.in_flight();
+        // Leaves room for keepalives.
+        if count >= IN_FLIGHT_MAX - 64 || bytes >= CLIENT_IN_FLIGHT_BYTES_MAX {
+            let message =
+                format!("Too many requests in flight ({count}, {bytes} bytes). Wait for some to finish, then retry.");
+            return Err(Failure::new(Code::Overloaded, message));
+        }
         let sequence = window.pending.submit(body, 0, timeout, reply)?;
         if needs_session {
             window.session_writes.send_modify(|writes| *writes += 1);
@@ -140,7 +148,12 @@ impl Client {
             return Err(Failure::invalid("This client has no key-value store to watch."));
         }
         let partitions = watching::owners(self.state.cluster()?.routes.as_ref(), from, exact, key, sink.as_ref())?;
-        self.state.view.borrow().welcome.iter().try_for_each(|welcome| welcome.rights.check_watch(exact, key))?;
+        if let Some(welcome) = &self.state.view.borrow().welcome {
+            welcome.rights.check_watch(exact, key)?;
+            if welcome.description.watches_full {
+                return Err(too_many_watches());
+            }
+        }
         let id = self.state.watches.lock().add(&partitions, from, exact, key, &sink)?;
         self.state.outgoing.notify_one();
         Ok(id)

@@ -13,6 +13,9 @@ use crate::kv::op::Upkeep;
 use crate::node::Reply;
 use crate::runtime::chance::Moment;
 
+/// Until its first renewal, a session has the default TTL, however long the configured one is.
+const RETRY_MAX: Duration = Duration::from_millis(500);
+
 /// Renews the session in one partition for as long as it exists and the host is alive. Runs until dropped.
 pub async fn run(state: &State, window: &Window) {
     let (mut writes, mut view) = (window.session_writes.subscribe(), state.view.subscribe());
@@ -21,7 +24,7 @@ pub async fn run(state: &State, window: &Window) {
     let mut ended = 0;
     while let Ok(written) = writes.wait_for(|writes| *writes > ended).map(|writes| writes.map(|count| *count)).await {
         if state.session.is_abandoned(pause) {
-            sleep(ttl / 20).await;
+            sleep(RETRY_MAX.min(ttl / 20)).await;
             continue;
         }
         let (sent, term) = (Moment::now(), view.borrow().term());
@@ -29,7 +32,7 @@ pub async fn run(state: &State, window: &Window) {
             Ok(began) => (&began[..]).try_get_u64_le().unwrap_or(0),
             Err(failure) => {
                 tracing::debug!("The client's session was not renewed: {failure}");
-                sleep(ttl / 20).await;
+                sleep(RETRY_MAX.min(ttl / 20)).await;
                 continue;
             }
         };

@@ -1,5 +1,6 @@
 //! What a client's callers and its thread share.
 
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
@@ -30,6 +31,10 @@ pub struct Window {
     pub registration: Mutex<Option<(u64, Moment)>>,
     /// Counts the commands that wrote ephemeral keys.
     pub session_writes: watch::Sender<u64>,
+    /// The highest sequence number that has been sent.
+    pub sent: AtomicU64,
+    /// Gateways that were abandoned because of this partition since its last successful write.
+    pub failovers: AtomicUsize,
     /// Why the last write failed.
     pub problem: Mutex<Option<String>>,
 }
@@ -166,9 +171,9 @@ impl State {
     }
 
     fn window(&self, partition: u16) -> Window {
-        let (pending, registration, problem): (Pending, _, _) = Default::default();
+        let (pending, registration, sent, failovers, problem): (Pending, _, _, _, _) = Default::default();
         pending.identify(self.id, CLIENT_INCARNATIONS);
-        Window { partition, pending, registration, session_writes: watch::channel(0).0, problem }
+        Window { partition, pending, registration, session_writes: watch::channel(0).0, sent, failovers, problem }
     }
 
     /// Changes the view, and tells the observer if that affects the leader or the connection.

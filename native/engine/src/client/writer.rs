@@ -1,5 +1,6 @@
 //! Sends one partition's commands, one batch at a time, which keeps them in order.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -11,7 +12,7 @@ use crate::base::command::BatchBuilder;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
 use crate::base::planted::{self, Defect};
-use crate::protocol::{Commands, Write, Written};
+use crate::protocol::{Commands, Executed, Write, Written};
 use crate::runtime::chance::Moment;
 
 const RETRY: Duration = Duration::from_millis(50);
@@ -49,11 +50,23 @@ impl Writer<'_> {
             let (began, sent) = (Instant::now(), self.send().await);
             *self.window.problem.lock() = sent.as_ref().err().map(Failure::to_string);
             match sent {
-                Ok(()) => failing_since = None,
-                Err(failure) if failing_since.get_or_insert(began).elapsed() > FAILING_MAX => return Err(failure),
+                Ok(()) => {
+                    failing_since = None;
+                    self.window.failovers.store(0, Ordering::Relaxed);
+                }
+                Err(failure) if failing_since.get_or_insert(began).elapsed() > self.failing_max() => {
+                    self.window.failovers.fetch_add(1, Ordering::Relaxed);
+                    return Err(failure);
+                }
                 Err(_) => sleep(RETRY).await,
             }
         }
+    }
+
+    /// Once every gateway has failed, the partition itself is down, and reconnecting only disturbs the others.
+    fn failing_max(&self) -> Duration {
+        let tried_all = self.window.failovers.load(Ordering::Relaxed) >= self.state.config.servers.len();
+        if tried_all { FAILING_MAX * 20 } else { FAILING_MAX }
     }
 
     async fn call(&self, write: Write) -> Result<Written, Failure> {
@@ -72,10 +85,16 @@ impl Writer<'_> {
             return Ok(());
         }
         let commands = batch.finish(0, 0).decode()?.commands;
+        let last = commands.last().map_or(0, |command| command.id.sequence);
+        let resent = self.window.sent.fetch_max(last, Ordering::Relaxed);
         let bodies = commands.into_iter().map(|command| (command.id.sequence, command.body)).collect();
         let sent = Moment::now();
         match self.call(Write::Execute(Commands { incarnation, bodies })).await? {
-            Written::Executed(executed) => {
+            Written::Executed(executed) if executed.is_empty() => {
+                return Err(Failure::new(Code::Unavailable, "The server's state machine is slow or stuck."));
+            }
+            Written::Executed(mut executed) => {
+                executed.iter_mut().filter(|(sequence, ..)| *sequence <= resent).for_each(doubt_denial);
                 if executed.iter().any(|(_, index, _)| *index > 0) {
                     *self.window.registration.lock() = Some((incarnation, sent));
                 }
@@ -121,6 +140,14 @@ impl Writer<'_> {
         self.call(Write::Unregister(incarnation)).await?;
         *self.window.registration.lock() = None;
         Ok(())
+    }
+}
+
+/// An earlier copy of a denied command may have been admitted before the token's rights changed.
+fn doubt_denial((_, _, outcome): &mut Executed) {
+    if let Err(failure @ Failure { code: Code::Denied, .. }) = outcome {
+        let message = format!("The command may have taken effect before a failover; its retry was denied. {failure}");
+        *failure = Failure::new(Code::Timeout, message);
     }
 }
 

@@ -104,6 +104,11 @@ impl History {
         Some(self.first + self.changes.partition_point(|change| change.revision < revision) as u64)
     }
 
+    /// The changes of `revision` and later, as far as they are kept.
+    pub fn since(&self, revision: u64) -> impl Iterator<Item = &Change> {
+        self.changes.range(self.changes.partition_point(|change| change.revision < revision)..)
+    }
+
     /// Up to `count` changes from `position` on; `None` when some of these are gone.
     pub fn from(&self, position: u64, count: usize) -> Option<Vec<Change>> {
         let skip = position.checked_sub(self.first)? as usize;

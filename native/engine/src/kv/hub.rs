@@ -31,7 +31,7 @@ pub trait WatchSink: Send + Sync {
 }
 
 /// One registered watch.
-pub(super) struct Watch {
+pub(crate) struct Watch {
     pub sink: Arc<dyn WatchSink>,
     /// The first revision that it delivers.
     pub from: u64,
@@ -41,7 +41,7 @@ pub(super) struct Watch {
 }
 
 impl Watch {
-    pub fn wants(&self, change: &Change) -> bool {
+    pub(super) fn wants(&self, change: &Change) -> bool {
         let key = change.user_key();
         let matches = if self.exact { key == self.key } else { key.starts_with(&self.key) };
         matches && change.revision >= self.from

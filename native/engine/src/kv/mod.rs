@@ -46,6 +46,7 @@ mod walks;
 mod watching;
 
 pub use expiry::{Lives, SessionId};
+pub(crate) use hub::Watch;
 pub use hub::WatchSink;
 pub use machine::KvMachine;
 pub(crate) use queues::dead_letter_queue;

@@ -15,9 +15,6 @@ use crate::base::error::Failure;
 use crate::base::limits::{FRAME_BYTES_MAX, SCAN_BYTES_MAX};
 use crate::base::planted::{self, Defect};
 
-/// Changes that are taken from the history at once.
-const CHUNK: usize = 512;
-
 /// A request for changes.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Wanted {
@@ -43,10 +40,8 @@ impl KvReader {
         wanted.keys.iter().for_each(|(exact, key)| interest.add(0, *exact, key));
         let hub = self.shared.hub.lock();
         let from = wanted.from.max(hub.history.oldest());
-        let positions = hub.history.position(from).into_iter().flat_map(|first| (first..).step_by(CHUNK));
-        let chunks = positions.map_while(|at| hub.history.from(at, CHUNK).filter(|chunk| !chunk.is_empty()));
         let (mut events, mut bytes, mut last) = (Vec::new(), 0, 0);
-        for change in chunks.flatten().filter(|change| interest.of(change.user_key()).next().is_some()) {
+        for change in hub.history.since(from).filter(|change| interest.of(change.user_key()).next().is_some()) {
             if bytes > SCAN_BYTES_MAX && change.revision > last {
                 return Changes { from, upto: last, events };
             }

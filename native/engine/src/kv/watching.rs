@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::history::Change;
 use super::hub::{Watch, WatchSink};
+use super::interest::Interest;
 use super::op::{Event, check_key, check_prefix};
 use super::reader::KvReader;
 use crate::base::error::Failure;
@@ -56,6 +57,32 @@ impl KvReader {
             }
             position = position.map(|position| position + chunk.len() as u64);
         }
+    }
+
+    /// Starts watches with one pass over the history, and returns their ids. Their sinks must have their own quota and
+    /// accept every event.
+    pub(crate) fn watch_all(&self, mut watches: Vec<Watch>) -> Result<Vec<u64>, Failure> {
+        let (mut hub, mut interest) = (self.shared.hub.lock(), Interest::default());
+        let (oldest, current) = (hub.history.oldest(), hub.history.current());
+        let past: Vec<bool> = watches.iter().map(|watch| watch.from <= current).collect();
+        for (number, watch) in (0..).zip(&mut watches) {
+            interest.add(number, watch.exact, &watch.key);
+            if watch.from < oldest {
+                watch.from = oldest;
+                watch.sink.event(Event::Compacted { oldest }.encode());
+            }
+        }
+        for change in hub.history.since(watches.iter().map(|watch| watch.from).min().unwrap_or(u64::MAX)) {
+            let concerned = interest.of(change.user_key()).map(|number| &watches[number as usize]);
+            for watch in concerned.filter(|watch| watch.from <= change.revision) {
+                watch.sink.event(change.event());
+            }
+        }
+        let register = |(watch, past): (Watch, bool)| {
+            let owes = past && !watch.complete(current);
+            hub.register(watch, owes)
+        };
+        watches.into_iter().zip(past).map(register).collect()
     }
 
     /// Ends a watch; false when the id is unknown. No event arrives after this has returned.

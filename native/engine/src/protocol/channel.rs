@@ -77,13 +77,14 @@ impl Inbound {
     }
 
     fn explain(&self, failure: Failure) -> Failure {
+        let tls = "Only one side uses TLS. Give clients :tls {:ca ..} if and only if the servers have :tls.";
         let message = match self.0.buffered() {
+            // The rest of a TLS alert, whose first four bytes pass for the length of a welcome.
+            [2, 1 | 2, _, ..] if failure.code == Code::Unavailable => tls.into(),
             _ if failure.code != Code::Refused => return failure,
             [] => return failure,
             [b'H', b'T', b'T', b'P', ..] => wrong_port("an HTTP port"),
-            [20..=23, 3, ..] => {
-                "Only one side uses TLS. Give clients :tls {:ca ..} if and only if the servers have :tls.".into()
-            }
+            [20..=23, 3, ..] => tls.into(),
             _ => format!("{failure} {}", wrong_port("probably not a Quorate client port")),
         };
         Failure::new(Code::Refused, message)

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::access::Rights;
-use crate::base::error::Failure;
+use crate::base::error::{Code, Failure};
 use crate::base::machine::Outcome;
 use crate::partitions::Layout;
 
@@ -25,8 +25,8 @@ pub const VERSION: u16 = 1;
 pub const REQUIRED_CLUSTER_VERSION: u16 = 2;
 /// The interval between a gateway's heartbeats.
 pub const HEARTBEAT: Duration = Duration::from_secs(1);
-/// A client sends a ping after this many heartbeats.
-pub const HEARTBEATS_PER_PING: u32 = 10;
+/// A client sends a ping when it has sent nothing for this long.
+pub const PING: Duration = Duration::from_secs(10);
 
 /// The client's first message. Not `Debug`, because it holds secrets.
 #[derive(Clone, Serialize, Deserialize)]
@@ -75,6 +75,8 @@ pub struct Description {
     pub term: u64,
     /// The cluster version.
     pub version: u16,
+    /// The gateway wants no new watches. Its remaining room is for clients that fail over to it.
+    pub watches_full: bool,
     /// Each member's name and address, and whether it votes.
     pub members: Vec<(String, String, bool)>,
 }
@@ -161,8 +163,14 @@ pub struct Subscription {
 impl Subscription {
     /// What it counts towards the limits on watches, in bytes.
     pub fn cost(&self) -> usize {
-        self.key.len() + 256
+        // A server keeps several copies of the key.
+        4 * self.key.len() + 256
     }
+}
+
+/// The error for a watch that the gateway has no room for.
+pub fn too_many_watches() -> Failure {
+    Failure::new(Code::Overloaded, "The server's clients have too many watches. Close some, or add a server.")
 }
 
 /// A message to the client.

@@ -11,7 +11,6 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::*;
 use crate::access::Tokens;
-use crate::base::error::Code;
 use crate::transport::wire::{Duplex, ReadHalf, WriteHalf};
 
 const LIMIT: usize = 64 << 10;
@@ -88,7 +87,7 @@ fn welcome() -> Welcome {
         machine: None,
         registration_ttl_ms: 600_000,
         revisions: vec![1, 2, 3],
-        description: Description { leader: Some("a".into()), term: 4, version: 2, members },
+        description: Description { leader: Some("a".into()), term: 4, version: 2, watches_full: false, members },
     }
 }
 

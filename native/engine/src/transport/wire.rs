@@ -10,6 +10,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 
 use crate::base::error::Code;
 use crate::config::plain_text_refused;
+use crate::runtime::chance::random_u64;
 
 /// The reading half of a connection.
 pub type ReadHalf = Box<dyn AsyncRead + Send + Sync + Unpin>;
@@ -97,7 +98,11 @@ async fn loopback_of(address: &str) -> io::Result<Vec<SocketAddr>> {
 
 /// Connects by TCP, without Nagle's delay.
 pub(super) async fn connect_tcp(address: &str) -> io::Result<TcpStream> {
-    configured(TcpStream::connect(address).await?)
+    let mut resolved: Vec<SocketAddr> = lookup_host(address).await?.collect();
+    // One name may stand for several servers, and the resolver would always put the same one first.
+    let preferred = resolved.first().map(SocketAddr::is_ipv4);
+    resolved.sort_by_cached_key(|one| (Some(one.is_ipv4()) != preferred, random_u64().unwrap_or(0)));
+    configured(TcpStream::connect(&resolved[..]).await?)
 }
 
 /// Listens on the first usable address to which `address` resolves.

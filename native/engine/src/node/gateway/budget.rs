@@ -24,6 +24,10 @@ impl Budget {
         Arc::new(Budget { used: AtomicUsize::new(0), max })
     }
 
+    pub fn is_half_used(&self) -> bool {
+        self.used.load(Ordering::Relaxed) >= self.max / 2
+    }
+
     /// A share of up to `max` bytes.
     pub fn share(self: &Arc<Budget>, max: usize) -> Share {
         Share { budget: self.clone(), used: 0, max }
@@ -41,6 +45,12 @@ impl Share {
             self.budget.used.fetch_add(bytes, Ordering::Relaxed);
         }
         fits
+    }
+
+    /// As [`Share::try_take`], but leaves a quarter of the budget for more important uses.
+    pub fn try_take_spare(&mut self, bytes: usize) -> bool {
+        let spare = self.budget.used.load(Ordering::Relaxed) < self.budget.max / 4 * 3;
+        (spare || self.used + bytes <= GUARANTEED_BYTES) && self.try_take(bytes)
     }
 
     pub fn release(&mut self, bytes: usize) {
@@ -64,7 +74,8 @@ mod tests {
         let budget = Budget::new(30_000);
         let [mut a, mut b, mut c] = [(); 3].map(|()| budget.share(20_000));
         assert!(a.try_take(20_000) && !a.try_take(1));
-        assert!(b.try_take(10_000) && !b.try_take(1));
+        assert!(b.try_take_spare(5_000) && !b.try_take_spare(1));
+        assert!(b.try_take(5_000) && !b.try_take(1));
         assert!(c.try_take(GUARANTEED_BYTES) && !c.try_take(1));
         drop(a);
         assert!(b.try_take(10_000));

@@ -15,11 +15,11 @@ use super::lease::Lease;
 use super::outbox::Outbox;
 use super::reads::Reads;
 use super::watches::Watches;
-use super::writes;
+use super::writes::{self, Destination};
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{CLIENT_READS_MAX, CLIENT_RESPONSE_BYTES_MAX, CLIENT_WATCH_BYTES_MAX};
 use crate::base::planted::{self, Defect};
-use crate::protocol::{Description, HEARTBEAT, HEARTBEATS_PER_PING, Inbound, Outbound, Request, Response};
+use crate::protocol::{Description, Inbound, Outbound, PING, Request, Response};
 
 /// The client is sent away after this many heartbeats without a leader. The lease covers only the root group.
 const LEADERLESS_HEARTBEATS_MAX: u32 = 3;
@@ -99,10 +99,11 @@ impl<'a> Connection<'a> {
         let led = self.caller.target.leadership.borrow().leader.is_some();
         self.leaderless = if led { 0 } else { self.leaderless + 1 };
         self.heartbeat_due = true;
+        self.reads.cursors.evict_idle();
         if self.leaderless > LEADERLESS_HEARTBEATS_MAX || self.caller.target.is_closing() {
             return Err(Failure::new(Code::Unavailable, "The server has no leader."));
         }
-        if inbound.heard_at().elapsed() > HEARTBEAT * HEARTBEATS_PER_PING * 3 {
+        if inbound.heard_at().elapsed() > PING * 3 {
             return Err(Failure::new(Code::Unavailable, "The client stopped sending pings."));
         }
         Ok(())
@@ -114,7 +115,8 @@ impl<'a> Connection<'a> {
             Request::Write(partition, write) if !self.writing.contains(&partition) => {
                 self.caller.check_partition(partition)?;
                 self.writing.insert(partition);
-                self.work.push(writes::serve(self.gateway, self.caller, self.outbox, partition, write).boxed());
+                let to = Destination { partition, watched: self.watches.any_in(partition) };
+                self.work.push(writes::serve(self.gateway, self.caller, self.outbox, to, write).boxed());
             }
             Request::Read(query) if self.reading < CLIENT_READS_MAX => {
                 self.reading += 1;
@@ -143,7 +145,7 @@ impl<'a> Connection<'a> {
             outbound.push(&response)?;
         }
         if mem::take(&mut self.heartbeat_due) {
-            let before = mem::replace(&mut self.described, self.caller.describe());
+            let before = mem::replace(&mut self.described, self.caller.describe(self.gateway));
             outbound.push(&Response::Heartbeat((before != self.described).then(|| self.described.clone())))?;
         }
         Ok(())

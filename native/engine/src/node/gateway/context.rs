@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Either, select};
 use tokio::runtime::Handle;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 
 use super::budget::Budget;
 use crate::access::Rights;
@@ -26,6 +26,7 @@ pub struct Gateway {
     pub heartbeat: watch::Sender<()>,
     pub responses: Arc<Budget>,
     pub watches: Arc<Budget>,
+    pub cursors: Arc<Semaphore>,
     pub warnings: Warnings,
 }
 
@@ -64,7 +65,7 @@ impl Caller {
     }
 
     /// The present state of its group.
-    pub fn describe(&self) -> Description {
+    pub fn describe(&self, gateway: &Gateway) -> Description {
         let view = self.target.leadership.borrow().clone();
         let version = self.target.applier.progress.borrow().level;
         let membership = &self.target.applier.handed.lock().1;
@@ -72,6 +73,12 @@ impl Caller {
             (member.name.clone(), member.address.clone(), membership.voter_ids().any(|voter| voter == *id))
         });
         let leader = view.leader_name().map(str::to_owned);
-        Description { leader, term: view.term, version, members: members.collect() }
+        Description {
+            leader,
+            term: view.term,
+            version,
+            watches_full: gateway.watches.is_half_used(),
+            members: members.collect(),
+        }
     }
 }

@@ -1,16 +1,17 @@
 //! Binds cursors to their connection. The store's own ids are consecutive, so another client could guess them.
 
 use std::collections::BTreeMap;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use crate::base::error::{Code, Failure};
-use crate::base::limits::CLIENT_CURSORS_MAX;
+use crate::base::limits::{CLIENT_CURSORS_MAX, GATEWAY_CURSORS_MAX};
 use crate::base::machine::Outcome;
 use crate::kv::op::{Read, WalkAnswer};
 use crate::node::core::Core;
@@ -19,48 +20,88 @@ use crate::node::state::pending::Reply;
 use crate::node::state::requests::Effect;
 use crate::session::Consistency;
 
-/// At the limit, a cursor that has been idle for this long makes room.
+/// At a limit, a cursor that has been idle for this long makes room.
 const IDLE: Duration = Duration::from_secs(60);
 
 /// The open cursors of one connection. Dropping it closes them.
 pub struct Cursors {
     core: Weak<Core>,
     handle: Handle,
-    /// The node's id and the last use of each cursor, by the client's id.
-    open: Mutex<BTreeMap<u64, (u64, Instant)>>,
+    /// Shared by all connections.
+    quota: Arc<Semaphore>,
+    /// By the client's id.
+    open: Mutex<BTreeMap<u64, Cursor>>,
+}
+
+struct Cursor {
+    /// The node's id.
+    walk: u64,
+    used: Instant,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl Cursors {
-    pub fn new(core: Weak<Core>, handle: Handle) -> Cursors {
-        Cursors { core, handle, open: Mutex::default() }
+    pub fn new(core: Weak<Core>, handle: Handle, quota: Arc<Semaphore>) -> Cursors {
+        Cursors { core, handle, quota, open: Mutex::default() }
     }
 
-    /// Removes the cursor `id` while its next page is read, and returns the node's id.
-    pub fn take(&self, id: u64) -> Option<u64> {
-        self.open.lock().remove(&id).map(|(walk, _)| walk)
+    /// The node's id for the cursor `id`, whose next page is about to be read.
+    pub fn resume(&self, id: u64) -> Option<u64> {
+        self.open.lock().get_mut(&id).map(|cursor| {
+            cursor.used = Instant::now();
+            cursor.walk
+        })
     }
 
     /// Keeps the cursor of `page` under `id` if it has more, and returns the page with that id.
     pub fn keep(&self, id: u64, page: Bytes) -> Outcome {
         let WalkAnswer { part, walk } = WalkAnswer::decode(page)?;
-        if part.more {
+        if !part.more {
             self.close(id);
-            let mut open = self.open.lock();
-            open.insert(id, (walk, Instant::now()));
-            if open.len() > CLIENT_CURSORS_MAX {
-                let idle = open.iter().find(|(_, (_, used))| used.elapsed() >= IDLE).map(|(id, _)| *id);
-                drop(open);
-                self.close(idle.unwrap_or(id));
-                let message = format!("{CLIENT_CURSORS_MAX} cursors are open. Close those that are not needed.");
-                idle.ok_or_else(|| Failure::new(Code::Overloaded, message))?;
-            }
+        } else if self.resume(id) != Some(walk) {
+            self.close(id);
+            self.admit(id, walk).inspect_err(|_| self.end(walk))?;
         }
         Ok(WalkAnswer { part, walk: id }.encode().into())
     }
 
+    fn admit(&self, id: u64, walk: u64) -> Result<(), Failure> {
+        let mut open = self.open.lock();
+        let Some(_permit) = self.quota.clone().try_acquire_owned().ok().filter(|_| open.len() < CLIENT_CURSORS_MAX)
+        else {
+            let message = format!(
+                "Too many cursors are open: a client may have {CLIENT_CURSORS_MAX}, and all clients of a server \
+                 {GATEWAY_CURSORS_MAX}. Close those that are not needed, or try again."
+            );
+            return Err(Failure::new(Code::Overloaded, message));
+        };
+        open.insert(id, Cursor { walk, used: Instant::now(), _permit });
+        Ok(())
+    }
+
+    /// Closes idle cursors if a limit has been reached.
+    pub fn evict_idle(&self) {
+        if self.quota.available_permits() == 0 || self.open.lock().len() >= CLIENT_CURSORS_MAX {
+            self.close_idle_for(IDLE);
+        }
+    }
+
+    fn close_idle_for(&self, time: Duration) {
+        let idle = |(id, cursor): (&u64, &Cursor)| (cursor.used.elapsed() >= time).then_some(*id);
+        let ids: Vec<u64> = self.open.lock().iter().filter_map(idle).collect();
+        ids.into_iter().for_each(|id| self.close(id));
+    }
+
     /// Closes the cursor `id`, if it is open.
     pub fn close(&self, id: u64) {
-        let (Some(walk), Some(core)) = (self.take(id), self.core.upgrade()) else { return };
+        let cursor = self.open.lock().remove(&id);
+        if let Some(cursor) = cursor {
+            self.end(cursor.walk);
+        }
+    }
+
+    fn end(&self, walk: u64) {
+        let Some(core) = self.core.upgrade() else { return };
         let end = Question::Read(Read::End { walk }.encode().into());
         match core.requests.open(IDLE, Reply::Call(Box::new(drop)), Effect::None) {
             Ok(ticket) => reading::begin(&core, &self.handle, ticket, Consistency::Local, end),
@@ -71,8 +112,7 @@ impl Cursors {
 
 impl Drop for Cursors {
     fn drop(&mut self) {
-        let ids: Vec<u64> = self.open.lock().keys().copied().collect();
-        ids.into_iter().for_each(|id| self.close(id));
+        self.close_idle_for(Duration::ZERO);
     }
 }
 

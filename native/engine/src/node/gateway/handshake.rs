@@ -64,7 +64,7 @@ pub async fn admit(
         machine: target.config.machine_name.clone(),
         registration_ttl_ms: target.config.client_ttl_ms,
         revisions,
-        description: caller.describe(),
+        description: caller.describe(gateway),
     };
     Ok((caller, credentials, welcome))
 }

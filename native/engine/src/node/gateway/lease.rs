@@ -11,7 +11,7 @@ use futures_util::FutureExt;
 use openraft::ReadPolicy;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::context::Gateway;
 use crate::access::{TOKENS_PREFIX, Tokens};
@@ -77,22 +77,31 @@ impl Lease {
 
     /// The tokens that apply to requests received before this call. Fails as [`Lease::fresh`].
     pub async fn current(&self) -> Result<Arc<Tokens>, Failure> {
-        let latest = self.latest.borrow().clone();
-        match latest.filter(|latest| latest.began.elapsed() < LEASE) {
-            Some(latest) => Ok(latest.tokens),
-            None => self.fresh().await,
+        let called = Moment::now();
+        let valid = |latest: &Confirmation| called.elapsed() + LEASE > latest.began.elapsed();
+        let tokens = self.latest.borrow().as_ref().filter(|latest| valid(latest)).map(|latest| latest.tokens.clone());
+        match tokens {
+            Some(tokens) => Ok(tokens),
+            None => self.confirmed(1, valid).await,
         }
     }
 
     /// The tokens after a linearizable barrier. Fails with `Unavailable`.
     pub async fn fresh(&self) -> Result<Arc<Tokens>, Failure> {
-        let (before, mut latest) = (self.started.load(Ordering::Acquire), self.latest.subscribe());
+        let before = self.started.load(Ordering::Acquire);
+        // With a leader, the round in progress and the next may both succeed, however slowly.
+        let rounds = if self.gateway.core.leadership.borrow().leader.is_some() { 2 } else { 1 };
+        self.confirmed(rounds, |latest| latest.round > before).await
+    }
+
+    async fn confirmed(&self, rounds: u32, valid: impl Fn(&Confirmation) -> bool) -> Result<Arc<Tokens>, Failure> {
+        let (mut latest, within) = (self.latest.subscribe(), self.gateway.core.call_timeout().max(WAIT_MIN) * rounds);
         self.wanted.notify_one();
         let confirmed = async {
-            let newer = latest.wait_for(|latest| latest.as_ref().is_some_and(|latest| latest.round > before)).await;
-            newer.ok()?.as_ref().map(|latest| latest.tokens.clone())
+            let found = latest.wait_for(|latest| latest.as_ref().is_some_and(&valid)).await;
+            found.ok()?.as_ref().map(|latest| latest.tokens.clone())
         };
-        timeout(self.gateway.core.call_timeout().max(WAIT_MIN), confirmed).await.ok().flatten().ok_or_else(|| {
+        timeout(within, confirmed).await.ok().flatten().ok_or_else(|| {
             let problem = self.problem.lock().clone().unwrap_or_else(no_quorum);
             Failure::new(Code::Unavailable, format!("The server cannot confirm that it is up to date. {problem}"))
         })
@@ -100,8 +109,10 @@ impl Lease {
 
     /// Renews the lease while there are clients. Runs until dropped.
     pub async fn run(&self) {
+        let mut due = Instant::now();
         loop {
-            let wanted = timeout(RENEWAL, self.wanted.notified()).await.is_ok();
+            let wanted = timeout_at(due, self.wanted.notified()).await.is_ok();
+            due = Instant::now() + RENEWAL;
             if wanted || self.gateway.core.clients.connected.load(Ordering::Relaxed) > 0 {
                 while let Err(failure) = self.renew().await {
                     *self.problem.lock() = Some(failure);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -18,8 +18,8 @@ use super::lease::Lease;
 use super::{connection, handshake};
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{
-    CLIENT_HANDSHAKES_MAX, CLIENT_REQUEST_BYTES_MAX, GATEWAY_RESPONSE_BYTES_MAX, GATEWAY_WATCH_BYTES_MAX,
-    HANDSHAKE_FRAME_BYTES_MAX,
+    CLIENT_HANDSHAKES_MAX, CLIENT_REQUEST_BYTES_MAX, GATEWAY_CURSORS_MAX, GATEWAY_RESPONSE_BYTES_MAX,
+    GATEWAY_WATCH_BYTES_MAX, HANDSHAKE_FRAME_BYTES_MAX,
 };
 use crate::config::ClientPort;
 use crate::node::core::Core;
@@ -74,6 +74,7 @@ async fn bind(core: &Arc<Core>, port: &ClientPort, handle: &Handle) -> Result<Bo
         heartbeat: watch::channel(()).0,
         responses: Budget::new(GATEWAY_RESPONSE_BYTES_MAX),
         watches: Budget::new(GATEWAY_WATCH_BYTES_MAX),
+        cursors: Arc::new(Semaphore::new(GATEWAY_CURSORS_MAX)),
         warnings: Warnings::new(),
     });
     let lease = Arc::new(Lease::new(gateway.clone())?);

@@ -68,7 +68,7 @@ impl Outbox {
         let mut state = self.state.lock();
         let State { share, events, .. } = &mut *state;
         let (events, bytes) = (events.entry(partition).or_default(), event.len() + EVENT_OVERHEAD);
-        if !events.lost.contains_key(&watch) && share.try_take(bytes) {
+        if !events.lost.contains_key(&watch) && share.try_take_spare(bytes) {
             events.bytes += bytes;
             events.queued.push((watch, event));
         } else {

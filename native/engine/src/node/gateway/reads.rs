@@ -30,7 +30,7 @@ pub struct Reads<'a> {
     gateway: &'a Gateway,
     caller: &'a Caller,
     outbox: Arc<Outbox>,
-    cursors: Arc<Cursors>,
+    pub cursors: Arc<Cursors>,
     listings: Semaphore,
 }
 
@@ -44,7 +44,8 @@ struct Terms {
 
 impl<'a> Reads<'a> {
     pub fn new(gateway: &'a Gateway, caller: &'a Caller, outbox: Arc<Outbox>) -> Reads<'a> {
-        let cursors = Arc::new(Cursors::new(Arc::downgrade(&caller.target), gateway.handle.clone()));
+        let cursors =
+            Arc::new(Cursors::new(Arc::downgrade(&caller.target), gateway.handle.clone(), gateway.cursors.clone()));
         Reads { gateway, caller, outbox, cursors, listings: Semaphore::new(LISTINGS_MAX) }
     }
 
@@ -101,6 +102,9 @@ impl<'a> Reads<'a> {
         let _turn = self.listings.acquire().await;
         let cursor = if let Read::Next { walk } = read { walk } else { terms.id };
         let outcome = self.caller.rights.read(read, |read| self.fetch(terms, cursor, read)).await;
+        if outcome.is_err() {
+            self.cursors.close(cursor);
+        }
         if !offer(&self.outbox, terms.id, outcome) {
             // Otherwise the retry would skip this page.
             self.cursors.close(cursor);
@@ -110,7 +114,7 @@ impl<'a> Reads<'a> {
 
     async fn fetch(&self, terms: Terms, cursor: u64, mut read: Read) -> Outcome {
         if let Read::Next { walk } = &mut read {
-            *walk = self.cursors.take(cursor).ok_or_else(cursors::lost)?;
+            *walk = self.cursors.resume(cursor).ok_or_else(cursors::lost)?;
         }
         let (walks, cursors) = (matches!(read, Read::Walk { .. } | Read::Next { .. }), self.cursors.clone());
         let (reply, answer) = oneshot::channel();

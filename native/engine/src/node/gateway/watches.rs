@@ -10,10 +10,10 @@ use super::budget::Share;
 use super::context::Caller;
 use super::outbox::Outbox;
 use crate::access::Rights;
-use crate::base::error::{Code, Failure};
-use crate::kv::WatchSink;
+use crate::base::error::Failure;
 use crate::kv::op::{Event, check_prefix};
-use crate::protocol::{Changes, Outbound, Response, Subscription};
+use crate::kv::{Watch, WatchSink};
+use crate::protocol::{Changes, Outbound, Response, Subscription, too_many_watches};
 
 struct Sink {
     rights: Arc<Rights>,
@@ -86,9 +86,14 @@ impl<'a> Watches<'a> {
                 }
             }),
             (None, Some(reader)) => {
-                for one in subscriptions {
-                    watches.insert(one.id, (reader.watch(one.from, one.exact, &one.key, sink(one))?, one.cost()));
-                }
+                let watch = |one: &Subscription| Watch {
+                    sink: sink(one),
+                    from: one.from,
+                    exact: one.exact,
+                    key: one.key.to_vec(),
+                };
+                let ids = reader.watch_all(subscriptions.iter().map(watch).collect())?;
+                watches.extend(subscriptions.iter().zip(ids).map(|(one, id)| (one.id, (id, one.cost()))));
             }
             (None, None) => return Err(Failure::invalid("There is no key-value store to watch.")),
         }
@@ -103,11 +108,12 @@ impl<'a> Watches<'a> {
         *covered = one.id;
         check_prefix(&one.key)?;
         self.caller.rights.check_watch(one.exact, &one.key)?;
-        if !self.share.try_take(one.cost()) {
-            let message = "The server's clients have too many watches. Close some, or add a server.";
-            return Err(Failure::new(Code::Overloaded, message));
-        }
-        Ok(())
+        self.share.try_take(one.cost()).then_some(()).ok_or_else(too_many_watches)
+    }
+
+    /// Whether the client watches anything in `partition`.
+    pub fn any_in(&self, partition: u16) -> bool {
+        self.partitions.get(usize::from(partition)).is_some_and(|one| !one.watches.is_empty())
     }
 
     /// Ends a watch, if it exists.

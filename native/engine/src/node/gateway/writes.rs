@@ -19,22 +19,35 @@ use crate::node::tasks::client_commands;
 use crate::node::tasks::partition_service::Request;
 use crate::protocol::{Commands, Executed, Response, Write, Written};
 
+/// The partition of a write.
+#[derive(Clone, Copy)]
+pub struct Destination {
+    pub partition: u16,
+    /// Whether the response must wait for the watches to have the changes.
+    pub watched: bool,
+}
+
 /// Performs `write` within a bounded time, and queues the response.
-pub async fn serve(gateway: &Gateway, caller: &Caller, outbox: &Outbox, partition: u16, write: Write) {
+pub async fn serve(gateway: &Gateway, caller: &Caller, outbox: &Outbox, to: Destination, write: Write) {
     let result = match write {
-        Write::Execute(commands) => execute(gateway, caller, partition, commands).await,
-        control => gateway.on_core(relay(caller.target.clone(), caller.id, partition, control).boxed()).await,
+        Write::Execute(commands) => execute(gateway, caller, to, commands).await,
+        control => gateway.on_core(relay(caller.target.clone(), caller.id, to, control).boxed()).await,
     };
     let size = |(_, _, outcome): &Executed| outcome.as_ref().map_or_else(|failure| failure.message.len(), Bytes::len);
     let bytes = if let Ok(Written::Executed(all)) = &result { all.iter().map(size).sum() } else { 0 };
-    if !outbox.offer(Response::Written(partition, result), bytes) {
+    if !outbox.offer(Response::Written(to.partition, result), bytes) {
         // The results stay cached for the retry.
         let failure = Failure::new(Code::Unavailable, "Too many responses are waiting to be sent.");
-        outbox.push(Response::Written(partition, Err(failure)));
+        outbox.push(Response::Written(to.partition, Err(failure)));
     }
 }
 
-async fn execute(gateway: &Gateway, caller: &Caller, partition: u16, mut batch: Commands) -> Result<Written, Failure> {
+async fn execute(
+    gateway: &Gateway,
+    caller: &Caller,
+    mut to: Destination,
+    mut batch: Commands,
+) -> Result<Written, Failure> {
     if batch.bodies.len() > BATCH_COMMANDS_MAX
         || !batch.bodies.is_sorted_by(|(one, _), (next, _)| one < next)
         // The log's encoding needs the successor of each sequence number.
@@ -44,13 +57,15 @@ async fn execute(gateway: &Gateway, caller: &Caller, partition: u16, mut batch: 
     }
     let mut refused: Vec<Executed> = Vec::new();
     batch.bodies.retain(|(sequence, body)| {
-        check(caller, partition, body).map_err(|failure| refused.push((*sequence, 0, Err(failure)))).is_ok()
+        check(caller, to.partition, body).map_err(|failure| refused.push((*sequence, 0, Err(failure)))).is_ok()
     });
     if batch.bodies.is_empty() {
         return Ok(Written::Executed(refused));
     }
-    let relaying = relay(caller.target.clone(), caller.id, partition, Write::Execute(batch));
-    let mut written = if partition == 0 { relaying.await } else { gateway.on_core(relaying.boxed()).await }?;
+    // A keepalive must not wait for watches.
+    to.watched &= batch.bodies.iter().any(|(_, body)| Upkeep::decode(body).is_none());
+    let relaying = relay(caller.target.clone(), caller.id, to, Write::Execute(batch));
+    let mut written = if to.partition == 0 { relaying.await } else { gateway.on_core(relaying.boxed()).await }?;
     if let Written::Executed(executed) = &mut written {
         executed.append(&mut refused);
     }
@@ -81,15 +96,18 @@ fn check(caller: &Caller, partition: u16, body: &Bytes) -> Result<(), Failure> {
     }
 }
 
-async fn relay(core: Arc<Core>, client: u64, partition: u16, write: Write) -> Result<Written, Failure> {
-    let Some(link) = core.link(partition) else { return client_commands::write(&core, client, write).await };
+async fn relay(core: Arc<Core>, client: u64, to: Destination, write: Write) -> Result<Written, Failure> {
+    let Some(link) = core.link(to.partition) else { return client_commands::write(&core, client, write).await };
     let within = core.call_timeout();
     let leader = timeout(within, calls::leader(link)).await.map_err(|_| calls::no_leader(link))?;
-    let request = Request::Client(partition, client, write);
+    let request = Request::Client(to.partition, client, write);
     let written = decode(&calls::call_leader(&core, link, &leader, request, within).await?)?;
     if let Written::Executed(executed) = &written {
         let revision = executed.iter().map(|(_, index, _)| *index).max().unwrap_or(0);
-        timeout(within, watching::show(link, revision)).await.map_err(|_| calls::no_leader(link))?;
+        link.show(revision);
+        if to.watched {
+            timeout(within, watching::show(link, revision)).await.map_err(|_| calls::no_leader(link))?;
+        }
     }
     Ok(written)
 }

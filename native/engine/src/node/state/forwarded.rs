@@ -50,14 +50,21 @@ impl ForwardQueue {
     /// Removes the oldest group, if it fits into the room that is left.
     pub fn pop(&self, room_commands: usize, room_bytes: usize) -> Option<Forwarded> {
         let mut inbox = self.0.lock();
-        let next = inbox.waiting.front()?;
-        let bytes: usize = next.commands.iter().map(|command| command.body.len()).sum();
-        if next.commands.len() > room_commands || bytes > room_bytes {
-            return None;
+        loop {
+            let next = inbox.waiting.front()?;
+            let bytes: usize = next.commands.iter().map(|command| command.body.len()).sum();
+            // Its sender has given up and will resend. Proposing both copies would feed an overload.
+            let abandoned = next.reply.is_closed();
+            if !abandoned && (next.commands.len() > room_commands || bytes > room_bytes) {
+                return None;
+            }
+            inbox.commands -= next.commands.len();
+            inbox.bytes -= bytes;
+            let next = inbox.waiting.pop_front();
+            if !abandoned {
+                return next;
+            }
         }
-        inbox.commands -= next.commands.len();
-        inbox.bytes -= bytes;
-        inbox.waiting.pop_front()
     }
 
     /// Refuses all waiting commands.

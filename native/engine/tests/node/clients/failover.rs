@@ -102,3 +102,30 @@ fn during_an_upgrade_connecting_names_the_outdated_server() {
         },
     );
 }
+
+#[test]
+fn a_retry_that_is_denied_does_not_claim_to_have_had_no_effect() {
+    run(
+        |config| {
+            let record = &mut config.clients.as_mut().unwrap().tokens[0];
+            *record = record.replace("true", &(config.name == "a").to_string());
+        },
+        async |world| {
+            let client = world.connect_at("a", &NAMES).await;
+            increment(&client).await.unwrap();
+            world.network.hold("a", APP);
+            assert_eq!(increment(&client).await.unwrap_err().code, Code::Timeout);
+            assert_eq!(increment(&client).await.unwrap_err().code, Code::Denied);
+        },
+    );
+}
+
+#[test]
+fn silent_servers_delay_a_connection_by_a_second_each() {
+    run(LAYOUTS[0], async |world| {
+        world.network.separate(APP, &["a", "b"]);
+        let clients = [(); 20].map(|()| world.start(&NAMES));
+        pause(2_200).await;
+        assert!(clients.iter().all(|client| client.gateway().as_deref() == Some("c")));
+    });
+}

@@ -171,3 +171,18 @@ fn a_client_that_does_not_read_costs_bounded_memory_and_is_told_of_the_gap() {
         assert!(seen.changes().len() - gaps <= CLIENT_RESPONSE_BYTES_MAX >> 20);
     });
 }
+
+#[test]
+fn a_gateway_with_too_many_watches_refuses_new_ones_and_keeps_its_clients() {
+    run(LAYOUTS[0], async |world| {
+        let (clients, key) = (join_all((0..4).map(|_| world.connect(&["a"]))).await, "k".repeat(64_000));
+        for client in &clients {
+            Seen::watching(client, &[key.as_str(); 120]);
+        }
+        pause(1_100).await;
+        let refusal = clients[0].watch(0, true, b"x", Arc::new(Seen::default())).unwrap_err();
+        assert!(refusal.message.contains("too many watches"), "{refusal}");
+        world.network.cut_clients();
+        assert_eq!(number(increment(&clients[0]).await), 1);
+    });
+}
