@@ -96,8 +96,8 @@
       :this-server          the name in `d/members` and of lock holders (\"client-\" and a random suffix)
       :group                a group of `quorate.raft/start-group`
 
-  As in `quorate.raft.configuration`: `:default-command-timeout :session-ms` (at most 300000) `:pause-ms :readers :writers
-  :error-fn :leader-change-fn :close-fn :log-level`.
+  As in `quorate.raft.configuration`: `:default-command-timeout` (10000 here) `:session-ms` (at most 300000) `:pause-ms
+  :readers :writers :error-fn :leader-change-fn :close-fn :log-level`.
 
   Throws ex-info `:raft/config`, `:raft/denied` (token), `:raft/refused` (wrong port, certificate or state machine) or
   `:raft/unavailable` (timeout). If its token is revoked later, or the cluster is replaced, the client closes itself:

@@ -152,7 +152,7 @@
   "Connects to a cluster's state machine as a client, which needs no disk, port or vote. `config` and errors are those
   of `quorate.kv/connect`; `:group` selects a group of [[start-group]].
 
-  Returns a node for [[submit]], [[new-entry]], [[outcome]], [[sync]], [[status]], leader watches and [[close]]. Each
+  Returns a node for [[submit]], [[new-entry]], [[sync]], [[status]], leader watches and [[close]]. Each
   entry is applied once, even across a failover. A client has no [[state]]: submit queries as entries. The members'
   `:validate` does not see a client's entries; pass one here.
 
@@ -286,7 +286,7 @@
       {:outcome :applied, :index n}   it took effect
       {:outcome :pending}             not decided yet, or (for a moment after the callback) not yet recorded
       {:outcome :never}               it will never take effect; sending it again is safe
-      {:outcome :unknown}             unknown id, too long ago, or a write to a partition that timed out
+      {:outcome :unknown}             unknown id, too long ago, or a timed-out write to a partition or from a client
 
   Throws ex-info `:raft/invalid` for a malformed `id`, `:raft/shutdown`."
   [node id]

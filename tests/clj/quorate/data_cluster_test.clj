@@ -96,8 +96,9 @@
             (qt/heal! cluster)
             (let [{:keys [outcome]} (eventually 30 #(let [found (raft/outcome (nodes "a") id)]
                                                       (when-not (= :pending (:outcome found)) found)))]
-              (is (contains? #{:applied :never} outcome))
-              (is (= (if (= :applied outcome) 61 60) (deref a 30000 :late))))))))))
+              (is (contains? (cond-> #{:applied :never} (clusters/client? (nodes "a")) (conj :unknown)) outcome))
+              (is (contains? ({:applied #{61}, :never #{60}, :unknown #{60 61}} outcome)
+                             (deref a 30000 :late))))))))))
 
 (deftest ^{:members-only "a replica installs a snapshot"} what-a-node-missed-is-one-change
   ;; The others have compacted the entries it missed, so it installs a snapshot and its watches lose events.

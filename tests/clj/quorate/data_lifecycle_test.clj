@@ -109,7 +109,7 @@
           (is (= nil (deref closed 60000 :late) (d/wait-for closed nil? 60000 :late)))
           (is (identical? source (second (ref/inside closed)))))))))
 
-(deftest closed-references-are-readable-without-a-quorum
+(deftest ^{:members-only "reloads from the local replica"} closed-references-are-readable-without-a-quorum
   (with-redefs [handle/sweep-ms 3600000]
     (with-open [cluster (qt/cluster 2 {:default-command-timeout 60000, :log-level :error})]
       (let [store (qt/node cluster "a")
@@ -234,7 +234,7 @@
                                   [d/map #(reset! % {:k 1}) {:k 1}]
                                   [d/set #(swap! % conj :k) #{:k}]]
               context [nil {} {:while grant}]
-              :let    [k [:matrix (random-uuid)]]]
+              :let    [k [:quorate/everywhere (random-uuid)]]]
         (with-open [^Closeable r (open *store* k opts)]
           (when (:while context)
             (is (= :locks/lost (:error (failure (d/dosync [*store* {:while lost}] (write r))))))

@@ -490,7 +490,7 @@
     (is (eventually #(nil? @hits)))))
 
 (deftest a-transaction-depends-on-a-lock
-  (let [last-run (d/atom *store* :last-run 0)
+  (let [last-run (d/atom *store* [:quorate/everywhere :last-run] 0)
         turn     (locks/acquire!! *store* :nightly)]
     (d/dosync [*store* {:while turn}] (reset! last-run 1))
     (is (= 1 @last-run))

@@ -57,7 +57,7 @@
   (let [one (kv/watch! store :k nil identity), all (kv/watch! store nil {:prefix? true} identity)]
     (is (= [{:watch one, :key :k, :prefix? false} {:watch all, :key nil, :prefix? true}] (kv/watches store)))
     (is (every? #(kv/unwatch! store (:watch %)) (kv/watches store)))
-    (dotimes [_ (if (seq (kv/partitions store)) 10 (inc (node/limit (:quorate.raft/runtime store) :watches-max)))]
+    (dotimes [_ (if (inside store :routes) 10 (inc (node/limit (:quorate.raft/runtime store) :watches-max)))]
       (kv/unwatch! store (kv/watch! store :k nil identity)))
     (is (= [] (kv/watches store)))
     (is (eventually 60 #(and (idle? store) (= {} @(inside store :kv-watches) @(inside store :kv-probes)))))))
@@ -108,7 +108,7 @@
         losses (fn [] (filter #(= :ephemeral-keys-lost (:where %)) @reports))
         lost   (fn [] (map #(if (bytes? %) (String. ^bytes %) %) (mapcat :keys (losses))))
         many   (mapv #(vector :many %) (range 1100))
-        named  (into #{[:a :lost] [:quorate/everywhere 1] "_raw"} many)]
+        named  (into #{[:a :lost] [:quorate/everywhere 1] "raw"} many)]
     (kv/txn!! a {:then (for [k [:lost :deleted :range :expiring :taken-over]] [:put [:a k] 1 alive])})
     (kv/txn!! a {:then [[:delete [:a :deleted]] [:put [:a :expiring] 1 {:ttl-ms 1}]
                         [:put [:a :lost] 2 {:keep-ttl? true}]]})
@@ -116,7 +116,7 @@
     (kv/put!! a [:a :refused] 1 (assoc alive :if-exists? true))
     (kv/put!! b [:a :taken-over] 2)
     (kv/add!! a [:quorate/everywhere 1] 1 alive)
-    @(kv/raw-put! a (utf-8 "_raw") (utf-8 "") alive)
+    @(kv/raw-put! a (utf-8 "raw") (utf-8 "") alive)
     (kv/txn!! a {:then (for [k many] [:put k 1 alive])})
     (qt/partition! cluster "a")
     (is (eventually 120 #(not-any? (partial kv/get!! b) [[:a :lost] [:quorate/everywhere 1] (peek many)])))

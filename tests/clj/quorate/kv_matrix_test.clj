@@ -2,7 +2,7 @@
   "Every write with every expiry option, with and without a lock, a limit and partitions: it works, or is refused with
   the reason. `docs/clojure.md` has the same table."
   (:require [clojure.test :refer [deftest is testing use-fixtures]]
-            [quorate.clusters :refer [eventually]]
+            [quorate.clusters :refer [client? eventually]]
             [quorate.impl.codec.wire :refer [utf-8]]
             [quorate.kv :as kv]
             [quorate.locks :as locks]
@@ -20,7 +20,7 @@
 
 (use-fixtures :once
   (fn [tests]
-    (with-open [plain       (qt/cluster 1 config)
+    (with-open [plain       (qt/cluster 1 (assoc config :replicas nil))
                 partitioned (qt/cluster 1 (assoc config :replicas 1, :split-at [[:m]]))]
       (binding [*plain* (qt/node plain "a"), *partitioned* (qt/node partitioned "a")]
         (tests)))))
@@ -70,6 +70,11 @@
   (let [id (str (gensym))]
     (if raw? (utf-8 (str (when (namespace head) "_") id)) [head id])))
 
+(defn- reserved?
+  "True if [[fresh-key]] would return a key that clients may not use."
+  [store head raw?]
+  (and raw? (namespace head) (client? store)))
+
 (defn- state
   "Starts reading `[value expiry]` of `k`, and returns a delay."
   [store k]
@@ -83,7 +88,9 @@
   "Runs all cells on keys under `head`. With `refusal`, each must fail like that and change nothing."
   [store head more refusal]
   (kv/txn!! store {:then [[:declare [head]]]})
-  (let [cells (vec (for [[label raw? f] writes, [before old] earlier-expiries, [opts new] expiries, keep? [false true]]
+  (let [cells (vec (for [[label raw? f] writes
+                         :when (not (reserved? store head raw?))
+                         [before old] earlier-expiries, [opts new] expiries, keep? [false true]]
                      {:label    label, :f f, :k (fresh-key head raw?), :before before
                       :opts     (assoc opts :keep-ttl? keep?)
                       :expected (if refusal [(when before 0) old] [1 (if (and keep? before) old new)])}))
@@ -101,6 +108,7 @@
 (defn- check-deletes [store head opts refusal]
   (doseq [[raw? delete!] [[false kv/delete!] [false kv/delete-range!] [true kv/raw-delete!]
                           [false #(kv/txn! %1 {:then [[:delete %2]]} %3)]]
+          :when (not (reserved? store head raw?))
           :let [k (fresh-key head raw?)]]
     @((if raw? kv/raw-put! kv/put!) store k (utf-8 "0") {:ttl-ms hour})
     (is (refused? (or refusal #"^$") #(delete! store k opts)))

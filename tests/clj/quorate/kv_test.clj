@@ -439,5 +439,9 @@
         (kv/close (first others))
         (let [lost (try (kv/put!! (second others) "lost" 1 {:timeout-ms 1500}) (catch ExceptionInfo e (ex-data e)))]
           (is (contains? #{:raft/unavailable :raft/command-timeout} (:error lost)))
-          (is (contains? #{:pending :never} (:outcome (raft/outcome (second others) (:id lost)))) "it can be asked for"))
-        (is (= 1 (:value (kv/get!! (second others) "after" {:consistency :local}))) "what it has can still be read")))))
+          (is (contains? (cond-> #{:pending :never} (clusters/client? leader) (conj :unknown))
+                         (:outcome (raft/outcome (second others) (:id lost)))) "it can be asked for"))
+        (let [read! #(:value (kv/get!! (second others) "after" {:consistency :local}))]
+          (if (clusters/client? leader)
+            (is (= :raft/unavailable (eventually #(error-of (read!)))) "a client has no replica")
+            (is (= 1 (read!)) "what it has can still be read")))))))

@@ -91,22 +91,23 @@
 (deftest a-write-depends-on-its-grant
   (with-store
     (fn [store]
-      (let [turn (l/acquire!! store :work)]
-        (kv/put!! store :k 1 {:while turn})
+      (let [turn (l/acquire!! store :work)
+            k    [:quorate/everywhere :k]]
+        (kv/put!! store k 1 {:while turn})
         (is (= {:succeeded? false, :failed-guard 0}
-               (select-keys (kv/txn!! store {:if [[:absent :k]]} {:while turn}) [:succeeded? :failed-guard])))
-        (is (= :raft/invalid (error-of (kv/txn!! store {:else [[:put :k 2]]} {:while turn}))))
-        (is (= :raft/invalid (error-of (kv/put!! store :k 2 {:while :turn}))
-               (error-of (kv/put!! store :k 2 {:while nil}))))
+               (select-keys (kv/txn!! store {:if [[:absent k]]} {:while turn}) [:succeeded? :failed-guard])))
+        (is (= :raft/invalid (error-of (kv/txn!! store {:else [[:put k 2]]} {:while turn}))))
+        (is (= :raft/invalid (error-of (kv/put!! store k 2 {:while :turn}))
+               (error-of (kv/put!! store k 2 {:while nil}))))
         (testing "taken away by somebody else"
           (kv/delete!! store (:entry turn))
-          (doseq [write! [#(kv/put!! store :k 2 {:while turn}) #(kv/delete!! store :k {:while turn})
-                          #(kv/add!! store :k 2 {:while turn})
-                          #(kv/cas!! store :k 1 2 {:while turn}) #(kv/update!! store :k inc {:while turn})
-                          #(kv/txn!! store {:then [[:put :k 2]]} {:while turn})
-                          #(kv/delete-range!! store nil {:while turn})]]
+          (doseq [write! [#(kv/put!! store k 2 {:while turn}) #(kv/delete!! store k {:while turn})
+                          #(kv/add!! store k 2 {:while turn})
+                          #(kv/cas!! store k 1 2 {:while turn}) #(kv/update!! store k inc {:while turn})
+                          #(kv/txn!! store {:then [[:put k 2]]} {:while turn})
+                          #(kv/delete-range!! store k {:while turn})]]
             (is (= :locks/lost (error-of (write!)))))
-          (is (= 1 (:value (kv/get!! store :k))))
+          (is (= 1 (:value (kv/get!! store k))))
           (is (eventually #(not (l/held? turn)))))))))
 
 (deftest who-loses-a-lock-is-told-once

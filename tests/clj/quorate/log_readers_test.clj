@@ -1,7 +1,7 @@
 (ns quorate.log-readers-test
   "What log readers do when handlers, transactions, decoding or the network fail."
   (:require [clojure.test :refer [deftest is testing use-fixtures]]
-            [quorate.clusters :refer [eventually]]
+            [quorate.clusters :refer [client? eventually]]
             [quorate.data :as d]
             [quorate.impl.locks.grant :as grant]
             [quorate.impl.node :as node]
@@ -53,7 +53,7 @@
 (defn- contenders
   "How many readers called :r hold or wait for the lock."
   [store log]
-  (count (filter #(some #{[:quorate.queues/reader (:name log) :r]} (:key %)) (:entries (kv/scan!! store [])))))
+  (kv/count-keys!! store [:quorate.locks/line [:quorate.queues/reader (:name log) :r]]))
 
 (deftest an-entry-whose-handler-threw-is-redelivered-until-it-is-skipped
   (doseq [each! [run! (fn [f ^Iterable r] (.forEach r (reify Consumer (accept [_ x] (f x)))))]]
@@ -86,7 +86,7 @@
           each! [run! (fn [f r] (doseq [x r] (f x)))]
           opts  [nil manual]]
     (with-open [r (q/reader (log-of (range 9)) :r opts)]
-      (let [booked  (d/atom (store) (random-uuid) 0)
+      (let [booked  (d/atom (store) [:quorate/everywhere (random-uuid)] 0)
             send!   node/request!
             late    (atom nil)
             timeout (fn [rt kind operation & more]
@@ -108,7 +108,7 @@
 (defn- conflicting
   "Calls `f` in a transaction whose first attempt conflicts, and returns its result in each attempt."
   [f]
-  (let [k       (random-uuid)
+  (let [k       [:quorate/everywhere (random-uuid)]
         a       (d/atom (store) k 0)
         results (atom [])]
     (d/dosync (store)
@@ -361,7 +361,8 @@
           (is (= [0 1 2] (read! r 3))))
         (is (= [:r batches] (map result [reported told])))
         (is (= :queues/lost (read! batches 1) (outcome @(q/seen! auto))))
-        (is (= 0 (:count @(q/log (qt/node cluster a) :absent {:timeout-ms 2000}))) "logs still open")
+        (when-not (client? (qt/node cluster a))
+          (is (= 0 (:count @(q/log (qt/node cluster a) :absent {:timeout-ms 2000}))) "logs open from the replica"))
         (testing "closing the store releases it, even without a quorum"
           (let [waiting (future (read! auto 1))]
             (is (= :standing-by (deref waiting 300 :standing-by)))

@@ -137,7 +137,7 @@
   (with-stores ["a" "b" "c"]
     (fn [a b _]
       (let [log (q/log a :events)
-            sum (d/atom a :sum 0)]
+            sum (d/atom a [:quorate/everywhere :sum] 0)]
         (run! #(q/append!! log %) (range 20))
         (with-open [r (q/reader log :sums)]
           (reduce (fn [_ x]
@@ -148,7 +148,7 @@
                   nil r)
           (is (= 10 (behind log :sums)) "already before the reader closes"))
         (with-open [r (q/reader (q/log b :events) :sums)]
-          (let [sum (d/atom b :sum)]
+          (let [sum (d/atom b [:quorate/everywhere :sum])]
             (reduce (fn [_ x]
                       (d/dosync b (swap! sum + x) (q/seen! r))
                       (when (= x 19) (reduced nil)))

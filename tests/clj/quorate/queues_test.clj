@@ -162,11 +162,11 @@
     (fn [a b c]
       (let [stores [a b c]
             queue  (q/queue a :numbers)
-            sum    (d/atom a :sum 0)
+            sum    (d/atom a [:quorate/everywhere :sum] 0)
             jobs   100]
         (run! deref (doall (for [n (range jobs)] (q/put! queue n))))
         (let [workers (doall (for [store stores]
-                               (let [sum (d/atom store :sum)]
+                               (let [sum (d/atom store [:quorate/everywhere :sum])]
                                  (q/work! (q/queue store :numbers)
                                           (fn [job]
                                             (d/dosync store

@@ -255,6 +255,7 @@
     (cond
       (strict? rt)                         failure
       (pos? (pending/partition-of ticket)) (errors/may-take-effect-in failure (pending/partition-of ticket))
+      (:client? rt)                        (errors/may-take-effect-unseen failure)
       :else                                (errors/may-take-effect failure entry-id))))
 
 (defn- entry-failure [rt ticket code message id]

@@ -1,7 +1,7 @@
 (ns quorate.queues.ownership-test
   "What happens to jobs and workers in timeouts, cancellations, shutdowns, crashes and outages."
   (:require [clojure.test :refer [deftest is testing use-fixtures]]
-            [quorate.clusters :refer [eventually]]
+            [quorate.clusters :refer [client? eventually]]
             [quorate.data :as d]
             [quorate.impl.data.change :as change]
             [quorate.impl.locks.lease :as lease]
@@ -207,9 +207,11 @@
         (is (eventually 60 #(= 2 (count (errors-of queue)))))
         (testing "and only the first reopening waits for the cluster"
           (is (eventually 60 #(nil? (:leader (raft/status store)))))
-          (q/queue store (:name queue) {:attempts 1, :timeout-ms 2000})
-          (is (= (:name queue) (:name (awaited (future (q/queue store (:name queue)
-                                                                {:attempts 1, :timeout-ms 600000})))))))
+          (let [reopen #(q/queue store (:name queue) {:attempts 1, :timeout-ms %})]
+            (if (client? store)
+              (is (= :raft/unavailable (error-of (reopen 2000))) "a client has no replica to fall back on")
+              (do (reopen 2000)
+                  (is (= (:name queue) (:name (awaited (future (reopen 600000))))))))))
         (qt/heal! cluster)
         (is (eventually 60 #(empty? (listed queue)))))
       (is (= {:returns 1, :acks 1} (dissoc (frequencies @runs) :commits)))

@@ -84,6 +84,13 @@
              (assoc (ex-data e) :partition number))
     e))
 
+(defn may-take-effect-unseen
+  "[[may-take-effect]] for a client, which does not learn the outcome of a write after its timeout."
+  [e]
+  (if (= :raft/command-timeout (:error (ex-data e)))
+    (ex-info (str (ex-message e) " It may still take effect; retry it only if it is idempotent or conditional.") (ex-data e))
+    e))
+
 (defn from-code
   "The ex-info for an engine `code` (a number) with the engine's `message`. An unknown code becomes `:raft/internal`. If fluree/raft has its
   own message for the same error, that one is used, and the engine's is under `:reason`."

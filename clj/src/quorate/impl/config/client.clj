@@ -56,7 +56,8 @@
     (config/check-types given)
     (merge {:this-server             (str "client-" (subs (str (random-uuid)) 24))
             :connect-timeout-ms      10000
-            :default-command-timeout (:default-command-timeout config/defaults)}
+            ;; Longer than a member's: a client must first notice that its server is unresponsive.
+            :default-command-timeout 10000}
            given
            {:engine :client, :servers (into [] (comp (map address) (distinct)) servers)})))
 

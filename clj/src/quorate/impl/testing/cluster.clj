@@ -91,14 +91,6 @@
     (raft/start config)
     (kv/open (dissoc config :machine))))
 
-(defn- open-any [config]
-  (try
-    (open-node config)
-    (catch clojure.lang.ExceptionInfo e
-      (if (re-find #"(?i)unknown.*clients|clients.*unknown|^.{0,60}EDN|at byte" (ex-message e))
-        (open-node (dissoc config :clients))
-        (throw e)))))
-
 (defn- prepare!
   "Returns the user's configuration of `server`. Also loads core.async if the node will use it: the caller may hold the
   require lock, which a thread that it waits for could never get."
@@ -117,7 +109,7 @@
     (let [port (free-port)
           node (try
                  (network/up! network server port)
-                 (open-any (node-config cluster server config port))
+                 (open-node (node-config cluster server config port))
                  (catch clojure.lang.ExceptionInfo e
                    (network/down! network server)
                    (when-not (and (= :raft/address-in-use (:error (ex-data e))) (pos? (long tries)))
