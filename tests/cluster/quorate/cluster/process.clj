@@ -15,7 +15,7 @@
   ["NAME" "PORT" "CLUSTER" "JOIN" "HOST" "DATA_DIR" "RAFT_PORT" "INSECURE" "COMMAND_TIMEOUT_MS" "TLS_CERT" "TLS_KEY" "TLS_CA" "HTTPS" "LISTEN" "ADMIN_TOKEN"
    "HTTP_CONNECTIONS" "HTTP_HEADER_BYTES" "HTTP_BODY_BYTES" "HTTP_IDLE_MS" "HTTP_HEADER_MS" "HTTP_BODY_MS" "HTTP_SEND_MS"
    "REPLICAS" "SPLIT_AT" "REPLACE_AFTER_MS" "ALLOWED_HOSTS" "ASSUME_NO_TOKENS" "CLIENT_PORT" "CLIENT_LISTEN"
-   "READ_REPLICA"])
+   "READ_REPLICA" "READ_REPLICA_TTL_MS"])
 
 (defonce ^:private started (atom []))
 
@@ -86,14 +86,28 @@
       (swap! started conj server)
       server)))
 
+(defn- program-builder ^ProcessBuilder [jvm-options main args]
+  (let [^List command (concat (java-with-library) jvm-options
+                              ["-Dclojure.spec.skip-macros=true" "-cp" (System/getProperty "java.class.path")
+                               "clojure.main" "-m" (str main)]
+                              args)]
+    (ProcessBuilder. command)))
+
 (defn program
   "Starts the namespace `main` of the tests as a process, with `args`, texts. What it prints goes to the file `out`."
   ^Process [main args ^File out]
-  (let [command (into (conj (java-with-library) "-Dclojure.spec.skip-macros=true" "-cp" (System/getProperty "java.class.path") "clojure.main" "-m" (str main))
-                      args)]
-    (.start (doto (ProcessBuilder. ^List command)
-              (.redirectErrorStream true)
-              (.redirectOutput out)))))
+  (.start (doto (program-builder nil main args)
+            (.redirectErrorStream true)
+            (.redirectOutput out))))
+
+(defn interactive
+  "Like [[program]], with pipes for stdin and stdout. Returns `{:process :err}`; [[kill-all]] ends it."
+  [jvm-options main args]
+  (let [err     (doto (File/createTempFile "quorate-program" ".err") .deleteOnExit)
+        ;; The JVM would write its own warnings to stdout.
+        builder (program-builder (concat ["-Xlog:disable" "-Xlog:all=warning:stderr"] jvm-options) main args)]
+    (doto {:process (.start (.redirectError builder err)), :err err}
+      (->> (swap! started conj)))))
 
 (defn url [{:keys [port variables]} path]
   (let [host (str/replace (get variables "HOST" "localhost") #"^\[|\]$" "")]

@@ -3,6 +3,8 @@
   (:require [clojure.test :as test]
             [quorate.cluster.access-test]
             [quorate.cluster.cli-test]
+            [quorate.cluster.client-faults-test]
+            [quorate.cluster.client-port-test]
             [quorate.cluster.conditions-test]
             [quorate.cluster.data-test]
             [quorate.cluster.disaster-test]
@@ -12,6 +14,7 @@
             [quorate.cluster.foreign-test]
             [quorate.cluster.join-test]
             [quorate.cluster.load-test]
+            [quorate.cluster.lock-command-test]
             [quorate.cluster.locks-test]
             [quorate.cluster.queues-test]
             [quorate.cluster.manual-test]
@@ -21,6 +24,7 @@
             [quorate.cluster.places-test]
             [quorate.cluster.process :as process]
             [quorate.cluster.refusal-test]
+            [quorate.cluster.scaling-test]
             [quorate.cluster.shipped-test]
             [quorate.cluster.skips :as skips]
             [quorate.cluster.slow-test]
@@ -35,7 +39,9 @@
     quorate.cluster.members-test quorate.cluster.locks-test quorate.cluster.data-test quorate.cluster.queues-test quorate.cluster.load-test
     quorate.cluster.cli-test quorate.cluster.shipped-test quorate.cluster.disaster-test quorate.cluster.page-test
     quorate.cluster.access-test quorate.cluster.partitions-test quorate.cluster.manual-test
-    quorate.cluster.join-test quorate.cluster.foreign-test quorate.cluster.exhaustion-test])
+    quorate.cluster.client-port-test quorate.cluster.client-faults-test quorate.cluster.scaling-test
+    quorate.cluster.join-test quorate.cluster.foreign-test quorate.cluster.exhaustion-test
+    quorate.cluster.lock-command-test])
 
 (def ^:private totals (atom {:ran 0, :failed #{}}))
 

@@ -7,9 +7,11 @@
   (:require [clojure.edn :as edn]
             [clojure.java.io :as io]
             [clojure.string :as str]
+            [quorate.cluster.clients :as clients]
             [quorate.cluster.http :as http]
             [quorate.cluster.nodes :as nodes]
-            [quorate.cluster.process :as process])
+            [quorate.cluster.process :as process]
+            [quorate.kv :as kv])
   (:import (java.util.concurrent Callable ExecutorService Executors Future)))
 
 (set! *warn-on-reflection* true)
@@ -20,6 +22,7 @@
 (def ^:private calm-ms "Time between two replacements, under load." 3000)
 (def ^:private ready-seconds "Time limit for a server to see a quorum; generous, since the processors may be busy." 400)
 (def ^:private settle-seconds "Time limit for the cluster to reach the new release's level." 60)
+(def ^:private clients-level "The cluster version that clients need." 2)
 
 (def ^:private failures (atom 0))
 
@@ -128,9 +131,23 @@
         (check (and (some? status) (not= 0 status) (str/includes? (str sentence) "use a newer one"))
                "the earlier release refuses the directory" sentence)))))
 
+(defn- check-client-refused
+  "A client of the `upgraded` servers must be told exactly which ones are `outdated`."
+  [upgraded outdated]
+  (let [message (atom nil)
+        named   (fn []
+                  (reset! message (:message (clients/refusal upgraded :connect-timeout-ms 2000)))
+                  (filter #(str/includes? (str @message) (str "localhost:" (:port %))) (concat upgraded outdated)))]
+    (check (process/eventually settle-seconds #(= outdated (named))) "connect names the outdated servers" @message)))
+
+(defn- check-client-admitted [waiting]
+  (with-open [^java.io.Closeable store @waiting]
+    (let [value (:value (kv/add!! store :upgraded 1))]
+      (check (= 1 value) "a client that waited for the upgrade can write" value))))
+
 (defn- replace-all
   "Replaces each server by one of release `new`, and waits until it is ready."
-  [new servers]
+  [old new servers]
   (doseq [i (range 3)]
     (Thread/sleep (long calm-ms))
     (let [server (nth @servers i)
@@ -139,7 +156,9 @@
       (swap! servers assoc i (wait-ready (launch new (:variables server))))
       (let [elections (- (long (term @servers)) (long before))]
         (check (and took (<= elections 1)) (str "elections while the server on port " (:port server) " was replaced")
-               elections)))))
+               elections))
+      (when (and (< i 2) (< (:level old) clients-level))
+        (apply check-client-refused (split-at (inc i) @servers))))))
 
 (defn- check-voters [servers stage]
   ;; Release 0.2.0 has no metric for this.
@@ -156,14 +175,17 @@
 
 (defn- upgrade [old new folder pool]
   (let [ports   (process/free-ports 3)
-        servers (atom (mapv wait-ready (mapv #(launch old (nodes/variables folder ports %)) ports)))
+        servers (atom (mapv wait-ready (mapv #(launch old (clients/with-port (nodes/variables folder ports %)))
+                                             ports)))
         _       (check-voters @servers "before the upgrade")
         _       (check-level @servers old)
         began   (mark! (first @servers) "/first")
+        _       (System/setProperty "quorate.library" (:library new))
+        waiting (future (clients/connect @servers :connect-timeout-ms (* 1000 ready-seconds)))
         stop?   (atom false)
         load    (mapv #(future (write-until servers stop? %)) (range writers))]
     (try
-      (replace-all new servers)
+      (replace-all old new servers)
       (check-voters @servers "after the upgrade")
       (check-level @servers new)
       (Thread/sleep (long calm-ms))
@@ -171,6 +193,7 @@
     (let [written (into {} (map deref) load)
           grown   (- (long (mark! (first @servers) "/last")) (long began) 1)]
       (check-writes pool @servers written grown))
+    (check-client-admitted waiting)
     (check-downgrade old new (first @servers))))
 
 (defn -main
