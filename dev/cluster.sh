@@ -12,7 +12,7 @@ trap 'exit 130' INT
 trap 'exit 143' TERM HUP
 
 need_free_ports "${ports[@]}"
-for port in "${ports[@]}"; do start_server "$port" "data/$port"; done
+for port in "${ports[@]}"; do start_gateway "$port" "data/$port"; done
 wait_ready "${ports[@]}"
 cat <<TEXT
 
@@ -20,7 +20,11 @@ Three servers are running. Try in another terminal:
   curl -XPUT localhost:${ports[1]}/mykey -d mydata
   curl -XGET localhost:${ports[0]}/mykey
   curl localhost:${ports[0]}/_cluster
-Ctrl-C stops them.
+Or connect from \`make repl\`:
+  (require '[quorate.kv :as kv] '[quorate.data :as d])
+  (def store (kv/connect {:servers [$(gateways)]}))
+  (swap! (d/atom store :visits 0) inc)
+Ctrl-C stops the servers.
 TEXT
 tail -q -n +1 -F "$logs"/* &
 follower=$!

@@ -64,8 +64,28 @@ refused() {
     printf '%s\n' "${headers##*$'\n'} 503"
 }
 
+# Starts a Clojure process for `evaluate`. It takes the unused slot 0 among the servers, so it is stopped with them.
+start_client() {
+    mkfifo "$data/forms" "$data/results"
+    set -m
+    lein run -m clojure.main dev/demo_client.clj "$data/forms" "$data/results" >"$logs/client" 2>&1 </dev/null &
+    server_group[0]=$!
+    set +m
+    exec 4<>"$data/forms" 5<>"$data/results"
+}
+
+# evaluate RESULT FORM: evaluates FORM in the client, once, and sets $answer. RESULT is a pattern.
+evaluate() {
+    printf 'user=> %s\n' "$2"
+    printf '%s\n' "$2" >&4
+    read -r -t "$ready_seconds" answer <&5 || { cat "$logs/client" >&2; fail "The client did not answer. Its log is above."; }
+    printf '%s\n' "$answer"
+    # shellcheck disable=SC2254  # a pattern
+    case $answer in $1) ;; *) fail "Expected $1." ;; esac
+}
+
 say "Start three servers with empty disks"
-for port in "${ports[@]}"; do start_server "$port" "$data/$port"; done
+for port in "${ports[@]}"; do start_gateway "$port" "$data/$port"; done
 wait_ready "${ports[@]}"
 
 say "Write to one node, read from all"
@@ -84,8 +104,8 @@ refused -XGET "localhost:$a/mykey"
 see 200 'written by two' -XGET "localhost:$a/mykey?consistency=local"
 
 say "Restart both: they catch up"
-start_server "$b" "$data/$b"
-start_server "$c" "$data/$c"
+start_gateway "$b" "$data/$b"
+start_gateway "$c" "$data/$c"
 wait_ready "$a" "$b" "$c"
 # The refused write may still be in the remaining server's log and take effect, but then on every node.
 see 200 'written by *' -XGET "localhost:$a/mykey"
@@ -99,11 +119,27 @@ kill_server "$c"
 printf '$ rm -r the data directory of the server on port %s\n' "$c"
 rm -r "${data:?}/$c"
 see 201 created -XPUT "localhost:$b/meanwhile" -d 'while it was away'
-start_server "$c" "$data/$c" JOIN=true
+start_gateway "$c" "$data/$c" JOIN=true
 wait_ready "$c"
 see 200 'while it was away' -XGET "localhost:$c/meanwhile?consistency=local"
 see 200 'written by three' -XGET "localhost:$c/mykey?consistency=local"
 see 201 created -XPUT "localhost:$c/mykey" -d 'written by the one that was wiped'
 for port in "${ports[@]}"; do see 200 'written by the one that was wiped' -XGET "localhost:$port/mykey"; done
+
+say "Connect an application: it needs no name, disk or port"
+start_client
+evaluate "#'*" "(def store (kv/connect {:servers [$(gateways)], :default-command-timeout 20000}))"
+evaluate "#'*" '(def lock (l/acquire!! store :report))'
+evaluate "#'*" '(def visits (d/atom store :visits 0))'
+evaluate '"localhost:*"' '(:gateway (raft/status store))'
+gateway=${answer//[!0-9]/}
+
+say "Kill its server while it writes: every update counts exactly once, and it keeps its lock"
+evaluate "#'*" '(def counting (future (dotimes [_ 500] (swap! visits inc) (Thread/sleep 5))))'
+evaluate '[1-9]*' '(d/wait-for visits #(<= 100 %) 60000 :timeout)'
+kill_server "$gateway"
+evaluate 500 '(do @counting @visits)'
+evaluate '"localhost:*"' '(:gateway (raft/status store))'
+evaluate true '(:succeeded? (kv/put!! store :report "done" {:while lock}))'
 
 say "Every step held."

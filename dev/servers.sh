@@ -9,18 +9,22 @@ fail() { printf '\n%s\n' "$*" >&2; exit 1; }
 
 port_used() { (exec 3<>"/dev/tcp/127.0.0.1/$1") 2>/dev/null; }
 
-# free_port FROM: prints the first port from FROM on that is free, as is its raft port.
+client_port() { echo $(($1 + 20000)); }
+
+# free_port FROM: prints the first port from FROM on that is free, as are its raft and client ports.
 free_port() {
     local port=$1
-    while port_used "$port" || port_used $((port + 10000)); do port=$((port + 1)); done
+    while port_used "$port" || port_used $((port + 10000)) || port_used "$(client_port "$port")"; do
+        port=$((port + 1))
+    done
     echo "$port"
 }
 
-# need_free_ports PORT...: fails if an HTTP port or its raft port (PORT + 10000) is in use.
+# need_free_ports PORT...: fails if an HTTP port, its raft port (PORT + 10000) or its client port is in use.
 need_free_ports() {
     local port each
     for port in "$@"; do
-        for each in "$port" $((port + 10000)); do
+        for each in "$port" $((port + 10000)) "$(client_port "$port")"; do
             if port_used "$each"; then fail "Port $each is in use. Stop the program that listens there, or set PORTS."; fi
         done
     done
@@ -41,6 +45,12 @@ start_server() {
     server_group[port]=$!
     set +m
 }
+
+# start_gateway PORT DATA_DIR [NAME=VALUE...]: starts a server that also accepts clients.
+start_gateway() { start_server "$@" "CLIENT_PORT=$(client_port "$1")"; }
+
+# Prints the :servers of kv/connect.
+gateways() { local port; for port in "${ports[@]}"; do printf '"localhost:%s"\n' "$(client_port "$port")"; done | paste -sd' ' -; }
 
 server_runs() { kill -0 -- "-${server_group[$1]}" 2>/dev/null; }
 
