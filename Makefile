@@ -42,8 +42,9 @@ model: deps    ## check queues, logs, locks and atoms against a model, under ran
 scale: deps    ## scale from 2 to 50 client processes and back, also by kill -9; no write may fail (8 GB of memory)
 	@QUORATE_FULL_SCALE=1 tests/cluster/run.sh quorate.cluster.scaling-test
 # A fixed, pre-touched heap leaves native memory as the only thing that can change the RSS.
-churn: deps    ## create and delete queues and atoms, and check that memory stays flat: COUNT=100000
+churn: deps    ## create and delete queues, atoms and clients, and check that memory stays flat: COUNT=100000
 	@JVM_OPTS="-Xms256m -Xmx256m -XX:+AlwaysPreTouch -XX:TieredStopAtLevel=1" lein run -m quorate.churn $(or $(COUNT),100000)
+	@QUORATE_CLIENT_CHURN=$(or $(COUNT),100000) cargo test --locked --profile checks -p quorate-engine --test node short_lived_clients
 bench:    ## run the benchmarks and write target/bench/report.md: PARTS="floor engine ..." QUICK=1 LONG=1
 	@PARTS="$(PARTS)" QUICK="$(QUICK)" LONG="$(LONG)" dev/bench.sh
 bench-report:    ## write the report again from the last measurements
