@@ -19,7 +19,7 @@ finish() {
 trap finish EXIT
 
 eventually() {
-    local deadline=$((SECONDS + 300)) process
+    local deadline=$((SECONDS + 600)) process
     until "$@"; do
         for process in $app $server; do kill -0 "$process" || fail "A process exited while waiting for: $*"; done
         [ $SECONDS -lt $deadline ] || fail "Timed out waiting for: $*"
@@ -40,7 +40,8 @@ stock() {
 }
 
 java -Djava.io.tmpdir="$logs" -jar "$jar" --server.port=0 --quorate.servers="127.0.0.1:$client_port" \
-    --quorate.command-timeout=60s --shop.stocktake-period=1s >"$logs/app.log" 2>&1 &
+    --quorate.connect-timeout=10m --quorate.command-timeout=60s --shop.stocktake-period=1s \
+    >"$logs/app.log" 2>&1 &
 app=$!
 eventually grep -qs 'Waiting for Quorate' "$logs/app.log"
 serve

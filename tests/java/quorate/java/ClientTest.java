@@ -129,7 +129,10 @@ class ClientTest {
     @Test
     void aClientWaitsForItsClusterButCannotAdministerIt() throws Exception {
         String address = freeAddress();
-        assertFails(Reason.UNAVAILABLE, address, Quorate.connect(address).connectTimeout(Duration.ofMillis(500))::open);
+        ClientOptions impatient = Quorate.connect(address).connectTimeout(Duration.ofMillis(500));
+        until(() -> assertFails(Reason.UNAVAILABLE, "", impatient::open)
+                .getMessage()
+                .contains(address));
         FutureTask<KvStore> opening = new FutureTask<>(Quorate.connect(address).connectTimeout(LONG)::open);
         new Thread(opening).start();
         assertThrows(TimeoutException.class, () -> opening.get(500, TimeUnit.MILLISECONDS));

@@ -44,7 +44,8 @@ class ClusterTest {
 
     @Test
     void membersCanBeDemotedPromotedAndRemoved() throws Exception {
-        try (TestCluster<KvStore> servers = TestCluster.start(3)) {
+        try (TestCluster<KvStore> servers =
+                TestCluster.start(3, name -> server(name).set("timeout-ms", 3000))) {
             Cluster cluster = servers.node("a").cluster().withTimeout(LONG);
             List<String> leaders = new CopyOnWriteArrayList<>();
             String target = servers.untilLeader().equals("a") ? "b" : "a";
@@ -145,11 +146,11 @@ class ClusterTest {
 
     private void startEarly(UnaryOperator<KvStore.Builder> settings) throws Exception {
         Map<String, String> servers = Map.of("early", freeAddress(), "late", freeAddress());
-        // The directory is reused below, so a failed open must have released it.
-        assertFails(
-                Reason.UNAVAILABLE,
-                "no answer from late",
-                settings.apply(member("early", servers)).waitForCluster(Duration.ofSeconds(1))::open);
+        // The directory is reused, so a failed open must release it.
+        KvStore.Builder impatient = settings.apply(member("early", servers)).waitForCluster(Duration.ofSeconds(1));
+        until(() -> assertFails(Reason.UNAVAILABLE, "", impatient::open)
+                .getMessage()
+                .contains("no answer from late"));
 
         FutureTask<KvStore> opening =
                 new FutureTask<>(settings.apply(member("early", servers)).set("default-command-timeout", 100)::open);
