@@ -170,3 +170,15 @@
   (let [state (doto (arrivals/arrivals) (arrivals/polled! nil true))]
     (is (= [0 0 0 32 128 512 512] (mapv #(:backoff-ms (arrivals/polled! state % false)) [0 nil true 1 1 1 1])))
     (is (= 0 (:backoff-ms (arrivals/polled! state 1 true))))))
+
+(deftest a-poison-job-spares-a-job-of-another-queue
+  (let [mail   (doto (fresh {:attempts 2}) (q/put!! :healthy))
+        video  (doto (fresh {:attempts 3}) (q/put!! :poison))
+        ready? (fn [queue] (not-any? #{:held} (listed (reopened queue) :state)))]
+    (dotimes [_ 3]
+      (next-job (reopened video))
+      (q/take!! (reopened mail) {:timeout-ms 1})
+      (qt/kill! qt/*cluster* "a")
+      (qt/restart! qt/*cluster* "a")
+      (is (eventually 60 #(every? ready? [mail video]))))
+    (is (= [[:healthy 1]] (listed (reopened mail) (juxt :value :attempts))))))
