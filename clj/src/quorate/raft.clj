@@ -154,10 +154,11 @@
 
   Returns a node for [[submit]], [[new-entry]], [[sync]], [[status]], leader watches and [[close]]. Each
   entry is applied once, even across a failover. A client has no [[state]]: submit queries as entries. The members'
-  `:validate` does not see a client's entries; pass one here.
+  `:validate` does not see a client's entries; pass one here. An entry with a record fails unless the members have
+  its class name in `:readers`.
 
   Results are encoded like entries, and exceptions arrive as ex-infos. If a result cannot be encoded or decoded, the call
-  fails with `:raft/no-result` although the entry was applied."
+  fails with `:raft/no-result` although the entry was applied. Every member encodes every result, so keep them small."
   ^java.io.Closeable [config]
   (node-of (opening/connect (client-config/checked config))))
 

@@ -12,6 +12,7 @@
   from the others', so it stops applying entries."
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.reader :as reader]
             [quorate.impl.codec.records]
             [quorate.impl.reloadable :refer [defprotocol-once deftype-once]]
             [quorate.impl.threads.runner :as runner])
@@ -50,6 +51,16 @@
   "The id of a submission as a string, `node.incarnation.sequence` (the node in hexadecimal), as in the engine's log."
   ^String [node incarnation sequence]
   (str (Long/toHexString (long node)) "." incarnation "." sequence))
+
+(defn from-client?
+  "True if a client submitted `e`. Their incarnations start at 2^62."
+  [^Entry e]
+  (not (zero? (unsigned-bit-shift-right (.-incarnation e) 62))))
+
+(defn- value-of
+  "Decodes `e`. A client may have classes that every member lacks, and must not be able to stop them all that way."
+  [types ^Entry e]
+  (codec/decode-span (if (from-client? e) (update types :tags reader/without-classes) types) (.-body e)))
 
 (defn- own-seed
   "The seed of an entry, derived from the leader's seed for the whole batch (by the finaliser of splitmix64)."
@@ -113,7 +124,7 @@
   "`[state' result]`; on failure the old state and the exception."
   [types report! reducer state ^Entry e]
   (try
-    (let [pair (reducer state (codec/decode-span types (.-body e)) (context e))]
+    (let [pair (reducer state (value-of types e) (context e))]
       (if (and (instance? IPersistentVector pair) (== 2 (.length ^IPersistentVector pair)))
         pair
         (let [failure (machine-failure (.-index e) (rubbish pair) nil)]
@@ -169,7 +180,7 @@
   Machine
   (step! [_ entry]
     (try
-      (f (codec/decode-span types (.-body ^Entry entry)) (raft-state-at entry))
+      (f (value-of types entry) (raft-state-at entry))
       (catch Throwable t
         (stop-when-class-missing! entry t)
         (failed! report! entry t)

@@ -24,13 +24,26 @@
     :count    [n n]
     :inc      [(inc n) (inc n)]
     :echo     [n x]
+    :item     [n (:item x)]
     :throw    (throw (ex-info "Out of stock." {:item x, :callback inc} (ArithmeticException. "Negative.")))
     :function [(inc n) inc]
     :endless  [(inc n) (repeat (.repeat "x" 10000))]
     :lazy     [(inc n) (map #(/ 1 %) [0])]
     :tagged   [(inc n) (tagged-literal 'my/unreadable 1)]))
 
-(use-fixtures :once (qt/cluster-fixture 3 (assoc support/config :reducer reducer, :initial-state 0)))
+(defrecord Listed [item])
+(defrecord Unlisted [item])
+
+(use-fixtures :once (qt/cluster-fixture 3 (assoc support/config :reducer reducer, :initial-state 0
+                                                 :readers {(symbol (.getName Listed)) map->Listed})))
+
+;; Regression: a record whose class only the client had stopped every member.
+(deftest a-record-needs-a-reader-whichever-members-have-its-class
+  (with-open [client (qt/client qt/*cluster*)]
+    (doseq [record [(->Unlisted 1) (quorate.impl.UnknownRecord. 'only.the.client.Order {:item 1})]
+            :let   [{:keys [error message]} (failure (raft/submit!! client [:item record]))]]
+      (is (= [:raft/state-machine ":readers"] [error (re-find #":readers" (str message))])))
+    (is (= (->Listed 1) (raft/submit!! client [:echo (->Listed 1)])))))
 
 (deftest results-arrive-in-order
   (with-open [client (qt/client qt/*cluster*)]

@@ -174,6 +174,21 @@
   "The built-in tags."
   (tags nil false))
 
+(defn- no-record [tag form]
+  (if (and (map? form) (record-tag? tag))
+    (throw (errors/error :raft/undecodable
+                         (str "A client's entry can contain the record " tag " only if the members have it in :readers."
+                              " Add it there, or send a plain map.")
+                         {:tag tag}))
+    (tagged-literal tag form)))
+
+(defn without-classes
+  "`tags` that refuse a record without a reader, whether or not its class exists here."
+  [{:keys [by-tag options]}]
+  {:by-tag  by-tag
+   :tagged  (fn [tag form] (if-let [read-it (by-tag tag)] (read-it form) (no-record tag form)))
+   :options (assoc options :default no-record)})
+
 (defn knows?
   "True when a function reads `tag`."
   [tags tag]

@@ -15,8 +15,6 @@
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-(def ^:const client-bit "The incarnations of clients start at two to this power." 62)
-
 (def ^:private ^:const exception-format 0)
 (def ^:private ^:const causes-max 8)
 (def ^:private ^:const part-max "Limit for the message of one exception, and for its encoded data." 65536)

@@ -103,7 +103,8 @@
     (when (and (registered/waiting? registered)
                (codec/command? body)
                (not (identical? machine/result-unknown result)))
-      (registered/applied! registered (codec/command-id body) result (partial node/pass! rt)))))
+      (when-some [id (runner/guarded "The id of an entry cannot be decoded." (codec/command-id body))]
+        (registered/applied! registered id result (partial node/pass! rt))))))
 
 (defn- installed! [{:keys [machine] :as rt} index failure]
   (user-snapshots/tried! machine)

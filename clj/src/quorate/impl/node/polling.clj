@@ -185,7 +185,7 @@
               result (.step! machine entry)]
           (.setRelease applied (.-index entry))
           (on-applied (.-body entry) result)
-          (when-not (zero? (unsigned-bit-shift-right (.-incarnation entry) results/client-bit))
+          (when (machine/from-client? entry)
             (results/add! results entry result))
           (when-let [waiter (and (.-local? entry) (pending/take! pending (.-sequence entry)))]
             (doto outcomes (.add waiter) (.add (outcome-of entry result)))
