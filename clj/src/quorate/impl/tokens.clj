@@ -49,9 +49,9 @@
   [(cond-> (under [:quorate.locks/line lock-name]) (path? lock-name) (-> butlast byte-array))])
 
 (defn- queue-prefixes
-  "Includes the default dead-letter queue, and that queue's own."
+  "Includes the default dead-letter queue, that queue's own, and the one that the latter's statistics count."
   [queue-name]
-  (for [queue (take 3 (iterate #(vector % :dead) queue-name))
+  (for [queue (take 4 (iterate #(vector % :dead) queue-name))
         root  [[:quorate.queues/queue] [:quorate.queues/id] [:quorate.queues/schedule]
                [:quorate.queues/options :queue]]]
     (under (conj root queue))))

@@ -68,7 +68,8 @@
       (catch clojure.lang.ExceptionInfo _ nil))))
 
 (defn- display [text]
-  (let [k (readable text)]
+  ;; The prefix of a lock's or queue's keys ends with the tag of the next element.
+  (let [k (if-some [k (readable text)] k (readable (str/replace text #"(?:21|24)$" "")))]
     (if (bytes? k)
       (str "0x" (hex k))
       (pr-str k))))
