@@ -247,7 +247,7 @@ async function showCluster() {
   fill(at('problems'), problems.map(problem => make('li', {}, problem)));
   showPartitions();
   say('join', joinCommand());
-  at('store').hidden = !!rest.operations_only;
+  at('store').hidden = at('tokens').hidden = !!rest.operations_only;
   if (listDue && !rest.operations_only) find();
 }
 
@@ -508,6 +508,7 @@ async function useToken(token) {
   at('access').reset();
   at('access').hidden = !!token;
   at('forget').hidden = !token;
+  hideTokens();
   prefix = at('prefix').value;
   await Promise.all([find(), showCluster()]);
 }
@@ -533,6 +534,51 @@ at('backup').onclick = event => {
     URL.revokeObjectURL(link.href);
   });
 };
+
+// --- tokens
+
+const grantFields = [...at('grants').querySelectorAll('textarea')];
+
+function tokenRow(token) {
+  const { name, admin } = token;
+  const grants = grantFields.flatMap(field => (token[field.name] ?? []).map(grant => `${field.name} ${visible(grant) || '""'}`));
+  return make('tr', { 'data-id': name },
+    make('th', { scope: 'row' }, name),
+    make('td', {}, make('code', {}, admin ? 'admin' : grants.join('\n'))),
+    make('td', {}, make('button', { 'aria-label': `Revoke ${name}`, onclick: () => attempt(() => revoke(name)) }, 'Revoke')));
+}
+
+async function showTokens() {
+  const current = turn('tokens');
+  const { tokens } = await read('/_tokens');
+  if (current()) fill(at('issued'), tokens.map(tokenRow));
+}
+
+function hideTokens() {
+  turn('tokens');
+  at('manage').open = false;
+  at('issued').replaceChildren();
+  at('secret').replaceChildren();
+}
+
+async function issue() {
+  const grants = grantFields.map(({ name, value }) => [name, value.split('\n').filter(Boolean)]);
+  const body = JSON.stringify({ name: at('token-name').value, admin: at('token-admin').checked, ...Object.fromEntries(grants) });
+  const { name, token } = await (await ask('POST', '/_tokens', { body })).json();
+  at('issue').reset();
+  at('secret').replaceChildren(`Copy the token ${name} now; it cannot be shown again: `, make('code', {}, token));
+  // The first token ends anonymous access, and the page then asks for it.
+  if (sessionStorage.getItem(tokenKey)) await showTokens();
+}
+
+async function revoke(name) {
+  if (!await sure(`Revoke the token ${name}? Its clients will be disconnected.`)) return;
+  await ask('DELETE', `/_tokens/${encodeURIComponent(name)}`);
+  await showTokens();
+}
+
+onSubmit('issue', issue);
+at('manage').ontoggle = () => { if (at('manage').open) attempt(showTokens); };
 
 // --- news
 

@@ -185,6 +185,25 @@
 
 (def ^:private evil "<img src=x onerror=\"window.hacked=1\">")
 
+(defn- an-admin-manages-tokens [b server]
+  (browser/js b "document.getElementById('manage').open = true")
+  (is (shows? b "issued" "write orders/"))
+  (enter! b "token-name" "mailer")
+  (enter! b "grant-queues" "mail\n[:unclosed")
+  (press! b "issue" "Create")
+  (is (shows? b "message" "Invalid EDN"))
+  (enter! b "grant-queues" (str "mail\n:letters\n" evil))
+  (press! b "issue" "Create")
+  (is (shows? b "issued" "queues :letters"))
+  (is (holds? b "at('issued').textContent.includes('<img') && !at('issued').querySelector('img')"))
+  (let [headers {"Authorization" (str "Bearer " (re-find #"quorate_\S+" (text b "secret")))}
+        enqueue #(:status (http/ask server "POST" (str "/_queues/" %) :body "job", :headers headers))]
+    (is (process/eventually 60 #(= [201 403] (map enqueue ["mail" "other"]))))
+    (press! b "issued" "Revoke mailer")
+    (answer! b "Yes")
+    (is (holds? b "!at('issued').textContent.includes('mailer')"))
+    (is (= 401 (enqueue "mail")))))
+
 (deftest people-see-and-change-their-cluster
   (nodes/with-folder
     (fn [folder]
@@ -277,6 +296,7 @@
               (answer! b "Yes")
               (is (shows? b "summary" "2 of 2 servers reachable")))
             (a-token-with-few-rights b server)
+            (an-admin-manages-tokens b server)
             (testing "a server that hangs is not shown as well"
               (browser/js b "const timeout = AbortSignal.timeout;
                              AbortSignal.timeout = () => timeout.call(AbortSignal, 1);
