@@ -185,7 +185,7 @@
           (is (denied? #(kv/put!! store [:l 1] 1))))))))
 
 (deftest a-read-grant-suffices-to-follow-a-map
-  (swap! (d/map (member) :prices) assoc :tea 3)
+  (kv/put!! (member) [:prices :tea] 3)
   (with-client "viewer"
     (fn [store]
       (let [prices (d/map store :prices)]

@@ -74,6 +74,8 @@ impl Rights {
                 self.check_key(Right::Write, key).and_then(|()| self.check_key(Right::Read, key))
             }
             Write::DeleteRange { from, to, limit: _ } => self.check_range(Right::Write, &Range::between(from, to)),
+            // A transaction that reads a whole map declares it, in order to guard against changes.
+            Write::Declare { prefix } if self.read.covers(&Range::under(prefix)) && !self.write.is_empty() => Ok(()),
             Write::Declare { prefix } | Write::Undeclare { prefix } => {
                 self.check_range(Right::Write, &Range::under(prefix))
             }

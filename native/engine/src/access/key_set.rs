@@ -94,6 +94,10 @@ impl KeySet {
         self.0.get(self.0.partition_point(|range| !range.ends_after(key)))
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub fn contains(&self, key: &[u8]) -> bool {
         self.seek(key).is_some_and(|range| range.from.as_slice() <= key)
     }

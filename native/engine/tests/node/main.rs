@@ -6,6 +6,8 @@ mod support;
 
 mod asks;
 mod carried;
+mod client_rights;
+mod client_tls;
 mod clients;
 mod cluster;
 mod copies;
