@@ -6,6 +6,8 @@
             [quorate.impl.data.subscription :as subscription]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.futures :as futures]
+            [quorate.impl.queues.log-reads :as reads]
+            [quorate.impl.tokens :as tokens]
             [quorate.kv :as kv]
             [quorate.queues :as q]
             [quorate.queues.support :as support :refer [awaited error-of errors-of]]
@@ -39,6 +41,8 @@
           ask!     entries/ask!]
       (is (= [:before] (into [] (take 1) reader)))
       (qt/partition! cluster client)
+      (with-redefs [reads/options (fn [_] (throw (IllegalStateException. "A client has no replica to fall back on.")))]
+        (is (#{:raft/unavailable :raft/command-timeout} (error-of (q/log client :events {:timeout-ms 50})))))
       (let [reading (with-redefs [entries/ask! (fn [rt request _timeout-ms decode]
                                                  (doto (futures/attempt #(ask! rt request 50 decode))
                                                    (futures/on-complete! #(when %2 (swap! failures inc)))))]
@@ -65,3 +69,15 @@
         (support/next-job mail)
         (kv/close client)
         (is (= [[:ready 0]] (support/listed (q/queue (qt/node cluster "a") :mail) (juxt :state :attempts))))))))
+
+(deftest a-reader-throws-when-its-token-is-revoked
+  (with-open [cluster (qt/cluster 1 (assoc config :clients {:tokens [{:token "the-operators-token", :admin? true}]}))]
+    (let [token  "a-token-that-will-be-revoked"
+          server (qt/node cluster "a")
+          k      (.getBytes "_tokens/app")
+          _      @(kv/raw-put! server k (.getBytes ^String (tokens/record {:token token, :name "app", :admin? true})))
+          reader (q/reader (q/log (qt/client cluster {:token token}) :events) :r)
+          result (future (error-of (run! identity reader)))]
+      (is (eventually 60 #(q/held? reader)))
+      @(kv/raw-txn! server {:then [[:delete k]]})
+      (is (= :raft/denied (awaited result))))))

@@ -4,7 +4,10 @@
             [quorate.clusters :refer [eventually]]
             [quorate.impl.data.change :as change]
             [quorate.impl.queues.arrivals :as arrivals]
+            [quorate.impl.queues.dispatcher :as dispatcher]
             [quorate.impl.queues.futures :as futures]
+            [quorate.impl.queues.holdings :as holdings]
+            [quorate.impl.queues.job :as job]
             [quorate.impl.queues.layout :as layout]
             [quorate.impl.queues.queue-compat :as compat]
             [quorate.kv :as kv]
@@ -154,8 +157,22 @@
                                          (let [taking (q/take! winner)]
                                            (await-idle! [winner])
                                            (q/put!! queue n)
-                                           (q/done!! (awaited taking)))))))))))
-    (run! future-cancel takes)))
+                                           (q/done!! (awaited taking))))))))
+          (testing "but none times out beside a ready job"
+            (run! future-cancel takes)
+            (let [loser  (rival queue)
+                  _      (q/put!! queue :keeps-the-dispatcher)
+                  _      (next-job loser)
+                  state  (:arrivals (get @(:queues (:rt (:inside loser))) (:id (:inside loser))))
+                  timer  (promise)
+                  taking (with-redefs [dispatcher/unless-answered! #(deliver timer %3)]
+                           (q/take! loser {:timeout-ms 1}))]
+              (await-idle! [loser])
+              (swap! state assoc :backoff-ms 3600000)
+              (q/put!! queue :late)
+              (is (eventually 60 #(arrivals/pending? state)))
+              (@timer)
+              (is (= :late (some-> (awaited taking) deref))))))))))
 
 (deftest processes-that-back-off-still-get-every-job
   (let [queue  (fresh)
@@ -182,3 +199,22 @@
       (qt/restart! qt/*cluster* "a")
       (is (eventually 60 #(every? ready? [mail video]))))
     (is (= [[:healthy 1]] (listed (reopened mail) (juxt :value :attempts))))))
+
+(deftest checks-of-held-jobs-do-not-pile-up
+  (let [queue   (doto (fresh) (q/put!! :job))
+        ticks   (atom 0)
+        lookups (atom 0)
+        stalled (java.util.concurrent.CompletableFuture.)
+        own?    #(= (:name queue) (:name (:queue (:inside %))))]
+    (with-redefs [holdings/look-up!  (fn [_ job] (when (own? job) (swap! lookups inc)) stalled)
+                  job/check-session! #(do (when (and (own? %) (pos? @lookups)) (swap! ticks inc)) true)]
+      (next-job queue)
+      (is (eventually 60 #(< 3 @ticks)))
+      (is (= 1 @lookups)))
+    (.complete stalled nil)))
+
+(deftest a-take-at-cluster-version-1-needs-no-forwarding
+  (with-open [cluster (qt/cluster 1 (assoc support/config :forward? false))]
+    (let [queue (q/queue (qt/node cluster (qt/until-leader cluster)) :mail)]
+      (with-redefs [compat/needed? (constantly true)]
+        (is (= :job @(next-job (doto queue (q/put!! :job)))))))))

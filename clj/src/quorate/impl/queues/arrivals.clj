@@ -34,6 +34,11 @@
                                                                    (min (long backoff-max-ms))))
                       :else           state))))
 
+(defn pending?
+  "True if a ready job is waiting out the backoff."
+  [arrivals]
+  (boolean (some seq ((juxt :due :fresh) @arrivals))))
+
 (defn- start-timer! [arrivals rt notify]
   (let [needed?  #(and (nil? (:due %)) (seq (:fresh %)))
         [before] (swap-vals! arrivals #(cond-> % (needed? %) (assoc :due (:fresh %), :fresh #{})))]

@@ -131,7 +131,7 @@
           (alter-meta! queues dissoc ::outage?)
           found?)
         (catch clojure.lang.ExceptionInfo e
-          (when-not (and (entries/outage? e) (stored? target :local changes))
+          (when-not (and (entries/outage? e) (not (:client? rt)) (stored? target :local changes))
             (throw e))
           (alter-meta! queues assoc ::outage? true)
           (log/warn "The cluster did not confirm the options of" (pr-str (:name target)) "-" (ex-message e))

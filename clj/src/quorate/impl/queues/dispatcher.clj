@@ -34,6 +34,7 @@
 (def ^:private ^:const take-max "Maximum jobs per poll." 1024)
 (def ^:private ^:const in-flight-max "Maximum concurrent polls. Allowing several saves late arrivals a round trip." 8)
 (def ^:private ^:const tick-ms "Interval for retrying polls, checking held jobs and retiring when idle." 250)
+(def ^:private ^:const client-check-ms "Interval for checking held jobs over the network." 2000)
 
 ;; A dispatcher's `:waiting` holds takers, and its monitor also guards the atom `:state`:
 ;;     :in-flight   outstanding commands
@@ -43,6 +44,7 @@
 ;;     :watch       an id or nil
 ;;     :retry?      the next tick should poll
 ;;     :unknown?    a failed poll may have taken jobs
+;;     :check       the future and start time of the last check of held jobs
 ;;     :abandoned?  closing has given up jobs that are yet to be released
 ;;     :released    the batches of them that are
 ;;     :phase       :new, :running, :retired, or :closed with the node
@@ -193,10 +195,17 @@
         (swap! state assoc :phase :retired)
         (active/remove! rt (:id queue))))))
 
-(defn- tick! [{:keys [rt queue holdings state] :as dispatcher}]
+(defn- check-holdings! [{:keys [rt queue holdings state]}]
+  (run! job/check-session! (holdings/jobs holdings))
+  (let [ms                     (long (if (:client? rt) client-check-ms tick-ms))
+        [checking ^long since] (:check @state [nil 0])]
+    (when (or (nil? checking) (and (future-done? checking) (<= (* 1000000 ms) (- (System/nanoTime) since))))
+      (swap! state assoc :check [(holdings/check! holdings queue ms) (System/nanoTime)]))))
+
+(defn- tick! [{:keys [rt state] :as dispatcher}]
   (when-not (node/closed? rt)
     (try
-      (holdings/check! holdings queue tick-ms)
+      (check-holdings! dispatcher)
       (recover! dispatcher)
       (when (:retry? (first (swap-vals! state dissoc :retry?)))
         (poll! dispatcher))
@@ -279,12 +288,27 @@
                       #(.completeExceptionally out (errors/error :raft/command-timeout
                                                                  "Timed out polling for a job; try again.")))))
 
+(defn- last-poll!
+  "Polls once more for a taker that times out while a job waits out the backoff. Returns the taker that now waits."
+  [{:keys [arrivals ^ArrayDeque waiting]} {:keys [queue ^Answer out] :as taker}]
+  (if (and (arrivals/pending? arrivals)
+           (locking waiting (.removeIf waiting (reify Predicate (test [_ other] (identical? out (:out other)))))))
+    (let [taker (assoc taker :found-empty (CompletableFuture.), :last? true)]
+      (try
+        (poll! (enqueue! queue taker))
+        (catch clojure.lang.ExceptionInfo e
+          (.completeExceptionally out e)))
+      taker)
+    taker))
+
 (defn take!
   "See [[quorate.queues/take!]]. Workers also pass `:on-lost`; see [[job/assign!]]."
   ^Answer [queue {:keys [timeout-ms] :as opts}]
-  (let [out   (Answer/claim)
-        taker {:out out, :queue queue, :opts opts, :found-empty (when timeout-ms (CompletableFuture.))}]
-    (poll! (enqueue! queue taker))
+  (let [out        (Answer/claim)
+        taker      {:out out, :queue queue, :opts opts, :found-empty (when timeout-ms (CompletableFuture.))}
+        dispatcher (doto (enqueue! queue taker) poll!)]
     (when timeout-ms
-      (unless-answered! out timeout-ms #(on-timeout! taker (- (long (:timeout-ms queue)) (long timeout-ms)))))
+      (unless-answered! out timeout-ms
+                        #(let [{:keys [last?] :as taker} (last-poll! dispatcher taker)]
+                           (on-timeout! taker (- (long (:timeout-ms queue)) (long (if last? 0 timeout-ms)))))))
     out))

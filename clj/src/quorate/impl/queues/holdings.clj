@@ -13,6 +13,7 @@
 (set! *unchecked-math* :warn-on-boxed)
 
 (def ^:private ^:const checks-max "Jobs looked up per [[check!]]." 256)
+(def ^:private ^:const lookup-timeout-ms 10000)
 
 (defn holdings
   "Jobs by their state atom, least recently checked first."
@@ -37,18 +38,21 @@
       (run! #(.put holdings (id %) %) jobs))
     jobs))
 
+(defn- look-up!
+  "Only a scan leaves out the job's value."
+  [queue {{:keys [held token]} :inside, :as job}]
+  (futures/then (futures/attempt #(layout/page! queue :local held {:limit 1, :keys-only? true}))
+                (fn [{:keys [revision entries]}]
+                  (when (and (>= (long revision) (long token)) (not= token (:mod-revision (first entries))))
+                    (job/gone! job)))))
+
 (defn check!
-  "Looks for lost jobs among those held for `min-ms`, in the background. A later check repeats a failed lookup."
-  [^Map holdings queue ^long min-ms]
-  (let [all  (jobs holdings)
-        old? #(<= (* 1000000 min-ms) (- (System/nanoTime) (long (:sent-ns (:inside %)))))]
-    (run! job/check-session! all)
-    (doseq [{{:keys [held token]} :inside, :as job} (take checks-max (filter old? all))
-            :when (locking holdings (.get holdings (id job)))]
-      (futures/then (futures/attempt #(layout/read! queue :local held))
-                    (fn [{:keys [revision mod-revision]}]
-                      (when (and (>= (long revision) (long token)) (not= token mod-revision))
-                        (job/gone! job)))))))
+  "Looks for lost jobs among those held for `min-ms`. Returns a future. A later check repeats a failed lookup."
+  ^Answer [^Map holdings queue ^long min-ms]
+  (let [old? #(<= (* 1000000 min-ms) (- (System/nanoTime) (long (:sent-ns (:inside %)))))]
+    (futures/all (vec (for [job   (take checks-max (filter old? (jobs holdings)))
+                            :when (locking holdings (.get holdings (id job)))]
+                        (look-up! (assoc queue :timeout-ms lookup-timeout-ms) job))))))
 
 (defn release-unknown!
   "Releases the jobs that this session took with a claim whose result never arrived. No claim may be in flight. Tokens

@@ -87,13 +87,13 @@
                             (fn [_ failure] (when failure (notes/remove! log :refreshed)))))))
 
 (defn- catch-up!
-  "Brings the local replica up to date, as it may not be after a restart. In an outage, it has to do as it is."
+  "Brings the local replica up to date, as it may not be after a restart. In an outage, a member's has to do."
   [{:keys [rt timeout-ms] :as log}]
   (try
     (catalog/exists? log)
     (cluster-version/await-known! rt timeout-ms)
     (catch clojure.lang.ExceptionInfo e
-      (when-not (#{:raft/command-timeout :raft/unavailable} (:error (ex-data e)))
+      (when (or (:client? rt) (not (entries/outage? e)))
         (throw e)))))
 
 (defn- unconfigured?
@@ -121,7 +121,7 @@
                       :types         (:types rt)
                       :heft          (:heft opts)
                       :options-bytes (catalog/options-bytes opts))
-        _      (when-not (notes/has? log :opened) (catch-up! log))
+        _      (when (or (:client? rt) (not (notes/has? log :opened))) (catch-up! log))
         before (reads/options log)
         bare?  (and (nil? before) @(unconfigured? log))]
     (codec/check-key (:types rt) log-name)

@@ -20,6 +20,7 @@
 
 (def ^:private ^:const backoff-max-ms 3600000)
 (def ^:private ^:const resend-ms 250)
+(def ^:private ^:const receipt-ms "Outlasts a take. Not ephemeral, which `:forward? false` forbids." 172800000)
 (def ^:private marker (codec/encode true))
 
 (defn needed? [{:keys [rt]}]
@@ -109,7 +110,7 @@
 
 (defn- take! [{:keys [rt ready held] :as queue} n timeout-ms]
   (let [receipt (entries/key-bytes [:quorate.queues/take (random-uuid)])]
-    (-> (entries/submit! rt :take [] [[:take ready held n] [:put receipt marker {:while-alive? true}]] timeout-ms)
+    (-> (entries/submit! rt :take [] [[:take ready held n] [:put receipt marker {:ttl-ms receipt-ms}]] timeout-ms)
         (futures/handle (fn [outcome failure]
                           (cond
                             (nil? failure)              outcome

@@ -5,6 +5,7 @@
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.data.transaction :as transaction]
+            [quorate.impl.node :as node]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.log-reads :as reads]
             [quorate.impl.queues.notifier :as notifier]
@@ -186,6 +187,11 @@
               entry))
           (despite-outage! reader #(await-page! reader lease))))))
 
+(defn- check-not-failed
+  "A client that has failed permanently closes itself, which must not look like an orderly end."
+  [{:keys [rt]}]
+  (some-> (node/closed-error rt nil) throw))
+
 (defn peek!
   "Blocks for the next entry without delivering it. Returns nil once the reader or its store is closed. Throws ex-info
   `:queues/trimmed` or `:queues/lost`."
@@ -196,13 +202,14 @@
     (loop []
       (let [lease @(:lease reader)]
         (cond
-          (ownership/closed? reader)             nil
+          (ownership/closed? reader)             (check-not-failed reader)
           (identical? :deleted @(:state reader)) (throw (ownership/lost-error reader))
           (ownership/may-deliver? reader lease)  (or (step! reader lease) (recur))
           :else                                  (do (stand-by! reader lease) (recur)))))
     (catch ExceptionInfo e
       (let [{:keys [error]} (ex-data e)]
-        (when-not (or (errors/closed? e) (and (= :queues/lost error) (ownership/closed? reader)))
+        (if (or (= :raft/shutdown error) (and (= :queues/lost error) (ownership/closed? reader)))
+          (check-not-failed reader)
           (throw e))))))
 
 (defn- undecodable [{:keys [log name] :as reader} entry cause]
