@@ -43,8 +43,10 @@
                  true)
     :report  (report client)
     :close   (do (.join ^Thread (:writer (swap! state assoc :closing? true)))
-                 (kv/close store)
-                 (report client))))
+                 ;; Closing calls :on-lost, so the report comes first.
+                 (let [final (report client)]
+                   (kv/close store)
+                   final))))
 
 (defn -main
   "Connects one client for each of `ids` with the EDN map `options`. Each command applies to all of them."
