@@ -133,7 +133,7 @@ public interface Codec<T> {
     /**
      * Stores records as Clojure maps, like {@link #edn}: the component {@code unitPrice} becomes {@code :unit-price},
      * and the enum constant {@code ON_HOLD} becomes {@code :on-hold}. Reading ignores unknown keys; a missing key is
-     * null or an empty {@code Optional}, and an error for a primitive.
+     * null or an empty {@code Optional}, and an error for a primitive. Sets and maps lose their order.
      *
      * @param type a record of primitives, strings, numbers, enums, byte arrays, UUIDs, URIs, {@code java.time} values,
      *     other records, and any {@code List}, {@code Set}, {@code Map} or {@code Optional} of these

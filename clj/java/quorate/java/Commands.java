@@ -11,13 +11,13 @@ record Commands<C, R>(Object node, Codec<C> commands, Codec<R> results) {
     private static final IFn NEW_ENTRY = Clj.function("quorate.raft", "new-entry");
 
     /** Replaces a result that its codec rejected. Throwing instead would let that codec affect the state. */
-    private record UnencodableResult(Exception cause) {}
+    private record UnencodableResult(Throwable cause) {}
 
     /** What the state machine returns to Clojure for {@code result}. */
     static <R> Object encoded(Codec<R> results, R result) {
         try {
             return results == null ? result : Bytes.write(results, result);
-        } catch (Exception failure) {
+        } catch (Throwable failure) {
             return new UnencodableResult(failure);
         }
     }

@@ -230,6 +230,21 @@ public final class JobQueue<T> {
     }
 
     /**
+     * Like {@link #retryDead()}, for letters in a given queue, such as a former dead-letter queue.
+     *
+     * @param letters the queue to search
+     * @param unverified whether to include letters that a producer or release 0.3.0 wrote, which could be forged
+     * @return how many were requeued
+     */
+    public CompletableFuture<Long> retryDeadFrom(JobQueue<?> letters, boolean unverified) {
+        Args.given(letters, "letters");
+        Transactions.outside("retryDeadFrom");
+        return Clj.then(
+                () -> RETRY_DEAD.invoke(queue, Clj.map("from", letters.queue, "unverified?", unverified)),
+                Number::longValue);
+    }
+
+    /**
      * Removes this queue's dead letters. In a shared dead-letter queue, those of other queues stay.
      *
      * @return how many were removed

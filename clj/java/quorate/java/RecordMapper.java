@@ -3,6 +3,7 @@ package quorate.java;
 import clojure.lang.BigInt;
 import clojure.lang.IPersistentMap;
 import clojure.lang.PersistentHashSet;
+import clojure.lang.TaggedLiteral;
 import java.lang.invoke.MethodType;
 import java.lang.reflect.Constructor;
 import java.lang.reflect.Executable;
@@ -31,6 +32,7 @@ import java.util.Set;
 import java.util.UUID;
 import java.util.function.Function;
 import java.util.function.UnaryOperator;
+import quorate.impl.UnknownRecord;
 
 /** Maps Java records to Clojure maps, for {@link Codec#record}. Only declared types are ever instantiated. */
 final class RecordMapper {
@@ -226,7 +228,7 @@ final class RecordMapper {
 
     private static Object construct(Constructor<?> constructor, List<Component> components, Object data) {
         String name = constructor.getDeclaringClass().getSimpleName();
-        Map<?, ?> fields = expect(Map.class, data, name);
+        Map<?, ?> fields = expect(Map.class, untagged(data), name);
         try {
             return constructor.newInstance(
                     components.stream().map(component -> component.read(fields)).toArray());
@@ -236,6 +238,14 @@ final class RecordMapper {
                             + cause(failure),
                     cause(failure));
         }
+    }
+
+    /** A Clojure record arrives wrapped if this JVM lacks its class. Its fields are the same either way. */
+    private static Object untagged(Object data) {
+        if (data instanceof UnknownRecord record) {
+            return record.fields();
+        }
+        return data instanceof TaggedLiteral tagged && tagged.form instanceof Map ? tagged.form : data;
     }
 
     private static Object deconstruct(List<Component> components, Object record) {

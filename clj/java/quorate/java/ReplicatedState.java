@@ -97,7 +97,8 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
         }
 
         /**
-         * Sets the codecs for commands and states. Required.
+         * Sets the codecs for commands and states. Required. The transition function must not depend on anything that
+         * a codec loses, such as the order of a set or map in {@link Codec#record}; {@link #check} tests for that.
          *
          * @param codec both codecs
          * @return this object

@@ -15,7 +15,6 @@ import static quorate.java.Fixtures.until;
 
 import clojure.java.api.Clojure;
 import clojure.lang.IFn;
-import java.io.IOException;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
@@ -185,7 +184,7 @@ class ClientTest {
     void aStateMachineReturnsResultsAndFailures() throws Exception {
         Codec<Receipt> receipts = Codec.record(Receipt.class).asChecked(receipt -> receipt, receipt -> {
             if (receipt.balance() == 13) {
-                throw new IOException("unlucky");
+                throw new AssertionError("unlucky");
             }
             return receipt;
         });

@@ -16,6 +16,7 @@ import java.net.URISyntaxException;
 import java.time.Instant;
 import java.time.LocalDate;
 import java.util.Arrays;
+import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
@@ -24,6 +25,7 @@ import java.util.Set;
 import java.util.UUID;
 import org.junit.jupiter.api.Test;
 import quorate.java.QuorateException.Reason;
+import quorate.java.ReplicatedState.Step;
 
 /** Codecs for records and EDN, and with checked exceptions. */
 class CodecTest {
@@ -153,5 +155,19 @@ class CodecTest {
         }
         assertFails(Reason.INVALID, "java.lang.Object", () -> Edn.write(List.of(new Object())));
         assertFails(Reason.INVALID, "colon", () -> Edn.keyword(":a"));
+    }
+
+    @Test
+    void checkFindsAStateThatDependsOnTheOrderOfASet() {
+        record Waiting(Set<Long> ids) {}
+        var builder = Quorate.state(new Waiting(Set.of()), (Waiting waiting, Long id) -> {
+                    Set<Long> ids = new LinkedHashSet<>(waiting.ids());
+                    ids.add(id);
+                    return new Step<>(new Waiting(ids), ids.iterator().next());
+                })
+                .codecs(Codec.number(), Codec.record(Waiting.class));
+        String message = assertThrows(IllegalStateException.class, () -> builder.check(List.of(5L, 4L, 3L, 2L, 1L)))
+                .getMessage();
+        assertTrue(message.contains("snapshot"), message);
     }
 }

@@ -32,6 +32,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.io.TempDir;
 import quorate.java.QuorateException.Reason;
+import quorate.java.ReplicatedState.Step;
 
 /** Java shares its data with Clojure and HTTP. */
 @Timeout(180)
@@ -204,5 +205,34 @@ class InteropTest {
         assertEquals(List.of("!A", "!\udc80", "!\udcff"), keys(store.raw(), Prefix.of("!")));
         assertArrayEquals(
                 new byte[] {-1}, store.raw().get("!\udcff").get().orElseThrow().value());
+    }
+
+    @Test
+    void aClojureRecordNeedsNoClass() {
+        Object fields = Clojure.read("{:full-name \"Ann\"}");
+        clojure(store, "(quorate.kv/put!! store :record (tagged-literal 'elsewhere.User " + fields + "))");
+        assertEquals(new User("Ann", null), edn.value(":record", USERS, null).get());
+    }
+
+    @Test
+    void aCommandNeedsNoClass(@TempDir Path directory) {
+        try (var state = Quorate.state("", (String last, User user) -> new Step<>(user.fullName(), 0L))
+                .codecs(USERS, Codec.text())
+                .directory(directory)
+                .set("default-command-timeout", LONG.toMillis())
+                .open()) {
+            Object entry = clojure(store, "(quorate.impl.UnknownRecord. 'elsewhere.User {:full-name \"Ann\"})");
+            Clojure.var("quorate.raft", "submit!!").invoke(state.unwrap(), entry);
+            assertEquals("Ann", state.current());
+        }
+    }
+
+    @Test
+    void unverifiedLettersAreRetriedOnRequest() throws Exception {
+        JobQueue<Object> former = store.queue("former", Codec.edn());
+        former.put(Edn.read("{:queue \"origin\", :job 1, :id \"x\"}")).get();
+        JobQueue<Object> origin = store.queue("origin", Codec.edn());
+        assertEquals(0, origin.retryDeadFrom(former, false).get());
+        assertEquals(1, origin.retryDeadFrom(former, true).get());
     }
 }
