@@ -103,7 +103,7 @@ fn wrong_types_are_refused_with_the_right_one() {
     assert!(refusal("{:name \"a\" :data-dir \"d\" :servers [\"a\"]}").contains(":servers must be a map"));
     assert!(refusal("{:name \"a\" :data-dir \"d\" :servers {:a \"h:1\"}}").contains("names must be strings"));
     assert!(refusal("{:name \"a\" :data-dir \"d\" :servers {\"a\" 1}}").contains("\"host:port\""));
-    assert!(refusal("{:engine :raft}").contains(":engine must be :node or :group or :archive or :echo"));
+    assert!(refusal("{:engine :raft}").contains(":engine must be :node or :group or :client or :archive or :echo"));
     assert!(refusal("{:engine :echo :in-flight 0}").contains(":in-flight is 0"));
 }
 
