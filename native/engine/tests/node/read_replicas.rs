@@ -230,3 +230,21 @@ fn a_replica_holds_no_partitions_and_has_no_vote_in_groups() {
         join(fleet, "r").await;
     });
 }
+
+#[test]
+fn replicas_leave_room_for_voters() {
+    run(async |fleet| {
+        fleet.tune = |config| (config.heartbeat_ms, config.election_timeout_ms) = (1_000, 3_000);
+        fleet.start_voters().await;
+        for count in 4..=60 {
+            let name = format!("r{count}");
+            fleet.start(NodeConfig { read_replica_ttl_ms: u64::MAX, ..replica(fleet, &name) }).await;
+            until(fleet.node("a"), |node| node.inspect().members.len() == count).await;
+            fleet.kill(&name).await;
+        }
+        fleet.start(replica(fleet, "s")).await;
+        fleet.await_status("s", "accepts no more read replicas").await;
+        fleet.start(fleet.config("d")).await;
+        until(fleet.node("a"), |node| members(node).starts_with("a b c d ")).await;
+    });
+}
