@@ -38,7 +38,7 @@ fn fuzz_messages_between_nodes() {
         encode(&Accept { ballot, cluster: [7; 16], servers: pair() }).unwrap().to_vec(),
         encode(&Promise { agreed: true, promised: ballot, accepted: Some((ballot, [7; 16])) }).unwrap().to_vec(),
         encode(&Invite { cluster: [7; 16], name: "a".into() }).unwrap().to_vec(),
-        encode(&Change::JoinReplica { id: 7, member: replica, if_member: true }).unwrap().to_vec(),
+        encode(&Change::JoinReplica { id: 7, member: replica, if_member: true, applied: None }).unwrap().to_vec(),
         encode(&Change::Join { id: 7, member }).unwrap().to_vec(),
     ];
     fuzz("messages between nodes", &samples, &[], ALLOWED, |input| {

@@ -127,7 +127,7 @@ fn only_an_operator_gives_a_former_replica_a_vote() {
             fleet.kill("r").await;
             change(fleet, "r");
             put(fleet.start(fleet.config("r")).await).await;
-            pass(3).await;
+            pass(2 * TTL_S).await;
             assert_eq!(members(fleet.node("a")), "a b c (r)");
         }
         fleet.node("a").add_member("r", &address("r"), true, TIMEOUT).await.unwrap();
@@ -152,7 +152,7 @@ fn a_replica_does_not_displace_a_voter_of_the_same_name() {
 }
 
 #[test]
-fn a_dead_replica_blocks_neither_its_address_nor_a_move_of_the_voters() {
+fn a_dead_replica_does_not_block_its_address() {
     run(async |fleet| {
         fleet.start_voters().await;
         for (name, read_replica, expected) in [("r", true, "(r)"), ("s", true, "(s)"), ("d", false, "d")] {
@@ -162,15 +162,6 @@ fn a_dead_replica_blocks_neither_its_address_nor_a_move_of_the_voters() {
             fleet.await_members(&format!("a b c {expected}")).await;
             fleet.kill(name).await;
         }
-        fleet.node("a").remove_member("d", TIMEOUT).await.unwrap();
-        join(fleet, "t").await;
-        fleet.kill("t").await;
-        for name in NAMES {
-            fleet.close(name).await;
-            replace_with_copy(fleet, name);
-        }
-        fleet.start_voters().await;
-        fleet.await_members("a b c").await;
     });
 }
 
@@ -227,6 +218,7 @@ fn a_replica_holds_no_partitions_and_has_no_vote_in_groups() {
         fleet.close("r").await;
         pass(1).await;
         assert_eq!([members(&a), members(fleet.node("a"))], ["a b c"; 2]);
+        assert!(!fleet.node("a").status().contains(&address("r")), "{}", fleet.node("a").status());
         join(fleet, "r").await;
     });
 }
@@ -246,5 +238,45 @@ fn replicas_leave_room_for_voters() {
         fleet.await_status("s", "accepts no more read replicas").await;
         fleet.start(fleet.config("d")).await;
         until(fleet.node("a"), |node| members(node).starts_with("a b c d ")).await;
+    });
+}
+
+#[test]
+fn a_learner_that_still_holds_partitions_is_refused() {
+    run(async |fleet| {
+        fleet.tune = |config| {
+            crate::partitions::configure_partitions(config);
+            config.partitions.as_mut().unwrap().replicas = 1;
+        };
+        fleet.start_voters().await;
+        fleet.node("a").add_member("c", &address("c"), false, TIMEOUT).await.unwrap();
+        fleet.close("c").await;
+        fleet.start(replica(fleet, "c")).await;
+        fleet.await_status("c", "holds partitions").await;
+    });
+}
+
+#[test]
+fn a_replica_is_refused_by_voters_that_were_rolled_back() {
+    run(async |fleet| {
+        let copies = tempfile::tempdir().unwrap();
+        fleet.start_voters().await;
+        for name in NAMES {
+            fleet.close(name).await;
+            copy(&fleet.config(name).data_dir, &copies.path().join(name));
+        }
+        fleet.start_voters().await;
+        join(fleet, "r").await;
+        for name in ["r", "a", "b", "c"] {
+            fleet.close(name).await;
+        }
+        for name in NAMES {
+            fleet.wipe(name);
+            std::fs::rename(copies.path().join(name), fleet.config(name).data_dir).unwrap();
+        }
+        fleet.start_voters().await;
+        fleet.start(replica(fleet, "r")).await;
+        fleet.await_status("r", "entries that the leader lacks").await;
+        assert_eq!(members(fleet.node("a")), "a b c");
     });
 }

@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::base::error::{Code, Failure};
-use crate::raft_types::{Member, StoredMembership};
+use crate::raft_types::{LogId, Member, StoredMembership};
 
 /// Identifies a cluster; chosen at random when the cluster is founded.
 pub type ClusterId = [u8; 16];
@@ -216,6 +216,8 @@ pub enum Change {
         member: Member,
         /// Fail unless it is still a member.
         if_member: bool,
+        /// The last entry that it has applied.
+        applied: Option<LogId>,
     },
     /// Remove the member if it is a read replica that no longer runs.
     EvictReplica {

@@ -16,7 +16,7 @@ use crate::node::apply::adapter::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::messages::{ABOUT, About, Change, JOIN, decode, encode};
 use crate::node::tasks::membership;
-use crate::raft_types::Member;
+use crate::raft_types::{Member, StoredMembership};
 
 /// How long a server has to answer a probe.
 pub const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -52,8 +52,11 @@ pub fn candidates(core: &Core, id: u64, member: &Member) -> Vec<String> {
 /// Tells the transport where each member is, until dropped.
 pub async fn route(core: &Core, raft: &RaftNode) {
     let (mut metrics, mut routes) = (raft.server_metrics(), BTreeMap::new());
+    let mut previous = metrics.borrow_watched().membership_config.clone();
     loop {
         let membership = metrics.borrow_watched().membership_config.clone();
+        forget_departed(core, &previous, &membership);
+        previous = membership.clone();
         let others = membership.nodes().filter(|(id, _)| *id != raft.node_id());
         let located = join_all(others.map(|(id, member)| locate(core, *id, member, routes.remove(id)))).await;
         routes = located.into_iter().flatten().collect();
@@ -62,6 +65,17 @@ pub async fn route(core: &Core, raft: &RaftNode) {
         if let Ok(Err(_)) = timeout(INTERVAL, metrics.changed()).await {
             // A core that stopped is reported by its own watch.
             return std::future::pending().await;
+        }
+    }
+}
+
+/// Read replicas come and go at ever new addresses, which would pile up in the connection pools and the status.
+fn forget_departed(core: &Core, before: &StoredMembership, now: &StoredMembership) {
+    for (_, replica) in before.nodes().filter(|(_, member)| member.is_read_replica()) {
+        if now.nodes().all(|(_, member)| member.address != replica.address) {
+            for pool in [&core.network.peers, &core.network.bulk, &core.network.probes] {
+                pool.forget(core.config.reach(&replica.name, &replica.address));
+            }
         }
     }
 }

@@ -52,7 +52,10 @@ pub async fn run(core: &Arc<Core>, raft: &RaftNode) {
 
 impl Seen {
     fn poll(&mut self, core: &Core, raft: &RaftNode, term: u64) {
-        for peer in core.network.peers.stats() {
+        let peers = core.network.peers.stats();
+        let known: BTreeSet<&String> = peers.iter().map(|peer| peer.name.as_ref().unwrap_or(&peer.address)).collect();
+        self.connected.retain(|who, _| known.contains(who));
+        for peer in peers {
             let who = peer.name.unwrap_or(peer.address);
             let before = self.connected.insert(who.clone(), peer.connected);
             match (before, peer.connected) {

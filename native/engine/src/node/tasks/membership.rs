@@ -80,7 +80,7 @@ async fn carry_out(core: &Arc<Core>, raft: &RaftNode, change: Change) -> Result<
             let address = core.config.reach(&name, &address).to_string();
             add(core, raft, Member::new(name, address), voter).await
         }
-        Change::JoinReplica { id, member, if_member } => {
+        Change::JoinReplica { id, member, if_member, .. } => {
             replica_registry::admit(core, raft, id, member, if_member).await
         }
         Change::EvictReplica { id } => replica_registry::evict(core, raft, id).await,

@@ -56,7 +56,8 @@ pub(super) fn contacts(core: &Core, present: &Membership) -> Vec<String> {
 
 async fn join(core: &Core, server: &str, id: u64, me: &Member) -> Result<(), Failure> {
     let ask = |if_member| async move {
-        let body = encode(&Change::JoinReplica { id, member: me.clone(), if_member })?;
+        let applied = core.applier.handed.lock().0;
+        let body = encode(&Change::JoinReplica { id, member: me.clone(), if_member, applied })?;
         core.network.peers.call(server, None, JOIN, body, probe_timeout(core) * 2).await.map(drop)
     };
     match ask(core.diagnostics.arrivals.last().is_some()).await {

@@ -7,16 +7,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use openraft::ChangeMembers;
+use openraft::storage::RaftLogReader;
 use tokio::time::{Instant, sleep};
 
-use super::{answers_as, change_here, check_settled, continue_change, membership, no_such_member, probe_timeout};
+use super::{
+    answers_as, change_here, check_settled, continue_change, membership, no_such_member, probe_timeout, set_kind,
+};
 use crate::base::error::{Code, Failure};
 use crate::base::limits::MEMBERS_MAX;
 use crate::node::apply::adapter::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::messages::{Change, READ_REPLICA, decode};
 use crate::node::tasks::partition_service;
-use crate::raft_types::{Member, MemberKind};
+use crate::raft_types::{LogId, Member, MemberKind};
 
 /// Read replicas are refused from this many members on, so that voters can still be added and replaced.
 const ADMISSION_LIMIT: usize = MEMBERS_MAX - 4;
@@ -44,10 +47,15 @@ pub(super) async fn check(core: &Core, change: &Change) -> Result<(), Failure> {
     // Unlike `Unavailable`, this reaches the replica promptly, which then reports the reason and retries.
     let not_yet = |failure: Failure| Failure::new(Code::Refused, failure.message);
     match change {
-        Change::JoinReplica { id, member, .. } => {
+        Change::JoinReplica { id, member, applied, .. } => {
             core.require(MemberKind::VERSION, "A read replica").map_err(not_yet)?;
             if probe(core, member).await.map_err(not_yet)? != Some(*id) || !member.is_read_replica() {
                 return Err(refusal(format!("Another server answers at {}; use a unique address.", member.address)));
+            }
+            if membership(&core.raft()?).get_node(id).is_none() && is_in_log(core, *applied).await == Some(false) {
+                let message = "This read replica has applied entries that the leader lacks. If the voters were rolled \
+                               back, restart the replica with an empty data directory.";
+                return Err(refusal(message.into()));
             }
             let address = core.config.reach(&member.name, &member.address);
             partition_service::check_newcomer(core, &member.name, address).await
@@ -58,6 +66,19 @@ pub(super) async fn check(core: &Core, change: &Change) -> Result<(), Failure> {
         },
         _ => Ok(()),
     }
+}
+
+/// `None` if the log does not tell.
+async fn is_in_log(core: &Core, log_id: Option<LogId>) -> Option<bool> {
+    let (log_id, mut log) = (log_id?, core.applier.log.lock().clone()?);
+    let extent = log.extent();
+    if extent.purged.is_some_and(|purged| purged.index >= log_id.index) {
+        return None;
+    }
+    if extent.last?.index < log_id.index {
+        return Some(false);
+    }
+    Some(log.try_get_log_entries(log_id.index..=log_id.index).await.ok()?.first()?.log_id == log_id)
 }
 
 /// Adds or updates a read replica without waiting for it to catch up. Never changes the voters.
@@ -79,6 +100,12 @@ pub(super) async fn admit(
         return Err(refusal(format!(
             "{name:?} is a voter, so it cannot be a read replica. Choose another name, or remove the voter with \
              `quorate remove` (raft/remove-server!)."
+        )));
+    }
+    if core.applier.placed.borrow().map.as_ref().is_some_and(|map| map.held_by(name) > 0) {
+        return Err(refusal(format!(
+            "{name:?} holds partitions, so it cannot be a read replica yet. Make it a voter again, then drain it \
+             with `quorate remove` (raft/remove-server!)."
         )));
     }
     let mut replaced = Vec::new();
@@ -108,6 +135,16 @@ pub(super) async fn admit(
 pub(super) async fn evict(core: &Core, raft: &RaftNode, id: u64) -> Result<(), Failure> {
     check_settled(raft)?;
     if let Some(member) = membership(raft).get_node(&id).filter(|member| member.is_read_replica()) {
+        // It may have come back while this change waited for its turn.
+        if answers_as(core, member).await == Some(id) {
+            match probe(core, member).await {
+                Ok(Some(_)) => return Err(refusal("The replica is running.".into())),
+                // It was restarted as an ordinary server, which would not rejoin.
+                Ok(None) => return continue_change(raft, set_kind(id, member, MemberKind::Learner), false).await,
+                // It is closing.
+                Err(_) => {}
+            }
+        }
         continue_change(raft, ChangeMembers::RemoveNodes([id].into()), false).await?;
         tracing::info!("{}Removed the read replica {} ({id:x}).", core.config.of_group(), member.name);
     }

@@ -79,9 +79,6 @@ pub fn doubt(former: &Former, answers: &[Answer]) -> Option<Doubt> {
         return Some(Doubt::Outdated);
     }
     let members = former.membership.nodes().chain(newest.nodes()).filter(|(id, _)| **id != me);
-    // Read replicas may be gone for good. They are needed as witnesses only if this server could commit on its own.
-    let alone = [&former.membership, newest].iter().any(|membership| membership.voter_ids().all(|id| id == me));
-    let members = members.filter(|(_, member)| alone || !member.is_read_replica());
     let needed: BTreeMap<u64, &str> = members.map(|(id, member)| (*id, member.name.as_str())).collect();
     if needed.is_empty() && !former.silent_peers.is_empty() {
         // They may have joined since the copy was made.
