@@ -272,7 +272,7 @@
 
 (defn enqueue-lock!
   "Joins a lock's wait queue with `:ttl-ms`, `:permits` and `:note`. Returns a future of a lease, `{:name :id :token}`,
-  that any server accepts."
+  that any server accepts. Passing a random UUID as `:id` makes the call idempotent."
   ^CompletableFuture [node lock-name opts timeout-ms]
   (leased/enqueue! (runtime node) lock-name opts timeout-ms))
 

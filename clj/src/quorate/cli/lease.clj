@@ -63,7 +63,7 @@
     (loop []
       (let [{:keys [token problem renewed-ms lost? servers]} @state
             pause-ms (cond problem retry-ms, token (- (+ (long renewed-ms) period-ms) (now-ms)), :else 0)
-            wait     (if token 0 (-> (quot period-ms 1000) (max 1) (min 20)))]
+            wait     (if (or token problem) 0 (-> (quot period-ms 1000) (max 1) (min 20)))]
         (when-not (or lost? (deref closed pause-ms false))
           (swap! state record (exchange (first servers) "PUT" (str path "?wait=" wait) (+ (* 1000 wait) period-ms)))
           (recur))))))
@@ -72,7 +72,8 @@
   "Joins the wait queue of a lock, with more query `parameters`. Ends the command if no server accepts that."
   [servers lock-name ttl parameters]
   (let [lock-path (str "/_locks/" (http/escaped lock-name))
-        query     (str/join "&" (for [[k v] (assoc parameters "ttl" (str ttl)) :when v] (str k "=" (http/escaped v))))
+        query     (str/join "&" (for [[k v] (assoc parameters "ttl" (str ttl), "id" (str (random-uuid))) :when v]
+                                  (str k "=" (http/escaped v))))
         ttl-ms    (* 1000 (long ttl))
         {:keys [fields problem] :as result} (first-response servers "POST" (str lock-path "?" query) (min ttl-ms 30000))
         ticket    (or (get fields "ticket") (stop (if (unavailable? result) 3 1) problem))

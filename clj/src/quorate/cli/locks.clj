@@ -6,7 +6,8 @@
             [quorate.cli.http :as http]
             [quorate.cli.lease :as lease]
             [quorate.cli.tables :as tables])
-  (:import (java.io IOException)
+  (:import (java.io File IOException)
+           (java.nio.file Files)
            (java.util Queue)
            (java.util.concurrent ArrayBlockingQueue)))
 
@@ -18,6 +19,8 @@
 (def ^:private ^:const kill-at 0.9)
 
 (def ^:private ^:const poll-ms 50)
+(def ^:private ^:const outage-ms "How long a waiter keeps trying, at least." 30000)
+(def ^:private ^:const sigint 2)
 (def ^:private ^:const survey-polls "How often the command's descendants are looked up." 10)
 (def ^:private ^:const orphans-ms "How long the descendants of an interrupted command get to exit." 3000)
 
@@ -28,6 +31,11 @@
 (defn- problem [{:keys [state]}]
   (or (:problem @state) "The server did not respond in time."))
 
+(defn- unreachable?
+  "TTLs stand still during an election, so a waiter's ticket can outlive a short one."
+  [{:keys [state ttl-ms]}]
+  (<= (max (long ttl-ms) outage-ms) (- (lease/now-ms) (long (:renewed-ms @state)))))
+
 (defn- await-lock
   "Returns the fencing token."
   [{:keys [state] :as lease} ^Queue signals wait]
@@ -35,7 +43,7 @@
     (loop []
       (let [{:keys [token lost?]} @state]
         (cond (.peek signals)                                 (stop (+ 128 (long (.peek signals))))
-              (or lost? (<= 1.0 (lease/used lease)))          (stop 3 "The lock was not acquired. " (problem lease))
+              (or lost? (unreachable? lease))                 (stop 3 "The lock was not acquired. " (problem lease))
               (and token (< (lease/used lease) start-before)) token
 
               (and (nil? token) deadline-ms (<= (long deadline-ms) (lease/now-ms)))
@@ -53,6 +61,23 @@
   (let [deadline-ms (+ (lease/now-ms) (long grace-ms))]
     (child/stop! child #(or (past? lease kill-at) (<= deadline-ms (lease/now-ms))))))
 
+(defn- foreground?
+  "Whether this process is in its terminal's foreground group. Without /proc, whether it has a terminal."
+  []
+  (try
+    (let [[_ group foreground] (re-find #"(?s).*\) \S+ \S+ (\S+) \S+ \S+ (\S+)"
+                                        (Files/readString (.toPath (File. "/proc/self/stat"))))]
+      (= group foreground))
+    (catch IOException _
+      (some? (System/console)))))
+
+(defn- forward!
+  "A terminal sends Ctrl-C to the command too, and many programs skip their cleanup on a second one."
+  [child signal]
+  (if (and (= sigint signal) (foreground?))
+    (child/survey! child)
+    (child/signal! child signal)))
+
 (defn- supervise
   "Returns the command's exit status."
   [child lease ^Queue signals]
@@ -68,7 +93,7 @@
             status (do (when (or signalled? signal (< 128 (long status)))
                          (stop-child! child lease orphans-ms))
                        status)
-            :else  (do (cond signal                          (child/signal! child signal)
+            :else  (do (cond signal                           (forward! child signal)
                              (zero? (rem polls survey-polls)) (child/survey! child))
                        (recur (inc polls) (boolean (or signalled? signal))))))))
 

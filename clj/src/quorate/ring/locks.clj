@@ -78,7 +78,7 @@
   (when (and text (< text-bytes-max (alength (request/key-bytes text))))
     (request/refuse 400 "A lock's " what " has at most " text-bytes-max " bytes over HTTP; use a shorter one.")))
 
-(defn- acquire! [{{:keys [kv timeout-ms]} :store, :as context} request segment {:strs [ttl wait permits note]}]
+(defn- acquire! [{{:keys [kv timeout-ms]} :store, :as context} request segment {:strs [id ttl wait permits note]}]
   (check-size "name" segment)
   (check-size "note" note)
   (let [lock-name   (names/of-segment context request :locks segment)
@@ -86,12 +86,14 @@
         deadline-ms (deadline wait)
         opts        {:ttl-ms  (* 1000 (long (request/whole "ttl" ttl 1 ttl-seconds-max ttl-seconds)))
                      :permits (request/whole "permits" permits 1 Integer/MAX_VALUE 1)
-                     :note    note}]
+                     :note    note
+                     :id      (when id (or (parse-uuid id) (request/refuse 400 "id must be a random UUID.")))}]
     (then-compose (spi/enqueue-lock! kv lock-name opts timeout-ms)
                   (fn [lease]
                     (-> (then-compose (done (assoc lease :edn edn)) #(renew! context request % deadline-ms))
                         (otherwise response/failure)
-                        (then #(release-if-failed context lease %)))))))
+                        ;; With an id, a retry on another server may already have got this ticket.
+                        (then #(if id % (release-if-failed context lease %))))))))
 
 (defn- lease-at
   "The ticket determines the lock, so its path needs no `keys` parameter."
@@ -128,7 +130,7 @@
 
                   (nil? ticket)
                   {:get  (action [] (fn [_] (inspect context (names/of-segment context request :locks segment))))
-                   :post (action ["ttl" "wait" "permits" "note"] #(acquire! context request segment %))}
+                   :post (action ["id" "ttl" "wait" "permits" "note"] #(acquire! context request segment %))}
 
                   :else
                   {:put    (action ["wait"] #(renew! context request (lease) (deadline (% "wait"))))

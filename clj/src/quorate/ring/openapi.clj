@@ -22,7 +22,7 @@
    "expires_at"  ["string" "When the key is deleted, in RFC 3339 format"]
    "for"         ["integer" "The visibility timeout in seconds"]
    "force"       ["boolean" "Proceed even if no quorum, or no token, would remain"]
-   "id"          ["string" "A job id chosen by the client; it is unique while the job exists"]
+   "id"          ["string" "Makes the request idempotent: a job id, or a random UUID for a lock"]
    "keep_ttl"    ["boolean" "An existing key keeps its expiry; ttl and expires_at apply only to a new key"]
    "keys"        ["string" "raw (default), text for the JVM's string keys, or edn for keys and names in EDN"]
    "limit"       ["integer" "Maximum number of results"]
@@ -60,7 +60,8 @@
    ["/_txn" :post "Run an atomic transaction" [] json {200 json, 400 text, 409 text}]
    ["/_locks" :get "List the held locks that the token may use" [] nil {200 json}]
    ["/_locks/{name}" :get "List a lock's holders and waiters" [] nil {200 json}]
-   ["/_locks/{name}" :post "Acquire a lock (200) or join its wait queue (202)" ["ttl" "wait" "permits" "note"] nil
+   ["/_locks/{name}" :post "Acquire a lock (200) or join its wait queue (202)"
+    ["id" "ttl" "wait" "permits" "note"] nil
     {200 json, 202 json, 400 text, 503 text}]
    ["/_locks/{name}/{ticket}" :put "Renew a ticket and wait for the lock" ["wait"] nil
     {200 json, 202 json, 410 text, 503 text}]

@@ -5,7 +5,11 @@
             [clojure.test.check :as check]
             [clojure.test.check.generators :as gen]
             [clojure.test.check.properties :as prop]
+            [quorate.cli.http :as http]
+            [quorate.cli.lease :as lease]
+            [quorate.cli.locks :as cli-locks]
             [quorate.clusters :refer [eventually]]
+            [quorate.impl.locks.entries :as entries]
             [quorate.kv :as kv]
             [quorate.locks :as l]
             [quorate.ring :as ring]
@@ -51,6 +55,34 @@
       (is (not (realized? last-grant)))
       (is (= [204 410 410] [(release *http* waiter) (release *http* waiter) (:status (renew *http* waiter))]))
       (is (< (:token first-grant) token (:token @last-grant))))))
+
+(deftest a-retried-acquisition-does-not-wait-behind-itself
+  (let [ask   http/ask
+        calls (atom 0)
+        lease (with-redefs [http/ask #(let [answer (apply ask %&)]
+                                        (if (= 1 (swap! calls inc)) {:error "the response was lost"} answer))]
+                (lease/open [(:url *http*) (:url *http*)] "retried" 600 {}))]
+    (is (some? (:token @(:state lease))))
+    (is (nil? (lease/close! lease)))
+    (is (= {:holders [], :waiters []} (l/info *store* "retried")))))
+
+(deftest a-waiter-outlasts-an-outage-longer-than-a-short-ttl
+  (let [outcome #(try (#'cli-locks/await-lock {:ttl-ms 3000, :state (atom {:renewed-ms (- (lease/now-ms) %)})}
+                                              (java.util.ArrayDeque.) 0)
+                      (catch ExceptionInfo e (ex-message e)))]
+    (is (re-find #"held by others" (outcome 4000)))
+    (is (re-find #"not acquired" (outcome 60000)))))
+
+(deftest a-holder-does-not-read-the-wait-queue
+  (let [holder (call *http* "POST /_locks/cheap?ttl=600")
+        prefix (seq (entries/prefix (entries/lock-id "cheap")))
+        scan   entries/scan
+        scans  (atom 0)]
+    (with-redefs [entries/scan #(do (when (= prefix (seq %2)) (swap! scans inc)) (scan %1 %2 %3))]
+      (is (= [200 201 0] [(:status (renew *http* holder))
+                          (status *http* (str "PUT /cheap?while=" (:ticket (:json holder))))
+                          @scans]))
+      (is (= [202 1] [(status *http* "POST /_locks/cheap?ttl=600") @scans])))))
 
 (deftest a-release-wakes-the-waiter-even-after-it-retried
   (let [grant   (l/acquire!! *store* "wake")
@@ -116,7 +148,7 @@
     (is (= ["held" "1"] (map #(text *http* %) ["GET /f" "GET /:fenced?keys=edn"])))))
 
 (deftest invalid-requests-join-no-queue
-  (doseq [target ["x?ttl=0" "x?ttl=86401" "x?wait=21" "x?permits=0" "x?for=1" "{}?keys=edn"
+  (doseq [target ["x?ttl=0" "x?ttl=86401" "x?wait=21" "x?permits=0" "x?for=1" "x?id=1" "{}?keys=edn"
                   "[:quorate.queues%2Freader 1 2]?keys=edn" (str/join (repeat 513 "x"))]]
     (is (= 400 (status *http* (str "POST /_locks/" target))) target))
   (is (empty? (:holders (l/info *store* "x"))))

@@ -24,45 +24,50 @@
 (defn- lost []
   (errors/error :locks/lost "This ticket has expired or was released; acquire the lock again."))
 
+(defn- submit! [rt guard write timeout-ms]
+  (node/request! rt wire/command :lock (kv-op/command kv-op/encoded {:if [guard], :then [write]})
+                 timeout-ms #(kv-op/outcome kv-op/encoded %)))
+
 (defn- transact! [rt guard write timeout-ms]
-  (futures/then (node/request! rt wire/command :lock (kv-op/command kv-op/encoded {:if [guard], :then [write]})
-                               timeout-ms #(kv-op/outcome kv-op/encoded %))
-                #(if (:succeeded? %) (:revision %) (throw (lost)))))
+  (futures/then (submit! rt guard write timeout-ms) #(if (:succeeded? %) (:revision %) (throw (lost)))))
 
 (defn enqueue!
-  "Joins the wait queue. Returns a future of the lease, whose `:id` cannot be guessed."
-  [rt lock-name {:keys [ttl-ms permits note]} timeout-ms]
-  (let [lease {:name (codec/check-key (:types rt) lock-name), :id (random-uuid)}
+  "Joins the wait queue. Returns a future of the lease. Idempotent if the caller chooses the `:id`, a random UUID."
+  [rt lock-name {:keys [id ttl-ms permits note]} timeout-ms]
+  (let [lease {:name (codec/check-key (:types rt) lock-name), :id (or id (random-uuid))}
         k     (key-of lease)
         value (codec/encode (cond-> {:server "http", :note note, :ttl-ms ttl-ms}
                               (not= 1 permits) (assoc :permits permits)))]
-    (futures/then (transact! rt [:absent k] [:put k value {:ttl-ms ttl-ms}] timeout-ms)
-                  #(assoc lease :token %))))
+    (futures/then (submit! rt [:absent k] [:put k value {:ttl-ms ttl-ms}] timeout-ms)
+                  #(assoc lease :token (if (:succeeded? %) (:revision %) (:create-revision (:current %)))))))
 
-(defn- standing [{:keys [value ahead]}]
-  (let [{:keys [ttl-ms permits] :or {permits 1}} (some-> value codec/decode)]
-    (when-not ttl-ms
-      (throw (lost)))
-    {:value value, :ahead ahead, :permits permits, :ttl-ms ttl-ms, :held? (< (long ahead) (long permits))}))
-
-(defn- locate!
-  "A future of the lease's [[standing]]. The keys ahead of it can only disappear, so reading several pages never counts
-  too few."
+(defn- count-ahead!
+  "The keys ahead of a lease can only disappear, so reading several pages never counts too few."
   [rt {:keys [token] :as lease} timeout-ms]
   (let [prefix (entries/prefix (entries/lock-id (:name lease)))
-        id     (entries/key-id (key-of lease))
-        tally  (fn [found entry]
-                 (cond (= id (:id entry))                     (assoc found :value (:value entry))
-                       (< (long (:token entry)) (long token)) (update found :ahead inc)
-                       :else                                  found))]
-    (futures/iterate! (fn [found]
-                        (futures/then (entries/scan rt prefix (select-keys found [:after :timeout-ms]))
-                                      (fn [page]
-                                        (let [found (reduce tally found (keep entries/entry (:entries page)))]
-                                          (if (:next page)
-                                            (assoc found :after (:next page))
-                                            (reduced (standing found)))))))
-                      {:ahead 0, :timeout-ms timeout-ms})))
+        ahead? #(< (long (:token %)) (long token))]
+    (futures/iterate! (fn [[n opts]]
+                        (futures/then (entries/scan rt prefix opts)
+                                      #(let [n (+ (long n) (count (filter ahead? (keep entries/entry (:entries %)))))]
+                                         (if (:next %) [n (assoc opts :after (:next %))] (reduced n)))))
+                      [0 {:keys-only? true, :timeout-ms timeout-ms}])))
+
+(defn- standing [{:keys [ttl-ms permits] :or {permits 1} :as stored} ahead]
+  (let [held? (< (long ahead) (long permits))]
+    {:value (codec/encode (cond-> stored held? (assoc :held? true)))
+     :ahead ahead, :permits permits, :ttl-ms ttl-ms, :held? held?}))
+
+(defn- locate!
+  "A future of the lease's [[standing]]. A holder's value says that it is one, so it need not read the wait queue."
+  [rt lease timeout-ms]
+  (futures/then (node/request! rt wire/read-kind :lock
+                               (kv-op/get-request kv-op/encoded (:linearizable wire/consistencies) (key-of lease))
+                               timeout-ms #(kv-op/get-answer kv-op/encoded %))
+                (fn [{:keys [value create-revision]}]
+                  (let [stored (when (= create-revision (:token lease)) (codec/decode value))]
+                    (cond (nil? (:ttl-ms stored)) (throw (lost))
+                          (:held? stored)         (standing stored 0)
+                          :else (futures/then (count-ahead! rt lease timeout-ms) #(standing stored %)))))))
 
 (defn renew!
   "Returns a future of the lease with `:held?`, `:ahead`, `:permits` and `:ttl-ms`. Fails with `:locks/lost`."
