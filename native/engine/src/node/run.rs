@@ -38,6 +38,7 @@ use crate::node::tasks::elections;
 use crate::node::tasks::event_recorder;
 use crate::node::tasks::foreign;
 use crate::node::tasks::forming;
+use crate::node::tasks::heartbeats;
 use crate::node::tasks::keepalive;
 use crate::node::tasks::leadership;
 use crate::node::tasks::membership::departure::Departure;
@@ -195,6 +196,7 @@ async fn serve(core: &Arc<Core>, parts: &Parts) -> Result<(), Failure> {
 fn duties<'a>(core: &'a Arc<Core>, raft: &'a RaftNode) -> FuturesUnordered<BoxFuture<'a, Failure>> {
     let ends = |duty: BoxFuture<'a, ()>, message: &'static str| duty.map(move |()| Failure::internal(message)).boxed();
     FuturesUnordered::from_iter([
+        ends(heartbeats::run(core, raft).boxed(), "Heartbeats ended."),
         ends(elections::run(core.clone(), raft.clone()).boxed(), "Elections ended."),
         ends(elections::watch_round_trips(core, raft.clone()).boxed(), "The round-trip monitor ended."),
         ends(leadership::run(core.clone(), raft.clone()).boxed(), "The consensus core stopped unexpectedly."),
@@ -284,7 +286,9 @@ fn check_gap(purged: Option<&LogId>, applied: Option<&LogId>) -> Result<(), Fail
 fn raft_config(config: &NodeConfig) -> Result<openraft::Config, Failure> {
     let raft = openraft::Config {
         cluster_name: "quorate".into(),
-        heartbeat_interval: config.heartbeat_ms,
+        // Only the timeout of a heartbeat, see `heartbeats`.
+        heartbeat_interval: config.election_timeout_ms / 2,
+        enable_heartbeat: false,
         // The longest is the lease in which a follower votes for nobody else, the shortest how long a vote is waited for.
         // When to stand is decided by `elections`.
         election_timeout_min: config.election_timeout_ms - 1,

@@ -26,8 +26,8 @@ use super::errors::unreachable;
 use super::pipeline::Pipeline;
 use super::{APPEND, PRE_VOTE, TRANSFER, VOTE};
 
-/// A follower that does not answer on an append stream for this many heartbeat intervals is considered dead.
-const PATIENCE_HEARTBEATS: u32 = 10;
+/// A follower that does not answer on an append stream for this many heartbeat timeouts is considered dead.
+const PATIENCE_HEARTBEATS: u32 = 4;
 /// Lower limit for that: one write may well take a disk this long.
 const PATIENCE_MIN: Duration = Duration::from_secs(1);
 /// Timeout for a receiver that accepts no chunk of a snapshot or does not respond.
@@ -45,7 +45,7 @@ pub struct Client {
     acknowledged: Acknowledged,
 }
 
-/// openraft passes the heartbeat interval with append streams.
+/// openraft passes the heartbeat timeout with append streams.
 fn patience(option: &RPCOption) -> Duration {
     (option.hard_ttl() * PATIENCE_HEARTBEATS).max(PATIENCE_MIN)
 }

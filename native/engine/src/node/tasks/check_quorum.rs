@@ -42,8 +42,7 @@ pub async fn watch(core: &Core, raft: &RaftNode, doubt: &Sender<Option<u64>>) {
 }
 
 /// Sets `confirmed` to the time when a majority last confirmed that it follows this node, if openraft's heartbeats do
-/// not show it: they wait for answers for only one heartbeat interval (`HeartbeatWorker`), and a round trip may take
-/// half an election timeout. Runs until dropped.
+/// not show it: they wait for answers for only half an election timeout. Runs until dropped.
 pub async fn confirm(core: &Core, raft: &RaftNode, confirmed: &Sender<Option<Instant>>) {
     let timeout = Duration::from_millis(core.config.election_timeout_ms);
     let (mut acknowledged, mut since) = (None, Instant::now());

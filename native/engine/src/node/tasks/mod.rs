@@ -13,6 +13,7 @@ pub mod elections;
 pub mod event_recorder;
 pub mod foreign;
 pub mod forming;
+pub mod heartbeats;
 pub mod keepalive;
 pub mod leadership;
 pub mod leaving;
