@@ -201,7 +201,7 @@ pub const CLIENT_IN_FLIGHT_BYTES_MAX: usize = 64 << 20;
 pub const CLIENT_WATCH_BYTES_MAX: usize = 4 * ENTRY_BYTES_MAX;
 /// The same for all clients of a gateway. The keys must fit into one request to a partition.
 pub const GATEWAY_WATCH_BYTES_MAX: usize = 224 << 20;
-/// Bytes of responses and watch events that wait for one client. Above [`KEPT_OUTCOME_BYTES_MAX`].
-pub const CLIENT_RESPONSE_BYTES_MAX: usize = 48 << 20;
+/// Bytes of responses and watch events that wait for one client. Above [`WATCH_HISTORY_BYTES`].
+pub const CLIENT_RESPONSE_BYTES_MAX: usize = 128 << 20;
 /// The same for all clients of a gateway.
 pub const GATEWAY_RESPONSE_BYTES_MAX: usize = 512 << 20;

@@ -6,6 +6,7 @@ use std::mem;
 use std::pin::pin;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::TryStreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -26,13 +27,16 @@ struct Connection<'a> {
     /// The writes in flight, by partition.
     writing: BTreeMap<u16, Reply>,
     last_sent: Instant,
+    /// Events that wait for the rest of their transactions. The gateway's budget bounds them.
+    events: Vec<(u64, Bytes)>,
 }
 
 /// Returns when the client has closed in good order. Fails when it needs another gateway.
 pub async fn run(state: &State, inbound: Inbound, outbound: Outbound, idle_max: Duration) -> Result<(), Failure> {
     let queue = &Queue::default();
     let writers = state.windows().iter().map(|window| Writer { state, window, queue, idle_max }.run());
-    let connection = Connection { state, queue, writing: BTreeMap::new(), last_sent: Instant::now() };
+    let connection =
+        Connection { state, queue, writing: BTreeMap::new(), last_sent: Instant::now(), events: Vec::new() };
     tokio::select! {
         biased;
         closed = writers.collect::<FuturesUnordered<_>>().try_collect() => closed,
@@ -111,7 +115,11 @@ impl Connection<'_> {
                 state.reads.lock().answered(id);
                 due.extend(state.requests.finish(id, outcome));
             }
-            Response::Changes(partition, changes) => state.watches.lock().deliver(partition, changes)?,
+            Response::Events(events) => self.events.extend(events),
+            Response::Changes(partition, mut changes) => {
+                changes.events.splice(..0, mem::take(&mut self.events));
+                state.watches.lock().deliver(partition, changes)?;
+            }
         }
         Ok(())
     }

@@ -23,8 +23,10 @@ use crate::transport::wire::Wire;
 const HANDSHAKE: Duration = Duration::from_secs(8);
 /// The next server is tried after this long, in parallel, so that a silent one cannot cost the session.
 const HEAD_START: Duration = Duration::from_secs(1);
-/// A client that was connected before gives up after this many hopeless rounds. One address may be a load balancer.
-const HOPELESS_ROUNDS: u32 = 4;
+/// How long rejections must last before a client that was connected gives up. One address may be a load balancer.
+const REJECTED_MAX: Duration = Duration::from_millis(500);
+/// The same while its last gateway is unreachable, since that may be restarting and accept it again.
+const REJECTED_BY_OTHERS_MAX: Duration = Duration::from_secs(60);
 /// The start of a text protocol, such as HTTP, reads as a length above this.
 const WELCOME_BYTES_MAX: usize = FRAME_BYTES_MAX / 4;
 
@@ -67,8 +69,7 @@ impl<'a> Dialer<'a> {
     async fn race(&self) -> Result<(&'a str, Dialled), Failure> {
         let (mut idle, count) = (self.servers.clone(), self.servers.len() as u32);
         let (mut attempts, mut rejections) = (FuturesUnordered::new(), BTreeMap::new());
-        let (mut failures, mut hopeless, mut next) = (0u32, 0, Instant::now());
-        let hopeless_max = self.state.cluster.get().map_or(1, |_| HOPELESS_ROUNDS * count);
+        let (mut failures, mut rejected_since, mut next) = (0u32, None, Instant::now());
         loop {
             let (address, rejection) = tokio::select! {
                 biased;
@@ -86,12 +87,22 @@ impl<'a> Dialer<'a> {
             rejections.insert(address, rejection);
             self.state.view.send_modify(|view| view.problem = Some(summary(&rejections)));
             let verdict = self.verdict(&rejections).filter(|_| rejections.len() == self.servers.len());
-            hopeless = verdict.map_or(0, |_| hopeless + 1);
-            if let Some(code) = verdict.filter(|_| hopeless >= hopeless_max) {
+            rejected_since = verdict.map(|_| rejected_since.unwrap_or_else(Instant::now));
+            if let Some(code) =
+                verdict.filter(|_| rejected_since.is_some_and(|since| since.elapsed() >= self.grace(&rejections)))
+            {
                 return Err(Failure::new(code, summary(&rejections)));
             }
             failures = failures.saturating_add(1);
             next = Instant::now() + backoff(failures.div_ceil(count)) / count;
+        }
+    }
+
+    fn grace(&self, rejections: &BTreeMap<&str, Rejection>) -> Duration {
+        match self.servers.back().and_then(|gateway| rejections.get(gateway)) {
+            _ if self.state.cluster.get().is_none() => Duration::ZERO,
+            Some(Rejection { reached: true, .. }) => REJECTED_MAX,
+            _ => REJECTED_BY_OTHERS_MAX,
         }
     }
 

@@ -184,6 +184,8 @@ pub enum Response {
     Read(u64, Option<Outcome>),
     /// A partition's changes. They precede the responses to the writes that made them.
     Changes(u16, Changes),
+    /// The first events of the next [`Response::Changes`], if they do not fit into one message.
+    Events(Vec<(u64, Bytes)>),
 }
 
 /// Watch events in whole transactions, and the position from which to resume.

@@ -140,7 +140,7 @@ impl<'a> Connection<'a> {
             match response {
                 Response::Written(partition, _) => drop(self.writing.remove(&partition)),
                 Response::Read(..) => self.reading -= 1,
-                Response::Heartbeat(_) | Response::Changes(..) => {}
+                Response::Heartbeat(_) | Response::Changes(..) | Response::Events(_) => {}
             }
             outbound.push(&response)?;
         }

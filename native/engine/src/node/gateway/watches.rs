@@ -1,6 +1,7 @@
 //! One client's watches, as watches of this node. An idle one costs nothing.
 
 use std::collections::BTreeMap;
+use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -11,6 +12,7 @@ use super::context::Caller;
 use super::outbox::Outbox;
 use crate::access::Rights;
 use crate::base::error::Failure;
+use crate::base::limits::SEND_QUEUE_BYTES;
 use crate::kv::op::{Event, check_prefix};
 use crate::kv::{Watch, WatchSink};
 use crate::protocol::{Changes, Outbound, Response, Subscription, too_many_watches};
@@ -150,11 +152,24 @@ impl<'a> Watches<'a> {
             };
             if !changes.events.is_empty() || partition.reported != (changes.revision, changes.upto) {
                 partition.reported = (changes.revision, changes.upto);
-                outbound.push(&Response::Changes(number, changes))?;
+                push_in_pieces(outbound, number, changes)?;
             }
         }
         Ok(())
     }
+}
+
+fn push_in_pieces(outbound: &mut Outbound, partition: u16, mut changes: Changes) -> Result<(), Failure> {
+    let mut bytes = 0;
+    for (watch, event) in mem::take(&mut changes.events) {
+        if bytes > SEND_QUEUE_BYTES {
+            outbound.push(&Response::Events(mem::take(&mut changes.events)))?;
+            bytes = 0;
+        }
+        bytes += event.len();
+        changes.events.push((watch, event));
+    }
+    outbound.push(&Response::Changes(partition, changes))
 }
 
 impl Drop for Watches<'_> {

@@ -18,10 +18,10 @@ use crate::protocol::{Commands, REQUIRED_CLUSTER_VERSION, Write, Written};
 /// The pause before a failed proposal is repeated.
 const RETRY: Duration = Duration::from_millis(20);
 
-/// Performs `write` for `client`, within the call timeout. Must run on the core thread, unless it is an `Execute`.
+/// Performs `write` for `client`, within a bounded time. Must run on the core thread, unless it is an `Execute`.
 pub async fn write(replica: &Arc<Core>, client: u64, write: Write) -> Result<Written, Failure> {
     replica.require(REQUIRED_CLUSTER_VERSION, "A client")?;
-    let within = replica.call_timeout();
+    let within = commit_timeout(replica);
     let written = match write {
         Write::Register => timeout(within, register(replica, client)).await.ok().transpose()?,
         Write::Unregister(incarnation) => {
@@ -33,6 +33,11 @@ pub async fn write(replica: &Arc<Core>, client: u64, write: Write) -> Result<Wri
         Write::Execute(commands) => execute(replica, client, commands).await,
     };
     written.ok_or_else(|| Failure::new(Code::Unavailable, "No leader committed the write in time."))
+}
+
+/// Generous, because starting over never helps on a slow cluster. The gateway's lease detects a lost quorum sooner.
+fn commit_timeout(replica: &Core) -> Duration {
+    replica.call_timeout() * 5
 }
 
 /// Proposes `commands` until they are committed.
@@ -55,7 +60,13 @@ pub async fn commit(replica: &Core, commands: &[Command]) {
 
 async fn register(replica: &Arc<Core>, client: u64) -> Result<Written, Failure> {
     commit(replica, &[Control::Register.command(client)]).await;
-    let committed = reads::read_index(replica, ReadPolicy::ReadIndex).await?;
+    let committed = loop {
+        match reads::read_index(replica, ReadPolicy::ReadIndex).await {
+            Ok(index) => break index,
+            Err(failure) => tracing::debug!("Confirming a client's registration again: {failure}"),
+        }
+        sleep(RETRY).await;
+    };
     drop(replica.applier.progress.subscribe().wait_for(|progress| progress.next_log_index > committed).await);
     replica.applier.clients.incarnation(client).map(Written::Registered).ok_or_else(|| {
         let message = format!(
@@ -72,13 +83,14 @@ async fn execute(replica: &Core, client: u64, commands: Commands) -> Option<Writ
     let sequences: Vec<u64> = bodies.iter().map(|(sequence, _)| *sequence).collect();
     let results = &replica.applier.clients;
     let lookup = || results.lookup(client, incarnation, &sequences);
+    if lookup() == Lookup::Unapplied {
+        let low_water = sequences.first().copied().unwrap_or(0);
+        let command =
+            |(sequence, body)| Command { id: CommandId { node: client, incarnation, sequence }, low_water, body };
+        let commands: Vec<Command> = bodies.into_iter().map(command).collect();
+        timeout(commit_timeout(replica), commit(replica, &commands)).await.ok()?;
+    }
     let answered = async {
-        if lookup() == Lookup::Unapplied {
-            let low_water = sequences.first().copied().unwrap_or(0);
-            let command =
-                |(sequence, body)| Command { id: CommandId { node: client, incarnation, sequence }, low_water, body };
-            commit(replica, &bodies.into_iter().map(command).collect::<Vec<_>>()).await;
-        }
         loop {
             let changed = results.changed.notified();
             match lookup() {

@@ -1,5 +1,7 @@
 //! Writes, reads and sessions when the gateway or the leader fails.
 
+use std::time::Duration;
+
 use futures_util::future::join_all;
 use quorate_engine::Code;
 use quorate_engine::session::Consistency;
@@ -128,4 +130,37 @@ fn silent_servers_delay_a_connection_by_a_second_each() {
         pause(2_200).await;
         assert!(clients.iter().all(|client| client.gateway().as_deref() == Some("c")));
     });
+}
+
+#[test]
+fn a_slow_cluster_keeps_its_clients_and_their_locks() {
+    run(LAYOUTS[0], async |world| {
+        world.network.latency.send_replace(Duration::from_millis(120));
+        pause(2_000).await;
+        let clients = join_all((0..12).map(|_| world.connect(&NAMES))).await;
+        let work = async |client| {
+            lock(client).await;
+            for _ in 0..15 {
+                increment(client).await.unwrap();
+            }
+        };
+        join_all(clients.iter().map(work)).await;
+        world.network.latency.send_replace(Duration::ZERO);
+        assert_eq!(world.count("a", "lock").await, 12);
+        assert!(clients.iter().all(|client| client.status().contains(":reconnects 0 ")));
+    });
+}
+
+#[test]
+fn a_client_waits_a_minute_for_the_only_server_that_knows_its_token() {
+    run(
+        |config| config.clients.as_mut().unwrap().tokens.truncate(usize::from(config.name == "a")),
+        async |world| {
+            let client = world.connect(&NAMES).await;
+            world.nodes.remove("a").unwrap().close_inline().await;
+            pause(50_000).await;
+            assert_eq!(client.failure(), None);
+            assert_eq!(increment(&client).await.unwrap_err().code, Code::Denied);
+        },
+    );
 }

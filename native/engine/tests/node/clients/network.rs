@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use quorate_engine::transport::wire::{Duplex, Listener, Wire};
@@ -18,6 +19,8 @@ pub const APP: &str = "app";
 pub struct Network {
     memory: Memory,
     held: watch::Sender<BTreeSet<(String, String)>>,
+    /// The delay of each piece of data between servers.
+    pub latency: watch::Sender<Duration>,
     cuts: watch::Sender<()>,
 }
 
@@ -51,6 +54,10 @@ impl Network {
         let mut buffer = vec![0; 16 << 10];
         while let Ok(length @ 1..) = from.read(&mut buffer).await {
             drop(self.held.subscribe().wait_for(|held| !held.contains(&way)).await);
+            let latency = *self.latency.borrow();
+            if !latency.is_zero() && way.0 != APP && way.1 != APP {
+                tokio::time::sleep(latency).await;
+            }
             if to.write_all(&buffer[..length]).await.is_err() {
                 return;
             }

@@ -158,7 +158,7 @@ fn a_client_that_does_not_read_costs_bounded_memory_and_is_told_of_the_gap() {
         let seen = Seen::watching(&client, &["x"; 40]);
         get_locally(&client, "x").await;
         world.network.hold("a", APP);
-        for _ in 0..3 {
+        for _ in 0..5 {
             world.nodes["a"].write(command(&Txn::put("x", vec![0; 1 << 20])), LONG).await.unwrap();
         }
         let (answers, ()) = tokio::join!(join_all((0..8).map(|_| get_locally(&client, "x"))), async {
@@ -184,5 +184,15 @@ fn a_gateway_with_too_many_watches_refuses_new_ones_and_keeps_its_clients() {
         assert!(refusal.message.contains("too many watches"), "{refusal}");
         world.network.cut_clients();
         assert_eq!(number(increment(&clients[0]).await), 1);
+    });
+}
+
+#[test]
+fn the_events_of_one_transaction_may_exceed_a_frame() {
+    run(LAYOUTS[0], async |world| {
+        let client = world.connect(&NAMES).await;
+        let seen = Seen::watching(&client, &["x"; 100]);
+        let revision = outcome(client.write(command(&Txn::put("x", vec![0; 1 << 20])), LONG).await).revision;
+        assert_eq!(seen.changes(), [revision; 100]);
     });
 }
