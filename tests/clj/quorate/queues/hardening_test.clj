@@ -63,7 +63,14 @@
     (q/delete!! (reopened queue))))
 
 (deftest closing-releases-jobs-in-bulk
-  (check-bulk-release 4200))
+  (check-bulk-release 300)
+  (testing "in as many batches as the engine asks for"
+    (next-job (doto (fresh) (q/put!! :job)))
+    (let [batches (atom 0)
+          more    (fn [outcome] (assoc outcome :results [{:count 1, :more? (< (swap! batches inc) 3)}]))]
+      (intercepting (fn [operation submit] (cond-> (submit) (= :release operation) (futures/then more)))
+                    #(qt/restart! qt/*cluster* "a"))
+      (is (= 3 @batches)))))
 
 (deftest a-take-with-an-unknown-result-strands-nothing-at-cluster-version-1
   (with-redefs [compat/needed? (constantly true)]

@@ -112,13 +112,18 @@
       (catch Exception e
         (without-snapshot! rt (or (:reason (ex-data e)) (machine/said e)))))))
 
+(defn- stall-ms
+  "How long releasing jobs may go without progress: like any command, within bounds."
+  ^long [rt]
+  (max (long join-ms) (min 30000 (long (node/timeout-of rt nil)))))
+
 (defn- drain-queues!
   "Hands back the jobs that this node holds. Gives up without a leader or progress; they then return when the session ends."
   [rt]
   (runner/guarded "Releasing the node's jobs failed."
     (loop [before nil, end 0]
       (let [progress (mapv (fn [drain!] (drain!)) (keep :drain! (vals @(:queues rt))))
-            end      (if (= before progress) end (+ (now-ms) (long join-ms)))]
+            end      (if (= before progress) end (+ (now-ms) (stall-ms rt)))]
         (when (and (not-every? true? progress) (< (now-ms) end) (:leader (node/status rt)))
           (interrupts/uninterrupted (fn [] (Thread/sleep 5)))
           (recur progress (long end)))))))
