@@ -103,6 +103,7 @@ fn anonymous_access_needs_loopback_and_no_tokens() {
     assert_eq!([admitted(&none, true), admitted(&none, false)], [[true; 4], [false; 4]]);
     let one = Tokens::load(None, &[format!("{{:hash \"{HASH}\"}}")]).unwrap();
     assert_eq!([admitted(&one, true), admitted(&one, false)], [[false, true, false, false]; 2]);
+    assert!(one.authenticate(Some("abc\n"), true).unwrap_err().message.contains("whitespace"));
 }
 
 #[test]

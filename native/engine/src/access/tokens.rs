@@ -78,6 +78,9 @@ impl Tokens {
         }
         let token = token.ok_or_else(|| denied("The server requires a token. Pass one as :token."))?;
         let rights = self.by_hash.get(digest(&SHA256, token.as_bytes()).as_ref());
+        if rights.is_none() && token.trim() != token {
+            return Err(denied("The token is invalid: it starts or ends with whitespace, such as a newline. Trim it."));
+        }
         rights.cloned().ok_or_else(|| denied("The token is invalid or has been revoked. Connect with a valid :token."))
     }
 }
