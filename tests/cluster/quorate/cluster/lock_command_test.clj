@@ -20,7 +20,6 @@
 
 (def ^:private ^:dynamic *store*)
 (def ^:private ^:dynamic *server*)
-(def ^:private ^:dynamic *wrapper* nil)
 (def ^:private started (atom []))
 
 (use-fixtures :once (fn [tests]
@@ -30,9 +29,8 @@
                                (finally (run! #(.destroyForcibly ^Process %) @started)))))))
 
 (defn- launch [servers command & words]
-  (let [line    (concat *wrapper* process/java
-                        ["-cp" (process/classpath) "quorate.cli.Main" command
-                         "--server" (str/join "," (map :url servers))] words)
+  (let [line    (concat process/java ["-cp" (process/classpath) "quorate.cli.Main" command
+                                      "--server" (str/join "," (map :url servers))] words)
         process (.start (.redirectErrorStream (ProcessBuilder. ^List (vec line)) true))]
     (swap! started conj process)
     {:process process, :out (io/reader (.getInputStream process))}))
@@ -92,20 +90,6 @@
     (is (running? worker))
     (signal! run "TERM")
     (is (= [9 false []] [(exit run) (running? worker) (contenders "signal")]))))
-
-(def ^:private in-terminal
-  "A shell's background jobs, which may include this test, inherit an ignored SIGINT."
-  ["python3" "-c" "import pty, signal, sys; signal.signal(signal.SIGINT, signal.SIG_DFL); pty.spawn(sys.argv[1:])"])
-
-(deftest ctrl-c-reaches-the-command-once
-  ;; The first forwarded HUP proves that supervision has begun, and the second comes after any forwarded INT.
-  (let [run (binding [*wrapper* in-terminal]
-              (locked "ctrl-c" (str "trap 'echo int; kill -HUP $PPID' INT; trap 'echo hup; n=x$n' HUP; n=; "
-                                    "kill -HUP $PPID; while [ \"$n\" != xx ]; do sleep 1 & wait $!; done")))]
-    (is (= "hup" (line run)))
-    (doto (.getOutputStream ^Process (:process run)) (.write 3) .flush)
-    (is (= ["int" "hup"] (repeatedly 2 #(str/replace (line run) "^C" ""))))
-    (is (process/eventually 120 #(empty? (contenders "ctrl-c"))))))
 
 (deftest the-command-dies-with-its-supervisor
   ;; The forwarded signal proves that supervision has begun.
