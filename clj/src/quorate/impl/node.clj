@@ -81,13 +81,20 @@
   [^Inside rt]
   (.get ^AtomicBoolean (.-closing rt)))
 
+(defn- worded
+  "`failure`, without fluree's \"Raft server shut down.\" if it is a client that was closed."
+  [rt failure]
+  (if (and (:client? rt) (= :raft/shutdown (:error (ex-data failure))))
+    (ex-info "The client was closed." (ex-data failure))
+    failure))
+
 (defn closed-error
   "The error for a call on a closed node: the permanent failure of a client, or else `shutdown`."
   ([rt] (closed-error rt (errors/error :raft/shutdown "The store was closed.")))
   ([rt shutdown]
    (if-let [{:keys [code message]} (some-> (:failure rt) deref)]
      (errors/from-code code message {:closed? true})
-     shutdown)))
+     (worded rt shutdown))))
 
 (defn member
   "Returns `rt`. For a client, throws ex-info `:raft/invalid`, saying that it cannot do `what`."
@@ -251,7 +258,7 @@
   "The ex-info for the submission `ticket`, which may have reached the log. With `:compat :strict` its message is exactly fluree's."
   [rt ticket code message data]
   (let [entry-id (entry-id rt ticket)
-        failure  (errors/from-code code message (merge {:id entry-id} data))]
+        failure  (worded rt (errors/from-code code message (merge {:id entry-id} data)))]
     (cond
       (strict? rt)                         failure
       (pos? (pending/partition-of ticket)) (errors/may-take-effect-in failure (pending/partition-of ticket))
@@ -308,7 +315,7 @@
   (failed! [_ ticket code message]
     (.completeExceptionally answer (if (= wire/command (long kind))
                                      (write-failure rt ticket code message {:operation operation})
-                                     (errors/from-code code message {:operation operation})))))
+                                     (worded rt (errors/from-code code message {:operation operation}))))))
 
 (defn answer
   "A new, incomplete [[Answer]] of the node `_rt`."

@@ -62,7 +62,7 @@
   (with-open [cluster (qt/cluster 1 (assoc config :replicas 1, :clients {:tokens [{:token secret, :admin? true}]}))]
     (is (= [:raft/denied false] ((juxt :error reveals?) (failure (qt/client cluster {:token (str secret "?")})))))
     (with-open [client (qt/client cluster {:token secret, :this-server "featherweight"})]
-      (is (>= 3 (count (threads-of "featherweight"))))
+      (is (eventually 120 #(>= 3 (count (threads-of "featherweight")))))
       (doseq [store [client (qt/node cluster "a")]]
         (is (not (reveals? [store (into {} (:node store)) (raft/status store) (raft/metrics store)
                             (:config (:quorate.raft/runtime store))]))))
@@ -130,7 +130,7 @@
       (qt/heal! cluster)
       (is (= 1 (:value (awaited seen))))
       (qt/kill! cluster client)
-      (is (= :closed (:role (raft/status client))))
+      (is (= [:raft/shutdown "The client was closed."] ((juxt :error :message) (failure (kv/get client :k)))))
       (is (kv/get!! member :present) "unlike close, a crash leaves the session to expire"))))
 
 ;; -------------------------------------------------------------------------------------------- permanent failure

@@ -30,8 +30,9 @@
 (defn- record!
   "Records the result of a probe; reports a `failure` once per watch and outage."
   [{:keys [kv-probes] :as rt} number failure]
-  ;; These errors are local and do not indicate an outage.
-  (when-not (or (errors/closed? failure) (= :raft/overloaded (:error (ex-data failure))))
+  ;; These errors do not indicate an outage.
+  (when-not (or @(:failure rt) (#{:raft/overloaded :raft/shutdown :raft/denied :raft/refused}
+                                (:error (ex-data failure))))
     (let [[before] (swap-vals! kv-probes update number update-vals (constantly (some? failure)))]
       (when-let [watches (and failure (keys (remove val (before number))))]
         (report/report! rt :watch-outage (outage-error rt number failure) {:watches (set watches)})))))
