@@ -41,8 +41,8 @@ struct Claim<'a> {
     isolating: bool,
     /// Caches [`isolation::highest_suspect`].
     highest_suspect: Option<u32>,
-    /// Caches that [`isolation::neighbours`] found suspects.
-    beside_suspects: bool,
+    /// Caches [`isolation::neighbours`].
+    neighbours: Option<Neighbours>,
     jobs: Vec<(Bytes, Bytes)>,
     /// Jobs that were left at the head of the queue.
     skipped: usize,
@@ -58,15 +58,8 @@ pub fn claim(step: &mut Step, queue: Queue, max: usize) -> Result<Written, Abort
         return Ok(Written::Claimed { jobs: Vec::new(), again: true });
     }
     let (attempts, isolating) = (QueueOptions::read(step, queue)?.attempts, allowed == Allowed::NoSuspects);
-    let mut claim = Claim {
-        queue,
-        attempts,
-        isolating,
-        highest_suspect: None,
-        beside_suspects: false,
-        jobs: Vec::new(),
-        skipped: 0,
-    };
+    let mut claim =
+        Claim { queue, attempts, isolating, highest_suspect: None, neighbours: None, jobs: Vec::new(), skipped: 0 };
     let again = claim.fill(step, &ready, max)?;
     Ok(Written::Claimed { jobs: claim.jobs, again })
 }
@@ -101,12 +94,14 @@ impl Claim<'_> {
         }
         if u64::from(attempt) < self.attempts {
             self.highest_suspect = Some(held.max(attempt));
+            self.neighbours = Some(Neighbours::Suspects);
             return Ok(Admission::Deliver);
         }
-        let neighbours = if self.beside_suspects { Neighbours::Suspects } else { isolation::neighbours(step)? };
-        self.beside_suspects = neighbours == Neighbours::Suspects;
+        let neighbours = self.neighbours.map_or_else(|| isolation::neighbours(step), Ok)?;
+        self.neighbours = Some(neighbours);
         Ok(match neighbours {
             Neighbours::None => Admission::Deliver,
+            Neighbours::Ordinary if isolation::is_reserved_by_another(step, self.queue)? => Admission::Skip,
             Neighbours::Ordinary => Admission::Reserve,
             Neighbours::Suspects => Admission::Skip,
         })
@@ -130,7 +125,7 @@ impl Claim<'_> {
                 self.skipped += 1;
                 return Ok(true);
             }
-            Admission::Reserve => return isolation::reserve(step, &ready).map(|()| false),
+            Admission::Reserve => return isolation::reserve(step, self.queue, &ready).map(|()| false),
         }
         // The first job is exempt from the size budget.
         if value.len() > step.budget.found_bytes && step.budget.found_bytes < ENTRY_BYTES_MAX {

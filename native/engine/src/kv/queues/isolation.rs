@@ -96,8 +96,20 @@ fn mark(step: &mut Step, job: &[u8], ms: u64) -> Result<(), Abort> {
 }
 
 /// Withholds other queues' jobs from the sender's session, so that the ready `job` gets its turn in a busy process.
-pub fn reserve(step: &mut Step, job: &[u8]) -> Result<(), Abort> {
+pub fn reserve(step: &mut Step, queue: Queue, job: &[u8]) -> Result<(), Abort> {
+    let node = sender(step);
+    step.put_for(&layout::reserver(queue), &node, Some(Life::Ttl(RESERVATION_MS)))?;
     mark(step, job, RESERVATION_MS)
+}
+
+/// One session at a time is drained for a queue, so that a suspect does not stall every consumer.
+pub fn is_reserved_by_another(step: &mut Step, queue: Queue) -> Result<bool, Failure> {
+    let node = sender(step);
+    Ok(step.value(&layout::reserver(queue))?.is_some_and(|reserver| reserver[..] != node[..]))
+}
+
+fn sender(step: &Step) -> Vec<u8> {
+    [&[BYTE_ARRAY][..], &step.command.id.node.to_le_bytes()].concat()
 }
 
 pub fn begin(step: &mut Step, job: &[u8]) -> Result<(), Abort> {

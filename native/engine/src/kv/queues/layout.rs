@@ -168,6 +168,11 @@ pub(super) fn isolated(node: u64) -> Vec<u8> {
     key("isolated", &[&integer(node), &[END]])
 }
 
+/// The key that names the one node that is being drained for a suspect of `queue`.
+pub(super) fn reserver(queue: Queue) -> Vec<u8> {
+    key("isolated", &[b"\x21\x01queue\0", queue.0, &[END]])
+}
+
 /// The prefix of the jobs of all queues.
 pub(super) fn all_queues() -> Vec<u8> {
     key("queue", &[])

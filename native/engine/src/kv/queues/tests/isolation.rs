@@ -75,3 +75,20 @@ fn a_busy_session_is_drained_only_while_a_consumer_asks_for_the_suspect() {
     store.pass(5_000);
     assert!(claims_video(&mut store));
 }
+
+#[test]
+fn only_one_busy_session_is_drained_for_a_suspect() {
+    let (_dir, mut store) = store();
+    add_suspect(&mut store);
+    for name in ["a", "b", "c"] {
+        add_video(&mut store, name);
+    }
+    assert!(claims_video(&mut store));
+    assert!(store.claim(1).is_empty());
+    for queue in [VIDEO, MAIL, VIDEO] {
+        let claim = Txn { writes: vec![on_queue(queue, QueueOp::Claim(1))], ..Txn::default() };
+        store.run(2, 1, claim.encode().unwrap()).unwrap();
+    }
+    assert_eq!(store.ready(), ["healthy"]);
+    assert!(store.payloads(&VIDEO.jobs(State::Ready)).is_empty());
+}
