@@ -48,6 +48,8 @@ pub struct Member {
     pub address: String,
     /// The address on which it listens.
     pub listen: String,
+    /// The address on which it listens for clients, if it does.
+    pub client_listen: Option<String>,
     /// Its data directory.
     pub dir: PathBuf,
     /// Its process, while it runs.
@@ -83,6 +85,7 @@ impl Cluster {
             name: name.to_string(),
             address: listen.clone(),
             listen,
+            client_listen: None,
             dir: dir.clone(),
             process: None,
             slow_us: 0,
@@ -97,6 +100,17 @@ impl Cluster {
         let process = Process::start(&self.program, &self.arguments(at), &self.members[at].environment, &log)?;
         self.members[at].process = Some(process.clone());
         Ok(process)
+    }
+
+    /// Starts a client process that connects to `servers`. Fails with `Io`.
+    pub fn spawn_client(&self, name: &str, servers: &[String]) -> Result<Arc<Process>, Failure> {
+        let servers = format!("--servers={}", servers.join(","));
+        let arguments = ["connect".into(), format!("--name={name}"), servers, self.group_argument()];
+        Process::start(&self.program, &arguments, &[], &self.logs.join(format!("{name}.log")))
+    }
+
+    fn group_argument(&self) -> String {
+        format!("--group={}", if self.tuning.group { "orders" } else { "" })
     }
 
     /// [`Cluster::spawn`] for each of `all`, then waits until every node has opened its directory. Fails with the
@@ -161,7 +175,7 @@ impl Cluster {
     fn arguments(&self, at: usize) -> Vec<String> {
         let member = &self.members[at];
         let servers: Vec<String> = self.members.iter().map(|one| format!("{}@{}", one.name, one.address)).collect();
-        let Tuning { times_ms: (heartbeat, election), snapshot, keep, log_bytes, group, partitions } = &self.tuning;
+        let Tuning { times_ms: (heartbeat, election), snapshot, keep, log_bytes, partitions, .. } = &self.tuning;
         vec![
             format!("--name={}", member.name),
             format!("--servers={}", servers.join(",")),
@@ -174,7 +188,8 @@ impl Cluster {
             format!("--log-bytes={log_bytes}"),
             format!("--partitions={partitions}"),
             format!("--slow-us={}", member.slow_us),
-            format!("--group={}", if *group { "orders" } else { "" }),
+            format!("--client-listen={}", member.client_listen.as_deref().unwrap_or_default()),
+            self.group_argument(),
         ]
     }
 }

@@ -18,6 +18,7 @@ pub mod damage;
 pub mod disk;
 pub mod eio;
 pub mod full;
+mod handle;
 pub mod ledger;
 pub mod load;
 pub mod node;

@@ -21,6 +21,8 @@
 //! With `--slow-us=N` applying a command takes N microseconds longer, and reads are not possible. With `--group=NAME` the requests go to this
 //! group beside the node. With `--partitions=N` the store has so many, each but the last for two clients of the ledger.
 //!
+//! `crash-node connect` runs a client instead of a node, with the same reads and writes.
+//!
 //! The process exits when stdin closes, and is killed when the thread that started it ends.
 
 use std::io::{self, BufRead, Write};
@@ -31,6 +33,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Parser;
+use quorate_engine::client::Client;
+use quorate_engine::config::{ClientConfig, ClientPort};
 use quorate_engine::kv::KvMachine;
 use quorate_engine::kv::op::{Condition, GetAnswer, Guard, Life, Read, ScanAnswer, Txn, TxnOutcome};
 use quorate_engine::machine::{Applied, Committed, Frozen, Note, Notes, Outcome, StateMachine};
@@ -38,6 +42,8 @@ use quorate_engine::node::{LeaderEvent, Machine, Node, Observer, Reply};
 use quorate_engine::partitions::Layout;
 use quorate_engine::session::Consistency;
 use quorate_engine::{Failure, NodeConfig};
+
+use crate::handle::Handle;
 
 /// Timeout of an operation.
 pub const PATIENCE: Duration = Duration::from_secs(4);
@@ -76,11 +82,24 @@ struct Options {
     partitions: u64,
     #[arg(long)]
     slow_us: u64,
+    #[arg(long, default_value = "")]
+    client_listen: String,
+}
+
+/// A client for the crash tests, controlled through stdin.
+#[derive(Parser)]
+#[command(name = "crash-node connect")]
+struct ClientOptions {
+    #[arg(long, required = true, value_delimiter = ',')]
+    servers: Vec<String>,
+    #[arg(long)]
+    name: String,
+    #[arg(long)]
+    group: String,
 }
 
 /// Runs the process until stdin ends.
 pub fn main() -> ExitCode {
-    let (config, slow) = configure(Options::parse());
     // Otherwise a paused process would outlive its driver for ever.
     let kill = Some(rustix::process::Signal::KILL);
     if let Err(error) = rustix::process::set_parent_process_death_signal(kill) {
@@ -90,7 +109,13 @@ pub fn main() -> ExitCode {
     tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(false).init();
     let (say, lines) = sync_channel(ANSWERS_MAX);
     let printer = std::thread::spawn(move || print(&lines));
-    let ended = match serve(config, slow, &say) {
+    let served = if std::env::args().nth(1).as_deref() == Some("connect") {
+        connect(ClientOptions::parse_from(std::env::args().skip(1)), &say)
+    } else {
+        let (config, slow) = configure(Options::parse());
+        serve(config, slow, &say)
+    };
+    let ended = match served {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             tell(&say, format!("0 refused {:?} {}", failure.code, one_line(&failure.message)));
@@ -121,6 +146,7 @@ fn configure(options: Options) -> (NodeConfig, Duration) {
     let borders = (1..partitions).map(|at| format!("{}{:03}", crate::ledger::PREFIX, at * 2).into_bytes()).collect();
     config.partitions = (partitions > 0).then_some(Layout { replicas: 3, borders, everywhere: Vec::new() });
     config.group = Some(options.group).filter(|group| !group.is_empty());
+    config.clients = Some(options.client_listen).filter(|listen| !listen.is_empty()).map(ClientPort::new);
     (config, Duration::from_micros(options.slow_us))
 }
 
@@ -130,8 +156,6 @@ fn server(text: &str) -> Result<(String, String), &'static str> {
 }
 
 fn serve(config: NodeConfig, slow: Duration, say: &SyncSender<String>) -> Result<(), Failure> {
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build();
-    let runtime = runtime.map_err(|error| Failure::io("Starting a runtime", &error))?;
     let machine = if slow.is_zero() {
         Machine::KeyValue
     } else {
@@ -143,10 +167,22 @@ fn serve(config: NodeConfig, slow: Duration, say: &SyncSender<String>) -> Result
         None => (None, Node::start_with(config, machine, printer)?),
         Some(_) => {
             let node = Node::start(NodeConfig { group: None, ..config.clone() }, Arc::new(Unheard))?;
-            let group = node.start_group(config, printer)?;
+            let group = node.start_group(NodeConfig { clients: None, ..config }, printer)?;
             (Some(node), group)
         }
     };
+    handle_requests(Handle::Member(node), say)
+}
+
+fn connect(options: ClientOptions, say: &SyncSender<String>) -> Result<(), Failure> {
+    let mut config = ClientConfig::new(options.name, options.servers);
+    config.group = Some(options.group).filter(|group| !group.is_empty());
+    handle_requests(Handle::Client(Client::start(config, Arc::new(Printer(say.clone())))?), say)
+}
+
+fn handle_requests(node: Handle, say: &SyncSender<String>) -> Result<(), Failure> {
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build();
+    let runtime = runtime.map_err(|error| Failure::io("Starting a runtime", &error))?;
     let node = Arc::new(node);
     tell(say, "0 up".into());
     for line in std::io::stdin().lock().lines() {
@@ -160,7 +196,7 @@ fn serve(config: NodeConfig, slow: Duration, say: &SyncSender<String>) -> Result
 }
 
 /// Starts an operation, whose answer is printed later.
-fn begin(node: &Arc<Node>, runtime: &tokio::runtime::Handle, id: String, words: &[&str], say: SyncSender<String>) {
+fn begin(node: &Arc<Handle>, runtime: &tokio::runtime::Handle, id: String, words: &[&str], say: SyncSender<String>) {
     match *words {
         ["put", key, value] => {
             write(node, Txn::put(key.to_string(), value.to_string()), say, id, |_| String::new());
@@ -202,7 +238,7 @@ fn begin(node: &Arc<Node>, runtime: &tokio::runtime::Handle, id: String, words: 
     }
 }
 
-fn write(node: &Node, txn: Txn, say: SyncSender<String>, id: String, result: fn(TxnOutcome) -> String) {
+fn write(node: &Handle, txn: Txn, say: SyncSender<String>, id: String, result: fn(TxnOutcome) -> String) {
     let (refused_to, refused_id) = (say.clone(), id.clone());
     let reply = Reply::Call(Box::new(move |outcome: Outcome| {
         answer(&say, &id, outcome.and_then(TxnOutcome::decode).map(result));
@@ -213,7 +249,7 @@ fn write(node: &Node, txn: Txn, say: SyncSender<String>, id: String, result: fn(
     }
 }
 
-async fn slow(node: Arc<Node>, words: Vec<String>) -> Result<String, Failure> {
+async fn slow(node: Arc<Handle>, words: Vec<String>) -> Result<String, Failure> {
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     match words.as_slice() {
         ["get", key] => get(&node, Consistency::Linearizable, key).await,
@@ -221,20 +257,20 @@ async fn slow(node: Arc<Node>, words: Vec<String>) -> Result<String, Failure> {
         ["local", key] => get(&node, Consistency::Local, key).await,
         ["scan", prefix, after] => scan(&node, Consistency::Linearizable, prefix, after).await,
         ["peek", prefix, after] => scan(&node, Consistency::Local, prefix, after).await,
-        ["snapshot"] => node.snapshot(PATIENCE).await.map(|_| String::new()),
-        ["remove", name] => node.remove_member(name, PATIENCE).await.map(|_| String::new()),
-        ["transfer", name] => node.transfer_leader(name, PATIENCE).await.map(|_| String::new()),
+        ["snapshot"] => node.member()?.snapshot(PATIENCE).await.map(|_| String::new()),
+        ["remove", name] => node.member()?.remove_member(name, PATIENCE).await.map(|_| String::new()),
+        ["transfer", name] => node.member()?.transfer_leader(name, PATIENCE).await.map(|_| String::new()),
         other => Err(Failure::invalid(format!("Unknown operation {other:?}."))),
     }
 }
 
-async fn get(node: &Node, how: Consistency, key: &str) -> Result<String, Failure> {
+async fn get(node: &Handle, how: Consistency, key: &str) -> Result<String, Failure> {
     let read = Read::Get { key: Bytes::from(key.to_string()) }.encode();
     let found = GetAnswer::decode(node.read(how, read.into(), PATIENCE).await?)?.found;
     Ok(found.map_or("-".to_string(), |entry| text(&entry.value)))
 }
 
-async fn scan(node: &Node, how: Consistency, prefix: &str, after: &str) -> Result<String, Failure> {
+async fn scan(node: &Handle, how: Consistency, prefix: &str, after: &str) -> Result<String, Failure> {
     let after = (after != "-").then(|| Bytes::from(after.to_string()));
     let prefix = Bytes::from(prefix.to_string());
     let read = Read::Scan { prefix, after, limit: SCAN_ENTRIES, keys_only: false }.encode();

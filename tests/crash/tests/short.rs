@@ -124,6 +124,7 @@ fn what_clients_see_among_kills_pauses_and_partitions_is_linearizable() {
     assert_eq!(report.wrong, Vec::<String>::new());
     assert!(report.operations > report.unknown + report.failed, "{report}");
     assert!(report.connections > 0 && !report.faults.is_empty() && report.under_lock > 0, "{report}");
+    assert!(report.client_writes > 0, "{report}");
     if !report.skipped.is_empty() {
         writeln!(std::io::stderr(), "skipped: {:?}", report.skipped).unwrap();
     }

@@ -18,7 +18,7 @@ const KEYS_MS: u64 = 1_500;
 /// Pause of a client after a failure, or while its node is down.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// The processes of the nodes, as they come and go.
+/// The processes of the nodes and the applications, as they come and go.
 pub type Processes = Arc<Vec<RwLock<Option<Arc<Process>>>>>;
 
 /// Shared state of a round's clients.
@@ -28,6 +28,8 @@ struct Shared {
     /// The last value seen of each key, so that some comparisons succeed.
     seen: Mutex<HashMap<String, String>>,
     numbers: AtomicU64,
+    /// Acknowledged writes, by process.
+    written: Vec<AtomicU64>,
     /// Number of keys in use at a time.
     keys: u64,
     stop: AtomicBool,
@@ -47,6 +49,7 @@ impl Clients {
             begin: Instant::now(),
             seen: Mutex::default(),
             numbers: AtomicU64::new(1),
+            written: processes.iter().map(|_| AtomicU64::new(0)).collect(),
             keys,
             stop: AtomicBool::new(false),
         });
@@ -65,6 +68,11 @@ impl Clients {
         self.shared.now_ns()
     }
 
+    /// How many writes the processes from position `first` on have acknowledged.
+    pub fn written_from(&self, first: usize) -> u64 {
+        self.shared.written[first..].iter().map(|count| count.load(Ordering::Relaxed)).sum()
+    }
+
     /// Reads every key of the round once more on the node at `at`. Fails if a read fails, since all faults have ended.
     pub fn read_all(&self, at: usize, keys: &[String]) -> Result<Vec<Line>, Failure> {
         let process = self.shared.processes[at].read().clone().ok_or_else(Failure::closed)?;
@@ -72,7 +80,7 @@ impl Clients {
         let reads = keys.iter().map(|key| {
             let line = self.shared.call(&process, client, Line { op: "get".into(), key: key.clone(), ..empty() });
             let failed =
-                || Failure::internal(format!("{key} cannot be read on node {at}, although all faults have ended."));
+                || Failure::internal(format!("{key} cannot be read on process {at}, although all faults have ended."));
             if line.status == Status::Ok { Ok(line) } else { Err(failed()) }
         });
         reads.collect()
@@ -124,7 +132,9 @@ impl Shared {
             };
             let line = self.call(&process, client, self.next(&mut rng, client, lines.len()));
             match line.status {
-                Status::Ok => {}
+                Status::Ok => {
+                    self.written[at].fetch_add(line.value.is_some().into(), Ordering::Relaxed);
+                }
                 Status::Fail => std::thread::sleep(PAUSE),
                 // The operation may still be in flight, so this client continues under a new number.
                 Status::Unknown => {

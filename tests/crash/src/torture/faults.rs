@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use quorate_engine::Failure;
 
+use super::applications::APPLICATIONS;
 use super::clients::Processes;
 use super::clock::Clock;
 use super::proxy::Network;
@@ -23,7 +24,9 @@ pub struct Victim {
     pub cluster: Cluster,
     /// The network between them.
     pub network: Arc<Network>,
-    /// The processes, for the clients.
+    /// The addresses at which applications reach the nodes.
+    pub gateways: Vec<String>,
+    /// The processes, for the clients: the nodes, then the applications.
     pub processes: Processes,
     /// Number of faults so far, by kind.
     pub counts: BTreeMap<&'static str, u64>,
@@ -38,11 +41,12 @@ pub struct Victim {
 
 impl Victim {
     /// Takes `cluster`, whose nodes reach each other through `network`.
-    pub fn new(cluster: Cluster, network: Arc<Network>) -> Victim {
-        let processes = (0..cluster.members.len()).map(|_| parking_lot::RwLock::new(None)).collect();
+    pub fn new(cluster: Cluster, network: Arc<Network>, gateways: Vec<String>) -> Victim {
+        let processes = (0..cluster.members.len() + APPLICATIONS).map(|_| parking_lot::RwLock::new(None)).collect();
         Victim {
             cluster,
             network,
+            gateways,
             processes: Arc::new(processes),
             counts: BTreeMap::new(),
             disks: Vec::new(),
@@ -78,10 +82,11 @@ impl Victim {
                 process.resume()?;
             }
         }
-        (0..self.cluster.members.len()).try_for_each(|at| self.start(at))
+        (0..self.cluster.members.len()).try_for_each(|at| self.start(at))?;
+        self.repair_applications()
     }
 
-    /// Waits until every node acknowledges a write. Fails if one does not within the time limit.
+    /// Waits until every process acknowledges a write. Fails if one does not within the time limit.
     pub fn wait_for_progress(&self) -> Result<(), Failure> {
         for (at, member) in self.cluster.members.iter().enumerate() {
             let process = self.cluster.process(at)?;
@@ -90,13 +95,16 @@ impl Victim {
                 Failure::internal(format!("{} makes no progress: {failure} Its status: {status:?}", member.name))
             })?;
         }
-        Ok(())
+        self.wait_for_applications()
     }
 
     /// Causes a random fault, waits, and in most cases repairs it. Fails if a node does not recover.
     pub fn torment(&mut self, rng: &mut Rng) -> Result<(), Failure> {
         let some = rng.below(self.cluster.members.len() as u64) as usize;
         let one = self.cluster.leader().filter(|_| rng.chance(50)).unwrap_or(some);
+        if rng.chance(40) {
+            self.disturb_application(rng)?;
+        }
         if rng.chance(self.kills_percent) {
             self.kill(&[one]);
             std::thread::sleep(Duration::from_millis(rng.range(10, 200)));
@@ -161,7 +169,7 @@ impl Victim {
         self.come_back_empty(at)
     }
 
-    fn count(&mut self, kind: &'static str) {
+    pub(super) fn count(&mut self, kind: &'static str) {
         *self.counts.entry(kind).or_default() += 1;
     }
 
@@ -273,6 +281,7 @@ impl Victim {
 impl Drop for Victim {
     fn drop(&mut self) {
         (0..self.cluster.members.len()).for_each(|at| self.cluster.kill(at));
+        self.processes.iter().filter_map(|slot| slot.write().take()).for_each(|process| process.kill());
         self.network.close();
     }
 }

@@ -2,8 +2,9 @@
 //!
 //! A run consists of rounds. Each round has a new cluster of three or five processes, with clients on all of them. It causes
 //! faults for a while. When they have ended, every node must acknowledge a write within a time limit, and all must read the
-//! same. Then the round's history is checked key by key.
+//! same. Then the round's history is checked key by key. Part of the load goes through client processes (`applications`).
 
+mod applications;
 pub mod clients;
 pub mod clock;
 pub mod faults;
@@ -22,7 +23,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use quorate_engine::Failure;
 use serde::Serialize;
 
-use crate::cluster::{Cluster, Tuning};
+use crate::cluster::{Cluster, Tuning, eventually};
 use crate::disk::{self, Disk};
 use crate::rng::Rng;
 use crate::tally::Tally;
@@ -81,6 +82,8 @@ pub struct Report {
     pub failed: u64,
     /// Acknowledged writes under the lock.
     pub under_lock: u64,
+    /// Acknowledged writes in the history that went through client processes.
+    pub client_writes: u64,
     /// Faults by kind.
     pub faults: BTreeMap<String, u64>,
     /// Terms that began.
@@ -103,6 +106,7 @@ impl fmt::Display for Report {
             "{} rounds, {} operations ({} unknown, {} failed), {} writes under a lock, ",
             self.rounds, self.operations, self.unknown, self.failed, self.under_lock
         )?;
+        write!(f, "{} writes through client processes, ", self.client_writes)?;
         write!(f, "{} elections, longest outage {} ms, ", self.elections, self.longest_unavailability_ms)?;
         write!(f, "faults: {}; {} errors", faults.join(", "), self.wrong.len())?;
         self.skipped.iter().try_for_each(|why| write!(f, "; skipped: {why}"))
@@ -158,6 +162,7 @@ impl Report {
         self.unknown += one.unknown;
         self.failed += one.failed;
         self.under_lock += one.under_lock;
+        self.client_writes += one.client_writes;
         self.elections += one.elections;
         self.connections += one.connections;
         self.longest_unavailability_ms = self.longest_unavailability_ms.max(one.longest_unavailability_ms);
@@ -183,11 +188,7 @@ fn round(plan: &Plan, dir: &Path, nodes: usize, rng: &mut Rng) -> Result<Report,
     };
     // In a quarter of the rounds the clients use a group beside the nodes.
     let tuning = Tuning { group: rng.chance(25), ..Tuning::default() };
-    let mut cluster = Cluster::new(&plan.program, names, &dirs, dir, tuning)?;
-    let listens: Vec<String> = cluster.members.iter().map(|member| member.listen.clone()).collect();
-    let (network, addresses) = Network::start(&listens)?;
-    cluster.members.iter_mut().zip(addresses).for_each(|(member, address)| member.address = address);
-    let mut victim = Victim::new(cluster, network);
+    let mut victim = behind_proxies(Cluster::new(&plan.program, names, &dirs, dir, tuning)?)?;
     victim.disks = disks;
     victim.kills_percent = plan.kills_percent;
     match clock::library() {
@@ -198,10 +199,14 @@ fn round(plan: &Plan, dir: &Path, nodes: usize, rng: &mut Rng) -> Result<Report,
     victim.wait_for_progress()?;
     let mut clients = Clients::start(&victim.processes, plan.clients as usize, plan.keys, rng)?;
     let mut locked = Locked::start(&victim.processes, rng)?;
+    if !eventually(faults::PROGRESS, || clients.written_from(nodes) > 0) {
+        report.wrong.push("No client process had a write acknowledged before the faults began.".into());
+    }
     let outcome = torment(plan, &mut victim, rng);
     let end_ns = clients.now_ns();
     let mut lines = clients.stop()?;
     let written = locked.stop()?;
+    report.client_writes = clients.written_from(nodes);
     report.under_lock = written.len() as u64;
     let settled = outcome.and_then(|()| {
         let lost = locked::lost(&*victim.cluster.process(0)?, &written)?;
@@ -223,6 +228,20 @@ fn round(plan: &Plan, dir: &Path, nodes: usize, rng: &mut Rng) -> Result<Report,
     report.longest_unavailability_ms = history::longest_gap(&lines, end_ns).as_millis() as u64;
     report.connections = victim.network.carried();
     Ok(report)
+}
+
+/// Gives each node a client port, and routes all connections through proxies.
+fn behind_proxies(mut cluster: Cluster) -> Result<Victim, Failure> {
+    let mut listens: Vec<String> = cluster.members.iter().map(|member| member.listen.clone()).collect();
+    for member in &mut cluster.members {
+        // Nothing else binds this address, so the port stays free while the node is down.
+        member.client_listen = Some(member.listen.replace("127.0.0.1", "127.0.0.2"));
+        listens.extend(member.client_listen.clone());
+    }
+    let (network, mut addresses) = Network::start(&listens, applications::APPLICATIONS)?;
+    let gateways = addresses.split_off(cluster.members.len());
+    cluster.members.iter_mut().zip(addresses).for_each(|(member, address)| member.address = address);
+    Ok(Victim::new(cluster, network, gateways))
 }
 
 /// In half of the rounds each node has its own small disk, which can fill up.
@@ -257,12 +276,12 @@ fn torment(plan: &Plan, victim: &mut Victim, rng: &mut Rng) -> Result<(), Failur
     outcome.and(victim.repair(true)).and_then(|()| victim.wait_for_progress())
 }
 
-/// Reads every key on every node: the reads are part of the history.
+/// Reads every key on every process: the reads are part of the history.
 fn settle(victim: &Victim, clients: &Clients, lines: &[Line]) -> Result<Vec<Line>, Failure> {
     let keys: BTreeSet<String> = lines.iter().map(|line| line.key.clone()).collect();
     let keys: Vec<String> = keys.into_iter().collect();
     let mut reads = Vec::new();
-    for at in 0..victim.cluster.members.len() {
+    for at in 0..victim.processes.len() {
         reads.extend(clients.read_all(at, &keys)?);
     }
     Ok(reads)

@@ -7,6 +7,7 @@
 use std::fs;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
@@ -38,9 +39,10 @@ pub struct Network {
 }
 
 impl Network {
-    /// A network for nodes that listen on `targets`. Returns it with the proxies' addresses. Fails with `Io`.
-    pub fn start(targets: &[String]) -> Result<(Arc<Network>, Vec<String>), Failure> {
-        let count = targets.len();
+    /// A network for nodes that listen on `targets`, followed by `callers` that only connect. Returns it with the
+    /// proxies' addresses. Fails with `Io`.
+    pub fn start(targets: &[String], callers: usize) -> Result<(Arc<Network>, Vec<String>), Failure> {
+        let count = targets.len() + callers;
         let network = Arc::new(Network {
             count,
             shut: (0..count * count).map(|_| AtomicBool::new(false)).collect(),
@@ -52,7 +54,8 @@ impl Network {
         let failed = |error: std::io::Error| Failure::io("Starting the network", &error);
         let mut addresses = Vec::new();
         for (to, target) in targets.iter().enumerate() {
-            let listener = TcpListener::bind("127.0.0.1:0").map_err(failed)?;
+            // On an address of its own, a proxy cannot take the port of a node that has not started yet.
+            let listener = TcpListener::bind("127.0.0.3:0").map_err(failed)?;
             addresses.push(listener.local_addr().map_err(failed)?.to_string());
             let (network, target) = (network.clone(), target.clone());
             spawn(&format!("to-{to}"), move || network.listen(&listener, to, &target))?;
@@ -100,7 +103,9 @@ impl Network {
     }
 
     fn listen(self: &Arc<Network>, listener: &TcpListener, to: usize, target: &str) {
-        if let Err(error) = listener.set_nonblocking(true) {
+        // Linux applies the read timeout to `accept`. Polling instead would starve the nodes on a busy machine.
+        let socket = listener.try_clone().map(|listener| TcpStream::from(OwnedFd::from(listener)));
+        if let Err(error) = socket.and_then(|socket| socket.set_read_timeout(Some(CONNECT))) {
             eprintln!("A proxy cannot accept connections: {error}");
             return;
         }
@@ -227,8 +232,7 @@ mod tests {
     #[test]
     fn a_shut_direction_holds_bytes_back_and_the_other_goes_on() {
         let node = TcpListener::bind("127.0.0.1:0").unwrap();
-        let (network, addresses) =
-            Network::start(&[node.local_addr().unwrap().to_string(), "127.0.0.1:1".into()]).unwrap();
+        let (network, addresses) = Network::start(&[node.local_addr().unwrap().to_string()], 1).unwrap();
         network.runs_as(1, std::process::id());
         let mut caller = TcpStream::connect(&addresses[0]).unwrap();
         caller.set_read_timeout(Some(SOON)).unwrap();
