@@ -23,6 +23,7 @@ use crate::partitioned::Replicas;
 use crate::partitioned::users::Users;
 use crate::plan::Plan;
 use crate::queues::clients::QueueClients;
+use crate::remote::{self, Application};
 use crate::store::owners::Owners;
 use crate::world::{Happening, Shared};
 
@@ -54,6 +55,8 @@ pub struct Report {
     pub ended: u64,
     /// How often each case of the queue and log models occurred.
     pub queue_cases: BTreeMap<&'static str, u64>,
+    /// How often each case occurred for remote clients.
+    pub client_cases: BTreeMap<&'static str, u64>,
     /// Panics, all of them caught.
     pub panics: u64,
     /// Histories that were too hard to decide.
@@ -76,6 +79,7 @@ pub struct Run<'a> {
     pub(crate) besides: Vec<NamedGroup>,
     pub(crate) users: Users<'a>,
     queue_clients: QueueClients<'a>,
+    pub(crate) applications: Vec<Application>,
     pub(crate) replicas: Replicas,
     pub(crate) agenda: Agenda,
     pub(crate) operator: Operator,
@@ -100,6 +104,7 @@ impl<'a> Run<'a> {
     fn new(plan: &'a Plan, root: &Path) -> std::io::Result<Run<'a>> {
         let indexes = 0..plan.hosts.len();
         let names = indexes.clone().flat_map(|index| [(plan.name(index), index), (plan.address(index), index)]);
+        let names = names.chain(indexes.clone().map(|index| (remote::address(index), index)));
         let rng = Rng::new(plan.seed).split(13);
         let network = Network::new(rng.split(1), names.collect());
         network.set_weather(plan.weather);
@@ -113,6 +118,7 @@ impl<'a> Run<'a> {
             network,
             users: Users::new(plan, shared.clone()),
             queue_clients: QueueClients::new(plan, shared.clone()),
+            applications: Application::all(plan),
             replicas: Replicas::default(),
             shared,
             clients: Clients::new(plan),
@@ -173,6 +179,7 @@ impl<'a> Run<'a> {
                 self.power_went(index)?;
             }
         }
+        self.step_applications(ms, busy);
         self.operator.strays.iter_mut().for_each(|stray| stray.step(self.now, ms));
         if busy {
             self.revision_tracker();
@@ -300,6 +307,7 @@ impl<'a> Run<'a> {
                 }
             }
         }
+        self.applications.iter_mut().for_each(|application| application.kill(&self.network, false));
         let mut report = std::mem::take(&mut self.report);
         report.too_hard += self.clients.judge(&mut self.shared.lock());
         report.counts.add(self.clients.counts);
@@ -311,6 +319,7 @@ impl<'a> Run<'a> {
             report.installed = world.installed;
             report.applied = world.applied;
             (report.turns, report.ended) = (self.owners.turns, world.judge.expiry.ended);
+            report.client_cases = std::mem::take(&mut world.remote.cases);
             report.queue_cases = world.judge.queues.take().map(|model| model.cases).unwrap_or_default();
             if let Some(violation) = &report.violation {
                 world.note("VIOLATION", violation);

@@ -274,6 +274,7 @@ impl Run<'_> {
             }
             Kind::Damage { who, down_ms, place } => return self.damage(self.who(who), down_ms, place),
             Kind::Move { via, choice } => return Ok(self.move_some(self.who(via), choice)),
+            Kind::Client { application, fault, ms } => return self.disturb(application, fault, ms),
             Kind::Ambush { ms } => self.agenda.ambush = Some(ms),
             Kind::Grow { host } => {
                 self.start(host)?;
@@ -363,6 +364,11 @@ impl Run<'_> {
                 all.filter(|_| rng.chance(35)).collect()
             }
         };
+        self.block_for(blocked, ms);
+    }
+
+    /// Blocks these directions for `ms`.
+    pub(crate) fn block_for(&mut self, blocked: Vec<(usize, usize)>, ms: u64) {
         self.agenda.next += 1;
         let number = self.agenda.next;
         self.agenda.parts.insert(number, blocked);

@@ -429,6 +429,10 @@ fn config(plan: &Plan, index: usize, directory: &Path) -> NodeConfig {
         config.partitions = Some(partitioning.layout());
         config.replace_after_ms = partitioning.replace_after_ms;
     }
+    if let Some(fleet) = &plan.fleet {
+        (config.clients, config.client_ttl_ms) = (Some(crate::remote::port(index)), fleet.ttl_ms);
+    }
+    config.read_replica_ttl_ms = crate::operator::read_replicas::TTL_MS;
     config.join_only = index >= plan.founders;
     config.insecure = true;
     config

@@ -28,6 +28,7 @@ pub mod plan;
 pub mod process;
 pub mod queues;
 mod recovery;
+pub mod remote;
 pub mod runner;
 pub mod shrink;
 pub mod state;

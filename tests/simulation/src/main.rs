@@ -6,7 +6,7 @@ use std::{fs, io};
 
 use clap::{Args, Parser};
 use quorate_simulation::mutants::Mutant;
-use quorate_simulation::plan::{Focus, OPERATED, PARTITIONED, Plan, QUEUED};
+use quorate_simulation::plan::{CONNECTED, Focus, OPERATED, PARTITIONED, Plan, QUEUED};
 use quorate_simulation::runner::{self, Order};
 use quorate_simulation::{mutants, shrink, tally};
 
@@ -55,6 +55,9 @@ struct RunOptions {
     /// Use the range of seeds with queues and logs.
     #[arg(long)]
     queues: bool,
+    /// Use the range of seeds with remote clients.
+    #[arg(long)]
+    clients: bool,
     /// Do not mix in seeds with operator actions or queues.
     #[arg(long)]
     no_operator: bool,
@@ -113,7 +116,9 @@ fn main() -> ExitCode {
 }
 
 fn run(options: RunOptions) -> io::Result<bool> {
-    let before = if options.partitions {
+    let before = if options.clients {
+        CONNECTED.start - 1
+    } else if options.partitions {
         PARTITIONED.start - 1
     } else if options.queues {
         QUEUED.start - 1

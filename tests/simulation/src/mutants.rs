@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::plan::{Focus, OPERATED, PARTITIONED, Plan, QUEUED};
+use crate::plan::{CONNECTED, Focus, OPERATED, PARTITIONED, Plan, QUEUED};
 #[cfg(feature = "planted")]
 use crate::runner;
 
@@ -18,7 +18,7 @@ pub struct Mutant {
 }
 
 /// All defects. Two in five ordinary seeds have a focus, too, so they would find the same defects.
-pub const ALL: [Mutant; 46] = [
+pub const ALL: [Mutant; 52] = [
     Mutant { number: 1, name: "write acknowledged before it is synced", focus: Focus::PowerCuts },
     Mutant { number: 2, name: "vote not durable", focus: Focus::Elections },
     Mutant { number: 3, name: "vote and append are reordered", focus: Focus::Elections },
@@ -69,6 +69,12 @@ pub const ALL: [Mutant; 46] = [
     Mutant { number: 44, name: "a tick is enqueued twice", focus: Focus::Queues },
     Mutant { number: 45, name: "trimming ignores a slow reader", focus: Focus::Queues },
     Mutant { number: 46, name: "ticks do not trim logs", focus: Focus::Queues },
+    Mutant { number: 47, name: "a client's retry takes effect twice", focus: Focus::Clients },
+    Mutant { number: 48, name: "a command of an expired registration takes effect", focus: Focus::Clients },
+    Mutant { number: 49, name: "a client resends commands under a new registration", focus: Focus::Clients },
+    Mutant { number: 50, name: "a client's watch resumes one revision late", focus: Focus::Clients },
+    Mutant { number: 51, name: "a gateway accepts a client before it has caught up", focus: Focus::Clients },
+    Mutant { number: 52, name: "a write's response overtakes its watch events", focus: Focus::Clients },
 ];
 
 /// How a defect was found.
@@ -92,6 +98,9 @@ pub fn plan(mutant: &Mutant, seed: u64) -> Plan {
     }
     if mutant.focus == Focus::Queues {
         return Plan::new(QUEUED.start - 1 + seed);
+    }
+    if mutant.focus == Focus::Clients {
+        return Plan::new(CONNECTED.start - 1 + seed);
     }
     if seed.is_multiple_of(2) { Plan::new(seed) } else { Plan::focused(seed, mutant.focus) }
 }
@@ -160,7 +169,7 @@ mod tests {
 
     #[test]
     fn every_number_is_there_once() {
-        assert!(ALL.iter().map(|mutant| mutant.number).eq(1..=46));
+        assert!(ALL.iter().map(|mutant| mutant.number).eq(1..=52));
         assert_eq!(plan(&ALL[0], 2), Plan::new(2));
         assert_ne!(plan(&ALL[0], 3), Plan::new(3));
     }

@@ -228,7 +228,7 @@ impl Process {
 
     fn take(&mut self, now: u64, mut record: Reader, node: &Node) -> Result<(), Failure> {
         match record.u8()? {
-            ENTRY => self.entry(record),
+            ENTRY => self.entry(record, node),
             kind @ (SNAPSHOT | INSTALL) => {
                 let (ticket, index) = (record.u64()?, record.u64()?);
                 let path = String::from_utf8_lossy(&record.take(record.remaining())?).into_owned();
@@ -246,7 +246,7 @@ impl Process {
         }
     }
 
-    fn entry(&mut self, mut record: Reader) -> Result<(), Failure> {
+    fn entry(&mut self, mut record: Reader, node: &Node) -> Result<(), Failure> {
         let (index, term, time_ms, seed) = (record.u64()?, record.u64()?, record.u64()?, record.u64()?);
         let local = record.u8()? == 1;
         let id = CommandId { node: record.u64()?, incarnation: record.u64()?, sequence: record.u64()? };
@@ -260,6 +260,9 @@ impl Process {
         let step = Step { id, body: hash(&body), context, state: registers.state() };
         drop(registers);
         self.place.shared.applied(self.place.node, index, step);
+        if id.is_client() {
+            node.host_result(id, Ok(Answer { index, id: ask.id, done }.encode()));
+        }
         if local && self.waiters.lock().applied(id.sequence) {
             let outcome = Ok(Answer { index, id: ask.id, done }.encode());
             let (node, life, sequence) = (self.place.node, self.place.life, id.sequence);

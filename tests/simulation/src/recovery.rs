@@ -46,6 +46,7 @@ impl Run<'_> {
         }
         self.settle_partitions()?;
         self.await_voters()?;
+        self.settle_applications()?;
         self.read_everything(&hosts)?;
         self.judge_end(&hosts);
         Ok(())
@@ -61,6 +62,7 @@ impl Run<'_> {
     fn mend(&mut self) -> std::io::Result<()> {
         self.shared.lock().note("all", "faults stop");
         self.agenda.stop();
+        self.mend_applications();
         self.block();
         self.network.set_weather(self.plan.weather);
         self.network.belate(None);

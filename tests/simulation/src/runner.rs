@@ -62,6 +62,8 @@ pub struct Sum {
     pub ended: u64,
     /// How often each case of the queue and log models occurred.
     pub queue_cases: BTreeMap<&'static str, u64>,
+    /// How often each case occurred for remote clients.
+    pub client_cases: BTreeMap<&'static str, u64>,
     /// Panics that were caught.
     pub panics: u64,
     /// Histories that were too hard to decide.
@@ -88,6 +90,7 @@ impl Sum {
         self.turns += report.turns;
         self.ended += report.ended;
         report.queue_cases.iter().for_each(|(case, count)| *self.queue_cases.entry(case).or_default() += count);
+        report.client_cases.iter().for_each(|(case, count)| *self.client_cases.entry(case).or_default() += count);
         self.panics += report.panics;
         self.too_hard += report.too_hard;
         self.virtual_ms += report.virtual_ms;
@@ -117,6 +120,9 @@ impl Sum {
         println!("{} locks taken, {} entries ended by themselves", self.turns, self.ended);
         if !self.queue_cases.is_empty() {
             println!("queues and logs: {:?}", self.queue_cases);
+        }
+        if !self.client_cases.is_empty() {
+            println!("remote clients: {:?}", self.client_cases);
         }
         let Harm { sectors_lost, torn, names_lost, cuts, no_space, write_errors, sync_errors, short_writes } =
             self.harm;

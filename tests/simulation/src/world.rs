@@ -16,6 +16,7 @@ use crate::invariants::same_everywhere::{SameEverywhere, Step};
 use crate::invariants::{Holds, Judge, Violation};
 use crate::network::Network;
 use crate::process::{self, SharedWaiters};
+use crate::remote::Records;
 
 /// The value that a client read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,6 +54,8 @@ pub struct World {
     pub judge: Judge,
     /// The one invariant that outlasts a restore or a recovery.
     pub revisions: Revisions,
+    /// What remote clients were told.
+    pub remote: Records,
     /// New events for the driver.
     pub happened: Vec<Happening>,
     /// Snapshots that were installed.

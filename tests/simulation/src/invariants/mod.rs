@@ -3,6 +3,8 @@
 pub mod acknowledged;
 pub mod answered_once;
 pub mod atomic_watch;
+pub mod client_history;
+pub mod client_watch;
 pub mod completeness;
 pub mod counted;
 pub mod expiry;

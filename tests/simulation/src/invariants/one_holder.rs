@@ -29,6 +29,16 @@ impl OneHolder {
         self.releases.insert(body, token);
     }
 
+    /// Checks that `key` still has the fencing `token` of a client whose lease has not run out.
+    pub fn trusts(&self, client: usize, key: &Bytes, token: u64) -> Holds {
+        match self.created.get(key) {
+            Some(current) if *current == token => Ok(()),
+            other => {
+                Err(Violation::new(NAME, format!("client {client} trusts token {token}, but {key:?} has {other:?}")))
+            }
+        }
+    }
+
     /// Checks a command.
     pub fn stored(&mut self, stored: &Stored) -> Holds {
         let holds = self.under_lock(stored).and_then(|()| self.given_back(stored));
@@ -105,6 +115,7 @@ mod tests {
         assert_eq!(holder.stored(&written(3, 0, Vec::new(), &entered(3))), Ok(()));
         assert_eq!(holder.stored(&written(4, 3, Vec::new(), &left(4))), Ok(()));
         assert_eq!(holder.stored(&written(6, 0, Vec::new(), &entered(6))), Ok(()));
+        assert!(holder.trusts(0, &"line".into(), 6).is_ok() && holder.trusts(0, &"line".into(), 3).is_err());
         assert!(holder.stored(&written(5, 3, Vec::new(), &left(7))).is_err(), "late, and without a revision");
     }
 }

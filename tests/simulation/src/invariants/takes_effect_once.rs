@@ -29,6 +29,11 @@ impl TakesEffectOnce {
         Ok(())
     }
 
+    /// The index at which the command with this body took effect.
+    pub fn index(&self, body: u64) -> Option<u64> {
+        self.bodies.get(&body).copied()
+    }
+
     /// Whether the command with this body took effect on any node.
     pub fn took_effect(&self, body: u64) -> bool {
         self.bodies.contains_key(&body)

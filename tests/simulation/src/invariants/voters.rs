@@ -15,6 +15,7 @@ pub struct Voters {
     /// Log index and voters by partition; 0 is the root group.
     newest: BTreeMap<u16, (u64, Names)>,
     dismissed: Names,
+    read_replicas: Names,
 }
 
 /// The log index and the voters of a node's membership, if the node has applied it.
@@ -30,8 +31,16 @@ impl Voters {
         self.dismissed.insert(name.to_owned());
     }
 
+    /// Records that `name` is a read replica, which must never vote.
+    pub fn bar(&mut self, name: &str) {
+        self.read_replicas.insert(name.to_owned());
+    }
+
     /// Checks a membership of `group`. A partition may move, as long as it keeps its number of `replicas`.
     pub fn saw(&mut self, group: u16, replicas: Option<usize>, (index, voters): (u64, Names)) -> Holds {
+        if let Some(name) = voters.intersection(&self.read_replicas).next() {
+            return Err(Violation::new("voters", format!("the read replica {name} votes in group {group} at {index}")));
+        }
         if self.newest.get(&group).is_some_and(|(newest, _)| *newest >= index) {
             return Ok(());
         }
@@ -51,6 +60,13 @@ mod tests {
 
     fn at(index: u64, names: &str) -> (u64, Names) {
         (index, names.chars().map(String::from).collect())
+    }
+
+    #[test]
+    fn a_read_replica_never_votes() {
+        let mut voters = Voters::default();
+        voters.bar("d");
+        assert!(voters.saw(0, None, at(1, "abc")).is_ok() && voters.saw(0, None, at(2, "abcd")).is_err());
     }
 
     #[test]

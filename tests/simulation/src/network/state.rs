@@ -18,6 +18,11 @@ const SILENT_MS: u64 = 1_500;
 
 pub type PipeId = u64;
 
+/// The port of `address`; 0 if it has none.
+pub fn port(address: &str) -> u16 {
+    address.rsplit_once(':').and_then(|(_, port)| port.parse().ok()).unwrap_or(0)
+}
+
 /// One side's view of a connection's two pipes.
 pub struct Ends {
     pub reads: PipeId,
@@ -29,6 +34,7 @@ pub struct Ends {
 struct Connecting {
     from: usize,
     to: Option<usize>,
+    port: u16,
     until: u64,
     answer: oneshot::Sender<io::Result<Ends>>,
 }
@@ -75,7 +81,8 @@ pub struct State {
     pub blocked: Blocked,
     pub belated: Option<Belated>,
     pub names: BTreeMap<String, usize>,
-    pub listening: BTreeMap<usize, Backlog>,
+    /// By node and port.
+    pub listening: BTreeMap<(usize, u16), Backlog>,
     pub pipes: BTreeMap<PipeId, Pipe>,
     busy: BTreeSet<PipeId>,
     next: u64,
@@ -117,7 +124,7 @@ impl State {
         let (due, number) = (self.due(), self.number());
         let to = self.names.get(address).copied();
         let until = self.now + CONNECT_PATIENCE_MS;
-        self.connecting.insert((due, number), Connecting { from, to, until, answer });
+        self.connecting.insert((due, number), Connecting { from, to, port: port(address), until, answer });
         answered
     }
 
@@ -207,7 +214,7 @@ impl State {
     }
 
     fn make(&mut self, attempt: Connecting, to: usize, wake: &mut Vec<Waker>) {
-        if !self.listening.contains_key(&to) {
+        if !self.listening.contains_key(&(to, attempt.port)) {
             drop(attempt.answer.send(Err(io::ErrorKind::ConnectionRefused.into())));
             return;
         }
@@ -215,7 +222,7 @@ impl State {
         self.pipes.insert(there, Pipe::new(attempt.from, to));
         self.pipes.insert(back, Pipe::new(to, attempt.from));
         self.traffic.connections += 1;
-        if let Some(backlog) = self.listening.get_mut(&to) {
+        if let Some(backlog) = self.listening.get_mut(&(to, attempt.port)) {
             backlog.waiting.push_back(Ends { reads: there, writes: back, remote: attempt.from });
             wake.extend(backlog.waker.take());
         }
@@ -228,7 +235,7 @@ impl State {
 
     /// Handles the end of the process of `node`. If its machine has lost power, too, the others notice it later.
     pub fn kill(&mut self, node: usize, power_cut: bool, wake: &mut Vec<Waker>) {
-        self.listening.remove(&node);
+        self.listening.retain(|(listener, _), _| *listener != node);
         self.connecting.retain(|_, attempt| attempt.from != node);
         let silent = if power_cut { self.rng.below(SILENT_MS) } else { 0 };
         let mine: Vec<PipeId> =

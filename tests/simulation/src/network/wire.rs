@@ -12,7 +12,7 @@ use quorate_engine::transport::wire::{Duplex, Listener, Wire};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::pipe::Item;
-use super::state::{Backlog, Ends, PipeId};
+use super::state::{Backlog, Ends, PipeId, port};
 use super::{Network, with_wakers};
 use crate::disk::Power;
 
@@ -47,7 +47,7 @@ impl Wire for SimWire {
 
     fn listen(&self, address: &str) -> BoxFuture<'static, io::Result<Box<dyn Listener>>> {
         let mut state = self.network.lock();
-        let outcome = match state.listening.entry(self.node) {
+        let outcome = match state.listening.entry((self.node, port(address))) {
             Entry::Occupied(_) => Err(io::Error::from(io::ErrorKind::AddrInUse)),
             Entry::Vacant(vacant) => {
                 vacant.insert(Backlog::default());
@@ -71,7 +71,9 @@ impl Listener for SimListener {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<Duplex>> {
         Box::pin(std::future::poll_fn(|context| {
             let mut state = self.wire.network.lock();
-            let Some(backlog) = state.listening.get_mut(&self.wire.node) else { return Poll::Pending };
+            let Some(backlog) = state.listening.get_mut(&(self.wire.node, port(&self.address))) else {
+                return Poll::Pending;
+            };
             match backlog.waiting.pop_front() {
                 Some(ends) => Poll::Ready(Ok(self.wire.duplex(ends))),
                 None => {
@@ -85,7 +87,7 @@ impl Listener for SimListener {
 
 impl Drop for SimListener {
     fn drop(&mut self) {
-        let closed = self.wire.network.lock().listening.remove(&self.wire.node);
+        let closed = self.wire.network.lock().listening.remove(&(self.wire.node, port(&self.address)));
         // Drops connections that were not accepted yet.
         for ends in closed.into_iter().flat_map(|backlog| backlog.waiting) {
             drop(self.wire.duplex(ends));

@@ -7,9 +7,10 @@
 mod copies;
 mod disasters;
 mod members;
+pub(crate) mod read_replicas;
 mod revision_tracker;
 mod strays;
-mod waiting;
+pub(crate) mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -115,6 +116,7 @@ impl Run<'_> {
             Procedure::Replace { who, dead } => self.replace(self.who(who), dead),
             Procedure::Retire { .. } if self.agenda.present.len() <= 3 => Ok(false),
             Procedure::Retire { who } => self.retire(self.who(who)).map(|()| true),
+            Procedure::ReadReplicas { outage, ms } => self.read_replicas(outage, ms),
             Procedure::Backup => self.back_up().map(|()| true),
             Procedure::Restore { extra, starts } => self.restore(extra, starts),
             Procedure::Recover { who, starts } => self.recover_from(self.who(who), starts).map(|()| true),

@@ -17,7 +17,7 @@ const POLL_INTERVAL_MS: u64 = 100;
 pub(super) const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// Sends a request to the node of `host`. The channel closes if the node is down, or goes down.
-pub(super) fn send<T: Send + 'static>(host: &Host, ask: impl FnOnce(&Node) -> BoxFuture<'static, T>) -> Receiver<T> {
+pub(crate) fn send<T: Send + 'static>(host: &Host, ask: impl FnOnce(&Node) -> BoxFuture<'static, T>) -> Receiver<T> {
     let (reply, answer) = oneshot::channel();
     if let Some(asked) = host.with(|life| ask(&life.node)) {
         let power = host.power.clone();

@@ -4,9 +4,9 @@
 //! node, whose results a `ledger` checks. `replicas` inspects the groups, and `settling` checks convergence at the end.
 
 mod ledger;
-mod operations;
+pub(crate) mod operations;
 mod replicas;
-mod settling;
+pub(crate) mod settling;
 pub mod users;
 
 use std::path::{Path, PathBuf};

@@ -55,7 +55,7 @@ impl Run<'_> {
     }
 
     /// The running replicas of `partition`, by host.
-    pub(super) fn replicas_of(&self, partition: u16) -> BTreeMap<usize, Inspection> {
+    pub(crate) fn replicas_of(&self, partition: u16) -> BTreeMap<usize, Inspection> {
         let seen = self.hosts.iter().map(|host| host.with(|life| life.node.inspect_partition(partition)).flatten());
         seen.enumerate().filter_map(|(host, seen)| Some((host, seen?))).collect()
     }

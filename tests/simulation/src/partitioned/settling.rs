@@ -20,7 +20,7 @@ const ORDER_MS: u64 = 1_000;
 /// What is still missing, if anything is.
 type Reached = Result<(), String>;
 
-fn require(holds: bool, missing: impl FnOnce() -> String) -> Reached {
+pub(crate) fn require(holds: bool, missing: impl FnOnce() -> String) -> Reached {
     if holds { Ok(()) } else { Err(missing()) }
 }
 
@@ -39,7 +39,11 @@ impl Run<'_> {
         self.await_that(ORDER_MS, |run| run.only_the_running_live())
     }
 
-    fn await_that(&mut self, every_ms: u64, mut reached: impl FnMut(&mut Self) -> Reached) -> io::Result<()> {
+    pub(crate) fn await_that(
+        &mut self,
+        every_ms: u64,
+        mut reached: impl FnMut(&mut Self) -> Reached,
+    ) -> io::Result<()> {
         let until = self.now + BOUND_MS;
         while self.holds()
             && let Err(missing) = reached(self)

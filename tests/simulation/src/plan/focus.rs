@@ -33,6 +33,8 @@ pub enum Focus {
     Operator,
     /// The engine's queues and logs, under crashes, clock jumps and the faults of any other focus.
     Queues,
+    /// Remote clients, under their own faults and those of any other focus.
+    Clients,
 }
 
 impl Focus {
@@ -51,7 +53,13 @@ impl Focus {
 
     /// All of them.
     pub fn all() -> impl Iterator<Item = Focus> {
-        Focus::FAULTS.into_iter().chain([Focus::Expiry, Focus::Partitions, Focus::Operator, Focus::Queues])
+        Focus::FAULTS.into_iter().chain([
+            Focus::Expiry,
+            Focus::Partitions,
+            Focus::Operator,
+            Focus::Queues,
+            Focus::Clients,
+        ])
     }
 
     /// The numbers of its faults in `kind`.
@@ -68,7 +76,7 @@ impl Focus {
             Focus::Damage => &[1, 2, 24, 24, 23],
             Focus::Expiry => &[0, 5, 6, 18, 18, 19, 23, 30, 30, 30, 30],
             Focus::Partitions => &[2, 21],
-            Focus::Operator => &[],
+            Focus::Operator | Focus::Clients => &[],
             Focus::Queues => &[0, 0, 5, 17, 23],
         }
     }
@@ -100,7 +108,7 @@ impl Focus {
                 plan.weather.jitter_ms = rng.below(4);
                 plan.leased = *rng.pick(&[0, 10, 30]).unwrap_or(&10);
             }
-            Focus::Partitions | Focus::Operator | Focus::Queues => {}
+            Focus::Partitions | Focus::Operator | Focus::Queues | Focus::Clients => {}
             Focus::Disks => plan.padding = 2_000,
             Focus::Expiry => {
                 plan.duration_ms += 4_000;

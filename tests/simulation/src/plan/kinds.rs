@@ -3,6 +3,7 @@
 use super::Procedure;
 use crate::chance::Slow;
 use crate::network::Weather;
+use crate::remote::ClientFault;
 
 /// The target of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,6 +98,8 @@ pub enum Kind {
     Ambush { ms: u64 },
     /// The durable part of a closed node's log is damaged.
     Damage { who: Who, down_ms: u64, place: u64 },
+    /// A fault of the remote client of `application`.
+    Client { application: usize, fault: ClientFault, ms: u64 },
     /// The operator acts. Later faults are postponed by the time that it takes to prepare.
     Operate(Procedure),
 }
@@ -153,6 +156,7 @@ impl Kind {
             Kind::Move { .. } => "move requested",
             Kind::Ambush { .. } => "power cut of all voters",
             Kind::Damage { .. } => "log damaged",
+            Kind::Client { fault, .. } => fault.name(),
             Kind::Operate(procedure) => procedure.name(),
         }
     }

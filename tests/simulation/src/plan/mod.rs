@@ -1,6 +1,7 @@
 //! The plan of a run, drawn from a seed: the cluster, its clients, and the faults with their times. A plan is data, so a
 //! failing one can be shortened.
 
+mod connected;
 mod draw;
 mod focus;
 mod kinds;
@@ -19,13 +20,15 @@ use crate::network::Weather;
 use crate::partitioned::Partitioning;
 use crate::process::Hosting;
 use crate::queues::Workload;
+use crate::remote::Fleet;
 use crate::store;
 
+pub use connected::CONNECTED;
 pub use focus::Focus;
 pub use kinds::{Fault, Kind, Shape, Who};
 pub use operated::OPERATED;
 pub use partitioned::PARTITIONED;
-pub use procedures::{Data, Procedure, Servers, Starts};
+pub use procedures::{Data, Outage, Procedure, Servers, Starts};
 pub use queued::QUEUED;
 
 /// One machine.
@@ -58,6 +61,8 @@ pub struct Plan {
     pub partitioning: Option<Partitioning>,
     /// The use of the engine's queues and logs, if any.
     pub queues: Option<Workload>,
+    /// The remote clients, if any.
+    pub fleet: Option<Fleet>,
     /// Named groups beside the nodes.
     pub groups: usize,
     /// Interval of heartbeats, in ms.
@@ -115,6 +120,9 @@ impl Plan {
 
     /// The plan of a seed.
     pub fn new(seed: u64) -> Plan {
+        if CONNECTED.contains(&seed) {
+            return connected::plan(seed);
+        }
         if QUEUED.contains(&seed) {
             return queued::plan(seed);
         }
@@ -133,6 +141,9 @@ impl Plan {
 
     /// The plan of a seed with a focus.
     pub fn focused(seed: u64, focus: Focus) -> Plan {
+        if focus == Focus::Clients {
+            return connected::plan(seed);
+        }
         if focus == Focus::Queues {
             return queued::plan(seed);
         }
@@ -156,6 +167,7 @@ impl Plan {
             store: None,
             partitioning: None,
             queues: None,
+            fleet: None,
             groups: 0,
             heartbeat_ms: 50,
             election_ms: 300,
@@ -201,6 +213,7 @@ impl Plan {
             store: store.filter(|_| hosting.is_none()),
             partitioning: None,
             queues: None,
+            fleet: None,
             groups: draw::groups(&mut Rng::new(seed).split(14)),
             heartbeat_ms,
             election_ms: heartbeat_ms * rng.range(3, 8),
@@ -260,6 +273,9 @@ impl fmt::Display for Plan {
         }
         if let Some(queues) = &self.queues {
             writeln!(f, "  queues and logs: {queues:?}")?;
+        }
+        if let Some(fleet) = &self.fleet {
+            writeln!(f, "  remote clients: {fleet:?}")?;
         }
         if self.groups > 0 {
             writeln!(f, "  {} groups beside the nodes", self.groups)?;

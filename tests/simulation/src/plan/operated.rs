@@ -4,11 +4,11 @@ use std::ops::Range;
 
 use quorate_linear::rng::Rng;
 
-use super::{Data, Fault, Kind, Plan, Procedure, Servers, Starts, draw};
+use super::{Data, Fault, Kind, Outage, Plan, Procedure, Servers, Starts, draw};
 use crate::partitioned::Partitioning;
 use crate::store;
 
-/// The seeds with an operator. Every fourth has partitions.
+/// The seeds with an operator. Every fourth has partitions, and every fifth ends with read replicas.
 pub const OPERATED: Range<u64> = 800_000_001..900_000_000;
 
 /// The time after the start of a procedure in which faults hit it, in ms.
@@ -35,6 +35,11 @@ pub(super) fn plan(seed: u64) -> Plan {
     let mut procedures = if disasters { disaster(partitioned, rng) } else { vec![relocation(&plan, rng)] };
     for _ in 0..rng.below(3) {
         procedures.insert(rng.below(procedures.len() as u64 + 1) as usize, routine(&plan, rng));
+    }
+    if seed.is_multiple_of(5) {
+        plan.hosts.push(plan.hosts[0]);
+        let outage = *rng.pick(&Outage::ALL).unwrap_or(&Outage::Killed);
+        procedures.push(Procedure::ReadReplicas { outage, ms: rng.below(6_000) });
     }
     let mix = draw::mix(rng);
     (plan.faults, plan.duration_ms) = (Vec::new(), 0);
@@ -119,6 +124,6 @@ mod tests {
             let names = plans.flat_map(|plan| plan.faults).map(|fault| fault.kind.name());
             names.filter(|name| name.starts_with("operator")).collect::<BTreeSet<_>>().len()
         };
-        assert_eq!((count(false), count(true)), (13, 12), "all but recover work with partitions");
+        assert_eq!((count(false), count(true)), (14, 13), "all but recover work with partitions");
     }
 }

@@ -50,6 +50,24 @@ impl Starts {
     }
 }
 
+/// How a read replica drops out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outage {
+    /// It shuts down.
+    Closed,
+    /// Its process is killed.
+    Killed,
+    /// It loses its disk.
+    Wiped,
+    /// It is cut off from the network.
+    Isolated,
+}
+
+impl Outage {
+    /// All of them.
+    pub const ALL: [Outage; 4] = [Outage::Closed, Outage::Killed, Outage::Wiped, Outage::Isolated];
+}
+
 /// A procedure from the manual, or a common mistake and its repair.
 #[allow(missing_docs)] // the variants document their fields
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,6 +78,8 @@ pub enum Procedure {
     Replace { who: Who, dead: bool },
     /// Removes `who` permanently.
     Retire { who: Who },
+    /// All spare hosts join as read replicas. One has an `outage` of `ms`; in the end all are killed.
+    ReadReplicas { outage: Outage, ms: u64 },
     /// Takes a backup.
     Backup,
     /// All disks are lost. The last backup is restored on one server, and by mistake on `extra` more.
@@ -82,6 +102,7 @@ impl Procedure {
             Procedure::Relocate { data: Data::Stale, .. } => "operator: stale copy",
             Procedure::Replace { .. } => "operator: replace",
             Procedure::Retire { .. } => "operator: remove",
+            Procedure::ReadReplicas { .. } => "operator: read replicas",
             Procedure::Backup => "operator: backup",
             Procedure::Restore { extra: 0, .. } => "operator: restore",
             Procedure::Restore { .. } => "operator: restore on several servers",

@@ -1,6 +1,6 @@
 //! The same seed gives the same events, byte for byte.
 
-use quorate_simulation::plan::{Focus, OPERATED, Plan};
+use quorate_simulation::plan::{CONNECTED, Focus, OPERATED, Plan};
 use quorate_simulation::runner;
 
 fn log(plan: &Plan, name: &str) -> String {
@@ -21,8 +21,14 @@ fn the_same_seed_gives_the_same_events_byte_for_byte() {
     let focused = Focus::all().map(|focus| Plan::focused(7, focus));
     let hosted = (1..).map(Plan::new).filter(|plan| plan.hosting.is_some()).take(3);
     let stored = (1..).map(Plan::new).filter(|plan| plan.store.is_some()).take(3);
-    let plans: Vec<Plan> =
-        (1..=6).chain(OPERATED.take(4)).map(Plan::new).chain(focused).chain(hosted).chain(stored).collect();
+    let plans: Vec<Plan> = (1..=6)
+        .chain(OPERATED.take(4))
+        .chain([CONNECTED.start + 3])
+        .map(Plan::new)
+        .chain(focused)
+        .chain(hosted)
+        .chain(stored)
+        .collect();
     let mut logs = Vec::new();
     for plan in &plans {
         let first = log(plan, "same");

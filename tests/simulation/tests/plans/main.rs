@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod clients;
 mod determinism;
 mod operator_regressions;
 mod partitions;

@@ -3,7 +3,7 @@
 use quorate_simulation::chance::Slow;
 use quorate_simulation::driver::Report;
 use quorate_simulation::partitioned::Partitioning;
-use quorate_simulation::plan::{Data, Fault, Kind, OPERATED, Plan, Procedure, Servers, Starts, Who};
+use quorate_simulation::plan::{Data, Fault, Kind, OPERATED, Outage, Plan, Procedure, Servers, Starts, Who};
 use quorate_simulation::{runner, store};
 
 const STARTS: Starts = Starts { order: 0, apart_ms: 600, pause_ms: 0 };
@@ -38,6 +38,15 @@ fn hold(name: &str, plan: &Plan) -> Report {
 fn seeds_with_an_operator_hold() {
     for plan in OPERATED.take(8).map(Plan::new) {
         assert_eq!(runner::run_one(&plan, &runner::base(), "operated").unwrap().violation, None, "{plan}");
+    }
+}
+
+#[test]
+fn a_read_replica_returns_without_a_vote_before_and_after_its_ttl() {
+    for outage in Outage::ALL {
+        for ms in [300, 6_000] {
+            hold("read-replicas", &plan(ms, 3, &[Kind::Operate(Procedure::ReadReplicas { outage, ms })]));
+        }
     }
 }
 

@@ -47,6 +47,8 @@ pub struct Inspection {
     pub members: Vec<(u64, Member, bool)>,
     /// How often it has reported a follower that lost entries which it had acknowledged.
     pub losses: u64,
+    /// The number of registered clients.
+    pub registrations: usize,
 }
 
 /// What an entry of the log is.
@@ -95,6 +97,7 @@ pub fn inspect(core: &Core) -> Inspection {
         membership: None,
         members: Vec::new(),
         losses: core.diagnostics.events.losses(),
+        registrations: core.applier.clients.registered(),
     };
     if let Some(running) = &*core.running.read() {
         let (data, server) = (running.raft.data_metrics(), running.raft.server_metrics());
