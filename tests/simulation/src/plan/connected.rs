@@ -28,6 +28,15 @@ pub(super) fn plan(seed: u64) -> Plan {
         let at = rng.range(CONNECTED_MS, plan.duration_ms);
         plan.faults.extend(episode(fleet, rng).into_iter().map(|(after, kind)| Fault { at: at + after, kind }));
     }
+    // Other faults nearly always disrupt this scenario, so some seeds have nothing else.
+    if seed % 16 == 6 {
+        let back = fleet.ttl_ms + 4_000;
+        let staged = |application: usize| {
+            let at = 2_500 + application as u64 * (back + 1_500);
+            straggler(application, back).into_iter().map(move |(after, kind)| Fault { at: at + after, kind })
+        };
+        plan.faults = (0..fleet.applications).flat_map(staged).collect();
+    }
     plan.faults.sort_by_key(|fault| fault.at);
     plan.duration_ms = plan.faults.iter().map(|fault| fault.at + 1_000).fold(plan.duration_ms, u64::max);
     plan
@@ -73,17 +82,19 @@ fn episode(fleet: Fleet, rng: &mut Rng) -> Vec<(u64, Kind)> {
             let lag = Kind::SlowDisk { who: Who::Follower(rng.below(100)), slow, ms: 3_000 };
             return vec![(0, lag), (0, client(ClientFault::Flap, 3_000))];
         }
-        // A gateway forwards a command after its registration has been replaced by one that is still unused.
-        _ => {
-            let back = expired + 2_500;
-            return vec![
-                (0, client(ClientFault::GatewayIsolated, back)),
-                (200, client(ClientFault::GatewaySuspended, back - 200)),
-                (200, client(ClientFault::Flap, 400)),
-                (200, client(ClientFault::Idle, back + 500)),
-                (back - 500, client(ClientFault::Impatient, 1)),
-            ];
-        }
+        _ => return straggler(application, expired + 2_500),
     };
     vec![(0, single)]
+}
+
+/// A gateway forwards a command after `back` ms, when its registration has been replaced by one that is still unused.
+fn straggler(application: usize, back: u64) -> Vec<(u64, Kind)> {
+    let client = |fault, ms| Kind::Client { application, fault, ms };
+    vec![
+        (0, client(ClientFault::GatewayIsolated, back)),
+        (200, client(ClientFault::GatewaySuspended, back - 200)),
+        (200, client(ClientFault::Flap, 400)),
+        (200, client(ClientFault::Idle, back + 500)),
+        (back - 500, client(ClientFault::Impatient, 1)),
+    ]
 }
