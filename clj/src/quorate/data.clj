@@ -39,7 +39,7 @@
   written), `:data/no-number`, and those of `quorate.kv`. A failed validation throws IllegalStateException."
   (:refer-clojure :exclude [atom await dosync map send set])
   (:require [quorate.impl.codec.errors :as errors]
-            [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.codec.kv-txn :as txn]
             [quorate.impl.config.options :as options]
             [quorate.impl.data.cache :as cache]
             [quorate.impl.data.catalog :as catalog]
@@ -56,15 +56,15 @@
 
 ;; -------------------------------------------------------------------------------------------------------- opening
 
-(def ^:private atom-options (into #{:validator :meta :timeout-ms} kv-op/expiry-options))
+(def ^:private atom-options (into #{:validator :meta :timeout-ms} txn/expiry-options))
 (def ^:private map-options (conj atom-options :sorted?))
 
 (defn- expiry
   "The expiry settings in a structure's options; see `quorate.impl.data.view/expiry`."
   [rt opts]
-  (let [expiry (not-empty (into {} (filter val) (select-keys opts kv-op/expiry-options)))]
-    (kv-op/check-expiry expiry)
-    (some->> (kv-op/version-2-feature [:put nil nil expiry]) (cluster-version/require! rt 2))
+  (let [expiry (not-empty (into {} (filter val) (select-keys opts txn/expiry-options)))]
+    (txn/check-expiry expiry)
+    (some->> (txn/version-2-feature [:put nil nil expiry]) (cluster-version/require! rt 2))
     expiry))
 
 (defn- checked [function known opts]

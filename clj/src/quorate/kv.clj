@@ -34,6 +34,8 @@
   (:require [clojure.pprint :as pprint]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.codec.kv-read :as read]
+            [quorate.impl.codec.kv-txn :as txn]
             [quorate.impl.config :as config]
             [quorate.impl.config.from-java :as from-java]
             [quorate.impl.config.options :as options]
@@ -128,8 +130,8 @@
 ;; Writes accept :consistency without effect, so that programs can use one map of options for all calls.
 (def ^:private txn-options #{:timeout-ms :consistency :while})
 (def ^:private write-options #{:timeout-ms :consistency :while :if-revision :if-absent? :if-exists?})
-(def ^:private put-options (into write-options kv-op/expiry-options))
-(def ^:private cas-options (into txn-options kv-op/expiry-options))
+(def ^:private put-options (into write-options txn/expiry-options))
+(def ^:private cas-options (into txn-options txn/expiry-options))
 (def ^:private read-options #{:timeout-ms :consistency})
 (def ^:private scan-options #{:timeout-ms :consistency :limit :after :keys-only?})
 (def ^:private range-options #{:timeout-ms :while :from :to})
@@ -142,7 +144,7 @@
 (defn- check-without-expiry!
   "[[options/check!]] for a write that takes no expiry options, for this `reason`."
   [function known reason opts]
-  (when-let [k (and (instance? Map opts) (some kv-op/expiry-options (keys (from-java/clojure-map opts))))]
+  (when-let [k (and (instance? Map opts) (some txn/expiry-options (keys (from-java/clojure-map opts))))]
     (throw (errors/error :raft/invalid (str (name function) " has no option " k ": " reason ".") {:key k})))
   (options/check! function known opts))
 
@@ -304,7 +306,7 @@
   (^java.io.Closeable [store prefix opts]
    (let [opts  (options/check! `entries entries-options opts)
          coder (coder-of store)
-         begin (kv-op/walk-request (node/consistency-of opts) (kv-op/key-range coder prefix opts) (:reverse? opts))]
+         begin (read/walk-request (node/consistency-of opts) (kv-op/key-range coder prefix opts) (:reverse? opts))]
      (kv-entries/entries (runtime store) coder prefix begin (node/timeout-of (runtime store) opts)))))
 
 (defn scans

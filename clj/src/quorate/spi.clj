@@ -7,6 +7,7 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.codec.kv-read :as read]
             [quorate.impl.codec.reader :as reader]
             [quorate.impl.codec.split-keys :as split-keys]
             [quorate.impl.codec.wire :as wire]
@@ -202,8 +203,8 @@
   (let [parent  [:quorate.queues/schedule queue-name]
         prefix  (entries/prefix-bytes parent)
         opts    (cond-> opts (contains? opts :after) (update :after #(entries/key-bytes (conj parent %))))
-        request (kv-op/scan-request kv-op/encoded (:linearizable wire/consistencies) prefix opts)
-        page    @(entries/ask! rt request timeout-ms #(kv-op/scan-answer kv-op/encoded false %))]
+        request (read/scan-request kv-op/encoded (:linearizable wire/consistencies) prefix opts)
+        page    @(entries/ask! rt request timeout-ms #(read/scan-answer kv-op/encoded false %))]
     {:schedules (mapv #(schedules/describe types [(first (entries/position-of (:key %) prefix)) (:value %)])
                       (:entries page))
      :more?     (:more? page)}))

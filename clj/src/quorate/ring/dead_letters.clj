@@ -8,7 +8,6 @@
             [quorate.ring.leases :as leases]
             [quorate.ring.names :as names]
             [quorate.ring.payloads :as payloads]
-            [quorate.ring.request :as request]
             [quorate.ring.response :as response]
             [quorate.spi :as spi]))
 

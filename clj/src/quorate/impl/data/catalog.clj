@@ -3,6 +3,7 @@
   exists while it has keys or a declared prefix."
   (:require [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.codec.kv-read :as read]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.data.encoded :as encoded]
             [quorate.impl.data.view :as view]
@@ -39,9 +40,9 @@
   [rt parent prefix]
   (->> (iteration (fn [opts]
                     (read! rt
-                           (kv-op/scan-request encoded/coder linearizable prefix
+                           (read/scan-request encoded/coder linearizable prefix
                                                (assoc opts :limit page-size, :keys-only? true))
-                           #(kv-op/scan-answer encoded/coder true (keys/others prefix) %)))
+                           #(read/scan-answer encoded/coder true (keys/others prefix) %)))
                   :kf (fn [{:keys [next]}]
                         (when next
                           ;; No element begins with ff.
@@ -51,7 +52,7 @@
 
 (defn- declared-paths [rt parent]
   (when (cluster-version/await-known! rt (node/timeout-of rt nil))
-    (->> (iteration #(read! rt (kv-op/declared-request linearizable (prefix-of parent) % 0) kv-op/declared-answer)
+    (->> (iteration #(read! rt (read/declared-request linearizable (prefix-of parent) % 0) read/declared-answer)
                     :kf :next)
          (mapcat :entries)
          (map #(keys/decode (followed-by (:key %) 0))))))
@@ -74,10 +75,10 @@
   [rt k]
   (let [path      (view/path k)
         prefix    (prefix-of path)
-        found?    (fn [request] (some? (read! rt request #(kv-op/get-answer encoded/coder %))))
-        counted   #(if % (read! rt (kv-op/count-bytes-request linearizable %) kv-op/count-answer) 0)
-        atom?     (found? (kv-op/get-request kv-op/typed linearizable k))
-        declared? (found? (kv-op/total-request encoded/coder linearizable prefix))
+        found?    (fn [request] (some? (read! rt request #(read/get-answer encoded/coder %))))
+        counted   #(if % (read! rt (read/count-bytes-request linearizable %) read/count-answer) 0)
+        atom?     (found? (read/get-request kv-op/typed linearizable k))
+        declared? (found? (read/total-request encoded/coder linearizable prefix))
         below     (- (long (counted prefix))
                      (long (counted (keys/others prefix)))
                      (long (counted (followed-by prefix 0))))]

@@ -2,7 +2,7 @@
   "An optimistic update of one structure: its read set, its write set, and the conditional command that commits it."
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
-            [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.codec.kv-txn :as txn]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.data.encoded :as encoded]
             [quorate.impl.data.view :as view]
@@ -107,11 +107,11 @@
              [] read))
 
 (defn- request! ^Answer [rt operation guards writes timeout-ms f]
-  (node/request! rt wire/command operation (kv-op/command encoded/coder {:if guards, :then writes}) timeout-ms
-                 (fn [payload] (f (kv-op/outcome encoded/coder payload)))))
+  (node/request! rt wire/command operation (txn/command encoded/coder {:if guards, :then writes}) timeout-ms
+                 (fn [payload] (f (txn/outcome encoded/coder payload)))))
 
 (defn send!
-  "Submits the `writes` under `guards`. Returns a CompletableFuture of the outcome, see [[kv-op/outcome]]."
+  "Submits the `writes` under `guards`. Returns a CompletableFuture of the outcome, see [[kv-txn/outcome]]."
   ^Answer [rt operation guards writes timeout-ms]
   (request! rt operation guards writes timeout-ms identity))
 

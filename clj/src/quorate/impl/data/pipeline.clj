@@ -6,7 +6,7 @@
   many updates cost a single write. If a command conflicts with another process, every update built on it is discarded
   and retried by its own thread."
   (:require [quorate.impl.codec.errors :as errors]
-            [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.codec.kv-txn :as txn]
             [quorate.impl.data.cache :as cache]
             [quorate.impl.data.change :as change]
             [quorate.impl.data.turns :as turns]
@@ -201,8 +201,8 @@
 
 (defn- fits? [^Batch batch reads writes ^long size]
   (and (<= (+ (.-size batch) size) bytes-max)
-       (<= (+ (count (.-reads batch)) (count reads)) kv-op/operations-max)
-       (<= (+ (count (.-writes batch)) (count writes)) kv-op/operations-max)))
+       (<= (+ (count (.-reads batch)) (count reads)) txn/operations-max)
+       (<= (+ (count (.-writes batch)) (count writes)) txn/operations-max)))
 
 (defn- attempt!
   "Attempts the update once. Returns `[change result]`, where the result is a future, `:done` if there is nothing to

@@ -6,7 +6,8 @@
   previous state until that finishes."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
-            [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.codec.kv-read :as read]
+            [quorate.impl.codec.kv-watch :as watch]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.data.cache :as cache]
             [quorate.impl.data.encoded :as encoded]
@@ -38,8 +39,8 @@
   "Requests the page after `last-key`. Returns a future of its raw payload and the continuation key."
   [cache view last-key timeout-ms]
   (let [opts    (cond-> {:limit (node/limit (.-rt ^Cache cache) :scan-entries-max)} last-key (assoc :after last-key))
-        request (kv-op/scan-request encoded/coder (:local wire/consistencies) (view/location view) opts)]
-    (read! cache request timeout-ms (fn [payload] {:payload payload, :next (kv-op/next-after payload)}))))
+        request (read/scan-request encoded/coder (:local wire/consistencies) (view/location view) opts)]
+    (read! cache request timeout-ms (fn [payload] {:payload payload, :next (read/next-after payload)}))))
 
 (defn- pages!
   "The structure's pages. Each is prefetched while the previous one is decoded."
@@ -54,7 +55,7 @@
 (defn- with-page
   "Adds the entries in `payload` to `cells`, which may be transient."
   [decode view put cells payload]
-  (kv-op/reduce-scanned (fn [cells k revision value]
+  (read/reduce-scanned (fn [cells k revision value]
                           (let [entry (view/entry-name view k)]
                             (if (identical? view/no-entry entry)
                               cells
@@ -73,8 +74,8 @@
   [cache view decode timeout-ms]
   (if (view/prefix? view)
     (all-cells! cache view decode timeout-ms)
-    (let [request (kv-op/get-request encoded/coder (:local wire/consistencies) (view/location view))
-          found   @(read! cache request timeout-ms (fn [payload] (kv-op/get-answer encoded/coder payload)))]
+    (let [request (read/get-request encoded/coder (:local wire/consistencies) (view/location view))
+          found   @(read! cache request timeout-ms (fn [payload] (read/get-answer encoded/coder payload)))]
       (cond-> (view/no-cells view)
         found (assoc view/only (Cell. (long (:mod-revision found)) view/only (:value found) decode))))))
 
@@ -92,7 +93,7 @@
   can be ahead of events while a batch is being applied."
   [^Cache cache ^Source source timeout-ms]
   (let [k        (view/location (.-view source))
-        request  (kv-op/get-request encoded/coder (:local wire/consistencies) k)
+        request  (read/get-request encoded/coder (:local wire/consistencies) k)
         readable (long @(read! cache request timeout-ms #(.getLong (wire/buffer %))))]
     (loop [waited-ms 0]
       (let [applied (long @(node/barrier! (.-rt cache) {:timeout-ms timeout-ms, :consistency :local} k))]
@@ -171,7 +172,7 @@
         (cache/arrived! cache (Event. source entry cell revision))))))
 
 (defn- event!
-  "Handles a watch event, laid out as in [[kv-op/event]]."
+  "Handles a watch event, laid out as in [[kv-watch/event]]."
   [cache source published ^bytes event]
   (let [in       (wire/buffer event)
         kind     (long (.get in))
@@ -186,7 +187,7 @@
 (defn watch!
   "Watches the encoded key or prefix `k` and returns the watch's id. `f` gets each raw event on the events thread."
   [{:keys [kv-watches pending] :as rt} k prefix? progress? f]
-  (let [request (kv-op/watch-request encoded/coder 0 prefix? progress? k)]
+  (let [request (watch/watch-request encoded/coder 0 prefix? progress? k)]
     (pending/shared pending
                     (fn []
                       (let [watch (.getLong (wire/buffer (node/control rt wire/op-watch request)))]

@@ -10,6 +10,7 @@
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.codec.kv-watch :as watch]
             [quorate.impl.data.cache :as cache]
             [quorate.impl.data.change :as change]
             [quorate.impl.data.subscription :as subscription]
@@ -68,7 +69,7 @@
     (locking turns (vreset! queues {}))
     (subscription/watch! rt (keys/encode-prefix kv-op/typed-space [:quorate.data/turn]) true false
                          (fn [event]
-                           (let [{:keys [type key]} (kv-op/event kv-op/typed event)]
+                           (let [{:keys [type key]} (watch/event kv-op/typed event)]
                              (locking turns
                                (case type
                                  (:put :delete) (ticket-changed! turns key (= :put type))

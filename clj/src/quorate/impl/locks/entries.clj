@@ -7,6 +7,7 @@
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.codec.kv-read :as read]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.node :as node]
             [quorate.impl.reloadable :refer [defrecord-once]])
@@ -102,6 +103,6 @@
   "Returns a future of the encoded page below `prefix`. `opts`: `:after`, `:keys-only?`, `:consistency`, `:timeout-ms`."
   [rt prefix opts]
   (node/request! rt wire/read-kind :scan
-                 (kv-op/scan-request encoded (node/consistency-of opts) prefix (assoc opts :limit page-size))
+                 (read/scan-request encoded (node/consistency-of opts) prefix (assoc opts :limit page-size))
                  (node/timeout-of rt opts)
-                 (fn [payload] (kv-op/scan-answer encoded (:keys-only? opts) payload))))
+                 (fn [payload] (read/scan-answer encoded (:keys-only? opts) payload))))

@@ -7,7 +7,7 @@
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
-            [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.codec.kv-txn :as txn]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.locks.entries :as entries]
             [quorate.impl.locks.lease :as lease]
@@ -40,7 +40,7 @@
   [rt write waiter]
   (when (node/closed? rt)
     (throw (node/closed-error rt)))
-  (let [command (kv-op/command entries/encoded {:then [write]})]
+  (let [command (txn/command entries/encoded {:then [write]})]
     (pending/register! (:pending rt) #(session/submit! (:handle rt) wire/command command command-timeout-ms) waiter)))
 
 ;; ------------------------------------------------------------------------------------------------ removing keys
@@ -58,7 +58,7 @@
        (submit! rt [:delete k]
                 (reify pending/Waiter
                   (done! [_ payload]
-                    (.complete out (:existed? (nth (:results (kv-op/outcome entries/encoded payload)) 0))))
+                    (.complete out (:existed? (nth (:results (txn/outcome entries/encoded payload)) 0))))
                   (failed! [_ _ code message]
                     (retry! (errors/from-code code message)))))
        (catch clojure.lang.ExceptionInfo e
@@ -201,7 +201,7 @@
                Immediate
                pending/Waiter
                (done! [_ payload]
-                 (let [token (:revision (kv-op/outcome entries/encoded payload))]
+                 (let [token (:revision (txn/outcome entries/encoded payload))]
                    (on-enqueued! attempt (->Grant lock-name token [:quorate.locks/line lock-name uuid] ticket))))
                (failed! [_ _ code message]
                  (on-failure! attempt k (errors/from-code code message)))))))

@@ -5,6 +5,8 @@
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.codec.kv-read :as read]
+            [quorate.impl.codec.kv-txn :as txn]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.locks.entries :as entries]
             [quorate.impl.locks.tracker :as tracker]
@@ -25,8 +27,8 @@
   (errors/error :locks/lost "This ticket has expired or was released; acquire the lock again."))
 
 (defn- submit! [rt guard write timeout-ms]
-  (node/request! rt wire/command :lock (kv-op/command kv-op/encoded {:if [guard], :then [write]})
-                 timeout-ms #(kv-op/outcome kv-op/encoded %)))
+  (node/request! rt wire/command :lock (txn/command kv-op/encoded {:if [guard], :then [write]})
+                 timeout-ms #(txn/outcome kv-op/encoded %)))
 
 (defn- transact! [rt guard write timeout-ms]
   (futures/then (submit! rt guard write timeout-ms) #(if (:succeeded? %) (:revision %) (throw (lost)))))
@@ -61,8 +63,8 @@
   "A future of the lease's [[standing]]. A holder's value says that it is one, so it need not read the wait queue."
   [rt lease timeout-ms]
   (futures/then (node/request! rt wire/read-kind :lock
-                               (kv-op/get-request kv-op/encoded (:linearizable wire/consistencies) (key-of lease))
-                               timeout-ms #(kv-op/get-answer kv-op/encoded %))
+                               (read/get-request kv-op/encoded (:linearizable wire/consistencies) (key-of lease))
+                               timeout-ms #(read/get-answer kv-op/encoded %))
                 (fn [{:keys [value create-revision]}]
                   (let [stored (when (= create-revision (:token lease)) (codec/decode value))]
                     (cond (nil? (:ttl-ms stored)) (throw (lost))

@@ -7,7 +7,7 @@
 
   Events are applied on the thread that polls the engine, where no user code can delay them."
   (:require [clojure.tools.logging :as log]
-            [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.codec.kv-watch :as watch]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.locks.entries :as entries]
             [quorate.impl.locks.wait-queue :as wait-queue]
@@ -94,11 +94,11 @@
     nil))
 
 (defn- watch! [{:keys [rt] :as tracker}]
-  (let [request (kv-op/watch-request entries/encoded 0 true false (prefix tracker))]
+  (let [request (watch/watch-request entries/encoded 0 true false (prefix tracker))]
     (pending/shared (:pending rt)
                     (fn []
                       (let [watch (.getLong (wire/buffer (node/control rt wire/op-watch request)))]
-                        (swap! (:kv-watches rt) assoc watch #(event! tracker (kv-op/event entries/encoded %)))
+                        (swap! (:kv-watches rt) assoc watch #(event! tracker (watch/event entries/encoded %)))
                         watch)))))
 
 ;; ---------------------------------------------------------------------------------------------------- lifecycle

@@ -84,7 +84,7 @@
                                   (reify Function (apply [_ _] found))))))))
 
 (defn since!
-  "Returns a CompletableFuture of `{:changes [..] :next n}`: the changes (see [[kv-op/event]]) under
+  "Returns a CompletableFuture of `{:changes [..] :next n}`: the changes (see [[kv-watch/event]]) under
   `prefix` after revision `after`, and the revision for the next call. Transactions are never split. Waits up to
   `wait-ms` for the first change; completing or cancelling the future ends the wait.
 

@@ -3,6 +3,7 @@
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.codec.kv-read :as read]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.node :as node]
             [quorate.impl.node.kv-scans :as kv-scans]
@@ -29,8 +30,8 @@
   "The first page of `scan` if `walk` is nil, else the next."
   [rt {{:keys [request timeout-ms end!]} :source, :as scan} walk]
   (check-open scan)
-  (let [answer   (node/request! rt wire/read-kind :entries (if walk (kv-op/next-request walk) request) timeout-ms
-                                #(kv-op/walk-answer kv-op/encoded %))
+  (let [answer   (node/request! rt wire/read-kind :entries (if walk (read/next-request walk) request) timeout-ms
+                                #(read/walk-answer kv-op/encoded %))
         release! #(.thenAccept answer (reify Consumer (accept [_ page] (some-> (:walk page) end!))))]
     (try
       (let [page @answer]
@@ -102,13 +103,13 @@
 
 (defn- end-walk! [rt timeout-ms walk]
   (try
-    (node/request! rt wire/read-kind :entries (kv-op/end-request walk) timeout-ms (constantly nil))
+    (node/request! rt wire/read-kind :entries (read/end-request walk) timeout-ms (constantly nil))
     (catch ExceptionInfo e
       ;; A closed engine has no cursors, and an overloaded one evicts idle cursors when it needs room.
       (log/debug e "The engine's cursor was not closed."))))
 
 (defn entries
-  "Returns a reducible, seqable, Iterable and Closeable view of `request`, a [[kv-op/walk-request]] within `prefix`.
+  "Returns a reducible, seqable, Iterable and Closeable view of `request`, a [[kv-read/walk-request]] within `prefix`.
   Each traversal starts a new scan."
   ^Closeable [rt coder prefix request timeout-ms]
   (Entries. rt {:coder coder, :prefix prefix, :request request, :timeout-ms timeout-ms

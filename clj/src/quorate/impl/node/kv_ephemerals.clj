@@ -10,6 +10,7 @@
             [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.codec.kv-read :as read]
             [quorate.impl.codec.split-keys :as split-keys]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.node :as node]
@@ -48,7 +49,7 @@
 (defn- select!
   "A future of those `[key revision]` pairs whose key's expiry, nil if it is missing, satisfies `pred`."
   [rt pairs pred]
-  (let [expiry! #(read! rt (kv-op/ttl-request kv-op/encoded linearizable (split-keys/stored %)) kv-op/ttl-answer)
+  (let [expiry! #(read! rt (read/ttl-request kv-op/encoded linearizable (split-keys/stored %)) read/ttl-answer)
         batch!  (fn [found batch]
                   (let [reads (mapv (comp expiry! key) batch)]
                     (then (CompletableFuture/allOf (into-array CompletableFuture reads))
@@ -90,8 +91,8 @@
   (let [{:keys [listed kept] :or {kept 0}} (get @kv-ephemerals number)
         prune?  (< (max (long prune-min) (* 2 (long kept))) (count listed))
         stale   (select! rt (when prune? listed) (complement :ephemeral?))
-        session (then stale (fn [_] (read! rt (kv-op/session-request linearizable stored-key (node/ask-identity! rt))
-                                           kv-op/session-answer)))]
+        session (then stale (fn [_] (read! rt (read/session-request linearizable stored-key (node/ask-identity! rt))
+                                           read/session-answer)))]
     (-> (then session #(expire! rt number %))
         (then (fn [_]
                 (when (and prune? (not (neg? (long @session))))

@@ -1,6 +1,7 @@
 (ns quorate.impl.node.kv-reads
   "The reads of `quorate.kv`, whose options are already validated."
   (:require [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.codec.kv-read :as read]
             [quorate.impl.codec.split-keys :as split-keys]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.node :as node]
@@ -14,12 +15,12 @@
     (node/request! rt wire/read-kind operation request (node/timeout-of rt opts) decode)))
 
 (defn get-with [store coder k opts]
-  (read! store :get (kv-op/get-request coder (node/consistency-of opts) k) opts
+  (read! store :get (read/get-request coder (node/consistency-of opts) k) opts
          (fn [payload]
-           (some-> (kv-op/get-answer kv-op/encoded payload) (update :value #(kv-op/value-at coder k % nil))))))
+           (some-> (read/get-answer kv-op/encoded payload) (update :value #(kv-op/value-at coder k % nil))))))
 
 (defn ttl-with [store coder k opts]
-  (read! store :ttl (kv-op/ttl-request coder (node/consistency-of opts) k) opts kv-op/ttl-answer))
+  (read! store :ttl (read/ttl-request coder (node/consistency-of opts) k) opts read/ttl-answer))
 
 (defn- declaration [{^bytes prefix :key, totals :value}]
   (merge (if (= kv-op/raw-space (first prefix))
@@ -29,8 +30,8 @@
 
 (defn- declared-step! [store opts ^Answer out deadline-ns found after]
   (proceed! out
-            (read! store :declared (kv-op/declared-request (node/consistency-of opts) (byte-array 0) after 0)
-                   (until deadline-ns opts) kv-op/declared-answer)
+            (read! store :declared (read/declared-request (node/consistency-of opts) (byte-array 0) after 0)
+                   (until deadline-ns opts) read/declared-answer)
             (fn [page]
               (let [found (into found (map declaration) (:entries page))]
                 (if (:next page)
@@ -40,10 +41,10 @@
 (def ^:private ^:const scan-limit 1000)
 
 (defn scan-with [store coder prefix opts]
-  (let [request (kv-op/scan-request coder (node/consistency-of opts) prefix (merge {:limit scan-limit} opts))
+  (let [request (read/scan-request coder (node/consistency-of opts) prefix (merge {:limit scan-limit} opts))
         others  (kv-op/others coder prefix)]
     (read! store :scan request opts
-           (fn [payload] (kv-op/scan-answer coder (:keys-only? opts) others payload)))))
+           (fn [payload] (read/scan-answer coder (:keys-only? opts) others payload)))))
 
 (defn declared [store opts]
   (let [out (node/answer (runtime store))]
@@ -54,12 +55,12 @@
   (let [coder       (coder-of store)
         consistency (node/consistency-of opts)
         deadline-ns (deadline store opts)
-        ask         (fn [request] (read! store :count request (until deadline-ns opts) kv-op/count-answer))
-        all         (kv-op/count-request coder consistency prefix)]
+        ask         (fn [request] (read! store :count request (until deadline-ns opts) read/count-answer))
+        all         (read/count-request coder consistency prefix)]
     (if-let [others (kv-op/others coder prefix)]
       (let [out (node/answer (runtime store))]
         ;; One after the other, since the engine counts only a few prefixes at a time.
-        (proceed! out (ask (kv-op/count-bytes-request consistency others))
+        (proceed! out (ask (read/count-bytes-request consistency others))
                   (fn [n]
                     (proceed! out (ask all)
                               (fn [m] (.complete out (max 0 (- (long m) (long n))))))))

@@ -5,6 +5,7 @@
   function is here. When the queue is full, events are dropped and the watch gets `{:type :compacted :oldest n}`, the same event as for a
   start revision that is too old. After that it continues with the changes from `n`."
   (:require [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.codec.kv-watch :as watch]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.node :as node]
             [quorate.impl.node.partitions :as partitions]
@@ -33,7 +34,7 @@
     (locking this
       (let [n (alength ^bytes event)]
         (if (or (>= lost-to 0) (>= (.size events) events-max) (> (+ size n) event-bytes-max))
-          (set! lost-to (max lost-to (kv-op/revision-of event)))
+          (set! lost-to (max lost-to (watch/revision-of event)))
           (do (.add events event)
               (set! size (+ size n))))
         (when-not busy
@@ -62,7 +63,7 @@
   (loop []
     (when-let [event (and (contains? @(:kv-watches rt) watch) (take! q))]
       (report/reported [rt :watch]
-        (f (if (map? event) event (kv-op/event coder event))))
+        (f (if (map? event) event (watch/event coder event))))
       (recur))))
 
 (defn- deliverer
@@ -70,7 +71,7 @@
   [rt watch coder others f]
   (let [q (queue)]
     (fn [event]
-      (when (and (kv-op/concerns? others event) (put! q event))
+      (when (and (watch/concerns? others event) (put! q event))
         (runner/offer! (:watches rt) (fn [] (drain! rt watch q coder f)))))))
 
 (defn- merged
@@ -84,7 +85,7 @@
   whole transactions: what one transaction changed can then be shown at once. Throws ex-info."
   ([rt coder k prefix? from-revision f] (watch! rt coder k prefix? from-revision false f))
   ([rt coder k prefix? from-revision progress? f]
-   (let [request (kv-op/watch-request coder from-revision prefix? progress? k)
+   (let [request (watch/watch-request coder from-revision prefix? progress? k)
          f       (cond-> f (and prefix? (partitions/split-key-within rt (kv-op/prefix-bytes coder k))) merged)
          others  (when prefix? (kv-op/others coder k))]
      (pending/shared (:pending rt)

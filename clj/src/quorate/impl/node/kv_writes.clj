@@ -2,6 +2,7 @@
   "The writes of `quorate.kv`, whose options are already validated."
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.codec.kv-txn :as txn]
             [quorate.impl.codec.split-keys :as split-keys]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.config.from-java :as from-java]
@@ -19,13 +20,13 @@
 (set! *warn-on-reflection* true)
 
 (defn expiry [opts]
-  (some-> opts (select-keys kv-op/expiry-options)))
+  (some-> opts (select-keys txn/expiry-options)))
 
 (defn- command! ^Answer [store operation command opts decode]
   (in-transaction/check-outside "A quorate.kv write")
   (let [rt (runtime store)]
     (node/request! rt wire/command operation command (node/timeout-of rt opts)
-                   (fn [payload] (decode (kv-op/outcome kv-op/encoded payload))))))
+                   (fn [payload] (decode (txn/outcome kv-op/encoded payload))))))
 
 (defn- guards-of
   "The guards for the options of a single write."
@@ -49,7 +50,7 @@
     (throw (errors/error :raft/invalid
                          (str "The prefix " (errors/brief k)
                               " belongs to a queue or log; use quorate.queues/delete!."))))
-  (some->> (kv-op/version-2-feature write) (cluster-version/require! (runtime store) 2)))
+  (some->> (txn/version-2-feature write) (cluster-version/require! (runtime store) 2)))
 
 (defn- fencing-coder
   "`coder` for guards that include the lock's key, which is typed even in a raw transaction."
@@ -71,8 +72,8 @@
   (let [rt      (runtime store)
         command (if grant
                   (let [fenced (fence/guarded txn grant)]
-                    (kv-op/command coder fenced (fencing-coder coder (second (first (:if fenced))))))
-                  (kv-op/command coder txn))
+                    (txn/command coder fenced (fencing-coder coder (second (first (:if fenced))))))
+                  (txn/command coder txn))
         ;; Copied, because the caller may reuse its lists and arrays before the outcome arrives.
         copy    (fn [operations] (when operations (mapv #(update (vec %) 1 detached) operations)))
         txn     {:if (copy (:if txn)), :then (copy (:then txn)), :else (copy (:else txn))}
@@ -82,7 +83,7 @@
     (command! store operation command opts
               (fn [outcome]
                 (kv-ephemerals/written! rt coder (if (:succeeded? outcome) (:then txn) (:else txn)) outcome)
-                (finish (kv-op/decoded-outcome coder txn (cond-> outcome grant fence/outcome)))))))
+                (finish (txn/decoded-outcome coder txn (cond-> outcome grant fence/outcome)))))))
 
 (defn transact! ^Answer [store coder operation txn opts]
   (submit! store coder operation txn opts identity))
@@ -140,7 +141,7 @@
 
 (defn- delete-range-step! [store ranges guards ^Answer out deadline-ns removed]
   (proceed! out
-            (command! store :delete-range (kv-op/delete-range-command (first ranges) kv-op/typed guards)
+            (command! store :delete-range (txn/delete-range-command (first ranges) kv-op/typed guards)
                       (until deadline-ns nil) fence/outcome)
             (fn [{:keys [revision results]}]
               (let [{:keys [count more?]} (first results)
@@ -191,7 +192,7 @@
 (defn update! [store key f opts]
   (let [deadline-ns (deadline store opts)
         out         (node/answer (runtime store))]
-    (kv-op/check-expiry opts)
+    (txn/check-expiry opts)
     (proceed! out (reads/get-with store (coder-of store) key opts)
               (fn [current] (update-step! store key f opts out deadline-ns 1 current)))
     ;; While `f` runs, there is no request for close to fail.

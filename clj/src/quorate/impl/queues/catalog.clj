@@ -6,7 +6,7 @@
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
-            [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.codec.kv-read :as read]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.node :as node]
             [quorate.impl.queues.entries :as entries]
@@ -152,8 +152,8 @@
   (some? @(entries/total! rt :linearizable prefix timeout-ms)))
 
 (defn- declared-page [rt prefix after timeout-ms]
-  @(entries/ask! rt (kv-op/declared-request (:linearizable wire/consistencies) prefix after 1024) timeout-ms
-                 kv-op/declared-answer))
+  @(entries/ask! rt (read/declared-request (:linearizable wire/consistencies) prefix after 1024) timeout-ms
+                 read/declared-answer))
 
 (defn names
   "The names of all queues or logs, in key order. Linearizable; blocks."

@@ -18,6 +18,7 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.codec.kv-read :as read]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.data.change :as change]
             [quorate.impl.data.encoded :as encoded]
@@ -81,7 +82,7 @@
 
 (defn submit!
   "Submits `writes` under `guards`, fenced by `grant` unless it is nil. Returns a CompletableFuture of the outcome, see
-  [[kv-op/outcome]]. Fails with ex-info `:locks/lost`."
+  [[kv-txn/outcome]]. Fails with ex-info `:locks/lost`."
   (^Answer [rt operation guards writes timeout-ms]
    (change/send! rt operation guards writes timeout-ms))
   (^Answer [rt operation guards writes timeout-ms grant]
@@ -118,18 +119,18 @@
   (node/request! rt wire/read-kind :queues request timeout-ms decode))
 
 (defn get!
-  "A CompletableFuture of the entry at the key `k`, or of nil; see [[kv-op/get-answer]]."
+  "A CompletableFuture of the entry at the key `k`, or of nil; see [[kv-read/get-answer]]."
   ^Answer [rt consistency k timeout-ms]
-  (ask! rt (kv-op/get-request encoded/coder (get wire/consistencies consistency) k) timeout-ms
-        (fn [payload] (kv-op/get-answer encoded/coder payload))))
+  (ask! rt (read/get-request encoded/coder (get wire/consistencies consistency) k) timeout-ms
+        (fn [payload] (read/get-answer encoded/coder payload))))
 
 (defn total!
   "A CompletableFuture of the totals for `prefix`, or of nil if it is not declared:
   `{:revision :declared :count :bytes :appended {:count :bytes :weight}}`. `:revision` is the store's; `:declared` is
   that of the declaration or the last restore."
   ^Answer [rt consistency prefix timeout-ms]
-  (ask! rt (kv-op/total-request encoded/coder (get wire/consistencies consistency) prefix) timeout-ms
+  (ask! rt (read/total-request encoded/coder (get wire/consistencies consistency) prefix) timeout-ms
         (fn [payload]
-          (let [{:keys [revision create-revision value]} (kv-op/get-answer encoded/coder payload)]
+          (let [{:keys [revision create-revision value]} (read/get-answer encoded/coder payload)]
             (when value
               (assoc (codec/decode value) :revision revision :declared create-revision))))))

@@ -3,7 +3,7 @@
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.dead-letter :as dead-letter]
             [quorate.impl.codec.errors :as errors]
-            [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.codec.kv-read :as read]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.data.encoded :as encoded]
             [quorate.impl.queues.entries :as entries]
@@ -92,8 +92,8 @@
 ;; ---------------------------------------------------------------------------------------------- describing jobs
 
 (defn- due [{:keys [rt timeout-ms]} k]
-  (let [{:keys [ttl-ms expires-at]} @(entries/ask! rt (kv-op/ttl-request encoded/coder (:local wire/consistencies) k)
-                                                   timeout-ms kv-op/ttl-answer)]
+  (let [{:keys [ttl-ms expires-at]} @(entries/ask! rt (read/ttl-request encoded/coder (:local wire/consistencies) k)
+                                                   timeout-ms read/ttl-answer)]
     (if expires-at {:at expires-at} {:due-in-ms (or ttl-ms 0)})))
 
 (defn- describe [{:keys [types all] :as queue} {k :key, value :value}]

@@ -1,7 +1,7 @@
 (ns quorate.impl.queues.layout
   "Where a queue keeps its jobs, and how to read them; see also `quorate.impl.queues.entries`."
   (:require [quorate.impl.codec :as codec]
-            [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.codec.kv-read :as read]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.data.encoded :as encoded]
             [quorate.impl.queues.catalog :as catalog]
@@ -100,21 +100,21 @@
 (defn read!
   "A future of the entry at `k`. For a missing key, it has only the store's `:revision`."
   ^Answer [{:keys [rt timeout-ms]} consistency k]
-  (entries/ask! rt (kv-op/get-request encoded/coder (wire/consistencies consistency) k) timeout-ms
-                #(or (kv-op/get-answer encoded/coder %) {:revision (.getLong (wire/buffer %))})))
+  (entries/ask! rt (read/get-request encoded/coder (wire/consistencies consistency) k) timeout-ms
+                #(or (read/get-answer encoded/coder %) {:revision (.getLong (wire/buffer %))})))
 
 (defn count! ^Answer [{:keys [rt timeout-ms]} consistency prefix]
-  (entries/ask! rt (kv-op/count-request encoded/coder (wire/consistencies consistency) prefix) timeout-ms
-                kv-op/count-answer))
+  (entries/ask! rt (read/count-request encoded/coder (wire/consistencies consistency) prefix) timeout-ms
+                read/count-answer))
 
 (defn page!
-  "A future of one page under `prefix`; see [[kv-op/scan-answer]]."
+  "A future of one page under `prefix`; see [[kv-read/scan-answer]]."
   ^Answer [{:keys [rt timeout-ms]} consistency prefix {:keys [after keys-only?] :as opts}]
   (entries/ask! rt
-                (kv-op/scan-request encoded/coder (wire/consistencies consistency) prefix
+                (read/scan-request encoded/coder (wire/consistencies consistency) prefix
                                     (cond-> (merge {:limit 1024} opts) (nil? after) (dissoc :after)))
                 timeout-ms
-                #(kv-op/scan-answer encoded/coder keys-only? %)))
+                #(read/scan-answer encoded/coder keys-only? %)))
 
 (defn reduce-pages!
   "A future of reducing the pages under `prefix` with `(f acc entries)`, which may return a future."

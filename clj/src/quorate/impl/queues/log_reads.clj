@@ -5,6 +5,7 @@
   The store stamps each entry with running totals of count, bytes and weight, so a backlog is a subtraction."
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.codec.kv-read :as read]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.data.encoded :as encoded]
             [quorate.impl.node :as node]
@@ -62,10 +63,10 @@
   "Omits the keys of names that continue this one with a NUL character, which share its encoded prefix."
   [rt prefix after limit]
   (entries/ask! rt
-                (kv-op/scan-request encoded/coder (:local wire/consistencies) prefix
+                (read/scan-request encoded/coder (:local wire/consistencies) prefix
                                     (cond-> {:limit limit} after (assoc :after after)))
                 read-timeout-ms
-                #(kv-op/scan-answer encoded/coder false (kv-op/others encoded/coder prefix) %)))
+                #(read/scan-answer encoded/coder false (kv-op/others encoded/coder prefix) %)))
 
 (defn scan!
   "A future of up to `limit` entries after the key `after`, which may be nil."

@@ -1,0 +1,330 @@
+(ns quorate.impl.codec.kv-txn
+  "Encodes the key-value store's transactions and decodes their outcomes."
+  (:require [quorate.impl.codec :as codec]
+            [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.instants :as instants]
+            [quorate.impl.codec.kv-op
+             :refer [decoded-entry flag found key-bytes key-of prefix-bytes raw value-at value-bytes value-of]]
+            [quorate.impl.codec.wire :as wire])
+  (:import (java.nio ByteBuffer)
+           (java.util List Map)))
+
+(set! *warn-on-reflection* true)
+(set! *unchecked-math* :warn-on-boxed)
+
+(def ^:const operations-max "Guards or writes of one transaction." 65535)
+
+(defn- bad [what x]
+  (throw (errors/error :raft/invalid (str (binding [*print-length* 8, *print-level* 3] (pr-str x))
+                                          " is not a " what ".")
+                       {:operation x})))
+
+(def ^:private guard-forms
+  (str "guard: [:exists k], [:absent k], [:value k v], [:mod-revision k n], [:create-revision k n], "
+       "[:unchanged prefix n] or [:at-most prefix what n]"))
+
+(def ^:private write-forms
+  (str "write: [:put k v], [:put k v {:ttl-ms n}], [:delete k], [:add k n], [:get k], [:append prefix v], "
+       "[:take prefix aside n], [:declare prefix] or [:undeclare prefix]"))
+
+(defn- items
+  "The elements of `x`, a Clojure or Java list or vector; nil for anything else."
+  [x]
+  (cond
+    (sequential? x)    x
+    (instance? List x) (vec x)))
+
+(defn- parts
+  "The elements of the operation `x`. There must be `length`, or one less if its kind is in `short?`."
+  [forms x short? length]
+  (let [found (items x)]
+    (when-not (= (count found) (if (contains? short? (first found)) (dec (long length)) length))
+      (bad forms x))
+    found))
+
+(defn- revision! [out n guard]
+  (when-not (nat-int? n)
+    (bad "guard: a revision is a non-negative integer" guard))
+  (wire/u64! out n))
+
+(def ^:private measures
+  "What [:at-most prefix what n] can limit."
+  {:count 0, :bytes 1, :appended-count 2, :appended-bytes 3, :appended-weight 4})
+
+(defn- at-most! [coder out guard]
+  (let [[_ prefix what n] (parts guard-forms guard #{} 4)]
+    (wire/blob! out (prefix-bytes coder prefix))
+    (wire/u8! out 7)
+    (wire/u8! out (or (get measures what) (bad guard-forms guard)))
+    (revision! out n guard)))
+
+(defn- key-guard! [coder out guard]
+  (let [[kind k x] (parts guard-forms guard #{:exists :absent} 3)
+        number     (case kind :exists 1, :absent 2, :value 3, :mod-revision 4, :create-revision 5, :unchanged 6
+                         (bad guard-forms guard))]
+    (wire/blob! out (if (= :unchanged kind) (prefix-bytes coder k) (key-bytes coder k)))
+    (wire/u8! out number)
+    (case kind
+      :value                                      (wire/blob! out (value-bytes coder x))
+      (:mod-revision :create-revision :unchanged) (revision! out x guard)
+      nil)))
+
+(defn- guard! [coder out guard]
+  (if (= :at-most (first (items guard)))
+    (at-most! coder out guard)
+    (key-guard! coder out guard)))
+
+(defn- number! [coder out n write]
+  (when-not (int? n)
+    (bad "write: only a 64-bit integer can be added" write))
+  (when (identical? raw coder)
+    (bad "write: raw values do not support :add" write))
+  (wire/u64! out n))
+
+(def expiry-options
+  "The options of :put and :add that determine when the key expires."
+  #{:ttl-ms :expires-at :while-alive? :keep-ttl?})
+
+(defn check-expiry
+  "Throws ex-info `:raft/invalid` if the [[expiry-options]] in `opts` contradict each other."
+  [{:keys [ttl-ms expires-at while-alive?] :as opts}]
+  (when (if ttl-ms (or expires-at while-alive?) (and expires-at while-alive?))
+    (let [[one other] (filter opts [:ttl-ms :expires-at :while-alive?])]
+      (throw (errors/error :raft/invalid (str "A key has only one expiry: use either " one " or " other ", not both.")
+                           {:key other})))))
+
+(defn- check-options [known opts write]
+  (when-not (or (nil? opts) (and (map? opts) (every? known (keys opts))))
+    (bad "write: its options are :ttl-ms, :expires-at, :while-alive? and :keep-ttl?" write))
+  (check-expiry opts))
+
+(defn- expires? [{:keys [ttl-ms expires-at while-alive?]}]
+  (or ttl-ms expires-at while-alive?))
+
+(defn- life! [out {:keys [ttl-ms expires-at while-alive?]} write]
+  (cond
+    while-alive?      (wire/u8! out 1)
+    expires-at        (if (instants/instant expires-at)
+                        (-> out (wire/u8! 3) (wire/u64! (instants/epoch-ms expires-at)))
+                        (bad (str "write: :expires-at is " instants/description) write))
+    (nil? ttl-ms)     (wire/u8! out 0)
+    (pos-int? ttl-ms) (-> out (wire/u8! 2) (wire/u64! ttl-ms))
+    :else             (bad "write: :ttl-ms is a positive whole number of milliseconds" write)))
+
+(def ^:private put-options (conj expiry-options :home))
+
+(defn- put!
+  "A put with the [[expiry-options]] in `life`. With `:home`, the entry moves to that key instead of expiring."
+  [coder out k v {:keys [ttl-ms keep-ttl? home] :as life} write]
+  (check-options put-options life write)
+  (wire/u8! out (cond home 10, keep-ttl? 12, (expires? life) 9, :else 1))
+  (wire/blob! out (key-bytes coder k))
+  (wire/blob! out (value-bytes coder v))
+  (cond
+    home (if (and (pos-int? ttl-ms) (not keep-ttl?))
+           (-> out (wire/u64! ttl-ms) (wire/blob! (key-bytes coder home)))
+           (bad "write: with :home it needs :ttl-ms, a positive whole number of milliseconds" write))
+    (or keep-ttl? (expires? life) (false? ttl-ms)) (life! out life write)))
+
+(defn- add! [coder out k n {:keys [keep-ttl?] :as life} write]
+  (check-options expiry-options life write)
+  (let [plain? (not (or keep-ttl? (expires? life)))]
+    (wire/u8! out (if plain? 3 13))
+    (wire/blob! out (key-bytes coder k))
+    (number! coder out n write)
+    (when-not plain?
+      (wire/u8! out (if keep-ttl? 1 0))
+      (life! out life write))))
+
+(defn version-2-feature
+  "Names what `write` needs cluster version 2 for, or returns nil. Does not look into `[:raw bytes]`."
+  [write]
+  (let [[kind _ _ life] (items write)]
+    (cond
+      (= :undeclare kind)                 "The write :undeclare"
+      (not (map? life))                   nil
+      (:expires-at life)                  "The option :expires-at"
+      (:keep-ttl? life)                   "The option :keep-ttl?"
+      (and (= :add kind) (expires? life)) "Adding to a key with :ttl-ms or :while-alive?")))
+
+(def ^:private vector-end "What the key of a vector ends with." (byte-array 1))
+
+(defn- check-place
+  "Below `prefix` the machine can write keys of its own."
+  [coder prefix write]
+  (when (or (identical? raw coder) (not (or (bytes? prefix) (items prefix))))
+    (bad "write: :append and :take need a vector prefix" write)))
+
+(defn- append!
+  "An append. `opts`: `:weight n`, `:end`, the last bytes of the key, and for an entry that waits, `:ttl-ms n` and
+  `:aside`, its prefix until then."
+  [coder out write]
+  (let [[_ prefix v {:keys [weight end aside ttl-ms] :as opts}] (items write)]
+    (when-not (<= 3 (count (items write)) 4)
+      (bad write-forms write))
+    (check-place coder prefix write)
+    (when (and (not aside) (some #(get opts %) expiry-options))
+      (bad "write: an appended key cannot expire; use :put, or a log with :keep" write))
+    (-> out
+        (wire/u8! 4)
+        (wire/blob! (prefix-bytes coder prefix))
+        (wire/blob! (or end vector-end))
+        (wire/blob! (value-bytes coder v))
+        (wire/u64! (or weight 0)))
+    (if aside
+      (-> out (wire/u8! 1) (wire/blob! (prefix-bytes coder aside)) (wire/u64! ttl-ms))
+      (wire/u8! out 0))))
+
+(defn- take! [coder out write]
+  (let [[_ prefix aside n] (parts write-forms write #{} 4)]
+    (run! #(check-place coder % write) [prefix aside])
+    (when-not (and (nat-int? n) (<= (long n) 0xffffffff))
+      (bad "write: the number of entries must be an integer, or 0 for the maximum" write))
+    (-> out
+        (wire/u8! 6)
+        (wire/blob! (prefix-bytes coder prefix))
+        (wire/blob! (prefix-bytes coder aside))
+        (wire/u32! n))))
+
+(defn- key-write! [coder out write]
+  (let [found           (items write)
+        _               (when (and (= :delete (nth found 0 nil)) (map? (nth found 2 nil)))
+                          (bad "write: :delete takes no options, since a deleted key has no expiry" write))
+        [kind k v life] (if (and (= 4 (count found)) (#{:put :add} (nth found 0)))
+                          found
+                          (parts write-forms write #{:delete :get :declare :undeclare :raw} 3))]
+    (case kind
+      :put    (put! coder out k v life write)
+      :delete (do (wire/u8! out 2)
+                  (wire/blob! out (key-bytes coder k)))
+      :add    (add! coder out k v life write)
+      :raw    (if (bytes? k) (wire/raw! out k) (bad write-forms write))
+      :undeclare (do (wire/u8! out 11)
+                     (wire/blob! out (prefix-bytes coder k)))
+      :declare (do (wire/u8! out 7)
+                   (wire/blob! out (prefix-bytes coder k)))
+      :get    (do (wire/u8! out 8)
+                  (wire/blob! out (key-bytes coder k)))
+      (bad write-forms write))))
+
+(defn- write! [coder out write]
+  (case (nth (items write) 0 nil)
+    :append (append! coder out write)
+    :take   (take! coder out write)
+    (key-write! coder out write)))
+
+(defn- check-size
+  "Refuses a transaction as soon as it is too large; all of it might not fit into memory."
+  [out]
+  (when (> (wire/size out) codec/entry-bytes-max)
+    (throw (errors/error :raft/too-large
+                         (str "The keys and values of one write or transaction exceed " codec/entry-bytes-max
+                              " bytes; split it.")
+                         {:limit codec/entry-bytes-max}))))
+
+(defn- each! [out what xs one!]
+  (let [found (items xs)
+        n     (count found)]
+    (when (and (nil? found) (some? xs))
+      (bad (str "vector of " what) xs))
+    (when (> n (long operations-max))
+      (throw (errors/error :raft/too-large
+                           (str "A transaction has at most " operations-max " " what "; this one has " n ".")
+                           {:limit operations-max})))
+    (wire/u16! out n)
+    (when (pos? n)
+      (run! (fn [x]
+              (one! x)
+              (check-size out))
+            found))))
+
+(defn- check-transaction [txn]
+  (when-not (or (nil? txn) (instance? Map txn))
+    (bad "transaction: a map of :if, :then and :else" txn))
+  (reduce-kv (fn [_ k _]
+               (case k
+                 (:if :then :else) nil
+                 (bad (str "transaction: it has " (pr-str k) ", not :if, :then or :else") txn)))
+             nil txn))
+
+(defn command
+  "The bytes of a transaction: if all guards of `:if` hold, the writes of `:then`, otherwise those of `:else`. Throws
+  ex-info `:raft/invalid`, `:raft/unreadable`, `:raft/too-large`."
+  (^bytes [coder txn] (command coder txn coder))
+  (^bytes [coder txn guard-coder]
+   (check-transaction txn)
+   (let [{:keys [if then else]} txn
+         out (wire/sink)]
+     (wire/u8! out 1)
+     (each! out "guards" if #(guard! guard-coder out %))
+     (each! out "writes" then #(write! coder out %))
+     (each! out "writes" else #(write! coder out %))
+     (wire/built out))))
+
+(defn delete-range-command
+  "The bytes of a transaction that removes the first keys of a [[kv-op/key-range]], as many as one may; its result is
+  `{:count n :more? bool}`."
+  (^bytes [range] (delete-range-command range nil nil))
+  (^bytes [[from to] coder guards]
+   (let [out (wire/sink)]
+     (wire/u8! out 1)
+     (each! out "guards" guards #(guard! coder out %))
+     (-> out (wire/u16! 1)
+         (wire/u8! 5) (wire/blob! from) (wire/blob! to) (wire/u32! 0)
+         (wire/u16! 0) wire/built))))
+
+(defn- taken [coder ^ByteBuffer in]
+  (vec (repeatedly (.getInt in) (fn [] {:key   (key-of coder (wire/take-blob in))
+                                        :value (value-of coder (wire/take-blob in))}))))
+
+(defn- result [coder ^ByteBuffer in]
+  (case (long (.get in))
+    1 {:existed? (flag in)}
+    2 {:value (.getLong in)}
+    3 {:count (.getInt in), :more? (flag in)}
+    4 (found coder in)
+    5 {:key (key-of coder (wire/take-blob in))}
+    6 {:entries (taken coder in)}
+    7 (let [again? (flag in)]
+        {:entries (taken coder in), :again? again?})))
+
+(defn- results [coder ^ByteBuffer in]
+  (let [n (bit-and (.getShort in) 0xffff)]
+    (loop [i 0, out []]
+      (if (= i n)
+        out
+        (recur (inc i) (conj out (result coder in)))))))
+
+(defn outcome
+  "The answer to a [[command]]: `:succeeded? :revision :results`, with one map for each executed write: `{:existed?
+  bool}`, `{:value n}` of an :add, `{:key k}` of an :append, `{:entries [{:key k :value v} ...]}` of a :take, or of a
+  :get the entry, nil if there is none. If a guard failed, also `:failed-guard`, its position, and `:current`, its key's
+  entry: nil, or `:value :create-revision :mod-revision`."
+  [coder payload]
+  (let [in         (wire/buffer payload)
+        succeeded? (flag in)
+        revision   (.getLong in)
+        failed     (bit-and (.getShort in) 0xffff)]
+    (if (= failed 0xffff)
+      {:succeeded? succeeded?, :revision revision, :results (results coder in)}
+      (let [current (found coder in)]
+        {:succeeded? succeeded?, :revision revision, :failed-guard failed, :current current
+         :results (results coder in)}))))
+
+(defn decoded-outcome
+  "Decodes the [[outcome]] of `txn` that was read with [[kv-op/encoded]]. The transaction has run by now, so a failure
+  has `:succeeded?` and `:revision` as well as the `:key`."
+  [coder txn {:keys [succeeded? revision failed-guard current results] :as outcome}]
+  (let [entry  (fn [k found] (update found :value #(value-at coder k % {:succeeded? succeeded?, :revision revision})))
+        result (fn [found write]
+                 (cond
+                   (:mod-revision found) (entry (second write) found)
+                   (:key found)          (update found :key #(key-of coder %))
+                   (:entries found)      (update found :entries (partial mapv #(decoded-entry coder %)))
+                   :else                 found))]
+    (cond-> outcome
+      current
+      (assoc :current (entry (second (nth (:if txn) failed-guard)) current))
+
+      (not-every? #(contains? % :existed?) results)
+      (assoc :results (mapv result results (get txn (if succeeded? :then :else)))))))
