@@ -2,7 +2,8 @@
 //!
 //! A run consists of rounds. Each round has a new cluster of three or five processes, with clients on all of them. It causes
 //! faults for a while. When they have ended, every node must acknowledge a write within a time limit, and all must read the
-//! same. Then the round's history is checked key by key. Part of the load goes through client processes (`applications`).
+//! same. Then the round's history is checked key by key.
+//! Part of the load goes through client processes (`applications`).
 
 mod applications;
 pub mod clients;
