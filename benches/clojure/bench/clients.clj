@@ -46,7 +46,9 @@
      :more   {:stolen (harness/stolen times), :leader_changed (not= roles (servers/by-role cluster))}}))
 
 (defn- start! [dir system main jvm-options]
-  (let [command (harness/java-command jvm-options (str "bench.clients." main))]
+  ;; The JVM would write its own warnings to stdout, among the answers.
+  (let [command (harness/java-command (conj jvm-options "-Xlog:disable" "-Xlog:all=warning:stderr")
+                                      (str "bench.clients." main))]
     {:system  system
      :cluster (doto (servers/start! system dir) servers/by-role)
      :client  (harness/spawn! system command)}))
