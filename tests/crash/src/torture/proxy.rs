@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorate_engine::Failure;
 
 /// Interval at which a connection checks whether its direction is blocked.
@@ -36,6 +37,8 @@ pub struct Network {
     closed: AtomicBool,
     /// Number of connections so far.
     carried: AtomicU64,
+    /// Held while the owner of a connection is looked up.
+    lookup: Mutex<()>,
 }
 
 impl Network {
@@ -50,6 +53,7 @@ impl Network {
             epoch: AtomicU64::new(0),
             closed: AtomicBool::new(false),
             carried: AtomicU64::new(0),
+            lookup: Mutex::new(()),
         });
         let failed = |error: std::io::Error| Failure::io("Starting the network", &error);
         let mut addresses = Vec::new();
@@ -170,6 +174,8 @@ impl Network {
 
     /// The node whose process has the socket that is connected from `peer` to `proxy`.
     fn owner(&self, peer: SocketAddr, proxy: SocketAddr) -> Option<usize> {
+        // Lookups are expensive. On a busy machine, retries would pile up until every one of them is too late.
+        let _turn = self.lookup.try_lock_for(CONNECT)?;
         let inode = (0..TABLE_READS).find_map(|_| inode(peer, proxy))?;
         let link = format!("socket:[{inode}]");
         (0..self.count).find(|at| {
