@@ -65,7 +65,9 @@ impl Writer<'_> {
 
     /// Once every gateway has failed, the partition itself is down, and reconnecting only disturbs the others.
     fn failing_max(&self) -> Duration {
-        let tried_all = self.window.failovers.load(Ordering::Relaxed) >= self.state.config.servers.len();
+        // One address may stand for all members.
+        let members = self.state.view.borrow().gateway().map_or(0, |welcome| welcome.description.members.len());
+        let tried_all = self.window.failovers.load(Ordering::Relaxed) >= self.state.config.servers.len().max(members);
         if tried_all { FAILING_MAX * 20 } else { FAILING_MAX }
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::history::Change;
+use super::history::{Change, History};
 use super::hub::{Watch, WatchSink};
 use super::interest::Interest;
 use super::op::{Event, check_key, check_prefix};
@@ -62,22 +62,16 @@ impl KvReader {
     /// Starts watches with one pass over the history, and returns their ids. Their sinks must have their own quota and
     /// accept every event.
     pub(crate) fn watch_all(&self, mut watches: Vec<Watch>) -> Result<Vec<u64>, Failure> {
-        let (mut hub, mut interest) = (self.shared.hub.lock(), Interest::default());
-        let (oldest, current) = (hub.history.oldest(), hub.history.current());
-        let past: Vec<bool> = watches.iter().map(|watch| watch.from <= current).collect();
-        for (number, watch) in (0..).zip(&mut watches) {
-            interest.add(number, watch.exact, &watch.key);
-            if watch.from < oldest {
-                watch.from = oldest;
-                watch.sink.event(Event::Compacted { oldest }.encode());
-            }
-        }
-        for change in hub.history.since(watches.iter().map(|watch| watch.from).min().unwrap_or(u64::MAX)) {
-            let concerned = interest.of(change.user_key()).map(|number| &watches[number as usize]);
-            for watch in concerned.filter(|watch| watch.from <= change.revision) {
-                watch.sink.event(change.event());
-            }
-        }
+        let mut interest = Interest::default();
+        (0..).zip(&watches).for_each(|(number, watch)| interest.add(number, watch.exact, &watch.key));
+        let backlog = Backlog::of(&self.shared.hub.lock().history, &watches);
+        let starts: Vec<u64> = watches.iter().map(|watch| watch.from).collect();
+        // Most of the work is done without the lock, which applying needs.
+        backlog.deliver(&mut watches, &interest);
+        let mut hub = self.shared.hub.lock();
+        Backlog::of(&hub.history, &watches).deliver(&mut watches, &interest);
+        let current = hub.history.current();
+        let past = starts.into_iter().map(|from| from <= current);
         let register = |(watch, past): (Watch, bool)| {
             let owes = past && !watch.complete(current);
             hub.register(watch, owes)
@@ -105,6 +99,39 @@ impl KvReader {
     /// Delivers a progress event to watch `id`. False when there is no such watch, or it is behind.
     pub fn progress(&self, id: u64) -> bool {
         self.shared.hub.lock().progress(id)
+    }
+}
+
+/// The part of the history that some watches have yet to see.
+struct Backlog {
+    oldest: u64,
+    current: u64,
+    changes: Vec<Change>,
+}
+
+impl Backlog {
+    fn of(history: &History, watches: &[Watch]) -> Backlog {
+        let from = watches.iter().map(|watch| watch.from).min().unwrap_or(u64::MAX);
+        Backlog {
+            oldest: history.oldest(),
+            current: history.current(),
+            changes: history.since(from).cloned().collect(),
+        }
+    }
+
+    /// `interest` knows the watches by their positions.
+    fn deliver(self, watches: &mut [Watch], interest: &Interest) {
+        for watch in watches.iter_mut().filter(|watch| watch.from < self.oldest) {
+            watch.from = self.oldest;
+            watch.sink.event(Event::Compacted { oldest: self.oldest }.encode());
+        }
+        for change in &self.changes {
+            let concerned = interest.of(change.user_key()).map(|position| &watches[position as usize]);
+            for watch in concerned.filter(|watch| watch.from <= change.revision) {
+                watch.sink.event(change.event());
+            }
+        }
+        watches.iter_mut().for_each(|watch| watch.from = watch.from.max(self.current + 1));
     }
 }
 

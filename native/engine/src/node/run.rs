@@ -289,6 +289,7 @@ fn raft_config(config: &NodeConfig) -> Result<openraft::Config, Failure> {
         // Only the timeout of a heartbeat, see `heartbeats`.
         heartbeat_interval: config.election_timeout_ms / 2,
         enable_heartbeat: false,
+        enable_tick: false,
         // The longest is the lease in which a follower votes for nobody else, the shortest how long a vote is waited for.
         // When to stand is decided by `elections`.
         election_timeout_min: config.election_timeout_ms - 1,

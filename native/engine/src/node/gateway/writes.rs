@@ -100,8 +100,10 @@ async fn relay(core: Arc<Core>, client: u64, to: Destination, write: Write) -> R
     let Some(link) = core.link(to.partition) else { return client_commands::write(&core, client, write).await };
     let within = core.call_timeout();
     let leader = timeout(within, calls::leader(link)).await.map_err(|_| calls::no_leader(link))?;
+    // A retried batch is answered from the cache, but a registration would start over.
+    let limit = if write == Write::Register { client_commands::commit_timeout(&core) } else { within };
     let request = Request::Client(to.partition, client, write);
-    let written = decode(&calls::call_leader(&core, link, &leader, request, within).await?)?;
+    let written = decode(&calls::call_leader(&core, link, &leader, request, limit).await?)?;
     if let Written::Executed(executed) = &written {
         let revision = executed.iter().map(|(_, index, _)| *index).max().unwrap_or(0);
         link.show(revision);

@@ -36,7 +36,7 @@ pub async fn write(replica: &Arc<Core>, client: u64, write: Write) -> Result<Wri
 }
 
 /// Generous, because starting over never helps on a slow cluster. The gateway's lease detects a lost quorum sooner.
-fn commit_timeout(replica: &Core) -> Duration {
+pub fn commit_timeout(replica: &Core) -> Duration {
     replica.call_timeout() * 5
 }
 

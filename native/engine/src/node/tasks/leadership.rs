@@ -47,17 +47,12 @@ async fn follow(
 ) {
     let (mut server, mut data) = (raft.server_metrics(), raft.data_metrics());
     let mut office = LeaderState::new(Duration::from_millis(core.config.election_timeout_ms));
-    let mut ticks = true;
     loop {
         let (view, alone) = {
             let metrics = server.borrow_and_update();
             (view(core, &metrics), metrics.membership_config.voter_ids().eq([metrics.id]))
         };
         let leads = view.leader == Some(Leader::Me);
-        if core.config.group.is_some() && std::mem::replace(&mut ticks, leads) != leads {
-            // openraft's 50 ticks a second add up over many groups, and only a leader needs them: elections are ours.
-            raft.runtime_config().tick(leads);
-        }
         let now = Instant::now();
         let sign = match leads {
             true => {
