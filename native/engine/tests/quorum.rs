@@ -277,8 +277,8 @@ fn without_a_majority_no_member_is_taken_out_or_let_in_and_the_refusal_says_what
     let mut cluster = Cluster::start_all(&["two-a", "two-b"]);
     let (leader, gone) = (cluster.leader(), cluster.follower());
     let warnings = || lines("two-").into_iter().filter(|line| line.contains(" WARN quorate")).collect::<Vec<_>>();
-    let before = warnings().len();
     cluster.stop(&gone);
+    let before = warnings().len();
     // Until then a change may begin, and wait for a majority.
     eventually("the end of the leader's office", || cluster.node(&leader).leader().is_none());
     let newcomer = support::free_address();

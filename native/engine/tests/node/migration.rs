@@ -185,14 +185,31 @@ fn copies_that_lack_a_voter_name_the_command_with_which_they_resume() {
     assert_eq!(code(confirm_copy(&cluster.data_dir("nobody"))), Code::Invalid);
 }
 
-#[test]
-fn a_cluster_with_one_voter_is_reported_and_the_advice_restores_the_votes() {
-    let mut cluster = with_a_key(&NAMES, |_| {});
+fn with_one_voter(tune: fn(&mut quorate_engine::NodeConfig)) -> Cluster {
+    let cluster = with_a_key(&NAMES, tune);
     block_on(cluster.node("a").transfer_leader("a", LONG)).unwrap();
     for name in ["b", "c"] {
         block_on(cluster.node("a").add_member(name, &cluster.servers[name], false, LONG)).unwrap();
     }
     says(cluster.node("a"), ":problem \"a is the only voter");
+    cluster
+}
+
+#[test]
+fn a_cluster_whose_voters_were_demoted_is_told_to_promote_them() {
+    let cluster = with_one_voter(|_| {});
+    says(cluster.node("a"), "To restore the votes, call raft/add-server!");
+    for name in ["b", "c"] {
+        block_on(cluster.node("a").add_member(name, &cluster.servers[name], true, LONG)).unwrap();
+    }
+    says(cluster.node("a"), ":problem nil");
+}
+
+#[test]
+fn a_cluster_with_one_voter_is_reported_and_the_advice_restores_the_votes() {
+    // As in release 0.3.0, the membership does not record that they are meant to be learners.
+    let mut cluster = with_one_voter(|config| config.level = 1);
+    says(cluster.node("a"), "move its data directory aside");
     for name in ["b", "c"] {
         cluster.stop(name);
         cluster.wipe(name);

@@ -10,7 +10,7 @@ use crate::base::error::{Code, Failure};
 use crate::node::apply::adapter::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::problems::Problem;
-use crate::raft_types::StoredMembership;
+use crate::raft_types::{MemberKind, StoredMembership};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A joining server has no vote for a while either, so this many checks in a row must agree.
@@ -54,7 +54,10 @@ async fn check(core: &Core, raft: &RaftNode) -> Option<Failure> {
     }
     learners.sort_unstable();
     let (voter, learners) = (&membership.get_node(&voter)?.name, learners.join(", "));
-    let way_out = if core.config.partitions.is_some() || !core.groups.all().is_empty() {
+    let way_out = if membership.nodes().any(|(_, member)| member.kind == MemberKind::Learner) {
+        // These stay learners even with an empty directory.
+        "call raft/add-server! for each of them"
+    } else if core.config.partitions.is_some() || !core.groups.all().is_empty() {
         // Their directories may hold the only replicas of other groups.
         "call raft/add-server! for each of them, or create a new cluster with `quorate backup` and `quorate restore`"
     } else {
