@@ -70,7 +70,10 @@ impl Run<'_> {
                 process.close();
                 application.down_until = until;
             }
-            (ClientFault::Pause, _) => application.paused_until = until,
+            (ClientFault::Pause, _) => {
+                application.paused_until = until;
+                process.recorder.postpone_responses(ms);
+            }
             (ClientFault::Idle, _) => application.idle_until = until,
             (ClientFault::Impatient, _) => {
                 process.call(0, if self.plan.hosting.is_some() { Action::Reduce } else { Action::Add }, ms)
