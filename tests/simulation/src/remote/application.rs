@@ -24,6 +24,8 @@ use crate::network::{Network, SimWire};
 use crate::plan::Plan;
 use crate::world::Shared;
 
+/// After a pause, a client gets this long to notice the deadlines that have passed.
+const RESUME_MS: u64 = 50;
 const SESSION_MS: u64 = 1_000;
 
 /// Times are in ms since the run began.
@@ -159,7 +161,10 @@ impl Run<'_> {
                 }
                 Some(false) => {}
                 None => {
-                    process.check(now);
+                    if now > application.paused_until + RESUME_MS {
+                        process.recorder.expect_responses(now);
+                    }
+                    process.check();
                     if busy && application.idle_until <= now {
                         process.act(self.plan, ms, &mut application.rng);
                     }

@@ -70,10 +70,7 @@ impl Run<'_> {
                 process.close();
                 application.down_until = until;
             }
-            (ClientFault::Pause, _) => {
-                application.paused_until = until;
-                process.recorder.postpone_responses(ms);
-            }
+            (ClientFault::Pause, _) => application.paused_until = until,
             (ClientFault::Idle, _) => application.idle_until = until,
             (ClientFault::Impatient, _) => {
                 process.call(0, if self.plan.hosting.is_some() { Action::Reduce } else { Action::Add }, ms)

@@ -192,14 +192,6 @@ impl Recorder {
         });
     }
 
-    /// Gives the open calls `ms` more. A paused client checks its deadlines only after it has resumed.
-    pub fn postpone_responses(&self, ms: u64) {
-        self.record(|world| {
-            world.remote.processes[self.process].open.values_mut().for_each(|(_, due)| *due += ms);
-            Ok(())
-        });
-    }
-
     /// Checks that every call that was due before `time` has its response.
     pub fn expect_responses(&self, time: u64) {
         if let Some((call, _)) = self.caller(|caller| caller.open.values().find(|(_, due)| *due < time).copied()) {

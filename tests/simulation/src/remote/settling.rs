@@ -26,7 +26,8 @@ const OUTLAST_MS: u64 = 4_000;
 impl Run<'_> {
     pub(crate) fn mend_applications(&mut self) {
         for application in &mut self.applications {
-            (application.down_until, application.paused_until, application.flapping_until) = (0, 0, 0);
+            (application.down_until, application.flapping_until) = (0, 0);
+            application.paused_until = application.paused_until.min(self.now);
         }
     }
 

@@ -96,9 +96,8 @@ impl Process {
         }
     }
 
-    /// Checks that the client has not given up, responds in time, and does not trust a lock that is gone.
-    pub fn check(&self, now: u64) {
-        self.recorder.expect_responses(now);
+    /// Checks that the client has not given up, and does not trust a lock that is gone.
+    pub fn check(&self) {
         let (failure, (left, began)) = self.with(|client| (client.failure(), client.session_left()));
         // The rule of `quorate.locks/held?`.
         let held = self.recorder.caller(|caller| caller.token).filter(|token| !left.is_zero() && *token >= began);
