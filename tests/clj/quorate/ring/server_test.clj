@@ -284,14 +284,23 @@
     (is (= [200] (statuses (talk "GET /a HTTP/1.1\r\nHost: x\r\n\r\n"))))))
 
 (deftest connections-are-bounded-even-if-all-have-requests
-  (let [port   (free-port)
-        server (server/start handler
-                             {:listen "127.0.0.1", :port port, :http (assoc server/defaults :connections-max 2)})
-        ask    #(future (binding [*port* port]
-                          (try (bodies (talk "GET /later HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"))
-                               (catch java.io.IOException _ nil))))]
+  (let [held    (atom [])
+        ;; Each request is either held by the handler or ends without an answer.
+        decided (java.util.concurrent.CountDownLatch. 30)
+        server  (server/start (fn [{:keys [uri]} respond _]
+                                (if (= "/held" uri)
+                                  (do (swap! held conj respond) (.countDown decided))
+                                  (respond {:status 204})))
+                              {:listen "127.0.0.1", :port 0, :http (assoc server/defaults :connections-max 2)})
+        ask     #(binding [*port* (:port server)]
+                   (try (statuses (talk (str "GET " % " HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")))
+                        (catch java.io.IOException _ nil)))]
     (try
-      (let [answered (count (filter seq (mapv deref (doall (repeatedly 30 ask)))))]
-        (is (<= 1 answered 6) "twice the limit, and one more for each thread that accepts"))
-      (is (= ["get /later ;"] @(ask)) "there is room again")
+      (let [requests (doall (repeatedly 30 #(future (ask "/held") (.countDown decided))))]
+        (is (.await decided 60 java.util.concurrent.TimeUnit/SECONDS))
+        (is (<= 1 (count @held) 4) "twice the limit")
+        (run! #(% {:status 204}) @held)
+        (run! deref requests))
+      ;; The server notices a closed connection a little later than its client.
+      (is (some #{[204]} (repeatedly 200 #(do (Thread/sleep 50) (ask "/a")))) "there is room again")
       (finally (server/stop server)))))
