@@ -290,7 +290,7 @@
         server  (server/start (fn [{:keys [uri]} respond _]
                                 (if (= "/held" uri)
                                   (do (swap! held conj respond) (.countDown decided))
-                                  (respond {:status 204})))
+                                  (respond {:status 204, :headers {}})))
                               {:listen "127.0.0.1", :port 0, :http (assoc server/defaults :connections-max 2)})
         ask     #(binding [*port* (:port server)]
                    (try (statuses (talk (str "GET " % " HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")))
@@ -299,7 +299,7 @@
       (let [requests (doall (repeatedly 30 #(future (ask "/held") (.countDown decided))))]
         (is (.await decided 60 java.util.concurrent.TimeUnit/SECONDS))
         (is (<= 1 (count @held) 4) "twice the limit")
-        (run! #(% {:status 204}) @held)
+        (run! #(% {:status 204, :headers {}}) @held)
         (run! deref requests))
       ;; The server notices a closed connection a little later than its client.
       (is (some #{[204]} (repeatedly 200 #(do (Thread/sleep 50) (ask "/a")))) "there is room again")
