@@ -4,7 +4,7 @@
 set -euo pipefail
 
 purpose=${1:-}
-rust_min=88     # of 1.x
+rust_min=90     # of 1.x
 java_min=17
 maven_repo=/usr/share/maven-repo
 
@@ -36,6 +36,7 @@ missing_packages() {
         [ -d $maven_repo/ring/ring-jetty-adapter ] || echo libring-jetty-adapter-clojure
     fi
     [ -z "${VERIFY:-}" ] || command -v gofmt >/dev/null || echo golang-go
+    [ -z "${VERIFY:-}" ] || command -v npm >/dev/null || echo npm
     command -v openssl >/dev/null || echo openssl
     command -v shellcheck >/dev/null || echo shellcheck
     command -v mypy >/dev/null || echo mypy
@@ -44,7 +45,7 @@ missing_packages() {
     command -v faketime >/dev/null || echo faketime
     # For examples/bank.
     command -v mvn >/dev/null || echo maven
-    # For the page of the HTTP server.
+    # For the console.
     command -v chromedriver >/dev/null || echo chromium chromium-driver fonts-dejavu-core
 }
 
@@ -69,7 +70,7 @@ install() {
     rm -f "$log"
 }
 
-# The page's linter, which Debian lacks. CI requires it; clj-kondo is optional.
+# The console's linter, which Debian lacks. CI requires it; clj-kondo is optional.
 install_biome() {
     if PATH=$PATH:target/biome/bin command -v biome >/dev/null; then return; fi
     local version=2.4.10
@@ -81,21 +82,33 @@ install_biome() {
     fail "Could not install biome $version with micromamba or npm. Put it on the PATH."
 }
 
-# Tests the alert rules. It is extracted, because installing Debian 12's package would start a Prometheus server.
-install_promtool() {
-    if PATH=$PATH:target/promtool command -v promtool >/dev/null; then return; fi
-    local download package=prometheus
+# extract PACKAGE PATH: puts one program of a Debian package in target/PROGRAM. Installing it would start a server.
+extract() {
+    local package=$1 path=$2 program=${2##*/} download
+    if PATH=$PATH:target/$program command -v "$program" >/dev/null; then return; fi
     download=$(mktemp -d)
-    # Later versions of Debian package it separately.
-    if apt-cache show promtool 2>/dev/null | grep '^Filename:' >/dev/null; then package=promtool; fi
-    if (cd "$download" && timeout 120 apt-get download $package && dpkg-deb -x ./*.deb .) >"$download/log" 2>&1; then
-        mkdir -p target/promtool
-        mv "$download/usr/bin/promtool" target/promtool/
+    if (cd "$download" && timeout 120 apt-get download "$package" && dpkg-deb -x ./*.deb .) >"$download/log" 2>&1; then
+        mkdir -p "target/$program"
+        mv "$download/$path" "target/$program/"
     else
         cat "$download/log" >&2
-        echo "Could not download promtool, so its test will be skipped. Run apt-get update, or put it on the PATH." >&2
+        echo "Could not download $program, so its test will be skipped. Run apt-get update, or put it on the PATH." >&2
     fi
     rm -rf "$download"
+}
+
+# Tests the alert rules.
+install_promtool() {
+    local package=prometheus
+    # Later versions of Debian package it separately.
+    if apt-cache show promtool 2>/dev/null | grep '^Filename:' >/dev/null; then package=promtool; fi
+    extract $package usr/bin/promtool
+}
+
+# Checks the console's type annotations.
+install_typescript() {
+    [ -x target/typescript/bin/tsc ] || npm install --silent --global --prefix "$PWD/target/typescript" typescript@5.9.3 ||
+        fail "Could not install TypeScript with npm."
 }
 
 check_toolchains
@@ -108,3 +121,5 @@ if [ -n "$missing" ]; then
     [ -z "$still" ] || fail "Still missing after the installation: ${still//$'\n'/ }"
 fi
 [ "$purpose" != tests ] || install_promtool
+[ "$purpose" != tests ] || extract nginx usr/sbin/nginx
+[ "$purpose" != tests ] || [ -z "${VERIFY:-}" ] || install_typescript

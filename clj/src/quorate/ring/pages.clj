@@ -1,6 +1,6 @@
 (ns quorate.ring.pages
-  "Health, status, metrics, backups and the status page."
-  (:require [clojure.java.io :as io]
+  "Health, status, metrics, backups and the console."
+  (:require [quorate.ring.console :as console]
             [quorate.ring.futures :refer [fail-after then]]
             [quorate.ring.metrics :as metrics]
             [quorate.ring.openapi :as openapi]
@@ -81,33 +81,12 @@
 (defn- trends-page [{:keys [trends]} _]
   (response/json 200 (if trends (trends) {})))
 
-;; --- the page for browsers
+(def ^:private description (delay (openapi/document)))
 
-(defn- class-loader
-  "The loader of this code. The context class loader of an application server's thread may not see the page."
-  []
-  (.getClassLoader (class class-loader)))
-
-(defn- resource ^bytes [file]
-  (with-open [in (io/input-stream (io/resource (str "quorate/page/" file) (class-loader)))]
-    (.readAllBytes in)))
-
-(def ^:private policy
-  "The browser runs no script but ours, and sends nothing elsewhere, whatever users have stored."
-  (str "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; "
-       "base-uri 'none'; form-action 'none'; frame-ancestors 'none'"))
-
-(defn- file-page
-  "A page with the bytes that `(read-it)` returns."
-  [content-type read-it]
-  (let [content (delay (read-it))]
-    {:page (fn [_ _]
-             (-> (response/answer 200 content-type @content)
-                 (response/header "Content-Security-Policy" policy)
-                 (response/header "X-Content-Type-Options" "nosniff")
-                 (response/header "Cache-Control" "no-cache")))}))
-
-(def ^:private home (file-page "text/html; charset=utf-8" #(resource "index.html")))
+(defn- description-page [_ _]
+  (-> (response/answer 200 "application/json" @description)
+      (response/header "X-Content-Type-Options" "nosniff")
+      (response/header "Cache-Control" "no-cache")))
 
 (def ^:private pages
   "Path without its slash → the function, whether it needs an open store, and whether it may take longer than other
@@ -119,15 +98,10 @@
    "_backup"        {:page backup :store? true :slow? true}
    "_explain"       {:page explain :store? true}
    "_trends"        {:page trends-page}
-   "_openapi.json"  (file-page "application/json" openapi/document)
-   "_page/page.js"  (file-page "text/javascript; charset=utf-8" #(resource "page.js"))
-   "_page/page.css" (file-page "text/css; charset=utf-8" #(resource "page.css"))
+   "_openapi.json"  {:page description-page}
    "metrics"        {:page metrics-page}})
 
 (defn page
-  "The page at the decoded path `k`, or nil. The root serves the status page to browsers only."
-  [k {:keys [request-method headers]}]
-  (if (= "" k)
-    (when (and (contains? #{:get :head} request-method) (request/accepts? headers "text/html"))
-      home)
-    (pages k)))
+  "The page at the decoded path `k`, or nil."
+  [k request]
+  (or (pages k) (console/page k request)))
