@@ -141,6 +141,15 @@
           :let [found (direct (String. ^bytes (codec/text-bytes value) StandardCharsets/UTF_8))]]
     (is (= value found))))
 
+(deftest nested-brackets-and-tags-are-read-exactly-when-they-match
+  (let [parts  (gen/elements ["[" "]" "{" "}" "(" ")" "#{" "#a/b " "#nil " "1 " ":k " "[[[[[x]]]]]"])
+        result (tc/quick-check 10000
+                               (prop/for-all [text (gen/fmap #(apply str %) (gen/vector parts 1 6))]
+                                 (let [expected (by-edn text)]
+                                   (= (whole (if (= ::refused expected) ::left expected)) (whole (direct text)))))
+                               :seed 1)]
+    (is (true? (:pass? result)) (pr-str (:shrunk result)))))
+
 (deftest depth-does-not-end-the-stack
   (is (= ::left (direct (apply str (repeat 100000 "[")))))
   (is (= ::left (direct (apply str (repeat 100000 "#a ")))))

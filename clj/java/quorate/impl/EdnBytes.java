@@ -26,6 +26,9 @@ public final class EdnBytes {
     /** The number of digits up to which the quotient of two doubles is rounded correctly. */
     private static final int EXACT_DIGITS = 15;
 
+    /** What the next value belongs to. */
+    private static final int TOP = 0, TAG = 1, VECTOR = 2, MAP = 3, LIST = 4, SET = 5;
+
     private static final long QUOTES = Words.all('"');
     private static final long BACKSLASHES = Words.all('\\');
 
@@ -47,8 +50,6 @@ public final class EdnBytes {
     private final int end;
     private final IFn tagged;
     private int next;
-    private Object[] stack = new Object[16];
-    private int held;
 
     private EdnBytes(byte[] bytes, int from, int to, IFn tagged) {
         this.bytes = bytes;
@@ -64,7 +65,7 @@ public final class EdnBytes {
     public static Object read(byte[] bytes, int from, int to, IFn tagged) {
         try {
             EdnBytes reader = new EdnBytes(bytes, from, to, tagged);
-            Object value = reader.value(reader.first(), 0);
+            Object value = reader.value();
             reader.skipSpace();
             return reader.next == to ? value : NOT_HERE;
         } catch (Exception | AssertionError e) {
@@ -79,87 +80,111 @@ public final class EdnBytes {
         }
     }
 
-    /** Skips spaces; returns the next byte. */
-    private byte first() {
-        skipSpace();
-        if (next == end) {
-            throw Elsewhere.INSTANCE;
-        }
-        return bytes[next];
-    }
-
-    /** The value that begins here, with {@code c}. */
-    private Object value(byte c, int depth) {
-        if (depth > DEPTH_MAX) {
-            throw Elsewhere.INSTANCE;
-        }
-        switch (c) {
-            case '"':
-                return string();
-            case ':':
-                return token();
-            case '[':
-                return LazilyPersistentVector.createOwning(elements(']', depth));
-            case '{':
-                return map(depth);
-            case '(':
-                Object[] items = elements(')', depth);
-                return items.length == 0 ? PersistentList.EMPTY : PersistentList.create(Arrays.asList(items));
-            case '#':
-                return dispatched(depth);
-            case '\\':
-                return character();
-            default:
-                return c == '-' || (c >= '0' && c <= '9') ? number() : token();
-        }
-    }
-
-    private Object map(int depth) {
-        Object[] items = elements('}', depth);
-        if ((items.length & 1) == 1) {
-            throw Elsewhere.INSTANCE;
-        }
-        return RT.map(items);
-    }
-
-    /** The elements after the bracket here, up to {@code close}. */
-    private Object[] elements(char close, int depth) {
-        next++;
-        int base = held;
-        while (true) {
-            byte c = first();
-            if (c == close) {
+    /**
+     * The next value. A loop, because the JIT compiler inlines a recursive parser into itself, which takes it seconds,
+     * and until then entries are read at a fraction of the speed.
+     */
+    private Object value() {
+        // The elements of all open collections; those of the innermost one start at `base`.
+        Object[] stack = new Object[16];
+        int held = 0;
+        int base = 0;
+        int kind = TOP;
+        // The `base` and `kind` of each enclosing collection.
+        long[] outer = new long[4];
+        int depth = 0;
+        while (next < end) {
+            byte c = bytes[next];
+            Object item;
+            if (c == ':' || Tokens.is(c, Tokens.FIRST)) {
+                item = token();
+            } else if (Tokens.is(c, Tokens.SPACE)) {
                 next++;
-                Object[] items = Arrays.copyOfRange(stack, base, held);
+                continue;
+            } else if (c == '"') {
+                item = string();
+            } else if (c == '{' || c == '[' || c == '(' || c == '#') {
+                if (depth == outer.length) {
+                    outer = deeper(outer);
+                }
+                outer[depth++] = (long) base << Integer.SIZE | kind;
+                base = held;
+                kind = open(c);
+                continue;
+            } else if (Tokens.is(c, Tokens.CLOSING)) {
+                item = close(c, kind, Arrays.copyOfRange(stack, base, held));
                 held = base;
-                return items;
+                kind = (int) outer[--depth];
+                base = (int) (outer[depth] >> Integer.SIZE);
+            } else {
+                item = c == '\\' ? character() : number();
             }
-            Object item = value(c, depth + 1);
+            // A tagged value is a collection of two, the tag and its form, without a closing bracket.
+            while (kind == TAG && held > base) {
+                item = tagged(stack[--held], item);
+                kind = (int) outer[--depth];
+                base = (int) (outer[depth] >> Integer.SIZE);
+            }
+            if (kind == TOP) {
+                return item;
+            }
             if (held == stack.length) {
                 stack = Arrays.copyOf(stack, 2 * held);
             }
             stack[held++] = item;
+            if (next < end && bytes[next] == ' ') {
+                next++;
+            }
         }
+        throw Elsewhere.INSTANCE;
     }
 
-    /** A set, or a tagged value. */
-    private Object dispatched(int depth) {
+    private static long[] deeper(long[] outer) {
+        if (outer.length >= DEPTH_MAX) {
+            throw Elsewhere.INSTANCE;
+        }
+        return Arrays.copyOf(outer, 2 * outer.length);
+    }
+
+    /** Consumes the opening that starts with {@code c}; returns its kind. */
+    private int open(byte c) {
         next++;
-        if (next == end) {
-            throw Elsewhere.INSTANCE;
+        if (c != '#') {
+            return c == '{' ? MAP : c == '[' ? VECTOR : LIST;
         }
-        byte c = bytes[next];
-        if (c == '{') {
-            return PersistentHashSet.createWithCheck(Arrays.asList(elements('}', depth)));
+        if (next < end && bytes[next] == '{') {
+            next++;
+            return SET;
         }
-        if (c < 0 || (Tokens.KIND[c] & Tokens.LETTER) == 0) {
-            throw Elsewhere.INSTANCE;
+        if (next < end && Tokens.is(bytes[next], Tokens.LETTER)) {
+            return TAG;
         }
-        Object tag = token();
+        throw Elsewhere.INSTANCE;
+    }
+
+    /** Consumes the bracket {@code c}, which must match {@code kind}; returns the collection. */
+    private Object close(byte c, int kind, Object[] items) {
+        next++;
+        if (kind == MAP && c == '}' && (items.length & 1) == 0) {
+            return RT.map(items);
+        }
+        if (kind == VECTOR && c == ']') {
+            return LazilyPersistentVector.createOwning(items);
+        }
+        if (kind == SET && c == '}') {
+            return PersistentHashSet.createWithCheck(Arrays.asList(items));
+        }
+        if (kind == LIST && c == ')') {
+            return items.length == 0 ? PersistentList.EMPTY : PersistentList.create(Arrays.asList(items));
+        }
+        throw Elsewhere.INSTANCE;
+    }
+
+    private Object tagged(Object tag, Object form) {
         if (!(tag instanceof Symbol)) {
             throw Elsewhere.INSTANCE;
         }
-        return tagged.invoke(tag, value(first(), depth + 1));
+        return tagged.invoke(tag, form);
     }
 
     private Object character() {
@@ -213,9 +238,10 @@ public final class EdnBytes {
         return text(start, at, wide);
     }
 
+    @SuppressWarnings("deprecation") // That constructor is exact for ASCII, and small enough to be inlined.
     private String text(int from, int to, boolean wide) {
         if (!wide) {
-            return new String(bytes, from, to - from, StandardCharsets.ISO_8859_1);
+            return new String(bytes, 0, from, to - from);
         }
         String text = new String(bytes, from, to - from, StandardCharsets.UTF_8);
         if (text.indexOf('\ufffd') >= 0) {
@@ -337,6 +363,19 @@ public final class EdnBytes {
 
     /** nil, true, false, or a keyword or symbol of ordinary characters. */
     private Object token() {
+        // Most tokens end within one word, and need no loop.
+        if (next <= end - Words.SIZE) {
+            long word = Words.get(bytes, next);
+            long marks = Tokens.ends(word);
+            int to = next + Words.before(marks);
+            if (marks != 0 && Tokens.isEnd(bytes[to])) {
+                return token(to, Tokens.hash(0, Words.head(word, marks)));
+            }
+        }
+        return longToken();
+    }
+
+    private Object longToken() {
         long hash = 0;
         int at = next;
         for (; at < end && at <= bytes.length - Words.SIZE; at += Words.SIZE) {

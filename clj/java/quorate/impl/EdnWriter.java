@@ -206,7 +206,10 @@ public final class EdnWriter extends TextSink {
             raw(',').raw(' ');
         }
         check();
-        key(key, KEY);
+        // Keeps the JIT compiler from inlining all of `write` a second time.
+        if (!(key instanceof Keyword && appendKnown((Keyword) key))) {
+            key(key, KEY);
+        }
         raw(' ');
         part(value, key);
     }

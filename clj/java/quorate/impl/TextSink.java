@@ -14,8 +14,6 @@ public class TextSink {
     private static final int KNOWN = 1024;
     /** Longest text that is cached, in bytes. */
     private static final int KNOWN_BYTES_MAX = 64;
-    /** Texts up to this length are checked char by char, longer ones first as a whole. */
-    private static final int SHORT = 16;
     /** Longer texts are not copied to an intermediate array. */
     private static final int WHOLE_MAX = 1 << 20;
 
@@ -26,14 +24,14 @@ public class TextSink {
     /** A keyword and its text. Immutable after publication, so threads can share the table without a lock. */
     private static final class Known {
         final Keyword keyword;
-        /** Padded with zeros to a whole word. */
         final byte[] text;
-        final int length;
+        /** The first word of the text, padded with zeros. */
+        final long head;
 
         Known(Keyword keyword, byte[] text) {
             this.keyword = keyword;
-            this.text = Arrays.copyOf(text, (text.length + Words.SIZE - 1) / Words.SIZE * Words.SIZE);
-            this.length = text.length;
+            this.text = text;
+            this.head = Words.get(Arrays.copyOf(text, Words.SIZE), 0);
         }
     }
 
@@ -70,8 +68,12 @@ public class TextSink {
 
     private void room(int more) {
         if (bytes.length - length < more) {
-            bytes = Arrays.copyOf(bytes, Math.max(Math.addExact(length, more), Math.min(2 * bytes.length, 1 << 30)));
+            grow(more);
         }
+    }
+
+    private void grow(int more) {
+        bytes = Arrays.copyOf(bytes, Math.max(Math.addExact(length, more), Math.min(2 * bytes.length, 1 << 30)));
     }
 
     /** Appends one byte unchanged. */
@@ -175,7 +177,7 @@ public class TextSink {
      */
     public TextSink quoted(String text) {
         int n = text.length();
-        if (n > SHORT && n <= WHOLE_MAX) {
+        if (n >= Words.SIZE && n <= WHOLE_MAX) {
             byte[] utf8 = text.getBytes(StandardCharsets.UTF_8);
             if (isPlain(text, utf8)) {
                 return raw('"').append(utf8).raw('"');
@@ -252,11 +254,13 @@ public class TextSink {
         if (known == null || known.keyword != keyword) {
             return false;
         }
-        room(known.text.length);
-        for (int i = 0; i < known.length; i += Words.SIZE) {
-            Words.put(bytes, length + i, Words.get(known.text, i));
+        if (known.text.length <= Words.SIZE) {
+            room(Words.SIZE);
+            Words.put(bytes, length, known.head);
+            length += known.text.length;
+        } else {
+            append(known.text);
         }
-        length += known.length;
         return true;
     }
 

@@ -14,13 +14,13 @@ final class Tokens {
 
     static final byte SPACE = 1;
     static final byte CLOSING = 2;
-    private static final byte FIRST = 4;
+    static final byte FIRST = 4;
     private static final byte LATER = 8;
     static final byte DIGIT = 16;
     static final byte LETTER = 32;
     private static final byte OPENING = 64;
     /** The classes of ASCII characters. */
-    static final byte[] KIND = new byte[128];
+    static final byte[] KIND = new byte[256];
 
     static {
         for (int c : new int[] {'\t', '\n', 0x0b, '\f', '\r', 0x1c, 0x1d, 0x1e, 0x1f, ' ', ','}) {
@@ -76,9 +76,14 @@ final class Tokens {
         return (low | brackets | word) & Words.HIGH;
     }
 
+    /** True if {@code c} is in one of the {@code classes}. */
+    static boolean is(byte c, int classes) {
+        return (KIND[c & 0xff] & classes) != 0;
+    }
+
     /** True for a byte that ends a token. */
     static boolean isEnd(byte c) {
-        return c >= 0 && (KIND[c] & (SPACE | CLOSING | OPENING)) != 0;
+        return is(c, SPACE | CLOSING | OPENING);
     }
 
     /** Adds the next word of a text to its hash. The hash is unique among texts of the same length of up to one word. */
