@@ -132,7 +132,8 @@
   (is (thrown? ExceptionInfo (keys/encode-prefix 1 :a))))
 
 (deftest bytes-that-are-no-key-are-an-error
-  (doseq [raw [[1] [1 0x99] [1 0x20 65] [1 0x10 0x85 1] [1 0x30 0x02]]]
+  (doseq [raw [[1] [1 0x99] [1 0x20 65] [1 0x10 0x85 1] [1 0x30 0x02]
+               [1 0x10 0xe4 0x7f 0xff 0xff 0xff] [1 0x10 0xe4 0xff 0xff 0xff 0xff]]]
     (is (= :raft/corrupt (try (keys/decode (byte-array (map unchecked-byte raw))) nil
                               (catch ExceptionInfo e (:error (ex-data e)))))
         (pr-str raw))))

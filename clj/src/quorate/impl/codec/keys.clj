@@ -25,8 +25,8 @@
   (:import (clojure.lang BigInt Keyword Ratio Sequential Symbol)
            (java.io ByteArrayOutputStream)
            (java.math BigDecimal BigInteger)
-           (java.nio ByteBuffer CharBuffer)
-           (java.nio.charset CharacterCodingException CodingErrorAction StandardCharsets)
+           (java.nio ByteBuffer)
+           (java.nio.charset StandardCharsets)
            (java.time Instant)
            (java.util Arrays Date List UUID)))
 
@@ -56,24 +56,22 @@
   (.write out bytes 0 (alength bytes)))
 
 (defn- escaped! [^ByteArrayOutputStream out ^bytes bytes]
-  (dotimes [i (alength bytes)]
-    (let [b (aget bytes i)]
-      (u8! out b)
-      (when (zero? b) (u8! out 0xff)))))
+  ;; In runs, since each write takes the stream's lock.
+  (loop [from 0, i 0]
+    (cond
+      (== i (alength bytes))        (.write out bytes from (- i from))
+      (zero? (long (aget bytes i))) (do (.write out bytes from (- (inc i) from))
+                                        (u8! out 0xff)
+                                        (recur (inc i) (inc i)))
+      :else                         (recur from (inc i)))))
 
 (defn- utf-8
   "The bytes of `text`. Refuses lone surrogates, which UTF-8 cannot represent and `getBytes` would turn into question marks."
   ^bytes [^String text]
-  (try
-    (let [encoded (.encode (.. StandardCharsets/UTF_8 newEncoder
-                               (onMalformedInput CodingErrorAction/REPORT)
-                               (onUnmappableCharacter CodingErrorAction/REPORT))
-                           (CharBuffer/wrap text))
-          out     (byte-array (.remaining encoded))]
-      (.get encoded out)
-      out)
-    (catch CharacterCodingException _
-      (refuse! text "it contains an unpaired surrogate"))))
+  (let [bytes (.getBytes text StandardCharsets/UTF_8)]
+    (when-not (.equals text (String. bytes StandardCharsets/UTF_8))
+      (refuse! text "it contains an unpaired surrogate"))
+    bytes))
 
 (defn- text! [out text]
   (escaped! out (utf-8 text))
@@ -282,6 +280,8 @@
   (String. ^bytes (next-escaped in) StandardCharsets/UTF_8))
 
 (defn- next-bytes ^bytes [^ByteBuffer in ^long n]
+  (when-not (<= 0 n (.remaining in))
+    (throw (java.nio.BufferUnderflowException.)))
   (let [out (byte-array n)]
     (.get in out)
     out))
