@@ -1,5 +1,5 @@
 # A command that lacks a tool names it and stops. `make deps` installs missing Debian packages.
-.PHONY: help deps build servers test test-clients test-packages test-platforms verify fix repl demo cluster jar dist clean bench profile bench-report bench-drop-in bench-coordination bench-clients scale powercut torture damage eio full soak fuzz verify-data sim mutants upgrade model churn
+.PHONY: help deps build servers test test-clients test-packages test-platforms verify fix repl demo cluster jar dist clean bench profile bench-report bench-drop-in bench-coordination bench-clients bench-store bench-ycsb scale powercut torture damage eio full soak fuzz verify-data sim mutants upgrade model churn
 .DEFAULT_GOAL := help
 
 help:    ## list the commands
@@ -55,6 +55,10 @@ bench-coordination:    ## compare locks, queues and atoms with ZooKeeper and Cur
 	@benches/coordination/run.sh $(if $(QUICK),--quick)
 bench-clients:    ## compare clients with jetcd and Curator (6 minutes): QUICK=1 SYSTEMS=quorate ONLY=put-64,put-1,get-64,idle
 	@benches/clients/run.sh $(if $(QUICK),--quick) $(if $(SYSTEMS),--systems $(SYSTEMS)) $(if $(ONLY),--only $(ONLY))
+bench-store:    ## compare sled and fjall with release 0.3.0: QUICK=1 SYSTEMS=fjall,sled,0.3.0 ONLY=get,load,growth,delete,restart
+	@benches/store/run.sh $(if $(QUICK),--quick) $(if $(SYSTEMS),--systems $(SYSTEMS)) $(if $(ONLY),--only $(ONLY))
+bench-ycsb:    ## run YCSB on both stores and on etcd: QUICK=1 SYSTEMS=fjall,sled,etcd ONLY=A,B,C,E
+	@benches/ycsb/run.sh $(if $(QUICK),--quick) $(if $(SYSTEMS),--systems $(SYSTEMS)) $(if $(ONLY),--only $(ONLY))
 profile: deps    ## optional, before `make jar` or `make dist`: record a profile for profile-guided optimization (20 minutes)
 	@dev/profile.sh
 verify-data:    ## check the data directory of a stopped node: DIR=

@@ -4,10 +4,9 @@
   (:require [bench.clients.servers :as servers]
             [bench.clients.summary :as summary]
             [bench.harness :as harness]
-            [clojure.java.io :as io]
-            [clojure.string :as str])
-  (:import (java.lang ProcessHandle)
-           (java.time Duration)
+            [bench.runs :as runs]
+            [clojure.java.io :as io])
+  (:import (java.time Duration)
            (java.util.logging Level Logger)))
 
 (set! *warn-on-reflection* true)
@@ -23,11 +22,6 @@
    "--rounds" 5, "--seconds" 1, "--warm-up" 40, "--clients" 1000})
 
 (def ^:private quick {"--rounds" 1, "--warm-up" 1, "--clients" 30})
-
-(defn- kill-children! []
-  (doseq [^ProcessHandle child (.toList (.children (ProcessHandle/current)))]
-    (.destroyForcibly child)
-    @(.onExit child)))
 
 (defn- cpu-us [{:keys [^Process process]}]
   (/ (.toNanos ^Duration (.get (.totalCpuDuration (.info process)))) 1e3))
@@ -114,34 +108,20 @@
     (harness/ask! client {:op :verify} answer-seconds)
     rows))
 
-(defn- subset-of [option]
-  (fn [text]
-    (let [wanted (distinct (str/split text #","))]
-      (when-not (every? (set (defaults option)) wanted)
-        (throw (IllegalArgumentException. ^String text)))
-      wanted)))
-
-(defn- parse [args]
-  (let [given (harness/options (merge (update-vals defaults (constantly harness/number))
-                                      {"--quick" true, "--systems" (subset-of "--systems")
-                                       "--only" (subset-of "--only")})
-                               args)]
-    (merge defaults (when (given "--quick") quick) given)))
-
 (defn -main [& args]
   (.setLevel (Logger/getLogger "") Level/WARNING)
-  (let [{:strs [--only --systems] :as options} (parse args)
+  (let [{:strs [--only --systems] :as options} (runs/options defaults quick args)
         selected (seq (keep cases --only))
         version  (when (and selected (some #{"jetcd"} --systems)) (str "etcd " (servers/etcd-version) "\n"))
         dir      (harness/temporary-directory)
         file     (io/file (.getParentFile (harness/rows-file part)) (str part ".md"))
         save!    #(spit file (str (summary/text %1 %2) version))]
-    (.addShutdownHook (Runtime/getRuntime) (Thread. #(do (kill-children!) (harness/delete-tree! dir))))
+    (.addShutdownHook (Runtime/getRuntime) (Thread. #(do (runs/kill-children!) (harness/delete-tree! dir))))
     (harness/begin! part)
     (.delete file)
     (let [load (when selected (compare! (io/file dir "load") selected options))]
       (save! load nil)
-      (kill-children!)
+      (runs/kill-children!)
       (when (some #{"idle"} --only)
         (save! load (idle! (io/file dir "idle") options))))
     (println (str "\n" (slurp file)))

@@ -18,3 +18,15 @@
   (when-let [lines (seq (filter #(every? some? %) lines))]
     (str/join (for [cells (list* head (map (constantly "---") head) lines)]
                 (str "| " (str/join " | " cells) " |\n")))))
+
+(defn ratio [a b]
+  (when (and a b (pos? b))
+    (/ (double a) b)))
+
+(defn figure
+  "`x` with about three significant digits or as a whole number; empty for nil."
+  [x]
+  (if x
+    (String/format Locale/ROOT (cond (or (integer? x) (<= 100 x)) "%,.0f", (<= 10 x) "%.1f", :else "%.2f")
+                   (to-array [(double x)]))
+    ""))

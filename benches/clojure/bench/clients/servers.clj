@@ -1,12 +1,11 @@
 (ns bench.clients.servers
-  "Runs three server processes of a system on loopback, with its default durability: an fsync on a quorum."
+  "Runs the server processes of a system on loopback, with its default durability: an fsync on a quorum."
   (:require [clojure.java.io :as io]
             [clojure.java.shell :as shell]
             [clojure.string :as str])
   (:import (java.io File IOException)
-           (java.net InetAddress ServerSocket)
-           (java.util List)
-           (org.apache.zookeeper.client FourLetterWordMain)))
+           (java.net InetAddress ServerSocket Socket)
+           (java.util List)))
 
 (set! *warn-on-reflection* true)
 
@@ -21,7 +20,7 @@
   []
   (try (re-find #"\d\S+" (:out (shell/sh etcd "--version")))
        (catch IOException _
-         (throw (ex-info (str "Cannot run " etcd ". Install etcd, set ETCD to its path, or omit jetcd from --systems.")
+         (throw (ex-info (str "Cannot run " etcd ". Install etcd, set ETCD to its path, or omit it from --systems.")
                          {})))))
 
 (defn- free? [port]
@@ -42,9 +41,9 @@
           heap arguments))
 
 (defn- quorate-command [{:keys [dir client peer] :as server} all]
-  (java (str "-Dquorate.library=" (System/getProperty "quorate.library")) "quorate.cli.Main" "serve"
-        "--port" peer "--client-port" client "--data-dir" dir
-        "--cluster" (str/join "," (map (comp url :peer) (remove #{server} all)))))
+  (apply java (str "-Dquorate.library=" (System/getProperty "quorate.library")) "quorate.cli.Main" "serve"
+         "--port" peer "--client-port" client "--data-dir" dir
+         (when (next all) ["--cluster" (str/join "," (map (comp url :peer) (remove #{server} all)))])))
 
 (defn- etcd-command [{:keys [id dir client peer]} all]
   [etcd "--name" id "--data-dir" dir "--logger" "zap" "--log-level" "error"
@@ -71,7 +70,9 @@
     nil))
 
 (defn- zookeeper-role [{:keys [client]}]
-  (keyword (second (re-find #"Mode: (\w+)" (FourLetterWordMain/send4LetterWord "127.0.0.1" client "srvr")))))
+  (with-open [socket (doto (Socket. "127.0.0.1" (int client)) (.setSoTimeout 5000))]
+    (.write (.getOutputStream socket) (.getBytes "srvr"))
+    (keyword (second (re-find #"Mode: (\w+)" (slurp socket))))))
 
 (def ^:private systems
   {"quorate" [quorate-command quorate-role]
@@ -80,28 +81,28 @@
 
 (defn start!
   "Starts the servers for the client `system` below `parent`. Returns each one's `:process` and client `:address`."
-  [system ^File parent]
+  [system ^File parent & {:keys [size environment], :or {size 3, environment {}}}]
   (let [[command role] (systems system)
         all (mapv (fn [id] {:id id, :dir (.getAbsoluteFile (io/file parent (str system id)))
                             :client (free-port), :peer (free-port), :election (free-port)})
-                  [1 2 3])]
+                  (range 1 (inc size)))]
     (vec (for [server all
                :let [log     (doto (io/file (str (:dir server) ".log")) io/make-parents)
                      builder (ProcessBuilder. ^List (mapv str (command server all)))]]
            ;; Quorate and etcd would both take settings from the environment.
-           (do (.clear (.environment builder))
+           (do (doto (.environment builder) .clear (.putAll environment))
                {:process (-> builder (.redirectErrorStream true) (.redirectOutput log) .start)
                 :address (str "127.0.0.1:" (:client server))
                 :log     log
                 :role    #(try (role server) (catch IOException _ :unreachable))})))))
 
 (defn by-role
-  "Waits for a leader and two followers, and returns `{:leader [server], :follower [server server]}`."
+  "Waits for one leader with all others following, and returns `{:leader [server], :follower [server ...]}`."
   [servers]
   (let [deadline (+ (System/nanoTime) (* election-seconds 1000000000))]
     (loop []
       (let [roles (group-by #((:role %)) servers)]
-        (cond (= {:leader 1, :follower 2} (update-vals roles count))
+        (cond (= [1 (dec (count servers))] (map (comp count roles) [:leader :follower]))
               roles
 
               (or (< deadline (System/nanoTime)) (not-every? #(.isAlive ^Process (:process %)) servers))
