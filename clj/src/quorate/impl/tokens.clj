@@ -53,7 +53,7 @@
   [queue-name]
   (for [queue (take 4 (iterate #(vector % :dead) queue-name))
         root  [[:quorate.queues/queue] [:quorate.queues/id] [:quorate.queues/schedule]
-               [:quorate.queues/options :queue]]]
+               [:quorate.queues/options :queue] [:quorate.queues/worker]]]
     (under (conj root queue))))
 
 (defn- log-prefixes

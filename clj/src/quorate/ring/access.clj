@@ -6,6 +6,7 @@
   (:require [clojure.edn :as edn]
             [clojure.string :as str]
             [quorate.ring.address :as address]
+            [quorate.ring.console :as console]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
             [quorate.ring.sites :as sites]
@@ -73,6 +74,9 @@
   "Routes that need no token: for load balancers, supervisors, other servers and browsers."
   #{"_alive" "_health" "_node" "" "_openapi.json" "_page/page.js" "_page/page.css"})
 
+(defn- public? [k]
+  (or (contains? open-to-all k) (console/asset? k)))
+
 (defn- reads? [method]
   (contains? #{:get :head} method))
 
@@ -81,7 +85,7 @@
   [{:keys [request-method]}]
   (if (reads? request-method) :read :write))
 
-(def ^:private diagnostics #{"metrics" "_cluster" "_explain" "_trends"})
+(def ^:private diagnostics #{"metrics" "_cluster" "_explain" "_trends" "_whoami"})
 
 (defn offline-purpose
   "Why the request for the decoded path `k` should work without a quorum: `:diagnosis`, `:local-read`, or nil."
@@ -96,17 +100,17 @@
 (defn reveals-data?
   "Whether the answer may hold data written while the request waited, and can be withheld without hiding a write."
   [k {:keys [request-method]}]
-  (and (reads? request-method) (not (or (open-to-all k) (diagnostics k)))))
+  (and (reads? request-method) (not (or (public? k) (diagnostics k)))))
 
 (defn- need
   "What the request for the decoded path `k` needs: nil, `:any`, `:admin`, `:later` if its route checks that, or
   `[right prefix]`."
   [k {:keys [request-method query-string uri] :as request}]
   (let [place   (fn [] (str/join "/" (take 2 (request/segments uri)))) ; a queue or log, whatever is done with it
-        known   ["prefix" "cursor" "limit" "values" "consistency" "after" "wait"]
+        known   ["prefix" "cursor" "limit" "values" "consistency" "after" "wait" "delimiter" "ttl" "rights"]
         listing (fn [] (get (request/parameters query-string known) "prefix" ""))
         reads?  (reads? request-method)]
-    (cond (open-to-all k)                                     nil
+    (cond (public? k)                                         nil
           (diagnostics k)                                     :any
           (:keyspace request)                                 :later
           (or (= "_locks" k) (str/starts-with? k "_locks/"))  :later
@@ -176,7 +180,7 @@
                     (sites/origin-refusal sites (cond-> request (not= {} tokens) (update :headers dissoc "origin"))))
         unknown?  (= :unknown tokens)]
     (cond elsewhere                           {:refusal elsewhere}
-          (or (nil? tokens) (open-to-all k))  {}
+          (or (nil? tokens) (public? k))  {}
           (= {} tokens)                       {:refusal (without-token context request)}
           :else (let [token (bearer headers)
                       grant (when token (get (if unknown? own-tokens tokens) (hashed token)))]

@@ -59,7 +59,8 @@
   (let [match      (demand (get headers "if-match") "If-Match" false)
         none-match (demand (get headers "if-none-match") "If-None-Match" true)]
     (when (or match none-match)
-      {:match match, :none-match none-match})))
+      (cond-> {:match match, :none-match none-match}
+        (and (= #{} match) (str/includes? (get headers "if-match") "W/\"")) (assoc :weak? true)))))
 
 ;; --- evaluation
 
@@ -76,7 +77,10 @@
 
 (defn sentence
   "The error message for a failed condition."
-  [failed]
+  [{:keys [weak?]} failed]
   (case failed
-    :match      "If-Match failed: the key does not exist, or has changed."
+    :match      (if weak?
+                  (str "If-Match failed: a weak ETag never matches. A proxy that compresses responses adds the W/; "
+                       "send the ETag without it.")
+                  "If-Match failed: the key does not exist, or has changed.")
     :none-match "If-None-Match failed: the key exists, and its ETag matches."))

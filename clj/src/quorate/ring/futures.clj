@@ -27,6 +27,11 @@
   ^CompletableFuture [value]
   (CompletableFuture/completedFuture value))
 
+(defn all
+  "The future of the values of `futures`, once all have ended."
+  ^CompletableFuture [futures]
+  (then (CompletableFuture/allOf (into-array CompletableFuture futures)) (fn [_] (mapv deref futures))))
+
 (defn daemon-threads
   "A factory of daemon threads named `quorate-NAME-1` and so on."
   ^ThreadFactory [thread-name]

@@ -19,6 +19,7 @@
             [quorate.ring.metrics :as metrics]
             [quorate.ring.pages :as pages]
             [quorate.ring.partitions :as partitions]
+            [quorate.ring.prefix-deletes :as prefix-deletes]
             [quorate.ring.queues :as queues]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
@@ -126,7 +127,7 @@
 
 (defn- value-response [context condition {:keys [value revision]}]
   (-> (case (conditions/failed condition revision)
-        :match      (response/sentence 412 (conditions/sentence :match))
+        :match      (response/sentence 412 (conditions/sentence condition :match))
         :none-match (response/empty-body 304)
         nil         (keyspaces/value-response context value))
       (response/header "Cache-Control" "no-cache")
@@ -142,10 +143,10 @@
 
 (defn- written
   "The response to a write, by its outcome; `(well revision)` if it took effect, and nil if there was no key to delete."
-  [^CompletableFuture outcome well]
+  [^CompletableFuture outcome condition well]
   (then outcome (fn [{:keys [revision failed]}]
                   (cond revision (well revision)
-                        failed   (response/sentence 412 (conditions/sentence failed))))))
+                        failed   (response/sentence 412 (conditions/sentence condition failed))))))
 
 (def ^:private created (response/text 201 "created"))
 
@@ -153,7 +154,7 @@
   (response/header created "ETag" (conditions/etag revision)))
 
 (defn- put-value [{:keys [store] :as context} k condition life value]
-  (within context (written (writes/write! store [:put k value life] condition) created-at)))
+  (within context (written (writes/write! store [:put k value life] condition) condition created-at)))
 
 (defn- room
   "One request's share of the budget for bodies, which grows with the bytes received, not with the announced length. Functions:
@@ -210,14 +211,14 @@
       (then-compose (within context (store/fetch store k :linearizable))
                     (fn [{:keys [revision]}]
                       (if-let [failed (conditions/failed condition revision)]
-                        (done (response/sentence 412 (conditions/sentence failed)))
+                        (done (response/sentence 412 (conditions/sentence condition failed)))
                         (put))))
       (put))))
 
 (defn- delete-key [{:keys [store] :as context} k {:keys [headers query-string] :as request}]
   (request/no-query query-string)
   (-> (writes/write! store [:delete (keyspaces/checked-key context :write k)] (conditions/of-headers headers))
-      (written (constantly (response/empty-body 204)))
+      (written (conditions/of-headers headers) (constantly (response/empty-body 204)))
       (then-compose #(if % (done %) (hints/no-such-key context request k)))))
 
 ;; --- routing
@@ -291,7 +292,8 @@
         (str/starts-with? k "_ttl/")    (serve-list context keys/ttl [] request)
         (tokens/mine? k)                (serve-service tokens/route context request)
         (transactions/mine? k request)  (serve-service transactions/route context request)
-        (= "_keys" k)                   (serve-list context keys/listing ["POST"] request)
+        (prefix-deletes/mine? k request) (serve-service prefix-deletes/route context request)
+        (= "_keys" k)                   (serve-list context keys/listing ["POST" "DELETE"] request)
         (= "_changes" k)                (serve-list context keys/changes [] request)
         :else                           (serve-key context k request)))
 

@@ -84,6 +84,14 @@
     text
     (request/refuse 400 "The string " (shown text) " has an unpaired surrogate; send bytes as base64.")))
 
+(defn- number
+  "JSON has one number type, so 30.0 is the integer 30. Beyond 2^53, the sender has probably rounded it."
+  [^JsonParser in]
+  (let [n (.getNumberValue in)]
+    (if (and (float? n) (< (Math/abs (double n)) 9.007199254740992E15) (== (double n) (Math/rint (double n))))
+      (long n)
+      n)))
+
 (defn- value
   "The value that begins with the parser's present token."
   [^JsonParser in]
@@ -102,7 +110,7 @@
     JsonToken/VALUE_FALSE  false
     JsonToken/VALUE_NULL   nil
     nil                    (request/refuse 400 "Invalid JSON: the body is empty.")
-    (.getNumberValue in)))
+    (number in)))
 
 (defn- reason
   "Jackson's words without what it adds for its own programmers."

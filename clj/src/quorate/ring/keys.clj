@@ -1,7 +1,8 @@
 (ns quorate.ring.keys
   "Reads about keys: `/_keys`, `/_ttl` and `/_changes`."
   (:require [clojure.string :as str]
-            [quorate.ring.futures :refer [done then then-compose]]
+            [quorate.ring.cursors :as cursors]
+            [quorate.ring.futures :refer [all done then then-compose]]
             [quorate.ring.hints :as hints]
             [quorate.ring.keyspaces :as keyspaces]
             [quorate.ring.long-polls :as long-polls]
@@ -9,50 +10,63 @@
             [quorate.ring.response :as response]
             [quorate.ring.scans :as scans]
             [quorate.ring.store :as store]
-            [quorate.ring.values :as values])
-  (:import (java.util Base64)))
+            [quorate.ring.tree :as tree]
+            [quorate.ring.values :as values]
+            [quorate.ring.view-store :as view-store]))
 
 (set! *warn-on-reflection* true)
 
 (def ^:private keys-default "Keys per response." 100)
 (def ^:private keys-max 1000)
 
-(defn- cursor-of
-  "Decodes a cursor to the key after which a listing continues."
-  ^bytes [^String text]
-  (try
-    (.decode (Base64/getUrlDecoder) text)
-    (catch IllegalArgumentException _
-      (request/refuse 400 "Invalid cursor \"" text "\"; use \"next\" from the previous response."))))
-
-(defn- cursor ^String [^bytes k]
-  (.encodeToString (.withoutPadding (Base64/getUrlEncoder)) k))
-
 (defn- checked-prefix [context text]
   (keyspaces/check context :read (keyspaces/prefix-bytes context text) text))
 
-(defn- page-json [context values? {:keys [revision entries next]}]
-  (cond-> {:revision revision
-           :keys     (mapv (fn [{:keys [mod-revision value] k :key}]
-                             (merge (keyspaces/key-json context k) {:revision mod-revision}
-                                    (when values? (keyspaces/value-json context value))))
-                           entries)}
-    next (assoc :next (cursor next))))
+(defn- expiry-json [expiry]
+  (cond-> expiry (:expires-at expiry) (update :expires-at str)))
+
+(defn- with-expiries
+  "Omits keys that have vanished since the scan, which an export would otherwise make permanent."
+  [{:keys [store keyspace]} {:keys [entries] :as page}]
+  (then (all (mapv #(view-store/local-ttl store keyspace (:key %)) entries))
+        #(assoc page :entries (filterv :expiry (map (fn [entry expiry] (assoc entry :expiry expiry)) entries %)))))
+
+(defn- entry-json [context values? {:keys [mod-revision value expiry] k :key}]
+  (merge (keyspaces/key-json context k)
+         {:revision mod-revision}
+         (when values? (keyspaces/value-json context value))
+         ;; A key that is due must still load.
+         (expiry-json (cond-> expiry (:ttl-ms expiry) (update :ttl-ms max 1)))))
+
+(defn- page-json [context {:keys [prefix values? rights?]} {:keys [revision entries folders next]}]
+  (let [marked (fn [json k] (cond-> json rights? (assoc :writable (keyspaces/may? context :write k))))]
+    (cond-> (marked {:revision revision, :keys (mapv #(marked (entry-json context values? %) (:key %)) entries)} prefix)
+      folders (assoc :prefixes (mapv #(marked (:json %) (:prefix %)) folders))
+      next    (assoc :next (cursors/encode next)))))
 
 (defn listing
   "The answer to `GET /_keys`, a future."
   [context {:keys [query-string] :as request}]
-  (let [{:strs [prefix cursor limit values consistency] :or {prefix ""}}
-        (request/parameters query-string ["prefix" "cursor" "limit" "values" "consistency"])
-        values? (request/flag "values" values)
-        opts    (cond-> {:limit       (request/whole "limit" limit 1 keys-max keys-default)
-                         :keys-only?  (not values?)
-                         :consistency (request/consistency (when consistency (str "consistency=" consistency)))}
-                  cursor (assoc :after (cursor-of cursor)))]
-    (then-compose (scans/page context (checked-prefix context prefix) opts)
-                  (fn [{:keys [entries next] :as page}]
-                    (then (if (or cursor next (seq entries)) (done nil) (hints/hint context request :prefix prefix))
-                          #(response/json 200 (cond-> (page-json context values? page) % (assoc :hint %))))))))
+  (let [{:strs [prefix delimiter cursor limit values ttl rights consistency] :or {prefix ""}}
+        (request/parameters query-string ["prefix" "delimiter" "cursor" "limit" "values" "ttl" "rights" "consistency"])
+        ttl? (request/flag "ttl" ttl)
+        view {:prefix  (checked-prefix context prefix)
+              :values? (request/flag "values" values)
+              :rights? (request/flag "rights" rights)}
+        opts (cond-> {:limit       (request/whole "limit" limit 1 keys-max keys-default)
+                      :keys-only?  (not (:values? view))
+                      :consistency (request/consistency (when consistency (str "consistency=" consistency)))}
+               cursor (assoc :after (cursors/decode cursor)))]
+    (-> (if delimiter
+          (tree/page context (:prefix view) (tree/folder-fn context prefix delimiter) opts)
+          (scans/page context (:prefix view) opts))
+        (cond-> ttl? (then-compose #(with-expiries context %)))
+        (then-compose
+         (fn [{:keys [entries folders next] :as page}]
+           (then (if (or cursor next (seq entries) (seq folders))
+                   (done nil)
+                   (hints/hint context request :prefix prefix))
+                 #(response/json 200 (cond-> (page-json context view page) % (assoc :hint %)))))))))
 
 (defn ttl
   "The answer to `GET /_ttl/KEY`, a future."
@@ -63,7 +77,7 @@
       (request/refuse 400 "Keys that start with _ are reserved."))
     (then-compose (store/ttl store (keyspaces/checked-key context :read k))
                   #(if %
-                     (done (response/json 200 (cond-> % (:expires-at %) (update :expires-at str))))
+                     (done (response/json 200 (expiry-json %)))
                      (hints/no-such-key context request k)))))
 
 ;; --- changes

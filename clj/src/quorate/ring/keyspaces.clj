@@ -104,6 +104,22 @@
   ^bytes [context right text]
   (check context right (key-bytes context text) text))
 
+(defn- canonical?
+  "Any other bytes would break every scan that decodes them."
+  [{:keys [store keyspace]} ^bytes k]
+  (try (let [x (spi/decode-key k)]
+         (and (or (= :edn keyspace) (string? x)) (Arrays/equals k (spi/encode-key (:kv store) x))))
+       (catch RuntimeException _ false)
+       (catch StackOverflowError _ false)))
+
+(defn checked-bytes
+  "Like [[checked-key]] for the bytes of a listing's `key_base64`."
+  ^bytes [{:keys [keyspace] :as context} right k]
+  (check context right k (if keyspace (values/base64 k) (utf-8 k)))
+  (when (or (reserved? context k) (and keyspace (not (canonical? context k))))
+    (request/refuse 400 "key_base64 is reserved or not a key of this keyspace; use the keys parameter of its listing."))
+  k)
+
 (defn key-json
   "The JSON field for the key `k`: the text that [[key-bytes]] accepts, or base64 if there is none."
   [{:keys [keyspace]} k]

@@ -4,6 +4,7 @@
             [quorate.queues :as queues]
             [quorate.ring.futures :refer [done otherwise then then-compose]]
             [quorate.ring.handles :as handles]
+            [quorate.ring.links :as links]
             [quorate.ring.long-polls :as long-polls]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
@@ -27,11 +28,6 @@
                  (log/debug thrown "Failed to release an undelivered job; requeuing it in the background.")
                  (.close job)))))
 
-(defn- job-path
-  "Keeps the queue's name as the client escaped it."
-  [{:keys [^String uri prefix keyspace]} ticket]
-  (str prefix (subs uri 0 (.lastIndexOf uri "/")) "/jobs/" ticket (when keyspace "?keys=edn")))
-
 (defn- hand-over
   "Leases `job`. Even if it cannot be decoded, the client gets its path and can dead-letter it."
   [request render seconds job]
@@ -39,7 +35,8 @@
         (fn [ticket]
           (-> (try (render @job)
                    (catch ExceptionInfo e (response/failure e)))
-              (response/header "Location" (job-path request ticket))
+              (links/locate request (str "jobs/" ticket (when (:keyspace request) "?keys=edn")))
+              (response/header "Job-Ticket" ticket)
               (response/header "Attempt" (:attempt job))))))
 
 (defn- abandon [job]

@@ -2,9 +2,10 @@
   "Locks, below `/_locks`. HTTP clients have no session, so they hold and await a lock under a TTL."
   (:require [clojure.string :as str]
             [clojure.tools.logging :as log]
-            [quorate.locks :as locks]
+            [quorate.ring.catalog :as catalog]
             [quorate.ring.futures :refer [done otherwise then then-compose]]
             [quorate.ring.keyspaces :as keyspaces]
+            [quorate.ring.links :as links]
             [quorate.ring.long-polls :as long-polls]
             [quorate.ring.names :as names]
             [quorate.ring.request :as request]
@@ -12,7 +13,9 @@
             [quorate.ring.routes :as routes]
             [quorate.ring.tickets :as tickets]
             [quorate.ring.values :as values]
-            [quorate.spi :as spi]))
+            [quorate.spi :as spi]
+            [quorate.spi.inspection :as inspection])
+  (:import (java.time Instant)))
 
 (set! *warn-on-reflection* true)
 
@@ -51,17 +54,19 @@
 
 (defn- lease-response
   "A waiter gets no fencing token, so a client that takes 202 for success fails when it looks for one."
-  [lock-path {:keys [held? token ahead ttl-ms] :as lease}]
+  [request {:keys [held? token ahead ttl-ms] :as lease}]
   (let [ticket (tickets/ticket lease)
+        ;; A renewal's own path ends in the ticket.
+        parent (when (= :post (:request-method request)) (str (re-find #"[^/]*$" (:uri request)) "/"))
         fields (merge {:held held?}
                       (if held? {:token token} {:ahead ahead})
                       {:ttl (quot (long ttl-ms) 1000), :ticket ticket})]
-    (cond-> (response/header (response/json (if held? 200 202) fields) "Location" (str lock-path "/" ticket))
+    (cond-> (links/locate (response/json (if held? 200 202) fields) request (str parent ticket))
       held? (response/header "Fencing-Token" token))))
 
-(defn- renew! [{:keys [readmit] :as context} {:keys [prefix uri] :as request} lease deadline-ms]
+(defn- renew! [{:keys [readmit] :as context} request lease deadline-ms]
   (then-compose (renew-until context request lease deadline-ms)
-                (fn [lease] (readmit #(lease-response (str prefix (re-find #"^/[^/]*/[^/]*" uri)) lease)))))
+                (fn [lease] (readmit #(lease-response request lease)))))
 
 (defn- release! [{{:keys [kv timeout-ms]} :store} lease]
   (then (spi/release-lock! kv lease timeout-ms) (constantly (response/empty-body 204))))
@@ -105,17 +110,27 @@
 
 ;; --- inspection
 
-(defn- contender [kv {:keys [note ttl-ms] :as entry}]
+(def ^:private contenders-max "A longer line is not inspected." 10000)
+(def ^:private listed-max "Holders, and waiters, per lock in a listing." 20)
+
+(defn- contender [kv {:keys [note ttl-ms since-ms] :as entry}]
   (cond-> (select-keys entry [:token :server :undecodable])
+    since-ms     (assoc :since (str (Instant/ofEpochMilli since-ms)))
     ttl-ms       (assoc :ttl (quot (long ttl-ms) 1000))
     (some? note) (merge (if (string? note) {:note note} {:note-edn (spi/write-edn kv note)}))))
 
-(defn- inspect [{{:keys [kv timeout-ms]} :store} lock-name]
-  (spi/run-blocking! kv #(response/json 200 (update-vals (locks/info kv lock-name {:timeout-ms timeout-ms})
-                                                         (partial mapv (partial contender kv))))))
+(defn- line [kv lock-name opts most]
+  (let [{:keys [holders waiters capped?]} (inspection/contenders kv lock-name (assoc opts :limit contenders-max))
+        shown #(mapv (partial contender kv) (take most %))]
+    (cond-> {:holders (shown holders), :waiters (shown waiters), :waiting (count waiters)}
+      capped? (assoc :capped? true, :waiting contenders-max))))
 
-(defn- all-names [{{:keys [kv timeout-ms]} :store}]
-  (spi/run-blocking! kv #(locks/locks kv {:timeout-ms timeout-ms})))
+(defn- inspect [{{:keys [kv timeout-ms]} :store} lock-name]
+  (spi/run-blocking! kv #(response/json 200 (-> (line kv lock-name {:timeout-ms timeout-ms} contenders-max)
+                                                (dissoc :waiting)))))
+
+(defn- summary [kv _ lock-name]
+  (line kv lock-name {:consistency :local} listed-max))
 
 (defn route
   "The route for a request; see `quorate.ring.queues/route`."
@@ -125,7 +140,7 @@
         action (fn [known f] {:answer #(f (request/parameters query-string known))})
         lease  #(lease-at context segment ticket)]
     (some-> (cond (or (not= "_locks" root) more) nil
-                  (nil? segment)                 {:get (names/listing context request :locks #(all-names context))}
+                  (nil? segment)                 {:get (catalog/listing context request :locks summary)}
                   (str/blank? segment)           nil
 
                   (nil? ticket)

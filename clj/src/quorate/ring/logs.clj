@@ -2,6 +2,7 @@
   "Logs, below `/_logs`. HTTP clients track their own position."
   (:require [clojure.string :as str]
             [quorate.queues :as queues]
+            [quorate.ring.catalog :as catalog]
             [quorate.ring.futures :refer [done then then-compose]]
             [quorate.ring.handles :as handles]
             [quorate.ring.long-polls :as long-polls]
@@ -12,7 +13,8 @@
             [quorate.ring.routes :as routes]
             [quorate.ring.store :as store]
             [quorate.ring.values :as values]
-            [quorate.spi :as spi]))
+            [quorate.spi :as spi]
+            [quorate.spi.inspection :as inspection]))
 
 (set! *warn-on-reflection* true)
 
@@ -103,7 +105,7 @@
   [{:keys [store] :as context} {:keys [uri request-method] :as request}]
   (let [[root log-name & segments] (request/segments uri)]
     (some-> (cond (not= "_logs" root)   nil
-                  (nil? log-name)       {:get (names/listing context request :logs #(store/names store :logs))}
+                  (nil? log-name)       {:get (catalog/listing context request :logs inspection/summary)}
                   (str/blank? log-name) nil
                   :else                 (let [log-name (names/of-segment context request :logs log-name)]
                                           (log-routes context #(store/log store log-name) request segments)))

@@ -2,11 +2,9 @@
   "The names of queues, logs and locks: strings, or any typed key with `?keys=edn`. A `kind` is `:queues`, `:logs` or
   `:locks`."
   (:require [quorate.ring.access :as access]
-            [quorate.ring.futures :refer [then]]
             [quorate.ring.keyspaces :as keyspaces]
             [quorate.ring.payloads :as payloads]
             [quorate.ring.request :as request]
-            [quorate.ring.response :as response]
             [quorate.spi :as spi]))
 
 (set! *warn-on-reflection* true)
@@ -31,22 +29,3 @@
   "The name in a path `segment`, if the client has the right that `request` needs."
   [context request kind segment]
   (check context (access/right request) kind (if (:keyspace context) (payloads/read-edn "name" segment) segment)))
-
-(defn- shown [{:keys [keyspace store] :as context} request kind names]
-  (cond keyspace             {kind (mapv #(spi/write-edn (:kv store) %) names)}
-        (some string? names) {kind (filterv string? names)}
-
-        (and (seq names) (keyspaces/typed-allowed? context request))
-        {kind [], :hint (str "There are " (name kind) " whose names are not strings; list them with ?keys=edn.")}
-
-        :else {kind []}))
-
-(defn listing
-  "The route that lists the names that the client may read. `(all)` returns a future of all names."
-  [{:keys [grant] :as context} request kind all]
-  {:answer (fn []
-             (request/parameters (:query-string request) [])
-             (then (all) (fn [names]
-                           (->> (filter #(access/may-use? grant :read kind %) names)
-                                (shown context request kind)
-                                (response/json 200)))))})

@@ -1,6 +1,7 @@
 (ns quorate.ring.pages
   "Health, status, metrics, backups and the console."
-  (:require [quorate.ring.console :as console]
+  (:require [quorate.ring.callers :as callers]
+            [quorate.ring.console :as console]
             [quorate.ring.futures :refer [fail-after then]]
             [quorate.ring.metrics :as metrics]
             [quorate.ring.openapi :as openapi]
@@ -97,6 +98,8 @@
    "_node"          {:page own-report}
    "_backup"        {:page backup :store? true :slow? true}
    "_explain"       {:page explain :store? true}
+   "_whoami"        {:page callers/whoami :store? true}
+   "_clients"       {:page callers/clients :store? true :slow? true}
    "_trends"        {:page trends-page}
    "_openapi.json"  {:page description-page}
    "metrics"        {:page metrics-page}})

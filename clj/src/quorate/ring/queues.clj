@@ -2,6 +2,7 @@
   "Routes the requests below `/_queues`."
   (:require [clojure.string :as str]
             [quorate.queues :as queues]
+            [quorate.ring.catalog :as catalog]
             [quorate.ring.dead-letters :as dead-letters]
             [quorate.ring.futures :refer [then-compose]]
             [quorate.ring.handles :as handles]
@@ -12,12 +13,16 @@
             [quorate.ring.request :as request]
             [quorate.ring.routes :as routes]
             [quorate.ring.schedules :as schedules]
-            [quorate.ring.store :as store]))
+            [quorate.ring.store :as store]
+            [quorate.spi.inspection :as inspection]))
 
 (set! *warn-on-reflection* true)
 
 (defn- delete! [queue _]
   (handles/found (queues/delete! queue) "There is no such queue."))
+
+(defn- stats [context queue _]
+  (handles/read-json queue #(catalog/details context :queues inspection/summary (:name %))))
 
 (defn- queue-routes [context open request segments]
   (let [action (partial handles/action open request)]
@@ -26,6 +31,7 @@
       []             {:get    {:answer (fn [] (then-compose (open) #(handles/read-json % deref)))}
                       :post   (handles/upload open request ["delay" "at" "id" "replace"] (partial jobs/put! request))
                       :delete (action [] delete!)}
+      ["stats"]      {:get (action [] (partial stats context))}
       ["options"]    (handles/options context open request #{"attempts" "retry_ms" "limit" "dead" "dead_edn"})
       ["jobs"]       {:get (action ["state" "limit" "cursor"] (partial jobs/page payloads/as-json))}
       ["job"]        {:get (action ["id" "ref"] jobs/one)}
@@ -44,7 +50,7 @@
   (let [[root queue-name & segments] (request/segments uri)]
     ;; An escaped slash belongs to its segment, so the root may be something else.
     (some-> (cond (not= "_queues" root)   nil
-                  (nil? queue-name)       {:get (names/listing context request :queues #(store/names store :queues))}
+                  (nil? queue-name)       {:get (catalog/listing context request :queues inspection/summary)}
                   (str/blank? queue-name) nil
                   :else                   (let [queue-name (names/of-segment context request :queues queue-name)]
                                             (queue-routes context #(store/queue store queue-name) request segments)))

@@ -3,7 +3,8 @@
 
   A bad request throws an ex-info with `:error :ring/request`, `:status`, and a message of one sentence."
   (:require [clojure.string :as str]
-            [quorate.ring.futures :refer [fail-after]])
+            [quorate.ring.futures :refer [fail-after]]
+            [quorate.ring.text :refer [lower]])
   (:import (java.io ByteArrayOutputStream InputStream IOException)
            (java.nio ByteBuffer)
            (java.nio.charset CharacterCodingException CodingErrorAction StandardCharsets)
@@ -136,7 +137,7 @@
 (defn force?
   "True if the query string of a removal is `force=true`."
   [query]
-  (case (or query "")
+  (case (lower (or query ""))
     ("" "force=false") false
     "force=true"       true
     (refuse 400 "This request accepts only the parameter force=true.")))
@@ -160,7 +161,7 @@
 (defn whole
   "The whole number in the text `value` of the parameter `parameter`, from `least` to `most`; `default` for nil."
   [parameter value least most default]
-  (let [n (if value (parse-long value) default)]
+  (let [n (if value (parse-long (str/replace value #"\.0+\z" "")) default)]
     (if (and n (<= (long least) (long n) (long most)))
       n
       (refuse 400 parameter " must be an integer from " least " to " most "."))))
@@ -168,7 +169,7 @@
 (defn flag
   "The boolean in the text `value` of the parameter `parameter`; false for nil."
   [parameter value]
-  (case value
+  (case (some-> value lower)
     (nil "false") false
     "true"        true
     (refuse 400 parameter " must be true or false.")))

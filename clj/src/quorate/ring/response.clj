@@ -117,6 +117,12 @@
           :else (do (log/error cause "A request failed:" (str (or (ex-message cause) (class cause))))
                     (sentence 500 "The request failed because of an internal error; see this server's log.")))))
 
+(defn partial-failure
+  "The [[failure]] of a request that has already done what the sentence `so-far` says."
+  [so-far thrown]
+  (let [{:keys [status headers] :as failed} (failure thrown)]
+    (update (sentence status (str so-far " " (:sentence failed))) :headers #(merge headers %))))
+
 (defn of-change
   "A future of the response to `change`, a future: 204 when it is done; 202 if the time is over and `(going-on)` returns a sentence."
   [change going-on]

@@ -68,10 +68,10 @@
 (def ^:private put-fields (into #{"put"} cat [value-fields times/expiry-fields]))
 (def ^:private add-fields (into #{"add" "by"} times/expiry-fields))
 (def ^:private write-fields (conj put-fields "add" "by" "delete" "get"))
-(def ^:private line-fields (into #{"key" "revision"} cat [value-fields times/expiry-fields]))
+(def ^:private line-fields (into #{"key" "key_base64" "revision" "ephemeral"} cat [value-fields times/expiry-fields]))
 
 (defn- put [context k item]
-  [:put (key-of context :write k)
+  [:put k
    (or (value-of context item) (request/refuse 400 "Missing value: " (json/shown item) "."))
    (times/expiry item)])
 
@@ -85,7 +85,7 @@
 
 (defn- write [context {:strs [delete get] :as item}]
   (json/only write-fields item)
-  (cond (contains? item "put")  (put context (item "put") (json/only put-fields item))
+  (cond (contains? item "put")  (put context (key-of context :write (item "put")) (json/only put-fields item))
         (contains? item "add")  (add context (json/only add-fields item))
         delete                  [:delete (key-of context :write ((json/only #{"delete"} item) "delete"))]
         get                     [:get (key-of context :read ((json/only #{"get"} item) "get"))]
@@ -124,19 +124,26 @@
 
 ;; --- many keys
 
-(defn- line [context n text]
+(defn- line-key [context {k "key", encoded "key_base64", :as item}]
+  (cond (nil? encoded)                   (key-of context :write k)
+        (and (nil? k) (string? encoded)) (->> (parse-value context "base64" encoded item)
+                                              (keyspaces/checked-bytes context :write))
+        :else (request/refuse 400 "Specify either key or key_base64, as a string: " (json/shown item) ".")))
+
+(defn- line
+  "The line's write. Nil for an ephemeral key, which would outlive its owner."
+  [context n text]
   (try
-    (let [{k "key" :as item} (json/read-object text line-fields)]
-      (put context k item))
+    (when (re-find #"^\s*(?:\[|\{\s*$)" text)
+      (request/refuse 400 "Expected JSON Lines, with one object on each line; convert an array with jq -c '.[]'."))
+    (let [item  (json/read-object text line-fields)
+          write (put context (line-key context item) item)]
+      (case (item "ephemeral")
+        (nil false) write
+        true        nil
+        (request/refuse 400 "ephemeral must be true or false.")))
     (catch clojure.lang.ExceptionInfo e
       (request/refuse (:status (response/failure e)) "Line " (inc (long n)) ": " (ex-message e)))))
-
-(defn- failed-after
-  "The response for a part that failed; `so-far` says what is written."
-  [so-far thrown]
-  (let [{:keys [status sentence headers]} (response/failure thrown)]
-    (-> (response/sentence status (str so-far " " sentence))
-        (update :headers #(merge headers %)))))
 
 (defn- write-parts
   "Writes one part after the other. A future of the response."
@@ -147,8 +154,8 @@
       (then-compose (store/transact store {:if [], :then part, :else []})
                     (fn [{:keys [revision]}]
                       (-> (then-compose (done more) #(write-parts store % written revision))
-                          (otherwise #(failed-after (str "The first " written " keys were written; resend the rest.")
-                                                    %))))))))
+                          (otherwise #(response/partial-failure
+                                       (str "The first " written " keys were written; resend the rest.") %))))))))
 
 (defn- write-groups
   "Writes the keys of `part` with one transaction for each partition, all at once. A future that completes when all have
@@ -165,19 +172,22 @@
     (done (response/json 200 {:written written, :revision nil}))
     (-> (write-groups store part)
         (then-compose (fn [_] (write-partitioned store more (+ (long written) (count part)))))
-        (otherwise #(failed-after (str "The first " written " keys were written, and possibly others; "
-                                       "resend the rest. One partition failed:")
-                                  %)))))
+        (otherwise #(response/partial-failure (str "The first " written " keys were written, and possibly others; "
+                                                   "resend the rest. One partition failed:")
+                                              %)))))
 
 (defn- load-keys
   "All lines are read before the first one is written, so that a mistake in one changes nothing."
   [{:keys [store] :as context} octets]
   (let [lines (remove (comp str/blank? second) (map-indexed vector (str/split-lines (values/body-text octets))))
-        puts  (mapv (fn [[n text]] (line context n text)) lines)
+        puts  (into [] (keep (fn [[n text]] (line context n text))) lines)
         parts (partition-all part-lines puts)]
-    (if (and (store/partitioned? store) (next (distinct (map #(store/partition-of store (second %)) puts))))
-      (write-partitioned store parts 0)
-      (write-parts store parts 0 nil))))
+    (then (if (and (store/partitioned? store) (next (distinct (map #(store/partition-of store (second %)) puts))))
+            (write-partitioned store parts 0)
+            (write-parts store parts 0 nil))
+          #(if (and (:data %) (< (count puts) (count lines)))
+             (response/json 200 (assoc (:data %) :skipped (- (count lines) (count puts))))
+             %))))
 
 ;; --- routes
 

@@ -50,6 +50,16 @@
   [store]
   (spi/store? (:kv store)))
 
+(defn node
+  "The node behind `store`. Rejects the request for an application's own implementation of `Store`."
+  [store]
+  (or (:kv store) (request/refuse 404 "This server's custom store does not support this request.")))
+
+(defn local-ttl
+  "`store/ttl` without another round trip to a quorum, for a key that a scan has just returned."
+  [store typed? k]
+  (kv/ttl (spi/byte-view (node store) typed?) k {:consistency :local, :timeout-ms (:timeout-ms store)}))
+
 (defn view
   "`store` over encoded typed keys if `typed?`, otherwise over raw keys. A lock's `lease` fences all writes."
   [{:keys [kv timeout-ms]} typed? lease]

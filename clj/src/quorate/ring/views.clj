@@ -34,7 +34,7 @@
   Other routes reject them as unknown."
   [k {:keys [query-string request-method] :as request}]
   (if (requested? query-string)
-    (let [known (cond (named? k) #{"keys"}
+    (let [known (cond (or (named? k) (= "_whoami" k)) #{"keys"}
                       (keyed? k) (if (contains? #{:get :head} request-method) #{"keys"} #{"keys" "while"}))
           {ours true, others false} (group-by #(contains? known (re-find #"^[^=]*" %)) (str/split query-string #"&"))
           given (request/parameters (str/join "&" ours) known)]

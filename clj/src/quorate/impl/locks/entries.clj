@@ -85,14 +85,15 @@
     (->Entry id create-revision value)))
 
 (defn value-bytes
-  "Encodes this node's entry. `permits` is stored only so that holders can be told from waiters when inspecting."
+  "Encodes this node's entry. `permits` and the time are stored only for inspection."
   [store note permits]
   (kv-op/value-bytes (:quorate.kv/coder store)
-                     (cond-> {:server (:this-server (:quorate.raft/runtime store)), :note note}
+                     (cond-> {:server (:this-server (:quorate.raft/runtime store)), :note note
+                              :since-ms (System/currentTimeMillis)}
                        (not= 1 permits) (assoc :permits permits))))
 
 (defn describe
-  "Decodes `entry` to `{:server :note :token}`, with `:permits` for a semaphore, or to `{:undecodable :token}`."
+  "Decodes `entry` to `{:server :note :token}`, with any `:since-ms` and `:permits`, or to `{:undecodable :token}`."
   [store {:keys [token value]}]
   (try
     (assoc (kv-op/value-of (:quorate.kv/coder store) value) :token token)

@@ -15,6 +15,7 @@
             [quorate.impl.locks.wait-queue :as wait-queue]
             [quorate.impl.machine.session :as session]
             [quorate.impl.node :as node]
+            [quorate.impl.queues.futures :as futures]
             [quorate.impl.reloadable :refer [defrecord-once]]
             [quorate.impl.threads.background :as background]
             [quorate.impl.threads.in-transaction :as in-transaction]
@@ -34,6 +35,7 @@
 
 (def ^:private command-timeout-ms "How long the engine resends a lock command before we submit a new one." 86400000)
 (def ^:private ^:const retry-ms "Delay before retrying a failed command." 500)
+(def ^:private ^:const long-wait-ns "After a shorter wait, the time of the request stands for the grant's." 1000000000)
 
 (defn- submit!
   "Submits `write`, whose key and value are encoded. Throws ex-info if it is not accepted."
@@ -123,7 +125,7 @@
 
 ;; One call of acquire!. `queued` is an atom of the grant for its latest key, and `done` an atom of whether the result
 ;; for the future `out` has been decided.
-(defrecord-once Attempt [rt tracker lock-name lock-id value opts out queued done])
+(defrecord-once Attempt [rt store tracker lock-name lock-id value opts out queued done])
 
 (defn- finish!
   "Returns true for the first caller, which decides the result."
@@ -155,11 +157,27 @@
       (catch clojure.lang.ExceptionInfo e
         (give-up! attempt e)))))
 
+(defn- restamp!
+  "Records for inspection that the lock is held from now on. The guard keeps a released key from coming back."
+  [{:keys [rt store opts]} {:keys [token], {k :key, :keys [state]} :inside}]
+  (let [command (fn []
+                  (txn/command entries/encoded
+                               {:if   [[:create-revision k token]]
+                                :then [[:put k (entries/value-bytes store (:note opts) (:permits opts 1))
+                                        {:while-alive? true}]]}))]
+    (when (= :held @state)
+      (futures/on-complete! (futures/attempt #(node/request! rt wire/command :lock (command) (node/timeout-of rt nil)
+                                                             (constantly nil)))
+                            (fn [_ failure] (some-> failure (log/debug "Failed to record the time of a grant.")))))))
+
 (defn- grant! [attempt grant]
   (when (compare-and-set! (:state (:inside grant)) :waiting :held)
     (if (finish! attempt)
       (do (when (:on-lost (:inside grant))
             (monitor! grant))
+          (when (< long-wait-ns (- (System/nanoTime) (long (:sent-ns (:inside grant)))))
+            ;; Delayed, so that a long line of brief holders writes nothing.
+            (background/later! (:rt attempt) retry-ms #(restamp! attempt grant)))
           (answer! attempt (fn [^Answer out] (when-not (.complete out grant) (release! grant)))))
       (release! grant))))
 
@@ -240,7 +258,7 @@
         value   (entries/value-bytes store (:note opts) (:permits opts 1))
         out     (Answer/claim)
         tracker (tracker/retain! rt lock-id out)
-        attempt (->Attempt rt tracker lock-name lock-id value opts out (atom nil) (atom false))
+        attempt (->Attempt rt store tracker lock-name lock-id value opts out (atom nil) (atom false))
         check   (deadline-check attempt (long wait-ms))]
     (tracker/poll! tracker out check)
     ;; The caller may cancel the future, or complete it, as orTimeout does.

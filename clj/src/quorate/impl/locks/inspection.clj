@@ -6,30 +6,43 @@
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-(defn- scan-into [xform rt prefix opts]
-  (into [] (comp cat xform)
-        (iteration (fn [after] @(entries/scan rt prefix (cond-> opts after (assoc :after after))))
-                   :vf :entries, :kf :next)))
+(defn- scanned [rt prefix opts]
+  (eduction cat (iteration (fn [after] @(entries/scan rt prefix (cond-> opts after (assoc :after after))))
+                           :vf :entries, :kf :next)))
 
 (defn- internal? [lock-name]
   (and (vector? lock-name) (= :quorate.queues/reader (first lock-name))))
 
+(defn names-after
+  "A reducible of the names of held locks; reducing it blocks. `:after` is a name, encoded as an element of a key."
+  [rt {:keys [after] :as opts}]
+  (eduction (map :key)
+            (filter entries/key-id)
+            (partition-by (comp entries/lock-of entries/key-id))
+            (map (comp second keys/decode first))
+            (remove internal?)
+            (scanned rt entries/root (cond-> (assoc (dissoc opts :after) :keys-only? true)
+                                       ;; Above any element's tag, but below the 0xff that would continue the name.
+                                       after (assoc :after (byte-array (concat entries/root after [-2])))))))
+
 (defn names
   "See [[quorate.locks/locks]]."
   [rt opts]
-  (scan-into (comp (map :key)
-                   (filter entries/key-id)
-                   (partition-by (comp entries/lock-of entries/key-id))
-                   (map (comp second keys/decode first))
-                   (remove internal?))
-             rt entries/root (assoc opts :keys-only? true)))
+  (into [] (names-after rt opts)))
+
+(defn contenders
+  "See `quorate.spi.inspection/contenders`. Keys are not in line order, so a part of them does not tell who holds."
+  [store lock-name {:keys [limit] :or {limit Integer/MAX_VALUE} :as opts}]
+  (let [found (into [] (comp (keep entries/entry) (take (inc (long limit))))
+                    (scanned (:quorate.raft/runtime store) (entries/prefix (entries/lock-id lock-name)) opts))]
+    (if (< (long limit) (count found))
+      {:capped? true}
+      (let [line (map #(entries/describe store %) (sort-by :token found))
+            ;; Release 0.3.0 does not store its permits, but all callers use the same number.
+            [holders waiters] (split-at (or (some :permits line) 1) (map #(dissoc % :permits) line))]
+        {:holders (vec holders), :waiters (vec waiters)}))))
 
 (defn info
   "See [[quorate.locks/info]]."
   [store lock-name opts]
-  (let [prefix (entries/prefix (entries/lock-id lock-name))
-        line   (sort-by :token (scan-into (comp (keep entries/entry) (map (partial entries/describe store)))
-                                          (:quorate.raft/runtime store) prefix opts))
-        ;; Release 0.3.0 does not store its permits, but all callers use the same number.
-        [holders waiters] (split-at (or (some :permits line) 1) (map #(dissoc % :permits) line))]
-    {:holders (vec holders), :waiters (vec waiters)}))
+  (update-vals (contenders store lock-name opts) (partial mapv #(dissoc % :since-ms))))

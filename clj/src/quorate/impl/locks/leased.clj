@@ -38,7 +38,7 @@
   [rt lock-name {:keys [id ttl-ms permits note]} timeout-ms]
   (let [lease {:name (codec/check-key (:types rt) lock-name), :id (or id (random-uuid))}
         k     (key-of lease)
-        value (codec/encode (cond-> {:server "http", :note note, :ttl-ms ttl-ms}
+        value (codec/encode (cond-> {:server "http", :note note, :ttl-ms ttl-ms, :since-ms (System/currentTimeMillis)}
                               (not= 1 permits) (assoc :permits permits)))]
     (futures/then (submit! rt [:absent k] [:put k value {:ttl-ms ttl-ms}] timeout-ms)
                   #(assoc lease :token (if (:succeeded? %) (:revision %) (:create-revision (:current %)))))))
@@ -56,7 +56,9 @@
 
 (defn- standing [{:keys [ttl-ms permits] :or {permits 1} :as stored} ahead]
   (let [held? (< (long ahead) (long permits))]
-    {:value (codec/encode (cond-> stored held? (assoc :held? true)))
+    {:value (codec/encode (cond-> stored
+                            (and held? (not (:held? stored)))
+                            (assoc :held? true, :since-ms (System/currentTimeMillis))))
      :ahead ahead, :permits permits, :ttl-ms ttl-ms, :held? held?}))
 
 (defn- locate!

@@ -7,7 +7,6 @@
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-read :as read]
-            [quorate.impl.codec.wire :as wire]
             [quorate.impl.node :as node]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.futures :as futures])
@@ -151,21 +150,25 @@
   [{:keys [rt prefix timeout-ms]}]
   (some? @(entries/total! rt :linearizable prefix timeout-ms)))
 
-(defn- declared-page [rt prefix after timeout-ms]
-  @(entries/ask! rt (read/declared-request (:linearizable wire/consistencies) prefix after 1024) timeout-ms
-                 read/declared-answer))
+(defn names-after
+  "A reducible of the names of queues or logs, in key order; reducing it blocks. `opts`: `:timeout-ms`, `:consistency`,
+  and `:after`, the [[entries/element-bytes]] of a name."
+  [rt kind {:keys [after timeout-ms] :as opts}]
+  (let [root (entries/prefix-bytes [(roots kind)])
+        page (fn [from]
+               @(entries/ask! rt (read/declared-request (node/consistency-of opts) root from 1024) timeout-ms
+                              read/declared-answer))]
+    (eduction (mapcat :entries)
+              ;; A prefix lacks the zero byte that ends a vector.
+              (map (fn [{^bytes k :key}] (entries/position-of (Arrays/copyOf k (inc (alength k))) root)))
+              (filter #(= 1 (count %)))
+              (map first)
+              (iteration page :kf :next, :initk (some-> after (entries/replace-prefix entries/no-bytes root))))))
 
 (defn names
   "The names of all queues or logs, in key order. Linearizable; blocks."
   [rt kind timeout-ms]
-  (let [root (entries/prefix-bytes [(roots kind)])]
-    (into []
-          (comp (mapcat :entries)
-                ;; A prefix lacks the zero byte that ends a vector.
-                (map (fn [{^bytes k :key}] (entries/position-of (Arrays/copyOf k (inc (alength k))) root)))
-                (filter #(= 1 (count %)))
-                (map first))
-          (iteration #(declared-page rt root % timeout-ms) :kf :next))))
+  (into [] (names-after rt kind {:timeout-ms timeout-ms})))
 
 (defn remove-all!
   "Repeats `write`, whose result is `{:count :more?}`, until it is finished. Returns a future of the total count. Each

@@ -7,6 +7,7 @@
       [:quorate.queues/id name id]                   [r p] of the job with this id (0.3.0: true)
       [:quorate.queues/options kind name]            stored options; see `quorate.impl.queues.catalog`
       [:quorate.queues/schedule name id]             a recurring job
+      [:quorate.queues/worker name uuid]             the server and threads of a running work!
       [:quorate.queues/take uuid]                    the receipt of a take, at cluster version 1
       [:quorate.queues/log name r p]                 a log entry
       [:quorate.queues/reader name reader]           a reader's position; see `quorate.impl.queues.reader`

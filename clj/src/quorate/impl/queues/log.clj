@@ -28,11 +28,9 @@
 ;; ----------------------------------------------------------------------------------------------------- inspecting
 
 (defn- reader-states [log]
-  (let [positions                @(reads/positions! log)
-        {:keys [count appended]} @(reads/total! log)]
-    (update-vals positions (fn [{:keys [at seen]}]
-                             {:behind (max 0 (min (long count) (- (long (:count appended)) (long (:count seen)))))
-                              :offset (first at)}))))
+  (let [positions @(reads/positions! log)
+        total     @(reads/total! log)]
+    (update-vals positions (fn [position] {:behind (reads/behind total position), :offset (first (:at position))}))))
 
 (defn- state [log]
   (let [total   @(reads/total! log)

@@ -59,7 +59,7 @@
   (futures/then (entries/total! rt :local prefix read-timeout-ms)
                 #(or % {:revision 0, :count 0, :bytes 0, :appended {:count 0, :bytes 0, :weight 0}})))
 
-(defn- scan-below!
+(defn scan-below!
   "Omits the keys of names that continue this one with a NUL character, which share its encoded prefix."
   [rt prefix after limit]
   (entries/ask! rt
@@ -98,6 +98,11 @@
   "A future of a map from reader names to positions."
   ^Answer [log]
   (futures/then (children! (:rt log) (readers-prefix log)) #(update-vals (into {} %) codec/decode)))
+
+(defn behind
+  "How many retained entries the reader at `position` has yet to consume, given the log's [[total!]]."
+  [{:keys [count appended]} position]
+  (max 0 (min (long count) (- (long (:count appended)) (long (:count (:seen position)))))))
 
 (defn- trimmed
   "The running totals of the removed entries. An entry's own weight is not stored, so the weight includes `oldest`."

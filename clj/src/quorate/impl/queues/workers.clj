@@ -5,6 +5,7 @@
             [quorate.impl.node :as node]
             [quorate.impl.queues.dispatcher :as dispatcher]
             [quorate.impl.queues.job :as job]
+            [quorate.impl.queues.worker-registry :as registry]
             [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.background :as background]
             [quorate.impl.threads.interrupts :as interrupts]
@@ -116,10 +117,13 @@
   "See [[quorate.queues/work!]]."
   ^Closeable [queue f {:keys [threads within-ms grace-ms] :or {threads 1}}]
   (let [states (vec (repeatedly threads #(atom {})))
+        leave! (registry/register! queue threads)
+        alive  (atom threads)
+        run    #(try (work! %) (finally (when (= 0 (swap! alive dec)) (leave!))))
         start  (fn [n state]
                  (let [worker {:queue queue, :f f, :within-ms within-ms, :state state, :states states}]
                    [(background/start-thread! (:rt queue) (str "quorate-work-" (:name queue) "-" n)
-                                              #(work! worker)
+                                              #(run worker)
                                               (fn [_] (stop! worker))
                                               {:grace-ms grace-ms, :abort! #(abort! worker %)})
                     worker]))]

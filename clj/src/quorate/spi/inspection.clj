@@ -1,0 +1,33 @@
+(ns quorate.spi.inspection
+  "What a front end needs to list queues, logs and locks. A `kind` is `:queues`, `:logs` or `:locks`. Reads block."
+  (:require [quorate.impl.locks.inspection :as locks]
+            [quorate.impl.node :as node]
+            [quorate.impl.queues.catalog :as catalog]
+            [quorate.impl.queues.entries :as entries]
+            [quorate.impl.queues.overview :as overview]))
+
+(set! *warn-on-reflection* true)
+
+(defn position
+  "The bytes to pass as `:after`, for [[names]] to continue after `object-name`."
+  ^bytes [object-name]
+  (entries/element-bytes object-name))
+
+(defn names
+  "A reducible of the names in key order, read page by page. `opts`: `:timeout-ms`, `:after`, `:consistency`."
+  [store kind opts]
+  (let [rt (node/store-runtime store)]
+    (case kind
+      :queues (catalog/names-after rt :queue opts)
+      :logs   (catalog/names-after rt :log opts)
+      :locks  (locks/names-after rt opts))))
+
+(defn summary
+  "The counts of a queue or log on the local replica, as in the HTTP API's listings. The work is bounded."
+  [store kind object-name]
+  ((case kind :queues overview/queue-summary, :logs overview/log-summary) (node/store-runtime store) object-name))
+
+(defn contenders
+  "`quorate.locks/info` with each contender's `:since-ms`. Only `{:capped? true}` if there are more than `:limit`."
+  [store lock-name opts]
+  (locks/contenders store lock-name opts))
