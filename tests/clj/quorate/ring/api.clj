@@ -5,7 +5,8 @@
             [quorate.cli.http :refer [escaped]]
             [quorate.ring :as ring]
             [quorate.ring.client :as client]
-            [quorate.ring.json :as json]))
+            [quorate.ring.json :as json]
+            [quorate.test :as qt]))
 
 (set! *warn-on-reflection* true)
 
@@ -16,6 +17,13 @@
   "A server that stops with `store`. Assoc a `:token` to send that."
   [store & {:as opts}]
   {:url (:url (ring/serve store (merge {:port 0, :timeout-ms 50000} opts))), :token (:admin-token opts)})
+
+(defmacro with-server
+  "Binds the `store` of a single node with `config`, and its server with `opts`."
+  [[store http & [config opts]] & body]
+  `(with-open [cluster# (qt/cluster 1 (merge patient ~config))]
+     (let [~store (qt/node cluster# "a"), ~http (serve ~store ~opts)]
+       ~@body)))
 
 (defn call
   "Sends `line`, such as \"GET /[:a 1]?keys=edn\". A map `:body` is sent as JSON, and `:edn` as application/edn.
@@ -31,6 +39,14 @@
 (def status (comp :status call))
 (def text (comp str/trim :text call))
 (def data (comp :json call))
+
+(defn pages
+  "All pages of a listing, whose `line` has a query."
+  [server line]
+  (vec (iteration #(let [response (call server (str line (some->> % (str "&cursor="))))]
+                     (assert (= 200 (:status response)) response)
+                     (:json response))
+                  :kf :next)))
 
 (defn with-token
   "`server` as seen with a new token that has these `grants`."

@@ -13,7 +13,7 @@
 (def ^:private client (delay (.build (.version (HttpClient/newBuilder) HttpClient$Version/HTTP_1_1))))
 
 (defn request
-  "Returns `{:status :text :type :location :retry-after}`."
+  "Returns `{:status :text :headers :type :location :retry-after}`."
   [method url & {:keys [body headers token chunked?]}]
   (let [content (cond-> (HttpRequest$BodyPublishers/ofString (str body))
                   chunked? HttpRequest$BodyPublishers/fromPublisher)
@@ -23,6 +23,7 @@
     (let [response (.send ^HttpClient @client (.build builder) (HttpResponse$BodyHandlers/ofString))]
       {:status      (.statusCode response)
        :text        (.body response)
+       :headers     (.map (.headers response))
        :type        (.orElse (.firstValue (.headers response) "Content-Type") nil)
        :location    (.orElse (.firstValue (.headers response) "Location") nil)
        :retry-after (.orElse (.firstValue (.headers response) "Retry-After") nil)})))

@@ -11,7 +11,7 @@
             [quorate.kv :as kv]
             [quorate.locks :as l]
             [quorate.queues :as q]
-            [quorate.ring.api :as api :refer [call data status text]]
+            [quorate.ring.api :as api :refer [call data status text with-server]]
             [quorate.ring.client :refer [quorate]]
             [quorate.ring.json :as json]
             [quorate.ring.servers :as servers]
@@ -24,11 +24,6 @@
 (set! *warn-on-reflection* true)
 
 (defrecord Point [x y])
-
-(defmacro ^:private with-server [[store http & [config opts]] & body]
-  `(with-open [cluster# (qt/cluster 1 (merge api/patient ~config))]
-     (let [~store (qt/node cluster# "a"), ~http (api/serve ~store ~opts)]
-       ~@body)))
 
 (defn- value [store k] (:value (kv/get!! store k)))
 

@@ -1,0 +1,129 @@
+(ns quorate.ring.browsing-test
+  "Tree listings, export and import, and deleting by prefix."
+  (:require [clojure.string :as str]
+            [clojure.test :refer [are deftest is testing]]
+            [clojure.test.check.generators :as gen]
+            [quorate.cli.http :refer [escaped]]
+            [quorate.kv :as kv]
+            [quorate.locks :as l]
+            [quorate.queues :as q]
+            [quorate.ring.api :as api :refer [call data status text with-server]]
+            [quorate.ring.futures :refer [then]]
+            [quorate.ring.json :as json]
+            [quorate.ring.scans :as scans]
+            [quorate.ring.values :as values]
+            [quorate.test :as qt])
+  (:import (java.time Instant)))
+
+(set! *warn-on-reflection* true)
+
+(defn- put-all! [store ks]
+  (run! deref (mapv #(kv/put! store % (byte-array 1)) ks)))
+
+(defn- level
+  "`[keys prefixes]` of one level of the tree."
+  [http query]
+  (let [pages (api/pages http (str "GET /_keys?" query))]
+    [(map #(:key % (:key_base64 %)) (mapcat :keys pages)) (map :prefix (mapcat :prefixes pages))]))
+
+(defn- leaves [http query prefix]
+  (let [[ks prefixes] (level http (str query "&prefix=" (escaped prefix)))]
+    (is (= [ks prefixes] [(distinct ks) (distinct prefixes)]))
+    (into (set ks) (mapcat #(leaves http query %)) prefixes)))
+
+(deftest the-tree-folds-strings-and-vectors
+  (with-server [store http]
+    (put-all! (kv/raw store) ["a" "a/" "a/b/c" "a/d" "a0" "é/é/x" (byte-array (concat [97 47] (repeat 20 -1)))])
+    (put-all! store ["a::b" "a:c" :k [:users] [:users 1] [:users 1 :x] ["a" 1] ["a\u0000" 1]])
+    (l/acquire!! store :hidden)
+    (doseq [limit [1 100]]
+      (are [query expected] (= expected (level http (str query "&limit=" limit)))
+        "delimiter=/"                          [["a" "a0"] ["a/" "é/"]]
+        "delimiter=/&prefix=é/"                [[] ["é/é/"]]
+        "delimiter=::&keys=text"               [["a:c"] ["a::"]]
+        "delimiter=:&keys=edn"                 [[":k" "[:users]"] ["\"a:\"" "[\"a\"]" (pr-str ["a\u0000"]) "[:users]"]]
+        "delimiter=/&keys=edn&prefix=[:users]" [["[:users]" "[:users 1]"] ["[:users 1]"]]))
+    (is (= 400 (status http "GET /_keys?delimiter=")))))
+
+(deftest a-tree-page-does-not-read-its-folders
+  (with-server [store http]
+    (doseq [[view query key-of] [[(kv/raw store) "" #(str %1 "/" %2)] [store "&keys=edn" vector]]
+            :let [seen (atom 0), page scans/page]]
+      (kv/txn!! view {:then (for [folder (range 3), n (range 1000)] [:put (key-of folder n) (byte-array 0)])})
+      (with-redefs [scans/page (fn [& args] (then (apply page args) #(do (swap! seen + (count (:entries %))) %)))]
+        (is (= 3 (count (second (level http (str "delimiter=/" query)))))))
+      (is (< 0 @seen 50)))))
+
+(deftest trees-and-deletes-span-partitions
+  (with-open [cluster (qt/cluster 2 (assoc api/patient :replicas 1, :split-at [[:a 1]], :raw-split-at ["a/b"]))]
+    (let [store (qt/node cluster "a")
+          http  (api/serve (qt/node cluster "b") :admin-token api/admin)
+          word  (gen/fmap str/join (gen/vector (gen/elements "ab/é") 1 5))
+          raw   (set (gen/generate (gen/vector word 50) 10 1))
+          typed (set (gen/generate (gen/vector (gen/one-of [word (gen/vector (gen/elements [:a 0 1 nil [1]]) 0 3)]) 50)
+                                   10 2))
+          user  (api/with-token http {:read ["a"]})]
+      (put-all! (kv/raw store) raw)
+      (put-all! store typed)
+      (q/put!! (q/queue store :jobs) 1)
+      (is (= raw (leaves http "delimiter=/&limit=2&ttl=true" "")))
+      (is (= (set (map pr-str typed)) (leaves http "delimiter=/&limit=2&keys=edn&ttl=true" "")))
+      (is (= {:deleted (count raw), :more false} (data http "DELETE /_keys?all=true")))
+      (is (= {:deleted (count typed), :more false} (data http "DELETE /_keys?all=true&keys=edn")))
+      (is (= [] (:keys (data user "GET /_keys?prefix=a"))) "tokens survive")
+      (is (= [1] (map :ready (:details (data http "GET /_queues?keys=edn&details=true")))) "and so do jobs"))))
+
+(deftest deleting-by-prefix-respects-rights-and-fences
+  (with-server [store http nil {:admin-token api/admin}]
+    (put-all! (kv/raw store) (into ["a" "b/1"] (map #(str "a/" %)) (range 1100)))
+    (put-all! store [["a" 1] ["a\u0000" 1]])
+    (let [user   (api/with-token http {:read [""], :write ["a/"]})
+          ticket (:ticket (data http "POST /_locks/l?ttl=600"))]
+      (call http (str "DELETE /_locks/l/" ticket))
+      (are [expected who query] (= expected (status who (str "DELETE /_keys" query)))
+        400 http "", 400 http "?prefix=", 400 http "?prefix=a&all=true", 410 http (str "?prefix=a&while=" ticket)
+        403 user "?prefix=a", 403 user "?all=true", 403 user "?prefix=a/&keys=text")
+      (is (= [{:prefix "a/", :writable true} {:prefix "b/", :writable false}]
+             (:prefixes (data user "GET /_keys?delimiter=/&rights=true"))))
+      (is (= {:deleted 0, :more false} (data http "DELETE /_keys?prefix=_tokens")))
+      (is (= {:deleted 2, :more true} (data user "DELETE /_keys?prefix=a/&limit=2")))
+      (is (= {:deleted 1098, :more false} (data user "DELETE /_keys?prefix=a/")))
+      (is (= ["a" "b/1"] (first (level user ""))))
+      (is (= 1 (:deleted (data http "DELETE /_keys?keys=edn&prefix=[\"a\"]")))))))
+
+(deftest a-listing-loads-again-with-its-ttls-and-bytes
+  (with-server [store http nil {:admin-token api/admin}]
+    (doseq [[view query odd-key] [[(kv/raw store) "keys=raw" (byte-array [-1 0])] [store "keys=edn" (keyword "a b")]]
+            :let [at (Instant/parse "2999-01-01T00:00:00.123Z")]]
+      (kv/put!! view odd-key (byte-array [-2 0 1]))
+      (kv/put!! view "ttl" (byte-array 0) {:ttl-ms 36000000})
+      (kv/put!! view "at" (byte-array 0) {:expires-at at})
+      (kv/put!! view "session" (byte-array 0) {:while-alive? true})
+      (let [lines (map json/write (:keys (data http (str "GET /_keys?values=true&ttl=true&" query))))]
+        (is (= 4 (:deleted (data http (str "DELETE /_keys?all=true&" query)))))
+        (is (= [3 1] ((juxt :written :skipped) (data http (str "POST /_keys?" query) :body (str/join "\n" lines))))))
+      (is (= [-2 0 1] (vec (:value (kv/get!! view odd-key)))))
+      (is (= [{} {:expires-at at} nil] (map #(kv/ttl!! view %) [odd-key "at" "session"])))
+      (is (<= 30000000 (:ttl-ms (kv/ttl!! view "ttl")) 36000000)))
+    (testing "key_base64 reaches no more than key"
+      (let [user     (api/with-token http {:write ["a"], :write_edn ["a"]})
+            token    (.getBytes "_tokens/x")
+            internal (concat [1 0x30 0x21 2] (.getBytes "quorate.locks") [0 120 0 0])]
+        (are [expected who keyspace k] (= expected (status who (str "POST /_keys?keys=" keyspace)
+                                                           :body {:key_base64 (values/base64 (byte-array k))
+                                                                  :value      ""}))
+          400 http "raw" token, 400 http "edn" (cons 2 token), 400 http "edn" internal
+          400 http "edn" [], 400 http "edn" [2 0x20 97 0], 400 http "edn" [1 2 2], 400 http "text" [1 2]
+          400 http "edn" (cons 1 (repeat 50000 0x30))
+          200 user "raw" [97 -1], 403 user "raw" [98], 200 user "edn" [1 0x20 97 0], 403 user "edn" [1 0x20 98 0])))))
+
+(deftest common-clients-are-understood-or-told-why-not
+  (with-server [store http]
+    (is (= 201 (status http "PUT /k?ttl=3000.0" :body "v")))
+    (is (= ["v"] (map :value (:keys (data http "GET /_keys?values=True")))))
+    (is (= 200 (status http "POST /_txn" :body {:then [{:put "k", :value "w", :ttl 6000.0}]})))
+    (is (< 3000000 (:ttl-ms (kv/ttl!! (kv/raw store) "k"))))
+    (is (str/includes? (text http "PUT /k" :headers {"If-Match" "W/\"3\""}) "without it"))
+    (is (= 415 (status http "PUT /k" :headers {"Content-Encoding" "gzip"})))
+    (doseq [body ["[{\"key\":\"a\",\"value\":\"b\"}]" "[\n{}\n]" "{\n\"key\": \"a\"\n}"]]
+      (is (str/includes? (text http "POST /_keys" :body body) "one object on each line")))))
