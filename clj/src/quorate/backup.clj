@@ -11,14 +11,17 @@
   derived from that node's clock, so no revision is reused.
 
   A node's backup does not include groups started with `quorate.raft/start-group`. Save each one separately, and
-  restore it into `group-NAME` in the node's directory."
-  (:require [clojure.java.io :as io]
-            [clojure.tools.logging :as log]
+  restore it into `group-NAME` in the node's directory.
+
+  [[save!]], [[restore!]] and [[verify]] take the option `:progress-fn`. It is called on the caller's thread, about ten
+  times a second, with `{:phase :done :total}`: the name of the current phase and its bytes. A total of 0 is unknown."
+  (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.split-keys :as split-keys]
             [quorate.impl.config.options :as options]
             [quorate.impl.machine.archive :as archive]
             [quorate.impl.machine.backup-files :as backup-files]
+            [quorate.impl.machine.progress :as progress]
             [quorate.impl.node.backups :as backups]
             [quorate.impl.node.partitions :as partitions])
   (:import (java.io OutputStream)
@@ -35,6 +38,12 @@
     @groups-warning
     {:groups-left-out (vec groups)}))
 
+(defn- open-snapshot [rt timeout-ms progress-fn]
+  (let [opened (backups/open! rt (or timeout-ms (if (partitions/partitioned? rt) 600000 60000)))]
+    (when progress-fn
+      (progress/follow! (:handle rt) opened progress-fn))
+    @opened))
+
 (defn save!
   "Writes a consistent backup of the cluster to `target`, a file or an OutputStream. It includes every write
   acknowledged before the call. Blocks the caller; the node keeps serving. A file appears only after it has been
@@ -49,16 +58,15 @@
   this node has `:diverged`, and the errors of `quorate.raft/sync` and `quorate.raft/snapshot!`."
   ([node target] (save! node target nil))
   ([node target opts]
-   (let [opts (options/check! `save! #{:timeout-ms} opts)
+   (let [opts (options/check! `save! #{:timeout-ms :progress-fn} opts)
          rt   (or (:quorate.raft/runtime node)
                   (throw (errors/error :raft/invalid "A backup needs a running node or store as its first argument.")))
-         {:keys [index ^FileChannel channel]} @(backups/open! rt (:timeout-ms opts (if (partitions/partitioned? rt)
-                                                                                     600000
-                                                                                     60000)))]
+         f    (progress/guarded (:progress-fn opts))
+         {:keys [index ^FileChannel channel]} (open-snapshot rt (:timeout-ms opts) f)]
      (with-open [channel channel]
        (if (instance? OutputStream target)
-         (io/copy (Channels/newInputStream channel) target)
-         (backup-files/write! (Channels/newInputStream channel) target))
+         (progress/copy! (Channels/newInputStream channel) target (.size channel) f)
+         (backup-files/write! (Channels/newInputStream channel) target {:progress-fn f, :total (.size channel)}))
        (merge {:index index, :bytes (.size channel)} (left-out rt))))))
 
 (defn restore!
@@ -69,7 +77,8 @@
   every revision ever used. Throws `:raft/invalid` if it (or the clock) is behind the backup or too close to 2^53."
   ([backup dir] (restore! backup dir nil))
   ([backup dir opts]
-   {:index (archive/restore! backup dir (:revision (options/check! `restore! #{:revision} opts)))}))
+   (let [{:keys [revision progress-fn]} (options/check! `restore! #{:revision :progress-fn} opts)]
+     {:index (archive/restore! backup dir revision (progress/guarded progress-fn))})))
 
 (defn survey
   "A dry run of [[recover!]]. Describes what a cluster bootstrapped from the stopped server's `dir` would contain:
@@ -103,5 +112,7 @@
 (defn verify
   "Verifies a backup, or all files in a stopped server's data directory, without modifying them. Returns
   `[{:part :ok? :found} ..]`, where `:found` describes the result."
-  [dir]
-  (mapv #(cond-> % (and (:ok? %) (= "backup" (:part %))) (update :found split-keys/in-words)) (archive/verify dir)))
+  ([dir] (verify dir nil))
+  ([dir opts]
+   (mapv #(cond-> % (and (:ok? %) (= "backup" (:part %))) (update :found split-keys/in-words))
+         (archive/verify dir (progress/guarded (:progress-fn (options/check! `verify #{:progress-fn} opts)))))))

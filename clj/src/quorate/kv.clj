@@ -40,6 +40,7 @@
             [quorate.impl.config.from-java :as from-java]
             [quorate.impl.config.options :as options]
             [quorate.impl.node :as node]
+            [quorate.impl.node.compaction :as compaction]
             [quorate.impl.node.kv-calls :refer [coder-of runtime]]
             [quorate.impl.node.kv-entries :as kv-entries]
             [quorate.impl.node.kv-probes :as kv-probes]
@@ -461,6 +462,24 @@
   "[[move!]], and waits: returns true, or throws."
   ([store partition servers] @(move! store partition servers))
   ([store partition servers opts] @(move! store partition servers opts)))
+
+;; -------------------------------------------------------------------------------------------------- compaction
+
+(defn compact!
+  "Gives this server's unused disk space back: takes a snapshot, purges the log behind it and compacts the store, one
+  partition at a time. Needs no quorum; reads and writes continue. See `docs/storage.md`.
+
+  Returns a CompletableFuture of `{:bytes-before :bytes-after}`, which fails with `:raft/overloaded` if a compaction is
+  already running. `opts`: `:timeout-ms` (one hour); after a timeout the compaction continues."
+  ([store] (compact! store nil))
+  ([store opts]
+   (compaction/compact! (runtime store)
+                        (:timeout-ms (options/check! `compact! #{:timeout-ms} opts) compaction/timeout-ms-default))))
+
+(defn compact!!
+  "[[compact!]], and waits: returns the sizes, or throws."
+  ([store] @(compact! store))
+  ([store opts] @(compact! store opts)))
 
 ;; --------------------------------------------------------------------------------------------------------- raw
 

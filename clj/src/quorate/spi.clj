@@ -15,8 +15,10 @@
             [quorate.impl.config :as config]
             [quorate.impl.locks.leased :as leased]
             [quorate.impl.machine.archive :as archive]
+            [quorate.impl.machine.progress :as progress]
             [quorate.impl.node :as node]
             [quorate.impl.node.backups :as backups]
+            [quorate.impl.node.compaction :as compaction]
             [quorate.impl.node.kv-changes :as changes]
             [quorate.impl.node.kv-watches :as watches]
             [quorate.impl.node.partitions :as partitions]
@@ -113,7 +115,18 @@
   (let [rt (runtime node)]
     (blocking-calls/submit! rt (node/timeout-of rt nil) f)))
 
-;; --- backups
+;; --- compaction and backups
+
+(defn compact!
+  "`quorate.kv/compact!` for a node or a store."
+  ^CompletableFuture [node timeout-ms]
+  (compaction/compact! (runtime node) timeout-ms))
+
+(defn progress
+  "The running compaction, backup or snapshot of `node` as `{:phase :done :total :part :parts}`, or nil. `:done` and
+  `:total` are bytes of the phase; a total of 0 is unknown."
+  [node]
+  (progress/current (:handle (node/member (runtime node) "report a server's progress"))))
 
 (defn open-backup!
   "A future of `{:index :channel}`; the caller closes the channel. Fails like `quorate.backup/save!`."
@@ -124,7 +137,7 @@
   "The `:replicas`, `:split-at` and `:raw-split-at` of the store in a backup file; nil if it is not partitioned."
   [file]
   (when-let [[_ replicas listed] (some #(re-find #"replicas (\d+), split at \[(.*)\]" (:found %))
-                                       (archive/verify file))]
+                                       (archive/verify file nil))]
     (let [of-kind (fn [pattern] (mapv (comp split-keys/readable second) (re-seq pattern listed)))]
       {:replicas (parse-long replicas), :split-at (of-kind #"#x(01\w*)"), :raw-split-at (of-kind #"#x(02\w*)")})))
 

@@ -5,6 +5,7 @@ import clojure.lang.IPersistentMap;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Locale;
 import java.util.Map;
 import java.util.Optional;
 import java.util.OptionalLong;
@@ -34,6 +35,7 @@ public final class KvStore implements AutoCloseable {
     private static final IFn UNWATCH = Clj.function("quorate.kv", "unwatch!");
     private static final IFn PARTITIONS = Clj.function("quorate.kv", "partitions");
     private static final IFn MOVE = Clj.function("quorate.kv", "move!");
+    private static final IFn COMPACT = Clj.function("quorate.kv", "compact!");
     private static final IFn RAW = Clj.function("quorate.kv", "raw");
     private static final IFn ADD = Clj.function("quorate.kv", "add!");
     private static final IFn TTL = Clj.function("quorate.kv", "ttl");
@@ -44,6 +46,17 @@ public final class KvStore implements AutoCloseable {
 
         Builder(String name) {
             super(name);
+        }
+
+        /**
+         * Chooses this server's storage engine. A store that uses the other one is converted when it is opened.
+         *
+         * @param storage defaults to what the directory has, or sled for a new one
+         * @return this object
+         */
+        public Builder storage(Storage storage) {
+            Args.given(storage, "storage");
+            return set("storage", Clj.key(storage.name().toLowerCase(Locale.ROOT)));
         }
 
         /**
@@ -563,6 +576,17 @@ public final class KvStore implements AutoCloseable {
         Args.given(codec, "codec");
         Args.given(options, "options");
         return SharedLog.open(structures(), keys, name, codec, options);
+    }
+
+    // Compaction.
+
+    /**
+     * Gives this server's unused disk space back. Needs no quorum; reads and writes continue. Not for clients.
+     *
+     * @return the disk usage before and after; times out after an hour
+     */
+    public CompletableFuture<Compaction> compact() {
+        return Clj.then(() -> COMPACT.invoke(store), Compaction::of);
     }
 
     // Partitions.

@@ -59,6 +59,7 @@
    :reducer                 ["a function (fn [state entry ctx] [state' result])" ifn?]
    :initial-state           ["any value" any?]
    :machine                 [":kv" #{:kv}]
+   :storage                 [":sled or :fjall" #{:sled :fjall}]
    :replicas                amount
    :split-at                ["a vector of keys other than nil" #(and (sequential? %) (every? some? %))]
    :raw-split-at            ["a vector of byte arrays or strings" #(and (sequential? %) (every? (some-fn bytes? string?) %))]
@@ -117,7 +118,7 @@
    :spin-us          "the engine's threads sleep as soon as they have nothing to do"})
 
 (def defaults
-  "The defaults. Others are the engine's (:snapshot-threshold 100000,
+  "The defaults. Others are the engine's (:snapshot-threshold by size,
   :log-keep-entries 20000, :log-keep-bytes 33554432, :log-bytes 268435456, :retry-ms 250, :snapshot-timeout-ms 60000,
   :session-ms 10000, :pause-ms 30000),
   but see [[fluree-snapshots]] and [[log-keep-bytes-of-users]]."
@@ -292,6 +293,8 @@
     0 (refuse! :state-machine "The configuration needs a :state-machine or a :reducer.")
     1 nil
     (refuse! :state-machine "Only one of :state-machine, :reducer and :machine can be given."))
+  (when (and (:storage config) (nil? machine))
+    (refuse! :storage "Only the key-value store has a storage engine: leave out :storage."))
   (when (and (contains? config :initial-state) (nil? reducer))
     (refuse! :initial-state ":initial-state needs a :reducer.")))
 
@@ -398,7 +401,7 @@
 
 (def ^:private as-they-are
   "Keys whose values are passed to the engine unchanged, and the engine's names for them."
-  {:listen :listen, :snapshot-threshold :snapshot-commands, :log-keep-entries :log-keep-entries,
+  {:listen :listen, :storage :storage, :snapshot-threshold :snapshot-commands, :log-keep-entries :log-keep-entries,
    :log-keep-bytes :log-keep-bytes, :keep-history :keep-history, :log-bytes :log-bytes, :retry-ms :retry-ms,
    :session-ms :session-ms, :pause-ms :pause-ms, :read-replica-ttl-ms :read-replica-ttl-ms,
    :insecure :insecure, :join? :join-only, :read-replica? :read-replica, :log-level :log-level})
@@ -451,7 +454,7 @@
         as-they-are))
 
 (def ^:private engine-keys-of-a-group
-  [:machine :machine-name :snapshot-commands :log-keep-entries :log-keep-bytes :log-bytes :keep-history :forward :snapshots :snapshot-timeout-ms])
+  [:machine :machine-name :storage :snapshot-commands :log-keep-entries :log-keep-bytes :log-bytes :keep-history :forward :snapshots :snapshot-timeout-ms])
 
 (defn for-engine
   "The engine's configuration for a [[checked]] one. The echo engine, `:engine :echo`, only takes a name: it answers every submission

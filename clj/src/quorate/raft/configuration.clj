@@ -43,7 +43,8 @@
                        signed by the CA; a server's certificate must name the host of its address (`docs/security.md`).
                        Changed files are reloaded while the node runs
       :insecure        true allows unencrypted traffic to addresses other than localhost without :tls (false)
-      :snapshot-threshold  entries between two snapshots (100000; 100 with :snapshot-write)
+      :storage         :sled or :fjall, the key-value store's engine (what the directory has, :sled if new; `docs/storage.md`)
+      :snapshot-threshold  entries between two snapshots (100000 or more, growing with the state; 100 with :snapshot-write)
       :snapshot-timeout-ms how long a snapshot by your functions may take, in ms (60000)
       :log-keep-entries    log entries kept before a snapshot for followers that lag (20000; with :snapshot-write
                        :log-history (10) times :snapshot-threshold, at least 1000)

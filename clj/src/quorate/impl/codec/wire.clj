@@ -18,6 +18,7 @@
 (def ^:const rebuild 7)
 (def ^:const move 8)
 (def ^:const backup 9)
+(def ^:const compact 20)
 
 ;; synchronous operations
 (def ^:const op-status 1)
@@ -45,6 +46,7 @@
 (def ^:const op-confirm-copy 23)
 (def ^:const op-parameters 25)
 (def ^:const op-results 26)
+(def ^:const op-progress 40)
 
 (def gather-begins "The body of op-gather before many callbacks." (byte-array [1]))
 (def gather-ends "The body of op-gather after them." (byte-array [0]))

@@ -40,6 +40,7 @@
    :offsets?      flag
    :permits       ["a positive integer" pos-int?]
    :on-lost       ["a function" ifn?]
+   :progress-fn   ["a function" ifn?]
    :attempts      ["a positive integer" pos-int?]
    :threads       ["a positive integer" pos-int?]
    :retry-ms      ["a positive whole number of milliseconds" pos-int?]

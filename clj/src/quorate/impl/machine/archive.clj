@@ -3,6 +3,7 @@
   them; see `native/engine/src/session.rs` for the wire formats."
   (:require [clojure.java.io :as io]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.machine.progress :as progress]
             [quorate.impl.machine.session :as session])
   (:import (java.io File)
            (java.nio.file Files)
@@ -29,10 +30,10 @@
 
 (defn verify
   "Verifies all files. Returns `[{:part :ok? :found} ..]`, where `:found` describes the result."
-  [dir]
+  [dir progress-fn]
   (let [scratch (.toFile (Files/createTempDirectory "quorate" (make-array FileAttribute 0)))]
     (try
-      (let [in (wire/buffer (using dir #(session/control % wire/op-verify (path-bytes scratch))))]
+      (let [in (wire/buffer (using dir #(progress/control % wire/op-verify (path-bytes scratch) progress-fn)))]
         (vec (repeatedly (.getInt in)
                          (fn [] {:ok? (= 1 (.get in)), :part (wire/take-string in), :found (wire/take-string in)}))))
       (finally
@@ -61,9 +62,9 @@
 
 (defn restore!
   "Prepares `dir` to bootstrap a new cluster from the file `backup`. Returns the backup's index."
-  [backup dir revision]
+  [backup dir revision progress-fn]
   (let [body (cond-> (wire/raw! (wire/sink) (path-bytes backup)) revision (-> (wire/u8! 0) (wire/u64! revision)))]
-    (.getLong (wire/buffer (using dir #(session/control % wire/op-restore (wire/built body)))))))
+    (.getLong (wire/buffer (using dir #(progress/control % wire/op-restore (wire/built body) progress-fn))))))
 
 (defn confirm-copy!
   "Marks `dir` as an up-to-date copy. Returns false if it is not a copy."
