@@ -78,9 +78,9 @@ final class Connections implements Connection.Listener {
             return open.containsKey(connection);
         }
 
-        private void closeIfIdle() {
+        private void closeIfIdle(long forMs) {
             synchronized (this) {
-                if (!awaitsRequest()) {
+                if (!awaitsRequest() || TimeUnit.NANOSECONDS.toMillis(System.nanoTime() - since) < forMs) {
                     return;
                 }
                 open.remove(connection);
@@ -145,16 +145,20 @@ final class Connections implements Connection.Listener {
                 .map(client -> new Candidate(client, client.since()))
                 .sorted(Comparator.comparingLong(Candidate::since))
                 .limit(Math.max(surplus, Math.max(1, limits.connections() / EVICT_ONE_IN)))
-                .forEach(candidate -> candidate.client().closeIfIdle());
+                .forEach(candidate -> candidate.client().closeIfIdle(0));
         }
     }
 
-    /** Closes each connection once it has no request in progress, or after {@code graceMs}. */
+    /**
+     * Closes each connection once it has been idle for a tenth of {@code graceMs}, and all after {@code graceMs}.
+     * Closing a busy client's connection between two requests would race with the next one. Jetty answers that request
+     * with {@code Connection: close} instead.
+     */
     void close(long graceMs) throws InterruptedException {
         long deadline = System.nanoTime() + TimeUnit.MILLISECONDS.toNanos(graceMs);
         try {
             while (!open.isEmpty() && System.nanoTime() < deadline) {
-                open.values().forEach(Client::closeIfIdle);
+                open.values().forEach(client -> client.closeIfIdle(graceMs / 10));
                 Thread.sleep(10);
             }
         } finally {

@@ -42,9 +42,10 @@
   (host-port (lower (bare-host host)) port))
 
 (defn url
-  "The URL of the server at `host` and `port`; `scheme` is http or https."
+  "The URL of the server at `host` and `port`; `scheme` is http or https. Certificates distinguish 127.0.0.1 from
+  localhost, so HTTPS keeps the host as given."
   [scheme host port]
-  (str scheme "://" (node-name host port)))
+  (str scheme "://" (if (= "https" scheme) (host-port (lower (without-brackets host)) port) (node-name host port))))
 
 (defn raft-address
   "The raft address of the server at `host`."
@@ -57,13 +58,32 @@
   [address]
   (some-> (re-find #":(\d{1,5})$" (str address)) second parse-long))
 
-(defn base-url
-  "`url` without trailing slashes if it is an HTTP or HTTPS URL that a path can be appended to; otherwise nil."
+(defn host-and-port
+  "The host and the port of `uri`, each nil if absent. `URI.getHost` rejects names with underscores, as Compose has."
+  [^URI uri]
+  (let [[_ host port] (re-matches #"(?:.*@)?(\[.+\]|[\w.-]+)(?::(\d{0,18}))?" (str (.getRawAuthority uri)))]
+    [host (some-> port parse-long)]))
+
+(defn default-port
+  "The port of a URL that has none."
+  [scheme]
+  (if (= "https" scheme) 443 80))
+
+(defn parse-url
+  "`{:scheme :host :port :path}` of an HTTP or HTTPS URL that a path can be appended to; otherwise nil."
   [url]
   (when (and (string? url) (re-matches #"https?://[^?#@]{1,2000}" url))
     (when-let [^URI uri (try (URI. url) (catch URISyntaxException _ nil))]
-      (when (and (.getHost uri) (<= (.getPort uri) 65535))
-        (str/replace url #"/+$" "")))))
+      (let [[host port] (host-and-port uri)
+            port        (or port (default-port (.getScheme uri)))]
+        (when (and host (<= 1 port 65535))
+          {:scheme (.getScheme uri), :host host, :port port, :path (str/replace (.getRawPath uri) #"/+$" "")})))))
+
+(defn base-url
+  "`url` without trailing slashes if [[parse-url]] accepts it; otherwise nil."
+  [url]
+  (when (parse-url url)
+    (str/replace url #"/+$" "")))
 
 (defn url-of-raft
   "The URL of the server with the raft `address`, assuming that it has no RAFT_PORT of its own; nil if there is no such

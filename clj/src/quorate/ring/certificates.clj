@@ -1,12 +1,16 @@
 (ns quorate.ring.certificates
-  "Keys and certificates in PEM files, for HTTPS."
-  (:require [clojure.java.io :as io])
-  (:import (java.io ByteArrayInputStream File)
-           (java.security KeyFactory KeyStore PrivateKey Signature)
-           (java.security.cert Certificate CertificateFactory)
-           (java.security.spec PKCS8EncodedKeySpec)
-           (java.util Base64)
-           (javax.net.ssl KeyManagerFactory SSLContext TrustManager TrustManagerFactory)))
+  "TLS contexts and host name verification for HTTPS."
+  (:require [clojure.java.io :as io]
+            [clojure.string :as str]
+            [quorate.ring.address :as address]
+            [quorate.ring.pem :as pem]
+            [quorate.ring.text :refer [lower]])
+  (:import (java.net Socket)
+           (java.security GeneralSecurityException KeyStore KeyStoreException PrivateKey Signature)
+           (java.security.cert Certificate X509Certificate)
+           (java.security.spec InvalidKeySpecException)
+           (javax.net.ssl HostnameVerifier KeyManagerFactory SSLContext SSLPeerUnverifiedException SSLSocket
+                          TrustManagerFactory)))
 
 (set! *warn-on-reflection* true)
 
@@ -14,29 +18,6 @@
 
 (defn- refuse [& sentence]
   (throw (ex-info (apply str sentence) {:error :ring/config})))
-
-(defn- blocks
-  "The blocks of a PEM file, as `[kind bytes]`."
-  [file]
-  (for [[_ kind content] (re-seq #"-----BEGIN ([A-Z0-9 ]+)-----([^-]+)-----END" (slurp file))]
-    [kind (.decode (Base64/getMimeDecoder) ^String content)]))
-
-(defn- certificates [file]
-  (let [factory (CertificateFactory/getInstance "X.509")
-        found   (for [[kind ^bytes content] (blocks file) :when (= "CERTIFICATE" kind)]
-                  (.generateCertificate factory (ByteArrayInputStream. content)))]
-    (when (empty? found)
-      (refuse file " has no certificate."))
-    (vec found)))
-
-(defn- private-key [file ^Certificate certificate]
-  (let [[kind ^bytes content] (first (filter #(re-find #"PRIVATE KEY" (first %)) (blocks file)))]
-    (case kind
-      "PRIVATE KEY" (.generatePrivate (KeyFactory/getInstance (.getAlgorithm (.getPublicKey certificate)))
-                                      (PKCS8EncodedKeySpec. content))
-      nil           (refuse file " has no private key.")
-      (refuse file " has an \"" kind "\", which HTTPS cannot use; convert it: openssl pkcs8 -topk8 -nodes -in " file
-              " -out NEW."))))
 
 (defn- belongs?
   "Whether `secret` is the key of `certificate`. A KeyStore takes any, and then every handshake fails."
@@ -55,39 +36,80 @@
   (doto (KeyStore/getInstance "PKCS12")
     (.load nil nil)))
 
+(defn- key-of [{:keys [cert key]} ^Certificate certificate]
+  (let [mismatch #(refuse key " is not the key of " cert % "; replace one of them. In a chain, the server's "
+                          "certificate must come first.")]
+    (try
+      (let [secret (pem/private-key key (.getPublicKey certificate))]
+        (if (belongs? secret certificate) secret (mismatch nil)))
+      (catch InvalidKeySpecException _
+        (mismatch ", or is damaged"))
+      (catch GeneralSecurityException e
+        (refuse key " is not usable with " cert " (" (ex-message e) "); use a matching RSA, P-256, P-384 or Ed25519 "
+                "key.")))))
+
 (defn own
-  "An SSLContext for a server with the certificate and the key of `:cert` and `:key`. Throws an ex-info with a message
-  of one sentence if they cannot be used."
-  ^SSLContext [{:keys [cert key]}]
-  (let [[certificate :as chain] (certificates cert)
-        secret  (private-key key certificate)
-        _       (when-not (belongs? secret certificate)
-                  (refuse key " is not the key of " cert "; replace one of them."))
-        store   (doto (empty-store)
-                  (.setKeyEntry "server" secret password (into-array Certificate chain)))
+  "A server's SSLContext, as `:context`, with the `:chain` that it presents and that chain's `:file`. Throws ex-info
+  `:ring/config` if the files `:cert` and `:key` cannot be used."
+  [{:keys [cert] :as tls}]
+  (let [chain   (vec (distinct (pem/certificates cert)))
+        store   (try (doto (empty-store)
+                       (.setKeyEntry "server" (key-of tls (first chain)) password (into-array Certificate chain)))
+                     (catch KeyStoreException e
+                       (refuse cert " cannot be used (" (ex-message e) "); follow each certificate with its issuer.")))
         manager (doto (KeyManagerFactory/getInstance (KeyManagerFactory/getDefaultAlgorithm))
                   (.init store password))]
-    (doto (SSLContext/getInstance "TLS")
-      (.init (.getKeyManagers manager) nil nil))))
+    {:file    cert
+     :chain   chain
+     :context (doto (SSLContext/getInstance "TLS")
+                (.init (.getKeyManagers manager) nil nil))}))
 
 (defn trusting
   "An SSLContext for clients of servers whose certificates the authority in the file `ca` has signed."
   ^SSLContext [ca]
   (let [store (empty-store)
         trust (TrustManagerFactory/getInstance (TrustManagerFactory/getDefaultAlgorithm))]
-    (doseq [[i certificate] (map-indexed vector (certificates ca))]
+    (doseq [[i certificate] (map-indexed vector (pem/certificates ca))]
       (.setCertificateEntry store (str "ca" i) certificate))
     (.init trust store)
     (doto (SSLContext/getInstance "TLS")
       (.init nil (.getTrustManagers trust) nil))))
 
-(defn trusting-nobody
-  "An SSLContext for clients that only use http. Avoids loading the JDK's trust store."
-  ^SSLContext []
-  (doto (SSLContext/getInstance "TLS")
-    (.init nil (make-array TrustManager 0) nil)))
+(def ^:private dns-name "The tag of a DNS name among subject alternative names (RFC 5280)." 2)
+
+(def ^HostnameVerifier host-verifier
+  "Verifies host names with underscores, which the JDK rejects whatever the certificate says. HttpsURLConnection
+  consults it only after the JDK's own check has failed."
+  (reify HostnameVerifier
+    (verify [_ host session]
+      (let [^X509Certificate leaf (first (.getPeerCertificates session))
+            host                  (lower host)
+            accepted              (hash-set host (str/replace-first host #"^[^.]+(?=\.[^.]+\.[^.])" "*"))]
+        (boolean (and (str/includes? host "_")
+                      (some (fn [[tag value]] (and (= dns-name tag) (accepted (lower value))))
+                            (.getSubjectAlternativeNames leaf))))))))
+
+(defn handshake
+  "Starts TLS on a connected `socket` and verifies that the server is `host`. Throws IOException."
+  ^SSLSocket [^SSLContext context ^Socket socket host]
+  (let [^String host      (address/without-brackets host)
+        underscore?       (str/includes? host "_")
+        ^SSLSocket secure (.createSocket (.getSocketFactory context) socket host (.getPort socket) true)]
+    (when-not underscore?
+      (.setSSLParameters secure (doto (.getSSLParameters secure) (.setEndpointIdentificationAlgorithm "HTTPS"))))
+    (.startHandshake secure)
+    (when (and underscore? (not (.verify host-verifier host (.getSession secure))))
+      (.close secure)
+      (throw (SSLPeerUnverifiedException. (str "No subject alternative name matches " host))))
+    secure))
+
+(defn modified
+  "A value that changes when `file` is rewritten, becomes readable, or is linked to another file."
+  [file]
+  (let [target (.getCanonicalFile (io/file file))]
+    [target (.lastModified target) (.length target) (.canRead target)]))
 
 (defn changed
-  "When the files of `:cert` and `:key` were changed last; differs whenever one of them was replaced."
+  "[[modified]] for the files `:cert` and `:key`."
   [{:keys [cert key]}]
-  (mapv #(.lastModified ^File (io/file %)) [cert key]))
+  (mapv modified [cert key]))

@@ -2,67 +2,27 @@
   "Queries the other servers over HTTP: their raft ports, whether there is one to join, and their status.
 
   Each server reports on itself at `/_node`, in EDN: `{:name :url :raft-port :process :version :status}`, and `:layout` if it has partitions."
-  (:require [clojure.edn :as edn]
-            [quorate.ring.address :as address]
-            [quorate.ring.certificates :as certificates]
-            [quorate.ring.futures :refer [complete-after then then-compose]]
+  (:require [quorate.ring.address :as address]
+            [quorate.ring.futures :refer [then then-compose]]
+            [quorate.ring.peers :as peers]
             [quorate.ring.split-keys :as split-keys]
             [quorate.spi :as spi])
-  (:import (java.io InputStream)
-           (java.net URI)
-           (java.net.http HttpClient HttpClient$Redirect HttpClient$Version HttpRequest HttpResponse HttpResponse$BodyHandlers)
-           (java.nio.charset StandardCharsets)
-           (java.time Duration)
-           (java.util UUID)
-           (java.util.concurrent CompletableFuture)
-           (java.util.function Function)))
+  (:import (java.util UUID)
+           (java.util.concurrent CompletableFuture)))
 
 (set! *warn-on-reflection* true)
 
 (def ^:private this-process "Distinguishes this process from another server of the same name." (str (UUID/randomUUID)))
 
-(def ^:private join-timeout-ms "Timeout for each listed server when this one wants to join." 2000)
 (def ^:private learn-timeout-ms "Timeout for the raft ports of the others at start." 1000)
 (def ^:private report-timeout-ms "Timeout for the status of the others." 700)
-(def ^:private report-bytes-max "Longest report of another server, in bytes." (* 256 1024))
 
-(defn client
-  "The HTTP client for requests to other servers, in a delay: making it takes a tenth of a server's start. Throws if the certificates cannot be used."
-  [{:keys [scheme tls]}]
-  (let [trusted (when (= "https" scheme) (certificates/trusting (:ca tls)))]
-    (delay (-> (HttpClient/newBuilder)
-               (.version HttpClient$Version/HTTP_1_1)
-               (.followRedirects HttpClient$Redirect/NEVER)
-               (.connectTimeout (Duration/ofMillis join-timeout-ms))
-               (.sslContext (or trusted (certificates/trusting-nobody)))
-               (.build)))))
-
-(defn- parse-report
-  "The report in a response; nil if there is none."
-  [^HttpResponse response]
-  (with-open [^InputStream body (.body response)]
-    (let [octets (.readNBytes body (int report-bytes-max))
-          report (when (= 200 (.statusCode response))
-                   (edn/read-string {:default (fn [_tag value] value)} (String. octets StandardCharsets/UTF_8)))]
-      (when (and (map? report) (string? (:name report)) (int? (:raft-port report)))
-        report))))
+(def client "See `quorate.ring.peers/client`." peers/client)
 
 (defn ask
   "A CompletableFuture of the report of the server at `url`, or of nil if there is no valid report within `timeout-ms`."
   ^CompletableFuture [client url timeout-ms]
-  (let [request (-> (HttpRequest/newBuilder (URI/create (str url "/_node")))
-                    (.timeout (Duration/ofMillis timeout-ms))
-                    (.build))]
-    (-> (.sendAsync ^HttpClient @client request (HttpResponse$BodyHandlers/ofInputStream))
-        (.thenApply (reify Function (apply [_ response] (parse-report response))))
-        (.exceptionally (reify Function (apply [_ _] nil)))
-        ;; The request's timeout does not cover the body.
-        (complete-after nil (* 2 (long timeout-ms))))))
-
-(defn reachable
-  "The first of the `peers`, in their order, that answers with a report; nil if none does."
-  [client peers]
-  (first (filter #(.join (ask client (:url %) join-timeout-ms)) peers)))
+  (then (peers/ask client url timeout-ms) :report))
 
 (defn- answers
   "The reports of the servers at `urls` that answer within `timeout-ms`: URL → report."
@@ -116,12 +76,20 @@
         (map (juxt :name #(address/raft-address (:host %) (:raft-port %))))
         peers))
 
+(defn- public
+  "`status` without split keys, clients' identities and certificate paths."
+  [status]
+  (cond-> (dissoc status :partitions :draining)
+    (:clients status)      (update :clients dissoc :connections)
+    (:certificates status) (update :certificates (partial mapv #(dissoc % :file)))))
+
 (defn own-report
   "This server's report for the others. `status` is nil while it starts. It needs no token, so it lacks the partitions, whose split keys are user data."
   [{:keys [name url raft-port layout] :as config} status]
   (cond-> {:name (:name status name), :url url, :raft-port raft-port, :process this-process
-           :version spi/version, :status (dissoc status :partitions :draining)}
-    layout (assoc :layout (layout-hash config))))
+           :version spi/version, :status (public status)}
+    (:storage status) (assoc :storage (:engine (:storage status)))
+    layout            (assoc :layout (layout-hash config))))
 
 (defn- places
   "The URLs at which to query a member. They are guessed only for releases that do not advertise one."
@@ -142,7 +110,7 @@
     {:name server, :url (when (re-find #"^https?://" (str url)) url), :raft-port raft-port, :reachable true
      :version version, :status status}
     (cond status    {:name server, :url (first urls), :reachable true, :version (:version status)
-                     :status (dissoc status :partitions :draining)}
+                     :status (public status)}
           reachable {:name server, :url nil, :reachable true}
           :else     {:name server, :url (first urls), :reachable false})))
 
@@ -185,6 +153,7 @@
             :foreign strays
             :members (into [(entry {::own own} {:name (:name own), :urls [::own]})] (map #(entry reports %)) all)}
            (when (:operations-only? config) {:operations-only? true})
+           (select-keys config [:join-flags])
            (placement config status))))
 
 (defn members

@@ -1,30 +1,5 @@
 (ns quorate.ring.config
-  "The ring server's configuration, from environment variables:
-
-    PORT HOST RAFT_PORT     HTTP port (3000), address at which others reach this server (127.0.0.1), port for raft (PORT + 10000)
-    LISTEN                  address to listen on, if that is another one, such as 0.0.0.0 (HOST)
-    NAME                    the server's name (host:port). Its data belongs to the name, so a named server can change its address
-    CLUSTER                 URLs of the other servers, separated by commas; NAME=URL for servers with a NAME
-    JOIN                    true: only join an existing cluster, never create one; no effect once there is data (false)
-    READ_REPLICA            true: join as a non-voting member that leaves when it stops; implies JOIN (false)
-    READ_REPLICA_TTL_MS     how long it may be silent before the leader removes it (60000)
-    CLIENT_PORT             port for `quorate.kv/connect` (none)
-    CLIENT_LISTEN           address that CLIENT_PORT binds (loopback)
-    DATA_DIR                data directory (data/PORT)
-    REPLICAS SPLIT_AT       either divides a new store into partitions: servers for each (3); keys at which one begins, between commas
-    REPLACE_AFTER_MS        how long a server may be silent before others get its partitions (1800000)
-    COMMAND_TIMEOUT_MS      how long a request may wait for the cluster, in ms (4000)
-    TLS_CERT TLS_KEY TLS_CA PEM files, all three or none: the servers use TLS for raft, with certificates on both sides. A server's
-                            certificate must name the host under which the others know it, 127.0.0.1 for localhost
-    HTTPS                   true: HTTPS instead of HTTP, with the same files (false). Then other machines are served, too, if they
-                            have a token
-    ADMIN_TOKEN             one more token for administration, on this server
-    ALLOWED_HOSTS           more names of this server, such as its proxy's: host or host:port, separated by commas
-    ASSUME_NO_TOKENS        true: a member that knows of no tokens needs no majority to confirm that (false)
-    INSECURE                true allows addresses other than localhost without HTTPS, and requests without a token from there (false)
-    HTTP_CONNECTIONS (1024) HTTP_HEADER_BYTES (16384) HTTP_BODY_BYTES (8388608) HTTP_IDLE_MS (30000) HTTP_HEADER_MS (10000)
-    HTTP_BODY_MS (30000) HTTP_SEND_MS (60000)
-                            limits for clients, see `quorate.ring.limits/defaults`
+  "The ring server's configuration, from the environment variables in `quorate.ring.settings`.
 
   Every error is an ex-info with `:error :ring/config` and a message of one sentence for users."
   (:require [clojure.java.io :as io]
@@ -33,6 +8,7 @@
             [quorate.ring.split-keys :as split-keys]
             [quorate.ring.files :as files]
             [quorate.ring.limits :as limits]
+            [quorate.ring.settings :as settings]
             [quorate.ring.sites :as sites]
             [quorate.ring.text :refer [lower]])
   (:import (java.net URI URISyntaxException)))
@@ -45,9 +21,7 @@
 
 (def variables
   "All variables."
-  #{"PORT" "HOST" "LISTEN" "RAFT_PORT" "NAME" "CLUSTER" "JOIN" "DATA_DIR" "COMMAND_TIMEOUT_MS" "TLS_CERT" "TLS_KEY" "TLS_CA" "HTTPS" "ADMIN_TOKEN" "INSECURE" "HTTP_CONNECTIONS"
-    "HTTP_HEADER_BYTES" "HTTP_BODY_BYTES" "HTTP_IDLE_MS" "HTTP_HEADER_MS" "HTTP_BODY_MS" "HTTP_SEND_MS" "REPLICAS" "SPLIT_AT" "REPLACE_AFTER_MS"
-    "ALLOWED_HOSTS" "ASSUME_NO_TOKENS" "CLIENT_PORT" "CLIENT_LISTEN" "READ_REPLICA" "READ_REPLICA_TTL_MS"})
+  (into #{} (map first) settings/all))
 
 (defn- refuse [& sentence]
   (throw (ex-info (apply str sentence) {:error :ring/config})))
@@ -61,8 +35,8 @@
 (defn- file
   "The variable as the name of a file or directory; nil when it is not set."
   [env variable problem]
-  (when-let [path (setting env variable)]
-    (when-let [why (problem path)]
+  (when-let [path (some-> (setting env variable) files/expand-home)]
+    (when-let [why (or (problem path) (files/unexpanded path))]
       (refuse variable " " why "."))
     path))
 
@@ -127,32 +101,64 @@
         _    (when (and stated (not (re-matches server-name stated)))
                (refuse "CLUSTER has the entry \"" entry "\", whose name is not valid; write it like b=http://localhost:4000."))
         uri  (parse-url text)
-        host (.getHost uri)
-        port (cond (nat-int? (.getPort uri)) (.getPort uri), (= "https" scheme) 443, :else 80)]
+        [host port] (address/host-and-port uri)
+        port (or port (address/default-port scheme))]
     (check-scheme text scheme (some-> (.getScheme uri) lower))
     (cond
       (nil? host)                                            (bad-url text "which has no host")
       (not (<= 1 port 65535))                                (bad-url text "whose port is not from 1 to 65535")
-      (or (.getUserInfo uri) (.getQuery uri) (.getFragment uri)
+      (or (str/includes? text "@") (.getQuery uri) (.getFragment uri)
           (not (contains? #{"" "/"} (.getPath uri))))        (bad-url text "which has more than a host and a port"))
     {:name      (or stated (address/node-name host port))
-     :url       (address/url scheme host port)
+     :named?    (some? stated)
+     :entry     entry
+     :url       (str scheme "://" (lower host) ":" port)
+     :place     (address/node-name host port)
      :host      host
-     :raft-port (raft-port-of (str "The server " text " in CLUSTER") port)}))
+     :port      port}))
 
 (defn- check-distinct [k found]
   (when-let [[twice] (seq (keep (fn [[x n]] (when (< 1 (long n)) x)) (frequencies (map k found))))]
     (refuse "CLUSTER lists " twice " twice.")))
 
-(defn- peers [env scheme own-name own-url]
-  (let [found (->> (str/split (or (setting env "CLUSTER") "") #",")
+(defn- listed
+  "The entries of CLUSTER."
+  [env scheme]
+  (let [found (->> (str/split (or (setting env "CLUSTER") "") #"[,\r\n]")
                    (map str/trim)
                    (remove str/blank?)
                    (mapv (partial peer scheme)))]
-    (when (some #(or (= own-name (:name %)) (= own-url (:url %))) found)
-      (refuse "CLUSTER lists this server itself (" own-name "); list only the other servers."))
-    (run! #(check-distinct % found) [:name :url])
+    (run! #(check-distinct % found) [:name #(str scheme "://" (:place %))])
     found))
+
+(defn- identify
+  "This server's `:host` and `:port`, its `:given` name, and its `:own` entry among `entries`, if any. The entry is
+  found by name or by address, and supplies whichever is not set."
+  [env entries]
+  (let [given (given-name env)
+        entry (fn [k value] (first (filter #(= value (k %)) entries)))
+        named (entry :name given)
+        host  (or (setting env "HOST") (:host named) "127.0.0.1")
+        port  (whole-number env "PORT" (:port named default-port) 1 65535)
+        place (address/node-name host port)
+        own   (or named (entry :place place) (when-not given (entry :name place)))]
+    (cond (and own (not= place (:place own)))
+          (refuse "CLUSTER lists this server as " (:entry own) ", but HOST and PORT put it at " place
+                  "; correct the entry, or omit HOST and PORT.")
+
+          (and own given (not named))
+          (refuse "CLUSTER lists this server's address as " (:entry own) ", but NAME is " given "; correct NAME or "
+                  "the address, or write the entry as " given "=" (:url own) "."))
+    {:host host, :port port, :own own, :given (or given (when (:named? own) (:name own)))}))
+
+(defn- peers
+  "The other servers. A list that includes this server is shared by all, and so is RAFT_PORT if they have one PORT."
+  [entries own raft-port]
+  (vec (for [{:keys [url port] :as entry} (remove #{own} entries)]
+         (assoc (select-keys entry [:name :url :host])
+                :raft-port (if (= port (:port own))
+                             raft-port
+                             (raft-port-of (str "The server " url " in CLUSTER") port))))))
 
 (defn- check-address [variable host]
   (when-not (re-matches #"[A-Za-z0-9._:\[\]-]+" host)
@@ -235,6 +241,21 @@
       ttl-ms
       (refuse "READ_REPLICA_TTL_MS is a setting of the read replica itself; set READ_REPLICA=true, or remove it."))))
 
+(defn- storage [env]
+  (when-let [text (setting env "STORAGE")]
+    (or (#{:sled :fjall} (keyword (lower text)))
+        (refuse "STORAGE is \"" text "\"; it must be sled or fjall."))))
+
+(defn- tuning
+  "Only the options that are set: a default for `:storage` would convert an existing store."
+  [env]
+  (let [timeout   (whole-number env "ELECTION_TIMEOUT_MS" nil 10 600000)
+        heartbeat (whole-number env "HEARTBEAT_MS" nil 5 300000)]
+    (when (< (long (or timeout 500)) (* 2 (long (or heartbeat 100))))
+      (refuse "ELECTION_TIMEOUT_MS (" (or timeout 500) ") must be at least twice HEARTBEAT_MS (" (or heartbeat 100)
+              "), or one lost heartbeat triggers an election."))
+    (into {} (filter val) {:timeout-ms timeout, :heartbeat-ms heartbeat, :storage (storage env)})))
+
 (defn- former-name
   "The name under which older releases stored the data of this address: they treated all loopback addresses as localhost. nil if it is
   the same name."
@@ -246,6 +267,8 @@
   "The configuration that the variables in the map `env` (String → String) describe:
 
     :name :former-name :url :scheme :host :listen :port :raft-port :data-dir :join? :insecure? :command-timeout-ms
+    :shutdown-delay-ms
+    :tuning {:timeout-ms :heartbeat-ms :storage}, those that are set, as `quorate.kv/open` takes them
     :tls    {:cert :key :ca}, files, or nil
     :read-replica? :read-replica-ttl-ms  as `quorate.kv/open` takes them
     :client-address  host:port, or nil
@@ -257,21 +280,20 @@
 
   Throws an ex-info with a message of one sentence if a variable is wrong."
   [env]
-  (let [host      (or (setting env "HOST") "127.0.0.1")
-        port      (whole-number env "PORT" default-port 1 65535)
+  (let [https?    (truth env "HTTPS")
+        scheme    (if https? "https" "http")
+        entries   (listed env scheme)
+        {:keys [host port given own]} (identify env entries)
         _         (check-host host)
         listen    (or (setting env "LISTEN") host)
         _         (check-address "LISTEN" listen)
-        given     (given-name env)
         own-name  (or given (address/node-name host port))
         tls       (tls env)
-        https?    (truth env "HTTPS")
-        scheme    (if https? "https" "http")
         _         (when (and https? (nil? tls))
                     (refuse "HTTPS is true; set TLS_CERT, TLS_KEY and TLS_CA, too."))
         url       (address/url scheme host port)
-        found     (peers env scheme own-name url)
         raft-port (or (whole-number env "RAFT_PORT" nil 1 65535) (raft-port-of "This server" port))
+        found     (peers entries own raft-port)
         replica?  (truth env "READ_REPLICA")
         join?     (or (truth env "JOIN") replica?)
         insecure? (truth env "INSECURE")]
@@ -300,4 +322,6 @@
      :layout             (layout env)
      :http               (limits env)
      :command-timeout-ms (whole-number env "COMMAND_TIMEOUT_MS" default-command-timeout-ms 50 600000)
+     :shutdown-delay-ms  (whole-number env "SHUTDOWN_DELAY_MS" 0 0 600000)
+     :tuning             (tuning env)
      :peers              found}))

@@ -42,7 +42,8 @@
         port  (:port http)
         url   (or (:url opts) (str (address/url scheme host port) prefix))]
     (try
-      (let [{:keys [handler detach]} (embedded/attach node (assoc opts :port port, :url url) #(server/stop http))]
+      (let [opts                     (assoc opts :port port, :url url, :certificate (:certificate http))
+            {:keys [handler detach]} (embedded/attach node opts #(server/stop http))]
         (.complete ready handler)
         (detach-on-failure http detach)
         (with-meta (->Server url port) {::detach detach}))

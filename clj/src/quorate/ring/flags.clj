@@ -3,21 +3,50 @@
   (:require [clojure.edn :as edn]
             [clojure.string :as str]
             [clojure.tools.cli :as cli]
-            [quorate.ring.config :as config]
+            [quorate.ring.files :as files]
+            [quorate.ring.settings :as settings]
             [quorate.ring.split-keys :as split-keys]
             [quorate.ring.text :as text])
   (:import (clojure.lang LineNumberingPushbackReader)
-           (java.io FileInputStream IOException StringReader)))
+           (java.io File IOException StringReader)))
 
 (set! *warn-on-reflection* true)
 
+(defn- option-of [variable]
+  (str/replace (text/lower variable) "_" "-"))
+
 (def ^:private variable-of
-  "The name of an option → its variable."
-  (into (sorted-map) (map (juxt #(str/replace (text/lower %) "_" "-") identity)) config/variables))
+  "The name of an option → its variable. `timeout-ms` is the library's name for the election timeout."
+  (into (sorted-map "timeout-ms" "ELECTION_TIMEOUT_MS")
+        (for [[variable] settings/all] [(option-of variable) variable])))
 
 (def ^:private switches
   "Options that are true without a value."
-  #{"join" "https" "insecure" "assume-no-tokens" "read-replica"})
+  (set (for [[variable value] settings/all :when (nil? value)] (option-of variable))))
+
+(defn help
+  "The text of `quorate serve --help`."
+  []
+  (str "Usage: quorate serve [--config FILE] [OPTIONS]\n\n"
+       "Runs a server. Each option, such as --data-dir, is also a key in the EDN file (:data-dir) and an\n"
+       "environment variable (DATA_DIR), in that order of precedence. Defaults are in parentheses.\n"
+       (str/join (for [[title & rows] settings/sections]
+                   (apply str "\n" title ":\n"
+                          (for [[variable value description] rows]
+                            (text/fmt "  --%-24s %s\n" (str (option-of variable) " " value) description)))))
+       "\nExample, to repeat with --name b and --name c:\n"
+       "  quorate serve --name a --cluster a=http://localhost:3000,b=http://localhost:4000,c=http://localhost:5000"))
+
+(defn for-joining
+  "The flags that a new member should share with the server that has this configuration. Includes no secrets."
+  [{:keys [scheme insecure? tls listen tuning]}]
+  (vec (concat (when (= "https" scheme) ["--https"])
+               (when insecure? ["--insecure"])
+               (mapcat (fn [[k ^String file]] [(str "--tls-" (name k)) (.getAbsolutePath (File. file))]) tls)
+               (when (#{"0.0.0.0" "::"} listen) ["--listen" listen])
+               (some->> (:timeout-ms tuning) str (vector "--election-timeout-ms"))
+               (some->> (:heartbeat-ms tuning) str (vector "--heartbeat-ms"))
+               (some->> (:storage tuning) name (vector "--storage")))))
 
 (defn- refuse [error & sentence]
   (throw (ex-info (apply str sentence) {:error error})))
@@ -25,11 +54,15 @@
 (defn- all-options [mark]
   (str/join ", " (map #(str mark %) (keys variable-of))))
 
+(defn- check-aliases [error options]
+  (when (every? (set options) ["timeout-ms" "election-timeout-ms"])
+    (refuse error "timeout-ms is another name for election-timeout-ms; set only one of them.")))
+
 (defn- lacking?
   "Whether an option has no value. An empty one, as from a shell variable that is not set, would hide the environment's
   and choose the default."
   [option value]
-  (or (nil? value) (and (str/blank? value) (not= "cluster" option))))
+  (or (nil? value) (and (str/blank? value) (not (#{"cluster" "allowed-hosts"} option)))))
 
 ;; --- flags
 
@@ -58,6 +91,7 @@
       (refuse :ring/usage (first errors) "; the options are --config, " (all-options "--") "."))
     (when-let [stray (first arguments)]
       (refuse :ring/usage "Unexpected argument \"" stray "\"; write options like --port 3000 --cluster URL,URL."))
+    (check-aliases :ring/usage (keys options))
     (doseq [[option values] options]
       (when (some #(lacking? option %) values)
         (missing-value option))
@@ -72,15 +106,41 @@
   (apply refuse :ring/config "The configuration " file " " sentence))
 
 (defn- text-in [^String file]
-  (let [content (try (slurp (FileInputStream. file))
+  (let [content (try (files/text (files/expand-home file))
                      (catch IOException e
                        (refuse-file file "cannot be read: " (ex-message e) "; check its path and permissions.")))]
-    (when (str/includes? content "\uFFFD")
+    (when (re-find #"[\uFFFD\x00]" content)
       (refuse-file file "is not UTF-8; save it in that encoding."))
-    (str/replace content #"^\uFEFF" "")))
+    (str/replace content #"\r\n?" "\n")))
+
+(def ^:private token
+  "A string, a comment, or a bare word."
+  #"(?s)\"(?:[^\"\\]++|\\.)*+\"|;[^\n]*|[^\s,\";\[\]{}()]+")
+
+(defn- pitfall
+  "What is wrong with a token that EDN would read differently than its author meant. Never quotes it: it may be secret."
+  [text]
+  (condp re-find text
+    #"^[\";]"                   nil
+    #"[\u2018-\u201F\xAB\xBB]"  "curly quotes; use straight double quotes (\")"
+    #"^'"                       "single quotes; use double quotes (\")"
+    #"[\p{Z}\p{Cf}]"            "a non-breaking space or an invisible character; retype the line"
+    #"^#$"                      "a # comment; start comments with a semicolon"
+    #"^[+-]?0\d+$"              "a number with a leading zero, which means octal; drop the zero, or use double quotes"
+    #"^(?:\+\d+|-?(?:0[xX]\w+|\d+[rR]\w+|\d+N|\d+/\d+))$"
+    "a value that EDN would convert to a number; write plain digits, or use double quotes"
+    nil))
+
+(defn- check-tokens [file content]
+  (let [tokens (re-matcher token content)]
+    (while (.find tokens)
+      (when-let [why (pitfall (.group tokens))]
+        (refuse-file file "has, on line " (inc (count (filter #{\newline} (subs content 0 (.start tokens))))) ", "
+                     why ".")))
+    content))
 
 (defn- map-in [file]
-  (let [in       (LineNumberingPushbackReader. (StringReader. (text-in file)))
+  (let [in       (LineNumberingPushbackReader. (StringReader. (check-tokens file (text-in file))))
         form     #(try (edn/read {:eof ::end} in)
                        (catch RuntimeException e
                          (refuse-file file "is not valid EDN (" (ex-message (or (ex-cause e) e))
@@ -102,9 +162,12 @@
   (let [option   (when (keyword? k) (word k))
         variable (or (some-> option variable-of)
                      (refuse-file file "has the unknown key " (pr-str k) "; the keys are " (all-options ":") "."))
-        text     (cond (and (= :cluster k) (coll? value) (every? word value))     (str/join "," (map word value))
+        many?    (and (#{:cluster :allowed-hosts} k) (coll? value) (every? word value))
+        text     (cond many?                                                      (str/join "," (map word value))
                        (and (= :split-at k) (coll? value) (every? string? value)) (split-keys/text value)
                        :else                                                      (word value))]
+    (when (and (not= :cluster k) (re-find #"\p{Cntrl}" (str/trim (str text))))
+      (refuse-file file "has a control character in " k "; keep it on one line, and write a backslash as \\\\."))
     (cond (nil? value)           nil
           (lacking? option text) (refuse-file file "has no usable value for " k "; use "
                                               (case k
@@ -113,11 +176,16 @@
                                                 "a non-empty string, an integer, true or false."))
           :else                  [variable text])))
 
+(defn- variables-in [file]
+  (let [entries (map-in file)]
+    (check-aliases :ring/config (map word (keys entries)))
+    (keep #(setting file %) entries)))
+
 (defn variables
   "The variables that the `arguments` stand for; flags win over files, and later files over earlier ones. Throws an
   ex-info with one sentence and the `:error` `:ring/usage` for a wrong flag, `:ring/config` for a wrong file."
   [arguments]
   (let [{files "config", :as given} (options arguments)]
     (-> {}
-        (into (mapcat (fn [file] (keep #(setting file %) (map-in file)))) files)
+        (into (mapcat variables-in) files)
         (into (map (fn [[option [value]]] [(variable-of option) value])) (dissoc given "config")))))

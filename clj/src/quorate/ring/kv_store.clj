@@ -6,6 +6,7 @@
             [quorate.raft :as raft]
             [quorate.ring.access :as access]
             [quorate.ring.address :as address]
+            [quorate.ring.expiry :as expiry]
             [quorate.ring.futures :refer [done otherwise then then-compose]]
             [quorate.ring.store :as store]
             [quorate.ring.token-cache :as token-cache]
@@ -68,10 +69,10 @@
     (spi/run-blocking! kv #((case kind :queues queues/queues, :logs queues/logs) kv)))
   (ttl [_ k]
     (kv/raw-ttl kv k {:timeout-ms timeout-ms}))
-  (status [_]
-    (spi/status kv))
-  (metrics [_]
-    (raft/metrics kv))
+  (status [{:keys [certificate]}]
+    (cond-> (spi/status kv) certificate (expiry/with-problem @certificate)))
+  (metrics [{:keys [certificate]}]
+    (str (raft/metrics kv) (some-> certificate deref expiry/metric)))
 
   store/Partitioned
   (divided? [_]
@@ -82,9 +83,11 @@
     (kv/move! kv number servers {:timeout-ms timeout-ms})))
 
 (defn attach
-  "The store on `kv`, an open store of `quorate.kv`; with `:operations-only?`, any node."
+  "The store on `kv`, an open store of `quorate.kv`; with `:operations-only?`, any node. It also reports on the
+  `:certificate` of `quorate.ring.server/start`."
   [kv {:keys [command-timeout-ms operations-only?] :as config}]
-  (->KvStore kv command-timeout-ms (when-not operations-only? (token-cache/open kv config))))
+  (assoc (->KvStore kv command-timeout-ms (when-not operations-only? (token-cache/open kv config)))
+         :certificate (:certificate config)))
 
 (defn detach
   "Undoes [[attach]] and leaves the node running."
@@ -114,6 +117,7 @@
                             :tls           tls
                             :insecure      insecure?}
                      layout                          (merge layout)
+                     (:tuning config)                (merge (:tuning config))
                      (:client-address config)        (assoc :clients (client-port config))
                      (:read-replica? config)         (merge (select-keys config [:read-replica? :read-replica-ttl-ms]))
                      (and listen (not= host listen)) (assoc :listen (address/host-port listen raft-port))))

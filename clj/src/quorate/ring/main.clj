@@ -8,19 +8,24 @@
             [quorate.ring.config :as config]
             [quorate.ring.flags :as flags]
             [quorate.ring.kv-store :as kv-store]
+            [quorate.ring.peers :as peers]
+            [quorate.ring.response :as response]
             [quorate.ring.server :as server]
             [quorate.ring.text :as text]
             [quorate.spi :as spi])
   (:import (clojure.lang ExceptionInfo)
-           (java.io File)))
+           (java.io File)
+           (java.security Security)))
 
 (set! *warn-on-reflection* true)
 
 (def ^:private join-ms "How long [[start]] waits for a server to join, in milliseconds." 10000)
 (def ^:private join-pause-ms 200)
+(def ^:private join-request-ms 2000)
+(def ^:private drain-ms-max 10000)
 
 (def ^:private stop-ms
-  "How long a stop may take before the process exits anyway, in milliseconds; the data is safe at any moment."
+  "How long closing the node may take before the process exits anyway, in milliseconds; the data is safe at any moment."
   8000)
 
 (defn- refuse [error & sentence]
@@ -35,19 +40,21 @@
   "Waits until a listed server answers: an empty server needs its name and raft port. Keeps the reason in `waiting`."
   [client {:keys [peers keep-trying? read-replica?]} waiting]
   (let [deadline (+ (System/nanoTime) (* 1000000 (long join-ms)))
-        silence  (str (if read-replica? "READ_REPLICA" "JOIN") " is true, but none of "
-                      (str/join ", " (map :url peers)) " answered")]
+        urls     (map :url peers)]
     (loop []
-      (if-let [peer (cluster/reachable client peers)]
-        (do (reset! waiting nil)
-            (println (str "Joining the cluster of " (:url peer) ".")))
-        (do (when (and (not keep-trying?) (< deadline (System/nanoTime)))
+      (let [answers (map #(assoc @%2 :url %1) urls (mapv #(peers/ask client % join-request-ms) urls))]
+        (if-let [{:keys [url]} (first (filter :report answers))]
+          (do (reset! waiting nil)
+              (println (str "Joining the cluster of " url ".")))
+          (let [silence (str (if read-replica? "READ_REPLICA" "JOIN") " is true, but none of "
+                             (str/join ", " (map #(str (:url %) " (" (:failure %) ")") answers)) " answered")
+                message (str silence "; still trying. Start one of them, or check CLUSTER and the certificates.")]
+            (when (and (not keep-trying?) (< deadline (System/nanoTime)))
               (refuse :ring/nobody-to-join silence "."))
-            (when-not @waiting
-              (reset! waiting (str silence "; still trying. Start one of them, or check CLUSTER and the certificates."))
-              (println @waiting))
+            (when (not= message @waiting)
+              (println (reset! waiting message)))
             (Thread/sleep (long join-pause-ms))
-            (recur))))))
+            (recur)))))))
 
 (defn- open-named [config server]
   (let [config (assoc config :name server)]
@@ -72,6 +79,15 @@
                 :else (refuse :ring/config "The data in " (:data-dir config) " belongs to the server " owner ", but this server is " (:name config)
                               "; if you moved the server, start it with NAME=" owner ".")))))))
 
+(defn- wrap-readiness
+  "Fails `/_health` once the server is `stopping`, so that load balancers move away while it still serves."
+  [handler stopping]
+  (fn [request respond raise]
+    (if (and @stopping (= "/_health" (:uri request)))
+      (respond (response/as-asked (response/unavailable "This server is stopping; use another server.")
+                                  (:headers request)))
+      (handler request respond raise))))
+
 (defn start
   "Starts a server with the configuration of `quorate.ring.config/from-env`: first HTTP, so that a port in use is detected
   before any data is touched, then the node. Returns `{:http :store}` for `stop`. On failure it stops everything and throws an
@@ -81,15 +97,19 @@
   (let [client   (cluster/client config)
         opened   (atom nil)
         waiting  (atom nil)
+        stopping (atom false)
         api      (app/start (assoc config
                                    :waiting-for #(deref waiting)
+                                   :join-flags  (flags/for-joining config)
                                    :anybody?    (or (:insecure? config) (address/loopback? (:listen config))))
                             client #(deref opened))]
     (try
-      (let [http (server/start (:handler api) config)]
+      (let [http (server/start (wrap-readiness (:handler api) stopping) config)]
         (try
-          (reset! opened (open-store client config waiting))
-          {:http http, :store opened, :drain-api (:drain api), :stop-api (:stop api)}
+          (reset! opened (open-store client (assoc config :certificate (:certificate http)) waiting))
+          {:http http, :store opened, :drain-api (:drain api), :stop-api (:stop api), :stopping stopping
+           :delay-ms (:shutdown-delay-ms config 0)
+           :drain-ms (min (long drain-ms-max) (+ 1000 (long (:command-timeout-ms config))))}
           (catch Throwable thrown
             (server/stop http)
             (throw thrown))))
@@ -98,20 +118,25 @@
         (throw thrown)))))
 
 (defn stop
-  "Stops what `start` returned: HTTP first, then the node."
-  [{:keys [http store drain-api stop-api]}]
+  "Stops what `start` returned: fails readiness, drains HTTP, then closes the node, which hands over its leadership."
+  [{:keys [http store drain-api stop-api stopping delay-ms drain-ms]}]
+  (reset! stopping true)
+  (when (pos? (long delay-ms))
+    (Thread/sleep (long delay-ms)))
   (drain-api)
-  (server/stop http)
+  (server/stop http drain-ms)
   (stop-api)
   (kv-store/close @store))
 
 (defn- stop-in-time
-  "`stop` for the shutdown hook: waits for `stop-ms` at most."
-  [running]
+  "`stop` for the shutdown hook: waits for a bounded time. Prints, because the JVM is already closing the log."
+  [{:keys [delay-ms drain-ms] :as running}]
+  (println "Quorate is stopping.")
   (let [stopping (doto (Thread. ^Runnable #(stop running) "quorate-stop")
                    (.setDaemon true)
                    (.start))]
-    (.join stopping (long stop-ms))))
+    (.join stopping (+ (long delay-ms) (long drain-ms) (long stop-ms)))
+    (println (if (.isAlive stopping) "Quorate did not stop in time; exiting anyway." "Quorate has stopped."))))
 
 (defn- give-up
   "Prints the sentence to stderr and exits with status 1."
@@ -125,11 +150,24 @@
   (when-not (or (empty? arguments) (= ["server"] arguments) (= ["server-headless"] arguments))
     (refuse :ring/usage "The server takes no argument except \"server\"; set PORT, CLUSTER, JOIN and all other options as environment variables.")))
 
+(defn- shorten-dns-cache!
+  "Containers get their names late and change their addresses. The JDK would cache either for 10 to 30 s."
+  []
+  (Security/setProperty "networkaddress.cache.negative.ttl" "1")
+  (when-not (Security/getProperty "networkaddress.cache.ttl")
+    (Security/setProperty "networkaddress.cache.ttl" "5")))
+
+(defn- warn-if-unreachable [{:keys [name host peers]}]
+  (when (and (address/loopback? host) (not-every? (comp address/loopback? :host) peers))
+    (println (str "Warning: other machines cannot reach this server at " host "; set HOST, or list it in CLUSTER "
+                  "under its NAME, " name "."))))
+
 (defn- start-with
   "Starts the server that the variables in `env` describe, and stops it when the process ends."
   [env]
   (let [config  (config/from-env env)
         _       (println (str "Quorate " spi/version " is starting."))
+        _       (warn-if-unreachable config)
         running (start (assoc config :keep-trying? true))]
     (.addShutdownHook (Runtime/getRuntime) (Thread. ^Runnable #(stop-in-time running) "quorate-shutdown"))
     (println (str "Quorate serves " (:url config) " (raft on port " (:raft-port config)
@@ -154,6 +192,7 @@
   "Runs the server until the process is stopped. `(env)` returns its variables, or throws."
   [env]
   (text/write-utf-8!)
+  (shorten-dns-cache!)
   (let [running (try (start-with (env))
                      (catch Throwable thrown
                        (give-up (if (:error (ex-data thrown))

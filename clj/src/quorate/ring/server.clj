@@ -2,9 +2,11 @@
   "Runs a non-blocking handler on Jetty, with limits on clients and certificate reloading."
   (:require [clojure.tools.logging :as log]
             [quorate.ring.certificates :as certificates]
+            [quorate.ring.expiry :as expiry]
             [quorate.ring.futures :refer [daemon-threads]]
             [quorate.ring.limits :as limits])
   (:import (java.io IOException)
+           (java.nio.channels UnresolvedAddressException)
            (java.util.concurrent CompletableFuture Executors ScheduledExecutorService TimeUnit)
            (quorate.http JettyServer Limits)))
 
@@ -15,26 +17,45 @@
 (def ^:private stop-ms "How long requests may continue when the server stops." 1500)
 (def ^:private certificates-ms "How often to check for new certificates." 2000)
 (def ^:private sweep-ms "How often to check the connections' deadlines." 200)
+(def ^:private ^:const day-ms (* 24 60 60 1000))
 
-(defn- certificate-reloader [^JettyServer jetty tls loaded]
+(defn- certificate-reloader [^JettyServer jetty tls loaded served]
   (let [known (atom loaded)]
     (fn []
       (let [now (certificates/changed tls)]
         (when (not= now @known)
           (try
-            (.reload jetty (certificates/own tls))
+            (let [renewed (certificates/own tls)]
+              (.reload jetty (:context renewed))
+              (reset! served renewed))
             (log/info "HTTPS uses the new certificate.")
             (catch Exception thrown
-              (log/warn "The new certificate for HTTPS cannot be used; keeping the previous one:"
-                        (str (or (ex-message thrown) thrown)))))
+              (let [message (str "The new certificate for HTTPS cannot be used; keeping the previous one: "
+                                 (or (ex-message thrown) thrown))]
+                (swap! served assoc :reload-error message)
+                (log/warn message))))
           (reset! known now))))))
+
+(defn- expiry-logger
+  "Logs each warning once a day."
+  [served]
+  (let [logged (atom nil)]
+    (fn []
+      (let [now            (System/currentTimeMillis)
+            warning        (expiry/warning @served now)
+            [before after] (reset-vals! logged [warning (quot now day-ms)])]
+        (when (and warning (not= before after))
+          (log/warn warning))))))
 
 (defn- listen [^JettyServer jetty address port]
   (try
     (.start jetty address port)
     (catch IOException thrown
-      (let [cause (or (ex-cause thrown) thrown)]
-        (throw (ex-info (str "Cannot listen on " address ", port " port ": " (or (ex-message cause) cause) ".")
+      (let [cause (or (ex-cause thrown) thrown)
+            why   (if (instance? UnresolvedAddressException cause)
+                    "the name does not resolve; correct it, or set LISTEN (:listen) to an address such as 0.0.0.0"
+                    (or (ex-message cause) cause))]
+        (throw (ex-info (str "Cannot listen on " address ", port " port ": " why ".")
                         {:error :ring/address-in-use} cause))))))
 
 (defn- every [^ScheduledExecutorService scheduler ms f]
@@ -48,7 +69,8 @@
 
 (defn start
   "Serves `handler` on `:listen` and `:port` with the limits in `:http`; `:scheme` \"https\" uses the files in `:tls`.
-  Returns the server, with its actual `:port`. Throws ex-info `:ring/address-in-use` if it cannot listen.
+  Returns the server, with its actual `:port` and, for HTTPS, a reference to its `:certificate` (see
+  `quorate.ring.expiry`). Throws ex-info `:ring/address-in-use` if it cannot listen.
 
   This is not a general Ring adapter. The handler is asynchronous and must not block; `respond` never blocks. Requests
   have `:request-method :uri :query-string :headers :remote-addr`, and instead of `:body`:
@@ -60,20 +82,23 @@
   [handler {:keys [port scheme tls http] address :listen}]
   (let [{:keys [connections-max header-bytes-max idle-ms header-ms send-ms]} http
         loaded    (when (= "https" scheme) (certificates/changed tls))
+        served    (when loaded (atom (certificates/own tls)))
         jetty     (JettyServer. handler (Limits. connections-max header-bytes-max idle-ms header-ms send-ms)
-                                (when loaded (certificates/own tls)))
+                                (some-> served deref :context))
         port      (listen jetty address port)
         scheduler (Executors/newSingleThreadScheduledExecutor (daemon-threads "http-limits"))]
     (every scheduler sweep-ms #(.sweep jetty))
     (when loaded
-      (every scheduler certificates-ms (certificate-reloader jetty tls loaded)))
-    {:jetty jetty, :port port, :scheduler scheduler}))
+      (every scheduler certificates-ms (certificate-reloader jetty tls loaded served))
+      (every scheduler certificates-ms (doto (expiry-logger served) (apply []))))
+    {:jetty jetty, :port port, :scheduler scheduler, :certificate served}))
 
 (defn stop
-  "Stops accepting connections, gives running requests a moment to finish, then closes the remaining ones."
-  [{:keys [^JettyServer jetty ^ScheduledExecutorService scheduler]}]
-  (.shutdownNow scheduler)
-  (.stop jetty stop-ms))
+  "Stops accepting connections, gives running requests `grace-ms` to finish, then closes the remaining ones."
+  ([server] (stop server stop-ms))
+  ([{:keys [^JettyServer jetty ^ScheduledExecutorService scheduler]} grace-ms]
+   (.shutdownNow scheduler)
+   (.stop jetty (long grace-ms))))
 
 (defn ended
   "A future of the Throwable that keeps the server from serving, or of nil once it is being stopped."

@@ -17,7 +17,7 @@
 (deftest the-defaults-are-a-single-node-on-loopback
   (is (= {:name "localhost:3000" :former-name nil :url "http://localhost:3000" :scheme "http" :host "127.0.0.1" :listen "127.0.0.1" :port 3000 :raft-port 13000 :data-dir "data/3000"
           :join? false :insecure? false :admin-token nil :allowed-hosts []
-          :client-address nil :read-replica? false :read-replica-ttl-ms nil
+          :client-address nil :read-replica? false :read-replica-ttl-ms nil :shutdown-delay-ms 0 :tuning {}
           :assume-no-tokens? false :layout nil :tls nil :http server/defaults :command-timeout-ms 4000 :peers []}
          (config/from-env {}))))
 
@@ -30,6 +30,25 @@
            (first seen)))
     (is (apply = seen))
     (is (= ["localhost:4000" "localhost:5000"] (map :name (:peers (config/from-env (first envs))))) "in the order of the list")))
+
+(deftest one-list-serves-all-servers
+  (let [shared {"CLUSTER" "a=http://app_a_1:3100,\n b=http://app_b_1:3100", "INSECURE" "true", "RAFT_PORT" "7000"}]
+    (doseq [own  [{"NAME" "b"} {"HOST" "app_b_1", "PORT" "3100"} {"NAME" "b", "HOST" "app_b_1"}]
+            :let [config (config/from-env (merge shared own))]]
+      (is (= ["b" "http://app_b_1:3100" ["a"]] [(:name config) (:url config) (map :name (:peers config))]))
+      (is (= {"a" "app_a_1:7000", "b" "app_b_1:7000"} (cluster/servers config)))))
+  (are [env own] (= (config/from-env env) (config/from-env (assoc env "CLUSTER" own)))
+    {}             "http://localhost:3000"
+    {"HOST" "::1"} "http://[0:0:0:0:0:0:0:1]:3000"))
+
+(deftest only-tuning-that-is-set-reaches-the-engine
+  (are [env tuning] (= tuning (:tuning (config/from-env env)))
+    {"STORAGE" "Fjall"}                                  {:storage :fjall}
+    {"ELECTION_TIMEOUT_MS" "2000", "HEARTBEAT_MS" "400"} {:timeout-ms 2000, :heartbeat-ms 400}))
+
+(deftest a-tilde-is-the-home-directory
+  (is (= (str (or (not-empty (System/getenv "HOME")) (System/getProperty "user.home")) "/q")
+         (:data-dir (config/from-env {"DATA_DIR" "~/q"})))))
 
 (deftest the-client-port-binds-loopback-unless-told-otherwise
   (are [env address] (= address (:client-address (config/from-env (assoc env "CLIENT_PORT" "23000"))))
@@ -76,16 +95,21 @@
     {"CLUSTER" "http://localhost:4000/path"}              #"more than a host and a port"
     {"CLUSTER" "http://localhost:99999"}                  #"port is not from"
     {"CLUSTER" "http://localhost:60000"}                  #"above 65535"
-    {"CLUSTER" "http://127.0.0.1:3000"}                   #"this server itself"
     {"CLUSTER" "http://localhost:4000,http://127.0.0.1:4000"} #"twice"
-    {"HOST" "::1" "CLUSTER" "http://[0:0:0:0:0:0:0:1]:3000"} #"this server itself"
     {"NAME" "a b"}                                        #"NAME is \"a b\"; it must have"
     {"CLUSTER" "a b=http://localhost:4000"}               #"name is not valid"
     {"CLUSTER" "=http://localhost:4000"}                  #"name is not valid"
     {"CLUSTER" "a=http://localhost:4000,a=http://localhost:5000"} #"lists a twice"
     {"CLUSTER" "a=http://localhost:4000,http://localhost:4000"}   #"lists http://localhost:4000 twice"
-    {"NAME" "a" "CLUSTER" "a=http://localhost:4000"}      #"this server itself"
-    {"NAME" "a" "CLUSTER" "http://localhost:3000"}        #"this server itself"
+    {"NAME" "a" "PORT" "3000" "CLUSTER" "a=http://localhost:4000"} #"HOST and PORT put it at localhost:3000"
+    {"NAME" "a" "CLUSTER" "http://localhost:3000"}        #"write the entry as a=http://localhost:3000"
+    {"NAME" "x" "CLUSTER" "a=http://localhost:3000"}      #"but NAME is x"
+    {"JOIN" "true" "CLUSTER" "http://localhost:3000"}     #"lists no server to join"
+    {"CLUSTER" "http://user@a_1:4000"}                    #"more than a host and a port"
+    {"STORAGE" "rocksdb"}                                 #"sled or fjall"
+    {"HEARTBEAT_MS" "251"}                                #"ELECTION_TIMEOUT_MS \(500\) must be at least twice"
+    {"DATA_DIR" "\"/data\""}                              #"write the plain path"
+    {"DATA_DIR" "$HOME/data"}                             #"write the plain path"
     {"DATA_DIR" "/var/Gr\uFFFD\uFFFDe"}                 #"DATA_DIR is \"/var/Gr.*start it with LC_ALL=C.UTF-8"
     {"TLS_CERT" "\uFFFD.pem"}                            #"TLS_CERT is .*LC_ALL=C.UTF-8"
     {"HOST" "0.0.0.0"}                                    #"other servers cannot connect"

@@ -1,9 +1,13 @@
 (ns quorate.ring.flags-test
   "The flags and the file of `quorate serve`: nothing in them is dropped or misread in silence."
-  (:require [clojure.test :refer [are deftest is]]
+  (:require [clojure.string :as str]
+            [clojure.test :refer [are deftest is]]
+            [clojure.test.check :as check]
+            [clojure.test.check.generators :as gen]
+            [clojure.test.check.properties :as prop]
             [quorate.ring.config :as config]
             [quorate.ring.flags :as flags])
-  (:import (clojure.lang ExceptionInfo)
+  (:import (clojure.lang ExceptionInfo ILookup)
            (java.io File)))
 
 (set! *warn-on-reflection* true)
@@ -19,6 +23,7 @@
     nil                                    {}
     ["--port=3000" "--cluster=b=http://b"] {"PORT" "3000", "CLUSTER" "b=http://b"}
     ["--join" "--data-dir" "d" "--https"]  {"JOIN" "true", "DATA_DIR" "d", "HTTPS" "true"}
+    ["--timeout-ms" "2000"]                {"ELECTION_TIMEOUT_MS" "2000"}
     ["--read-replica" "--client-port=23"]  {"READ_REPLICA" "true", "CLIENT_PORT" "23"}
     ["--insecure" "false" "--cluster" ""]  {"INSECURE" "false", "CLUSTER" ""}))
 
@@ -52,5 +57,29 @@
     "{:mine/port 1}"       #"unknown key :mine/port"
     "{\"port\" 1}"         #"unknown key \"port\""
     "{:data-dir [1 2]}"    #"no usable value for :data-dir"
+    "{\n:name 010}"        #"line 2, a number with a leading zero"
+    "{:name 0x1F}"         #"would convert to a number"
+    "{:name \u201Ca\u201D}" #"curly quotes"
+    "{:name 'a'}"          #"single quotes"
+    "{:name\u00A0\"a\"}"   #"non-breaking space"
+    "# ours\n{}"           #"start comments with a semicolon"
+    "{:data-dir \"c:\\temp\"}" #"control character in :data-dir"
+    "{:timeout-ms 1, :election-timeout-ms 2}" #"only one of them"
     "{:cluster {:b 1}}"    #"a vector such as")
-  (is (thrown-with-msg? ExceptionInfo #"not UTF-8" (from-file "{}" :encoding "UTF-16"))))
+  (is (thrown-with-msg? ExceptionInfo #"not UTF-8" (from-file "{:name \"\u00fc\"}" :encoding "ISO-8859-1"))))
+
+(deftest strings-and-comments-may-contain-anything
+  (let [text   (gen/fmap str/join (gen/vector (gen/elements [" 010 " "\u201C" "'" "\"" "\\" ";" " # " "}" "\u00A0"])))
+        result (check/quick-check
+                100
+                (prop/for-all [value (gen/fmap #(str "a" %) text), remark text
+                               line-end (gen/elements ["\n" "\r\n" "\r"]), encoding (gen/elements ["UTF-8" "UTF-16"])]
+                  (= {"NAME" value} (from-file (str ";" remark line-end (pr-str {:name value})) :encoding encoding)))
+                :seed 1)]
+    (is (:pass? result) (pr-str result))))
+
+(deftest the-help-lists-exactly-the-variables-that-are-read
+  (let [asked (atom #{})]
+    (config/from-env (reify ILookup (valAt [_ variable] (swap! asked conj variable) nil)))
+    (is (= @asked (set (keys (flags/variables (for [[_ flag] (re-seq #"(?m)^  (--\S+)" (flags/help))]
+                                                (str flag "=1")))))))))

@@ -28,7 +28,7 @@
         (are [variables pattern] (re-find pattern (str (refusal (merge base variables))))
           {"PORT" "http"}                       #"PORT is \"http\""
           {"CLUSTER" "localhost:4000"}          #"CLUSTER has the entry \"localhost:4000\""
-          {"CLUSTER" (str "http://localhost:" port)} #"this server itself"
+          {"NAME" "a", "CLUSTER" (str "b=http://localhost:" port)} #"but NAME is a"
           {"JOIN" "true"}                       #"lists no server to join")))))
 
 (deftest a-used-port

@@ -1,0 +1,32 @@
+(ns quorate.ring.shutdown-test
+  "The steps of a graceful shutdown."
+  (:require [clojure.test :refer [deftest is]]
+            [quorate.clusters :as clusters]
+            [quorate.ring.address :as address]
+            [quorate.ring.config :as config]
+            [quorate.ring.main :as main])
+  (:import (java.net Socket)))
+
+(set! *warn-on-reflection* true)
+
+(defn- respond [port request]
+  (with-open [socket (doto (Socket. "127.0.0.1" (int port)) (.setSoTimeout 90000))]
+    (.write (.getOutputStream socket) (.getBytes (str request " HTTP/1.0\r\n\r\n")))
+    (slurp socket)))
+
+(deftest readiness-fails-while-the-server-still-serves
+  (clusters/with-directory
+    (fn [folder]
+      (let [raft-port (address/port-of (first (clusters/free-addresses 1)))
+            running   (main/start (assoc (config/from-env {"DATA_DIR" (str folder), "RAFT_PORT" (str raft-port)
+                                                           "COMMAND_TIMEOUT_MS" "60000", "SHUTDOWN_DELAY_MS" "600000"})
+                                         :port 0))
+            ask       (partial respond (:port (:http running)))]
+        (try
+          (is (clusters/eventually 60 #(re-find #"^HTTP/1.1 200" (ask "GET /_health"))))
+          (let [stopping (future (main/stop running))]
+            (is (clusters/eventually 60 #(re-find #"(?s)^HTTP/1.1 503.*is stopping" (ask "GET /_health"))))
+            (is (re-find #"^HTTP/1.1 200" (ask "GET /_alive")))
+            (is (re-find #"^HTTP/1.1 201" (ask "PUT /k")))
+            (is (future-cancel stopping) "it is still in its delay"))
+          (finally (main/stop (assoc running :delay-ms 0))))))))
