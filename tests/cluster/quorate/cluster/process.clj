@@ -1,7 +1,8 @@
 (ns quorate.cluster.process
   "Runs ring servers as processes: start, wait, stop, kill."
   (:require [clojure.java.io :as io]
-            [clojure.string :as str])
+            [clojure.string :as str]
+            [quorate.ring.settings :as settings])
   (:import (java.io File)
            (java.net InetAddress InetSocketAddress ServerSocket)
            (java.nio.file Files)
@@ -11,11 +12,7 @@
 
 (set! *warn-on-reflection* true)
 
-(def ^:private own-variables
-  ["NAME" "PORT" "CLUSTER" "JOIN" "HOST" "DATA_DIR" "RAFT_PORT" "INSECURE" "COMMAND_TIMEOUT_MS" "TLS_CERT" "TLS_KEY" "TLS_CA" "HTTPS" "LISTEN" "ADMIN_TOKEN"
-   "HTTP_CONNECTIONS" "HTTP_HEADER_BYTES" "HTTP_BODY_BYTES" "HTTP_IDLE_MS" "HTTP_HEADER_MS" "HTTP_BODY_MS" "HTTP_SEND_MS"
-   "REPLICAS" "SPLIT_AT" "REPLACE_AFTER_MS" "ALLOWED_HOSTS" "ASSUME_NO_TOKENS" "CLIENT_PORT" "CLIENT_LISTEN"
-   "READ_REPLICA" "READ_REPLICA_TTL_MS"])
+(def ^:private own-variables (map first settings/all))
 
 (defonce ^:private started (atom []))
 
@@ -60,7 +57,7 @@
   (cond-> (into [(str (System/getProperty "java.home") "/bin/java") "-Xmx512m"] (re-seq #"\S+" options))
     archive (conj (str "-XX:SharedArchiveFile=" archive))))
 
-(defn- java-with-library []
+(defn java-with-library []
   (conj java (str "-Dquorate.library=" (System/getProperty "quorate.library"))))
 
 (defn- command
@@ -71,10 +68,10 @@
 
 (defn launch
   "Starts a server with the `variables` (String → anything) in its environment; returns at once."
-  [variables]
+  [variables & {words :command}]
   (let [out     (File/createTempFile "quorate-server" ".out")
         err     (File/createTempFile "quorate-server" ".err")
-        builder (doto (ProcessBuilder. ^List (command))
+        builder (doto (ProcessBuilder. ^List (vec (or words (command))))
                   (.redirectOutput out)
                   (.redirectError err))
         env     ^Map (.environment builder)]

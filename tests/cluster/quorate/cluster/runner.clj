@@ -7,6 +7,7 @@
             [quorate.cluster.client-port-test]
             [quorate.cluster.conditions-test]
             [quorate.cluster.data-test]
+            [quorate.cluster.deployment-test]
             [quorate.cluster.disaster-test]
             [quorate.cluster.docs-test]
             [quorate.cluster.durability-test]
@@ -41,7 +42,7 @@
     quorate.cluster.access-test quorate.cluster.partitions-test quorate.cluster.manual-test
     quorate.cluster.client-port-test quorate.cluster.client-faults-test quorate.cluster.scaling-test
     quorate.cluster.join-test quorate.cluster.foreign-test quorate.cluster.exhaustion-test
-    quorate.cluster.lock-command-test])
+    quorate.cluster.lock-command-test quorate.cluster.deployment-test])
 
 (def ^:private totals (atom {:ran 0, :failed #{}}))
 

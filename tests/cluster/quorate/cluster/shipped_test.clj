@@ -94,7 +94,9 @@
     (fn [folder]
       (archive! folder)
       (spit (io/file folder "quorate.service") (str/replace (shipped "quorate.service") "/opt/quorate" folder))
-      (checked "systemd" folder "systemd-analyze" "verify" (str folder "/quorate.service")))))
+      (checked "systemd" folder "systemd-analyze" "verify" (str folder "/quorate.service"))
+      (checked "systemd" folder "systemd-analyze" "security" "--offline=true" "--threshold=20"
+               (str folder "/quorate.service")))))
 
 (deftest the-unit-keeps-data-private-and-keeps-trying
   ;; By default everybody may read a state directory, and systemd gives up after five quick failures.
@@ -203,8 +205,11 @@ tests:
             setting     (str/join " " (map #(within root %) (all-of "ENV")))
             options     (str "-XX:TieredStopAtLevel=1 -Dquorate.library=" (System/getProperty "quorate.library")
                              " -Dclojure.server.repl={:port," repl ",:accept,clojure.core.server/repl}")
+            healthy?    #(= 0 (:exit (shell/sh "env" (str "PORT=" port) "sh" "-c"
+                                               (second (str/split (first (all-of "HEALTHCHECK")) #" CMD ")))))
             command     (str "export " setting "; exec " (str/join " " (concat (words "ENTRYPOINT") (words "CMD"))))]
         (build! folder root)
+        (is (not (healthy?)))
         (let [process (-> (ProcessBuilder. ^"[Ljava.lang.String;" (into-array ["sh" "-c" command]))
                           (doto (-> .environment (.putAll {"PORT" (str port), "JAVA_OPTS" options
                                                            "QUORATE_CACHE" ""})))
@@ -212,7 +217,8 @@ tests:
                           (.redirectOutput (io/file folder "output"))
                           (.start))]
           (try
-            (is (process/eventually nodes/ready-seconds #(http/ready? {:port port})) (slurp (io/file folder "output")))
+            (is (process/eventually nodes/ready-seconds #(and (http/ready? {:port port}) (healthy?)))
+                (slurp (io/file folder "output")))
             (is (seq (.list (io/file root "data"))) "its data is in the volume")
             (is (= "user=> 3" (evaluated repl '(+ 1 2))))
             (finally
