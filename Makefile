@@ -1,5 +1,5 @@
 # A command that lacks a tool names it and stops. `make deps` installs missing Debian packages.
-.PHONY: help deps build servers test test-clients test-packages test-platforms verify fix repl demo cluster jar dist clean bench profile bench-report bench-drop-in bench-coordination bench-clients bench-store bench-ycsb scale powercut torture damage eio full soak fuzz verify-data sim mutants upgrade model churn
+.PHONY: help deps build servers test test-clients test-deployments test-packages test-platforms verify fix repl demo cluster jar dist clean bench profile bench-report bench-drop-in bench-coordination bench-clients bench-store bench-ycsb scale powercut torture damage eio full soak fuzz verify-data sim mutants upgrade model churn
 .DEFAULT_GOAL := help
 
 help:    ## list the commands
@@ -14,6 +14,8 @@ test:    ## run all tests; the last line counts passed, failed and skipped ones
 	@dev/test.sh
 test-clients: deps    ## run the kv, data, lock, queue, log and model tests through clients: ON="embedded partitioned server"
 	@lein run -m quorate.connect.suites $(ON)
+test-deployments: deps    ## run the systemd, Compose and Kubernetes files as local processes, with rolling restarts under load
+	@QUORATE_ALL_DEPLOYMENTS=1 tests/cluster/run.sh quorate.cluster.deployment-test
 test-packages:    ## get Quorate in each way there is, from empty folders: deps.edn, Leiningen, Maven, Gradle (3 minutes after `make jar`)
 	@dev/deps.sh packages
 	@tests/packages/run.sh
