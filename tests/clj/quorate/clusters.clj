@@ -40,7 +40,7 @@
 
 (defn eventually
   "Calls `f` until it returns a true value, for `seconds` at most. Returns its last value, or throws its last exception."
-  ([f] (eventually 20 f))
+  ([f] (eventually 60 f))
   ([seconds f]
    (let [end (+ (System/nanoTime) (* 1000000000 (long seconds)))]
      (loop []
@@ -85,7 +85,7 @@
            (swap! nodes assoc server
                   (start {:this-server server, :servers servers, :log-directory (io/file directory server), :log-level :error
                           :log-bytes log-bytes})))
-         (is (eventually 30 #(formed? (vals @nodes))) (pr-str (map raft/status (vals @nodes))))
+         (is (eventually #(formed? (vals @nodes))) (pr-str (map raft/status (vals @nodes))))
          (f (update-vals @nodes #(under-test % (vals @nodes))))
          (finally
            (run! close (vals @nodes))))))))

@@ -14,6 +14,11 @@
 
 (set! *warn-on-reflection* true)
 
+(defn- open-hasty
+  "An atom with a short timeout. That also applies to opening it, which may therefore take several attempts."
+  [store k timeout-ms]
+  (eventually #(d/atom store k nil {:timeout-ms timeout-ms})))
+
 (defmacro ^:private error-of [& body]
   `(try ~@body nil (catch ExceptionInfo e# (:error (ex-data e#)))))
 
@@ -44,7 +49,7 @@
           (is (= 91 (deref (refs 2) 20000 :late)))
           (is (= 1 (d/dosync b (swap! (maps 1) assoc :one 1) (get @(maps 1) :one)))))
         (testing "no quorum: what is known can be read, and nothing else"
-          (let [short-of-time (d/atom c :count nil {:timeout-ms 1000})]
+          (let [short-of-time (open-hasty c :count 1000)]
             (kv/close b)
             (is (= 91 @(refs 2)))
             (is (= :nobody-knows (deref (refs 2) 300 :nobody-knows)))
@@ -88,7 +93,7 @@
           (is (nil? (deref changes 60000 :late)))
           (is (= 60 @a (deref (d/atom (nodes "b") :n) 30000 :late)))))
       (testing "for one that has none, the cluster tells later what became of it"
-        (let [hasty (d/atom (nodes "a") :n nil {:timeout-ms 500})]
+        (let [hasty (open-hasty (nodes "a") :n 500)]
           (qt/partition! cluster "a")
           (let [{:keys [error id]} (try (swap! hasty inc) nil (catch ExceptionInfo e (ex-data e)))]
             (is (contains? #{:raft/command-timeout :raft/unavailable} error))

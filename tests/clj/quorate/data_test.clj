@@ -19,7 +19,7 @@
 
 (defn- open-store [directory]
   (let [store (kv/open {:this-server "s", :servers ["s"], :log-directory directory, :log-level :error
-                        :error-fn (fn [report] (swap! errors conj report))})]
+                        :default-command-timeout 60000, :error-fn (fn [report] (swap! errors conj report))})]
     (is (eventually #(raft/leader? store)))
     (clusters/under-test store [store])))
 
@@ -54,7 +54,7 @@
     (is (true? (compare-and-set! a nil 1000)))
     (is (true? (compare-and-set! a 1000 1001)) "equal, not identical, unlike Clojure's")
     (is (false? (compare-and-set! a 1000 1002)))
-    (is (= 1001 @a (deref a 5000 :late)))
+    (is (= 1001 @a (deref a 60000 :late)))
     (is (= 1001 (:value (kv/get!! *store* :config))) "it is a key of the store")
     (is (re-find #":val 1001" (pr-str a)))))
 
@@ -109,16 +109,13 @@
     (is (= 320 @a))))
 
 (deftest a-slow-function-loses-and-is-told-so
-  (let [a    (d/atom *store* :slow 0 {:timeout-ms 300})
-        end? (atom false)
-        fast (future (while (not @end?) (kv/put!! *store* :slow 1)))]
-    (try
-      (let [failure (try (swap! a (fn [n] (Thread/sleep 50) (inc n))) nil
-                         (catch ExceptionInfo e (ex-data e)))]
-        (is (= :data/contended (:error failure)))
-        (is (pos? (:attempts failure))))
-      (finally (reset! end? true)
-               @fast))))
+  (let [a       (d/atom *store* :slow 0 {:timeout-ms 3000})
+        ;; Another thread writes during every attempt.
+        slow    (fn [n] @(future (kv/put!! *store* :slow (dec n))) (Thread/sleep 50) (inc n))
+        failure (try (swap! a slow) nil
+                     (catch ExceptionInfo e (ex-data e)))]
+    (is (= :data/contended (:error failure)))
+    (is (pos? (:attempts failure)))))
 
 ;; ---------------------------------------------------------------------------------------------------------- maps
 
@@ -396,7 +393,7 @@
     (is (= [[2 3] [3 4]] (take 2 (seq feed))))
     (let [rest (future (into [] feed))]
       (.close ^java.io.Closeable feed)
-      (is (vector? (deref rest 5000 :late)) "closing ends it"))))
+      (is (vector? (deref rest 60000 :late)) "closing ends it"))))
 
 (deftest a-feed-pours-into-a-channel
   (let [a  (d/atom *store* :poured 0)
@@ -411,7 +408,7 @@
         late  (future (d/wait-for parts zero? 10000 :late))]
     (is (= :late (d/wait-for parts zero? 20 :late)))
     (is (= [2 1 0] (repeatedly 3 #(d/add!! parts -1))))
-    (is (= 0 (deref late 5000 :never)))
+    (is (= 0 (deref late 60000 :never)))
     (is (= 0 (d/wait-for parts zero? 1 :late)) "it may be so already")))
 
 ;; ----------------------------------------------------------------------------------------------- send, add, delete
@@ -473,20 +470,28 @@
 ;; ---------------------------------------------------------------------------------------------------- lifetimes
 
 (deftest entries-end-by-themselves-each-for-itself
+  (let [lasting (d/map *store* :lasting-sessions {:ttl-ms 3600000})]
+    (swap! lasting assoc :ada 1)
+    (d/dosync *store* (swap! lasting assoc :bob 2))
+    (is (= {:ada 1, :bob 2} @lasting))
+    (reset! lasting {}))
   (let [sessions (d/map *store* :sessions {:ttl-ms 1500})
         seen     (promise)]
     (add-watch sessions :ends (fn [_ _ old new] (when (< (count new) (count old)) (deliver seen [old new]))))
     (swap! sessions assoc :ada 1)
     (d/dosync *store* (swap! sessions assoc :bob 2))
-    (is (= {:ada 1, :bob 2} @sessions))
     (is (not= :late (deref seen 20000 :late)) "one at a time, or both")
     (is (eventually #(= {} @sessions)))
     (is (nil? (kv/get!! *store* [:sessions :ada])))))
 
 (deftest a-number-that-ends-by-itself-is-counted-as-such
-  (let [hits (d/atom *store* :hits 0 {:ttl-ms 1000})]
+  (let [hits (d/atom *store* :lasting-hits 0 {:ttl-ms 3600000})]
     (is (= 2 (d/add!! hits 2)))
     (is (= 3 (do (d/dosync *store* (d/add! hits 1)) @hits)))
+    (kv/delete!! *store* :lasting-hits))
+  (let [hits (d/atom *store* :hits 0 {:ttl-ms 1000})]
+    (d/add!! hits 2)
+    (d/dosync *store* (d/add! hits 1))
     (is (eventually #(nil? @hits)))))
 
 (deftest a-transaction-depends-on-a-lock

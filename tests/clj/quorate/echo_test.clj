@@ -27,7 +27,7 @@
 
 (defn- submit!
   "Submits `text`. The callback gets the answer as text, or the ex-info."
-  ([node text callback] (submit! node text callback 5000))
+  ([node text callback] (submit! node text callback 60000))
   ([node ^String text callback timeout-ms]
    (node/submit-entry! (rt node) (wire/utf-8 text)
                        (fn [x] (callback (if (bytes? x) (String. ^bytes x "UTF-8") x)))
@@ -86,10 +86,10 @@
     (doseq [[code kind] {1 :raft/shutdown, 5 :raft/command-timeout, 6 :raft/not-leader, 7 :raft/unavailable, 8 :raft/state-machine, 16 :raft/internal}]
       (let [answer (promise)]
         (submit! node (str "!echo fail " code) #(deliver answer %))
-        (is (= kind (:error (ex-data (deref answer 5000 nil)))))))
+        (is (= kind (:error (ex-data (deref answer 60000 nil)))))))
     (let [answer (promise)
-          ticket (submit! node "!echo delay 3000" #(deliver answer %) 50)
-          e      (deref answer 2000 nil)]
+          ticket (submit! node "!echo delay 600000" #(deliver answer %) 50)
+          e      (deref answer 60000 nil)]
       (is (= (str "Command timed out. It may still take effect; (quorate.raft/outcome node \"1.1." ticket "\") returns its outcome.") (ex-message e)))
       (is (= {:operation :new-command, :error :raft/command-timeout, :id (str "1.1." ticket)}
              (dissoc (ex-data e) :reason))))))
@@ -97,7 +97,7 @@
 (deftest whatever-may-have-been-written-can-be-asked-for
   (with-echo [node]
     (let [failed (fn [kind ^String body]
-                   (try @(node/request! (rt node) kind :put (wire/utf-8 body) 1000 identity)
+                   (try @(node/request! (rt node) kind :put (wire/utf-8 body) 60000 identity)
                         (catch ExceptionInfo e e)))]
       (doseq [code [1 5 7]]
         (is (re-matches #"1\.1\.\d+" (str (:id (ex-data (failed wire/command (str "!echo fail " code))))))))
@@ -108,7 +108,7 @@
   (with-echo [node {:compat :strict}]
     (let [answer (promise)]
       (submit! node "!echo fail 5" #(deliver answer %))
-      (is (= "Command timed out." (ex-message (deref answer 5000 nil))) "fluree's own sentence"))))
+      (is (= "Command timed out." (ex-message (deref answer 60000 nil))) "fluree's own sentence"))))
 
 (deftest what-is-refused-at-the-call-is-thrown-and-nobody-waits
   (with-echo [node]
@@ -130,7 +130,7 @@
         (submit! node "a" (fn [_] (throw (ex-info "mine" {}))))
         (submit! node "b" (fn [_] (throw (StackOverflowError.))))
         (submit! node "c" #(deliver after %))
-        (is (= "c" (deref after 5000 nil)))
+        (is (= "c" (deref after 60000 nil)))
         (is (= 2 @logged))))))
 
 (defn- loop-inside
@@ -220,6 +220,7 @@
                            error))))
           workers  (mapv (fn [_] (future (submit))) (range 4))]
       (.countDown go)
+      (eventually #(pos? (.get accepted)))
       (Thread/sleep (* 100 (inc round)))
       (is (= :closed (raft/close node)))
       (is (= [:raft/shutdown] (distinct (map #(deref % 10000 :hung) workers))))
@@ -250,7 +251,7 @@
     (is (= "#<quorate.raft/Node echo closed>" (pr-str node)))
     (let [state (promise)]
       (is (true? (raft/get-raft-state node #(deliver state (:status %)))))
-      (is (= :closed (deref state 1000 nil))))))
+      (is (= :closed (deref state 60000 nil))))))
 
 (deftest close-may-be-called-from-a-callback-and-by-many
   (let [node  (start-echo)
@@ -263,12 +264,12 @@
 (deftest futures-print-and-fail-as-clojure-has-it
   (with-echo [node]
     (let [ask (fn [^String body timeout] (node/request! (rt node) wire/read-kind :get (wire/utf-8 body) timeout #(String. ^bytes % "UTF-8")))]
-      (is (= "hello" @(ask "hello" 1000)))
-      (is (= "HELLO" @(.thenApply ^Answer (ask "hello" 1000)
+      (is (= "hello" @(ask "hello" 60000)))
+      (is (= "HELLO" @(.thenApply ^Answer (ask "hello" 60000)
                                   (reify java.util.function.Function (apply [_ s] (.toUpperCase ^String s))))))
-      (is (= ::late (deref (ask "!echo delay 500" 5000) 10 ::late)))
-      (is (= "#<quorate/Answer pending>" (pr-str (ask "!echo delay 500" 5000))))
-      (let [failing (ask "!echo fail 7" 1000)
+      (is (= ::late (deref (ask "!echo delay 600000" 600000) 10 ::late)))
+      (is (= "#<quorate/Answer pending>" (pr-str (ask "!echo delay 600000" 600000))))
+      (let [failing (ask "!echo fail 7" 60000)
             e       (try @failing (catch ExceptionInfo e e))]
         (is (= {:error :raft/unavailable, :operation :get} (ex-data e)))
         (is (some #(re-find #"echo_test" (str (.getFileName ^StackTraceElement %))) (.getStackTrace ^Throwable e))

@@ -69,7 +69,7 @@
       (is (= 1 (:value (deref (kv/get store "k") 5000 :late))))
       (is (= 2 (.get ^CompletableFuture (.thenApply ^CompletableFuture (kv/get store "k")
                                                     (reify Function (apply [_ x] (inc (:value x)))))
-                     5 TimeUnit/SECONDS)))
+                     60 TimeUnit/SECONDS)))
       (is (re-find #"^#<quorate/Answer \{.*:value 1" (let [f (kv/get store "k")] @f (pr-str f))))
       (is (re-find (if (clusters/client? store) #"^#<quorate.kv/Store s client" #"^#<quorate.kv/Store s leader")
                    (pr-str store))))))
@@ -167,7 +167,7 @@
       (run! deref (doall (repeatedly 50 #(kv/update! store :n inc {:timeout-ms 30000}))))
       (is (= 51 (:value (kv/get!! store :n))) "of many at once, each counts")
       (is (thrown-with-msg? IllegalStateException #"no" (kv/update!! store :n (fn [_] (throw (IllegalStateException. "no"))))))
-      (let [contended (try (kv/update!! store :n (fn [n] (kv/put!! store :n (inc n)) n) {:timeout-ms 1000})
+      (let [contended (try (kv/update!! store :n (fn [n] (kv/put!! store :n (inc n)) (Thread/sleep 50) n) {:timeout-ms 4000})
                            (catch ExceptionInfo e (ex-data e)))]
         (is (= [:data/contended :update] ((juxt :error :operation) contended)))
         (is (pos? (:attempts contended))))

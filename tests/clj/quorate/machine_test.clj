@@ -23,7 +23,7 @@
   [m path]
   (let [outcome (promise)]
     (machine/begin-snapshot! m path #(deliver outcome %))
-    (deref outcome 5000 ::never)))
+    (deref outcome 60000 ::never)))
 
 (deftest a-reducer-steps-its-state-and-sees-what-the-leader-stamped
   (let [seen (atom [])
@@ -119,7 +119,7 @@
     (try
       (machine/begin-snapshot! m (.getPath file) #(deliver ended %))
       (machine/step! m (entry 3 3))
-      (is (nil? (deref ended 5000 ::never)))
+      (is (nil? (deref ended 60000 ::never)))
       (let [other (machine/reducer-machine "n" (fn [s e _] [(conj s e) :ok]) nil)]
         (machine/replace! other (.getPath file))
         (is (= [1 2] (machine/current other))))

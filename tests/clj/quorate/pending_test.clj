@@ -40,7 +40,7 @@
         submit    (fn [] (let [t (.incrementAndGet numbers)] (.put accepted t) t))
         answering (future
                     (loop [found 0]
-                      (if-let [t (.poll accepted 2 TimeUnit/SECONDS)]
+                      (if-let [t (when (< found (* 3 each)) (.poll accepted 60 TimeUnit/SECONDS))]
                         (do (is (= t @(pending/take! p t)))
                             (pending/settled! p 1)
                             (recur (inc found)))

@@ -96,12 +96,15 @@
   (with-store
     (fn [store]
       (let [queue (q/queue store :work)]
-        (q/put!! queue :late {:delay-ms 500})
+        (q/put!! queue :much-later {:delay-ms 3600000})
         (q/put!! queue :soon)
         (let [soon (q/take!! queue)]
           (is (= :soon @soon))
           (is (nil? (now!! queue)))
-          (is (= :late @(q/take!! queue {:timeout-ms 20000})))
+          (let [began (System/nanoTime)]
+            (q/put!! queue :late {:delay-ms 500})
+            (is (= :late @(q/take!! queue {:timeout-ms 20000})))
+            (is (< 490e6 (- (System/nanoTime) began)) "not early"))
           (testing "also for another attempt"
             (q/retry! soon {:delay-ms 300})
             (is (= 2 (:attempt (q/take!! queue {:timeout-ms 20000}))))))))))
@@ -229,12 +232,14 @@
       (let [queue   (q/queue store :work)
             begun   (CountDownLatch. 1)
             ended   (atom 0)
+            closer  (promise)
             workers (q/work! queue (fn [_]
                                      (.countDown begun)
-                                     (Thread/sleep 200)
+                                     (eventually #(= Thread$State/TIMED_WAITING (.getState ^Thread @closer)))
                                      (swap! ended inc)))]
         (run! #(q/put!! queue %) [1 2])
         (is (.await begun 20 TimeUnit/SECONDS))
+        (deliver closer (Thread/currentThread))
         (.close workers)
         (is (= 1 @ended))
         (is (= 1 (:count @queue)))))))

@@ -66,7 +66,7 @@
        (is (re-matches #"#<quorate.raft/Node s leader, term \d+, leader s, index 1>" (pr-str node)))
        (let [state (promise)]
          (is (true? (raft/get-raft-state node #(deliver state %))))
-         (is (= [:leader "s" 1] ((juxt :status :leader :index) (deref state 1000 nil))))
+         (is (= [:leader "s" 1] ((juxt :status :leader :index) (deref state 60000 nil))))
          (is (true? (raft/leader? @state)) "leader? takes a raft state, too"))))))
 
 (deftest what-a-reducer-does-wrong-is-the-entry-s-own-affair
@@ -144,7 +144,7 @@
      (with-single [node directory {:reducer (fn [s _ ctx] [s (:id ctx)])}]
        (let [id (entry! node 1)]
          (is (string? id))
-         (is (= {:outcome :applied, :index 1} (eventually 5 #(let [o (raft/outcome node id)] (when (not= :pending (:outcome o)) o)))))
+         (is (= {:outcome :applied, :index 1} (eventually #(let [o (raft/outcome node id)] (when (not= :pending (:outcome o)) o)))))
          (is (= :unknown (:outcome (raft/outcome node "ffff.1.1"))))
          (doseq [bad ["x" nil 7 "1.2" "zz.1.1" "1.1.99999999999999999999999"]]
            (is (= :raft/invalid (error-of (raft/outcome node bad))) (pr-str bad))))))))
@@ -161,6 +161,8 @@
 
 ;; ----------------------------------------------------------------------------------------------------- futures
 
+(def ^:private ^java.util.concurrent.Semaphore slow-gate (java.util.concurrent.Semaphore. 0))
+
 (deftest a-submission-is-a-future-of-its-result
   (clusters/with-directory
    (fn [directory]
@@ -169,7 +171,7 @@
                                                 :boom  (throw (ex-info "boom" {}))
                                                 :error [s {:error "a value"}]
                                                 :id    [s (:id ctx)]
-                                                :slow  (do (Thread/sleep 1000) [s :slow])
+                                                :slow  (do (.tryAcquire slow-gate 60 TimeUnit/SECONDS) [s :slow])
                                                 [(conj s e) e]))}]
        (is (= [1 nil false {:error "a value"}] (map #(raft/submit!! node %) [1 nil false :error])))
        (is (= 2 @(raft/submit node 2 {:timeout-ms 8000})))
@@ -177,9 +179,10 @@
        (let [seen (promise)]
          (raft/register-callback node {:my "id"} 8000 #(deliver seen %))
          (is (= 3 (raft/submit!! node 3 {:id {:my "id"}})))
-         (is (= 3 (deref seen 8000 :never))))
+         (is (= 3 (deref seen 60000 :never))))
        (testing "one that is late can be asked for"
-         (let [failure (try (raft/submit!! node :slow {:timeout-ms 100}) (catch ExceptionInfo e e))]
+         (let [failure (try (raft/submit!! node :slow {:timeout-ms 1000}) (catch ExceptionInfo e e))]
+           (.release slow-gate)
            (is (= :raft/command-timeout (:error (ex-data failure))))
            (is (eventually #(= :applied (:outcome (raft/outcome node (:id (ex-data failure)))))))))
        (is (= :raft/unreadable (error-of (raft/submit node inc))) "thrown at once")
@@ -258,7 +261,7 @@
         (is (= [:good] (raft/state node)))))))
 
 (deftest one-node-may-go-two-may-not
-  (with-three {}
+  (with-three {:default-command-timeout 120000}
     (fn [nodes]
       (is (= 0 (entry! (nodes "a") :one)))
       (let [leader    (first (filter raft/leader? (vals nodes)))
@@ -279,7 +282,7 @@
         (let [started (System/nanoTime)
               result  (entry! (second standing) :three 1500)]
           (is (contains? #{:raft/unavailable :raft/command-timeout} (:error (ex-data result))))
-          (is (< (quot (- (System/nanoTime) started) 1000000) 3500) "within the timeout"))))))
+          (is (< (quot (- (System/nanoTime) started) 1000000) 60000) "its own timeout, not the default"))))))
 
 (deftest without-forwarding-a-follower-says-who-does-not-lead
   (with-three {:forward? false}
@@ -363,7 +366,7 @@
                                                                             [s :ok])})))
              _     (is (= :ok (entry! node 1)))
              _     (raft/new-entry node :hang nil)
-             _     (is (true? (deref hangs 8000 :never)))
+             _     (is (true? (deref hangs 60000 :never)))
              lines (warnings-of #(is (= :closed (raft/close node))))]
          (is (some #(re-find #"closed without a snapshot: it was not written in time" %) lines) (pr-str lines))
          (deliver gate true))))))

@@ -38,8 +38,12 @@
        (pr-str node)])
     (def closed [(raft/close node) (raft/close node) (kv/close store) (raft/running)])
     (def again (with-open [node (raft/start (config "node"))] (raft/sync node) (entry! node 4)))
-    (def threads (do (Thread/sleep 500)
-                     (filter #(re-find #"^quorate" %) (map #(.getName ^Thread %) (keys (Thread/getAllStackTraces))))))
+    (def threads (loop [tries 600]
+                   (let [left (filter #(re-find #"^quorate" %)
+                                      (map #(.getName ^Thread %) (keys (Thread/getAllStackTraces))))]
+                     (if (and (seq left) (pos? tries))
+                       (do (Thread/sleep 50) (recur (dec tries)))
+                       left))))
     ;; Left open, with a callback that never returns.
     (def stuck (let [p (promise)]
                  (raft/new-entry (raft/start (config "stuck")) 1 (fn [_] (deliver p :stuck) @(promise)))

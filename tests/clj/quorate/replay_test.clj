@@ -103,12 +103,14 @@
          (fn [node]
            (fill! node 5011 20000)
            (is (eventually #(<= 19000 (:snapshot-index (raft/status node)))))
+           ;; Time to purge too much.
            (Thread/sleep 2500)
+           (eventually #(< 5001 (long (first-of node))))
            (is (< 5001 (long (first-of node)) 17001) "old entries go, but not those that are to be kept")
            (is (= (after 17000) (raft/state-at node 17000)))
            (is (>= 17001 (:from (replay/record! node (io/file directory "recording")))))
-           (is (>= 9 (count (filter #(re-find #"\.(snap|mark)$" %)
-                                    (.list (io/file directory "group-0/snapshots"))))))))))))
+           (is (eventually #(>= 9 (count (filter (partial re-find #"\.(snap|mark)$")
+                                                 (.list (io/file directory "group-0/snapshots")))))))))))))
 
 (deftest a-recording-begins-at-the-oldest-state-though-the-log-reaches-further-back
   (clusters/with-directory

@@ -100,7 +100,7 @@
       (runner/offer! r #(.interrupt (Thread/currentThread)))
       (runner/offer! r #(throw (StackOverflowError.)))
       (runner/offer! r #(deliver ran true))
-      (is (true? (deref ran 5000 :never)))
+      (is (true? (deref ran 60000 :never)))
       (is (true? (runner/stop! r 5000))))))
 
 (deftest timers-do-not-wait-for-the-application-s-common-pool

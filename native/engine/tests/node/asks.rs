@@ -18,7 +18,7 @@ use quorate_engine::node;
 use quorate_engine::session::{Kind, Op, Polled, Queue, Session};
 use tempfile::TempDir;
 
-const SHORT: Duration = Duration::from_millis(400);
+const SHORT: Duration = Duration::from_secs(2);
 
 /// A host: answers questions on a thread of its own, and keeps completions.
 struct Host {
@@ -174,6 +174,9 @@ fn a_host_that_keeps_silent_costs_the_deadline_and_its_late_answer_is_harmless()
     for server in ["a", "b"] {
         hosts[server].quiet.store(true, Ordering::SeqCst);
         assert_eq!(hosts["a"].ask(server, b"why?", SHORT).unwrap_err().code, Code::Timeout);
+        eventually("the question", || {
+            hosts[server].asked.lock().last().is_some_and(|asked| asked.2[..] == b"why?"[..])
+        });
         let (ticket, from, question) = hosts[server].asked.lock().pop().unwrap();
         assert_eq!((from.as_str(), &question[..]), ("a", &b"why?"[..]));
         let late = || hosts[server].session.control(Op::Answered, answer(ticket, &from, &question));

@@ -202,7 +202,7 @@ fn a_machine_that_hangs_does_not_hang_who_closes_the_node() {
     eventually("the machine hanging", || reached.load(Ordering::SeqCst));
     let began = Instant::now();
     node.close();
-    assert!(began.elapsed() < Duration::from_secs(8), "{:?}", began.elapsed());
+    assert!(began.elapsed() < LONG * 2 / 3, "{:?}", began.elapsed());
     assert_eq!(block_on(stuck).unwrap_err().code, Code::Closed);
     // The hanging thread may still write: nobody else gets the directory.
     let again = Node::start(cluster.config("a"), Arc::new(Events::default()));

@@ -27,8 +27,9 @@ fn an_entry_ends_by_itself_on_all_members_whoever_leads_by_then() {
     let mut cluster = Cluster::start_all(&["a", "b", "c"]);
     let span = Duration::from_secs(3);
     put_for(&cluster, "a", "short", Life::Ttl(1));
-    put_for(&cluster, "b", "long", Life::Ttl(span.as_millis() as u64));
+    // The TTL may start before the write is acknowledged.
     let written = Instant::now();
+    put_for(&cluster, "b", "long", Life::Ttl(span.as_millis() as u64));
     let leader = cluster.leader();
     cluster.stop(&leader);
     ends_everywhere(&cluster, "short");
@@ -39,7 +40,7 @@ fn an_entry_ends_by_itself_on_all_members_whoever_leads_by_then() {
 #[test]
 fn a_session_goes_on_for_as_long_as_its_node_and_not_longer() {
     let mut cluster = Cluster::new(&["a", "b", "c"]);
-    cluster.tune = |config| config.session_ms = 2_000;
+    cluster.tune = |config| config.session_ms = 5_000;
     ["a", "b", "c"].iter().for_each(|name| cluster.start(name));
     cluster.settle();
     let owner = cluster.follower();
@@ -61,12 +62,19 @@ fn a_host_that_stands_still_loses_its_session_after_the_pause_that_it_may_make()
     cluster.put("a", "k", "v").unwrap();
     let poll = || host.poll(Queue::Events, &mut [0; 4096], 0, Duration::ZERO);
     poll();
-    let polled = Instant::now();
     let command = Txn::put_for("owned", "v", Life::Session).encode().unwrap();
     host.submit(Kind::Command, command.into(), LONG).unwrap();
-    eventually("the entry", || has(&cluster, "a", "owned"));
+    eventually("the entry", || {
+        poll();
+        has(&cluster, "a", "owned")
+    });
     let left = || host.control(Op::SessionLeft, Bytes::new()).unwrap();
-    eventually("a renewal", || left()[..8] != [0; 8] && left()[8..] != [0; 8]);
+    eventually("a renewal", || {
+        poll();
+        left()[..8] != [0; 8] && left()[8..] != [0; 8]
+    });
+    let polled = Instant::now();
+    poll();
     ends_everywhere(&cluster, "owned");
     assert!(polled.elapsed() >= Duration::from_secs(2), "it may stand still for so long");
     assert_eq!(left()[..8], [0; 8]);
@@ -78,7 +86,7 @@ fn a_node_that_does_not_forward_refuses_what_needs_its_session() {
     let mut cluster = Cluster::new(&["a"]);
     cluster.tune = |config| config.forward = false;
     cluster.start("a");
-    put_for(&cluster, "a", "timed", Life::Ttl(SESSION_MS));
+    put_for(&cluster, "a", "timed", Life::Ttl(3_600_000));
     let command = Txn::put_for("owned", "v", Life::Session).encode().unwrap();
     let refused = block_on(cluster.node("a").write(command.into(), LONG)).unwrap_err();
     assert_eq!(refused.code, Code::Invalid);

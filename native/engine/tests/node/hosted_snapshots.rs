@@ -13,7 +13,7 @@ fn config(directory: &TempDir) -> NodeConfig {
     let mut config = NodeConfig::new("a", BTreeMap::from([("a".into(), String::new())]), directory.path().join("a"));
     (config.heartbeat_ms, config.election_timeout_ms) = (50, 200);
     (config.snapshot_commands, config.log_keep_entries) = (1_000_000, 0);
-    config.snapshot_timeout_ms = 300;
+    config.snapshot_timeout_ms = 60_000;
     config
 }
 
@@ -49,11 +49,11 @@ fn a_snapshot_that_the_host_refuses_shows_until_one_succeeds_and_purges_nothing(
 
 #[test]
 fn a_snapshot_that_hangs_is_given_up_and_its_late_answers_are_harmless() {
-    let (_directory, host) = start(|_| {});
+    let (_directory, host) = start(|config| config.snapshot_timeout_ms = 3_000);
     host.write("one");
     *host.snapshots.lock() = Snapshots::KeepSilent;
     let failure = host.snapshot().unwrap_err();
-    assert!(failure.code == Code::StateMachine && failure.message.contains("in 300 ms"), "{failure:?}");
+    assert!(failure.code == Code::StateMachine && failure.message.contains("in 3000 ms"), "{failure:?}");
     assert!(host.status().contains("did not write its snapshot"), "{}", host.status());
     let (ticket, index) = host.state.lock().asked[0];
     assert_eq!(index, 1);
@@ -116,7 +116,7 @@ fn a_machine_without_snapshots_is_never_asked_and_keeps_its_log() {
 
 #[test]
 fn a_host_that_is_writing_does_not_hold_up_the_close_and_the_snapshot_comes_back_after_it() {
-    let (directory, host) = start(|config| config.snapshot_timeout_ms = 60_000);
+    let (directory, host) = start(|_| {});
     ["one", "two"].iter().for_each(|one| host.write(one));
     host.snapshot().unwrap();
     eventually("the purge", || purged(&host));

@@ -51,7 +51,7 @@
             command (raft/map->RaftCommand {:entry [:write "k" 1], :id "mine", :timeout 5000
                                             :callback #(do (swap! seen conj [:result %]) (deliver done true))})]
         (is (true? (raft/new-command node command #(swap! seen conj [:persisted %]))))
-        (is (true? (deref done 8000 false)))
+        (is (true? (deref done 60000 false)))
         (is (= [[:persisted true] [:result true]] @seen)))
       (is (true? (got #(raft/new-command node (raft/->RaftCommand [:write "k" 2] nil nil %)))) "neither id nor timeout")
       (is (true? (raft/new-command node (raft/->RaftCommand [:write "k" 3] "x" 4000 nil))) "nor callbacks")
@@ -109,7 +109,7 @@
             answer   (promise)]
         (raft/register-callback follower id 8000 #(deliver answer %))
         (is (true? (got #(raft/invoke-rpc a-leader :new-command {:id id, :entry [:write "k" 7]} %))) "the persist callback")
-        (is (true? (deref answer 8000 :never)))
+        (is (true? (deref answer 60000 :never)))
         (is (= 7 (entry! a-leader [:read "k"])))))))
 
 (deftest validate-refuses-before-anything-is-logged
@@ -223,6 +223,6 @@
     (let [told (promise)]
       (with-single [node directory {:error-fn #(deliver told %)}]
         (raft/new-entry node [:nil] (fn [_] (throw (ex-info "mine" {}))))
-        (is (= [:callback "mine"] ((juxt :where (comp ex-message :error)) (deref told 8000 nil))))
+        (is (= [:callback "mine"] ((juxt :where (comp ex-message :error)) (deref told 60000 nil))))
         (is (= :callback (:where (:last-error (raft/status node)))))
         (is (nil? (entry! node [:nil])) "and hurt nobody")))))

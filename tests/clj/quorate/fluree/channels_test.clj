@@ -89,7 +89,7 @@
                     (let [[event _] (async/alts!! [ch (async/timeout 5000)])]
                       (if (and event (< (inc n) (+ limit 1500))) (recur (inc n)) (if event (inc n) n))))]
       (is (= (+ limit 1500) taken) "every put arrives once there is a taker")
-      (is (every? true? (map #(deref % 5000 :hung) waiting))))
+      (is (every? true? (map #(deref % 60000 :hung) waiting))))
     (dotimes [_ limit] (raft/new-entry stub 1 nil 50))
     (is (= :raft/overloaded (overload)) "and what was taken made room for as many again")))
 

@@ -63,7 +63,7 @@
       (doseq [g (vals @groups)]
         (let [answer (promise)]
           (raft/get-raft-state (:raft g) #(deliver answer %))
-          (let [state (deref answer 5000 nil)
+          (let [state (deref answer 60000 nil)
                 text  (json/write (select-keys state served))]
             (is (= (set served) (set (keys (select-keys state served)))) "each key is there")
             (is (re-find #"\"status\":\"(leader|follower)\"" text) text)

@@ -163,13 +163,12 @@
         (is (fn? (:monitor-fn (raft/raft-state node))))
         (testing "until it is taken away"
           (is (true? (raft/monitor-raft node nil)))
-          (Thread/sleep 100)
+          (is (eventually #(not-any? (fn [^Thread t] (= "quorate-monitor-s" (.getName t))) (keys (Thread/getAllStackTraces)))))
           (let [n (count @seen)]
             (entry! node [:write "k" 3])
             (Thread/sleep 100)
             (is (= n (count @seen))))
           (is (not (contains? (raft/raft-state node) :monitor-fn)))
-          (is (eventually #(not-any? (fn [^Thread t] (= "quorate-monitor-s" (.getName t))) (keys (Thread/getAllStackTraces)))))
           (is (true? (raft/monitor-raft node "no function")) "what is no function changes nothing, as in fluree"))))))
 
 (deftest the-monitor-sees-followers-apply-and-leaders-change

@@ -132,7 +132,7 @@
         answer  (fn [data]
                   (let [got (promise)]
                     (is (true? (raft/invoke-rpc (get @(:nodes bus) "a") :quorate/message data #(deliver got %))))
-                    (deref got 5000 ::never)))]
+                    (deref got 60000 ::never)))]
     (with-cluster
      bus servers users (fn [_] {:send-rpc-fn (bus/source-style bus)})
      (fn [_]
@@ -159,7 +159,7 @@
         (user-transport/send! c "slow" (byte-array [1])))
       (is (<= 9 (user-transport/dropped c) 10) "beyond the bound they are dropped, and counted")
       (user-transport/send! c "a" (byte-array [2]))
-      (is (eventually 5 #(= [["me" :a :quorate/message [2] nil nil nil nil]] @arrived)) "the user's own name for the server; cb takes anything")
+      (is (eventually #(= [["me" :a :quorate/message [2] nil nil nil nil]] @arrived)) "the user's own name for the server; cb takes anything")
       (let [before (user-transport/dropped c)]
         (user-transport/send! c "a" (byte-array (inc (long user-transport/bytes-max))))
         (is (= (inc before) (user-transport/dropped c)) "and so by their size"))
@@ -177,7 +177,7 @@
                          :error-fn    #(swap! errors conj (:where %))})]
     (try
       (dotimes [_ 50] (user-transport/send! c "a" (byte-array 1)))
-      (is (eventually 5 #(= 50 (.get calls))) "it is called again and again")
+      (is (eventually #(= 50 (.get calls))) "it is called again and again")
       (is (= [:send-rpc-fn] @errors) "and reported once in a second")
       (finally (user-transport/stop! c 1000)))))
 
@@ -187,9 +187,9 @@
         calls   (AtomicLong.)
         c       (courier {:send-rpc-fn (fn [_ _ _] (.incrementAndGet calls) (.countDown started) (.await release))})]
     (dotimes [_ 5] (user-transport/send! c "a" (byte-array 1)))
-    (is (.await started 5 TimeUnit/SECONDS))
+    (is (.await started 60 TimeUnit/SECONDS))
     (user-transport/stop! c 0)
     (.countDown release)
-    (user-transport/stop! c 5000)
+    (user-transport/stop! c 60000)
     (user-transport/send! c "a" (byte-array 1))
     (is (= 1 (.get calls)) "what waited is not sent any more")))

@@ -71,7 +71,7 @@
        (with-node [raft-instance config]
          (let [got (promise)]
            (is (true? (raft/new-entry raft-instance {:op :set :key "foo" :value "bar"} (fn [success?] (deliver got success?)) 5000)))
-           (is (true? (deref got 8000 nil))))
+           (is (true? (deref got 60000 nil))))
          (is (true? (entries! raft-instance (sets 0 350))) "past entry 101")
          (is (eventually #(< (- 351 100) (snapshot-index raft-instance))) "a snapshot at the latest after 100 entries")
          (is (true? (entries! raft-instance [{:op :delete, :key "foo"}])))
@@ -170,15 +170,15 @@
    (fn [directory]
      (let [user    (files/user (snapshots directory) {:overrides {:snapshot-write (fn [_] (fn [_ _] nil))}})
            machine (user-snapshots/user-machine (machine/function-machine (constantly :ok) (constantly {}))
-                                                (config directory user {:snapshot-timeout-ms 1000}))
+                                                (config directory user {:snapshot-timeout-ms 3000}))
            begin!  (fn [] (let [ended (promise)]
                             (machine/begin-snapshot! machine (str directory "/marker") #(deliver ended %))
                             ended))
            first   (begin!)]
        (is (= 0 (machine/pending-index machine)))
-       (is (re-find #"still being written" (ex-message (deref (begin!) 5000 nil))))
-       (is (= 1 (count (files/calls user :write))))
-       (is (re-find #"within 1000 ms" (ex-message (deref first 5000 nil))))
+       (is (re-find #"still being written" (ex-message (deref (begin!) 60000 nil))))
+       (is (eventually #(= 1 (count (files/calls user :write)))))
+       (is (re-find #"within 3000 ms" (ex-message (deref first 60000 nil))))
        (is (nil? (machine/pending-index machine)))))))
 
 (deftest done-may-be-called-before-write-returns
@@ -206,20 +206,23 @@
          (is (= :closed (deref (future (raft/close node)) 20000 ::hangs))))))))
 
 (deftest a-write-that-throws-or-is-never-done-is-reported-and-tried-again
-  (doseq [[what bad said] [["throws" (fn [_ _] (throw (Exception. "disk on fire"))) #"disk on fire"]
+  (doseq [:let [errors (atom [])]
+          [what bad said] [["throws" (fn [_ _] (throw (Exception. "disk on fire"))) #"disk on fire"]
                            ["throws an Error" (fn [_ _] (throw (StackOverflowError.))) #"StackOverflowError"]
                            ["is never done" (fn [_ _] nil) #"did not finish the snapshot"]
-                           ["is done too late" (fn [_ done] (future (Thread/sleep 1000) (done))) #"did not finish the snapshot"]]]
+                           ["is done too late" (fn [_ done] (future (eventually #(seq @errors)) (done))) #"did not finish the snapshot"]]]
+    (reset! errors [])
     (testing what
       (clusters/with-directory
        (fn [directory]
          (let [tries  (atom 0)
-               errors (atom [])
+               ;; The second attempt has to succeed in this time.
+               ms     (if (re-find #"throws" what) 60000 3000)
                user   (files/user (snapshots directory)
                                   {:overrides {:snapshot-write (fn [write]
                                                                  (fn [index done]
                                                                    ((if (= 1 (swap! tries inc)) bad write) index done)))}})]
-           (with-node [node (config directory user {:snapshot-timeout-ms 400, :error-fn #(swap! errors conj %)})]
+           (with-node [node (config directory user {:snapshot-timeout-ms ms, :error-fn #(swap! errors conj %)})]
              (is (= 59 (entries! node (sets 0 60))))
              (is (eventually #(seq @errors)))
              (is (= :snapshot-write (:where (first @errors))))

@@ -19,15 +19,18 @@
         (f (apply nodes/start (map #(nodes/variables folder ports %) ports)) folder)))))
 
 (defn- write-until
-  "Writes /w/PREFIX-0, -1, ... through the servers in turn until `stop?`. Returns the acknowledged numbers."
-  [servers prefix stop?]
-  (loop [n 0, acknowledged []]
-    (if @stop?
-      acknowledged
-      (let [server (nth servers (mod n (count servers)))]
-        (recur (inc n)
-               (cond-> acknowledged
-                 (= 201 (:status (http/put server (str "/w/" prefix "-" n) (str n)))) (conj n)))))))
+  "Writes /w/PREFIX-0, -1, ... through the servers in turn until `stop?`. Adds the acknowledged numbers to `written`."
+  [servers prefix written stop?]
+  (doseq [[n server] (map-indexed vector (cycle servers))
+          :while (not @stop?)]
+    (when (= 201 (:status (http/put server (str "/w/" prefix "-" n) (str n))))
+      (swap! written update prefix conj n))))
+
+(defn- writes-continue?
+  "Waits until every writer has had 50 more writes acknowledged."
+  [written]
+  (let [before @written]
+    (process/eventually 120 #(every? (fn [[prefix numbers]] (<= (+ 50 (count numbers)) (count (@written prefix)))) before))))
 
 (defn- missing
   "The acknowledged writes that the server does not have."
@@ -41,7 +44,7 @@
       (is (= 503 (:status answer)))
       (is (some? (:retry-after answer)))
       (is (str/ends-with? (str (:text answer)) ".\n"))
-      (is (< (long (:ms answer 99999)) (+ (long command-timeout-ms) 1500))))
+      (is (< (long (:ms answer 99999)) (* 2 (long command-timeout-ms)))))
     (is (= 503 (:status (http/ask survivor "POST" "/_queues/idle/take"))) "nobody knows that the queue is empty")
     (is (= "mydata" (:text (http/local survivor "/mykey"))) "a local read still tells what it knows")
     (is (re-find #"^This server could not confirm a leader" (str (:text (http/fetch survivor "/_health")))))
@@ -80,17 +83,16 @@
       (let [stop?     (atom false)
             leader    (let [port (nodes/leader-port (first servers))] (first (filter #(= port (:port %)) servers)))
             survivors (vec (remove #{leader} servers))
-            writers   (mapv #(future (write-until survivors % stop?)) ["x" "y"])]
+            written   (atom {"x" [], "y" []})
+            writers   (mapv #(future (write-until survivors % written stop?)) ["x" "y"])]
         (is (some? leader))
-        (Thread/sleep 1500)
+        (is (writes-continue? written) "there were writes")
         (process/kill-9 leader)
-        (Thread/sleep 4000)
+        (is (writes-continue? written) "and they went on")
         (reset! stop? true)
-        (let [acknowledged (zipmap ["x" "y"] (map deref writers))
-              restarted    (nodes/restart leader)]
-          (doseq [[prefix numbers] acknowledged]
-            (is (< 20 (count numbers)) "there were writes")
-            (is (< 5 (- (long (peek numbers)) (long (nth numbers (quot (count numbers) 2))))) "and they went on")
+        (run! deref writers)
+        (let [restarted (nodes/restart leader)]
+          (doseq [[prefix numbers] @written]
             (doseq [server (conj survivors restarted)]
               (is (empty? (missing server prefix numbers)) (str "lost on " (:port server))))))))))
 

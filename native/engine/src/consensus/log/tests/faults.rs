@@ -21,6 +21,7 @@ struct Plan {
     /// So many writes find the disk full.
     write: AtomicU32,
     slow_sync_ms: AtomicU32,
+    syncs_begun: AtomicU32,
     /// Moves the directory away once a log file is begun, so that syncing the directory fails.
     directory: AtomicBool,
     /// What was written and not synced: file and place.
@@ -60,6 +61,7 @@ impl Hooks for Failing {
     }
 
     fn sync(&self, file: &dyn DiskFile, path: &Path) -> io::Result<()> {
+        self.0.syncs_begun.fetch_add(1, Ordering::SeqCst);
         std::thread::sleep(Duration::from_millis(self.0.slow_sync_ms.load(Ordering::SeqCst).into()));
         let own: Vec<_> = self.0.dirty.lock().extract_if(.., |(other, _)| other.as_path() == path).collect();
         if is_due(&self.0.sync) {
@@ -88,7 +90,7 @@ fn log_lengths(dir: &Path) -> Vec<(std::path::PathBuf, u64)> {
 }
 
 /// Saves a committed position and waits until it has been written, in a batch of its own.
-async fn commit(store: &mut LogStore, committed: LogId) {
+pub(super) async fn commit(store: &mut LogStore, committed: LogId) {
     let before = store.stats().batches;
     store.save_committed(Some(committed)).await.unwrap();
     for _ in 0..2_000 {
@@ -169,10 +171,16 @@ async fn what_a_failed_sync_left_in_memory_is_written_again_before_it_is_vouched
 async fn everything_in_the_failed_batch_is_told() {
     let dir = tempfile::tempdir().unwrap();
     let (mut store, disk) = open_failing(dir.path());
-    disk.0.slow_sync_ms.store(200, Ordering::SeqCst);
+    disk.0.slow_sync_ms.store(2_000, Ordering::SeqCst);
+    let before = disk.0.syncs_begun.load(Ordering::SeqCst);
     let first = send(&mut store, entries(1, 0..=0)).await;
-    // The writer is in its sync by now; what follows goes into the next batch.
-    tokio::time::sleep(Duration::from_millis(50)).await;
+    // Once the writer is in its sync, what follows goes into the next batch.
+    soon(async {
+        while disk.0.syncs_begun.load(Ordering::SeqCst) == before {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    })
+    .await;
     let mut waiting = Vec::new();
     for index in 1..20 {
         waiting.push(send(&mut store, entries(1, index..=index)).await);

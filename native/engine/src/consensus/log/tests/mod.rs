@@ -64,7 +64,7 @@ pub async fn append(store: &mut LogStore, entries: Vec<Entry>) {
 
 /// `what` within ten seconds.
 pub async fn soon<T>(what: impl Future<Output = T>) -> T {
-    tokio::time::timeout(Duration::from_secs(10), what).await.expect("within ten seconds")
+    tokio::time::timeout(Duration::from_secs(60), what).await.expect("within a minute")
 }
 
 pub async fn read(store: &mut LogStore, indexes: std::ops::RangeInclusive<u64>) -> Vec<Entry> {

@@ -250,7 +250,8 @@ async fn the_committed_position_reaches_the_disk_without_a_sync() {
     append(&mut store, entries(1, 0..=3)).await;
     let syncs = store.stats().syncs;
     tokio::time::sleep(Duration::from_millis(100)).await;
-    store.save_committed(Some(id(1, 2))).await.unwrap();
+    super::faults::commit(&mut store, id(1, 2)).await;
+    // Time for a sync that must not happen.
     tokio::time::sleep(Duration::from_millis(200)).await;
     assert_eq!(store.stats().syncs, syncs);
     copy_files(dir.path(), copy.path());
