@@ -10,6 +10,7 @@
     [org.apache.httpcomponents.core5/httpcore5 "5.4.4"]
     ;; quorate.load's: text as bytes, latencies, command line, Zipf's distribution.
     [commons-io "2.22.0"]
+    [org.apache.commons/commons-csv "1.14.1"]
     [org.hdrhistogram/HdrHistogram "2.2.2"]
     [org.clojure/tools.cli "1.1.230"]
     [org.apache.commons/commons-rng-sampling "1.6"]])

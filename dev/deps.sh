@@ -45,6 +45,10 @@ missing_packages() {
     command -v faketime >/dev/null || echo faketime
     # For examples/bank.
     command -v mvn >/dev/null || echo maven
+    # For tests/openapi.
+    python3 -c 'import ensurepip' 2>/dev/null || echo python3-venv
+    # Reads the Compose file and the Kubernetes manifest.
+    python3 -c 'import yaml' 2>/dev/null || /usr/bin/python3 -c 'import yaml' 2>/dev/null || echo python3-yaml
     # For the console.
     command -v chromedriver >/dev/null || echo chromium chromium-driver fonts-dejavu-core
 }
