@@ -161,7 +161,7 @@ impl Rights {
     }
 }
 
-/// The source queue's name and the job; see `kv::queues::dead_letters`.
+/// The source queue's name and the job; see `kv::commands::queues::dead_letters`.
 fn open_letter(letter: Bytes) -> Result<(Bytes, Bytes), Failure> {
     let mut reader = Reader::new(letter);
     let (_format, _attempts, source) = (reader.u8()?, reader.u32()?, reader.bytes()?);

@@ -148,7 +148,16 @@ pub const SEALED_BYTES_MAX: u64 = 1 << 30;
 pub const UNWRITTEN_KEYS_MAX: usize = 32_768;
 /// Bytes of such changes, including overhead; one call may exceed it.
 pub const UNWRITTEN_BYTES_MAX: usize = 16 << 20;
-/// Batches of an installation that wait for sled's background writer before applying waits for it.
+/// Bytes of blocks that fjall keeps in its cache.
+pub const FJALL_CACHE_BYTES: u64 = 64 << 20;
+/// Bytes of changes that fjall collects in memory before it writes them as a table.
+pub const FJALL_MEMTABLE_BYTES: u64 = 16 << 20;
+/// Table files that fjall keeps open.
+pub const FJALL_OPEN_FILES_MAX: usize = 512;
+/// Requests that wait for the next compaction of a store.
+pub const COMPACTION_REQUESTS_MAX: usize = 64;
+/// Has no effect; it remains for programs that name it.
+#[doc(hidden)]
 pub const UNFLUSHED_BATCHES_MAX: u64 = 256;
 /// Damaged key-value directories that are kept for inspection; older ones are deleted.
 pub const SET_ASIDE_MAX: usize = 2;

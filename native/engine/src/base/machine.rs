@@ -103,6 +103,11 @@ pub trait StateMachine: Send + 'static {
         ready(Ok(())).boxed()
     }
 
+    /// The size of the state in bytes, which is about that of a snapshot, if the machine knows it at no cost.
+    fn data_bytes(&self) -> Option<u64> {
+        None
+    }
+
     /// Sets an `alarm` to be called when the machine fails between two calls; the next call, even an empty
     /// [`StateMachine::apply`], then returns the reason. Machines that fail only during calls need not implement it.
     fn on_failure(&mut self, alarm: Alarm) {

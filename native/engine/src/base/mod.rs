@@ -11,3 +11,4 @@ pub mod machine;
 pub mod planted;
 pub mod registrations;
 pub mod revision;
+pub mod storage;

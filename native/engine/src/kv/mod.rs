@@ -1,55 +1,38 @@
-//! The key-value state machine on sled.
+//! The key-value state machine. [`KvMachine`] applies commands; [`KvReader`] reads and watches.
 //!
-//! [`KvMachine`] applies; [`KvReader`] reads and watches. `execute` runs a command against an `overlay`. Its effects
-//! go into the `layers` in memory, which `behind` writes to the `store`, protected by the `journal`. Reads see them
-//! `merged` with sled. `undo` records what a `walk` (a snapshot, a count, `walks` of clients) must still see; `hub` notifies the watches.
-//! Only this module uses sled.
+//! Each module uses only those listed before it:
+//!
+//! - `op` and `record`: the formats of commands and of stored records;
+//! - `storage`: the storage interface, its implementations for sled and fjall, and their directory;
+//! - `state`: the current state, which is a write buffer on top of the storage;
+//! - `watch`: recent changes and their subscribers;
+//! - `commands`: the rules of transactions, expiry, queues and logs;
+//! - `snapshot`, `reader` and `machine`: what the rest of the engine calls.
 
 pub mod op;
 
-mod behind;
-mod database;
-mod execute;
-mod expiry;
-mod history;
-mod hub;
-mod install;
-mod interest;
-mod journal;
-mod layers;
+mod commands;
 mod machine;
-mod mark;
-mod merged;
-mod number;
-mod overlay;
-mod panics;
 mod prefixes;
-mod queue_heads;
-mod queues;
 mod reader;
 mod record;
-mod recover;
 pub(crate) mod remote_watch;
-mod seal;
-mod shared;
-mod slots;
 mod snapshot;
-mod step;
-mod store;
+mod state;
+mod storage;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
-mod totals;
-mod undo;
-mod walk;
-mod walks;
-mod watching;
+mod watch;
 
-pub use expiry::{Lives, SessionId};
-pub(crate) use hub::Watch;
-pub use hub::WatchSink;
+pub use commands::expiry::Lives;
+pub(crate) use commands::queues::dead_letter_queue;
+pub use commands::queues::layout;
 pub use machine::KvMachine;
-pub(crate) use queues::dead_letter_queue;
-pub use queues::layout;
 pub use reader::KvReader;
+pub use record::mark::SessionId;
 pub(crate) use snapshot::renumber_snapshot;
+pub use state::shared::Usage;
+pub use storage::{Progress, StoreOptions, storage_of};
+pub(crate) use watch::hub::Watch;
+pub use watch::hub::WatchSink;

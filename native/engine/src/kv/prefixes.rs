@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 /// A value for each of some prefixes.
-pub(super) struct Prefixes<V> {
+pub struct Prefixes<V> {
     values: HashMap<Vec<u8>, V>,
     /// Number of prefixes of each length.
     lengths: BTreeMap<usize, usize>,

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::hub::{Watch, WatchSink};
-use super::interest::Interest;
-use super::op::Event;
-use super::reader::KvReader;
 use crate::base::error::Failure;
 use crate::base::limits::{FRAME_BYTES_MAX, SCAN_BYTES_MAX};
 use crate::base::planted::{self, Defect};
+use crate::kv::op::Event;
+use crate::kv::reader::KvReader;
+use crate::kv::watch::hub::{Watch, WatchSink};
+use crate::kv::watch::interest::Interest;
 
 /// A request for changes.
 #[derive(Debug, Serialize, Deserialize)]
@@ -38,7 +38,7 @@ impl KvReader {
     pub(crate) fn changes(&self, wanted: &Wanted) -> Changes {
         let mut interest = Interest::default();
         wanted.keys.iter().for_each(|(exact, key)| interest.add(0, *exact, key));
-        let hub = self.shared.hub.lock();
+        let hub = self.watches.lock();
         let from = wanted.from.max(hub.history.oldest());
         let (mut events, mut bytes, mut last) = (Vec::new(), 0, 0);
         for change in hub.history.since(from).filter(|change| interest.of(change.user_key()).next().is_some()) {

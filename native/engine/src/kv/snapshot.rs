@@ -9,52 +9,55 @@
 //! maintained while applying: writer and reader both reject a payload that does not match it.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::Weak;
 
 use bytes::BufMut;
 
-use super::expiry::MARK_BYTES;
-use super::merged::{Order, Stored};
-use super::record::{DATA, Digest, EXPIRY, HEADER_BYTES, Meta, Record, STATE_END, TOTAL, key_in};
-use super::shared::Shared;
-use super::walk::Walk;
 use crate::base::codec::put_bytes;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{KEY_BYTES_MAX, STORED_BYTES_MAX};
 use crate::base::machine::Frozen;
+use crate::kv::record::mark::MARK_BYTES;
+use crate::kv::record::{DATA, Digest, EXPIRY, HEADER_BYTES, Meta, Record, TOTAL, key_in};
+use crate::kv::state::behind::Behind;
+use crate::kv::state::frozen::FrozenState;
+use crate::kv::storage::Stored;
+use crate::kv::storage::panics::guarded_read;
 
 const MAGIC: &[u8; 4] = b"QKV1";
 
-/// The store as of [`KvFrozen::begin`]. Dropping it stops the recording of changes.
-pub(super) struct KvFrozen {
-    walk: Walk,
-    meta: Meta,
-}
-
-impl KvFrozen {
-    /// No batch may be applied during this call.
-    pub fn begin(shared: &Arc<Shared>, meta: Meta) -> Box<KvFrozen> {
-        Box::new(KvFrozen { walk: Walk::begin(shared, vec![DATA], vec![STATE_END], Order::Ascending), meta })
-    }
+/// The store at one revision.
+pub struct KvFrozen {
+    pub state: FrozenState,
+    pub meta: Meta,
+    /// Is told about damage, which would otherwise fail every snapshot.
+    pub behind: Weak<Behind>,
 }
 
 impl Frozen for KvFrozen {
-    fn write_to(mut self: Box<Self>, out: &mut dyn io::Write) -> Result<(), Failure> {
-        let mut buffer = Vec::new();
-        buffer.put_slice(MAGIC);
-        buffer.put_u64_le(self.meta.revision);
-        let mut digest = Digest::default();
-        while let Some(chunk) = self.walk.next_chunk()? {
-            put_chunk(&mut buffer, &chunk, &mut digest)?;
-            out.write_all(&buffer).map_err(|error| Failure::io("Writing a snapshot", &error))?;
-            buffer.clear();
-        }
-        if digest != self.meta.entries {
-            return Err(mismatch("The store does not match its digest", digest, self.meta.entries));
-        }
-        put_end(&mut buffer, digest);
-        out.write_all(&buffer).map_err(|error| Failure::io("Writing a snapshot", &error))
+    fn write_to(self: Box<Self>, out: &mut dyn io::Write) -> Result<(), Failure> {
+        let KvFrozen { state, meta, behind } = *self;
+        guarded_read(|| write(state, &meta, out))
+            .inspect_err(|failure| behind.upgrade().iter().for_each(|behind| behind.read_failed(failure)))
     }
+}
+
+fn write(state: FrozenState, meta: &Meta, out: &mut dyn io::Write) -> Result<(), Failure> {
+    let mut buffer = Vec::new();
+    buffer.put_slice(MAGIC);
+    buffer.put_u64_le(meta.revision);
+    let mut digest = Digest::default();
+    state.read(|chunk| {
+        put_chunk(&mut buffer, chunk, &mut digest)?;
+        out.write_all(&buffer).map_err(|error| Failure::io("Writing a snapshot", &error))?;
+        buffer.clear();
+        Ok(())
+    })?;
+    if digest != meta.entries {
+        return Err(mismatch("The store does not match its digest", digest, meta.entries));
+    }
+    put_end(&mut buffer, digest);
+    out.write_all(&buffer).map_err(|error| Failure::io("Writing a snapshot", &error))
 }
 
 /// Copies the payload `input` for a cluster that is restored at `revision`. Every prefix counts as declared anew then:
@@ -103,7 +106,7 @@ fn mismatch(what: &str, found: Digest, expected: Digest) -> Failure {
 }
 
 /// A record read from a payload.
-pub(super) struct Loaded {
+pub struct Loaded {
     pub space: u8,
     /// Without the space byte.
     pub key: Vec<u8>,
@@ -111,7 +114,7 @@ pub(super) struct Loaded {
 }
 
 /// Reads a payload. Allocates no more than the limits of keys and values allow.
-pub(super) struct PayloadReader<'a> {
+pub struct PayloadReader<'a> {
     input: io::BufReader<&'a mut dyn io::Read>,
     /// The revision of the state.
     pub revision: u64,

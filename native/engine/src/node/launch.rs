@@ -189,7 +189,8 @@ fn open_machine(
     let directory = data.state_dir(0);
     match machine {
         Machine::KeyValue => {
-            let (machine, reader) = KvMachine::open_sharing(&directory, shares)?;
+            let (machine, reader) =
+                KvMachine::open_with(&directory, crate::kv::StoreOptions { storage: None, shares })?;
             Ok((Box::new(machine), Sides { reader: Some(reader), host: None }))
         }
         Machine::KeyValueWithin(around) => {

@@ -6,11 +6,12 @@ use std::path::Path;
 /// From the bottom up: each may use only those before it.
 const ENGINE: &str = "base runtime raft_types datadir snapshot kv partitions access config session records hosted \
                       transport protocol surroundings consensus node client stopped";
+const KV: &str = "op prefixes record storage state watch commands snapshot reader remote_watch machine";
 const NODE: &str = "state apply core tasks report run kind closing launch partitions gateway events start session";
 
 /// The code of a file or a folder, without comments and tests.
 fn code(path: &Path) -> String {
-    if ["tests", "fuzz", "core_panics"].iter().any(|tests| path.file_stem().unwrap() == *tests) {
+    if ["tests", "queue_tests", "fuzz", "core_panics"].iter().any(|tests| path.file_stem().unwrap() == *tests) {
         return String::new();
     }
     if path.is_dir() {
@@ -49,6 +50,20 @@ fn upwards(folder: &str, prefix: &str, layers: &str) -> Vec<String> {
 
 #[test]
 fn modules_use_only_those_below_them() {
-    let found = [upwards("src", "crate::", ENGINE), upwards("src/node", "crate::node::", NODE)].concat();
+    let found = [
+        upwards("src", "crate::", ENGINE),
+        upwards("src/node", "crate::node::", NODE),
+        upwards("src/kv", "crate::kv::", KV),
+    ]
+    .concat();
     assert!(found.is_empty(), "Move the code down, or give its module a place in this test: {found:#?}");
+}
+
+#[test]
+fn each_storage_engine_is_used_only_by_its_own_module() {
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    for (module, usage) in [("sled", "use sled::"), ("sled", "sled::Error"), ("fjall", "use fjall::")] {
+        let uses = |path: &Path| code(path).matches(usage).count();
+        assert_eq!(uses(&source), uses(&source.join("kv/storage").join(module)), "{usage}");
+    }
 }

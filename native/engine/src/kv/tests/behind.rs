@@ -5,15 +5,17 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::support::*;
 use crate::base::error::Code;
 use crate::base::limits::UNWRITTEN_KEYS_MAX;
 use crate::base::machine::StateMachine;
-use crate::kv::behind::Drive;
-use crate::kv::layers::Layer;
 use crate::kv::op::{Read, Txn};
+use crate::kv::record::{META, Meta};
+use crate::kv::state::behind::Drive;
+use crate::kv::state::layers::Layer;
+use crate::kv::storage::Check;
 use crate::kv::{KvMachine, KvReader};
 
 const KEYS: usize = 60;
@@ -21,8 +23,8 @@ const KEYS: usize = 60;
 /// How far the writer is with a layer.
 enum Step {
     Sealed,
-    /// In the journal, and so many of its keys in sled.
-    Journaled(usize),
+    /// Readers see so many of its keys in the storage.
+    Partly(usize),
     Written,
 }
 
@@ -35,7 +37,7 @@ struct Stepped {
     revision: u64,
     /// The model after each call, with the revision: whatever a crash leaves is one of them.
     calls: Vec<(u64, Model)>,
-    /// How many calls are in sled or its journal.
+    /// How many calls are in the storage.
     written: usize,
     /// The sealed layer, how far it is, and how many calls are in it.
     sealed: Option<(Arc<Layer>, Step, usize)>,
@@ -43,7 +45,7 @@ struct Stepped {
 
 impl Stepped {
     fn new(dir: &Path, seed: u64) -> Stepped {
-        let (machine, reader) = KvMachine::open_driven(dir, 1, Drive::ByHand).unwrap();
+        let (machine, reader) = KvMachine::open_driven(dir, options(), Check::Quick, Drive::ByHand).unwrap();
         let calls = vec![(0, Model::default())];
         let (rng, model) = (Rng::new(seed), Model::default());
         Stepped { machine, reader, rng, model, revision: 0, calls, written: 0, sealed: None }
@@ -58,24 +60,20 @@ impl Stepped {
         self.calls.push((self.revision, self.model.clone()));
     }
 
-    /// The writer's next step: seal, write the journal, a few keys after the other, the own record; settle.
+    /// The writer's next step: seal, write a few keys after the other, complete the batch, settle.
     fn write(&mut self) {
         let calls = self.calls.len() - 1;
-        let mut store = self.machine.behind.store();
+        let store = &mut self.machine.behind.lock().unwrap().store;
         self.sealed = match self.sealed.take() {
             None => self.machine.behind.seal().map(|layer| (layer, Step::Sealed, calls)),
-            Some((layer, Step::Sealed, calls)) => {
-                store.journal_layer(&layer).unwrap();
+            Some((layer, Step::Sealed, calls)) => Some((layer, Step::Partly(0), calls)),
+            Some((layer, Step::Partly(put), calls)) if put + 20 < layer.slots.len() => {
+                store.write_partly(&layer.changes()[put..put + 20]).unwrap();
+                Some((layer, Step::Partly(put + 20), calls))
+            }
+            Some((layer, Step::Partly(_), calls)) => {
+                store.write(&layer.changes(), &layer.meta, &mut |_| ()).unwrap();
                 self.written = calls;
-                Some((layer, Step::Journaled(0), calls))
-            }
-            Some((layer, Step::Journaled(put), calls)) if put < layer.slots.len() => {
-                layer.slots.iter().skip(put).take(7).for_each(|(key, stored)| store.put(key, stored).unwrap());
-                store.db.flush().unwrap();
-                Some((layer, Step::Journaled(put + 7), calls))
-            }
-            Some((layer, Step::Journaled(_), calls)) => {
-                store.end_layer(&layer.meta).unwrap();
                 Some((layer, Step::Written, calls))
             }
             Some((layer, Step::Written, _)) => {
@@ -97,7 +95,11 @@ impl Stepped {
     }
 
     /// What a kill at this moment leaves is the state after the last call that was written, and the calls after it lead on from there.
-    fn check_killed(&self, dir: &Path, killed: &Path) {
+    fn check_killed(&mut self, dir: &Path, killed: &Path) {
+        // Each engine makes a batch atomic in its own way, which its own tests cover.
+        while matches!(self.sealed, Some((_, Step::Partly(_), _))) {
+            self.write();
+        }
         copy_store(dir, killed);
         let (mut machine, reader) = open(killed);
         let (revision, model) = &self.calls[self.written];
@@ -206,7 +208,7 @@ fn an_installation_leaves_nothing_of_what_was_not_written() {
     let mut payload = Vec::new();
     source.freeze().unwrap().write_to(&mut payload).unwrap();
     let target = dir.path().join("target");
-    let (mut machine, reader) = KvMachine::open_driven(&target, 1, Drive::ByHand).unwrap();
+    let (mut machine, reader) = KvMachine::open_driven(&target, options(), Check::Quick, Drive::ByHand).unwrap();
     put(&mut machine, 1, "sealed", "v");
     let sealed = machine.behind.seal().unwrap();
     put(&mut machine, 2, "fresh", "v");
@@ -222,14 +224,6 @@ fn an_installation_leaves_nothing_of_what_was_not_written() {
     assert_eq!((scan_all(&reader, b"", 0).len(), reader.revision()), (2, 4));
 }
 
-fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let started = Instant::now();
-    while !holds() {
-        assert!(started.elapsed() < Duration::from_secs(10), "{what} did not happen");
-        thread::sleep(Duration::from_millis(5));
-    }
-}
-
 #[test]
 fn the_writer_works_by_itself_and_repeated_writes_reach_sled_once() {
     let dir = tempfile::tempdir().unwrap();
@@ -237,8 +231,8 @@ fn the_writer_works_by_itself_and_repeated_writes_reach_sled_once() {
     (1..=500).for_each(|n| drop(put(&mut machine, n, "k", "v")));
     let in_sled = || reader.shared.visible.read().layers.find(b"dk").is_none();
     eventually("the batch", in_sled);
-    let mut store = machine.behind.store();
-    let meta = store.load_meta().unwrap();
+    let stored = machine.behind.lock().unwrap().store.reader().get(META).unwrap().unwrap();
+    let meta = Meta::parse(&stored).unwrap();
     assert_eq!(meta.revision, 500);
     assert!(meta.batches < 50, "{} batches", meta.batches);
 }
@@ -248,18 +242,19 @@ fn applying_waits_when_the_layer_is_full_and_goes_on_when_it_is_not() {
     let dir = tempfile::tempdir().unwrap();
     let (mut machine, reader) = open(dir.path());
     let behind = machine.behind.clone();
-    let store = behind.store();
+    let store = behind.lock().unwrap();
     let puts: Vec<Txn> = (0..UNWRITTEN_KEYS_MAX).map(|n| Txn::put(n.to_string(), "v")).collect();
     let next = puts.len() as u64 + 1;
     apply(&mut machine, 1, &puts);
-    let waiting = thread::spawn(move || drop(put(&mut machine, next, "k", "v")));
+    let waiting = thread::spawn(move || {
+        put(&mut machine, next, "k", "v");
+        machine.checkpoint().unwrap();
+    });
     thread::sleep(Duration::from_millis(100));
     assert!(!waiting.is_finished());
     assert_eq!(reader.entries() as usize, UNWRITTEN_KEYS_MAX);
     drop(store);
     waiting.join().unwrap();
-    // It holds the directory.
-    drop(behind);
     let (_machine, reader) = open(dir.path());
     assert_eq!(reader.entries() as usize, UNWRITTEN_KEYS_MAX + 1);
 }
@@ -295,19 +290,8 @@ fn a_writer_that_fails_breaks_the_machine_and_says_so_and_it_can_be_opened_anew(
     assert_eq!(get(&reader, b"more").found.unwrap().value, "v");
 }
 
-/// A read may split a node, and so write: what did not get to the disk then, sled waits for in its next flush, for ever.
-#[test]
-fn sled_is_not_waited_for_after_a_read_met_a_full_disk() {
-    let parent = tempfile::tempdir().unwrap();
-    let (mut machine, _reader) = open(&parent.path().join("state"));
-    put(&mut machine, 1, "k", "v");
-    let read = |kind: io::ErrorKind| machine.db.read_failure("Reading", &sled::Error::Io(kind.into()));
-    read(io::ErrorKind::NotFound);
-    machine.behind.write_all().unwrap();
-    read(io::ErrorKind::StorageFull);
-    let failure = machine.behind.store().sync().unwrap_err();
-    assert!(failure.message.contains("could not write part"), "{failure}");
-    let ending = machine.db.ending();
-    drop(machine);
-    assert!(ending.is_kept());
-}
+also_on_fjall!(
+    reads_and_kills_see_whole_calls_wherever_the_writer_is,
+    a_snapshot_is_of_its_freeze_wherever_the_writer_is,
+    an_installation_leaves_nothing_of_what_was_not_written,
+);

@@ -338,3 +338,17 @@ fn a_directory_in_use_is_locked_and_not_set_aside() {
     assert_eq!(KvMachine::open(dir.path()).map(|_| ()).unwrap_err().code, Code::Locked);
     assert_eq!(get(&reader, b"k").found.unwrap().value, "v");
 }
+
+also_on_fjall!(
+    random_commands_do_what_the_model_does,
+    a_key_keeps_its_create_revision_until_it_is_deleted,
+    compare_and_set_reports_what_it_found,
+    a_refused_add_takes_back_what_its_command_did_before,
+    a_declared_prefix_knows_its_last_change_even_if_that_was_a_delete,
+    scans_are_capped_in_entries_and_bytes_and_say_so,
+    a_cursor_outside_the_prefix_neither_leaks_nor_skips,
+    large_values_in_one_call_come_back_after_a_restart,
+    notes_change_together_with_the_entries_and_survive,
+    a_killed_machine_comes_back_with_notes_that_match_its_entries,
+    a_command_that_comes_twice_breaks_the_machine_loudly,
+);

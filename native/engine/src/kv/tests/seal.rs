@@ -4,8 +4,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::support::*;
+use crate::kv::KvMachine;
 use crate::kv::op::Txn;
-use crate::kv::{KvMachine, seal};
+use crate::kv::storage::sled::seal;
 
 /// A closed store of a few entries, one of them in a blob file.
 fn closed(dir: &Path) {
@@ -17,7 +18,8 @@ fn closed(dir: &Path) {
 }
 
 fn files(dir: &Path) -> Vec<PathBuf> {
-    let own = |path: &PathBuf| ["durable", "layer-0", "layer-1", seal::NAME].iter().any(|name| path.ends_with(name));
+    let own =
+        |path: &PathBuf| ["lock", "durable", "layer-0", "layer-1", seal::NAME].iter().any(|name| path.ends_with(name));
     let list = |dir: &Path| fs::read_dir(dir).unwrap().map(|item| item.unwrap().path()).collect::<Vec<_>>();
     let all = list(dir).into_iter().chain(list(&dir.join("blobs")));
     all.filter(|path| path.is_file() && !own(path)).collect()
@@ -30,8 +32,8 @@ fn a_seal_holds_until_a_byte_of_any_file_differs() {
     closed(&dir);
     let seal = fs::read(dir.join(seal::NAME)).unwrap();
     assert!(files(&dir).len() >= 3, "{:?}", files(&dir));
-    assert!(seal::take(&dir));
-    assert!(!seal::take(&dir), "once");
+    assert!(seal::take(&dir).is_some());
+    assert!(seal::take(&dir).is_none(), "once");
     for path in files(&dir) {
         let whole = fs::read(&path).unwrap();
         let mut changed = vec![whole[..whole.len() - 1].to_vec(), [&whole[..], b"x"].concat()];
@@ -43,22 +45,22 @@ fn a_seal_holds_until_a_byte_of_any_file_differs() {
         for changed in changed {
             fs::write(&path, changed).unwrap();
             fs::write(dir.join(seal::NAME), &seal).unwrap();
-            assert!(!seal::take(&dir), "{}", path.display());
+            assert!(seal::take(&dir).is_none(), "{}", path.display());
         }
         fs::write(&path, whole).unwrap();
     }
     fs::write(dir.join("blobs/7777"), "").unwrap();
     fs::write(dir.join(seal::NAME), &seal).unwrap();
-    assert!(!seal::take(&dir), "a file more");
+    assert!(seal::take(&dir).is_none(), "a file more");
     fs::remove_file(dir.join("blobs/7777")).unwrap();
     for at in 0..seal.len() {
         let mut damaged = seal.clone();
         damaged[at] ^= 1;
         fs::write(dir.join(seal::NAME), damaged).unwrap();
-        assert!(!seal::take(&dir), "byte {at} of the seal");
+        assert!(seal::take(&dir).is_none(), "byte {at} of the seal");
     }
     fs::write(dir.join(seal::NAME), &seal).unwrap();
-    assert!(seal::take(&dir));
+    assert!(seal::take(&dir).is_some());
 }
 
 /// Whoever changes a record and seals it goes unnoticed: so it is the seal that is believed, and nothing else.
@@ -75,7 +77,7 @@ fn a_sealed_store_is_not_read_through_and_any_other_is() {
         db.insert(key, stored).unwrap();
     }
     copy_store(&sealed, &other);
-    seal::write(&sealed).unwrap();
+    seal::write(&sealed, 0).unwrap();
     let reset = |dir: &Path| KvMachine::open(dir).unwrap().0.was_reset();
     assert_eq!(reset(&sealed), None);
     assert!(reset(&other).unwrap().contains("do not match"));

@@ -264,7 +264,7 @@ impl io::Read for Interrupted<'_> {
 }
 
 #[test]
-fn a_machine_killed_during_an_installation_knows_that_it_is_empty() {
+fn a_machine_killed_during_an_installation_has_its_old_state() {
     let dir = tempfile::tempdir().unwrap();
     let (mut source, _reader, _, revision) = filled(&dir.path().join("source"), &mut Rng::new(6), 2_000);
     let payload = written(source.freeze().unwrap());
@@ -276,6 +276,7 @@ fn a_machine_killed_during_an_installation_knows_that_it_is_empty() {
             &[committed(1, Txn::put("old", "v").encode().unwrap())],
             &[note("applied", Some("1"))],
         );
+        machine.checkpoint().unwrap();
         let at = || {
             copy_store(&target, &killed);
             let refused = reader.read(&Read::Count { prefix: "".into() }.encode()).unwrap_err();
@@ -284,9 +285,9 @@ fn a_machine_killed_during_an_installation_knows_that_it_is_empty() {
         let mut input = Interrupted { payload: &payload, position, at: Some(Box::new(at)) };
         machine.install(revision, &mut input, &[(b"applied".to_vec(), b"2".to_vec())]).unwrap();
         let (mut machine, reader) = open(&killed);
-        assert_eq!(machine.load_notes().unwrap(), []);
-        assert_eq!((reader.entries(), reader.revision()), (0, 0));
-        put(&mut machine, 1, "k", "v");
+        assert_eq!(machine.load_notes().unwrap(), [(b"applied".to_vec(), b"1".to_vec())]);
+        assert_eq!((scan_all(&reader, b"", 0).len(), reader.revision()), (1, 1));
+        put(&mut machine, 2, "k", "v");
     }
 }
 
@@ -315,3 +316,14 @@ fn a_damaged_payload_breaks_the_machine_and_leaves_it_empty() {
         fs::remove_dir_all(&target).unwrap();
     }
 }
+
+also_on_fjall!(
+    changes_between_the_chunks_do_not_show_and_two_snapshots_do_not_disturb_each_other,
+    a_count_is_of_one_revision_although_applies_go_on,
+    a_walk_in_parts_shows_the_state_at_its_begin_in_both_directions,
+    the_walks_of_clients_are_bounded_and_end_when_they_say_so,
+    equal_states_make_equal_payloads,
+    an_installation_replaces_entries_and_notes_and_survives_a_restart,
+    a_running_snapshot_fails_when_the_state_is_replaced,
+    a_machine_killed_during_an_installation_has_its_old_state,
+);

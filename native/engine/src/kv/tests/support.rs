@@ -1,20 +1,23 @@
 //! The model, random commands, and short ways to drive a machine.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 
 use crate::base::command::CommandId;
 use crate::base::error::Code;
 use crate::base::machine::{Applied, Committed, Note, Outcome, StateMachine};
+use crate::base::storage::Storage;
 use crate::kv::op::{
     Append, Condition, CountAnswer, Entry, FailedGuard, GetAnswer, Guard, Life, Measure, Read, ScanAnswer, ScanEntry,
     Txn, TxnOutcome, Write, Written,
 };
+use crate::kv::record::totals::{Sums, Total};
 use crate::kv::record::{Record, TOTAL, TOTAL_END};
-use crate::kv::totals::{Sums, Total};
-use crate::kv::{KvMachine, KvReader};
+use crate::kv::{KvMachine, KvReader, StoreOptions};
 
 /// xorshift64*: seeded, so that a failure can be repeated.
 pub struct Rng(u64);
@@ -301,8 +304,39 @@ pub fn committed(index: u64, body: impl Into<Bytes>) -> Committed {
     Committed { id, local: true, index, term: 1, time_ms: 0, seed: 0, body: body.into() }
 }
 
+thread_local! {
+    /// The storage engine of the test on this thread.
+    pub static STORAGE: Cell<Storage> = const { Cell::new(Storage::Sled) };
+}
+
+/// Runs these tests a second time, with fjall.
+macro_rules! also_on_fjall {
+    ($($test:ident),* $(,)?) => {
+        mod fjall {
+            $(#[test]
+            fn $test() {
+                crate::kv::tests::support::STORAGE.set(crate::base::storage::Storage::Fjall);
+                super::$test();
+            })*
+        }
+    };
+}
+pub(crate) use also_on_fjall;
+
+pub fn options() -> StoreOptions {
+    StoreOptions { storage: Some(STORAGE.get()), shares: 1 }
+}
+
+pub fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
+    let started = Instant::now();
+    while !holds() {
+        assert!(started.elapsed() < Duration::from_secs(60), "{what} did not happen");
+        std::thread::sleep(Duration::from_millis(5));
+    }
+}
+
 pub fn open(dir: &Path) -> (KvMachine, KvReader) {
-    let (machine, reader) = KvMachine::open(dir).unwrap();
+    let (machine, reader) = KvMachine::open_with(dir, options()).unwrap();
     assert_eq!(machine.was_reset(), None);
     (machine, reader)
 }
@@ -383,18 +417,30 @@ pub fn assert_holds(reader: &KvReader, model: &Model) {
     );
 }
 
-/// Copies the files of a store as they are on disk at this moment.
-pub fn copy_store(from: &Path, to: &Path) {
-    std::fs::create_dir_all(to).unwrap();
-    for item in std::fs::read_dir(from).unwrap() {
-        let item = item.unwrap();
-        let target = to.join(item.file_name());
-        if item.file_type().unwrap().is_dir() {
-            copy_store(&item.path(), &target);
-        } else {
-            std::fs::copy(item.path(), target).unwrap();
-        }
+/// The length and modification time of each file under `dir`, by its relative path. Directories count as empty files.
+pub fn files(dir: &Path) -> BTreeMap<PathBuf, (u64, SystemTime)> {
+    let mut found = BTreeMap::new();
+    for item in std::fs::read_dir(dir).into_iter().flatten().map(Result::unwrap) {
+        let (name, Ok(file)) = (PathBuf::from(item.file_name()), item.metadata()) else { continue };
+        found.extend(files(&item.path()).into_iter().map(|(inner, file)| (name.join(inner), file)));
+        found.insert(name, (if file.is_dir() { 0 } else { file.len() }, file.modified().unwrap()));
     }
+    found
+}
+
+/// Copies the files of a store as they are on disk at one moment, which background threads may postpone.
+pub fn copy_store(from: &Path, to: &Path) {
+    eventually("a consistent copy", || {
+        std::fs::create_dir_all(to).unwrap();
+        let before = files(from);
+        let copied = before.keys().try_for_each(|path| match from.join(path).is_dir() {
+            true => std::fs::create_dir_all(to.join(path)),
+            false => std::fs::copy(from.join(path), to.join(path)).map(drop),
+        });
+        let unchanged = files(from) == before;
+        if unchanged { copied } else { std::fs::remove_dir_all(to) }.unwrap();
+        unchanged
+    });
 }
 
 /// sled itself, as soon as a store that was just closed has let go of its lock: a thread of sled's holds it a moment longer.

@@ -292,3 +292,5 @@ fn a_store_that_is_opened_anew_further_back_shows_and_tells_nothing_old() {
     machine.apply(&[committed(4, txn("4"))], &[]).unwrap();
     assert_eq!(sink.take(), [was_put(4, "k", 1, "4")]);
 }
+
+also_on_fjall!(a_store_that_is_opened_anew_further_back_shows_and_tells_nothing_old);

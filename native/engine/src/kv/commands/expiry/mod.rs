@@ -1,0 +1,182 @@
+//! Key expiry: TTLs, and ephemeral keys, which are deleted when the session of their writer ends.
+//!
+//! Time is replicated state: the sum of the leader's ticks ([`clock`]). A session is one incarnation of a node, as in
+//! `dedup`. It ends when its node fails to renew it, closes, restarts or is removed ([`sessions`]).
+//!
+//! An entry's [`Mark`] says when it expires. The index has its own keyspace, so that snapshots, digests and the
+//! journal cover it:
+//!
+//! ```text
+//! 'f' 1 deadline u64 · 0 u64 · key       := 16 zero bytes · requeue key    a TTL
+//! 'f' 2 node u64 · incarnation u64 · key := 16 zero bytes · requeue key    an ephemeral key
+//! 'f' 3 node u64 · incarnation u64       := deadline u64 · began u64       a session and its first revision
+//! 'f' 4                                  := clock u64 · term u64 · ticks in this term u64 · deadlines u64
+//! 'f' 5 epoch ms u64 · 0 u64 · key       := 16 zero bytes · requeue key    an expiry by the leader's wall clock
+//! 'f' 6 | 7 deadline u64 · set u64 · key := 16 zero bytes                  a [`Timer`]
+//! 'f' 8 name                             := ...                            see `queues::retention`
+//! 'f' 9                                  := 16 zero bytes · epoch ms u64   see `queues::schedules`
+//! ```
+//!
+//! An expired entry moves to its requeue key, or is deleted if that is empty. Integers in keys are big-endian, so keys
+//! sort by deadline. Times are in milliseconds.
+
+mod clock;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod queue_tests;
+mod sessions;
+mod summary;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+pub mod tests;
+mod timers;
+
+use bytes::Bytes;
+
+use crate::base::command::CommandId;
+use crate::base::error::{Code, Failure};
+use crate::base::limits::{LIVES_ENDED_MAX, LIVES_MOVED_BYTES};
+use crate::base::machine::Committed;
+use crate::base::planted::{self, Defect};
+use crate::kv::commands::overlay::Overlay;
+use crate::kv::op::{Life, Upkeep};
+use crate::kv::record::SharedBytes;
+use crate::kv::record::clock::{CLOCK, Clock};
+use crate::kv::record::mark::{self, MARK_BYTES, Mark, PRESENT, SessionId};
+use crate::kv::record::{EXPIRY, Record, end_of_prefix, key_in};
+use crate::kv::state::shared::View;
+
+pub use sessions::session_start;
+pub use summary::Lives;
+pub use summary::SummaryUpdate;
+pub use timers::Timer;
+
+/// Added to each deadline: a tick may count time from before the write.
+pub const TICK_MAX_MS: u64 = 1_000;
+
+/// The first key byte of a log's retention state.
+pub const LOG_STATE: u8 = 8;
+/// The key of the latest time at which a schedule was set or fired.
+pub const LATEST_SCHEDULED: &[u8] = &[9];
+
+/// Executes a tick or a session command and returns its outcome. `Err` means that the store failed.
+pub fn execute(overlay: &mut Overlay, upkeep: &Upkeep, command: &Committed) -> Result<Bytes, Failure> {
+    overlay.begin();
+    let mut budget = ExpiryBudget { revision: command.index, left: LIVES_ENDED_MAX, bytes_left: LIVES_MOVED_BYTES };
+    match upkeep {
+        Upkeep::Tick { term, elapsed_ms } if *term == command.term || planted::is(Defect::LateTickCounts) => {
+            clock::tick(overlay, command, *elapsed_ms, &mut budget)?;
+        }
+        // A stale tick: the new leader's ticks account for the time.
+        Upkeep::Tick { .. } => {}
+        Upkeep::Renew { last_ms } => {
+            let began = sessions::renew(overlay, session(&command.id), *last_ms, &mut budget)?;
+            return Ok(Bytes::copy_from_slice(&began.to_le_bytes()));
+        }
+        Upkeep::End => sessions::end_up_to(overlay, session(&command.id), &mut budget)?,
+    }
+    Ok(Bytes::new())
+}
+
+/// The expiry mark of an entry that `writer` writes now with `life`. The inner error rejects the command.
+pub fn begin(overlay: &mut Overlay, life: Life, writer: &Committed) -> Result<Result<Mark, Failure>, Failure> {
+    match life {
+        Life::Ttl(ms) => Ok(Ok(Mark::at(overlay.clock()?.ms.saturating_add(ms).saturating_add(TICK_MAX_MS)))),
+        Life::Until(epoch_ms) => Ok(Ok(Mark::new(mark::UNTIL, epoch_ms, 0))),
+        Life::Session => {
+            let session = session(&writer.id);
+            if sessions::begin(overlay, session, writer.index)? {
+                return Ok(Ok(Mark::with(session)));
+            }
+            let message =
+                "This server's session expired, and its ephemeral keys are still being removed. Try again in a second.";
+            Ok(Err(Failure::new(Code::Unavailable, message)))
+        }
+    }
+}
+
+/// Makes the entry `key`, just written with `mark`, move to `requeue_key` when it expires.
+pub fn requeue_on_expiry(overlay: &mut Overlay, mark: Mark, key: &[u8], requeue_key: &[u8]) -> Result<(), Failure> {
+    overlay.set(EXPIRY, &mark.key(key), Some(SharedBytes::from([&PRESENT[..], requeue_key].concat())))
+}
+
+/// Changes the value of the entry `stored` under `key`, but not when and how it expires.
+pub fn overwrite(overlay: &mut Overlay, key: &[u8], stored: &[u8], value: &[u8], revision: u64) -> Result<(), Failure> {
+    let Some(mark) = Mark::of(stored) else { return overlay.put(key, value, revision).map(drop) };
+    let indexed = overlay.found(EXPIRY, &mark.key(key))?;
+    overlay.put_until(key, value, Some(mark), revision)?;
+    overlay.set(EXPIRY, &mark.key(key), indexed)
+}
+
+/// Whether the entry `stored` belongs to the session that sent `command`.
+pub fn is_owned_by(stored: &[u8], command: &Committed) -> bool {
+    Mark::of(stored) == Some(Mark::with(session(&command.id)))
+}
+
+/// The first keys under `prefix` that belong to the session that sent `command`.
+pub fn owned_keys(overlay: &Overlay, command: &Committed, prefix: &[u8], max: usize) -> Result<Vec<Vec<u8>>, Failure> {
+    let from = key_in(EXPIRY, &Mark::with(session(&command.id)).key(prefix));
+    let found = overlay.keys(&from, &end_of_prefix(&from), max)?;
+    Ok(found.iter().map(|key| key[1 + MARK_BYTES..].to_vec()).collect())
+}
+
+/// Whether the entry `stored` has any kind of expiry.
+pub fn expires(stored: &[u8]) -> bool {
+    Mark::of(stored).is_some()
+}
+
+/// When the entry `stored` expires, as an EDN value.
+pub fn describe(view: &View, stored: &[u8]) -> Result<Bytes, Failure> {
+    let fields = match Mark::of(stored).map(|mark| mark.parts()) {
+        Some((mark::AT, deadline)) => {
+            let now = Clock::of(&view.get(&key_in(EXPIRY, CLOCK))?)?.ms;
+            format!(":ttl-ms {}", deadline.saturating_sub(now + TICK_MAX_MS))
+        }
+        Some((mark::UNTIL, epoch_ms)) => format!(":expires-at {epoch_ms}"),
+        Some((mark::WITH, _)) => ":ephemeral? true".into(),
+        _ => String::new(),
+    };
+    Ok(format!("\u{1}{{{fields}}}").into())
+}
+
+fn session(id: &CommandId) -> SessionId {
+    SessionId { node: id.node, incarnation: id.incarnation }
+}
+
+/// How many more entries one command may expire.
+struct ExpiryBudget {
+    revision: u64,
+    left: usize,
+    /// How many more value bytes may be requeued; the last value may exceed this.
+    bytes_left: usize,
+}
+
+impl ExpiryBudget {
+    /// Expires the entries indexed in `from..to` of the [`EXPIRY`] keyspace. False if some remain.
+    fn remove(&mut self, overlay: &mut Overlay, from: &[u8], to: &[u8]) -> Result<bool, Failure> {
+        for life in overlay.keys(from, to, self.left + 1)? {
+            if self.left == 0 || self.bytes_left == 0 {
+                return Ok(false);
+            }
+            self.end(overlay, &life[1..])?;
+            self.left -= 1;
+        }
+        Ok(true)
+    }
+
+    /// Expires the entry with this index key, given without its keyspace byte.
+    fn end(&mut self, overlay: &mut Overlay, life: &[u8]) -> Result<(), Failure> {
+        let key = &life[MARK_BYTES..];
+        let says = overlay.found(EXPIRY, life)?;
+        let requeue_key =
+            says.as_deref().and_then(|says| says.strip_prefix(&PRESENT)).filter(|requeue_key| !requeue_key.is_empty());
+        if let (Some(requeue_key), Some(stored)) = (requeue_key, overlay.get(key)?) {
+            let value = Record::parse(&stored)?.value;
+            self.bytes_left = self.bytes_left.saturating_sub(value.len());
+            overlay.delete(key, self.revision)?;
+            overlay.put(requeue_key, value, self.revision)?;
+            return Ok(());
+        }
+        overlay.delete(key, self.revision).map(drop)
+    }
+}

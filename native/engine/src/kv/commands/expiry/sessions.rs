@@ -1,0 +1,128 @@
+//! Sessions, which own ephemeral keys and last as long as their node renews them.
+
+use bytes::Buf;
+
+use super::{ExpiryBudget, TICK_MAX_MS};
+use crate::base::error::{Code, Failure};
+use crate::base::limits::SESSION_MS;
+use crate::kv::commands::overlay::Overlay;
+use crate::kv::record::SharedBytes;
+use crate::kv::record::mark::{MARK_BYTES, Mark, SessionId};
+use crate::kv::record::{EXPIRY, end_of_prefix, just_after, key_in};
+use crate::kv::state::shared::View;
+
+const SESSION: u8 = 3;
+const OVER: u64 = 0;
+/// The keys of all sessions, with their keyspace byte, are in this range.
+pub const ALL: ([u8; 2], [u8; 2]) = ([EXPIRY, SESSION], [EXPIRY, SESSION + 1]);
+
+struct Session {
+    /// [`OVER`] when its entries are being removed.
+    deadline: u64,
+    /// The revision at which it began.
+    began: u64,
+}
+
+/// Extends `session` to at least [`SESSION_MS`] from now, for a write of an ephemeral key. False if it has expired and
+/// its keys are still being deleted.
+pub fn begin(overlay: &mut Overlay, session: SessionId, revision: u64) -> Result<bool, Failure> {
+    let until = deadline(overlay, SESSION_MS)?;
+    let began = match read(overlay, session)? {
+        Some(present) if present.deadline == OVER => return Ok(false),
+        Some(present) if present.deadline >= until => return Ok(true),
+        present => present.map_or(revision, |present| present.began),
+    };
+    write(overlay, session, Some(Session { deadline: until, began }))?;
+    Ok(true)
+}
+
+/// Extends `session` to `last_ms` from now if it has entries, and returns its first revision. Ends its node's earlier
+/// sessions.
+pub fn renew(
+    overlay: &mut Overlay,
+    session: SessionId,
+    last_ms: u64,
+    budget: &mut ExpiryBudget,
+) -> Result<u64, Failure> {
+    if let Some(earlier) = session.incarnation.checked_sub(1) {
+        end_up_to(overlay, SessionId { incarnation: earlier, ..session }, budget)?;
+    }
+    let present = read(overlay, session)?.filter(|session| session.deadline != OVER);
+    let Some(Session { began, .. }) = present else { return Ok(0) };
+    let deadline = deadline(overlay, last_ms)?;
+    write(overlay, session, Some(Session { deadline, began }))?;
+    Ok(began)
+}
+
+/// Ends `session` and the earlier ones of its node.
+pub fn end_up_to(overlay: &mut Overlay, session: SessionId, budget: &mut ExpiryBudget) -> Result<(), Failure> {
+    let first = key_in(EXPIRY, &key(SessionId { incarnation: 0, ..session }));
+    for ended in overlay.keys(&first, &just_after(&key_in(EXPIRY, &key(session))), usize::MAX)? {
+        end(overlay, parse_key(&ended)?, budget)?;
+    }
+    Ok(())
+}
+
+/// Ends the sessions that were not renewed until `now`.
+pub fn end_overdue(overlay: &mut Overlay, now: u64, budget: &mut ExpiryBudget) -> Result<(), Failure> {
+    // One sequential pass. An index by deadline would change the replicated state, and cost each renewal two writes.
+    let mut overdue = Vec::new();
+    overlay.scan(&ALL.0, &ALL.1, |sessions| {
+        for item in sessions {
+            let (key, stored) = item?;
+            if parse(Some(stored))?.is_some_and(|session| session.deadline <= now) {
+                overdue.push(parse_key(&key)?);
+            }
+        }
+        Ok::<_, Failure>(())
+    })?;
+    overdue.into_iter().try_for_each(|session| end(overlay, session, budget))
+}
+
+fn end(overlay: &mut Overlay, session: SessionId, budget: &mut ExpiryBudget) -> Result<(), Failure> {
+    let from = key_in(EXPIRY, &Mark::with(session).key(b""));
+    let all = budget.remove(overlay, &from, &end_of_prefix(&from))?;
+    // The next tick ends what is left.
+    write(overlay, session, (!all).then_some(Session { deadline: OVER, began: budget.revision }))
+}
+
+/// The session whose key, with its keyspace byte, is `key`. Fails with `Corrupt`.
+pub fn parse_key(key: &[u8]) -> Result<SessionId, Failure> {
+    if key.len() != 1 + MARK_BYTES {
+        return Err(Failure::new(Code::Corrupt, format!("The key of a session has {} bytes.", key.len())));
+    }
+    let mut numbers = &key[2..];
+    Ok(SessionId { node: numbers.get_u64(), incarnation: numbers.get_u64() })
+}
+
+fn deadline(overlay: &mut Overlay, last_ms: u64) -> Result<u64, Failure> {
+    Ok(overlay.clock()?.ms.saturating_add(last_ms).saturating_add(TICK_MAX_MS))
+}
+
+fn key(session: SessionId) -> Vec<u8> {
+    Mark::new(SESSION, session.node, session.incarnation).key(b"")
+}
+
+fn read(overlay: &mut Overlay, session: SessionId) -> Result<Option<Session>, Failure> {
+    parse(overlay.found(EXPIRY, &key(session))?)
+}
+
+/// See [`Read::Session`](crate::kv::op::Read::Session).
+pub fn session_start(view: &View, session: SessionId) -> Result<u64, Failure> {
+    let found = parse(view.get(&key_in(EXPIRY, &key(session)))?)?;
+    Ok(found.map_or(0, |session| if session.deadline == OVER { u64::MAX } else { session.began }))
+}
+
+fn parse(stored: Option<SharedBytes>) -> Result<Option<Session>, Failure> {
+    let Some(stored) = stored else { return Ok(None) };
+    if stored.len() != 16 {
+        return Err(Failure::new(Code::Corrupt, format!("A session has {} bytes instead of 16.", stored.len())));
+    }
+    let mut numbers = &stored[..];
+    Ok(Some(Session { deadline: numbers.get_u64_le(), began: numbers.get_u64_le() }))
+}
+
+fn write(overlay: &mut Overlay, session: SessionId, to: Option<Session>) -> Result<(), Failure> {
+    let stored = to.map(|to| SharedBytes::from([to.deadline.to_le_bytes(), to.began.to_le_bytes()].concat()));
+    overlay.set(EXPIRY, &key(session), stored)
+}

@@ -1,0 +1,9 @@
+//! Executes commands against an [`overlay`]. The results do not depend on the storage engine or on what is cached.
+
+pub mod execute;
+pub mod expiry;
+mod number;
+pub mod overlay;
+pub mod queue_heads;
+pub mod queues;
+mod step;

@@ -1,0 +1,421 @@
+//! The effects of one `apply` call before they become visible: each command sees those before it.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry as Place;
+use std::sync::Arc;
+
+use super::queue_heads::{self, First, QueueHeads};
+use crate::base::error::Failure;
+use crate::base::limits::{DECLARED_MAX, REUSED_ITEMS_MAX};
+use crate::kv::record::clock::{CLOCK, Clock};
+use crate::kv::record::mark::{Mark, PRESENT};
+use crate::kv::record::totals::{Declared, Sums, Total};
+use crate::kv::record::{DATA, EXPIRY, Meta, Record, SharedBytes, TOTAL, end_of_prefix, key_in};
+use crate::kv::state::merged::Merged;
+use crate::kv::state::shared::Shared;
+use crate::kv::state::slots::Slots;
+use crate::kv::state::walk::Walk;
+use crate::kv::storage::{self, Order};
+use crate::kv::watch::history::Change;
+
+/// A key that a command read or wrote.
+struct Slot {
+    before: Option<SharedBytes>,
+    now: Option<SharedBytes>,
+    changed: bool,
+}
+
+/// A layer on top of everything else, for the duration of one `apply` call.
+pub struct Overlay<'a> {
+    shared: &'a Arc<Shared>,
+    declared: &'a mut Declared,
+    queue_heads: &'a mut QueueHeads,
+    slots: HashMap<SharedBytes, Slot>,
+    /// Only the changes, until the end.
+    effects: Effects,
+    /// What the present command changed, in order, and how it was before.
+    former: Vec<(SharedBytes, Option<SharedBytes>)>,
+    /// Number of changes before that command.
+    begun: usize,
+    key_scratch: Vec<u8>,
+    value_scratch: Vec<u8>,
+}
+
+/// The combined effects of an `apply` call.
+#[derive(Default)]
+pub struct Effects {
+    /// Each changed key and its new value.
+    pub changed: Vec<storage::Change>,
+    /// Each changed key (with its space byte) and its previous value.
+    pub before: Vec<(SharedBytes, Option<SharedBytes>)>,
+    /// Every change in order, for watches.
+    pub changes: Vec<Change>,
+    /// Empty.
+    slots: HashMap<SharedBytes, Slot>,
+}
+
+impl Effects {
+    /// Nothing but their memory, for [`Overlay::new`].
+    pub fn spent(mut self) -> Effects {
+        if REUSED_ITEMS_MAX < self.slots.capacity().max(self.changes.capacity()) {
+            return Effects::default();
+        }
+        self.changed.clear();
+        self.before.clear();
+        self.changes.clear();
+        self
+    }
+}
+
+impl<'a> Overlay<'a> {
+    /// For so many `commands`; `effects` are empty.
+    pub fn new(
+        shared: &'a Arc<Shared>,
+        (declared, queue_heads): (&'a mut Declared, &'a mut QueueHeads),
+        mut effects: Effects,
+        commands: usize,
+    ) -> Overlay<'a> {
+        let mut slots = std::mem::take(&mut effects.slots);
+        slots.reserve(commands);
+        effects.changes.reserve(commands);
+        let (former, key_scratch, value_scratch) = (Vec::new(), Vec::new(), Vec::new());
+        Overlay { shared, declared, queue_heads, slots, effects, former, begun: 0, key_scratch, value_scratch }
+    }
+
+    /// Begins a command, which [`Overlay::undo`] takes back.
+    pub fn begin(&mut self) {
+        self.former.clear();
+        self.begun = self.effects.changes.len();
+    }
+
+    /// Takes back everything since [`Overlay::begin`].
+    pub fn undo(&mut self) {
+        self.effects.changes.truncate(self.begun);
+        for (key, former) in self.former.drain(..).rev() {
+            if key[0] == TOTAL && former.is_none() {
+                self.declared.remove(&key[1..]);
+            } else if key[0] == TOTAL {
+                self.declared.get_or_insert(&key[1..], key.clone());
+            }
+            if key[0] == DATA {
+                self.queue_heads.forget(&key);
+            }
+            if let Some(slot) = self.slots.get_mut(&key) {
+                slot.now = former;
+            }
+        }
+    }
+
+    /// The stored entry of a user's key, after the commands so far.
+    pub fn get(&mut self, key: &[u8]) -> Result<Option<SharedBytes>, Failure> {
+        Ok(self.slot(DATA, key)?.1.now.clone())
+    }
+
+    /// The stored total of `prefix`, if it is declared.
+    pub fn total(&mut self, prefix: &[u8]) -> Result<Option<SharedBytes>, Failure> {
+        Ok(self.slot(TOTAL, prefix)?.1.now.clone())
+    }
+
+    /// What is stored under `key` in `space`.
+    pub fn found(&mut self, space: u8, key: &[u8]) -> Result<Option<SharedBytes>, Failure> {
+        Ok(self.slot(space, key)?.1.now.clone())
+    }
+
+    /// Stores the machine's own data: neither watches nor totals see it.
+    pub fn set(&mut self, space: u8, key: &[u8], stored: Option<SharedBytes>) -> Result<(), Failure> {
+        let (full, slot) = self.slot(space, key)?;
+        let former = slot.set(stored);
+        self.former.push((full, former));
+        Ok(())
+    }
+
+    /// Sets a key; returns whether it was there.
+    pub fn put(&mut self, key: &[u8], value: &[u8], revision: u64) -> Result<bool, Failure> {
+        self.put_until(key, value, None, revision)
+    }
+
+    /// [`Overlay::put`] of an entry that ends as `mark` says.
+    pub fn put_until(&mut self, key: &[u8], value: &[u8], mark: Option<Mark>, revision: u64) -> Result<bool, Failure> {
+        let mut scratch = std::mem::take(&mut self.value_scratch);
+        let (full, slot) = self.slot(DATA, key)?;
+        let old = slot.now.as_deref().map(Record::parse).transpose()?;
+        let create = old.map_or(revision, |old| old.create);
+        let stored = Record { create, modified: revision, value }.store(&mut scratch);
+        let stored = if let Some(mark) = mark { mark.put_on(&stored) } else { stored };
+        let former = slot.set(Some(stored.clone()));
+        self.value_scratch = scratch;
+        let existed = former.is_some();
+        self.changed(Change { revision, key: full, stored: Some(stored) }, former)?;
+        Ok(existed)
+    }
+
+    /// Removes a key; returns whether it was there.
+    pub fn delete(&mut self, key: &[u8], revision: u64) -> Result<bool, Failure> {
+        let (full, slot) = self.slot(DATA, key)?;
+        if slot.now.is_none() {
+            return Ok(false);
+        }
+        let former = slot.set(None);
+        self.changed(Change { revision, key: full, stored: None }, former)?;
+        Ok(true)
+    }
+
+    /// Removes the first keys of `from..to`, at most `max`; returns how many, and whether there are more.
+    pub fn delete_range(
+        &mut self,
+        from: &[u8],
+        to: &[u8],
+        max: usize,
+        revision: u64,
+    ) -> Result<(usize, bool), Failure> {
+        let keys = self.keys(&key_in(DATA, from), &key_in(DATA, to), max.saturating_add(1))?;
+        for key in keys.iter().take(max) {
+            self.delete(&key[1..], revision)?;
+        }
+        Ok((keys.len().min(max), keys.len() > max))
+    }
+
+    /// The first keys of `from..to`, at most `max`, all with their space byte.
+    pub fn keys(&self, from: &[u8], to: &[u8], max: usize) -> Result<Vec<SharedBytes>, Failure> {
+        self.keys_within(from, to, max, usize::MAX)
+    }
+
+    /// Like [`Overlay::keys`], but only one more key follows once their entries add up to `bytes`. The storage reads
+    /// the values even to list keys.
+    pub fn keys_within(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        max: usize,
+        mut bytes: usize,
+    ) -> Result<Vec<SharedBytes>, Failure> {
+        self.scan(from, to, |entries| {
+            let mut keys = Vec::new();
+            for item in entries.take(max) {
+                let (key, stored) = item?;
+                keys.push(key);
+                if bytes == 0 {
+                    break;
+                }
+                bytes = bytes.saturating_sub(stored.len());
+            }
+            Ok(keys)
+        })
+    }
+
+    /// Calls `read` with the entries of `from..to` in order, all keys with their space byte.
+    pub fn scan<T>(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        read: impl FnOnce(Merged<'_>) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let within = |key: &SharedBytes| from <= key.as_ref() && key.as_ref() < to;
+        let own = self.slots.iter().filter(|(key, slot)| slot.changed && within(key));
+        let own: Slots = own.map(|(key, slot)| (key, &slot.now)).collect();
+        let visible = self.shared.visible.read();
+        let layers = std::iter::once(&own).chain(visible.layers.slots());
+        read(Merged::over(layers, visible.applied()?.db.as_ref(), from, to, Order::Ascending))
+    }
+
+    /// Frees what [`Overlay::first_keys`] has cached for `prefix`.
+    pub fn uncache(&mut self, prefix: &[u8]) {
+        self.queue_heads.remove(prefix);
+    }
+
+    /// The first keys with `prefix`, at most `max`, all with their space byte.
+    pub fn first_keys(&mut self, prefix: &[u8], max: usize) -> Result<Vec<SharedBytes>, Failure> {
+        loop {
+            match self.queue_heads.first(prefix, max) {
+                First::Keys(keys) => return Ok(keys),
+                First::Unknown(from, to) => {
+                    let found = self.keys(&from, &to, queue_heads::PART)?;
+                    self.queue_heads.learn(prefix, found);
+                }
+            }
+        }
+    }
+
+    /// Notes a change of an entry that was `former`.
+    fn changed(&mut self, change: Change, former: Option<SharedBytes>) -> Result<(), Failure> {
+        self.index_expiry(change.user_key(), former.as_ref(), change.stored.as_ref())?;
+        if former.is_some() != change.stored.is_some() {
+            self.queue_heads.note(&change.key, change.stored.is_some());
+        }
+        let totals: Vec<SharedBytes> = self.declared.covering(change.user_key()).cloned().collect();
+        for total in totals {
+            self.count(&total, &change, former.as_deref())?;
+        }
+        self.former.push((change.key.clone(), former));
+        self.effects.changes.push(change);
+        Ok(())
+    }
+
+    /// Updates the expiry index after the entry `key` changed from `former` to `now`.
+    fn index_expiry(
+        &mut self,
+        key: &[u8],
+        former: Option<&SharedBytes>,
+        now: Option<&SharedBytes>,
+    ) -> Result<(), Failure> {
+        let mark = |stored: Option<&SharedBytes>| stored.and_then(|stored| Mark::of(stored));
+        let (former, now) = (mark(former), mark(now));
+        if let Some(mark) = former.filter(|_| former != now) {
+            self.set(EXPIRY, &mark.key(key), None)?;
+        }
+        if let Some(mark) = now {
+            self.set(EXPIRY, &mark.key(key), Some(SharedBytes::from(&PRESENT)))?;
+        }
+        let timed = |mark: Option<Mark>| mark.is_some_and(|mark| mark.is_deadline());
+        self.count_deadline(timed(former), timed(now))
+    }
+
+    /// Updates the count of entries with a deadline, given whether an entry had one `before` and has one `now`.
+    pub fn count_deadline(&mut self, before: bool, now: bool) -> Result<(), Failure> {
+        if before == now {
+            return Ok(());
+        }
+        let clock = self.clock()?;
+        self.set_clock(Clock { timed: if now { clock.timed + 1 } else { clock.timed - 1 }, ..clock })
+    }
+
+    /// The replicated clock.
+    pub fn clock(&mut self) -> Result<Clock, Failure> {
+        Clock::of(&self.found(EXPIRY, CLOCK)?)
+    }
+
+    pub fn set_clock(&mut self, clock: Clock) -> Result<(), Failure> {
+        self.set(EXPIRY, CLOCK, Some(clock.store()))
+    }
+
+    /// Updates the total `full` for `change`.
+    fn count(&mut self, full: &SharedBytes, change: &Change, former: Option<&[u8]>) -> Result<(), Failure> {
+        let slot = self.slot(TOTAL, &full[1..])?.1;
+        let Some(stored) = slot.now.clone() else { return Ok(()) };
+        let record = Record::parse(&stored)?;
+        let mut total = Total::of(&record)?;
+        if let Some(former) = former {
+            total.remove(&change.key, former);
+        }
+        if let Some(now) = &change.stored {
+            total.add(&change.key, now);
+        }
+        let value = total.value();
+        let former =
+            slot.set(Some(Record { modified: change.revision, value: &value, ..record }.store(&mut Vec::new())));
+        self.former.push((full.clone(), former));
+        Ok(())
+    }
+
+    /// Counts an entry that is appended below `prefix`. Returns the sums with it; they are 0 unless the prefix is declared.
+    pub fn count_appended(&mut self, prefix: &[u8], bytes: u64, weight: u64) -> Result<Sums, Failure> {
+        if self.declared.get_mut(prefix).is_none() {
+            return Ok(Sums::default());
+        }
+        let (full, slot) = self.slot(TOTAL, prefix)?;
+        let Some(stored) = slot.now.clone() else { return Ok(Sums::default()) };
+        let record = Record::parse(&stored)?;
+        let mut total = Total::of(&record)?;
+        total.appended.count += 1;
+        total.appended.bytes += bytes;
+        total.appended.weight = total.appended.weight.saturating_add(weight);
+        let former = slot.set(Some(Record { value: &total.value(), ..record }.store(&mut Vec::new())));
+        self.former.push((full, former));
+        Ok(total.appended)
+    }
+
+    /// Keeps a total for `prefix` from now on; returns whether there was one before. The inner error is a refusal.
+    pub fn declare(&mut self, prefix: &[u8], revision: u64) -> Result<Result<bool, Failure>, Failure> {
+        if self.total(prefix)?.is_some() {
+            return Ok(Ok(true));
+        }
+        if self.declared.len() >= DECLARED_MAX {
+            let message = format!(
+                "The store already has {DECLARED_MAX} queues, logs and declared prefixes (such as those of shared maps), \
+                 which is the maximum. Delete some that are no longer used."
+            );
+            return Ok(Err(Failure::invalid(message)));
+        }
+        let value = self.sum(prefix)?.value();
+        let stored = Record { create: revision, modified: revision, value: &value }.store(&mut Vec::new());
+        let (full, slot) = self.slot(TOTAL, prefix)?;
+        let former = slot.set(Some(stored));
+        self.former.push((full.clone(), former));
+        self.declared.get_or_insert(prefix, full);
+        Ok(Ok(false))
+    }
+
+    /// Stops keeping a total for `prefix`; returns whether there was one.
+    pub fn undeclare(&mut self, prefix: &[u8]) -> Result<bool, Failure> {
+        let existed = self.total(prefix)?.is_some();
+        if existed {
+            self.set(TOTAL, prefix, None)?;
+            self.declared.remove(prefix);
+        }
+        Ok(existed)
+    }
+
+    /// What there is below `prefix`: reads it all.
+    fn sum(&self, prefix: &[u8]) -> Result<Total, Failure> {
+        let mut total = Total::default();
+        let from = key_in(DATA, prefix);
+        let mut walk = Walk::begin(self.shared, from.clone(), end_of_prefix(&from), Order::Ascending);
+        while let Some(chunk) = walk.next_chunk()? {
+            chunk.iter().for_each(|(key, stored)| total.add(key, stored));
+        }
+        // The walk saw the state before this call.
+        for (key, slot) in self.slots.iter().filter(|(key, slot)| slot.changed && key.starts_with(&from)) {
+            if let Some(now) = &slot.now {
+                total.add(key, now);
+            }
+            if let Some(before) = &slot.before {
+                total.remove(key, before);
+            }
+        }
+        Ok(total)
+    }
+
+    fn slot(&mut self, space: u8, key: &[u8]) -> Result<(SharedBytes, &mut Slot), Failure> {
+        self.key_scratch.clear();
+        self.key_scratch.push(space);
+        self.key_scratch.extend_from_slice(key);
+        let full = SharedBytes::from(self.key_scratch.as_slice());
+        let slot = match self.slots.entry(full.clone()) {
+            Place::Occupied(found) => found.into_mut(),
+            Place::Vacant(place) => {
+                let before = self.shared.visible.read().applied()?.get(&full)?;
+                place.insert(Slot { now: before.clone(), before, changed: false })
+            }
+        };
+        Ok((full, slot))
+    }
+
+    /// The combined effects; updates `meta` accordingly.
+    pub fn finish(self, meta: &mut Meta) -> Effects {
+        let Overlay { mut slots, mut effects, .. } = self;
+        effects.changed.reserve(slots.len());
+        effects.before.reserve(slots.len());
+        for (key, Slot { before, now, changed }) in slots.drain() {
+            if !changed || (before.is_none() && now.is_none()) {
+                continue;
+            }
+            if let Some(before) = &before {
+                meta.leave(&key, before);
+            }
+            if let Some(now) = &now {
+                meta.enter(&key, now);
+            }
+            effects.changed.push((key.clone(), now));
+            effects.before.push((key, before));
+        }
+        Effects { slots, ..effects }
+    }
+}
+
+impl Slot {
+    /// Returns the former value.
+    fn set(&mut self, stored: Option<SharedBytes>) -> Option<SharedBytes> {
+        self.changed = true;
+        std::mem::replace(&mut self.now, stored)
+    }
+}

@@ -1,0 +1,68 @@
+//! The rules of queues and logs: limits, attempts, dead letters, schedules and retention.
+//!
+//! Jobs, entries, options and readers' positions are ordinary keys ([`layout`]), so clients read and watch them like
+//! any others. Clients can also overwrite them, so malformed content must never make the store fail.
+
+mod catalog;
+mod claims;
+mod dead_letters;
+pub mod entries;
+mod isolation;
+mod jobs;
+pub mod layout;
+mod logs;
+mod options;
+mod recurrence;
+mod retention;
+mod schedules;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
+
+use crate::base::error::Failure;
+use crate::kv::commands::step::{Abort, Step};
+use crate::kv::op::{LogOp, QueueOp, Written};
+pub use catalog::read_total;
+use layout::{Log, Queue};
+pub(crate) use options::dead_letter_queue;
+
+/// Runs a command on the queue `name`.
+pub fn queue(step: &mut Step, name: &[u8], op: &QueueOp) -> Result<Written, Abort> {
+    layout::check_length(name, b"").map_err(Abort::Refused)?;
+    let queue = Queue(name);
+    match op {
+        QueueOp::Enqueue(job) => Ok(Written::Number(jobs::enqueue(step, queue, job)? as i64)),
+        QueueOp::Claim(max) => claims::claim(step, queue, *max as usize),
+        QueueOp::Settle { place, settlement } => {
+            Ok(Written::Number(claims::settle(step, queue, place, settlement)? as i64))
+        }
+        QueueOp::Cancel(job) => jobs::cancel(step, queue, job).map(previous_state),
+        QueueOp::Reschedule(job, due) => jobs::reschedule(step, queue, job, *due).map(previous_state),
+        QueueOp::ReleaseExcept(places) => claims::release_except(step, queue, places),
+        QueueOp::Delete => Ok(jobs::delete_queue(step, queue)?.into()),
+        QueueOp::Purge => Ok(jobs::purge(step, queue)?.into()),
+        QueueOp::Schedule(schedule) => Ok(Written::Number(schedules::set(step, queue, schedule)? as i64)),
+    }
+}
+
+fn previous_state(state: Option<layout::State>) -> Written {
+    Written::Number(state.map_or(0, |state| state as i64))
+}
+
+/// Runs a command on the log `name`.
+pub fn log(step: &mut Step, name: &[u8], op: &LogOp) -> Result<Written, Abort> {
+    layout::check_length(name, b"").map_err(Abort::Refused)?;
+    let log = Log(name);
+    match op {
+        LogOp::Append { options, weight, value } => logs::append(step, log, options, *weight, value),
+        LogOp::Refresh { create, options } => logs::refresh(step, log, create.then_some(options)).map(Written::Existed),
+        LogOp::Delete => Ok(logs::delete(step, log)?.into()),
+    }
+}
+
+/// Enqueues the recurring jobs that are due and trims logs. Only commands of cluster version 2 set the timers for
+/// this, so a tick has the same effect on all members of a mixed cluster.
+pub fn on_tick(step: &mut Step) -> Result<(), Failure> {
+    schedules::fire_due(step)?;
+    retention::trim_due(step)
+}

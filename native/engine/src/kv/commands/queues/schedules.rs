@@ -1,0 +1,165 @@
+//! Recurring jobs. One command enqueues a tick's job and advances the schedule, so each tick is enqueued once.
+//!
+//! ```text
+//! schedule := 2 u8 · next_tick u64 · last_fired u64 · queue name length u32 · recurrence bytes · value bytes
+//! ```
+
+use bytes::{BufMut, Bytes};
+
+use super::entries::BYTE_ARRAY;
+use super::layout::{self, Queue};
+use super::recurrence::Recurrence;
+use super::{catalog, jobs};
+use crate::base::codec::{Reader, put_bytes};
+use crate::base::error::Failure;
+use crate::base::planted::{self, Defect};
+use crate::kv::commands::expiry::{LATEST_SCHEDULED, Timer};
+use crate::kv::commands::step::{Abort, Step};
+use crate::kv::op::{Enqueue, Schedule};
+use crate::kv::record::EXPIRY;
+use crate::kv::record::mark::PRESENT;
+
+/// Schedules whose queue is full stay due, so that the most overdue one gets the next free slot. Each tick reads them,
+/// so those beyond these bounds are postponed instead.
+const WAITING_MAX: usize = 256;
+const WAITING_BYTES_MAX: usize = 4 << 20;
+const POSTPONE_MS: u64 = 10_000;
+/// As in cron, a clock that goes back further than this was wrong before, and schedules follow the new time.
+const CORRECTION_MS: u64 = 3 * 3_600_000;
+
+struct Stored {
+    next: u64,
+    /// No tick up to this time fires again, unless the clock is set back by more than [`CORRECTION_MS`].
+    last: u64,
+    name_bytes: u32,
+    recurrence: Bytes,
+    value: Bytes,
+}
+
+impl Stored {
+    /// `None` if the key is absent or does not hold a schedule.
+    fn read(step: &mut Step, key: &[u8]) -> Result<Option<Stored>, Failure> {
+        Ok(step.value(key)?.and_then(|value| Stored::decode(value.strip_prefix(&[BYTE_ARRAY])?).ok()))
+    }
+
+    fn decode(fields: &[u8]) -> Result<Stored, Failure> {
+        let mut reader = Reader::new(Bytes::copy_from_slice(fields));
+        let (next, last, name_bytes) = (reader.u64()?, reader.u64()?, reader.u32()?);
+        Ok(Stored { next, last, name_bytes, recurrence: reader.bytes()?, value: reader.bytes()? })
+    }
+
+    fn write(&self, step: &mut Step, key: &[u8], wake_at: u64) -> Result<(), Failure> {
+        let mut out = vec![BYTE_ARRAY];
+        out.put_u64_le(self.next);
+        out.put_u64_le(self.last);
+        out.put_u32_le(self.name_bytes);
+        put_bytes(&mut out, &self.recurrence);
+        put_bytes(&mut out, &self.value);
+        let set_at = self.last.max(step.command.time_ms);
+        if set_at > latest(step)? {
+            set_latest(step, set_at)?;
+        }
+        step.overlay.put_until(key, &out, Some(Timer::Schedule.mark(wake_at, set_at)), step.command.index).map(drop)
+    }
+}
+
+/// Creates or replaces a schedule and returns its next tick.
+pub fn set(step: &mut Step, queue: Queue, schedule: &Schedule) -> Result<u64, Abort> {
+    let Schedule { options, id, recurrence, value } = schedule.clone();
+    layout::check_length(queue.0, &job_id(&id, u64::MAX)).map_err(Abort::Refused)?;
+    let (key, now) = (queue.schedule(&id), step.command.time_ms);
+    let previous = Stored::read(step, &key)?;
+    let last = previous.as_ref().map_or(0, |previous| previous.last);
+    let Some(upcoming) = Recurrence::decode(recurrence.clone()).map_err(Abort::Refused)?.after(now.max(last)) else {
+        return Err(Abort::Refused(Failure::invalid("This schedule would never run. Check its days and months.")));
+    };
+    // Applications register their schedules at every start, which must not drop a tick that is due.
+    let next = previous.as_ref().map(|previous| previous.next).filter(|next| *next <= now).unwrap_or(upcoming);
+    catalog::create(step, &queue.prefix(), &queue.options(), &options)?;
+    Stored { next, last, name_bytes: queue.0.len() as u32, recurrence, value }.write(step, &key, next)?;
+    Ok(next)
+}
+
+fn latest(step: &mut Step) -> Result<u64, Failure> {
+    let stored = step.overlay.found(EXPIRY, LATEST_SCHEDULED)?.unwrap_or_default();
+    Ok(stored.last_chunk().map_or(0, |time| u64::from_le_bytes(*time)))
+}
+
+fn set_latest(step: &mut Step, time: u64) -> Result<(), Failure> {
+    step.overlay.set(EXPIRY, LATEST_SCHEDULED, Some([&PRESENT[..], &time.to_le_bytes()].concat().into()))
+}
+
+/// Recomputes the schedules that a wrong clock moved into the future, which would otherwise stop until then.
+fn follow_correction(step: &mut Step) -> Result<(), Failure> {
+    let now = step.command.time_ms;
+    if latest(step)? <= now.saturating_add(CORRECTION_MS) {
+        return Ok(());
+    }
+    for key in Timer::Schedule.set_after(step.overlay, now)? {
+        if step.budget.is_spent() {
+            return Ok(());
+        }
+        let Some(schedule) = Stored::read(step, &key)? else { continue };
+        step.budget.spend(schedule.value.len());
+        let upcoming = Recurrence::decode(schedule.recurrence.clone()).ok().and_then(|ticks| ticks.after(now));
+        let next = upcoming.map_or(schedule.next, |upcoming| upcoming.min(schedule.next));
+        Stored { next, last: now, ..schedule }.write(step, &key, next)?;
+    }
+    set_latest(step, now)
+}
+
+pub fn fire_due(step: &mut Step) -> Result<(), Failure> {
+    follow_correction(step)?;
+    let (mut waiting, mut waiting_bytes) = (0, 0);
+    // Half of the budget is left for retention.
+    for key in Timer::Schedule.due(step.overlay, step.command.time_ms, step.budget.removals / 2)? {
+        if step.budget.is_spent() {
+            break;
+        }
+        match fire(step, &key)? {
+            Fired::Enqueued(schedule) => schedule.write(step, &key, schedule.next)?,
+            Fired::Blocked(schedule) => {
+                waiting += 1;
+                waiting_bytes += schedule.value.len();
+                if waiting > WAITING_MAX || waiting_bytes > WAITING_BYTES_MAX {
+                    let later = step.command.time_ms.saturating_add(POSTPONE_MS);
+                    schedule.write(step, &key, later)?;
+                }
+            }
+            Fired::Ended => step.delete(&key).map(drop)?,
+        }
+    }
+    Ok(())
+}
+
+enum Fired {
+    /// With the advanced schedule.
+    Enqueued(Stored),
+    /// The queue has no space.
+    Blocked(Stored),
+    /// The schedule has no further tick, or was overwritten with something else.
+    Ended,
+}
+
+/// Enqueues one job for all ticks that are due.
+fn fire(step: &mut Step, key: &[u8]) -> Result<Fired, Failure> {
+    let Some(schedule) = Stored::read(step, key)? else { return Ok(Fired::Ended) };
+    let Some((name, id)) = layout::split_schedule(key, schedule.name_bytes as usize) else { return Ok(Fired::Ended) };
+    let Ok(recurrence) = Recurrence::decode(schedule.recurrence.clone()) else { return Ok(Fired::Ended) };
+    step.budget.spend(schedule.value.len());
+    step.position = step.extra_position();
+    let now = step.command.time_ms;
+    let job = Enqueue { id: job_id(id, schedule.next).into(), value: schedule.value.clone(), ..Enqueue::default() };
+    match jobs::enqueue(step, Queue(name), &job) {
+        Ok(_) if planted::is(Defect::TickEnqueuedTwice) => Ok(Fired::Enqueued(schedule)),
+        Ok(_) => Ok(recurrence
+            .after(now)
+            .map_or(Fired::Ended, |next| Fired::Enqueued(Stored { next, last: now, ..schedule }))),
+        Err(Abort::Full(_) | Abort::Refused(_)) => Ok(Fired::Blocked(schedule)),
+        Err(Abort::Failed(failure)) => Err(failure),
+    }
+}
+
+fn job_id(schedule: &[u8], tick: u64) -> Vec<u8> {
+    layout::pair(schedule, &layout::integer(tick))
+}

@@ -1,0 +1,410 @@
+//! Writes to the storage in the background.
+//!
+//! A batch waits for the disk, so applying does not write
+//! one for each call. It fills a layer in memory ([`crate::kv::state::layers`]), and a writer thread moves the whole layer to
+//! the storage atomically ([`Store::write`]), with the machine's metadata as of the layer's last call. So after a crash the
+//! store has the state between two calls, and the log brings it up to date.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, OnceLock};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, MappedMutexGuard, Mutex, MutexGuard};
+
+use super::compaction::{self, Compacted, Compactor};
+use super::layers::{Fill, GATHERING_MAX, Layer};
+use super::shared::{Mode, Shared};
+use crate::base::error::{Code, Failure};
+use crate::base::limits::COMPACTION_REQUESTS_MAX;
+use crate::base::machine::Alarm;
+use crate::kv::storage::panics::panic_message;
+use crate::kv::storage::{Closing, Store};
+
+/// After each part of a layer the writer pauses this many times as long as the write took: applying has priority.
+const PAUSE_SHARE: u32 = 4;
+/// How long dropping the machine waits for the last layer.
+const STOP_PATIENCE: Duration = Duration::from_secs(3);
+
+/// When layers are written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Drive {
+    /// By a thread, in the background.
+    Thread,
+    /// Within the calls after which the thread would write, by the runtime's clock: makes a node without threads deterministic.
+    Inline,
+    /// When a test requests it.
+    #[cfg(test)]
+    ByHand,
+}
+
+/// State shared by the applying thread and the writer.
+pub struct Behind {
+    shared: Arc<Shared>,
+    drive: Drive,
+    /// `None` once it is closed.
+    open: Mutex<Option<Open>>,
+    state: Mutex<State>,
+    /// Wakes the writer.
+    work: Condvar,
+    /// Signalled by the writer when it has made room, failed or ended.
+    news: Condvar,
+    failed: OnceLock<Failure>,
+}
+
+/// The store, with the compactions that alternate with its writes.
+pub struct Open {
+    pub store: Store,
+    compactor: Compactor,
+}
+
+/// What the writer does next.
+struct Work {
+    layer: bool,
+    compaction: bool,
+}
+
+#[derive(Default)]
+struct State {
+    stopping: bool,
+    intact: bool,
+    closing: Option<Closing>,
+    /// The requests for the next compaction.
+    requests: Vec<Compacted>,
+    /// Copied from the [`Compactor`]: when its next step is due, and whether it is at work.
+    next_step: Option<Instant>,
+    compacting: bool,
+    ended: bool,
+    /// How many callers wait for the store.
+    awaited: usize,
+    /// When the fresh layer got its first change, for [`Drive::Inline`].
+    gathering: Option<tokio::time::Instant>,
+    alarm: Option<Alarm>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Behind {
+    /// Fails with `Io` when no thread can be started.
+    pub fn start(store: Store, shared: Arc<Shared>, drive: Drive) -> Result<Arc<Behind>, Failure> {
+        let state = Mutex::new(State { ended: drive != Drive::Thread, ..State::default() });
+        let (work, news) = (Condvar::new(), Condvar::new());
+        let mut compactor = Compactor::default();
+        compactor.changed(&store);
+        compaction::measure(&store, &shared);
+        state.lock().next_step = compactor.next_step();
+        let open = Mutex::new(Some(Open { store, compactor }));
+        let behind = Arc::new(Behind { shared, drive, open, state, work, news, failed: OnceLock::new() });
+        if drive == Drive::Thread {
+            let writer = behind.clone();
+            let thread = thread::Builder::new().name("quorate-store".into()).spawn(move || writer.run());
+            let thread = thread.map_err(|error| Failure::io("Starting the writer's thread", &error))?;
+            behind.state.lock().thread = Some(thread);
+        }
+        Ok(behind)
+    }
+
+    /// Fails when the writer has failed; the machine is then broken.
+    pub fn check(&self) -> Result<(), Failure> {
+        self.failed.get().map_or(Ok(()), |failure| Err(failure.clone()))
+    }
+
+    /// Sets an `alarm` that the writer's thread calls when writing fails.
+    pub fn on_failure(&self, alarm: Alarm) {
+        self.state.lock().alarm = Some(alarm);
+        if self.failed.get().is_some() {
+            self.ring();
+        }
+    }
+
+    /// Waits until there is room for more changes. Fails when the writer has failed.
+    pub fn await_room(&self) -> Result<(), Failure> {
+        let mut state = self.state.lock();
+        while !state.ended && self.failed.get().is_none() && self.fill() == Fill::Full {
+            self.news.wait(&mut state);
+        }
+        drop(state);
+        self.check()
+    }
+
+    /// Called after an apply, which filled the fresh layer from `before` to `after`.
+    pub fn applied(&self, before: Fill, after: Fill) -> Result<(), Failure> {
+        match self.drive {
+            Drive::Inline if self.is_due(after) => self.write_all().and_then(|()| self.compact_inline()),
+            Drive::Thread if before != after => {
+                // Taking the lock ensures that a writer that checked before the change is waiting by now.
+                drop(self.state.lock());
+                self.work.notify_one();
+                Ok(())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether the fresh layer has gathered changes for long enough, or is half full.
+    fn is_due(&self, fill: Fill) -> bool {
+        let mut state = self.state.lock();
+        let since = *state.gathering.get_or_insert_with(tokio::time::Instant::now);
+        let due = since.elapsed() >= self.gathering() || matches!(fill, Fill::Half | Fill::Full);
+        if due {
+            state.gathering = None;
+        }
+        due
+    }
+
+    /// Locks the store; nothing is written to it meanwhile. Fails when it has failed or is closed.
+    pub fn lock(&self) -> Result<MappedMutexGuard<'_, Open>, Failure> {
+        self.state.lock().awaited += 1;
+        self.work.notify_one();
+        let open = self.open.lock();
+        self.state.lock().awaited -= 1;
+        self.check()?;
+        MutexGuard::try_map(open, Option::as_mut).map_err(|_| Failure::closed())
+    }
+
+    /// Lets `install` switch the store to a new generation.
+    pub fn replace(&self, install: impl FnOnce(&mut Store) -> Result<(), Failure>) -> Result<(), Failure> {
+        let Open { store, compactor } = &mut *self.lock()?;
+        install(store).inspect_err(|failure| drop(self.failed.set(failure.clone())))?;
+        self.shared.read_from(store);
+        store.delete_retired();
+        compactor.replaced(store);
+        self.schedule(compactor);
+        Ok(())
+    }
+
+    /// Compacts everything that was applied before this call, and then calls `done`.
+    pub fn compact(&self, done: Compacted) {
+        let mut state = self.state.lock();
+        let refusal = match self.failed.get() {
+            Some(failure) => Some(failure.clone()),
+            None if state.stopping => Some(Failure::closed()),
+            None => (state.requests.len() >= COMPACTION_REQUESTS_MAX).then(|| {
+                Failure::new(Code::Overloaded, "Too many requests are waiting for a compaction. Wait until it is done.")
+            }),
+        };
+        if let Some(refusal) = refusal {
+            drop(state);
+            return done(Err(refusal));
+        }
+        state.requests.push(done);
+        drop(state);
+        self.work.notify_one();
+        if self.drive != Drive::Thread {
+            self.guarded(|| self.compact_inline());
+        }
+    }
+
+    /// Runs the requested compactions of a store without a thread, as far as that needs no waiting.
+    fn compact_inline(&self) -> Result<(), Failure> {
+        loop {
+            let requested = !self.state.lock().requests.is_empty();
+            let open = self.lock()?;
+            let (idle, copying) = (open.compactor.is_idle(), open.compactor.is_copying());
+            drop(open);
+            if idle && !requested {
+                return Ok(());
+            }
+            self.continue_compaction()?;
+            if !idle && !copying && self.state.lock().compacting {
+                return Ok(());
+            }
+        }
+    }
+
+    fn continue_compaction(&self) -> Result<(), Failure> {
+        let open = &mut *self.lock()?;
+        let requested = if open.compactor.is_idle() { self.state.lock().requests.len() } else { 0 };
+        if requested > 0 {
+            self.write_layer(open)?;
+            let waiting = self.state.lock().requests.drain(..requested).collect();
+            open.compactor.begin(&open.store, &self.shared, waiting);
+        }
+        open.compactor.step(&mut open.store, &self.shared)?;
+        self.schedule(&open.compactor);
+        Ok(())
+    }
+
+    fn schedule(&self, compactor: &Compactor) {
+        let mut state = self.state.lock();
+        (state.next_step, state.compacting) = (compactor.next_step(), !compactor.is_idle());
+        self.work.notify_one();
+    }
+
+    /// Writes everything that was applied before this call.
+    pub fn write_all(&self) -> Result<(), Failure> {
+        // First a layer that was already sealed, then the rest.
+        loop {
+            match self.write_layer(&mut *self.lock()?) {
+                Ok(true) => {}
+                Ok(false) => return Ok(()),
+                Err(failure) => {
+                    // No retry: the storage may wait for ever for the failed write.
+                    drop(self.failed.set(failure.clone()));
+                    return Err(failure);
+                }
+            }
+        }
+    }
+
+    /// Writes everything and closes the store; the next start checks it unless the machine is `intact`. Waits up to a
+    /// time limit, after which the writer finishes alone.
+    pub fn stop(&self, intact: bool) {
+        let mut state = self.state.lock();
+        (state.stopping, state.intact) = (true, intact);
+        state.closing = (!state.ended).then(Closing::begin);
+        self.work.notify_one();
+        let limit = Instant::now() + STOP_PATIENCE;
+        while !state.ended {
+            if self.news.wait_until(&mut state, limit).timed_out() {
+                let seconds = STOP_PATIENCE.as_secs();
+                tracing::warn!(
+                    "The key-value store did not write its last changes within {seconds} s. Nothing is lost: the log has them."
+                );
+                return;
+            }
+        }
+        let thread = state.thread.take();
+        drop(state);
+        if let Some(Err(panic)) = thread.map(JoinHandle::join) {
+            tracing::error!("The writer's thread panicked: {}", panic_message(panic.as_ref()));
+        }
+        self.close();
+    }
+
+    fn close(&self) {
+        let Some(Open { store, mut compactor }) = self.open.lock().take() else { return };
+        let outcome = self.check().and(Err(Failure::closed()));
+        compactor.end(&self.shared, &outcome);
+        let requests = std::mem::take(&mut self.state.lock().requests);
+        requests.into_iter().for_each(|done| done(outcome.clone()));
+        if self.failed.get().is_none() && self.state.lock().intact {
+            store.close();
+        }
+    }
+
+    fn fill(&self) -> Fill {
+        self.shared.visible.read().layers.fill()
+    }
+
+    /// Stores that share a node take longer, so that together they sync about as often as one.
+    fn gathering(&self) -> Duration {
+        (self.shared.visible.read().layers.gathering() * self.shared.shares as u32).min(GATHERING_MAX)
+    }
+
+    fn run(&self) {
+        let write = || self.guarded(|| self.write_layer(&mut *self.lock()?).map(drop));
+        let mut since = None;
+        while let Some(Work { layer, compaction }) = self.await_work(&mut since) {
+            if layer {
+                since = None;
+                write();
+            }
+            if compaction {
+                self.guarded(|| self.continue_compaction());
+            }
+        }
+        write();
+        self.close();
+        let mut state = self.state.lock();
+        (state.ended, state.closing) = (true, None);
+        self.news.notify_all();
+    }
+
+    /// Waits until there is work; `None` when the writer must end. The fresh layer has had changes `since` that time.
+    fn await_work(&self, since: &mut Option<Instant>) -> Option<Work> {
+        let mut state = self.state.lock();
+        while !state.stopping {
+            let now = Instant::now();
+            let layer = match self.fill() {
+                Fill::Empty => None,
+                Fill::Some => Some(*since.get_or_insert(now) + self.gathering()),
+                Fill::Half | Fill::Full => Some(now),
+            };
+            let compaction = if state.compacting || state.requests.is_empty() { state.next_step } else { Some(now) };
+            let due = |at: Option<Instant>| at.is_some_and(|at| at <= now);
+            // A failed store stays open, and so locked, until the machine has stopped reading it.
+            match layer.into_iter().chain(compaction).min().filter(|_| self.failed.get().is_none()) {
+                Some(at) if at <= now => return Some(Work { layer: due(layer), compaction: due(compaction) }),
+                Some(at) => drop(self.work.wait_until(&mut state, at)),
+                None => self.work.wait(&mut state),
+            }
+        }
+        None
+    }
+
+    /// Runs `step`, unless the store has failed; a failure or panic breaks the machine.
+    fn guarded(&self, step: impl FnOnce() -> Result<(), Failure>) {
+        if self.failed.get().is_some() {
+            return;
+        }
+        let result = catch_unwind(AssertUnwindSafe(step)).unwrap_or_else(|panic| {
+            let reason = panic_message(panic.as_ref());
+            Err(Failure::internal(format!("Writing the key-value store panicked: {reason}")))
+        });
+        if let Err(failure) = result {
+            self.fail(failure);
+        }
+    }
+
+    /// Breaks the machine if a read has found damage, so that the store is checked and rebuilt.
+    pub fn read_failed(&self, failure: &Failure) {
+        if failure.code == Code::Corrupt {
+            self.fail(failure.clone());
+        }
+    }
+
+    fn fail(&self, failure: Failure) {
+        // The flag before the mode: applying checks the flag with `visible` locked, and would otherwise show the
+        // store again.
+        let message = failure.message.clone();
+        if self.failed.set(failure).is_err() {
+            return;
+        }
+        tracing::error!("The key-value store failed: {message}");
+        let state = self.state.lock();
+        // After a stop, the readers may belong to the next machine.
+        if !state.stopping {
+            self.shared.visible.write().mode = Mode::Broken(message);
+        }
+        drop(state);
+        self.ring();
+    }
+
+    fn ring(&self) {
+        let state = self.state.lock();
+        if let Some(alarm) = &state.alarm {
+            alarm();
+        }
+        drop(state);
+        self.news.notify_all();
+    }
+
+    /// Seals, writes and settles one layer; false when there was none.
+    fn write_layer(&self, Open { store, compactor }: &mut Open) -> Result<bool, Failure> {
+        let Some(layer) = self.seal() else { return Ok(false) };
+        store.write(&layer.changes(), &layer.meta, &mut |took| self.pause(took * PAUSE_SHARE))?;
+        self.settle(&layer);
+        compactor.changed(store);
+        self.schedule(compactor);
+        Ok(true)
+    }
+
+    /// Pauses between two parts of a layer, unless the next layer is filling up or somebody waits for this one.
+    fn pause(&self, time: Duration) {
+        let mut state = self.state.lock();
+        let hurried = self.drive != Drive::Thread || state.stopping || state.awaited > 0 || state.compacting;
+        if !hurried && matches!(self.fill(), Fill::Empty | Fill::Some) {
+            self.work.wait_for(&mut state, time);
+        }
+    }
+
+    pub fn seal(&self) -> Option<Arc<Layer>> {
+        self.shared.visible.write().layers.seal()
+    }
+
+    pub fn settle(&self, layer: &Arc<Layer>) {
+        self.shared.visible.write().layers.settle(layer);
+        drop(self.state.lock());
+        self.news.notify_all();
+    }
+}

@@ -1,0 +1,166 @@
+//! State shared by the machine and its readers.
+
+use std::sync::{Arc, Weak};
+
+use parking_lot::{Mutex, RwLock};
+
+use super::layers::Layers;
+use super::merged::Merged;
+use super::undo::UndoLogs;
+use crate::base::error::{Code, Failure};
+use crate::base::storage::Storage;
+use crate::kv::record::{Meta, SharedBytes};
+use crate::kv::storage::{Order, Progress, Reader, Snapshot, Store};
+
+/// Whether the store can be read.
+#[derive(Clone, Debug)]
+pub enum Mode {
+    Ready,
+    /// A snapshot is being loaded, or its loading failed.
+    Installing,
+    /// The machine failed.
+    Broken(String),
+    /// The machine was reopened and is behind the revision that readers have seen.
+    Behind,
+    /// The machine was dropped.
+    Closed,
+}
+
+impl Mode {
+    /// The mode of a store at `revision` whose readers have seen `before`: nobody may see an older state.
+    pub fn at(revision: u64, before: u64) -> Mode {
+        if revision < before { Mode::Behind } else { Mode::Ready }
+    }
+}
+
+/// The state that readers see. Applying locks it for writing while it adds the effects of a call to the layers, so a
+/// reader that locks it sees the store at exactly `revision`.
+pub struct Visible {
+    /// `None` after the machine was dropped, so that readers do not keep the directory locked.
+    pub db: Option<Arc<dyn Reader>>,
+    /// The layers on top of it.
+    pub layers: Layers,
+    pub mode: Mode,
+    /// Never decreases: while the store is unavailable, `mode` says so.
+    pub revision: u64,
+    pub entries: u64,
+}
+
+impl Visible {
+    /// Shows readers the state `meta`, unless they have seen a later one.
+    pub fn show(&mut self, meta: &Meta) {
+        self.mode = Mode::at(meta.revision, self.revision);
+        self.revision = self.revision.max(meta.revision);
+        self.entries = meta.entries.count;
+    }
+
+    /// What the machine has applied, even if readers may not see it. A compaction replaces the storage, so the machine
+    /// has no reference of its own.
+    pub fn applied(&self) -> Result<View<'_>, Failure> {
+        Ok(View { layers: &self.layers, db: self.db.as_ref().ok_or_else(Failure::closed)? })
+    }
+
+    /// The store, at `revision` while the lock is held. Fails with the reason when it cannot be read.
+    pub fn view(&self) -> Result<View<'_>, Failure> {
+        match (&self.mode, &self.db) {
+            (Mode::Ready, Some(db)) => Ok(View { layers: &self.layers, db }),
+            (Mode::Installing, _) => {
+                Err(Failure::new(Code::Unavailable, "The store is being replaced by a snapshot; try again."))
+            }
+            (Mode::Behind, _) => {
+                Err(Failure::new(Code::Unavailable, "The store was reopened and is catching up; try again."))
+            }
+            (Mode::Broken(why), _) => {
+                Err(Failure::new(Code::StateMachine, format!("The key-value store failed: {why}")))
+            }
+            (Mode::Closed, _) | (Mode::Ready, None) => Err(Failure::closed()),
+        }
+    }
+}
+
+/// The store's current state: the layers on top of the storage.
+pub struct View<'a> {
+    pub layers: &'a Layers,
+    pub db: &'a Arc<dyn Reader>,
+}
+
+impl View<'_> {
+    pub fn get(&self, key: &[u8]) -> Result<Option<SharedBytes>, Failure> {
+        match self.layers.find(key) {
+            Some(stored) => Ok(stored),
+            None => self.db.get(key),
+        }
+    }
+
+    /// The entries of `from..end`.
+    pub fn range(&self, from: &[u8], end: &[u8]) -> Merged<'_> {
+        Merged::over(self.layers.slots(), self.db.as_ref(), from, end, Order::Ascending)
+    }
+}
+
+/// The size of one replica of a store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Usage {
+    /// The storage engine.
+    pub storage: Storage,
+    /// The number of keys.
+    pub keys: u64,
+    /// The size of the live records: keys, values, revisions and expiry times.
+    pub data_bytes: u64,
+    /// The size of the store's files, without snapshots and the log. It is a few seconds old.
+    pub disk_bytes: u64,
+    /// The number of compactions that have finished since the start.
+    pub compactions: u64,
+    /// The compaction in progress.
+    pub compaction: Option<Progress>,
+}
+
+/// A snapshot of the storage that [`Shared::end_walks`] can release.
+pub type Pin = Mutex<Snapshot>;
+
+pub struct Shared {
+    pub visible: RwLock<Visible>,
+    pub undo: UndoLogs,
+    pins: Mutex<Vec<Weak<Pin>>>,
+    /// Has its own lock, because `visible` may be held while reading the disk.
+    pub usage: Mutex<Usage>,
+    /// See [`crate::kv::StoreOptions::shares`].
+    pub shares: u64,
+}
+
+impl Shared {
+    /// A store that is not open yet.
+    pub fn new(shares: u64) -> Shared {
+        let visible = Visible { db: None, layers: Layers::default(), mode: Mode::Closed, revision: 0, entries: 0 };
+        let (undo, pins, usage) = Default::default();
+        Shared { visible: RwLock::new(visible), undo, pins, usage, shares }
+    }
+
+    /// Directs readers to the current generation of `store`, unless the machine was dropped.
+    pub fn read_from(&self, store: &Store) {
+        if let Some(db) = &mut self.visible.write().db {
+            *db = store.reader();
+        }
+    }
+
+    pub fn publish_size(&self, meta: &Meta) {
+        let mut usage = self.usage.lock();
+        (usage.keys, usage.data_bytes) = (meta.entries.count, meta.bytes);
+    }
+
+    pub fn pin(&self, snapshot: Snapshot) -> Arc<Pin> {
+        let pin = Arc::new(Mutex::new(snapshot));
+        let mut pins = self.pins.lock();
+        pins.retain(|pin| pin.strong_count() > 0);
+        pins.push(Arc::downgrade(&pin));
+        pin
+    }
+
+    /// Ends every running walk and snapshot with `why` at its next step.
+    pub fn end_walks(&self, why: &Failure) {
+        self.undo.lose_all(why);
+        for pin in self.pins.lock().drain(..).filter_map(|pin| pin.upgrade()) {
+            *pin.lock() = Box::new(std::iter::once(Err(why.clone())));
+        }
+    }
+}

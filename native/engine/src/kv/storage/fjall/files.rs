@@ -1,0 +1,99 @@
+//! Opens fjall's files, and tells damage from failures of the disk.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use fjall::compaction::Leveled;
+use fjall::config::{PartitioningPolicy, PinningPolicy};
+use fjall::{Database, Error, Keyspace, KeyspaceCreateOptions, LsmError};
+
+use crate::base::error::{Code, Failure};
+use crate::base::limits::{FJALL_CACHE_BYTES, FJALL_MEMTABLE_BYTES, FJALL_OPEN_FILES_MAX};
+
+const KEYSPACE: &str = "records";
+/// fjall runs one compaction per flush, so this leaves seven of every eight to the lower levels.
+pub const L0_TABLES: u8 = 8;
+/// Stores that share a node get no less than this fraction of a limit.
+const SHARES_MAX: u64 = 16;
+
+/// Creates an empty database in `dir`.
+pub fn create(dir: &Path, shares: u64) -> Result<(), Failure> {
+    open_or_create(dir, shares)?;
+    // fjall does not sync the names of its keyspaces.
+    let synced = File::open(dir.join("keyspaces")).and_then(|keyspaces| keyspaces.sync_all());
+    synced.map_err(|error| Failure::io(format!("Syncing {}", dir.display()), &error))
+}
+
+/// Opens the existing database in `dir`. Fails with `Locked`, `Corrupt`, `Io`; may panic.
+pub fn open(dir: &Path, shares: u64) -> Result<(Database, Keyspace), Failure> {
+    check(dir).map_err(|error| failure(&format!("Checking {}", dir.display()), error))?;
+    open_or_create(dir, shares)
+}
+
+fn open_or_create(dir: &Path, shares: u64) -> Result<(Database, Keyspace), Failure> {
+    let failed = |error| failure(&format!("Opening {}", dir.display()), error);
+    let db = Database::builder(dir)
+        .cache_size(FJALL_CACHE_BYTES / shares.min(SHARES_MAX))
+        .max_cached_files(Some(FJALL_OPEN_FILES_MAX / shares.min(SHARES_MAX) as usize))
+        // With more workers, the first one spins for as long as all others are compacting.
+        .worker_threads(1)
+        .open()
+        .map_err(failed)?;
+    let records = db.keyspace(KEYSPACE, || options(shares)).map_err(failed)?;
+    Ok((db, records))
+}
+
+/// The size at which a memtable is flushed.
+pub fn memtable_bytes(shares: u64) -> u64 {
+    FJALL_MEMTABLE_BYTES / shares.min(SHARES_MAX)
+}
+
+fn options(shares: u64) -> KeyspaceCreateOptions {
+    let strategy = Leveled::default().with_l0_threshold(L0_TABLES).with_table_target_size(2 * memtable_bytes(shares));
+    KeyspaceCreateOptions::default()
+        .max_memtable_size(memtable_bytes(shares))
+        .compaction_strategy(Arc::new(strategy))
+        // Every put looks its key up first, so the Bloom filters stay in memory. The larger indexes are paged in.
+        .filter_block_partitioning_policy(PartitioningPolicy::all(false))
+        .filter_block_pinning_policy(PinningPolicy::all(true))
+        .index_block_partitioning_policy(PartitioningPolicy::new([false, true]))
+}
+
+/// Finds the damage that fjall 3.1 would overlook, after which it could return outdated values: it stores the checksum
+/// of a manifest without verifying it, and restarts its sequence numbers if there is no journal.
+fn check(dir: &Path) -> io::Result<()> {
+    let damaged = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what);
+    let files = fs::read_dir(dir)?.map(|item| Ok(item?.path())).collect::<io::Result<Vec<_>>>()?;
+    let has_journal = files.iter().any(|file| file.extension().is_some_and(|extension| extension == "jnl"));
+    if !has_journal || !files.contains(&dir.join("version")) {
+        return Err(damaged("the journal or the version file is missing"));
+    }
+    for keyspace in ["keyspaces/0", "keyspaces/1"].map(|name| dir.join(name)) {
+        let current = fs::read(keyspace.join("current"))?;
+        let (version, checksum) = current.split_first_chunk().ok_or_else(|| damaged("a manifest is truncated"))?;
+        let manifest = fs::read(keyspace.join(format!("v{}", u64::from_le_bytes(*version))))?;
+        if !checksum.starts_with(&xxhash_rust::xxh3::xxh3_128(&manifest).to_le_bytes()) {
+            return Err(damaged("a manifest does not match its checksum"));
+        }
+    }
+    Ok(())
+}
+
+/// A [`Failure`] with the action (`doing`) during which fjall reported `error`.
+pub fn failure(doing: &str, error: impl Into<Error>) -> Failure {
+    use io::ErrorKind::{InvalidData, InvalidInput, NotFound, Other, UnexpectedEof};
+    let (code, cause) = match error.into() {
+        Error::Io(error) | Error::Storage(LsmError::Io(error)) => match error.kind() {
+            InvalidData | InvalidInput | NotFound | Other | UnexpectedEof => (Code::Corrupt, error.to_string()),
+            _ => return Failure::io(doing, &error),
+        },
+        Error::Locked => (Code::Locked, "the store is in use. Stop the server that has it open".into()),
+        Error::Poisoned => {
+            (Code::Io, "fjall could not flush or merge its tables. Check whether the disk is full or failing".into())
+        }
+        other => (Code::Corrupt, format!("fjall's files are damaged ({other:?})")),
+    };
+    Failure::new(code, format!("{doing}: {cause}."))
+}

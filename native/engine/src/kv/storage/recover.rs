@@ -1,0 +1,142 @@
+//! Opens a store that may be damaged.
+//!
+//! The storage never has the only copy, so a damaged store does not prevent a start: its directory is set aside for
+//! inspection, and the store starts empty.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use super::directory::{Closing, storage_of, sync_dir};
+use super::interface::{Check, Reader};
+use super::panics::guarded_read;
+use super::store::{Step, Store};
+use crate::base::error::{Code, Failure};
+use crate::base::limits::SET_ASIDE_MAX;
+use crate::base::storage::Storage;
+use crate::runtime::chance::wall_ms;
+
+/// How long to wait for the locks of a store that was just closed: its last reader or background thread releases them.
+const UNLOCK_WAIT: Duration = Duration::from_secs(5);
+/// The same while a store of this process is known to be closing.
+const CLOSING_WAIT: Duration = Duration::from_secs(60);
+const UNLOCK_POLL: Duration = Duration::from_millis(5);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How to open a key-value store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StoreOptions {
+    /// The storage engine. A store with the other one is converted; `None` keeps it, and means sled for a new store.
+    pub storage: Option<Storage>,
+    /// The number of stores that share this node's caches and watch history.
+    pub shares: u64,
+}
+
+impl Default for StoreOptions {
+    fn default() -> StoreOptions {
+        StoreOptions { storage: None, shares: 1 }
+    }
+}
+
+/// An open store, with what was loaded from it.
+pub struct Recovered<T> {
+    pub store: Store,
+    pub loaded: T,
+    /// Why an earlier one was set aside.
+    pub reset: Option<String>,
+}
+
+/// Opens or creates the store in `dir`, and calls `load` with it. Sets it aside if either finds damage. Fails with
+/// `Locked`, `Io`, `Unavailable`.
+pub fn open<T>(
+    dir: &Path,
+    options: StoreOptions,
+    check: Check,
+    load: impl Fn(&Arc<dyn Reader>) -> Result<T, Failure>,
+) -> Result<Recovered<T>, Failure> {
+    let found = storage_of(dir).map_err(|error| Failure::io(format!("Listing {}", dir.display()), &error))?;
+    let storage = options.storage.or(found).unwrap_or_default();
+    let attempt = || {
+        guarded_read(|| {
+            let mut store = when_unlocked(|| Store::open(dir, storage, options.shares.max(1), check))?;
+            convert(&mut store, storage, dir)?;
+            let loaded = load(&store.reader())?;
+            Ok(Recovered { store, loaded, reset: None })
+        })
+    };
+    match attempt() {
+        Err(damage) if matches!(damage.code, Code::Corrupt | Code::Internal) => {
+            let reason = format!("{damage} The store was set aside as {}.", set_aside(dir)?.display());
+            tracing::error!("The key-value store in {} starts empty: {reason}", dir.display());
+            Ok(Recovered { reset: Some(reason), ..attempt()? })
+        }
+        other => other,
+    }
+}
+
+fn when_unlocked(open: impl Fn() -> Result<Store, Failure>) -> Result<Store, Failure> {
+    let begun = Instant::now();
+    loop {
+        let patience = if Closing::any() { CLOSING_WAIT } else { UNLOCK_WAIT };
+        match open() {
+            Err(failure) if failure.code == Code::Locked && begun.elapsed() < patience => thread::sleep(UNLOCK_POLL),
+            other => return other,
+        }
+    }
+}
+
+fn convert(store: &mut Store, to: Storage, dir: &Path) -> Result<(), Failure> {
+    let (from, mut reported) = (store.storage(), None::<Instant>);
+    while store.storage() != to {
+        match store.continue_rewrite(to)? {
+            Step::Finished(next) => {
+                store.switch_to(*next)?;
+                tracing::info!("Converted the store in {} from {from} to {to}.", dir.display());
+            }
+            Step::Copied(progress) if reported.is_none_or(|at| at.elapsed() > PROGRESS_INTERVAL) => {
+                let (done, total) = (progress.done >> 20, progress.total >> 20);
+                tracing::info!("Converting the store in {} from {from} to {to}: {done} of {total} MiB.", dir.display());
+                reported = Some(Instant::now());
+            }
+            Step::Copied(_) => {}
+        }
+    }
+    Ok(())
+}
+
+fn set_aside(dir: &Path) -> Result<PathBuf, Failure> {
+    let mut stamp = u128::from(wall_ms());
+    let mut aside = aside_path(dir, stamp);
+    while aside.exists() {
+        stamp += 1;
+        aside = aside_path(dir, stamp);
+    }
+    let io = |error| Failure::io(format!("Setting {} aside as {}", dir.display(), aside.display()), &error);
+    fs::rename(dir, &aside).map_err(io)?;
+    if let Some(parent) = dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
+        sync_dir(parent).map_err(io)?;
+        remove_older(dir, parent).map_err(io)?;
+    }
+    Ok(aside)
+}
+
+fn aside_path(dir: &Path, stamp: u128) -> PathBuf {
+    let mut name = dir.as_os_str().to_owned();
+    name.push(format!(".corrupt-{stamp}"));
+    PathBuf::from(name)
+}
+
+/// Keeps repeated damage from filling the disk.
+fn remove_older(dir: &Path, parent: &Path) -> std::io::Result<()> {
+    let start = format!("{}.corrupt-", dir.file_name().unwrap_or_default().to_string_lossy());
+    let mut kept = Vec::new();
+    for item in fs::read_dir(parent)? {
+        let item = item?;
+        let stamp = item.file_name().to_str().and_then(|name| name.strip_prefix(&start)?.parse::<u128>().ok());
+        kept.extend(stamp.map(|stamp| (stamp, item.path())));
+    }
+    kept.sort();
+    kept.iter().rev().skip(SET_ASIDE_MAX).try_for_each(|(_, path)| fs::remove_dir_all(path))
+}

@@ -1,0 +1,169 @@
+//! Opens and closes sled.
+//!
+//! Dropping sled's last handle writes everything in memory and waits for that. After a blob file (a node over about
+//! 128 KiB) could not be written, as on a full disk, sled 0.34 still counts that write as pending and would wait for
+//! ever, holding a lock that every sled instance of the process needs (`concurrency_control`). Such a database is
+//! never dropped: it keeps some memory and the lock of its directory until the process ends.
+
+use std::io::{self, ErrorKind};
+use std::ops::Deref;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+use sled::{Batch, Db, Error};
+
+use super::seal;
+use crate::base::error::{Code, Failure};
+use crate::base::limits::KEPT_DATABASES_MAX;
+use crate::kv::record::SharedBytes;
+use crate::kv::storage::interface::{Entries, Order, Reader, Snapshot};
+
+/// The databases that this process never drops, by [`identity`].
+static KEPT: Mutex<Vec<Option<(u64, u64)>>> = Mutex::new(Vec::new());
+
+/// A [`Failure`] with the action (`doing`) during which sled reported `error`.
+pub fn sled_failure(doing: &str, error: &sled::Error) -> Failure {
+    let code = match error {
+        sled::Error::Io(error) => io_code(error),
+        sled::Error::Corruption { .. } | sled::Error::Unsupported(_) => Code::Corrupt,
+        _ => Code::Internal,
+    };
+    Failure::new(code, format!("{doing}: {error}"))
+}
+
+/// sled reports damage as errors of kind `Other`, and lost files as missing ones; all other errors come from the disk
+/// or the file system.
+fn io_code(error: &io::Error) -> Code {
+    use io::ErrorKind::{InvalidData, InvalidInput, NotFound, Other, UnexpectedEof};
+    match error.kind() {
+        Other if error.to_string().contains("could not acquire lock") => Code::Locked,
+        Other | NotFound | UnexpectedEof | InvalidData | InvalidInput => Code::Corrupt,
+        _ => Code::Io,
+    }
+}
+
+/// The device and inode of the main file in `dir`. Its path is reused when a store is set aside.
+fn identity(dir: &Path) -> Option<(u64, u64)> {
+    dir.join("db").metadata().ok().map(|file| (file.dev(), file.ino()))
+}
+
+/// Fails with `Corrupt` if this process can never close the database in `dir`, so that it is replaced, or with
+/// `Unavailable` after too many of those.
+pub fn check_not_kept(dir: &Path) -> Result<(), Failure> {
+    let (identity, kept) = (identity(dir), KEPT.lock());
+    if identity.is_none() || !kept.contains(&identity) {
+        return Ok(());
+    }
+    if kept.len() > KEPT_DATABASES_MAX {
+        let message = "sled failed too often. Restart this process to free the memory that sled still holds.";
+        return Err(Failure::new(Code::Unavailable, message));
+    }
+    Err(Failure::new(Code::Corrupt, "sled could not write part of the store and cannot close it."))
+}
+
+/// An open database; derefs to sled's own handle.
+pub struct Database {
+    db: Db,
+    /// Declared after it, and so dropped after it.
+    last: Last,
+}
+
+impl Database {
+    pub fn new(db: Db, dir: &Path) -> Arc<Database> {
+        let (doubtful, intact) = Default::default();
+        let last = Last { db: Some(db.clone()), dir: dir.to_owned(), doubtful, intact };
+        Arc::new(Database { db, last })
+    }
+
+    /// The data is intact and has this size: seal the files when sled closes.
+    pub fn seal_on_close(&self, record_bytes: u64) {
+        *self.last.intact.lock() = Some(record_bytes);
+    }
+
+    /// Converts an error that sled reported while `doing` a read. A read that splits a node writes, too.
+    pub fn read_failure(&self, doing: &str, error: &Error) -> Failure {
+        use ErrorKind::{FileTooLarge, QuotaExceeded, ReadOnlyFilesystem, StorageFull};
+        let wrote = matches!(error, Error::Io(error) if
+            matches!(error.kind(), StorageFull | QuotaExceeded | ReadOnlyFilesystem | FileTooLarge));
+        self.doubt(wrote);
+        sled_failure(doing, error)
+    }
+
+    /// Converts an error that sled reported while `doing` a write.
+    pub fn write_failure(&self, doing: &str, error: &Error) -> Failure {
+        self.doubt(matches!(error, Error::Io(_)));
+        sled_failure(doing, error)
+    }
+
+    /// Call this before making sled wait for its writes: after a failed write that could take for ever. Fails with
+    /// `Io`.
+    pub fn check(&self) -> Result<(), Failure> {
+        match self.last.doubtful.load(Ordering::Acquire) {
+            false => Ok(()),
+            true => Err(Failure::new(Code::Io, "sled could not write part of the store.")),
+        }
+    }
+
+    fn doubt(&self, doubtful: bool) {
+        self.last.doubtful.fetch_or(doubtful, Ordering::AcqRel);
+    }
+}
+
+impl Reader for Database {
+    fn get(&self, key: &[u8]) -> Result<Option<SharedBytes>, Failure> {
+        self.db.get(key).map_err(|error| self.read_failure("Reading an entry", &error))
+    }
+
+    fn range(&self, from: &[u8], end: &[u8], order: Order) -> Entries<'_> {
+        let entries = self.db.range(from..end);
+        let entries = entries.map(|item| item.map_err(|error| self.read_failure("Reading the store", &error)));
+        if order == Order::Ascending { Box::new(entries) } else { Box::new(entries.rev()) }
+    }
+
+    fn snapshot(self: Arc<Self>, _from: &[u8], _end: &[u8]) -> Option<Snapshot> {
+        None
+    }
+}
+
+impl Deref for Database {
+    type Target = Db;
+
+    fn deref(&self) -> &Db {
+        &self.db
+    }
+}
+
+/// Drops the last handle, or keeps it for ever.
+struct Last {
+    db: Option<Db>,
+    dir: PathBuf,
+    /// A write may have failed without sled knowing it.
+    doubtful: AtomicBool,
+    /// The size of the records, once they are known to be intact and final.
+    intact: Mutex<Option<u64>>,
+}
+
+impl Drop for Last {
+    fn drop(&mut self) {
+        let Some(db) = self.db.take() else { return };
+        if self.doubtful.load(Ordering::Acquire) && takes_writes(&db) {
+            std::mem::forget(db);
+            KEPT.lock().push(identity(&self.dir));
+            return;
+        }
+        drop(db);
+        if let Some(Err(error)) = self.intact.get_mut().map(|bytes| seal::write(&self.dir, bytes)) {
+            tracing::warn!("Cannot write the seal of the key-value store, so it will take longer to open: {error}");
+        }
+    }
+}
+
+/// Whether sled still works after an error: if it noticed the error, it refuses writes and does not wait for the
+/// failed ones.
+fn takes_writes(db: &Db) -> bool {
+    // An empty batch is written to sled's log but changes nothing.
+    db.apply_batch(Batch::default()).is_ok()
+}

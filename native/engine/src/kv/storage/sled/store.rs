@@ -1,0 +1,194 @@
+//! Adds to sled what it lacks: large atomic batches, and durability.
+//!
+//! sled 0.34's `flush` is `sync_file_range` (sled#1452), which syncs neither the disk's cache nor the file's
+//! metadata, and its blob files (nodes over about 128 KiB) are never synced at all. [`Sled::sync_data`] does both.
+
+use std::collections::HashMap;
+use std::ffi::OsString;
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::database::{Database, check_not_kept, sled_failure};
+use super::journal::{Journal, Journaled};
+use super::mark::DurableMark;
+use super::seal;
+use crate::base::error::{Code, Failure};
+use crate::base::limits::SLED_CACHE_BYTES;
+use crate::kv::record::{META, Meta, Phase, SharedBytes};
+use crate::kv::storage::interface::{Change, Check, Engine, Reader};
+use crate::kv::storage::verify::verify;
+
+/// How many keys of a layer are written without a pause.
+const LAYER_PART: usize = 128;
+const LOAD_BYTES: usize = 2 << 20;
+
+/// An open sled database and the files that it consists of.
+pub struct Sled {
+    pub(super) db: Arc<Database>,
+    dir: PathBuf,
+    file: File,
+    mark: DurableMark,
+    journal: Journal,
+    /// Layers written so far.
+    batches: u64,
+    /// Blob files already synced, and how often: see [`Sled::sync_blobs`].
+    blobs: HashMap<OsString, u8>,
+}
+
+impl Engine for Sled {
+    fn reader(&self) -> Arc<dyn Reader> {
+        self.db.clone()
+    }
+
+    /// Writes key by key, the metadata last; after a crash [`Sled::finish_layers`] completes it. A single batch would
+    /// block all reads and keep everything that it replaces in memory.
+    fn write(&mut self, changes: &[Change], meta: &Meta, pause: &mut dyn FnMut(Duration)) -> Result<(), Failure> {
+        self.batches += 1;
+        let written = self.journal.write(self.batches, changes, meta);
+        written.map_err(|error| Failure::io("Writing a layer's journal", &error))?;
+        for part in changes.chunks(LAYER_PART) {
+            let begun = Instant::now();
+            self.put_all(part)?;
+            if part.len() == LAYER_PART {
+                pause(begun.elapsed());
+            }
+        }
+        self.end_layer(meta)
+    }
+
+    fn load(&mut self, changes: &[Change]) -> Result<(), Failure> {
+        self.put_all(changes)?;
+        // sled's queue of writes has no limit.
+        self.flush()
+    }
+
+    fn load_bytes(&self) -> usize {
+        LOAD_BYTES
+    }
+
+    fn checkpoint(&mut self) -> Result<(), Failure> {
+        self.flush()?;
+        let synced = self.sync_data().and_then(|()| self.mark.advance(self.batches));
+        synced.map_err(|error| Failure::io(format!("Syncing {}", self.dir.display()), &error))
+    }
+
+    fn closing(&mut self, meta: &Meta) {
+        self.db.seal_on_close(meta.bytes);
+    }
+}
+
+impl Sled {
+    /// Opens or creates the database in `dir`, which must exist. Fails with `Locked`, `Corrupt`, `Io`, `Unavailable` or
+    /// `Internal`; may panic.
+    pub fn open(dir: &Path, shares: u64, check: Check) -> Result<(Sled, Meta), Failure> {
+        let sealed = seal::take(dir).filter(|_| check == Check::Quick);
+        let opened = Sled::open_files(dir, shares).and_then(|mut sled| sled.recover(sealed).map(|meta| (sled, meta)));
+        opened.or_else(|failure| check_not_kept(dir).and(Err(failure)))
+    }
+
+    fn open_files(dir: &Path, shares: u64) -> Result<Sled, Failure> {
+        let opening = format!("Opening {}", dir.display());
+        let config = sled::Config::new().path(dir).cache_capacity(SLED_CACHE_BYTES / shares).flush_every_ms(None);
+        let db = Database::new(config.open().map_err(|error| sled_failure(&opening, &error))?, dir);
+        let io = |error| Failure::io(&opening, &error);
+        let file = File::open(dir.join("db")).map_err(io)?;
+        let mark = DurableMark::open(dir).map_err(io)?;
+        let journal = Journal::open(dir).map_err(io)?;
+        sync_dir(dir).map_err(io)?;
+        Ok(Sled { db, dir: dir.to_owned(), file, mark, journal, batches: 0, blobs: HashMap::new() })
+    }
+
+    /// Returns the metadata. Reads every record, unless the store was `sealed` with this size.
+    fn recover(&mut self, sealed: Option<u64>) -> Result<Meta, Failure> {
+        let meta = self.db.get(META)?.map_or(Ok(Meta::default()), |stored| Meta::parse(&stored))?;
+        self.batches = meta.batches;
+        if meta.batches < self.mark.batches() {
+            let (found, durable) = (meta.batches, self.mark.batches());
+            let message = format!("sled has lost durable changes (found batch {found}, expected {durable}).");
+            return Err(Failure::new(Code::Corrupt, message));
+        }
+        if meta.phase == Phase::Installing {
+            return Ok(meta);
+        }
+        let meta = self.finish_layers(meta)?;
+        sealed.map_or_else(|| verify(self.db.as_ref(), meta), |bytes| Ok(Meta { bytes, ..meta }))
+    }
+
+    fn end_layer(&mut self, meta: &Meta) -> Result<(), Failure> {
+        self.put(META, &Some(Meta { batches: self.batches, ..*meta }.store()))?;
+        self.flush()?;
+        self.sync_data().map_err(|error| Failure::io(format!("Syncing {}", self.dir.display()), &error))
+    }
+
+    fn put_all(&self, changes: &[Change]) -> Result<(), Failure> {
+        changes.iter().try_for_each(|(key, stored)| self.put(key, stored))
+    }
+
+    fn put(&self, key: &[u8], stored: &Option<SharedBytes>) -> Result<(), Failure> {
+        let done = match stored {
+            Some(stored) => self.db.insert(key, stored),
+            None => self.db.remove(key),
+        };
+        done.map(drop).map_err(|error| self.db.write_failure("Writing a layer", &error))
+    }
+
+    /// Rewrites the layers in the journal that are newer than `meta`, because sled may have only a part of them.
+    /// Returns the metadata after them.
+    fn finish_layers(&mut self, mut meta: Meta) -> Result<Meta, Failure> {
+        while let Some(Journaled { meta: next, changes }) = self.journal.read(self.batches + 1)? {
+            self.batches += 1;
+            self.put_all(&changes)?;
+            self.end_layer(&next)?;
+            meta = Meta { batches: self.batches, ..next };
+        }
+        let forgotten = [1, 2].into_iter().try_for_each(|more| self.journal.forget(self.batches + more));
+        forgotten.map_err(|error| Failure::io("Emptying the journal", &error))?;
+        Ok(meta)
+    }
+
+    fn flush(&self) -> Result<(), Failure> {
+        self.db.check()?;
+        self.db.flush().map(drop).map_err(|error| self.db.write_failure("Flushing", &error))
+    }
+
+    fn sync_data(&mut self) -> io::Result<()> {
+        self.sync_blobs()?;
+        self.file.sync_data()
+    }
+
+    /// Syncs new blob files and their directory. A file may still be growing when it is first seen (a read that splits
+    /// a node writes, too); the flush before the next sync has waited for it, so each file is synced twice.
+    fn sync_blobs(&mut self) -> io::Result<()> {
+        let dir = self.dir.join("blobs");
+        let mut present = HashMap::new();
+        let mut any = false;
+        for item in fs::read_dir(&dir)? {
+            let name = item?.file_name();
+            let synced = self.blobs.get(&name).copied().unwrap_or(0);
+            if synced < 2 && !sync_if_there(&dir.join(&name))? {
+                continue;
+            }
+            any |= synced < 2;
+            present.insert(name, (synced + 1).min(2));
+        }
+        self.blobs = present;
+        if any { sync_dir(&dir) } else { Ok(()) }
+    }
+}
+
+/// False when sled has removed the file in the meantime.
+fn sync_if_there(path: &Path) -> io::Result<bool> {
+    match File::open(path) {
+        Ok(file) => file.sync_all().map(|()| true),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+/// Makes the names in `dir` durable.
+fn sync_dir(dir: &Path) -> io::Result<()> {
+    File::open(dir)?.sync_all()
+}

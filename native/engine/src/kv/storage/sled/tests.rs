@@ -1,0 +1,54 @@
+use std::io::ErrorKind;
+
+use super::Sled;
+use crate::base::error::Code;
+use crate::kv::record::{Meta, Phase};
+use crate::kv::storage::interface::{Change, Check, Engine};
+use crate::kv::tests::support::{copy_store, open};
+
+fn batch(keys: usize) -> (Vec<Change>, Meta) {
+    let mut meta = Meta { revision: 1, ..Meta::default() };
+    let keys = (0..keys).map(|n| format!("d{n:04}")).inspect(|key| meta.enter(key.as_bytes(), &[1; 20]));
+    (keys.map(|key| (key.as_str().into(), Some((&[1; 20]).into()))).collect(), meta)
+}
+
+#[test]
+fn a_half_written_batch_is_completed_after_a_crash() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut sled, _) = Sled::open(dir.path(), 1, Check::Quick).unwrap();
+    let ((changes, meta), db, mut crashes) = (batch(400), sled.db.clone(), 0);
+    let mut crash = |_| {
+        db.flush().unwrap();
+        let copy = tempfile::tempdir().unwrap();
+        copy_store(dir.path(), copy.path());
+        assert_eq!(Sled::open(copy.path(), 1, Check::Full).unwrap().1, Meta { batches: 1, ..meta });
+        crashes += 1;
+    };
+    sled.write(&changes, &meta, &mut crash).unwrap();
+    assert_eq!(crashes, 3);
+}
+
+#[test]
+fn a_store_that_an_earlier_release_left_half_installed_starts_empty() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut sled, _) = Sled::open(dir.path(), 1, Check::Quick).unwrap();
+    sled.write(&batch(9).0, &Meta { phase: Phase::Installing, ..Meta::default() }, &mut |_| ()).unwrap();
+    drop(sled);
+    let (_machine, reader) = open(dir.path());
+    assert_eq!(crate::kv::tests::support::scan_all(&reader, b"", 0), []);
+}
+
+/// A read may split a node, and so write. sled's next flush would wait for ever for what did not reach the disk.
+#[test]
+fn sled_is_not_waited_for_after_a_read_met_a_full_disk() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut sled, _) = Sled::open(dir.path(), 1, Check::Quick).unwrap();
+    sled.db.read_failure("Reading", &sled::Error::Io(ErrorKind::NotFound.into()));
+    sled.checkpoint().unwrap();
+    sled.db.read_failure("Reading", &sled::Error::Io(ErrorKind::StorageFull.into()));
+    let failure = sled.checkpoint().unwrap_err();
+    assert!(failure.message.contains("could not write part"), "{failure}");
+    drop(sled);
+    let failure = Sled::open(dir.path(), 1, Check::Quick).map(drop).unwrap_err();
+    assert!(failure.code == Code::Corrupt && failure.message.contains("cannot close"), "{failure}");
+}

@@ -1,0 +1,153 @@
+//! An open store: its current generation, and the switch to the next.
+
+use std::fs::File;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::directory::{self, Listing, Location};
+use super::generation::{Draft, Finished, Generation};
+use super::interface::{Change, Check, Reader};
+use super::rewrite::{Progress, Rewrite};
+use crate::base::error::Failure;
+use crate::base::storage::Storage;
+use crate::kv::record::{Meta, Phase};
+
+pub struct Store {
+    current: Generation,
+    /// The state of the current generation.
+    meta: Meta,
+    /// The rewrite in progress, or why it was abandoned.
+    rewrite: Option<Result<Rewrite, Failure>>,
+    /// Earlier generations that are still being read.
+    retired: Vec<Generation>,
+    last_number: u64,
+    shares: u64,
+    /// Declared last, so that it is released last.
+    _lock: File,
+}
+
+/// The result of [`Store::continue_rewrite`].
+pub enum Step {
+    Copied(Progress),
+    /// The copy is complete: pass it to [`Store::switch_to`] before anything else is written.
+    Finished(Box<Finished>),
+}
+
+impl Store {
+    /// Opens the store in `dir`, or creates one with `storage`. Fails with `Locked`, `Corrupt`, `Io`; may panic.
+    pub fn open(dir: &Path, storage: Storage, shares: u64, check: Check) -> Result<Store, Failure> {
+        let _lock = directory::lock(dir)?;
+        let io = |error| Failure::io(format!("Opening {}", dir.display()), &error);
+        let listing = Listing::of(dir).map_err(io)?;
+        if !listing.leftovers.is_empty() {
+            // The process may have died before it had synced the commit.
+            directory::sync_dir(dir).map_err(io)?;
+            listing.leftovers.iter().for_each(Location::discard);
+        }
+        let highest = listing.highest_number();
+        let new = |number| Location { root: dir.to_owned(), number, storage };
+        let (current, meta) = match listing.current {
+            Some(location) => Generation::open(location, shares, check)?,
+            None if storage == Storage::Sled => Generation::open(new(0), shares, check)?,
+            None => Draft::create(new(highest + 1), shares)?.finish(&Meta::default())?.commit()?,
+        };
+        let last_number = highest.max(current.location().number);
+        let mut store = Store { current, meta, rewrite: None, retired: Vec::new(), last_number, shares, _lock };
+        if meta.phase == Phase::Installing {
+            tracing::warn!("The installation of a snapshot was interrupted, so the key-value store starts empty.");
+            let empty = store.draft()?.finish(&Meta::default())?;
+            store.switch_to(empty)?;
+        }
+        Ok(store)
+    }
+
+    pub fn reader(&self) -> Arc<dyn Reader> {
+        self.current.engine.reader()
+    }
+
+    pub fn meta(&self) -> Meta {
+        self.meta
+    }
+
+    pub fn storage(&self) -> Storage {
+        self.current.location().storage
+    }
+
+    /// The size of all generations.
+    pub fn disk_bytes(&self) -> Result<u64, Failure> {
+        let root = &self.current.location().root;
+        directory::size(root).map_err(|error| Failure::io(format!("Measuring {}", root.display()), &error))
+    }
+
+    /// See [`super::interface::Engine::write`].
+    pub fn write(&mut self, changes: &[Change], meta: &Meta, pause: &mut dyn FnMut(Duration)) -> Result<(), Failure> {
+        self.current.engine.write(changes, meta, pause)?;
+        self.meta = *meta;
+        if let Some(Ok(rewrite)) = &mut self.rewrite
+            && let Err(failure) = rewrite.follow(changes)
+        {
+            self.rewrite = Some(Err(failure));
+        }
+        Ok(())
+    }
+
+    /// Lets readers see `changes` as they may in the middle of a write.
+    #[cfg(test)]
+    pub fn write_partly(&mut self, changes: &[Change]) -> Result<(), Failure> {
+        self.current.engine.load(changes)
+    }
+
+    /// See [`super::interface::Engine::checkpoint`].
+    pub fn checkpoint(&mut self) -> Result<(), Failure> {
+        self.current.engine.checkpoint()
+    }
+
+    /// Starts an empty generation, and abandons a rewrite in progress.
+    pub fn draft(&mut self) -> Result<Draft, Failure> {
+        self.rewrite = None;
+        Draft::create(self.next_location(self.storage()), self.shares)
+    }
+
+    /// Starts or continues a copy of the store with `storage`. A failure abandons the copy and leaves the store usable.
+    pub fn continue_rewrite(&mut self, storage: Storage) -> Result<Step, Failure> {
+        let mut rewrite = match self.rewrite.take() {
+            Some(rewrite) => rewrite?,
+            None => Rewrite::begin(self.next_location(storage), self.shares, &self.meta)?,
+        };
+        if rewrite.step(self.reader().as_ref(), &self.meta)? {
+            return Ok(Step::Finished(Box::new(rewrite.finish(&self.meta)?)));
+        }
+        let progress = rewrite.progress(&self.meta);
+        self.rewrite = Some(Ok(rewrite));
+        Ok(Step::Copied(progress))
+    }
+
+    /// Makes `next` the current generation. Readers of the previous one see no further writes. After a failure, the
+    /// store must be reopened.
+    pub fn switch_to(&mut self, next: Finished) -> Result<(), Failure> {
+        let (next, meta) = next.commit()?;
+        let mut previous = std::mem::replace(&mut self.current, next);
+        self.meta = meta;
+        previous.retire();
+        self.retired.push(previous);
+        self.delete_retired();
+        Ok(())
+    }
+
+    /// Deletes the earlier generations that nobody reads any more. Returns true if none is left.
+    pub fn delete_retired(&mut self) -> bool {
+        self.retired.retain(Generation::has_readers);
+        self.retired.is_empty()
+    }
+
+    /// Closes a store that has not failed.
+    pub fn close(mut self) {
+        self.current.engine.closing(&self.meta);
+    }
+
+    fn next_location(&mut self, storage: Storage) -> Location {
+        self.last_number += 1;
+        Location { root: self.current.location().root.clone(), number: self.last_number, storage }
+    }
+}
