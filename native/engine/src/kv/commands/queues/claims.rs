@@ -173,7 +173,8 @@ pub fn settle(step: &mut Step, queue: Queue, place: &[u8], settlement: &Settleme
             if u64::from(header.taken) >= options.attempts {
                 return dead_letter(step, queue, place, reason);
             }
-            (settled, Due::After(delay_ms.unwrap_or_else(|| options.backoff_ms(header.taken))))
+            let due = Due::After(delay_ms.unwrap_or_else(|| options.backoff_ms(header.taken)));
+            (settled.due(due, step.command.time_ms), due)
         }
         Settlement::Release => {
             (Header { taken: header.taken.saturating_sub(1), unsettled: header.suspect, ..settled }, Due::Now)

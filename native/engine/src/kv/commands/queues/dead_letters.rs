@@ -15,6 +15,7 @@ use crate::base::error::Failure;
 use crate::base::limits::LETTER_BYTES_MAX;
 use crate::base::planted::{self, Defect};
 use crate::kv::commands::step::{Abort, Step};
+use crate::kv::op::Due;
 
 const LETTER: u8 = 5;
 const REASON_OMITTED: &[u8] = b"\x01\"The reason was too large to be stored with the job.\"";
@@ -46,5 +47,9 @@ pub fn add(step: &mut Step, queue: Queue, state: State, place: &[u8], reason: &[
     // A claim can dead-letter several ready jobs in one write.
     let position = if state == State::Held { step.position } else { step.extra_position() };
     let place = Place { revision: step.command.index, position: position as u64, id: b"" };
-    step.put(&dead.job(State::Ready, &place.encode()), &Header::default().join(&letter)).map(drop)
+    step.put(
+        &dead.job(State::Ready, &place.encode()),
+        &Header::default().due(Due::Now, step.command.time_ms).join(&letter),
+    )
+    .map(drop)
 }

@@ -14,7 +14,7 @@ use super::layout::integer;
 use crate::base::limits::{DELETE_RANGE_MAX, ENTRY_BYTES_MAX};
 use crate::base::planted::{self, Defect};
 use crate::kv::commands::step::{Abort, Step};
-use crate::kv::op::{Append, Life, Written, check_key};
+use crate::kv::op::{Append, Due, Life, Written, check_key};
 use crate::kv::record::totals::Sums;
 
 /// The first byte of a value that is EDN text.
@@ -43,6 +43,16 @@ pub struct Header {
 }
 
 impl Header {
+    /// Records when a job becomes ready, in epoch milliseconds. Jobs have no running count, so this takes its place.
+    pub fn due(self, due: Due, now_ms: u64) -> Header {
+        let count = match due {
+            Due::Now => now_ms,
+            Due::After(ms) => now_ms.saturating_add(ms),
+            Due::At(at) => at.max(now_ms),
+        };
+        Header { sums: Sums { count, ..self.sums }, ..self }
+    }
+
     /// Splits a value into its header, which is the default if it has none, and its payload.
     pub fn split(value: &[u8]) -> (Header, &[u8]) {
         if !has_header(value) {

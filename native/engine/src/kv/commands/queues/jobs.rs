@@ -53,7 +53,8 @@ pub fn enqueue(step: &mut Step, queue: Queue, job: &Enqueue) -> Result<Enqueued,
         return Err(catalog::full(step, &prefix));
     }
     let place = Place { revision: step.command.index, position: step.position as u64, id: &job.id };
-    store(step, queue, &place.encode(), &Header::default().join(&job.value), job.due)?;
+    let value = Header::default().due(job.due, step.command.time_ms).join(&job.value);
+    store(step, queue, &place.encode(), &value, job.due)?;
     if !job.id.is_empty() {
         step.put(&queue.id(&job.id), format!("\u{1}[{} {}]", place.revision, place.position).as_bytes())?;
     }
@@ -101,7 +102,8 @@ pub fn reschedule(step: &mut Step, queue: Queue, job: &JobRef, due: Due) -> Resu
     let Some(Job { state, place, value }) = find(step, queue, job)? else { return Ok(None) };
     if state != State::Held {
         step.delete(&queue.job(state, &place))?;
-        store(step, queue, &place, &value, due)?;
+        let (header, payload) = Header::split(&value);
+        store(step, queue, &place, &header.due(due, step.command.time_ms).join(payload), due)?;
     }
     Ok(Some(state))
 }
