@@ -1,0 +1,100 @@
+(ns quorate.ring.openapi.parameters
+  "Parameters and headers. A keyword's namespace distinguishes parameters of the same name."
+  (:require [quorate.ring.openapi.types :refer [base64-of choice flag integer matching natural positive string
+                                                timestamp]]))
+
+(set! *warn-on-reflection* true)
+
+(def ^:private nonempty (assoc string :minLength 1))
+(def ^:private position "[0-9]{1,18}-[0-9]{1,18}-[0-9]{1,5}")
+(def ^:private ticket (matching "[0-9]{1,19}\\.[0-9a-f-]{36}\\.[A-Za-z0-9_-]+"))
+
+(defn- in-path []
+  {:path/key      [nonempty "May contain slashes. metrics, and keys that start with _, are reserved."]
+   :path/name     [nonempty "A string, or EDN with keys=edn."]
+   :path/ticket   [ticket "The ticket from acquiring the lock."]
+   :path/job      [nonempty "The Job-Ticket from taking the job."]
+   :path/schedule [nonempty "The schedule's id."]
+   :path/reader   [nonempty "The reader's name."]
+   :path/server   [nonempty "A member's name."]
+   :path/token    [nonempty "The token's name, not its secret."]
+   :path/number   [(integer 1 Integer/MAX_VALUE) "The partition's number."]})
+
+(defn- in-headers []
+  {:If-Match           [string "* or a list of ETags."]
+   :If-None-Match      [string "* or a list of ETags."]
+   :Last-Event-ID      [string "Overrides after; an EventSource sends it."]
+   :X-Forwarded-Prefix [string "The path prefix that a proxy has stripped; Location then starts with it."]})
+
+(defn- about-keys []
+  {:keys           [(assoc (choice "raw" "text" "edn") :default "raw")
+                    "text selects the JVM's string keys; edn all of its keys and names, written as EDN."]
+   :while          [ticket "A lock ticket. The write commits only while it holds its lock."]
+   :consistency    [(assoc (choice "linearizable" "lease" "local") :default "linearizable") "local may be stale."]
+   :ttl            [(integer 1 9999999999) "The TTL in seconds. Excludes ttl_ms and expires_at."]
+   :ttl_ms         [positive "The TTL in milliseconds."]
+   :expires_at     [timestamp "When the key is deleted; after 1970."]
+   :keep_ttl       [flag "An existing key keeps its expiry; the given one applies only to a new key."]
+   :prefix         [string "Selects the keys that start with it."]
+   :delimiter      [nonempty "Folds keys into prefixes: strings at this text, vectors by their next element."]
+   :cursor         [(base64-of "[A-Za-z0-9_-]") "The next field of the previous page."]
+   :limit          [(assoc (integer 1 1000) :default 100) "The page size."]
+   :values         [flag "Include values."]
+   :listing/ttl    [flag "Include expiries."]
+   :rights         [flag "Include whether the caller may write each key and prefix."]
+   :deletion/all   [flag "Delete every key. Required if there is no prefix."]
+   :deletion/limit [(assoc (integer 1 100000) :default 100000) "The most keys to delete."]
+   :changes/after  [natural "The next field of the previous response. Omit it to get the current revision."]
+   :wait           [(integer 0 20) "The long-poll timeout in seconds; by default 0, or 20 for an event stream."]
+   :key            [string "Also report the caller's rights to this key."]})
+
+(defn- about-objects []
+  {:names/limit      [(integer 1 1000) "The page size; by default 1000, or 100 with details."]
+   :contains         [string "Selects the names that contain this text, ignoring case."]
+   :details          [flag "Include a summary of each."]
+   :lock/id          [(assoc string :format "uuid") "A random UUID, which makes the request idempotent."]
+   :lock/ttl         [(assoc (integer 1 86400) :default 15) "Seconds that the ticket lasts after each request."]
+   :permits          [(assoc (integer 1 Integer/MAX_VALUE) :default 1) "Concurrent holders; all callers must agree."]
+   :note             [(assoc string :maxLength 512) "Shown on inspection. At most 512 bytes."]
+   :id               [string "A job id that the client chose. Excludes ref."]
+   :ref              [nonempty "A generated job id, or the ref field of a listing."]
+   :replace          [flag "Replace the waiting job with this id."]
+   :delay            [(integer 0 31536000) "Seconds until the job is due. Excludes at."]
+   :at               [timestamp "When the job is due; after 1970."]
+   :state            [(choice "ready" "delayed" "held") "Selects the jobs in one state."]
+   :for              [(assoc (integer 1 86400) :default 60) "The visibility timeout in seconds."]
+   :every            [(integer 1 315360000) "Seconds between ticks. Either this or cron is required."]
+   :start            [timestamp "The first tick of every."]
+   :cron             [nonempty "A five-field cron expression."]
+   :zone             [nonempty "The time zone of cron; UTC by default."]
+   :edn              [flag "The last path segment is the edn or ref field of a listing."]
+   :schedules/cursor [nonempty "The next field of the previous page."]
+   :log/after        [(matching (str "(last|" position "|\\s*)")) "An entry's id, or last for only new entries."]
+   :upto             [(matching position) "The last entry to remove. Either this or all=true is required."]
+   :log/all          [flag "Delete the log with its readers and options."]
+   :force            [flag "Proceed even if no quorum, or no token, would remain."]
+   :by               [nonempty "The name of the replacement." :required]
+   :to               [(matching "[^,]+(,[^,]+)*") "Member names, comma-separated, leader first." :required]})
+
+(defn all
+  "The Parameter Objects by keyword."
+  []
+  (into {} (for [[in table] {"path" (in-path), "header" (in-headers), "query" (merge (about-keys) (about-objects))}
+                 [k [schema description required]] table]
+             [k {:name (name k), :in in, :description description, :schema schema
+                 :required (or (= "path" in) (some? required))}])))
+
+(defn response-headers
+  "The Header Objects by name."
+  []
+  (update-vals {"ETag"                [(matching "\"[0-9]+\"") "The key's revision."]
+                "Location"            [string "The absolute path of the job or ticket."]
+                "Content-Location"    [string "The same, relative to the request's URL."]
+                "Content-Disposition" [string "A file name."]
+                "Fencing-Token"       [natural "Grows with each holder of the lock."]
+                "Job-Status"          [(choice "added" "duplicate" "replaced") "What became of the job."]
+                "Job-Ticket"          [string "The job parameter for settling it."]
+                "Attempt"             [positive "The number of this attempt."]
+                "Retry-After"         [natural "Seconds to wait."]
+                "WWW-Authenticate"    [string "A Bearer challenge."]}
+               (fn [[schema description]] {:description description, :required true, :schema schema})))

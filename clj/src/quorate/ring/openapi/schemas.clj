@@ -1,0 +1,181 @@
+(ns quorate.ring.openapi.schemas
+  "The JSON bodies of requests and responses."
+  (:require [quorate.ring.openapi.types :refer [array base64-of choice closed doc flag integer matching named natural
+                                                nullable object partial-object positive string timestamp]]))
+
+(set! *warn-on-reflection* true)
+
+(def ^:private base64 (base64-of "[A-Za-z0-9+/]"))
+(def ^:private strings (array string))
+(def ^:private paged {:next (doc string "The cursor of the next page; absent on the last.")})
+(def ^:private hinted {:hint (doc string "Points an empty listing to data in another keyspace.")})
+(def ^:private writable {:writable (doc flag "Whether the caller may change it.")})
+(def ^:private capped {:capped (doc flag "A count stopped at its limit, so it is a lower bound.")})
+(def ^:private any-key {:key string, :key_base64 (doc base64 "Replaces key if that cannot be written as text.")})
+
+(def ^:private value
+  {:value  (doc string "Bytes that are UTF-8.")
+   :base64 (doc base64 "Any bytes.")
+   :edn    (doc string "A Clojure value; not for raw keys.")})
+
+(def ^:private payload (assoc value :undecodable (doc string "Why this server cannot decode the value.")))
+
+(def ^:private expiry
+  (update-vals {:ttl        (doc (integer 1 9999999999) "Seconds. Excludes ttl_ms and expires_at.")
+                :ttl_ms     positive
+                :expires_at timestamp
+                :keep_ttl   (doc flag "An existing key keeps its expiry.")}
+               nullable))
+
+(defn- arrays-of [schema-name] (array (named schema-name)))
+(defn- one-of [& schema-names] {:oneOf (map named schema-names)})
+
+(defn- transactions []
+  (let [int64 (integer Long/MIN_VALUE Long/MAX_VALUE)
+        steps #(nullable (assoc (arrays-of %) :maxItems 10000))
+        with  #(assoc (select-keys value [%2]) %1 string)]
+    {:Transaction (doc (closed {} {:if (steps :Condition), :then (steps :Operation), :else (steps :Operation)})
+                       "Atomically runs then if all conditions hold, and otherwise else.")
+     :Condition   (one-of :IfExists :IfRevision :IfValue :IfBase64 :IfEdn)
+     :IfExists    (closed {:key string, :exists flag})
+     :IfRevision  (closed {:key string, :revision natural})
+     :IfValue     (closed (with :key :value))
+     :IfBase64    (closed (with :key :base64))
+     :IfEdn       (closed (with :key :edn))
+     :Operation   (one-of :PutValue :PutBase64 :PutEdn :Add :Delete :Get)
+     :PutValue    (closed (with :put :value) expiry)
+     :PutBase64   (closed (with :put :base64) expiry)
+     :PutEdn      (closed (with :put :edn) expiry)
+     :Add         (doc (closed {:add string} {:by (assoc int64 :default 1)} expiry) "Needs typed keys.")
+     :Delete      (closed {:delete string})
+     :Get         (closed {:get string})
+     :Result      (doc (object {} {:existed flag, :sum int64, :revision natural} value)
+                       "existed for put and delete, sum for add, and the revision and value for get.")
+     :Outcome     (object {:succeeded flag, :revision natural
+                           :results   (doc (array (nullable (named :Result))) "Null for a get of a missing key.")}
+                          {:failed_condition (doc natural "The index of the first condition that failed.")
+                           :current          (doc (nullable (named :Result)) "That key's revision.")})}))
+
+(defn- key-values []
+  (let [remaining {:ttl_ms natural, :expires_at timestamp, :ephemeral (doc flag "It lasts as long as its writer.")}]
+    {:Expiry   (doc (object {} remaining) "Empty for a permanent key.")
+     :Entry    (object {:revision natural} any-key value remaining writable)
+     :Folder   (object {} {:prefix string, :prefix_base64 base64} writable)
+     :KeyPage  (object {:revision natural, :keys (arrays-of :Entry)} {:prefixes (arrays-of :Folder)}
+                       paged hinted writable)
+     :LoadLine (doc (closed {} (update-vals (merge any-key value) nullable) expiry
+                            {:revision (doc {} "Ignored."), :ephemeral (doc (nullable flag) "Skips the line.")})
+                    "One line, with one form of the key and one of the value.")
+     :Loaded   (object {:written natural, :revision (nullable natural)} {:skipped natural})
+     :Deleted  (object {:deleted natural, :more (doc flag "Repeat the request while this is true.")})
+     :Change   (object {:type (choice "put" "delete"), :revision natural} any-key value)
+     :Changes  (object {:changes (arrays-of :Change), :next (doc natural "The next request's after.")
+                        :compacted (doc flag "Changes were missed; list the keys again.")})}))
+
+(defn- listing [kind details]
+  (object {kind strings} {:details (arrays-of details)} paged hinted))
+
+(defn- locks []
+  (let [line {:holders (arrays-of :Contender), :waiters (arrays-of :Contender)}]
+    {:Contender   (object {:token natural}
+                          {:server string, :ttl natural, :note string, :note_edn string, :undecodable string
+                           :since  (doc timestamp "When it got the lock or began to wait, on its own server's clock.")})
+     :Lock        (object line capped)
+     :LockSummary (object (merge line writable {:name string, :waiting natural}) capped)
+     :LockPage    (listing :locks :LockSummary)
+     :Lease       (object {:held flag, :ticket string, :ttl natural}
+                          {:token (doc natural "The fencing token, if held."), :ahead natural})}))
+
+(defn- amounts [& measures]
+  (closed {} (zipmap measures (repeat (nullable positive)))))
+
+(defn- queues []
+  (let [id     {:id string, :ref (doc string "Replaces id if that was generated, or is not a string.")}
+        state  {:state (choice "ready" "delayed" "held"), :attempts natural}
+        due    {:at timestamp, :due_in_ms natural}
+        letter {:queue (nullable string), :reason (nullable string), :job (named :FailedJob)}
+        limit  {:limit (named :QueueLimit)}]
+    {:QueueLimit   (amounts :count :bytes)
+     :QueueOptions (doc (closed {} (update-vals (assoc limit :attempts positive, :retry_ms positive
+                                                       :dead (assoc string :minLength 1))
+                                                nullable)
+                                {:dead_edn (doc {} "Replaces dead if that is not a string. PATCH ignores it.")})
+                        "Null resets an option.")
+     :QueueCounts  (object {:count natural, :bytes natural, :held natural, :dead natural
+                            :oldest (doc (nullable natural) "The revision that enqueued the next ready job.")}
+                           limit)
+     :Process      (object {:server string, :threads natural})
+     :QueueSummary (object (merge writable {:name string, :processes (arrays-of :Process)}
+                                  (zipmap [:count :ready :delayed :held :dead :workers] (repeat natural)))
+                           {:bytes natural, :oldest_age_ms (doc natural "How long the next ready job has been due.")}
+                           limit capped)
+     :QueuePage    (listing :queues :QueueSummary)
+     :Job          (object state id due payload)
+     :JobPage      (object {:jobs (arrays-of :Job)} paged)
+     :FailedJob    (object {:attempts (nullable natural)} id payload)
+     :Letter       (object {} state id due letter payload)
+     :LetterPage   (object {:jobs (arrays-of :Letter)} paged)
+     :Purged       (object {:purged natural})
+     :Retried      (object {:retried natural})
+     :Scheduled    (object {:next (doc timestamp "The first tick.")})
+     :Schedule     (object {:next (nullable timestamp)} id payload
+                           {:cron string, :zone string, :every_ms natural, :start timestamp})
+     :SchedulePage (object {:schedules (arrays-of :Schedule)} paged)}))
+
+(defn- logs []
+  (let [options {:keep (named :Retention), :limit (named :LogLimit)}]
+    {:Retention  (amounts :ms :count :bytes)
+     :LogLimit   (amounts :count :bytes :heft)
+     :LogOptions (doc (closed {} (update-vals options nullable)) "Null resets an option.")
+     :LogCounts  (object {:count natural, :bytes natural, :oldest (nullable natural)} options {:unconfigured flag})
+     :LogSummary (object (assoc writable :name string, :count natural, :bytes natural, :readers natural
+                                :lag (doc natural "How many entries the slowest reader is behind."))
+                         capped)
+     :LogPage    (listing :logs :LogSummary)
+     :LogEntry   (object {:id string} payload)
+     :LogEntries (object {:entries (arrays-of :LogEntry), :missed natural, :next string} {:restored flag})
+     :Reader     (object {:behind natural, :offset (nullable natural)} {:name string, :edn string})
+     :Readers    (object {:readers (arrays-of :Reader)})}))
+
+(defn- access []
+  (let [grants (zipmap [:read :write :read_edn :write_edn :data :locks :queues :logs :groups] (repeat strings))]
+    {:TokenRequest (closed {:name (matching "[A-Za-z0-9._-]{1,100}")} {:admin flag} grants)
+     :NewToken     (object {:name string, :token (doc string "The secret, which is shown only once.")})
+     :Token        (object {:name string, :admin flag} grants)
+     :Tokens       (object {:tokens (arrays-of :Token)})
+     :Caller       (object (assoc grants :name (nullable string), :admin flag, :anonymous flag
+                                  :typed     (doc flag "Whether typed keys and locks are reachable at all.")
+                                  :roots_edn (doc strings "The prefixes that the token may list with keys=edn."))
+                           {:may_read flag, :may_write flag})
+     :Connection   (object {:server string, :id string, :address string, :since_ms natural}
+                           (zipmap [:name :token :group] (repeat (nullable string))))
+     :Connections  (object {:clients (arrays-of :Connection), :connected natural, :unreachable strings})}))
+
+(defn- operations []
+  (let [text     (nullable string)
+        progress {:phase string, :done natural, :total (doc natural "Bytes; 0 if unknown."), :part natural
+                  :parts natural}]
+    {:Error      (object {:error string})
+     :Status     (doc (partial-object {} {:name string, :role string, :leader text, :term natural, :problem text})
+                      "The fields vary by release; see docs/monitoring.md.")
+     :Member     (object {:name string, :url text, :reachable flag}
+                         {:raft_port (nullable natural), :version text, :status (nullable (named :Status))})
+     :Foreigner  (object {:name string, :url text, :cluster_id {}})
+     :Partition  (partial-object {:partition positive} {:servers strings, :leader text, :pinned flag})
+     :Cluster    (object {:name string, :leader text, :version string, :members (arrays-of :Member)
+                          :foreign (arrays-of :Foreigner)}
+                         {:partitions (arrays-of :Partition), :draining strings, :replicas positive, :split_at string
+                          :operations_only flag, :join_flags strings})
+     :Event      (partial-object {:time_ms natural, :term natural, :event string, :text string})
+     :Events     (object {:events (arrays-of :Event)})
+     :Trends     (partial-object {:every_ms positive}
+                                 (zipmap [:time_ms :reads :writes :applied :read_ms :write_ms :sync_ms :term]
+                                         (repeat (array (nullable {:type "number"})))))
+     :Progress   (doc (object {} progress) "Empty while nothing runs.")
+     :Compaction (object {:running flag, :storage text} progress {:error (doc string "Why the last run failed.")}
+                         (zipmap [:keys :data_bytes :disk_bytes :bytes_before :bytes_after] (repeat natural)))}))
+
+(defn all
+  "The schemas by name."
+  []
+  (merge (sorted-map) (transactions) (key-values) (locks) (queues) (logs) (access) (operations)))

@@ -1,0 +1,54 @@
+"""Adapts schemathesis to the test server. No operation takes an address: members are referred to by name."""
+# mypy: disable-error-code="import"
+import json
+import re
+from typing import Any
+
+import schemathesis
+
+# The rules that the description states only in words, by their error messages.
+PROSE_RULES = re.compile("|".join([
+    # Parameters and fields that exclude or need each other.
+    r"Specify ", r"needs the id", r"needs typed keys", r"cannot have else", r"Missing value",
+    r"must be a string, not null", r"its own dead-letter queue",
+    # Strings with a syntax of their own.
+    r"EDN", r"cannot be a key", r"ETag", r"Invalid ticket", r"[Cc]ron", r"Invalid position", r"after must be an",
+    r"body is not UTF-8", r"Line \d+: (Invalid JSON|Expected|Unexpected)", r"dead must be a queue's name",
+    # Reserved keys and paths, and bounds on times and on sizes in bytes.
+    r"reserved", r"path cannot be decoded", r"climb above", r"between 1970 and 9999", r"at most 512 bytes",
+]))
+
+
+def before_load_schema(_context: Any, description: dict[str, Any]) -> None:
+    """Tightens the description: this server requires a token, and returns no undescribed fields."""
+    description["security"].remove({})
+    for schema in description["components"]["schemas"].values():
+        if "properties" in schema:
+            schema.setdefault("additionalProperties", False)
+
+
+def before_call(_context: Any, case: Any, _kwargs: Any) -> None:
+    """Keeps requests from waiting."""
+    if re.fullmatch(r"[1-9]|1[0-9]|20", str(case.query.get("wait"))):
+        case.query["wait"] = 0
+    # Writers wait for room in a queue or log with a small limit.
+    if case.method == "PATCH" and case.path_parameters.get("name"):
+        case.path_parameters["name"] = "limited"
+    elif "limited" in str(case.path_parameters.get("name")):
+        case.path_parameters["name"] = "unlimited"
+    # Replacing a real member waits a minute for the new one.
+    if case.path.endswith("/replace") and case.path_parameters.get("server") == "a":
+        case.path_parameters["server"] = "nobody"
+
+
+def valid_requests_are_accepted(_context: Any, response: Any, case: Any) -> None:
+    if case.meta and case.meta.generation.mode.is_positive and response.status_code in (400, 405, 413, 415):
+        assert PROSE_RULES.search(response.text), "Rejected by a rule that the description lacks"
+
+
+schemathesis.hook(before_load_schema)
+schemathesis.hook(before_call)
+schemathesis.check(valid_requests_are_accepted)
+schemathesis.serializer("application/x-ndjson")(
+    lambda _context, line: line if isinstance(line, bytes) else json.dumps(line).encode())
+schemathesis.serializer.alias("application/edn", "text/plain")

@@ -1,0 +1,107 @@
+"""Checks a successful response of each operation: generated requests rarely hit a job or ticket. Usage: URL TOKEN."""
+# mypy: disable-error-code="import"
+import re
+import sys
+from typing import Any
+
+import hooks  # noqa: F401
+import schemathesis
+from schemathesis.specs.openapi import checks
+
+URL, TOKEN = sys.argv[1:]
+SCHEMA = schemathesis.openapi.from_url(f"{URL}/_openapi.json", timeout=120)
+OPERATIONS = {op.ok().definition.raw["operationId"]: op.ok() for op in SCHEMA.get_all_operations()}
+CHECKS = [checks.status_code_conformance, checks.content_type_conformance, checks.response_headers_conformance,
+          checks.response_schema_conformance]
+# The first two need another server, and the health check fails if the machine stalls. None returns JSON.
+unvisited = set(OPERATIONS) - {"removeMember", "replaceMember", "checkHealth"}
+
+
+def call(operation_id: str, body: Any = None, **given: Any) -> Any:
+    operation = OPERATIONS[operation_id]
+    path = {name: given.pop(name, "tour") for name in re.findall(r"{(\w+)}", operation.path)}
+    media_type = "application/octet-stream" if isinstance(body, bytes) else "application/json"
+    sent = {} if body is None else {"body": body, "media_type": media_type}
+    case = operation.Case(path_parameters=path, query=given, **sent)
+    response = case.call(base_url=URL, headers={"Authorization": f"Bearer {TOKEN}"}, timeout=120)
+    assert response.status_code < 300, (operation_id, response.text)
+    case.validate_response(response, checks=CHECKS)
+    unvisited.discard(operation_id)
+    return response
+
+
+def take(what: str) -> Any:
+    return call(f"take{what}", **{"for": 3600}).headers["job-ticket"][0]
+
+
+def keys() -> None:
+    after = call("getChanges", prefix="t").json()["next"]
+    call("putKey", b"\xff", ttl=3600)
+    call("loadKeys", b'{"key":"t/1","value":"1"}\n{"key_base64":"dP8","value":"","expires_at":"2999-01-01T00:00:00Z"}')
+    call("runTransaction", {"if": [{"key": "1", "exists": True}], "else": [{"add": "1"}, {"get": "1"}, {"get": "2"}]},
+         keys="edn")
+    call("listKeys", prefix="t", delimiter="/", values=True, ttl=True, rights=True)
+    for operation_id in ["getKey", "getExpiry", "deleteKey"]:
+        call(operation_id)
+    call("deleteKeys", prefix="t")
+    call("getChanges", prefix="t", after=after)
+
+
+def locks() -> None:
+    tickets = [call("acquireLock", ttl=3600, note="n").json()["ticket"] for _ in range(2)]
+    call("listLocks", details=True)
+    call("getLock")
+    call("renewLock", ticket=tickets[1])
+    call("releaseLock", ticket=tickets[0])
+
+
+def queues() -> None:
+    call("setQueueOptions", {"attempts": 3, "limit": {"count": 5}})
+    call("getQueueOptions")
+    for number in range(9):
+        call("enqueueJob", b"job", id=number)
+    for what, rejected in [("Job", 6), ("DeadLetter", 2)]:
+        call(f"acknowledge{what}", job=take(what))
+        call(f"release{what}", job=take(what))
+        call(f"requeue{what}", job=take(what), delay=3600)
+        for _ in range(rejected):
+            call(f"reject{what}", b"why", job=take(what))
+    call("listQueues", details=True, keys="edn")
+    call("rescheduleJob", id=8, at="2999-01-01T00:00:00Z")
+    call("putSchedule", b"tick", cron="0 3 1 1 *")
+    call("listJobs", limit=1)
+    call("getJob", id=8)
+    call("cancelJob", id=8)
+    for what in ["FailedLetter", "DeadLetter"]:
+        call(f"cancel{what}", ref=call(f"list{what}s").json()["jobs"][0]["ref"])
+        call(f"retry{what}s")
+        call(f"purge{what}s")
+    for operation_id in ["getQueue", "getQueueSummary", "listSchedules", "deleteSchedule", "purgeJobs", "deleteQueue"]:
+        call(operation_id)
+
+
+def logs() -> None:
+    call("setLogOptions", {"keep": {"count": 5}})
+    call("appendEntry", b"entry")
+    call("listLogs", details=True)
+    for operation_id in ["readLog", "getLogCounts", "getLogOptions", "listReaders", "deleteReader"]:
+        call(operation_id)
+    call("deleteLog", all=True)
+
+
+def cluster() -> None:
+    call("createToken", {"name": "tour", "read": ["a"], "data": [":users"]})
+    call("getCaller", key="a")
+    call("transferLeadership", server="a")
+    call("movePartition", number=1, to="a")
+    call("unpinPartition", number=1)
+    for operation_id in ["listTokens", "listClients", "downloadBackup", "getCluster", "listEvents", "getTrends",
+                         "getMetrics", "checkAlive", "getNode", "getDescription", "startCompaction", "getCompaction",
+                         "getProgress"]:
+        call(operation_id)
+    call("revokeToken", force=True)
+
+
+for part in [keys, locks, queues, logs, cluster]:
+    part()
+assert not unvisited, f"Add these operations to the tour: {unvisited}"
