@@ -10,7 +10,7 @@ import schemathesis
 PROSE_RULES = re.compile("|".join([
     # Parameters and fields that exclude or need each other.
     r"Specify ", r"needs the id", r"needs typed keys", r"cannot have else", r"Missing value",
-    r"must be a string, not null", r"its own dead-letter queue",
+    r"must be a string, not null", r"its own dead-letter queue", r"belongs to another lock", r"under the same name",
     # Strings with a syntax of their own.
     r"EDN", r"cannot be a key", r"ETag", r"Invalid ticket", r"[Cc]ron", r"Invalid position", r"after must be an",
     r"body is not UTF-8", r"Line \d+: (Invalid JSON|Expected|Unexpected)", r"dead must be a queue's name",

@@ -6,6 +6,7 @@
   (:require [clojure.string :as str]
             [clojure.tools.logging :as log]
             [quorate.ring.access :as access]
+            [quorate.ring.compaction :as compaction]
             [quorate.ring.conditions :as conditions]
             [quorate.ring.futures :refer [done fail-after otherwise then then-compose]]
             [quorate.ring.hints :as hints]
@@ -294,6 +295,7 @@
         (transactions/mine? k request)  (serve-service transactions/route context request)
         (prefix-deletes/mine? k request) (serve-service prefix-deletes/route context request)
         (= "_keys" k)                   (serve-list context keys/listing ["POST" "DELETE"] request)
+        (= "_compact" k)                (serve-service compaction/route context request)
         (= "_changes" k)                (serve-list context keys/changes [] request)
         :else                           (serve-key context k request)))
 
@@ -400,6 +402,7 @@
   [{:keys [^Executor executor] :as options}]
   (let [options (map->Context (assoc options
                                      :body-budget (Semaphore. (int body-budget-bytes))
+                                     :compaction  (atom nil)
                                      :tokens-fn   (:tokens options)))]
     (fn [{:keys [uri query-string read-body] :as request} respond raise]
       (if (or (nil? read-body) (and (quick? uri) (not (views/requested? query-string))))

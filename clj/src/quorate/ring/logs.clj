@@ -2,6 +2,7 @@
   "Logs, below `/_logs`. HTTP clients track their own position."
   (:require [clojure.string :as str]
             [quorate.queues :as queues]
+            [quorate.ring.access :as access]
             [quorate.ring.catalog :as catalog]
             [quorate.ring.futures :refer [done then then-compose]]
             [quorate.ring.handles :as handles]
@@ -84,6 +85,9 @@
   {:readers (vec (for [[reader position] (queues/readers log)]
                    (into (if (string? reader) {:name reader} {:edn (spi/write-edn log reader)}) position)))})
 
+(defn- stats [{:keys [grant]} log]
+  (assoc (dissoc @log :readers) :writable (access/may-use? grant :write :logs (:name log))))
+
 (defn- log-routes [context open request [what reader :as segments]]
   (let [action (partial handles/action open request)
         show   (fn [f] {:get (action [] (fn [log _] (handles/read-json log f)))})
@@ -94,7 +98,7 @@
       [0 nil]       {:get    (action ["after" "limit" "wait"] (partial read-page context request))
                      :post   (handles/upload open request [] (partial append! request))
                      :delete (action ["upto" "all"] delete!)}
-      [1 "stats"]   (show #(dissoc @% :readers))
+      [1 "stats"]   (show #(stats context %))
       [1 "options"] (handles/options context open request #{"keep" "limit"})
       [1 "readers"] (show readers)
       [2 "readers"] {:delete (action ["edn"] forget)}

@@ -1,6 +1,7 @@
 (ns quorate.ring.pages
   "Health, status, metrics, backups and the console."
   (:require [quorate.ring.callers :as callers]
+            [quorate.ring.compaction :as compaction]
             [quorate.ring.console :as console]
             [quorate.ring.futures :refer [fail-after then]]
             [quorate.ring.metrics :as metrics]
@@ -100,6 +101,7 @@
    "_explain"       {:page explain :store? true}
    "_whoami"        {:page callers/whoami :store? true}
    "_clients"       {:page callers/clients :store? true :slow? true}
+   "_progress"      {:page compaction/progress :store? true}
    "_trends"        {:page trends-page}
    "_openapi.json"  {:page description-page}
    "metrics"        {:page metrics-page}})

@@ -45,7 +45,7 @@
     (is (= 202 (:status (renew *http* waiter))) "renewing keeps its place")
     (is (= {:holders [{:server "a", :note_edn "{:n 1}"}]
             :waiters [{:server "http", :ttl 600, :note "curl"} {:server "a"}]}
-           (update-vals (data *http* "GET /_locks/:order?keys=edn") (partial map #(dissoc % :token)))))
+           (update-vals (data *http* "GET /_locks/:order?keys=edn") (partial map #(dissoc % :token :since)))))
     (is (some #{":order"} (str/split-lines (quorate (:url *http*) "locks" "--keys" "edn"))))
     (is (re-find #"\nwaiter \d+ http curl\n" (quorate (:url *http*) "locks" ":order" "--keys" "edn")))
     (let [polls (doall (repeatedly 2 #(future (renew *http* waiter "?wait=20"))))

@@ -127,7 +127,8 @@
     {:Retention  (amounts :ms :count :bytes)
      :LogLimit   (amounts :count :bytes :heft)
      :LogOptions (doc (closed {} (update-vals options nullable)) "Null resets an option.")
-     :LogCounts  (object {:count natural, :bytes natural, :oldest (nullable natural)} options {:unconfigured flag})
+     :LogCounts  (object (assoc writable :count natural, :bytes natural, :oldest (nullable natural))
+                         options {:unconfigured flag})
      :LogSummary (object (assoc writable :name string, :count natural, :bytes natural, :readers natural
                                 :lag (doc natural "How many entries the slowest reader is behind."))
                          capped)
