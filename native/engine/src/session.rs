@@ -149,6 +149,8 @@ pub enum Op {
     /// `ticket u64 · room u8`. The tickets count up from that one. With `room` 1, half of every limit is free: the next bundle will be
     /// accepted unless the node closes or others submit that much. An empty bundle only asks for that.
     SubmitAll = 22,
+    /// `now u8`: does the handover of closing a member now, which blocks, or with 0 waives it. Empty answer.
+    HandOver = 30,
     /// Sets this node's URL for [`Kind::MemberReports`]: up to 2,048 bytes of UTF-8, empty for none. Empty answer.
     Advertise = 24,
     /// Only for a stopped node's data directory, as all below; see [`crate::stopped::archive`]. Checks all files, or a backup: the path of an empty directory
@@ -254,6 +256,7 @@ from_u8!(
     History,
     StateBefore,
     SnapshotPath,
+    HandOver,
     Explain,
     SubmitAll,
     Advertise,

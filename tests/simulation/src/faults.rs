@@ -208,7 +208,10 @@ impl Run<'_> {
             Kind::Close { who, down_ms } => {
                 let host = self.who(who);
                 // As `Node::close` does first. The others must run meanwhile.
-                if self.plan.store.is_some() && self.ask(host, "session ended", |life| life.node.end_session()) {
+                let ends = self.plan.store.is_some() && self.ask(host, "session ended", |life| life.node.end_session());
+                // Half of the nodes close without a handover, as older releases do.
+                let hands_over = down_ms % 2 == 1 && self.ask(host, "ready to close", |life| life.node.hand_over());
+                if ends || hands_over {
                     self.agenda.later(self.now + END_MS, Act::Close(host, down_ms));
                 } else {
                     self.close(host);

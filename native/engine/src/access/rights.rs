@@ -32,6 +32,11 @@ pub(super) enum Right {
 }
 
 impl Rights {
+    /// The name of the token.
+    pub fn token_name(&self) -> &str {
+        &self.name
+    }
+
     pub(super) fn all(name: String) -> Rights {
         Rights::of(name, &Record { admin: true, ..Record::default() })
     }

@@ -1,13 +1,13 @@
 //! Shuts down a node's groups, then the node.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use crate::node::apply::applier;
 use crate::node::core::{Core, Workers};
-use crate::node::tasks::keepalive;
 use crate::node::tasks::membership::departure::LEAVE_TIMEOUT;
+use crate::node::tasks::{handover, keepalive};
 use crate::runtime::worker::Worker;
 
 /// How long closing waits for the threads of a node, and before that for those of its groups.
@@ -25,7 +25,7 @@ fn groups(core: &Core) -> Vec<Arc<Core>> {
 }
 
 /// Closes `core`, see [`crate::node::Node::close`]. A node without threads is only told to end.
-pub fn close(core: &Core) {
+pub fn close(core: &Arc<Core>) {
     let groups = groups(core);
     let threads = core.surroundings.is_none();
     if threads {
@@ -34,6 +34,7 @@ pub fn close(core: &Core) {
             groups.iter().for_each(|group| drop(scope.spawn(|| keepalive::end_session(group))));
             keepalive::end_session(core);
         });
+        hand_over(core);
     }
     groups.iter().for_each(|group| begin(group));
     if threads {
@@ -44,6 +45,25 @@ pub fn close(core: &Core) {
     begin(core);
     if threads {
         await_end(core, Instant::now() + close_timeout(core));
+    }
+}
+
+/// Runs the [`handover`] unless it has run or was waived, and waits for its end.
+pub fn hand_over(core: &Arc<Core>) {
+    core.shutdown.handover.call_once(|| run_handover(core));
+}
+
+fn run_handover(core: &Arc<Core>) {
+    let Some(runtime) = core.shutdown.runtime.get().filter(|_| !core.is_closing()) else { return };
+    let (running, ended) = mpsc::sync_channel::<()>(0);
+    let work = handover::run(core.clone());
+    let task = runtime.spawn(async move {
+        work.await;
+        drop(running);
+    });
+    // The core thread may be stuck.
+    if ended.recv_timeout(handover::TIMEOUT) == Err(mpsc::RecvTimeoutError::Timeout) {
+        task.abort();
     }
 }
 

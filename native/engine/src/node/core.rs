@@ -1,10 +1,11 @@
 //! What the parts of a running node share.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Once, OnceLock, Weak};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
+use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -42,6 +43,7 @@ use crate::node::state::requests::Requests;
 use crate::node::state::view::{Leader, View};
 use crate::partitions::map::Map;
 use crate::runtime::durable::blocking;
+use crate::runtime::histogram::Histogram;
 use crate::runtime::watch;
 use crate::runtime::worker::Worker;
 use crate::surroundings::Surroundings;
@@ -95,6 +97,23 @@ pub struct Network {
     pub carried: Option<Carried>,
 }
 
+impl Network {
+    /// Lets the next call to any server dial at once, because one that was down may be back.
+    pub fn reset_backoff(&self) {
+        self.peers.reset_backoff();
+        self.bulk.reset_backoff();
+    }
+}
+
+/// The size of a file system.
+#[derive(Clone, Copy)]
+pub struct DiskSpace {
+    /// Available to unprivileged processes.
+    pub free_bytes: u64,
+    /// The capacity.
+    pub total_bytes: u64,
+}
+
 /// What the node records for its status, metrics and error messages.
 #[derive(Default)]
 pub struct Diagnostics {
@@ -110,10 +129,20 @@ pub struct Diagnostics {
     pub last_election: Mutex<Option<(&'static str, u64, Instant)>>,
     /// The URL of this node's HTTP API, if it advertises one.
     pub url: Mutex<Option<String>>,
+    /// The last sample of the data directory's file system.
+    pub disk: Mutex<Option<DiskSpace>>,
+    /// From proposing or forwarding a batch to its commit.
+    pub commit_latency: Arc<Histogram>,
 }
 
 /// The progress of closing the node.
 pub struct Shutdown {
+    /// The core thread's runtime, on which the handover runs.
+    pub runtime: OnceLock<Handle>,
+    /// Completed when the handover is over or was waived.
+    pub handover: Once,
+    /// Set when the handover begins. The node still serves, but declines to succeed a closing leader.
+    pub leaving: AtomicBool,
     /// Set at close.
     pub closing: AtomicBool,
     /// Notified at close.
@@ -124,7 +153,14 @@ pub struct Shutdown {
 
 impl Default for Shutdown {
     fn default() -> Shutdown {
-        Shutdown { closing: AtomicBool::new(false), notifier: Notify::new(), released: watch::channel(false).0 }
+        Shutdown {
+            runtime: OnceLock::new(),
+            handover: Once::new(),
+            leaving: AtomicBool::new(false),
+            closing: AtomicBool::new(false),
+            notifier: Notify::new(),
+            released: watch::channel(false).0,
+        }
     }
 }
 

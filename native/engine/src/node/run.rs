@@ -46,6 +46,7 @@ use crate::node::tasks::membership::{self, read_replica, replica_registry};
 use crate::node::tasks::proposer;
 use crate::node::tasks::reads;
 use crate::node::tasks::removal_check;
+use crate::node::tasks::resources;
 use crate::node::tasks::single_voter;
 use crate::raft_types::{LogId, Member, MemberKind, Membership};
 use crate::runtime::durable::blocking;
@@ -84,11 +85,12 @@ pub struct Parts {
 
 /// Runs the node until it is closed.
 pub async fn run(core: Arc<Core>, parts: Parts) {
+    core.shutdown.runtime.get_or_init(tokio::runtime::Handle::current);
     let life = live(core.clone(), &parts);
     let deadlines = watch_deadlines(core.clone());
     let reads = reads::run(core.clone());
     // In a set, so that it is polled only when woken.
-    let mut probes = FuturesUnordered::from_iter([foreign::watch(&core)]);
+    let mut probes = FuturesUnordered::from_iter([foreign::watch(&core).boxed(), resources::watch(&core).boxed()]);
     let wake_bell = core.shutdown.notifier.notified();
     tokio::pin!(wake_bell);
     if !core.is_closing() {

@@ -13,13 +13,13 @@ use crate::base::error::{Code, Failure};
 use crate::config::NodeConfig;
 use crate::hosted::host_failure;
 use crate::node::apply::history;
+use crate::node::closing;
 use crate::node::events::{Events, HostWatches};
 use crate::node::partitions::reading::Question;
 use crate::node::partitions::watching::Watching;
 use crate::node::report::history::RetainedLog;
 use crate::node::report::members;
 use crate::node::report::parameters::parameters;
-use crate::node::report::status;
 use crate::node::start::Node;
 use crate::node::state::messages::Change;
 use crate::node::state::observer::Observer;
@@ -62,12 +62,12 @@ impl Session for NodeSession {
             Kind::Ask => self.ask(body, timeout),
             Kind::Move => self.move_partition(body, timeout),
             Kind::Backup => {
-                let ticket = self.node.open_request(timeout, Reply::Observer, Effect::None)?;
+                let ticket = self.node.open_request(timeout, Reply::Observer, Effect::Report)?;
                 self.node.begin_backup(ticket);
                 Ok(ticket)
             }
             Kind::MemberReports => {
-                let ticket = self.node.open_request(timeout, Reply::Observer, Effect::None)?;
+                let ticket = self.node.open_request(timeout, Reply::Observer, Effect::Report)?;
                 self.node.begin_member_reports(ticket);
                 Ok(ticket)
             }
@@ -108,6 +108,13 @@ impl Session for NodeSession {
             Op::Deliver => self.node.deliver(body).map(|()| Vec::new()),
             Op::Gather => self.gather(body),
             Op::SubmitAll => self.submit_all(body),
+            Op::HandOver => {
+                match Reader::new(body).u8()? {
+                    0 => self.node.skip_handover(),
+                    _ => closing::hand_over(self.node.core()),
+                }
+                Ok(Vec::new())
+            }
             Op::Advertise => {
                 *self.node.core().diagnostics.url.lock() = members::parse_url(&body)?;
                 Ok(Vec::new())
@@ -125,7 +132,7 @@ impl Session for NodeSession {
                 let newest = self.node.core().snapshots.directory().latest()?;
                 Ok(newest.map(|open| open.file.path.to_string_lossy().into_owned().into_bytes()).unwrap_or_default())
             }
-            Op::Explain => Ok(status::events(self.node.core()).into_bytes()),
+            Op::Explain => Ok(self.node.explain().into_bytes()),
             Op::Parameters => Ok(parameters(self.node.core().links.as_ref().map(|links| &links.routes)).into_bytes()),
             Op::Verify | Op::Describe | Op::Recover | Op::Restore | Op::ConfirmCopy => {
                 Err(Failure::invalid("This is only possible for the data directory of a stopped node."))

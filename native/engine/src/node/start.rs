@@ -33,6 +33,7 @@ use crate::node::state::observer::Observer;
 use crate::node::state::pending::{Fate, Reply};
 use crate::node::state::requests::Effect;
 use crate::node::tasks::asking;
+use crate::node::tasks::handover;
 use crate::node::tasks::keepalive;
 use crate::node::tasks::rebuild;
 use crate::partitions::{PartitionStatus, group_name};
@@ -308,7 +309,7 @@ impl Node {
     /// file. It has every write that was acknowledged before the call, and one state of each partition. Fails with `Invalid` for
     /// another store, whose snapshot is its backup, and with `Unavailable`, `Overloaded`, `Io`.
     pub fn backup(&self, timeout: Duration) -> BoxFuture<'static, Outcome> {
-        self.request(timeout, Effect::None, |_, ticket| self.begin_backup(ticket))
+        self.request(timeout, Effect::Report, |_, ticket| self.begin_backup(ticket))
     }
 
     /// Writes a backup and answers `ticket`.
@@ -492,7 +493,7 @@ impl Node {
     /// Closes the node, and its groups before it: everything pending is answered with `Closed`, the threads end, the directory is
     /// unlocked. Returns when that is done, or after about five seconds when a disk or a state machine hangs. May be called again. Must not be called
     /// from a callback, because it waits for the thread that runs callbacks. For an inline node it only starts the shutdown;
-    /// [`Node::close_inline`] waits for its end.
+    /// [`Node::close_inline`] waits for its end. Any other node does [`Node::hand_over`] first.
     pub fn close(&self) {
         let _clock = self.clock();
         closing::close(&self.core);
@@ -503,6 +504,23 @@ impl Node {
     pub fn end_session(&self) -> BoxFuture<'static, Outcome> {
         let core = self.core.clone();
         Box::pin(async move { keepalive::end_session_inline(&core).await })
+    }
+
+    /// Transfers the leadership of this node and its groups, then waits for the requests in flight, for three seconds
+    /// at most. [`Node::close`] does this itself, except for an inline node.
+    pub fn hand_over(&self) -> BoxFuture<'static, Outcome> {
+        let task = self.handle.spawn(Box::pin(handover::run(self.core.clone())) as BoxFuture<'static, ()>);
+        Box::pin(async move { task.await.map(|()| Bytes::new()).map_err(|_| Failure::closed()) })
+    }
+
+    /// The recent events as an EDN vector, oldest first.
+    pub fn explain(&self) -> String {
+        status::events(&self.core)
+    }
+
+    /// Makes [`Node::close`] skip [`Node::hand_over`], so that the other members see a crash.
+    pub fn skip_handover(&self) {
+        self.core.shutdown.handover.call_once(|| ());
     }
 
     /// [`Node::close`] for an inline node: shuts it down cleanly, in its own runtime.

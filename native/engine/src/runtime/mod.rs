@@ -5,6 +5,7 @@ pub mod coarse;
 pub mod delays;
 pub mod disk;
 pub mod durable;
+pub mod histogram;
 pub mod repetitions;
 pub mod watch;
 pub mod worker;

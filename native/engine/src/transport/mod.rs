@@ -15,6 +15,7 @@ mod handshake;
 mod link;
 mod peer_validator;
 mod peers;
+mod resolver;
 mod segments;
 mod serve;
 pub(crate) mod server;
@@ -25,6 +26,7 @@ mod snapshot;
 #[allow(clippy::unwrap_used)]
 mod tests;
 pub mod tls;
+pub mod validity;
 pub(crate) mod warnings;
 pub mod wire;
 

@@ -122,6 +122,11 @@ impl Peers {
         Some(slot.stats()).filter(|stats| stats.node == Some(to))
     }
 
+    /// Lets the next call to each address dial at once, however many attempts have failed.
+    pub fn reset_backoff(&self) {
+        self.shared.slots.lock().iter().flat_map(BTreeMap::values).for_each(|slot| slot.reset_backoff());
+    }
+
     /// Ends the connection for calls to `address` and deletes its statistics; for a removed member.
     pub fn forget(&self, address: &str) {
         let slot = self.shared.slots.lock().as_mut().and_then(|slots| slots.remove(address));

@@ -36,7 +36,7 @@ pub struct PeerStats {
     pub connected: bool,
     /// The last error, as a sentence; it stays after a recovery.
     pub last_error: Option<String>,
-    /// Smoothed round-trip time of the transport's own messages and of heartbeats, in microseconds.
+    /// Smoothed round-trip time of the transport's own messages and of heartbeats, in microseconds, while connected.
     pub round_trip_us: Option<u64>,
     /// Progress of the snapshot that is being sent there: bytes sent, and total bytes.
     pub snapshot: Option<(u64, u64)>,
@@ -179,6 +179,12 @@ impl Slot {
         drop(calls);
     }
 
+    pub(super) fn reset_backoff(&self) {
+        if let Calls::Down { until } = &mut self.state.lock().calls {
+            *until = Instant::now();
+        }
+    }
+
     /// Records which node answers at this address.
     pub(super) fn met(&self, host: &Host) {
         self.state.lock().host = Some(host.clone());
@@ -218,14 +224,15 @@ impl Slot {
         let state = self.state.lock();
         let calls = matches!(&state.calls, Calls::Up(link) if link.alive());
         let round_trip_us = self.round_trip_us.load(Ordering::Relaxed);
+        let connected = calls || self.streams.load(Ordering::Relaxed) > 0;
         PeerStats {
             address: self.address.clone(),
             node: state.host.as_ref().map(|host| host.node),
             name: state.host.as_ref().map(|host| host.name.clone()),
             life: state.host.as_ref().map(|host| host.life),
-            connected: calls || self.streams.load(Ordering::Relaxed) > 0,
+            connected,
             last_error: state.last_error.clone(),
-            round_trip_us: (round_trip_us > 0).then_some(round_trip_us),
+            round_trip_us: (connected && round_trip_us > 0).then_some(round_trip_us),
             snapshot: state.snapshot,
         }
     }

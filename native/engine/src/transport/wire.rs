@@ -6,8 +6,10 @@ use std::net::SocketAddr;
 
 use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
+use super::resolver::resolve;
+use super::validity::Validity;
 use crate::base::error::Code;
 use crate::config::plain_text_refused;
 use crate::runtime::chance::random_u64;
@@ -48,6 +50,11 @@ pub trait Wire: Send + Sync + 'static {
     /// Listens on `address`, `host:port`. Fails with the operating system's error, `AddrInUse` when the address is
     /// taken.
     fn listen(&self, address: &str) -> BoxFuture<'static, io::Result<Box<dyn Listener>>>;
+
+    /// The validity of the certificates that new connections use.
+    fn certificates(&self) -> Vec<Validity> {
+        Vec::new()
+    }
 }
 
 /// Plain TCP, without Nagle's delay.
@@ -89,7 +96,8 @@ impl Wire for LoopbackTcp {
 /// The loopback addresses to which `address` resolves. Fails with a [`crate::Failure`] of `Refused` when there is
 /// none.
 async fn loopback_of(address: &str) -> io::Result<Vec<SocketAddr>> {
-    let near: Vec<SocketAddr> = lookup_host(address).await?.filter(|resolved| resolved.ip().is_loopback()).collect();
+    let near: Vec<SocketAddr> =
+        resolve(address).await?.into_iter().filter(|resolved| resolved.ip().is_loopback()).collect();
     if near.is_empty() {
         return Err(plain_text_refused(Code::Refused, address).into());
     }
@@ -98,7 +106,7 @@ async fn loopback_of(address: &str) -> io::Result<Vec<SocketAddr>> {
 
 /// Connects by TCP, without Nagle's delay.
 pub(super) async fn connect_tcp(address: &str) -> io::Result<TcpStream> {
-    let mut resolved: Vec<SocketAddr> = lookup_host(address).await?.collect();
+    let mut resolved: Vec<SocketAddr> = resolve(address).await?;
     // One name may stand for several servers, and the resolver would always put the same one first.
     let preferred = resolved.first().map(SocketAddr::is_ipv4);
     resolved.sort_by_cached_key(|one| (Some(one.is_ipv4()) != preferred, random_u64().unwrap_or(0)));
@@ -107,7 +115,7 @@ pub(super) async fn connect_tcp(address: &str) -> io::Result<TcpStream> {
 
 /// Listens on the first usable address to which `address` resolves.
 pub(super) async fn listen_tcp(address: &str) -> io::Result<TcpListener> {
-    bind_first(lookup_host(address).await?)
+    bind_first(resolve(address).await?)
 }
 
 /// The next connection, without Nagle's delay, and the peer's address.

@@ -26,6 +26,7 @@ use crate::runtime::chance::is_inline;
 use crate::runtime::delays::Pace;
 use crate::runtime::disk::{Disk, OsDisk};
 use crate::runtime::durable::{blocking, make_dir};
+use crate::runtime::histogram::Histogram;
 use crate::runtime::worker::{Worker, apart};
 
 /// Threads that read the log's files at open.
@@ -127,6 +128,11 @@ impl LogStore {
     /// The longest sync since the last call, in microseconds.
     pub fn take_longest_sync_us(&self) -> u64 {
         self.inner.seen.take_longest()
+    }
+
+    /// The durations of the syncs since the store was opened.
+    pub(crate) fn sync_latency(&self) -> &Histogram {
+        &self.inner.seen.latency
     }
 
     /// Statistics since the store was opened.

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 
 use crate::base::error::Failure;
 use crate::base::planted::{self, Defect};
+use crate::runtime::histogram::Histogram;
 
 /// Sync statistics and the first sync failure of one log.
 #[derive(Debug, Default)]
@@ -27,6 +28,7 @@ pub(super) struct SyncMonitor {
     /// The longest sync since the last query.
     recent_us: AtomicU64,
     failure: Mutex<Option<Failure>>,
+    pub latency: Histogram,
 }
 
 impl SyncMonitor {
@@ -64,7 +66,9 @@ impl SyncMonitor {
         if planted::is(Defect::SyncErrorRetried) && outcome.is_err() {
             outcome = sync();
         }
-        let took_us = begin.elapsed().as_micros() as u64;
+        let took = begin.elapsed();
+        self.latency.observe(took);
+        let took_us = took.as_micros() as u64;
         self.syncs.fetch_add(1, Ordering::Relaxed);
         self.total_us.fetch_add(took_us, Ordering::Relaxed);
         self.last_us.store(took_us, Ordering::Relaxed);

@@ -113,7 +113,7 @@ impl Lease {
         loop {
             let wanted = timeout_at(due, self.wanted.notified()).await.is_ok();
             due = Instant::now() + RENEWAL;
-            if wanted || self.gateway.core.clients.connected.load(Ordering::Relaxed) > 0 {
+            if wanted || self.gateway.core.clients.connected() > 0 {
                 while let Err(failure) = self.renew().await {
                     *self.problem.lock() = Some(failure);
                     sleep(RETRY).await;

@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -13,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::budget::Budget;
-use super::context::Gateway;
+use super::context::{Caller, Gateway};
 use super::lease::Lease;
 use super::{connection, handshake};
 use crate::base::error::{Code, Failure};
@@ -23,7 +22,9 @@ use crate::base::limits::{
 };
 use crate::config::ClientPort;
 use crate::node::core::Core;
+use crate::node::state::client_port::{ClientConnection, ClientPortState};
 use crate::protocol::{self, HEARTBEAT, Hello};
+use crate::runtime::chance::wall_ms;
 use crate::runtime::watch;
 use crate::runtime::worker::Worker;
 use crate::transport::server::cannot_listen;
@@ -31,6 +32,8 @@ use crate::transport::tls::Tls;
 use crate::transport::warnings::Warnings;
 use crate::transport::wire::{Duplex, Listener, LoopbackTcp, Tcp, Wire};
 
+/// How much of a client's name the status shows.
+const NAME_CHARS_MAX: usize = 100;
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause after a failure to accept a connection, for example for lack of file descriptors.
@@ -78,7 +81,9 @@ async fn bind(core: &Arc<Core>, port: &ClientPort, handle: &Handle) -> Result<Bo
         warnings: Warnings::new(),
     });
     let lease = Arc::new(Lease::new(gateway.clone())?);
-    let listener = wire(core)?.listen(&port.listen).await.map_err(|error| cannot_listen(&port.listen, &error))?;
+    let wire = wire(core)?;
+    let wire = core.clients.wire.get_or_init(|| wire);
+    let listener = wire.listen(&port.listen).await.map_err(|error| cannot_listen(&port.listen, &error))?;
     let address = core.clients.address.get_or_init(|| listener.address());
     tracing::info!("Listening for clients on {address}.");
     let mut stop = core.clients.stop.subscribe();
@@ -140,14 +145,15 @@ async fn serve(connection: Duplex, gateway: Arc<Gateway>, lease: Arc<Lease>, evi
         let handshake = async {
             let hello: Hello = timeout(HELLO_TIMEOUT, inbound.next()).await.map_err(|_| slow())??;
             tracing::debug!("The client {:?} connects from {remote}.", hello.name);
-            handshake::admit(&gateway, &lease, hello, &remote).await
+            let name: String = hello.name.chars().take(NAME_CHARS_MAX).collect();
+            handshake::admit(&gateway, &lease, hello, &remote).await.map(|admitted| (name, admitted))
         };
-        let (caller, credentials, welcome) = tokio::select! {
+        let (name, (caller, credentials, welcome)) = tokio::select! {
             biased;
             admitted = handshake => admitted?,
             _ = evicted => return Err(slow()),
         };
-        let _slot = Slot::take(&gateway)?;
+        let _slot = Slot::take(&gateway, &caller, name, &remote)?;
         inbound.allow(CLIENT_REQUEST_BYTES_MAX);
         outbound.push(&welcome)?;
         connection::serve(&gateway, &lease, &caller, credentials, &mut inbound, &mut outbound).await
@@ -167,13 +173,17 @@ fn quoted(reason: &Failure) -> String {
 }
 
 /// Counts towards the limit on connections.
-struct Slot<'a>(&'a AtomicUsize);
+struct Slot<'a>(&'a ClientPortState, u64);
 
 impl Slot<'_> {
-    fn take(gateway: &Gateway) -> Result<Slot<'_>, Failure> {
-        let (slot, max) = (Slot(&gateway.core.clients.connected), gateway.port.max);
-        if slot.0.fetch_add(1, Ordering::Relaxed) < max {
-            return Ok(slot);
+    fn take<'a>(gateway: &'a Gateway, caller: &Caller, name: String, remote: &str) -> Result<Slot<'a>, Failure> {
+        let (mut connections, max) = (gateway.core.clients.connections.lock(), gateway.port.max);
+        if connections.len() < max {
+            let key = connections.last_key_value().map_or(0, |(last, _)| last + 1);
+            let (token, group) = (caller.rights.token_name().into(), caller.target.config.group.clone());
+            let (id, address, since_ms) = (caller.id, remote.into(), wall_ms());
+            connections.insert(key, ClientConnection { id, name, address, token, group, since_ms });
+            return Ok(Slot(&gateway.core.clients, key));
         }
         let message = format!("The server has reached its limit of {max} clients. Close some, or add a server.");
         Err(Failure::new(Code::Overloaded, message))
@@ -182,6 +192,6 @@ impl Slot<'_> {
 
 impl Drop for Slot<'_> {
     fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
+        self.0.connections.lock().remove(&self.1);
     }
 }

@@ -99,11 +99,20 @@ fn check(caller: &Caller, partition: u16, body: &Bytes) -> Result<(), Failure> {
 async fn relay(core: Arc<Core>, client: u64, to: Destination, write: Write) -> Result<Written, Failure> {
     let Some(link) = core.link(to.partition) else { return client_commands::write(&core, client, write).await };
     let within = core.call_timeout();
-    let leader = timeout(within, calls::leader(link)).await.map_err(|_| calls::no_leader(link))?;
     // A retried batch is answered from the cache, but a registration would start over.
     let limit = if write == Write::Register { client_commands::commit_timeout(&core) } else { within };
-    let request = Request::Client(to.partition, client, write);
-    let written = decode(&calls::call_leader(&core, link, &leader, request, limit).await?)?;
+    let mut redirected = false;
+    let written = loop {
+        let leader = timeout(within, calls::leader(link)).await.map_err(|_| calls::no_leader(link))?;
+        let request = Request::Client(to.partition, client, write.clone());
+        match calls::call_leader(&core, link, &leader, request, limit).await {
+            // After a handover there is a new leader already, and the client would pause before its own retry.
+            Err(failure) if matches!(failure.code, Code::NotLeader | Code::Unavailable) && !redirected => {
+                redirected = true
+            }
+            answer => break decode(&answer?)?,
+        }
+    };
     if let Written::Executed(executed) = &written {
         let revision = executed.iter().map(|(_, index, _)| *index).max().unwrap_or(0);
         link.show(revision);

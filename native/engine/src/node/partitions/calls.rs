@@ -79,10 +79,18 @@ pub async fn call_leader(core: &Arc<Core>, link: &Link, leader: &str, request: R
 /// Polls the partition's servers for the leader whenever it is unknown. Runs until dropped.
 pub async fn find_leader(core: &Arc<Core>, link: &Link) {
     let mut known = link.leader.subscribe();
+    let (mut pause, longest) = (Duration::ZERO, Duration::from_millis(core.config.heartbeat_ms) / 2);
     while known.wait_for(Option::is_none).await.is_ok() {
         match ask_around(core, link).await {
-            Some(leader) => link.leader.send_modify(|known| *known = Some(leader)),
-            None => sleep(Duration::from_millis(core.config.heartbeat_ms) / 2).await,
+            Some(leader) => {
+                pause = Duration::ZERO;
+                link.leader.send_modify(|known| *known = Some(leader));
+            }
+            None => {
+                // Short at first, because a leadership transfer takes only milliseconds.
+                pause = (pause + RETRY / 4).min(longest);
+                sleep(pause).await;
+            }
         }
     }
 }

@@ -1,7 +1,6 @@
 //! A node's metrics in Prometheus' text format.
 
 use std::fmt::Write;
-use std::sync::atomic::Ordering;
 
 use openraft::async_runtime::WatchReceiver;
 
@@ -9,6 +8,8 @@ use crate::node::core::Core;
 use crate::node::report::families::Families;
 use crate::node::report::partitions;
 use crate::node::state::observer::Role;
+use crate::node::tasks::{quorum, resources};
+use crate::runtime::chance::wall_ms;
 
 /// All metrics; times in seconds, sizes in bytes, as Prometheus wants it. A node's text has those of its groups, too, with a label.
 pub fn text(core: &Core) -> String {
@@ -65,7 +66,7 @@ fn own(core: &Core) -> String {
     if let Some(host) = &core.host {
         gauge(&mut out, "quorate_host_lag", "Commands that the host has yet to apply.", host.lag().1 as f64);
     }
-    core.diagnostics.arrivals.tell(&mut out);
+    latencies(core, &mut out);
     clients(core, &mut out);
     carried(core, &mut out);
     consensus(core, &mut out);
@@ -75,11 +76,38 @@ fn own(core: &Core) -> String {
     out
 }
 
+fn latencies(core: &Core, out: &mut String) {
+    core.diagnostics.arrivals.tell(out);
+    let help = "Time from proposing or forwarding a batch of writes to its commit.";
+    core.diagnostics.commit_latency.write(out, "quorate_commit_seconds", help);
+    let help = "Time to answer a queued read or barrier, including the wait for a quorum.";
+    core.requests.read_latency().write(out, "quorate_read_seconds", help);
+}
+
+fn disk(core: &Core, out: &mut String) {
+    let Some(space) = *core.diagnostics.disk.lock() else { return };
+    gauge(out, "quorate_disk_free_bytes", "Free space on the data directory's file system.", space.free_bytes as f64);
+    gauge(out, "quorate_disk_size_bytes", "Size of the data directory's file system.", space.total_bytes as f64);
+}
+
+fn certificates(core: &Core, out: &mut String) {
+    let all = resources::certificates(core);
+    if all.is_empty() {
+        return;
+    }
+    let ends = all.iter().map(|one| (one.kind.name(), (one.not_after_ms / 1000) as f64));
+    by_label(out, "quorate_certificate_expiry_timestamp_seconds", "When the certificate expires.", "kind", ends);
+    let due = all.iter().map(|one| (one.kind.name(), f64::from(one.is_expiring(wall_ms()))));
+    by_label(out, "quorate_certificate_expiring", "1 if the certificate expires soon or has expired.", "kind", due);
+}
+
 /// What a node has for all its groups.
 fn shared(core: &Core, out: &mut String) {
     if core.config.group.is_none() {
         out.push_str("# HELP quorate_build_info The release that this node runs.\n# TYPE quorate_build_info gauge\n");
         out.push_str(concat!("quorate_build_info{version=\"", env!("CARGO_PKG_VERSION"), "\"} 1\n"));
+        disk(core, out);
+        certificates(core, out);
     }
     if core.config.group.is_none() && core.shared_wal.syncs() > 0 {
         counter(
@@ -101,7 +129,7 @@ fn shared(core: &Core, out: &mut String) {
 
 fn clients(core: &Core, out: &mut String) {
     if core.config.group.is_none() {
-        let connected = core.clients.connected.load(Ordering::Relaxed);
+        let connected = core.clients.connected();
         gauge(out, "quorate_clients", "Clients connected to this server.", connected as f64);
     }
     let registered = core.applier.clients.registered();
@@ -139,6 +167,14 @@ fn members(core: &Core, out: &mut String) {
     gauge(out, "quorate_voters", "Members with a vote.", membership.voter_ids().count() as f64);
     let replicas = membership.nodes().filter(|(_, member)| member.is_read_replica()).count();
     gauge(out, "quorate_read_replicas", "Members that are read replicas.", replicas as f64);
+    if let Some(tolerance) = quorum::failure_tolerance(core) {
+        gauge(
+            out,
+            "quorate_failure_tolerance",
+            "How many more voters may fail; absent on followers.",
+            tolerance as f64,
+        );
+    }
     let me = *running.raft.node_id();
     let stats = core.network.peers.stats();
     let others: Vec<_> = membership.nodes().filter(|(id, _)| **id != me).collect();
@@ -165,6 +201,7 @@ fn members(core: &Core, out: &mut String) {
 fn log(core: &Core, out: &mut String) {
     let Some(log) = core.applier.log.lock().clone() else { return };
     let stats = log.stats();
+    log.sync_latency().write(out, "quorate_log_sync_seconds", "Time to sync the log to disk.");
     counter(out, "quorate_log_syncs_total", "Syncs of the log to disk.", stats.syncs as f64);
     counter(out, "quorate_log_bytes_total", "Bytes written to the log.", stats.bytes as f64);
     gauge(out, "quorate_log_sync_mean_seconds", "Mean time of a log sync.", stats.sync_mean_us as f64 / 1e6);
@@ -181,10 +218,14 @@ fn counter(out: &mut String, name: &str, help: &str, value: f64) {
 
 /// A gauge with a value for each server.
 fn by_server<'a>(out: &mut String, name: &str, help: &str, values: impl Iterator<Item = (&'a str, f64)>) {
+    by_label(out, name, help, "server", values);
+}
+
+fn by_label<'a>(out: &mut String, name: &str, help: &str, key: &str, values: impl Iterator<Item = (&'a str, f64)>) {
     // Writing to a String cannot fail.
     let _ = write!(out, "# HELP {name} {help}\n# TYPE {name} gauge\n");
-    for (server, value) in values {
-        let _ = writeln!(out, "{name}{{server=\"{}\"}} {value}", label(server));
+    for (text, value) in values {
+        let _ = writeln!(out, "{name}{{{key}=\"{}\"}} {value}", label(text));
     }
 }
 

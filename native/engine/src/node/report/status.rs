@@ -1,7 +1,6 @@
 //! A node's status as an EDN map: its role, progress and problems.
 
 use std::fmt::Write;
-use std::sync::atomic::Ordering;
 
 use openraft::Instant;
 use openraft::async_runtime::WatchReceiver;
@@ -11,8 +10,12 @@ use crate::node::report::partitions;
 use crate::node::state::observer::LeaderEvent;
 use crate::node::state::view::Leader;
 use crate::node::tasks::bootstrap::short;
-use crate::node::tasks::foreign;
+use crate::node::tasks::{foreign, quorum, resources};
 use crate::partitions::{GROUP_PREFIX, hex};
+use crate::runtime::chance::wall_ms;
+
+/// How many client connections the status lists.
+const CONNECTIONS_LISTED: usize = 100;
 
 /// Writes EDN maps with keyword keys.
 #[derive(Default)]
@@ -117,7 +120,42 @@ pub fn status(core: &Core) -> String {
     let edn = placement(core, consensus(core, level(core, clients(core, edn))));
     let agreed = core.applier.divergence.agreed(identity.node);
     let edn = problems(core, edn).raw("agreed-index", agreed).raw("diverged", diverged(core));
-    edn.raw("election", election(core)).raw("fsync", fsync(core)).raw("peers", peers(core)).end()
+    let edn = edn.raw("election", election(core)).raw("fsync", fsync(core)).raw("peers", peers(core));
+    let edn = edn.raw("voters", core.raft().map_or(0, |raft| raft.voter_ids().count()));
+    let edn = edn.number_or_nil("failure-tolerance", quorum::failure_tolerance(core));
+    certificates(core, disk(core, edn)).end()
+}
+
+fn disk(core: &Core, edn: Edn) -> Edn {
+    let Some(space) = *core.diagnostics.disk.lock() else { return edn.raw("disk", "nil") };
+    edn.raw("disk", Edn::map().raw("free-bytes", space.free_bytes).raw("total-bytes", space.total_bytes).end())
+}
+
+/// `:certificates` of a node that uses TLS.
+fn certificates(core: &Core, edn: Edn) -> Edn {
+    let all = resources::certificates(core);
+    let described = all.iter().map(|one| {
+        Edn::map()
+            .raw("kind", format_args!(":{}", one.kind.name()))
+            .text("file", &one.file.to_string_lossy())
+            .raw("expires-ms", one.not_after_ms)
+            .raw("expiring", one.is_expiring(wall_ms()))
+            .end()
+    });
+    if all.is_empty() { edn } else { edn.raw("certificates", vector(described)) }
+}
+
+fn connections(core: &Core) -> String {
+    vector(core.clients.connections.lock().values().take(CONNECTIONS_LISTED).map(|client| {
+        Edn::map()
+            .text("id", &format!("{:x}", client.id))
+            .text("name", &client.name)
+            .text("address", &client.address)
+            .text("token", &client.token)
+            .text_or_nil("group", client.group.as_deref())
+            .raw("since-ms", client.since_ms)
+            .end()
+    }))
 }
 
 /// `:clients` of a node that has a client port.
@@ -125,7 +163,8 @@ fn clients(core: &Core, edn: Edn) -> Edn {
     let Some(address) = core.clients.address.get() else { return edn };
     let clients = Edn::map()
         .text("listen", address)
-        .raw("connected", core.clients.connected.load(Ordering::Relaxed))
+        .raw("connections", connections(core))
+        .raw("connected", core.clients.connected())
         .raw("registered", core.applier.clients.registered());
     edn.raw("clients", clients.end())
 }

@@ -1,20 +1,39 @@
 //! What the rest of a node sees of its client port.
 
-use std::sync::OnceLock;
-use std::sync::atomic::AtomicUsize;
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 
 use crate::node::state::forwarded::ForwardQueue;
 use crate::runtime::watch;
 use crate::runtime::worker::Worker;
+use crate::transport::wire::Wire;
+
+/// An authenticated connection, for the status.
+pub struct ClientConnection {
+    /// The client's id.
+    pub id: u64,
+    /// The name that the client chose.
+    pub name: String,
+    /// Its remote address.
+    pub address: String,
+    /// The name of its token.
+    pub token: String,
+    /// The named group that it uses.
+    pub group: Option<String>,
+    /// When it connected, in ms since 1970.
+    pub since_ms: u64,
+}
 
 /// The state of the client port.
 pub struct ClientPortState {
     /// The bound address, if the node serves clients.
     pub address: OnceLock<String>,
-    /// Authenticated connections.
-    pub connected: AtomicUsize,
+    /// Authenticated connections, oldest first.
+    pub connections: Mutex<BTreeMap<u64, ClientConnection>>,
+    /// The transport of the port.
+    pub wire: OnceLock<Arc<dyn Wire>>,
     /// Clients' commands that wait for the proposer.
     pub relayed: ForwardQueue,
     /// Set to stop the gateway.
@@ -23,9 +42,16 @@ pub struct ClientPortState {
     pub worker: Mutex<Option<Worker>>,
 }
 
+impl ClientPortState {
+    /// The number of authenticated connections.
+    pub fn connected(&self) -> usize {
+        self.connections.lock().len()
+    }
+}
+
 impl Default for ClientPortState {
     fn default() -> ClientPortState {
-        let (address, connected, relayed, worker) = Default::default();
-        ClientPortState { address, connected, relayed, stop: watch::channel(false).0, worker }
+        let (address, connections, wire, relayed, worker) = Default::default();
+        ClientPortState { address, connections, wire, relayed, stop: watch::channel(false).0, worker }
     }
 }

@@ -49,6 +49,8 @@ pub const LEAVE: u8 = 42;
 pub const PARTITIONS: u8 = 43;
 /// Empty → the advertised URL and the status, see `report::members`. Releases before 0.4.0 reject it with `Invalid`.
 pub const MEMBER_REPORT: u8 = 44;
+/// From a closing leader to a voter → whether it is fit to lead. Fails if it is closing too.
+pub const CAN_LEAD: u8 = 45;
 
 /// How far a node has come in joining a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

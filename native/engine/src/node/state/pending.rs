@@ -472,6 +472,18 @@ impl Pending {
         let window = self.window.lock();
         (window.count, window.bytes)
     }
+
+    /// The sequence number of the next submission.
+    pub fn next_sequence(&self) -> u64 {
+        let window = self.window.lock();
+        window.base + window.slots.len() as u64
+    }
+
+    /// Whether a command before `sequence` is unanswered.
+    pub fn has_before(&self, sequence: u64) -> bool {
+        let window = self.window.lock();
+        window.slots.iter().take(sequence.saturating_sub(window.base) as usize).any(Option::is_some)
+    }
 }
 
 /// Fails with `TooLarge` unless `body` may be a command.

@@ -42,6 +42,8 @@ pub enum Problem {
     Diverged,
     /// The tasks that run partitions.
     Partitions,
+    /// A certificate expires soon or is not valid.
+    Certificate,
 }
 
 #[derive(Default)]

@@ -10,6 +10,7 @@ use crate::base::error::{Code, Failure};
 use crate::base::limits::READS_MAX;
 use crate::base::machine::Outcome;
 use crate::node::state::pending::{Due, Reply};
+use crate::runtime::histogram::Histogram;
 
 /// The first ticket of requests; those of commands never get so high.
 pub const FIRST_TICKET: u64 = 1 << 62;
@@ -19,11 +20,14 @@ pub const FIRST_TICKET: u64 = 1 << 62;
 pub enum Effect {
     /// Nothing: it only reads.
     None,
+    /// Nothing either, but it is a backup or a report, whose duration says nothing about reads.
+    Report,
     /// It may still take effect.
     Possible,
 }
 
 struct Request {
+    opened: Instant,
     deadline: Instant,
     reply: Reply,
     effect: Effect,
@@ -36,11 +40,11 @@ struct State {
 }
 
 /// The open requests of one node.
-pub struct Requests(Mutex<State>);
+pub struct Requests(Mutex<State>, Histogram);
 
 impl Default for Requests {
     fn default() -> Requests {
-        Requests(Mutex::new(State { next: FIRST_TICKET, open: BTreeMap::new(), closed: false }))
+        Requests(Mutex::new(State { next: FIRST_TICKET, open: BTreeMap::new(), closed: false }), Histogram::default())
     }
 }
 
@@ -57,7 +61,8 @@ impl Requests {
         }
         let ticket = state.next;
         state.next += 1;
-        state.open.insert(ticket, Request { deadline: Instant::now() + timeout, reply, effect });
+        let opened = Instant::now();
+        state.open.insert(ticket, Request { opened, deadline: opened + timeout, reply, effect });
         Ok(ticket)
     }
 
@@ -69,6 +74,9 @@ impl Requests {
     /// Closes `ticket` with its answer; `None` if it was answered before.
     pub fn finish(&self, ticket: u64, outcome: Outcome) -> Option<Due> {
         let request = self.0.lock().open.remove(&ticket)?;
+        if request.effect == Effect::None {
+            self.1.observe(request.opened.elapsed());
+        }
         Some((ticket, request.reply, outcome))
     }
 
@@ -91,6 +99,21 @@ impl Requests {
             .collect()
     }
 
+    /// The latency of reads that were answered before their deadline.
+    pub fn read_latency(&self) -> &Histogram {
+        &self.1
+    }
+
+    /// The ticket of the next request.
+    pub fn next_ticket(&self) -> u64 {
+        self.0.lock().next
+    }
+
+    /// Whether a read before `ticket` is unanswered.
+    pub fn has_read_before(&self, ticket: u64) -> bool {
+        self.0.lock().open.range(..ticket).any(|(_, request)| request.effect == Effect::None)
+    }
+
     /// Requests without an answer.
     pub fn len(&self) -> usize {
         self.0.lock().open.len()
@@ -99,7 +122,9 @@ impl Requests {
 
 fn overdue(effect: Effect) -> Failure {
     match effect {
-        Effect::None => Failure::new(Code::Unavailable, "No quorum answered in time; the request has no effect."),
+        Effect::None | Effect::Report => {
+            Failure::new(Code::Unavailable, "No quorum answered in time; the request has no effect.")
+        }
         Effect::Possible => Failure::new(Code::Timeout, "No answer came in time; the request may still take effect."),
     }
 }

@@ -22,6 +22,7 @@ use crate::base::planted::{self, Defect};
 use crate::consensus::network::still_leads;
 use crate::node::apply::adapter::RaftNode;
 use crate::node::core::Core;
+use crate::node::state::event_log::Kind;
 use crate::node::state::problems::Problem;
 use crate::raft_types::{Member, TypeConfig, Vote};
 use crate::runtime::chance::random_u64;
@@ -31,6 +32,8 @@ use crate::transport::PeerStats;
 const LOOKS: u32 = 8;
 /// How often round trips are compared with the election timeout.
 const ROUND_TRIPS_LOOK: Duration = Duration::from_secs(1);
+/// The same advice on the election timeout is repeated only after round trips were fast for this long.
+const ADVICE_TTL: Duration = Duration::from_secs(3600);
 
 /// What the consensus core knows that decides whether to stand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -181,7 +184,7 @@ async fn former_leader(raft: &RaftNode) -> Option<(Vote, Option<Member>)> {
 /// Reports in log and status when round trips are too slow for the election timeout, until dropped.
 pub async fn watch_round_trips(core: &Core, raft: RaftNode) {
     let timeout = Duration::from_millis(core.config.election_timeout_ms);
-    let mut suspect = None;
+    let (mut suspect, mut advised) = (None, None::<(Duration, Instant)>);
     loop {
         tokio::time::sleep(ROUND_TRIPS_LOOK).await;
         let slow = slowest(&core.network.peers.stats(), &voters(core, &raft), timeout);
@@ -189,10 +192,14 @@ pub async fn watch_round_trips(core: &Core, raft: RaftNode) {
             None => core.problems.clear(Problem::RoundTrip),
             // Once may be chance.
             Some((name, round_trip)) if suspect.as_ref() == Some(name) => {
-                let failure = too_slow(name, *round_trip, timeout);
-                if !core.problems.has(Problem::RoundTrip) {
-                    tracing::warn!("{failure}");
+                let standing = advised.filter(|(advice, at)| *round_trip * 2 <= *advice && at.elapsed() < ADVICE_TTL);
+                let advice = standing.map_or_else(|| sufficient_timeout(*round_trip), |(advice, _)| advice);
+                let failure = too_slow(name, advice, timeout);
+                if standing.is_none() {
+                    tracing::warn!("{}{failure}", core.config.of_group());
+                    core.diagnostics.events.note(Kind::Problem, core.leadership.borrow().term, failure.message.clone());
                 }
+                advised = Some((advice, Instant::now()));
                 core.problems.set(Problem::RoundTrip, failure);
             }
             Some(_) => {}
@@ -219,12 +226,17 @@ fn slowest(stats: &[PeerStats], voters: &BTreeMap<String, String>, timeout: Dura
     round_trips.max_by_key(|(_, round_trip)| *round_trip).filter(|(_, round_trip)| *round_trip * 2 > timeout)
 }
 
-fn too_slow(name: &str, round_trip: Duration, timeout: Duration) -> Failure {
-    let (ms, timeout) = (round_trip.as_millis(), timeout.as_millis());
+/// Leaves headroom, so that the advice does not change with every sample.
+fn sufficient_timeout(round_trip: Duration) -> Duration {
+    Duration::from_millis((round_trip.as_millis() as u64 * 4).next_multiple_of(100))
+}
+
+fn too_slow(name: &str, advice: Duration, timeout: Duration) -> Failure {
+    let (advice, timeout) = (advice.as_millis(), timeout.as_millis());
     let message = format!(
-        "The round trip to {name} takes {ms} ms, more than half of the election timeout of {timeout} ms: healthy leaders may \
-         be replaced, and elections may fail. Set the election timeout (:timeout-ms) to at least {} ms.",
-        ms * 2 + 1
+        "The round trip to {name} takes more than half of the election timeout of {timeout} ms: healthy leaders may be \
+         replaced, and elections may fail. Set the election timeout to at least {advice} ms on all servers \
+         (ELECTION_TIMEOUT_MS for quorate serve, :timeout-ms in a program)."
     );
     Failure::new(Code::Unavailable, message)
 }
@@ -313,7 +325,7 @@ mod tests {
         assert_eq!(slow(&[peer("x:9", Some(90_000), true), peer("x:2", Some(90_000), false)]), None, "no voter, gone");
         let found = slow(&[peer("x:1", Some(51_000), true), peer("x:2", Some(70_000), true)]).unwrap();
         assert_eq!(found, ("b".into(), ms(70)));
-        let said = too_slow("b", ms(70), TIMEOUT).message;
-        assert!(said.contains("round trip to b takes 70 ms") && said.contains("at least 141 ms"), "{said}");
+        let said = too_slow("b", sufficient_timeout(ms(70)), TIMEOUT).message;
+        assert!(said.contains("round trip to b takes more") && said.contains("at least 300 ms"), "{said}");
     }
 }

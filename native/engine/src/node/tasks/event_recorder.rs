@@ -11,6 +11,7 @@ use crate::node::apply::adapter::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::event_log::Kind;
 use crate::node::state::observer::{LeaderEvent, Role};
+use crate::node::state::problems::Problem;
 
 /// How often the node is sampled.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -60,8 +61,7 @@ impl Seen {
             let before = self.connected.insert(who.clone(), peer.connected);
             match (before, peer.connected) {
                 (Some(true), false) => {
-                    let why = peer.last_error.map_or(".".into(), |why| format!(": {why}"));
-                    core.diagnostics.events.note(Kind::Connection, term, format!("The connection to {who} broke{why}"));
+                    core.diagnostics.events.note(Kind::Connection, term, disconnected(&who, peer.last_error));
                 }
                 (Some(false), true) => {
                     core.diagnostics.events.note(Kind::Connection, term, format!("{who} answers again."))
@@ -69,7 +69,11 @@ impl Seen {
                 _ => {}
             }
         }
-        let problems: BTreeSet<String> = core.problems.present().into_iter().collect();
+        let mut problems: BTreeSet<String> = core.problems.present().into_iter().collect();
+        // This one comes and goes with the load, so its monitor records it.
+        if let Some(advice) = core.problems.of(Problem::RoundTrip) {
+            problems.remove(&advice.message);
+        }
         for new in problems.difference(&self.problems) {
             core.diagnostics.events.note(Kind::Problem, term, new.clone());
         }
@@ -79,6 +83,16 @@ impl Seen {
             core.diagnostics.events.note(Kind::Members, term, format!("The members are {members}."));
             self.members = members;
         }
+    }
+}
+
+fn disconnected(who: &str, error: Option<String>) -> String {
+    // The transport's own sentence names the address instead of the server.
+    let own = error.as_deref().and_then(|error| error.strip_prefix("The connection to ")?.split_once(' '));
+    match (own, &error) {
+        (Some((_address, what)), _) => format!("The connection to {who} {what}"),
+        (None, Some(error)) => format!("The connection to {who} broke: {error}"),
+        (None, None) => format!("The connection to {who} broke."),
     }
 }
 
@@ -147,4 +161,16 @@ fn slowest_link(core: &Core) -> String {
         return String::new();
     }
     format!(" A round trip to {} takes {} ms.", peer.name.as_ref().unwrap_or(&peer.address), us / 1_000)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_broken_connection_is_mentioned_once() {
+        let error = "The connection to 127.0.0.1:1 broke: reset by peer.";
+        assert_eq!(disconnected("c", Some(error.into())), "The connection to c broke: reset by peer.");
+        assert_eq!(disconnected("c", Some("No answer.".into())), "The connection to c broke: No answer.");
+    }
 }

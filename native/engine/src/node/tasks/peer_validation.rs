@@ -59,6 +59,8 @@ async fn validate(core: Arc<Core>, peer: Peer) -> Result<(), Failure> {
             }
         }
     }
+    // The peer has restarted, and the next server of a rolling restart may be about to stop.
+    core.network.reset_backoff();
     let writing = blocking(move || write(&core));
     match tokio::time::timeout(SAVE_TIMEOUT, writing).await {
         Ok(Ok(())) => {}

@@ -129,6 +129,7 @@ impl Proposer {
             }
             self.pace.gone(&batch);
             let batch = batch.finish(wall_ms(), self.next_seed());
+            let timer = self.core.diagnostics.commit_latency.start();
             let (responder, answer) = ProgressResponder::complete_only();
             let accepted = self.raft.write(batch).responder(responder).await;
             self.flights.push(Box::pin(async move {
@@ -141,7 +142,7 @@ impl Proposer {
                     },
                     Err(error) => Err(Failure::new(Code::Unavailable, format!("The consensus core stopped: {error}"))),
                 };
-                conclude(outcome, first, replies).await
+                conclude(outcome.map(|()| timer.stop()), first, replies).await
             }));
         }
     }
@@ -174,10 +175,11 @@ impl Proposer {
             self.pace.gone(&batch);
             let body = batch.finish(0, 0).0;
             let timeout = Duration::from_millis(self.core.config.election_timeout_ms) * STALE_ELECTIONS;
+            let timer = self.core.diagnostics.commit_latency.start();
             let (peers, address) = (self.core.network.peers.clone(), address.to_string());
             self.flights.push(Box::pin(async move {
                 let outcome = peers.call(&address, Some(leader), FORWARD, body, timeout).await;
-                conclude(outcome.map(drop), first, replies).await
+                conclude(outcome.map(|_| timer.stop()), first, replies).await
             }));
         }
     }

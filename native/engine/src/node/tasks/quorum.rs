@@ -62,6 +62,39 @@ impl Voters {
         });
         lacking.max().unwrap_or(0)
     }
+
+    /// By how many the voters that `counts` accepts exceed a quorum; `None` if they are no quorum.
+    pub fn surplus(&self, counts: impl Fn(u64) -> bool) -> Option<usize> {
+        let surplus = |set: &BTreeSet<u64>| set.iter().filter(|id| counts(**id)).count().checked_sub(set.len() / 2 + 1);
+        self.sets.iter().map(surplus).min()?
+    }
+
+    /// The ids and addresses of the other voters.
+    pub fn addresses(&self) -> impl Iterator<Item = (u64, &str)> {
+        self.others.iter().map(|(id, (_, address))| (*id, address.as_str()))
+    }
+}
+
+/// The members that have not answered this leader for two election timeouts.
+pub fn silent(core: &Core, raft: &RaftNode) -> BTreeSet<u64> {
+    let limit = Duration::from_millis(core.config.election_timeout_ms) * 2;
+    let elected = core.diagnostics.last_election.lock().map(|(_, _, at)| at);
+    let others = acknowledged(raft).into_iter().flatten().filter(|(id, _)| id != raft.node_id());
+    others.filter(|(_, at)| at.or(elected).is_none_or(|at| at.elapsed() > limit)).map(|(id, _)| id).collect()
+}
+
+/// How many more voters may fail. `None` on a follower, which does not hear from the other followers.
+pub fn failure_tolerance(core: &Core) -> Option<u64> {
+    let leader = core.leadership.borrow().leader.clone();
+    match (leader, core.raft()) {
+        (Some(Leader::Me), Ok(raft)) => {
+            let (silent, heard) = (silent(core, &raft), acknowledged(&raft).unwrap_or_default());
+            let up = |id| id == *raft.node_id() || heard.get(&id).is_some_and(Option::is_some) && !silent.contains(&id);
+            Some(Voters::of(core, &raft).surplus(up).unwrap_or(0) as u64)
+        }
+        (Some(Leader::Other { .. }), _) => None,
+        _ => Some(0),
+    }
 }
 
 /// Whether each voter answers, and since when it does not.

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use rustls::client::Resumption;
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::version::TLS13;
@@ -16,6 +15,9 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use crate::base::error::Failure;
 use crate::base::limits::TLS_FILE_BYTES_MAX;
 use crate::config::TlsFiles;
+use crate::transport::validity::Validity;
+
+use super::{pem, x509};
 
 /// The content of the three files.
 #[derive(Clone, PartialEq, Eq)]
@@ -56,6 +58,8 @@ pub(super) struct Material {
     pub server: Arc<ServerConfig>,
     /// For connections from clients, which have no certificate.
     pub client_port: Arc<ServerConfig>,
+    /// When the certificates expire.
+    pub periods: Vec<Validity>,
 }
 
 impl Material {
@@ -76,7 +80,8 @@ impl Material {
             config.map(Arc::new).map_err(|error| unusable(files, &error))
         };
         let (server, client_port) = (listener(Some(roots))?, listener(None)?);
-        Ok(Material { texts, client: Arc::new(client), server, client_port })
+        let periods = x509::periods(&chain, &certificates(&texts.ca, &files.ca)?, files);
+        Ok(Material { texts, client: Arc::new(client), server, client_port, periods })
     }
 }
 
@@ -93,17 +98,11 @@ fn unusable(files: &TlsFiles, error: &rustls::Error) -> Failure {
 }
 
 fn certificates(text: &[u8], path: &Path) -> Result<Vec<CertificateDer<'static>>, Failure> {
-    let found = CertificateDer::pem_slice_iter(text).collect::<Result<Vec<_>, _>>();
-    let found = found.map_err(|error| wrong(path, format!("is not a PEM file: {error}")))?;
-    if found.is_empty() {
-        return Err(wrong(path, "contains no PEM certificate"));
-    }
-    Ok(found)
+    pem::certificates(text).map_err(|why| wrong(path, why))
 }
 
 fn key(text: &[u8], path: &Path) -> Result<PrivateKeyDer<'static>, Failure> {
-    PrivateKeyDer::from_pem_slice(text)
-        .map_err(|error| wrong(path, format!("contains no unencrypted PEM private key: {error}")))
+    pem::key(text).map_err(|why| wrong(path, why))
 }
 
 /// Reads a CA file; blocks on the disk. Fails with `Invalid`.

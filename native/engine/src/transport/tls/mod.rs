@@ -16,9 +16,11 @@
 
 mod client;
 mod material;
+mod pem;
 mod reload;
 mod sentence;
 mod stream;
+mod x509;
 
 use std::io;
 use std::sync::Arc;
@@ -38,6 +40,7 @@ use crate::config::TlsFiles;
 pub use self::client::ClientTls;
 use self::material::Material;
 use self::stream::duplex;
+use super::validity::Validity;
 use super::wire::{Duplex, Listener, Wire, accept_tcp, connect_tcp, listen_tcp};
 
 /// Interval between checks of the files.
@@ -84,6 +87,10 @@ impl Tls {
 }
 
 impl Wire for Tls {
+    fn certificates(&self) -> Vec<Validity> {
+        self.material().periods.clone()
+    }
+
     fn connect(&self, address: &str) -> BoxFuture<'static, io::Result<Duplex>> {
         let (material, address) = (self.material(), address.to_owned());
         Box::pin(async move {
@@ -147,4 +154,28 @@ impl Listener for TlsListener {
 async fn receive(config: Arc<ServerConfig>, stream: TcpStream) -> io::Result<tokio_rustls::TlsStream<TcpStream>> {
     let secured = TlsAcceptor::from(config).accept(stream).await;
     secured.map(Into::into).map_err(|error| sentence::of_accepted(&error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn host_names_may_contain_underscores() {
+        let (directory, host) = (tempfile::tempdir().unwrap(), "app_quorate_1.app_default");
+        let files = TlsFiles::in_directory(directory.path());
+        let issued = rcgen::generate_simple_self_signed([host.into()]).unwrap();
+        for file in [&files.cert, &files.key, &files.ca] {
+            std::fs::write(file, issued.cert.pem() + &issued.signing_key.serialize_pem()).unwrap();
+        }
+        let material = Material::read(&files).unwrap();
+        for (dialled, valid) in [(host, true), ("app_quorate_2.app_default", false)] {
+            let (near, far) = tokio::io::duplex(1 << 16);
+            let (client, server) = tokio::join!(
+                TlsConnector::from(material.client.clone()).connect(host_of(&format!("{dialled}:1")).unwrap(), near),
+                TlsAcceptor::from(material.server.clone()).accept(far)
+            );
+            assert_eq!((client.is_ok(), server.is_ok()), (valid, valid), "{dialled}");
+        }
+    }
 }

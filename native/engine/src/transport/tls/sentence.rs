@@ -88,6 +88,10 @@ fn of_certificate(reason: &CertificateError) -> String {
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
             "is not valid for the dialled host".into()
         }
+        CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+        | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+            "is signed with an unsupported algorithm, such as P-521 or SHA-1; use a CA with P-256, P-384 or RSA".into()
+        }
         other => format!("cannot be accepted: {other}"),
     }
 }

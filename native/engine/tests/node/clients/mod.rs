@@ -1,7 +1,9 @@
 //! Clients of three nodes, in one runtime with paused time and on a network that the tests control.
 
 mod failover;
+mod handover;
 mod limits;
+mod monitoring;
 mod network;
 mod raw;
 mod watches;

@@ -159,7 +159,9 @@ impl Cluster {
         self.nodes.insert(name.to_string(), node);
     }
 
+    /// Closes a node without a handover, so that the others see a crash.
     pub fn stop(&mut self, name: &str) {
+        self.nodes[name].skip_handover();
         self.nodes.remove(name).unwrap().close();
     }
 

@@ -1,0 +1,91 @@
+//! What the status, the metrics and the events tell an operator.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_engine::config::ClientPort;
+use quorate_engine::node::Node;
+
+use super::world::{LAYOUTS, pause, run, until};
+use crate::support::certificates::Authority;
+use crate::support::{Cluster, Events, eventually, says};
+
+fn metric(node: &Node, series: &str) -> Option<f64> {
+    node.metrics().lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok())
+}
+
+#[test]
+fn a_dead_voter_lowers_the_failure_tolerance_and_has_no_round_trip() {
+    run(LAYOUTS[0], async |world| {
+        let [leader, dead, other] = world.roles().map(|name| &world.nodes[name]);
+        let round_trip = format!("quorate_peer_round_trip_seconds{{server=\"{}\"}}", world.roles()[1]);
+        assert!(leader.status().contains(":voters 3 :failure-tolerance 1"));
+        assert!(other.status().contains(":voters 3 :failure-tolerance nil"));
+        assert!(metric(leader, &round_trip).is_some());
+        dead.close_inline().await;
+        pause(2_000).await;
+        assert_eq!(metric(leader, "quorate_failure_tolerance"), Some(0.0));
+        assert_eq!(metric(leader, &round_trip), None);
+    });
+}
+
+#[test]
+fn clients_are_listed_while_they_are_connected() {
+    run(LAYOUTS[0], async |world| {
+        let client = world.connect(&["a"]).await;
+        let status = world.nodes["a"].status();
+        assert!(status.contains(&format!(":connections [{{:id \"{:x}\" :name \"app\" :address", client.id())));
+        assert!(
+            status.contains(":token \"number 1 under :clients\" :group nil :since-ms 1700000000000}] :connected 1")
+        );
+        client.close_inline().await;
+        until(|| world.nodes["a"].status().contains(":connections [] :connected 0")).await;
+    });
+}
+
+#[test]
+fn commits_reads_and_syncs_are_timed_on_every_server() {
+    run(LAYOUTS[0], async |world| {
+        for (name, node) in &world.nodes {
+            let all = ["commit_seconds_count", "commit_seconds_sum", "read_seconds_count", "log_sync_seconds_count"];
+            let sample = || all.map(|series| metric(node, &format!("quorate_{series}")).unwrap());
+            let before = sample();
+            world.put(name, "k").await;
+            world.count(name, "k").await;
+            assert!(sample().iter().zip(before).all(|(after, before)| *after > before), "{before:?} {:?}", sample());
+        }
+    });
+}
+
+#[test]
+fn slow_round_trips_cause_one_event_even_if_they_come_and_go() {
+    run(LAYOUTS[0], async |world| {
+        for ms in [150, 0, 160] {
+            world.network.latency.send_replace(Duration::from_millis(ms));
+            pause(30_000).await;
+        }
+        let counts = world.nodes.values().map(|node| node.explain().matches("ELECTION_TIMEOUT_MS").count());
+        assert_eq!(counts.max(), Some(1));
+    });
+}
+
+#[test]
+fn an_expired_certificate_is_reported_from_the_start_until_it_is_replaced() {
+    for raft_port in [true, false] {
+        let (cluster, authority) = (Cluster::new(&["a"]), Authority::new());
+        let (mut config, directory) = (cluster.config("a"), cluster.data_dir("tls"));
+        config.tls = Some(authority.issue_until(&directory, &["127.0.0.1"], 2001));
+        if !raft_port {
+            config.servers.insert("a".into(), String::new());
+            config.clients = Some(ClientPort::new("127.0.0.1:0"));
+        }
+        let node = Node::start(config, Arc::new(Events::default())).unwrap();
+        says(&node, "cert.pem expired on 2001-01-01 00:00:00 UTC.");
+        says(&node, ":expires-ms 978307200000 :expiring true} {:kind :ca");
+        assert_eq!(metric(&node, "quorate_certificate_expiry_timestamp_seconds{kind=\"leaf\"}"), Some(978_307_200.0));
+        authority.issue(&directory, &["127.0.0.1"]);
+        says(&node, ":problem nil");
+        assert_eq!(metric(&node, "quorate_certificate_expiring{kind=\"leaf\"}"), Some(0.0));
+        eventually("a disk sample", || metric(&node, "quorate_disk_free_bytes") > Some(0.0));
+    }
+}
