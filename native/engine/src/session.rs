@@ -171,6 +171,9 @@ pub enum Op {
     /// The results of entries from clients, whose incarnation is at least 2^62: `(node u64 · incarnation u64 · sequence
     /// u64 · status u8 (0, or a Code) · result or message: u32 length, bytes)*`. Empty answer.
     Results = 26,
+    /// Answers a local get on the calling thread, which may wait for the disk. Body and answer as for [`Kind::Read`].
+    /// The answer is empty for any other read, and for one that would have to wait or would fail: submit it instead.
+    TryRead = 27,
 }
 
 /// The result of a poll.
@@ -265,6 +268,7 @@ from_u8!(
     Recover,
     Restore,
     ConfirmCopy,
+    TryRead,
     Parameters,
     Results
 );

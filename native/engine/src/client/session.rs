@@ -67,6 +67,7 @@ impl Session for ClientSession {
             Op::Identity => {
                 Ok([&state.id.to_le_bytes(), &CLIENT_INCARNATIONS.to_le_bytes(), state.config.name.as_bytes()].concat())
             }
+            Op::TryRead => Ok(Vec::new()),
             Op::Gather => self.gather(body),
             Op::SubmitAll => self.submit_all(body),
             Op::SessionLeft => {

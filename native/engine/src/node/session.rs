@@ -15,7 +15,7 @@ use crate::hosted::host_failure;
 use crate::node::apply::history;
 use crate::node::closing;
 use crate::node::events::{Events, HostWatches};
-use crate::node::partitions::reading::Question;
+use crate::node::partitions::reading::{self, Question};
 use crate::node::partitions::watching::Watching;
 use crate::node::report::history::RetainedLog;
 use crate::node::report::members;
@@ -103,6 +103,7 @@ impl Session for NodeSession {
             Op::Watch => self.watches.add(body, |from, exact, key, sink| self.node.watch(from, exact, key, sink)),
             Op::Unwatch => self.watches.remove(body, |watch| self.node.unwatch(watch)),
             Op::Results => self.results(body),
+            Op::TryRead => Ok(self.try_read(&body).unwrap_or_default()),
             Op::Identity => self.identity(),
             Op::Answered => self.answered(body),
             Op::Deliver => self.node.deliver(body).map(|()| Vec::new()),
@@ -178,6 +179,10 @@ impl NodeSession {
         let ticket = self.node.open_request(timeout, Reply::Observer, Effect::None)?;
         self.node.begin_read(ticket, consistency, Question::Read(operation));
         Ok(ticket)
+    }
+
+    fn try_read(&self, body: &[u8]) -> Option<Vec<u8>> {
+        reading::try_local(self.node.core(), body.strip_prefix(&[Consistency::Local as u8])?)
     }
 
     fn barrier(&self, body: Bytes, timeout: Duration) -> Result<u64, Failure> {

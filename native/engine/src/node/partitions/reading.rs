@@ -60,6 +60,29 @@ pub fn begin(core: &Arc<Core>, handle: &Handle, ticket: u64, consistency: Consis
     }
 }
 
+/// Answers a local get on the calling thread if this server's replica can; `None` leaves it to [`begin`].
+pub fn try_local(core: &Core, operation: &[u8]) -> Option<Vec<u8>> {
+    let Some(links) = &core.links else { return reads::try_local(core, operation) };
+    let Ok(Read::Get { key }) = Read::decode(operation) else { return None };
+    let Some(link) = links.to(links.routes.owner(&key)) else { return reads::try_local(core, operation) };
+    if core.is_closing() || !is_here(core, link.number) {
+        return None;
+    }
+    let replica = partition_service::replica(core, link.number).ok()?;
+    // The leader may have acknowledged a write of this server that the replica has yet to apply.
+    if replica.applier.progress.borrow().index < link.shown.load(Ordering::Acquire) {
+        return None;
+    }
+    let answer = reads::try_local(&replica, operation)?;
+    link.show(u64::from_le_bytes(*answer.first_chunk()?));
+    Some(answer)
+}
+
+fn is_here(core: &Core, owner: u16) -> bool {
+    let (map, me) = (core.map(), &core.config.name);
+    map.is_some_and(|map| map.partition(owner).is_some_and(|one| one.is_on(me) && !one.joining.contains(me)))
+}
+
 async fn serve(core: Arc<Core>, ticket: u64, consistency: Consistency, question: Question) {
     let (Some(links), Some(deadline)) = (&core.links, core.requests.deadline(ticket)) else { return };
     let asking = Asking { core: &core, links, ticket, consistency, deadline };
@@ -178,7 +201,7 @@ impl Asking<'_> {
         let me = &self.core.config.name;
         let Some(link) = self.links.to(owner) else { return self.ask_at(me, owner, self.reading(read, 0, None)).await };
         let least = if planted::is(Defect::LocalReadGoesBack) { 0 } else { link.shown.load(Ordering::Acquire) };
-        if self.consistency == Consistency::Local && self.is_here(owner) {
+        if self.consistency == Consistency::Local && is_here(self.core, owner) {
             match self.ask_at(me, owner, self.reading(read, least, None)).await {
                 Ok(answer) => return answer.revision().map(|revision| link.show(revision)).map(|()| answer),
                 Err(failure) => tracing::debug!("A local read of partition {owner} goes to its leader: {failure}"),
@@ -187,11 +210,6 @@ impl Asking<'_> {
         let answer = self.ask_leader(link, read, least).await?;
         watching::show(link, answer.revision()?).await;
         Ok(answer)
-    }
-
-    fn is_here(&self, owner: u16) -> bool {
-        let (map, me) = (self.core.map(), &self.core.config.name);
-        map.is_some_and(|map| map.partition(owner).is_some_and(|one| one.is_on(me) && !one.joining.contains(me)))
     }
 
     async fn ask_leader(&self, link: &Link, read: &Read, least: u64) -> Result<Answer, Failure> {

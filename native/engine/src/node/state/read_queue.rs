@@ -1,5 +1,7 @@
 //! Reads that wait for their barrier, for a round that confirms the leader, and then for the reading thread.
 
+use std::sync::atomic::AtomicBool;
+
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::mpsc::error::TrySendError;
@@ -43,6 +45,8 @@ pub struct ReadQueue {
     askers: Mutex<Vec<Asker>>,
     asked: Notify,
     lease: Mutex<Option<Lease>>,
+    /// Set by the reading thread once it has found the store loaded.
+    pub started: AtomicBool,
 }
 
 impl ReadQueue {

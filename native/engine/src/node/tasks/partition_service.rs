@@ -114,7 +114,8 @@ fn links(core: &Core) -> Result<&Links, Failure> {
 }
 
 /// The replica of partition `number` on this server, if it belongs to the group that the map names.
-fn replica(core: &Core, number: u16) -> Result<Arc<Core>, Failure> {
+/// This server's replica of partition `number`. Fails with `NotLeader` if it has none.
+pub fn replica(core: &Core, number: u16) -> Result<Arc<Core>, Failure> {
     let bootstrapped = core.map().and_then(|map| map.partition(number)?.cluster);
     let replica = core.groups.get(&group_name(number));
     replica

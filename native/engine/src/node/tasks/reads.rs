@@ -5,6 +5,7 @@
 mod rounds;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
@@ -36,6 +37,15 @@ pub fn submit(core: &Arc<Core>, ticket: u64, consistency: Consistency, then: The
     core.reads.push(one);
 }
 
+/// Answers a local get on the calling thread. `None` leaves it to [`submit`], which alone waits and reports failures.
+pub fn try_local(core: &Core, operation: &[u8]) -> Option<Vec<u8>> {
+    if !core.reads.started.load(Ordering::Acquire) || core.is_closing() {
+        return None;
+    }
+    core.check_layout().ok()?;
+    core.reader.as_ref()?.try_read(operation)?.ok()
+}
+
 /// Starts the worker that reads the key-value store, so that no disk access holds up the consensus core.
 pub fn spawn_reader(core: &Arc<Core>, reader: KvReader) -> Result<Worker, Failure> {
     let mut receiver = core.reads.begin_reading();
@@ -51,6 +61,7 @@ pub fn spawn_reader(core: &Arc<Core>, reader: KvReader) -> Result<Worker, Failur
             // The reads in line behind this one need the same store, so they may as well wait there.
             let outcome = loop {
                 started = started || has_started(&owner);
+                owner.reads.started.store(started, Ordering::Release);
                 let outcome = if started { reader.read(&operation) } else { Err(still_loading()) };
                 let has_time = || owner.requests.deadline(ticket).is_some_and(|end| Instant::now() + RETRY * 2 < end);
                 match outcome {
