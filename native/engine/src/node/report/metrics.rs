@@ -7,6 +7,7 @@ use openraft::async_runtime::WatchReceiver;
 use crate::node::core::Core;
 use crate::node::report::families::Families;
 use crate::node::report::partitions;
+use crate::node::report::usage::usage;
 use crate::node::state::observer::Role;
 use crate::node::tasks::{quorum, resources};
 use crate::runtime::chance::wall_ms;
@@ -72,6 +73,7 @@ fn own(core: &Core) -> String {
     consensus(core, &mut out);
     members(core, &mut out);
     log(core, &mut out);
+    store(core, &mut out);
     shared(core, &mut out);
     out
 }
@@ -82,6 +84,20 @@ fn latencies(core: &Core, out: &mut String) {
     core.diagnostics.commit_latency.write(out, "quorate_commit_seconds", help);
     let help = "Time to answer a queued read or barrier, including the wait for a quorum.";
     core.requests.read_latency().write(out, "quorate_read_seconds", help);
+}
+
+fn store(core: &Core, out: &mut String) {
+    let Some(usage) = usage(core) else { return };
+    let engine = usage.storage.to_string();
+    by_label(out, "quorate_store_info", "The storage engine.", "engine", [(engine.as_str(), 1.0)].into_iter());
+    gauge(out, "quorate_store_keys", "Keys on this server, including internal ones.", usage.keys as f64);
+    gauge(out, "quorate_store_data_bytes", "Size of the live records on this server.", usage.data_bytes as f64);
+    gauge(out, "quorate_store_disk_bytes", "Size of the storage engine's files.", usage.disk_bytes as f64);
+    counter(out, "quorate_store_compactions_total", "Finished compactions.", usage.compactions as f64);
+    if let Some(progress) = usage.compaction {
+        let ratio = progress.done.min(progress.total) as f64 / progress.total.max(1) as f64;
+        gauge(out, "quorate_store_compaction_progress_ratio", "Progress of the running compaction.", ratio);
+    }
 }
 
 fn disk(core: &Core, out: &mut String) {

@@ -8,3 +8,4 @@ pub mod metrics;
 pub mod parameters;
 pub mod partitions;
 pub mod status;
+mod usage;

@@ -7,6 +7,7 @@ use openraft::async_runtime::WatchReceiver;
 
 use crate::node::core::Core;
 use crate::node::report::partitions;
+use crate::node::report::usage::usage;
 use crate::node::state::observer::LeaderEvent;
 use crate::node::state::view::Leader;
 use crate::node::tasks::bootstrap::short;
@@ -123,7 +124,21 @@ pub fn status(core: &Core) -> String {
     let edn = edn.raw("election", election(core)).raw("fsync", fsync(core)).raw("peers", peers(core));
     let edn = edn.raw("voters", core.raft().map_or(0, |raft| raft.voter_ids().count()));
     let edn = edn.number_or_nil("failure-tolerance", quorum::failure_tolerance(core));
-    certificates(core, disk(core, edn)).end()
+    certificates(core, disk(core, storage(core, edn))).end()
+}
+
+/// `:storage` of a key-value store.
+fn storage(core: &Core, edn: Edn) -> Edn {
+    let Some(usage) = usage(core) else { return edn };
+    let compaction = usage.compaction.map(|it| Edn::map().raw("done", it.done).raw("total", it.total).end());
+    let storage = Edn::map()
+        .raw("engine", format_args!(":{}", usage.storage))
+        .raw("keys", usage.keys)
+        .raw("data-bytes", usage.data_bytes)
+        .raw("disk-bytes", usage.disk_bytes)
+        .raw("compactions", usage.compactions)
+        .raw("compaction", compaction.as_deref().unwrap_or("nil"));
+    edn.raw("storage", storage.end())
 }
 
 fn disk(core: &Core, edn: Edn) -> Edn {
