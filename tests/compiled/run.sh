@@ -74,7 +74,7 @@ spring_boot_example() {
     cp -r examples/spring-boot "$work/shop"
     (cd "$work/shop" && mvn -B -q -Dmaven.repo.local="$work/m2" package)
     tests/compiled/spring-boot.sh "$work/shop/target/shop.jar" \
-        "$library:$server:$dependencies$(jars '/(jetty|slf4j|jackson|tools.cli)')"
+        "$library:$server:$dependencies$(jars '/(httpcore|jetty|slf4j|jackson|tools.cli)')"
 }
 
 # The server's namespaces are in the other jar.

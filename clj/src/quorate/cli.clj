@@ -31,15 +31,58 @@
    "explain" ["" "show recent events on the server" [0 0] servers/explain]
    "keys"    ["[PREFIX] [--keys text|edn]" "list keys" [0 1] keys/list-keys]
    "get"     ["KEY [--keys text|edn]" "print a value" [1 1] keys/get-key]
-   "put"     ["KEY [VALUE] [--keys text|edn] [--value bytes|edn] [--while TICKET]"
+   "put"     ["KEY [VALUE] [--keys text|edn] [--ttl SECONDS] [--value bytes|edn] [--while TICKET]"
               "write a value, by default from standard input" [1 2] keys/put-key]
-   "delete"  ["KEY [--keys text|edn] [--while TICKET]" "delete a key" [1 1] keys/delete-key]
+   "ttl"     ["KEY [--keys text|edn]" "print a key's remaining seconds or expiry time" [1 1] keys/ttl]
+   "delete"  ["KEY|--prefix PREFIX|--all [--keys text|edn] [--while TICKET]" "delete keys" [0 1] keys/delete-key]
    "watch"   ["[PREFIX] [--keys text|edn]" "stream changes" [0 1] keys/watch]
+   "export"  ["[PREFIX] [--keys raw|text|edn] [--output FILE]" "print keys, values and TTLs as JSON Lines" [0 1]
+              (late 'quorate.cli.transfer/export)]
+   "import"  [(str "[FILE] [--dry-run] [--format jsonl|csv] [--keys text|edn] [--separator TEXT] [--key-column NAME] "
+                   "[--value-column NAME] [--skip LINES]")
+              "write keys from JSON Lines or CSV" [0 1] (late 'quorate.cli.transfer/import-keys)]
+   "queues list" ["[--keys edn]"
+                  "list queues with their depth and workers" [0 0] (late 'quorate.cli.queues/list-queues)]
+   "queues show" ["QUEUE [--keys edn]"
+                  "show a queue's counts and options" [1 1] (late 'quorate.cli.queues/show)]
+   "queues jobs" ["QUEUE [--state ready|delayed|held] [--keys edn]"
+                  "list jobs" [1 1] (late 'quorate.cli.queues/jobs)]
+   "queues put" ["QUEUE [VALUE] [--id ID] [--delay SECONDS] [--at TIME] [--value bytes|edn] [--keys edn]"
+                 "enqueue a job, by default from standard input" [1 2] (late 'quorate.cli.queues/put)]
+   "queues cancel" ["QUEUE --id ID|--ref REF [--keys edn]"
+                    "remove one job" [1 1] (late 'quorate.cli.queues/cancel)]
+   "queues schedules" ["QUEUE [--keys edn]"
+                       "list recurring jobs" [1 1] (late 'quorate.cli.queues/schedules)]
+   "queues purge" ["QUEUE [--keys edn]"
+                   "remove all ready and delayed jobs" [1 1] (late 'quorate.cli.queues/purge)]
+   "queues delete" ["QUEUE [--keys edn]"
+                    "delete a queue with its schedules and dead letters" [1 1] (late 'quorate.cli.queues/delete)]
+   "dead list" ["QUEUE [--keys edn]"
+                "list a queue's dead letters" [1 1] (late 'quorate.cli.queues/dead-letters)]
+   "dead retry" ["QUEUE [--ref REF] [--keys edn]"
+                 "requeue all dead letters, or one" [1 1] (late 'quorate.cli.queues/retry-dead)]
+   "dead purge" ["QUEUE [--ref REF] [--keys edn]"
+                 "remove all dead letters, or one" [1 1] (late 'quorate.cli.queues/purge-dead)]
+   "logs list" ["[--keys edn]"
+                "list logs with their size and reader lag" [0 0] (late 'quorate.cli.logs/list-logs)]
+   "logs show" ["LOG [--keys edn]"
+                "show a log's size, readers and options" [1 1] (late 'quorate.cli.logs/show)]
+   "logs read" ["LOG [--after ID|last] [--limit N] [--follow] [--keys edn]"
+                "print entries" [1 1] (late 'quorate.cli.logs/read-log)]
+   "logs append" ["LOG [VALUE] [--value bytes|edn] [--keys edn]"
+                  "append an entry, by default from standard input" [1 2] (late 'quorate.cli.logs/append)]
+   "logs trim" ["LOG ID [--keys edn]"
+                "remove entries up to and including ID" [2 2] (late 'quorate.cli.logs/trim)]
+   "logs forget" ["LOG READER [--edn] [--keys edn]"
+                  "delete a durable reader; --edn reads its name as EDN" [2 2] (late 'quorate.cli.logs/forget)]
+   "logs delete" ["LOG [--keys edn]"
+                  "delete a log with its readers" [1 1] (late 'quorate.cli.logs/delete)]
    "lock"    ["NAME [--keys edn] [--ttl SECONDS] [--wait SECONDS] [--permits N] [--note TEXT] -- COMMAND..."
               "run a command while holding a lock" [2 Long/MAX_VALUE] (late 'quorate.cli.locks/lock)]
-   "locks"   ["[NAME] [--keys edn]" "list held locks, or one lock's holders and waiters" [0 1]
+   "locks"   ["[NAME] [--long] [--keys edn]" "list held locks, or one lock's holders and waiters" [0 1]
               (late 'quorate.cli.locks/list-locks)]
-   "add"     ["SERVER" "print the command that starts a new member" [1 1] servers/add-member]
+   "add"     ["SERVER [HOST:PORT] [--tls-cert FILE] [--tls-key FILE] [--tls-ca FILE]"
+              "print the command that starts a new member" [1 2] (late 'quorate.cli.joining/add-member)]
    "replace" ["SERVER NEW [--force]" "wait for NEW to join, then remove SERVER" [2 2] servers/replace-member]
    "remove"  ["SERVER [--force]" "remove a member; --force skips the quorum check" [1 1] servers/remove-member]
    "lead"    ["SERVER" "transfer leadership to a member" [1 1] servers/lead]
@@ -51,6 +94,7 @@
               "create a token; grants may be repeated" [1 1] tokens/create]
    "revoke"  ["NAME [--force]" "revoke a token; the last one needs --force and disables authentication" [1 1]
               tokens/revoke]
+   "compact" ["" "reclaim disk space on each server in --server" [0 0] servers/compact]
    "backup"  ["FILE" "back up the cluster" [1 1] (late 'quorate.cli.directories/backup)]
    "restore" ["FILE DIR [--revision N]" "restore a backup into an empty directory, to bootstrap a new cluster" [2 2]
               (late 'quorate.cli.directories/restore)]
@@ -59,7 +103,7 @@
    "confirm-copy" ["DIR [--force]" "confirm that a copied directory is up to date; a dry run without --force" [1 1]
                    (late 'quorate.cli.directories/confirm-copy)]
    "verify"  ["DIR" "check a stopped server's files, or a backup" [1 1] (late 'quorate.cli.directories/verify)]
-   "log"     ["DIR [--from N] [--to N]" "print a stopped server's log entries" [1 1]
+   "log"     ["DIR [--from N] [--to N]" "print a stopped server's Raft log" [1 1]
               (late 'quorate.cli.directories/log)]
    "replay"  ["FILE|DIR REDUCER [--to N] [--initial-state EDN]"
               "run a recording or a log through a reducer on CLASSPATH" [2 2] (late 'quorate.cli.directories/replay)]
@@ -67,30 +111,43 @@
               (fn [_ arguments] (apply (late 'quorate.load/-main) arguments))]
    "version" ["" "print this program's version; status shows the servers' versions" [0 0]
               (fn [context _] (answers/say context {:version version/current} (str "quorate " version/current)))]
-   "help"    ["[COMMAND]" "show this help, or a command's options" [0 1]
-              (fn [_ [command]] (println (if command (help-of command) (help))))]))
+   "help"    ["[COMMAND]" "show this help, or a command's options" [0 2]
+              (fn [_ words] (println (if (seq words) (help-of (str/join " " words)) (help))))]))
+
+(defn- overview [names]
+  (str/join "\n" (for [command names
+                       :let    [[arguments says] (commands command)]]
+                   (text/fmt "  %-38s %s" (str command " " (str/replace arguments #" ?\[--.*\]( \.\.\.)?" "")) says))))
+
+(def ^:private connection-help
+  (str "Connection options:\n"
+       "  --server URL,URL   servers to fail over between (QUORATE_SERVER; default http://localhost:3000)\n"
+       "  --token-file FILE  the access token (QUORATE_TOKEN_FILE, or the token itself in QUORATE_TOKEN)\n"
+       "  --ca FILE          the CA certificate for HTTPS (QUORATE_CA)\n"
+       "  --timeout SECONDS  how long to wait for each response"))
 
 (defn help
   "The text of `quorate help`."
   []
-  (str "Usage: quorate COMMAND [--server URL] [--json]\n\n"
-       (str/join "\n" (for [[command [arguments says]] commands]
-                        (text/fmt "  %-35s %s"
-                                  (str command " "
-                                       (cond-> arguments
-                                         (< 30 (count arguments)) (str/replace #"\[--.*\]( \.\.\.)?" "[OPTIONS]")))
-                                  says)))
+  (str "Usage: quorate COMMAND [OPTIONS]; quorate help COMMAND lists the options.\n\n"
+       (overview (keys commands))
        "\n\nExamples:\n"
        "  quorate serve --port 3000 --cluster http://localhost:4000,http://localhost:5000\n"
        "  quorate put colour blue && quorate get colour\n"
        "  quorate backup monday.backup --server http://localhost:4000\n\n"
-       "--server defaults to QUORATE_SERVER, then http://localhost:3000. QUORATE_TOKEN is the access token,\n"
-       "and QUORATE_CA names the CA certificate for HTTPS.\n"
+       connection-help "\n\n--json prints JSON, for scripts.\n"
        "--keys text selects the string keys of Clojure and Java programs, and --keys edn all of their keys.\n"
-       "Exit status: 0 success, 1 not found, rejected or corrupt, 2 usage error, 3 server unavailable.\n"
+       "Exit status: 0 success, 1 not found, rejected or corrupt, 2 usage error, 3 no server or no majority.\n"
        "lock exits with its command's status, or 124 if --wait ran out, 125 if the lock was lost."))
 
 (def ^:private only-text "Commands that cannot print JSON." #{"serve" "log" "lock" "replay" "load" "help"})
+
+(def ^:private offline
+  "Commands that ignore the connection options."
+  #{"restore" "recover" "confirm-copy" "verify" "log" "replay" "version" "help"})
+
+(defn- subcommands [group]
+  (seq (filter #(str/starts-with? % (str group " ")) (keys commands))))
 
 (defn- described [command]
   (or (get commands command) (stop 2 "Unknown command " command "; see quorate help.")))
@@ -100,12 +157,25 @@
        (when-not (only-text command) " [--json]")))
 
 (defn- help-of [command]
-  (str (usage command) "\n\n  " (second (described command))))
+  (cond (= "serve" command)   ((late 'quorate.ring.flags/help))
+        (= "load" command)    (:help ((late 'quorate.load.options/parse) ["--help"]))
+        (subcommands command) (overview (subcommands command))
+        :else                 (str (usage command) "\n\n  " (second (described command))
+                                   (when-not (offline command) (str "\n\n" connection-help)))))
 
-(defn- execute [command words]
+(defn- command-line
+  "`[command words]`. A group without a subcommand stands for its `list`."
+  [words]
+  (let [[command words] (arguments/next-word words)
+        [verb others]   (arguments/next-word words)]
+    (cond (not (subcommands command)) [(case command (nil "-h" "--help") "help", "--version" "version", command) words]
+          (#{"-h" "--help"} verb)     ["help" [command]]
+          :else                       [(str command " " (or verb "list")) others])))
+
+(defn- execute [[command words]]
   (let [[_ _ [least most] f] (described command)]
-    (cond (and (arguments/help? words) (not= "load" command)) (println (help-of command))
-          (nil? least)                                        (f nil words)
+    (cond (arguments/help? words) (println (help-of command))
+          (nil? least)            (f nil words)
           :else (let [[context own] (arguments/parsed command (usage command) words)]
                   (when-not (<= (long least) (count own) (long most))
                     (stop 2 (usage command)))
@@ -117,9 +187,9 @@
 
 (defn run
   "Runs a command line and returns its exit status. Errors go to standard error."
-  [[command & words]]
+  [words]
   (try
-    (execute (case command (nil "-h" "--help") "help", "--version" "version", command) words)
+    (execute (command-line words))
     (answers/flush!)
     0
     (catch IOException e

@@ -46,11 +46,11 @@
       (when strict
         (.set closed true)))))
 
-(defn- source [{:keys [generate? input separator screen] :as options} pace invalid closed]
+(defn- source [{:keys [generate? input screen] :as options} pace invalid closed]
   (if generate?
     (generated/source options)
     (let [[stream total] (or input (standard-input))]
-      (lines/source stream total closed separator
+      (lines/source stream total closed options
                     {:invalid invalid, :notice #(report/say! screen %), :waited #(pace/idle pace %1 %2)}))))
 
 (defn- share-done
@@ -188,8 +188,10 @@
 (defn- no-node
   "An error message if no node can be reached within `--timeout-ms`."
   [{:keys [nodes timeout-ms]}]
-  (when-let [problem (nodes/unreachable nodes timeout-ms)]
-    (str "No node can be reached: " problem ".")))
+  (if-let [problem (nodes/unreachable nodes timeout-ms)]
+    (str "No node can be reached: " problem ".")
+    (when-let [node (nodes/wrong-prefix nodes timeout-ms)]
+      (str "There is no Quorate API at " node "; check the URL's path."))))
 
 (defn -main
   "Exits with 0 on success, 1 after errors, 2 for wrong usage; Ctrl-C prints the summary so far and exits with 130."

@@ -12,9 +12,10 @@
     "http://localhost:4000/" "localhost" 4000
     "HTTP://example.org"     "example.org" 80
     "127.0.0.1:1"            "127.0.0.1" 1
+    "https://q_1/path"       "q_1" 443
     "[::1]:3000"             "::1" 3000)
   (are [text] (nil? (options/node text))
-    "" "localhost" "https://localhost:3000" "localhost:0" "localhost:65536" "http://a:1/path" "http://u@a:1" "a:1?x" "a b:1" ":3000" "a:b"))
+    "" "localhost" "ftp://localhost:3000" "localhost:0" "localhost:65536" "http://u@a:1" "a:1?x" "a b:1" ":3000" "a:b"))
 
 (deftest what-the-arguments-ask-for
   (let [{:keys [nodes generate? read-share] :as all}

@@ -41,7 +41,7 @@
   "What the lines of the stream are: `[target value line]` each, and of what is wrong `[line reason]`, or a sentence."
   [^InputStream from & [separator]]
   (let [wrong  (atom [])
-        source (lines/source from 0 (AtomicBoolean.) (if separator (separator/of-text separator) separator/default)
+        source (lines/source from 0 (AtomicBoolean.) (if separator {:separator (separator/of-text separator), :format "lines"} {:separator separator/default})
                              {:invalid #(swap! wrong conj [%1 %2]), :notice #(swap! wrong conj %), :waited (fn [_ _])})]
     [(loop [found []]
        (if-let [^Operation op (operation/take-next source)]
@@ -79,10 +79,11 @@
     (are [text wrong] (= wrong (second (read-all (stub/text-stream text))))
       "a\tb c\nd\te\n"   [[1 "looks like TSV: give --separator tab, or --separator space if keys have tabs"] [2 nil]]
       "a,b\nc,d\ne,f\n"  [[1 "looks like CSV: give --separator comma"] [2 nil] [3 nil]]
+      "id,n\n1,A L"      [[1 "looks like CSV: give --separator comma"] [2 nil]]
       "a;b\nc;d"         [[1 "looks like CSV: give --separator semicolon"] [2 nil]]
       "a,b c\nd,e f\n"   ["Line 1 has a comma before its first space; if that ends the key, give --separator comma."]
       "k v\na,b c\n"     []
-      "k v\rl w\rm x"    ["Line 1 contains a carriage return; if that ends a line, convert it first: tr '\\r' '\\n'."]))
+      "k v\rl w\nm x"    ["Line 1 contains a carriage return; if that ends a line, convert it first: tr '\\r' '\\n'."]))
   (testing "what is in quotation marks"
     (is (= [[["/a" "\"b,c\"" 2] ["/d" "\"e\"" 3]]
             [[1 "has a key in quotation marks, which are not removed"]
@@ -205,7 +206,8 @@
     (pace/idle pace (- now 3000000000) now)
     (is (<= now (long (pace/due pace))))
     (testing "but for what was due before"
-      (let [pace (at-rate 2 1000)]
+      (let [pace (at-rate 2 1000)
+            now  (System/nanoTime)]
         (pace/idle pace (- now 500000000) now)
         (is (< (long (pace/due pace)) (- now 1400000000)))))))
 

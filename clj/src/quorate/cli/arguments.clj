@@ -2,22 +2,17 @@
   "Reads the command line of the program `quorate`."
   (:require [clojure.string :as str]
             [clojure.tools.cli :as cli]
-            [quorate.cli.answers :refer [stop]])
-  (:import (java.net URI URISyntaxException)))
+            [quorate.cli.answers :refer [stop]]
+            [quorate.cli.connection :as connection]))
 
 (set! *warn-on-reflection* true)
 
-(def ^:private switches "Options without a value." #{"--json" "--force" "--admin"})
+(def ^:private common "Options of every command that connects." #{"--server" "--ca" "--token-file" "--timeout"})
+(def ^:private switches
+  "Options without a value."
+  #{"--json" "--force" "--admin" "--all" "--follow" "--dry-run" "--edn" "--long"})
 (def ^:private repeatable
   #{"--read" "--write" "--read-edn" "--write-edn" "--data" "--lock" "--queue" "--log" "--group"})
-
-(defn- url [server]
-  (let [url      (if (str/includes? server "://") server (str "http://" server))
-        ^URI uri (try (URI. url) (catch URISyntaxException _ nil))]
-    (when-not (and uri (#{"http" "https"} (.getScheme uri)) (.getAuthority uri) (<= (.getPort uri) 65535)
-                   (not (re-find #"[,?#]" url)))
-      (stop 2 (pr-str server) " is not a server URL; write it like http://localhost:3000."))
-    url))
 
 (defn- check-decoded
   "The JVM decodes arguments by the locale, and substitutes U+FFFD on failure, which would change a key."
@@ -75,22 +70,33 @@
     (stop 2 usage)))
 
 (defn parsed
-  "`[context arguments]` of the `words` after `command`, which takes `--server` and the options in its `usage`. The
-  context has the `:server`, a URL, `:json?`, `:force?`, the `:keyspace` unless it is raw, and all `:options` by their
-  names. `lock` accepts several `:servers`. Ends the command with status 2 for anything else."
+  "`[context arguments]` of the `words` after `command`, which takes the common options and those in its `usage`. The
+  context has what `quorate.cli.failover` needs, `:json?`, `:force?`, the `:keyspace` unless it is raw, and all
+  `:options` by their names. Ends the command with status 2 for anything else."
   [command usage words]
   (run! check-decoded words)
-  (let [[options arguments] (split command (into #{"--server"} (re-seq #"--[a-z-]+" usage)) words)
-        given               (or (options "--server") (not-empty (System/getenv "QUORATE_SERVER")) "localhost:3000")
-        servers             (mapv url (if (= "lock" command) (str/split given #"," -1) [given]))]
+  (let [[options arguments] (split command (into common (re-seq #"--[a-z-]+" usage)) words)
+        servers             (connection/servers (options "--server"))]
     (check-separator usage words arguments)
-    [{:server   (first servers)
-      :servers  servers
-      :json?    (options "--json")
-      :force?   (options "--force")
-      :keyspace (#{"text" "edn"} (choice {:options options} "--keys" ["raw" "text" "edn"]))
-      :options  options}
+    [{:servers     servers
+      :current     (atom nil)
+      :credentials (delay (connection/credentials servers (options "--token-file") (options "--ca")))
+      :timeout-ms  (some-> (whole {:options options} "--timeout" 1 nil) long (min 86400) (* 1000))
+      :json?       (options "--json")
+      :force?      (options "--force")
+      :keyspace    (#{"text" "edn"} (choice {:options options} "--keys" ["raw" "text" "edn"]))
+      :options     options}
      arguments]))
+
+(defn next-word
+  "`[word others]`, where `word` is the first of `words` after any options that may precede a command."
+  [words]
+  (loop [before [], [word & more] words]
+    (let [[_ option value] (re-matches #"(?s)(--[^=]+)(=.*)?" (str word))]
+      (cond (not (or (common option) (#{"--json" "--keys"} option))) [word (concat before more)]
+            (or value (switches option) (nil? more))                 (recur (conj before word) more)
+            :else                                                    (recur (conj before word (first more))
+                                                                            (rest more))))))
 
 (defn help?
   "Whether the `words` after a command ask for its help."

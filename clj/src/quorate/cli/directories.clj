@@ -4,19 +4,23 @@
   (:require [clojure.edn :as edn]
             [clojure.string :as str]
             [quorate.backup :as backup]
-            [quorate.cli.answers :refer [ask say stop]]
+            [quorate.cli.answers :refer [say stop]]
+            [quorate.cli.failover :as failover]
+            [quorate.cli.progress :as progress]
+            [quorate.cli.requests :as requests]
+            [quorate.cli.terminal :as terminal]
             [quorate.impl.machine.archive :as archive]
             [quorate.impl.machine.backup-files :as backup-files]
             [quorate.impl.replay.history :as history]
             [quorate.raft :as raft]
             [quorate.replay :as replay]
-            [quorate.ring.json :as json]
             [quorate.ring.split-keys :as split-keys]
             [quorate.ring.text :as text]
             [quorate.spi :as spi])
   (:import (clojure.lang ExceptionInfo)
-           (java.io File)
-           (java.time Instant)))
+           (java.io File IOException)
+           (java.time Instant)
+           (org.apache.commons.io.input TaggedInputStream)))
 
 (set! *warn-on-reflection* true)
 
@@ -29,12 +33,10 @@
             (stop 1 (ex-message e#))
             (throw e#)))))
 
-(defn verify [{:keys [json?]} [path]]
-  (let [parts (refusing (backup/verify path))]
-    (if json?
-      (println (json/write parts))
-      (doseq [{:keys [part ok? found]} parts]
-        (println (text/fmt "%-6s %-9s %s" (if ok? "ok" "WRONG") part found))))
+(defn verify [context [path]]
+  (let [parts (refusing (progress/showing "Verifying" #(backup/verify path {:progress-fn (progress/wanted %)})))]
+    (apply say context parts (for [{:keys [part ok? found]} parts]
+                               (text/fmt "%-6s %-9s %s" (if ok? "ok" "WRONG") part found)))
     (when-not (every? :ok? parts)
       (stop 1 "Corruption was found."))))
 
@@ -45,12 +47,40 @@
 
 (defn log [{:keys [options]} [directory]]
   (refusing (archive/log-text! directory (index "--from" (options "--from") 0)
-                               (index "--to" (options "--to") Long/MAX_VALUE) print)))
+                               (index "--to" (options "--to") Long/MAX_VALUE) (comp print terminal/safe-lines))))
 
 (def ^:private backup-ms "Longer than a server waits for its snapshot." 1260000)
 
+(defn- report-snapshot!
+  "Reports the progress of the server's snapshot until the download has `begun`. Older servers have none to report."
+  [{:keys [current] :as context} report! begun]
+  (while (not (deref begun 500 false))
+    (let [answer (some-> (some->> @current (failover/only context)) (failover/send! "GET" "/_progress" nil))]
+      (when (and (= 200 (:status answer)) (not (realized? begun)))
+        (report! (update-keys (requests/json-body answer) keyword))))))
+
+(defn- save!
+  "Only a failure of the connection is a reason to try another server."
+  [stream file options]
+  (let [tagged (TaggedInputStream. stream)]
+    (try (refusing (backup-files/write! tagged file options))
+         (catch IOException e
+           (.throwIfCauseOf tagged e)
+           (stop 1 "Writing " file " failed: " (ex-message e) " (" (.getSimpleName (class e)) ").")))))
+
+(defn- download! [context file report!]
+  (let [begun (promise)]
+    (when report!
+      (future (report-snapshot! context report! begun)))
+    (try (requests/ask context "GET" "/_backup" {:slow-ms   backup-ms
+                                                 :read-body (fn [stream length]
+                                                              (deliver begun true)
+                                                              (save! stream file {:progress-fn report!
+                                                                                  :total       length}))})
+         (finally (deliver begun true)))))
+
 (defn backup [context [file]]
-  (refusing (backup-files/write! (:body (ask context "GET" "/_backup" {:wait-ms backup-ms})) file))
+  (progress/showing "Backing up" #(download! context file (progress/wanted %)))
   (let [size (.length (File. ^String file))]
     (say context {:file file, :bytes size} (str "Saved the backup to " file ", " size " bytes."))))
 
@@ -76,7 +106,8 @@
     {:revision revision}))
 
 (defn restore [context [file directory]]
-  (let [restored (refusing (backup/restore! file directory (chosen-revision context)))
+  (let [restore! #(backup/restore! file directory (assoc (chosen-revision context) :progress-fn (progress/wanted %)))
+        restored (refusing (progress/showing "Restoring" restore!))
         notes    (remove nil? [bootstrap-advice
                                (some-> (refusing (spi/backup-layout file)) layout-advice)
                                (token-warning "the backup")])]

@@ -1,63 +1,101 @@
 (ns quorate.cli.http
-  "HTTP requests of the `quorate` command, using HttpURLConnection because it loads quickly."
+  "One request to one server, on its own connection. The JDK's clients do not fit: HttpURLConnection repeats requests
+  by itself, and java.net.http starts slowly and rejects host names with underscores."
   (:require [clojure.string :as str]
-            [quorate.ring.certificates :as certificates])
+            [quorate.cli.connection :as connection])
   (:import (java.io ByteArrayInputStream IOException InputStream)
-           (java.net HttpURLConnection URI URLEncoder)
+           (java.net Socket URLEncoder)
            (java.nio.charset StandardCharsets)
-           (javax.net.ssl HttpsURLConnection)))
+           (org.apache.hc.core5.http ClassicHttpRequest ClassicHttpResponse HttpException)
+           (org.apache.hc.core5.http.config Http1Config)
+           (org.apache.hc.core5.http.impl.io DefaultBHttpClientConnection)
+           (org.apache.hc.core5.http.io.entity ByteArrayEntity)
+           (org.apache.hc.core5.http.message BasicClassicHttpRequest)))
 
 (set! *warn-on-reflection* true)
 
 (def ^:private ^:const connect-ms 3000)
-(def ^:private ^:const read-ms "Longer than a request waits at the server, but for a backup." 90000)
 
 (defn escaped
   "Percent-encodes `s`."
   [^String s]
   (str/replace (URLEncoder/encode s StandardCharsets/UTF_8) "+" "%20"))
 
-(defn- trust!
-  "Lets a connection by HTTPS trust the authority in the file QUORATE_CA, if that is set."
-  [connection]
-  (when-let [ca (System/getenv "QUORATE_CA")]
-    (when (instance? HttpsURLConnection connection)
-      (.setSSLSocketFactory ^HttpsURLConnection connection
-                            (.getSocketFactory (certificates/trusting ca))))))
+(defn target
+  "`path` with those of the query `parameters` that are not nil."
+  [path parameters]
+  (str path (some->> (seq (for [[k v] parameters :when (some? v)] (str (name k) "=" (escaped (str v)))))
+                     (str/join "&")
+                     (str "?"))))
+
+(defn- request [{:keys [authority prefix]} ^String method path {:keys [headers ^bytes body type credentials]}]
+  (let [request (doto (BasicClassicHttpRequest. method "/") (.setPath (str prefix path)))]
+    (doseq [[k v] (merge {"Host"           authority
+                          "Authorization"  (:authorization credentials)
+                          "Content-Type"   (when body (or type "application/octet-stream"))
+                          "Content-Length" (when (not= "GET" method) (count body))}
+                         headers)
+            :when v]
+      (.setHeader request k v))
+    (when body
+      (.setEntity request (ByteArrayEntity. body nil)))
+    request))
+
+(defn- exchange ^ClassicHttpResponse [^Socket socket ^ClassicHttpRequest request]
+  (let [wire (DefaultBHttpClientConnection.
+              (-> (Http1Config/custom) (.setMaxLineLength 65536) (.setMaxHeaderCount 200) .build))]
+    (.bind wire socket)
+    (try (doto wire (.sendRequestHeader request) (.sendRequestEntity request) .flush)
+         ;; A server may reject a large body without reading it. If it left no response, reading fails too.
+         (catch IOException _ nil))
+    (loop []
+      (let [response (.receiveResponseHeader wire)]
+        (cond (< (.getCode response) 200) (recur)
+              (= 204 (.getCode response)) response
+              :else                       (do (.receiveResponseEntity wire response) response))))))
+
+(defn- answer [^ClassicHttpResponse response read-body]
+  (let [header #(some-> (.getFirstHeader response %) .getValue)
+        entity (.getEntity response)
+        stream (if entity (.getContent entity) (InputStream/nullInputStream))]
+    {:status   (.getCode response)
+     :header   header
+     :type     (some->> (header "Content-Type") (re-find #"[^; ]+"))
+     :revision (some->> (header "ETag") (re-find #"\d+") parse-long)
+     :body     (if (and read-body (= 200 (.getCode response)))
+                 (read-body stream (max 0 (.getContentLength entity)))
+                 (ByteArrayInputStream. (.readAllBytes ^InputStream stream)))}))
 
 (defn ask
-  "Sends a request to `server`, a URL. `options`: `:headers`, `:body`, bytes, its `:type`, `:wait-ms`. Returns
-  `{:status :length :type :revision :body}`, with a stream, or `{:error why}` without an answer."
-  [server method path {:keys [headers ^bytes body type wait-ms]}]
-  (try
-    (let [^HttpURLConnection connection (.openConnection (.toURL (URI. (str (str/replace server #"/$" "") path))))]
-      (doto connection
-        (.setRequestMethod method)
-        (.setConnectTimeout (int (min connect-ms (long (or wait-ms read-ms)))))
-        (.setReadTimeout (int (or wait-ms read-ms))))
-      (trust! connection)
-      (when-let [token (some-> (System/getenv "QUORATE_TOKEN") str/trim not-empty)]
-        (.setRequestProperty connection "Authorization" (str "Bearer " token)))
-      (doseq [[k v] headers]
-        (.setRequestProperty connection k v))
-      (when body
-        ;; By default the JDK labels the body as a form, which an application's middleware would consume.
-        (.setRequestProperty connection "Content-Type" (or type "application/octet-stream"))
-        (.setDoOutput connection true)
-        (.setFixedLengthStreamingMode connection (alength body))
-        (with-open [out (.getOutputStream connection)]
-          (.write out body)))
-      (let [status (.getResponseCode connection)]
-        {:status status
-         :type   (.getContentType connection)
-         :revision (some->> (.getHeaderField connection "ETag") (re-find #"\d+") parse-long)
-         :length (let [length (.getContentLengthLong connection)] (when-not (neg? length) length))
-         :body   (or (if (<= 400 status) (.getErrorStream connection) (.getInputStream connection))
-                     (ByteArrayInputStream. (byte-array 0)))}))
-    (catch IOException e
-      {:error (or (ex-message e) (str (class e)))})))
+  "Sends a request to `server`, a URL, and waits up to `:wait-ms` for the response. Other `options`: `:credentials`,
+  `:headers`, `:body`, bytes, its `:type`, and `:read-body`, a function of the stream and length of a 200 response.
+
+  Returns `{:status :header :type :revision :body}`, or `{:error why}`, with `:unsent?` if nothing was sent."
+  [server method path {:keys [credentials wait-ms read-body] :as options}]
+  (with-open [socket (Socket.)]
+    (let [endpoint (connection/endpoint server)
+          sent?    (volatile! false)
+          timer    (connection/watchdog socket wait-ms)]
+      (try
+        (let [channel  (connection/connect! socket endpoint credentials connect-ms wait-ms)
+              _        (vreset! sent? true)
+              response (exchange channel (request endpoint method path options))]
+          (.complete timer nil)
+          (answer response read-body))
+        (catch IOException e
+          {:error   (if (.isCompletedExceptionally timer) "it timed out" (connection/reason e))
+           :unsent? (not @sent?)})
+        (catch HttpException _
+          {:error "the response is not HTTP; check the URL's scheme and port"})
+        (finally
+          (.complete timer nil))))))
+
+(defn content
+  "The body of an answer."
+  ^bytes [{:keys [^ByteArrayInputStream body]}]
+  (.readAllBytes (doto body .reset)))
 
 (defn text
   "The body of an answer as text."
-  ^String [{:keys [^InputStream body]}]
-  (String. (.readAllBytes body) StandardCharsets/UTF_8))
+  ^String [answer]
+  (String. (content answer) StandardCharsets/UTF_8))

@@ -1,26 +1,18 @@
 (ns quorate.cli.keys
   "Commands that read and write keys. Each takes the context, see `quorate.cli.arguments`, and its arguments."
-  (:require [clojure.string :as str]
-            [quorate.cli.answers :refer [ask data flush! hint say stop whole]]
+  (:require [clojure.edn :as edn]
+            [quorate.cli.answers :as answers :refer [flush! say stop]]
             [quorate.cli.arguments :as arguments]
             [quorate.cli.http :as http]
-            [quorate.cli.tables :as tables]))
+            [quorate.cli.progress :as progress]
+            [quorate.cli.requests :as requests :refer [ask data]]
+            [quorate.cli.tables :as tables]
+            [quorate.cli.values :as values]))
 
 (set! *warn-on-reflection* true)
 
-(defn- key-path [{:keys [keyspace options] :as context} k]
-  (let [reserved? (or (contains? #{"" "metrics"} k) (str/starts-with? k "_"))
-        query     (remove nil? [(some->> keyspace (str "keys="))
-                                (some->> (options "--while") http/escaped (str "while="))])]
-    (cond (not reserved?)     (str "/" (http/escaped k) (some->> (seq query) (str/join "&") (str "?")))
-          ;; Only the path is reserved, not the typed key.
-          (= "text" keyspace) (recur (assoc context :keyspace "edn") (pr-str k))
-          (= "edn" keyspace)  (recur context (str " " k))
-          :else
-          (stop 1 "Invalid key " (pr-str k) ": the empty key, metrics and keys that start with _ are reserved."))))
-
-(defn- prefix-query [{:keys [keyspace]} prefix]
-  (str "prefix=" (http/escaped (or prefix "")) (some->> keyspace (str "&keys="))))
+(defn- key-target [{:keys [keyspace options]} k & {:as parameters}]
+  (values/key-target keyspace k (assoc parameters :while (options "--while"))))
 
 (defn- shown-key [{:keys [keyspace]} entry]
   (tables/key-text keyspace (:key entry) (:key-base64 entry)))
@@ -28,18 +20,11 @@
 (defn list-keys
   "Prints all keys; with `--json` one answer of the server in each line."
   [context [prefix]]
-  (loop [cursor nil]
-    (let [page (data context (str "/_keys?limit=1000&" (prefix-query context prefix)
-                                  (when cursor (str "&cursor=" cursor))))]
-      (apply say context page (map #(shown-key context %) (:keys page)))
-      (hint context page)
-      (flush!)
-      (when-let [next (:next page)]
-        (recur next)))))
+  (requests/show-pages context "/_keys" {:limit 1000, :prefix prefix} #(map (partial shown-key context) (:keys %))))
 
 (defn get-key [{:keys [json?] :as context} [k]]
-  (let [answer (ask context "GET" (key-path context k))
-        value  (whole answer)]
+  (let [answer (ask context "GET" (key-target context k))
+        value  (http/content answer)]
     (if json?
       ;; Loaded on demand: it requires tools.logging, which a server must configure first.
       (say context
@@ -49,42 +34,54 @@
                     ((requiring-resolve 'quorate.ring.values/as-json) value))))
       (.writeBytes System/out value))))
 
-(def ^:private value-bytes-max "The largest value that any server accepts." (* 8 1024 1024))
+(defn put-key [{:keys [keyspace] :as context} [k value]]
+  (when (and (values/edn? context) (nil? keyspace))
+    (stop 2 "Raw keys hold only bytes; use --value edn with --keys text or --keys edn."))
+  (let [target (key-target context k :ttl (arguments/whole context "--ttl" 1 nil))]
+    (say context {:key k, :revision (:revision (ask context "PUT" target (values/upload context value)))})))
 
-(defn- standard-input ^bytes []
-  (let [octets (.readNBytes System/in (inc (int value-bytes-max)))]
-    (when (< (long value-bytes-max) (alength octets))
-      (stop 1 "The value has more than " value-bytes-max " bytes; store it in parts."))
-    octets))
+(defn ttl [{:keys [keyspace] :as context} [k]]
+  (requests/show context (http/target (str "/_ttl/" (http/escaped k)) {:keys keyspace})
+                 (fn [{:keys [ttl-ms expires-at]}]
+                   [(if ttl-ms (quot (+ (long ttl-ms) 999) 1000) (or expires-at "none"))])))
 
-(defn- content-type [{:keys [keyspace] :as context}]
-  (let [edn? (= "edn" (or (arguments/choice context "--value" ["bytes" "edn"]) keyspace))]
-    (when (and edn? (nil? keyspace))
-      (stop 2 "Raw keys hold only bytes; use --value edn with --keys text or --keys edn."))
-    (when edn? "application/edn")))
+(defn- empty-prefix? [keyspace prefix]
+  (if (= "edn" keyspace)
+    (contains? #{nil "" []} (try (edn/read-string {:eof nil, :default tagged-literal} prefix)
+                                 (catch RuntimeException e (stop 2 "--prefix is not valid EDN: " (ex-message e) "."))))
+    (= "" prefix)))
 
-(defn put-key [context [k value]]
-  (let [answer (ask context "PUT" (key-path context k)
-                    {:type (content-type context)
-                     :body (if (contains? #{nil "-"} value) (standard-input) (.getBytes ^String value "UTF-8"))})]
-    (say context {:key k, :revision (:revision answer)})))
+(defn- delete-range [{:keys [keyspace options] :as context} selection]
+  (let [target  (http/target "/_keys" (assoc selection :keys keyspace, :while (options "--while")))
+        deleted (atom 0)
+        summary #(str "Deleted " (tables/amount @deleted "key"))]
+    (answers/explaining
+     #(when (pos? (long @deleted)) (str (summary) " before that."))
+     #(progress/showing "Deleting" (fn [report!]
+                                     (let [result (data context "DELETE" target nil)]
+                                       (report! {:keys (swap! deleted + (:deleted result))})
+                                       (when (:more result)
+                                         (recur report!))))))
+    (say context {:deleted @deleted} (str (summary) "."))))
 
-(defn delete-key [context [k]]
-  (ask context "DELETE" (key-path context k))
-  (say context {:deleted k}))
+(defn delete-key [{:keys [keyspace] {prefix "--prefix", all? "--all"} :options, :as context} [k]]
+  (cond (not= 1 (count (remove nil? [k prefix all?]))) (stop 2 "Specify one of KEY, --prefix PREFIX and --all.")
+        k                               (do (ask context "DELETE" (key-target context k))
+                                            (say context {:deleted k}))
+        all?                            (delete-range context {:all true})
+        (empty-prefix? keyspace prefix) (stop 2 "The prefix is empty; to delete every key, use --all.")
+        :else                           (delete-range context {:prefix prefix})))
 
 (defn watch
-  "Prints changes, one in each line, until it is interrupted or nobody reads them. Ends with status 3 if the
-  server is cut off."
-  [context [prefix]]
-  (let [path (str "/_changes?" (prefix-query context prefix))]
-    (loop [after (:next (data context path))]
-      (let [{:keys [changes compacted next]} (data context (str path "&wait=20&after=" after))]
+  "Prints changes, one in each line, until it is interrupted or nobody reads them. Ends with status 3 if all
+  servers are cut off."
+  [{:keys [keyspace] :as context} [prefix]]
+  (let [selection {:prefix prefix, :keys keyspace}]
+    (loop [after (:next (data context (http/target "/_changes" selection)))]
+      (let [{:keys [changes compacted next]} (requests/long-poll context "/_changes" (assoc selection :after after))]
         (when compacted
           (say context {:type "compacted"} "... some changes were missed"))
-        (doseq [{:keys [type edn value base64 revision] :as change} changes]
-          (say context change
-               (str revision " " type " " (shown-key context change) " "
-                    (if edn (tables/edn-text edn) (tables/stored value base64)))))
+        (doseq [{:keys [type revision] :as change} changes]
+          (say context change (str revision " " type " " (shown-key context change) " " (tables/payload change))))
         (flush!)
         (recur next)))))

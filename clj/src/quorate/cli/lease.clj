@@ -3,11 +3,10 @@
 
   A lease's `:state` is an atom of `:token` once the lock is held, `:lost?`, the last `:problem`, and `:renewed-ms`:
   when the last successful request was sent. The ticket cannot expire within one TTL of that time."
-  (:require [clojure.string :as str]
-            [quorate.cli.answers :as answers :refer [stop]]
+  (:require [quorate.cli.answers :refer [stop]]
             [quorate.cli.http :as http]
-            [quorate.ring.json :as json])
-  (:import (java.io IOException)))
+            [quorate.cli.requests :as requests]
+            [quorate.ring.json :as json]))
 
 (set! *warn-on-reflection* true)
 
@@ -25,17 +24,15 @@
 
 (defn- exchange
   "Returns the response's `:status` with its JSON `:fields` or a `:problem`, and `:sent-ms`."
-  [server method path timeout-ms]
+  [credentials server method path timeout-ms]
   (let [sent-ms (now-ms)
         {:keys [status error type] :as answer}
-        (http/ask server method path {:wait-ms timeout-ms, :body (when-not (= "DELETE" method) (byte-array 0))})]
+        (http/ask server method path {:wait-ms timeout-ms, :credentials credentials})]
     (try
       (merge {:status status, :sent-ms sent-ms}
-             (cond error                      {:problem (str "No server answers at " server ": " error ".")}
-                   (<= 300 (long status))      {:problem (answers/sentence answer)}
-                   (= "application/json" type) {:fields (json/read (http/text answer))}
-                   :else                       {:problem (str server " is not a compatible Quorate server.")}))
-      (catch IOException e {:problem (str "The response of " server " was cut off: " (ex-message e) ".")})
+             (cond (or error (<= 300 (long status))) {:problem (requests/sentence (assoc answer :server server))}
+                   (= "application/json" type)       {:fields (json/read (http/text answer))}
+                   :else                             {:problem (str server " is not a compatible Quorate server.")}))
       (catch clojure.lang.ExceptionInfo e {:problem (ex-message e)}))))
 
 (defn- unavailable? [{:keys [status]}]
@@ -46,9 +43,9 @@
 
 (defn- first-response
   "Tries each server once. The result has the `:servers`, beginning with the one that responded."
-  [servers method path timeout-ms]
+  [credentials servers method path timeout-ms]
   (loop [servers servers, left (dec (count servers))]
-    (let [result (exchange (first servers) method path timeout-ms)]
+    (let [result (exchange credentials (first servers) method path timeout-ms)]
       (if (and (unavailable? result) (pos? left))
         (recur (rotated servers) (dec left))
         (assoc result :servers servers)))))
@@ -58,27 +55,27 @@
         (= 410 status) (assoc state :lost? true, :problem problem)
         :else          (-> state (assoc :problem problem) (update :servers rotated))))
 
-(defn- keep-alive! [{:keys [state path ttl-ms closed]}]
+(defn- keep-alive! [{:keys [state path ttl-ms closed credentials]}]
   (let [period-ms (quot (long ttl-ms) 5)]
     (loop []
       (let [{:keys [token problem renewed-ms lost? servers]} @state
             pause-ms (cond problem retry-ms, token (- (+ (long renewed-ms) period-ms) (now-ms)), :else 0)
             wait     (if (or token problem) 0 (-> (quot period-ms 1000) (max 1) (min 20)))]
         (when-not (or lost? (deref closed pause-ms false))
-          (swap! state record (exchange (first servers) "PUT" (str path "?wait=" wait) (+ (* 1000 wait) period-ms)))
+          (swap! state record
+                 (exchange credentials (first servers) "PUT" (str path "?wait=" wait) (+ (* 1000 wait) period-ms)))
           (recur))))))
 
 (defn open
   "Joins the wait queue of a lock, with more query `parameters`. Ends the command if no server accepts that."
-  [servers lock-name ttl parameters]
+  [servers lock-name ttl parameters & [credentials]]
   (let [lock-path (str "/_locks/" (http/escaped lock-name))
-        query     (str/join "&" (for [[k v] (assoc parameters "ttl" (str ttl), "id" (str (random-uuid))) :when v]
-                                  (str k "=" (http/escaped v))))
+        target    (http/target lock-path (assoc parameters "ttl" ttl, "id" (random-uuid)))
         ttl-ms    (* 1000 (long ttl))
-        {:keys [fields problem] :as result} (first-response servers "POST" (str lock-path "?" query) (min ttl-ms 30000))
+        {:keys [fields problem] :as result} (first-response credentials servers "POST" target (min ttl-ms 30000))
         ticket    (or (get fields "ticket") (stop (if (unavailable? result) 3 1) problem))
         lease     {:ticket ticket, :path (str lock-path "/" ticket), :ttl-ms ttl-ms, :closed (promise)
-                   :state  (atom (record (select-keys result [:servers]) result))}]
+                   :state  (atom (record (select-keys result [:servers]) result)), :credentials credentials}]
     (doto (Thread. ^Runnable #(keep-alive! lease) "quorate-lock-keepalive")
       (.setDaemon true)
       .start)
@@ -86,8 +83,8 @@
 
 (defn close!
   "Stops renewing and releases the ticket. Returns nil, or the reason why it could not be released."
-  [{:keys [state path ttl-ms closed]}]
+  [{:keys [state path ttl-ms closed credentials]}]
   (deliver closed true)
-  (let [{:keys [status problem]} (first-response (:servers @state) "DELETE" path (min (long ttl-ms) 10000))]
+  (let [{:keys [status problem]} (first-response credentials (:servers @state) "DELETE" path (min (long ttl-ms) 10000))]
     (when-not (contains? #{204 410} status)
       problem)))

@@ -1,10 +1,13 @@
 (ns quorate.cli.locks
   "`quorate lock`, which runs a command under a lock, and `quorate locks`."
-  (:require [quorate.cli.answers :as answers :refer [stop]]
+  (:require [clojure.string :as str]
+            [quorate.cli.answers :as answers :refer [stop]]
             [quorate.cli.arguments :as arguments]
             [quorate.cli.child :as child]
+            [quorate.cli.failover :as failover]
             [quorate.cli.http :as http]
             [quorate.cli.lease :as lease]
+            [quorate.cli.requests :as requests]
             [quorate.cli.tables :as tables])
   (:import (java.io File IOException)
            (java.nio.file Files)
@@ -108,11 +111,16 @@
       (finally
         (child/dismiss-watchdog! child)))))
 
-(defn- hold [{:keys [servers options] :as context} lock-name command signals]
+(defn- healthy-first [{:keys [servers] :as context}]
+  (let [{:keys [server]} (failover/choose context servers)]
+    (vec (sort-by #(not= server %) servers))))
+
+(defn- hold [{:keys [credentials options] :as context} lock-name command signals]
   (let [wait  (arguments/whole context "--wait" 0 nil)
-        lease (lease/open servers lock-name (arguments/whole context "--ttl" 3 15)
+        lease (lease/open (healthy-first context) lock-name (arguments/whole context "--ttl" 3 15)
                           {"keys" (:keyspace context), "note" (options "--note")
-                           "permits" (str (arguments/whole context "--permits" 1 1))})]
+                           "permits" (str (arguments/whole context "--permits" 1 1))}
+                          @credentials)]
     (try
       (run-command command lease (await-lock lease signals wait) signals)
       (finally
@@ -130,11 +138,19 @@
     (str role " " token " " (tables/stored (str server) nil)
          (when-let [text (or note note-edn)] (str " " (tables/stored text nil))))))
 
+(defn- summaries [keyspace locks]
+  (let [of-holders (fn [f] #(some->> (seq (keep f (:holders %))) (str/join ",")))]
+    (concat (tables/columns ["LOCK" #(tables/key-text keyspace (:name %) nil), "HOLDER" (of-holders :server)
+                             "TOKEN" (of-holders :token), "SINCE" (of-holders :since), "WAITING" :waiting
+                             "NOTE" (comp tables/excerpt (of-holders (some-fn :note :note-edn)))]
+                            locks)
+            (tables/capped locks))))
+
 (defn list-locks
-  "Prints the names of all held locks, or the holders and waiters of one."
-  [{:keys [keyspace] :as context} [lock-name]]
-  (let [found (answers/data context (str "/_locks" (some->> lock-name http/escaped (str "/"))
-                                         (some->> keyspace (str "?keys="))))]
-    (apply answers/say context found
-           (if lock-name (contenders found) (map #(tables/key-text keyspace % nil) (:locks found))))
-    (answers/hint context found)))
+  "Prints all held locks, or the holders and waiters of one."
+  [{:keys [keyspace options] :as context} [lock-name]]
+  (cond lock-name          (requests/show context (http/target (requests/named "/_locks" lock-name) {:keys keyspace})
+                                          contenders)
+        (options "--long") (requests/show-pages context "/_locks" {:details true} #(summaries keyspace (:details %)))
+        :else              (requests/show-pages context "/_locks" nil
+                                                #(for [lock (:locks %)] (tables/key-text keyspace lock nil)))))

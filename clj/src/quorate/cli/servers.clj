@@ -1,9 +1,12 @@
 (ns quorate.cli.servers
   "Commands that ask a running server. Each takes the context, see `quorate.cli`, and its arguments."
   (:require [clojure.string :as str]
-            [quorate.cli.answers :refer [ask data say show stop whole]]
+            [quorate.cli.answers :refer [flush! say status-of stop warn]]
             [quorate.cli.arguments :as arguments]
+            [quorate.cli.failover :as failover]
             [quorate.cli.http :as http]
+            [quorate.cli.progress :as progress]
+            [quorate.cli.requests :refer [ask data show]]
             [quorate.cli.tables :as tables]))
 
 (set! *warn-on-reflection* true)
@@ -12,23 +15,46 @@
 
 (def ^:private poll-ms "The polling interval." 200)
 
+(def ^:private election-seconds "How long `status` waits for a leader." 3)
+
+(defn- await-health
+  "Returns `[answer]` as soon as a server is healthy, or `[nil failure]` after `seconds`."
+  [context seconds]
+  (let [deadline (+ (System/nanoTime) (* 1000000000 (long seconds)))]
+    (loop []
+      (let [[answer failure :as result] (try [(ask context "GET" "/_health")]
+                                             (catch clojure.lang.ExceptionInfo e [nil e]))]
+        (if (or answer (= 2 (status-of failure)) (< deadline (System/nanoTime)))
+          result
+          (do (Thread/sleep (long poll-ms))
+              (recur)))))))
+
 (defn health
   "Prints ok and any warnings, after up to `--wait` seconds; otherwise ends with the reason."
   [context []]
-  (let [seconds  (arguments/whole context "--wait" 0 0)
-        deadline (+ (System/nanoTime) (* 1000000000 (long seconds)))]
-    (loop []
-      (let [[lines failed] (try [(str/split-lines (http/text (ask context "GET" "/_health")))]
-                                (catch clojure.lang.ExceptionInfo e [nil e]))
-            warnings       (seq (filter #(str/starts-with? % "warning: ") lines))
-            result         (cond-> {:healthy true} warnings (assoc :warnings warnings))]
-        (cond (nil? failed)                      (apply say context result "ok" warnings)
-              (< deadline (System/nanoTime))     (throw failed)
-              :else                              (do (Thread/sleep (long poll-ms))
-                                                     (recur)))))))
+  (let [[answer failure] (await-health context (arguments/whole context "--wait" 0 0))
+        warnings         (re-seq #"(?m)^warning: .*" (http/text (or answer (throw failure))))]
+    (apply say context (cond-> {:healthy true} warnings (assoc :warnings warnings)) "ok" warnings)))
 
-(defn status [context []]
-  (show context "/_cluster" tables/cluster))
+(defn- evidently-available?
+  "Whether a majority of the voters, including the leader, report that leader, and every partition has one."
+  [{:keys [leader members partitions]}]
+  (let [own       (:status (first members))
+        voters    (map :name (filter :voter (:members own)))
+        following (set (for [{:keys [name status]} members :when (= leader (:leader status))] name))]
+    (and (following leader) (< (count voters) (* 2 (count (filter following voters))))
+         (every? :leader partitions) (not (:writes-refused own)))))
+
+(defn status
+  "Prints the cluster's status. Members may just be slow to report, so in case of doubt `/_health` decides."
+  [context []]
+  (let [found            (data context "/_cluster")
+        [answer failure] (when-not (evidently-available? found)
+                           (await-health (failover/only context @(:current context)) election-seconds))
+        found            (if answer (data context "/_cluster") found)]
+    (apply say context (assoc found :available (nil? failure)) (tables/cluster found))
+    (when failure
+      (stop 3 "No majority is available for writes. " (ex-message failure)))))
 
 (defn explain [context []]
   (show context "/_explain" tables/events))
@@ -36,32 +62,15 @@
 (defn- member-path [server & more]
   (apply str "/_members/" (http/escaped server) more))
 
-(defn- shell-word [text]
-  (if (re-matches #"[\w.,:=/%-]+" text) text (str "'" (str/replace text "'" "'\\''") "'")))
-
-(defn add-member
-  "Servers join by themselves: prints how."
-  [context [server]]
-  (let [{:keys [members replicas split-at operations-only?]} (data context "/_cluster")
-        ;; CLUSTER accepts no path prefix.
-        members (filter #(re-matches #"https?://[^/]+" (str (:url %))) members)
-        _       (when (or operations-only? (empty? members))
-                  (stop 1 "This cluster is embedded in an application; start another instance of it with :join? true."))
-        command (str "quorate serve --name " (shell-word server) " --join true --cluster "
-                     (shell-word (str/join ","
-                                           (map #(str (:name %) "=" (:url %)) (remove #(= server (:name %)) members))))
-                     (some->> replicas (str " --replicas "))
-                     (some->> (not-empty split-at) shell-word (str " --split-at ")))]
-    (say context {:command command} "Run this on the new machine, with an empty directory:" (str "  " command))))
+(def ^:private join-ms "How long a server waits for a replacement to join." 60000)
 
 (defn- await-change
   "Repeats a request while its change is in progress. A removed member ends with 404."
   [context method path]
-  (let [answer (ask context method path)]
+  (let [answer (ask context method path {:slow-ms join-ms})]
     (when (= 202 (:status answer))
-      (binding [*out* *err*]
-        (println (str/trim (http/text answer))))
-      (while (= 202 (:status (doto (ask context method path {:also 404}) whole)))
+      (warn (str/trim (http/text answer)))
+      (while (= 202 (:status (ask context method path {:also 404, :repeat? true, :slow-ms join-ms})))
         (Thread/sleep (long poll-ms))))))
 
 (defn remove-member [{:keys [force?] :as context} [server]]
@@ -92,3 +101,32 @@
   (let [number (partition-number number)]
     (ask context "POST" (str "/_partitions/" number "/unpin"))
     (say context {:unpinned number} (str "Partition " number " is unpinned."))))
+
+;; --- storage
+
+(defn- compact-server [context server]
+  (let [context (failover/only context server)
+        {:keys [error bytes-before bytes-after] :as result}
+        (progress/showing "Compacting" (fn [report!]
+                                         (loop [state (data context "POST" "/_compact" {:repeat? true})]
+                                           (if (:running state)
+                                             (do (report! (dissoc state :keys))
+                                                 (Thread/sleep (long poll-ms))
+                                                 (recur (data context "/_compact")))
+                                             state))))]
+    (when (or error (nil? bytes-after))
+      (stop 1 (or error "The server restarted meanwhile; try again.")))
+    (say context (assoc result :server server)
+         (str "Compacted " server " from " (tables/size bytes-before) " to " (tables/size bytes-after) "."))))
+
+(defn compact
+  "Compacts each listed server in turn, even if some fail."
+  [{:keys [servers] :as context} []]
+  (let [statuses (mapv #(try (compact-server context %)
+                             0
+                             (catch clojure.lang.ExceptionInfo e
+                               (warn (str "Compacting " % " failed. " (ex-message e)))
+                               (or (status-of e) (throw e))))
+                       servers)]
+    (flush!)
+    (stop (reduce max statuses))))

@@ -1,9 +1,10 @@
 (ns quorate.cli.tables
   "Formats server responses for a terminal."
   (:require [clojure.string :as str]
+            [quorate.cli.terminal :refer [safe-line]]
             [quorate.ring.json :as json]
             [quorate.ring.text :as text])
-  (:import (java.time Instant)
+  (:import (java.time Duration Instant)
            (java.time.temporal ChronoUnit)))
 
 (set! *warn-on-reflection* true)
@@ -11,7 +12,8 @@
 (defn table
   "Rows of texts as lines, with columns of equal width."
   [rows]
-  (let [widths (apply map (fn [& column] (apply max (map count column))) rows)]
+  (let [rows   (map #(map safe-line %) rows)
+        widths (apply map (fn [& column] (apply max (map count column))) rows)]
     (for [row rows]
       (str/trimr (str/join "  "
                            (map (fn [width cell] (text/fmt (str "%-" (max 1 (long width)) "s") cell)) widths row))))))
@@ -20,19 +22,66 @@
   "A key or value, given as `text` or `base64`, for one line. It is quoted as in JSON if it could control a terminal or
   is ambiguous."
   [text base64]
-  (cond base64                                                  (str "base64:" base64)
-        (some->> text (re-find #"^\"|^base64:|[\p{Cc}\p{Zl}\p{Zp}]")) (json/write text)
-        :else                                                   text))
-
-(defn edn-text
-  "The EDN `text` with the characters escaped that could control a terminal."
-  [text]
-  (str/replace text #"[\p{Cc}\p{Zl}\p{Zp}]" #(text/fmt "\\u%04x" (int (first %)))))
+  (cond base64      (str "base64:" base64)
+        (nil? text) nil
+        (or (re-find #"^\"|^base64:" text) (not= text (safe-line text))) (safe-line (json/write text))
+        :else       text))
 
 (defn key-text
   "[[stored]] for a key or name in `keyspace`. EDN is not quoted again, so that it can be passed to another command."
   [keyspace text base64]
-  (if (and text (= "edn" keyspace)) (edn-text text) (stored text base64)))
+  (if (and text (= "edn" keyspace)) (safe-line text) (stored text base64)))
+
+(defn payload
+  "The value of a key, job or log entry, for one line."
+  [{:keys [value base64 edn undecodable]}]
+  (cond edn         (safe-line edn)
+        undecodable (safe-line (str "undecodable: " undecodable))
+        :else       (stored value base64)))
+
+(defn excerpt
+  "The beginning of `text`, which may be nil."
+  [text]
+  (some-> text (str/replace #"(?s)^(.{57}).{4,}" "$1...")))
+
+(defn columns
+  "A [[table]] of `items`, or nil if there are none. `spec` alternates titles and functions of an item."
+  [spec items]
+  (when (seq items)
+    (table (cons (take-nth 2 spec)
+                 (for [item items]
+                   (for [f (take-nth 2 (rest spec)), :let [cell (f item)]]
+                     (if (keyword? cell) (name cell) (or cell "-"))))))))
+
+(defn capped
+  "A footnote if the server stopped counting for any of `items`."
+  [items]
+  (when (some (some-fn :capped :capped?) items)
+    ["The server stopped counting early, so some figures are lower bounds."]))
+
+(defn options
+  "The lines for the options of a queue or log."
+  [found]
+  (when (seq found)
+    ["" (str "Options: " (json/write found))]))
+
+(defn amount
+  "`n` with a regular `noun`."
+  [n noun]
+  (text/fmt "%,d %s%s" n noun (if (= 1 n) "" "s")))
+
+(defn size
+  "A number of bytes, with a unit."
+  [n]
+  (loop [n (double n), [unit & larger] ["B" "KiB" "MiB" "GiB" "TiB"]]
+    (if (and larger (<= 1024.0 n))
+      (recur (/ n 1024.0) larger)
+      (text/fmt (if (= "B" unit) "%.0f %s" "%.1f %s") n unit))))
+
+(defn duration
+  "Milliseconds as hours, minutes and seconds, such as 1h30m."
+  [ms]
+  (text/lower (subs (str (Duration/ofSeconds (quot (long ms) 1000))) 2)))
 
 (defn- ms [us]
   (if us (text/fmt "%.1f ms" (/ (double us) 1000.0)) "-"))
@@ -102,4 +151,4 @@
   "The content of `/_explain` as lines."
   [{:keys [events]}]
   (for [{:keys [time-ms term text]} events]
-    (str (.truncatedTo (Instant/ofEpochMilli time-ms) ChronoUnit/SECONDS) "  term " term "  " text)))
+    (str (.truncatedTo (Instant/ofEpochMilli time-ms) ChronoUnit/SECONDS) "  term " term "  " (safe-line text))))

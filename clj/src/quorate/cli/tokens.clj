@@ -1,9 +1,9 @@
 (ns quorate.cli.tokens
   "The commands that list, create and revoke access tokens."
-  (:require [clojure.edn :as edn]
-            [clojure.string :as str]
-            [quorate.cli.answers :refer [ask say show]]
+  (:require [clojure.string :as str]
+            [quorate.cli.answers :refer [say]]
             [quorate.cli.http :as http]
+            [quorate.cli.requests :refer [ask data show]]
             [quorate.cli.tables :as tables]
             [quorate.ring.json :as json]))
 
@@ -17,8 +17,7 @@
 (defn- cell
   "Typed grants are listed as EDN already."
   [token field]
-  (-> (str/join " " (map (if (#{:read :write :groups} field) pr-str str) (field token)))
-      (str/replace #"\p{Cc}" #(format "\\u%04x" (int (first %))))))
+  (str/join " " (map (if (#{:read :write :groups} field) pr-str str) (field token))))
 
 (defn- table [{:keys [tokens]}]
   (let [fields (filter #(or (#{:read :write} %) (some % tokens)) (map second grants))]
@@ -36,9 +35,7 @@
   (let [content (into {:name token-name, :admin (contains? options "--admin")}
                       (for [[option field] grants :when (options option)]
                         [field (options option)]))
-        answer  (ask context "POST" "/_tokens"
-                     {:headers {"Accept" "application/edn"}, :body (.getBytes (json/write content) "UTF-8")})
-        made    (edn/read-string (http/text answer))]
+        made    (data context "POST" "/_tokens" {:body (.getBytes (json/write content) "UTF-8")})]
     (say context made (:token made))))
 
 (defn revoke [{:keys [force?] :as context} [token-name]]

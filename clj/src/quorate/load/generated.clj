@@ -51,8 +51,8 @@
         (let [chance (ThreadLocalRandom/current)
               path   (str "/load-" (choose i))]
           (if (and (pos? read-share) (< (.nextDouble chance) read-share))
-            (->Operation false (str path query) nil 0 0 0 nil nil)
-            (->Operation true path text (.nextInt chance (int spare-bytes)) value-size 0 nil nil))))))
+            (->Operation false (str path query) nil 0 0 0 nil nil nil)
+            (->Operation true path text (.nextInt chance (int spare-bytes)) value-size 0 nil nil nil))))))
   (share-done [_]
     (when (< most Long/MAX_VALUE)
       (min 1.0 (/ (double (.get taken)) (double most))))))

@@ -2,9 +2,10 @@
   "Keep-alive connections over HTTP/1.1 (Apache HttpCore 5, blocking), which need no thread switch per request. A loader shares its
   machine with the servers that it measures, so processor time matters. Against a trivial server, with 64 connections on two cores,
   java.net.http's client took 101 µs for each request (41 µs in a single thread), HttpCore 9 µs, plain sockets 6 µs."
-  (:require [clojure.string :as str])
+  (:require [clojure.string :as str]
+            [quorate.cli.connection :as connection])
   (:import (java.io Closeable IOException)
-           (java.net InetSocketAddress Socket)
+           (java.net Socket SocketTimeoutException)
            (java.nio.charset StandardCharsets)
            (org.apache.hc.core5.http ClassicHttpRequest ClassicHttpResponse ContentType HttpException)
            (org.apache.hc.core5.http.config CharCodingConfig Http1Config)
@@ -22,6 +23,8 @@
 
 (def ^:private text-bytes-max "Bytes kept of the text of an error response." 300)
 
+(def ^:private slowest-bytes-per-ms "By default a server waits 30 s for 8 MiB." 250)
+
 (def ^:private buffer-bytes "Buffer of each connection. A request that fits is sent in one piece, so the server wakes up once for it." 16384)
 
 (def ^:private ^DefaultBHttpClientConnectionFactory factory
@@ -35,20 +38,18 @@
 (def ^:private ^DefaultConnectionReuseStrategy reuse DefaultConnectionReuseStrategy/INSTANCE)
 
 ;; `texts` holds the text of the last error response. For use by one thread.
-(deftype Connection [^DefaultBHttpClientConnection wire ^String authority ^objects texts]
+(deftype Connection [^DefaultBHttpClientConnection wire ^String authority ^String prefix authorization socket ^objects texts]
   Closeable
   (close [_]
     (.close wire CloseMode/IMMEDIATE)))
 
 (defn connect
-  "Opens a connection to a node, `{:host :port}`. Throws IOException if that fails or takes longer than `timeout-ms`."
-  ^Connection [{:keys [^String host port]} timeout-ms]
+  "Opens a connection to a node, see `quorate.load.options/node`. Throws IOException if that fails or takes longer than `timeout-ms`."
+  ^Connection [{:keys [host port authority prefix credentials] :as node} timeout-ms]
   (let [socket (Socket.)]
     (try
-      (doto socket
-        (.setTcpNoDelay true)
-        (.connect (InetSocketAddress. host (int port)) (int timeout-ms)))
-      (Connection. (.createConnection factory socket) (str host ":" port) (object-array 1))
+      (Connection. (.createConnection factory (connection/connect! socket node credentials timeout-ms timeout-ms))
+                   (or authority (str host ":" port)) (not-empty prefix) (:authorization credentials) socket (object-array 1))
       (catch Throwable thrown
         (.close socket)
         (throw thrown)))))
@@ -78,6 +79,9 @@
   (let [^DefaultBHttpClientConnection wire (.-wire connection)
         context (HttpCoreContext/create)]
     (.setHeader request "Host" (.-authority connection))
+    (some->> (.-authorization connection) (.setHeader request "Authorization"))
+    (when-let [prefix (.-prefix connection)]
+      (.setPath request (str prefix (.getPath request))))
     (.setSocketTimeout wire (Timeout/ofMilliseconds timeout-ms))
     (try
       (with-open [response (.execute executor request wire context)]
@@ -88,6 +92,16 @@
       (catch HttpException thrown
         (throw (IOException. (str "Not an HTTP response: " (ex-message thrown)) thrown))))))
 
+(defn- send-large
+  "A body that fills the socket's buffers would block for as long as the server hangs."
+  [^Connection connection ^ClassicHttpRequest request ^long timeout-ms]
+  (let [upload-ms (quot (.getContentLength (.getEntity request)) (long slowest-bytes-per-ms))
+        timer     (connection/watchdog (.-socket connection) (+ timeout-ms upload-ms))]
+    (try (send-request connection request timeout-ms)
+         (catch IOException thrown
+           (throw (if (.isCompletedExceptionally timer) (SocketTimeoutException. "Write timed out") thrown)))
+         (finally (.complete timer nil)))))
+
 (defn exchange
   "Sends the operation and reads the response; returns its status. Throws SocketTimeoutException after `timeout-ms` without data, or another
   IOException if the connection broke; then the connection must not be used again."
@@ -95,8 +109,11 @@
   (if (.-write? op)
     (let [request (BasicClassicHttpRequest. "PUT" ^String (.-target op))]
       (.setHeader request "Content-Length" (.-length op))
+      (some->> (.-type op) (.setHeader request "Content-Type"))
       (.setEntity request (ByteArrayEntity. ^bytes (.-octets op) (int (.-offset op)) (int (.-length op)) ContentType/APPLICATION_OCTET_STREAM))
-      (send-request connection request timeout-ms))
+      (if (< (.-length op) (long buffer-bytes))
+        (send-request connection request timeout-ms)
+        (long (send-large connection request timeout-ms))))
     (send-request connection (BasicClassicHttpRequest. "GET" ^String (.-target op)) timeout-ms)))
 
 (defn status-of

@@ -2,7 +2,8 @@
   "Converts input to UTF-8. Editors and spreadsheets may save files with a byte-order mark, or in UTF-16."
   (:import (java.io InputStream InputStreamReader PushbackInputStream)
            (java.nio.charset Charset CodingErrorAction StandardCharsets)
-           (org.apache.commons.io.input ReaderInputStream)))
+           (java.util.concurrent.atomic AtomicLong)
+           (org.apache.commons.io.input ProxyInputStream ReaderInputStream)))
 
 (set! *warn-on-reflection* true)
 
@@ -57,7 +58,11 @@
   [from]
   (delay (opened from)))
 
-(defn recoded?
-  "True if a [[text]] is being converted, so that its length differs from that of the input."
-  [text]
-  (and (realized? text) (instance? ReaderInputStream @text)))
+(defn counting
+  "Returns `[stream f]`, where `(f)` is the number of bytes read so far. `on-read` gets that number after each read."
+  ([from] (counting from identity))
+  ([^InputStream from on-read]
+   (let [total (AtomicLong.)]
+     [(proxy [ProxyInputStream] [from]
+        (afterRead [n] (on-read (.addAndGet total (max 0 (long n))))))
+      #(.get total)])))

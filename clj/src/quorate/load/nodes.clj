@@ -1,6 +1,7 @@
 (ns quorate.load.nodes
   "Selects the nodes that get load. A node that failed gets none until a health check in the background succeeds."
   (:require [clojure.string :as str]
+            [quorate.cli.connection :as connection]
             [quorate.load.http :as http])
   (:import (java.io IOException)
            (java.util.concurrent Executors ScheduledExecutorService ThreadFactory TimeUnit)
@@ -72,7 +73,7 @@
   (try (http/close (http/connect node health-ms))
        nil
        (catch IOException thrown
-         (str name ": " (or (ex-message thrown) (str thrown))))))
+         (str name ": " (connection/reason thrown)))))
 
 (defn unreachable
   "Tries for `ms` to open a connection to any of the nodes. Returns nil on success, else the reasons, one per node."
@@ -84,3 +85,14 @@
               (< deadline (System/nanoTime)) (str/join "; " refusals)
               :else                           (do (Thread/sleep (long look-ms))
                                                   (recur)))))))
+
+(defn wrong-prefix
+  "The name of a node whose path prefix leads to no API, or nil. The server would take that prefix for a part of each key."
+  [nodes ms]
+  (some (fn [{:keys [name prefix] :as node}]
+          (when (seq prefix)
+            (try (with-open [opened (http/connect node ms)]
+                   (when (= 404 (http/status-of opened "/_alive" ms)) name))
+                 ;; It gets no load until its health check succeeds.
+                 (catch IOException _ nil))))
+        nodes))

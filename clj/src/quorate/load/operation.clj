@@ -7,8 +7,8 @@
 
 ;; `write?` is true for PUT and false for GET; `target` is the request target; the body is `length` bytes of `octets` from `offset`;
 ;; `line` is the number of its input line, 0 if it was generated; `after`, a latch or nil, must open before it is sent; `done`, a function
-;; or nil, is called when it has ended, with or without success.
-(deftype Operation [^boolean write? ^String target ^bytes octets ^long offset ^long length ^long line after done])
+;; or nil, is called when it has ended, with or without success; `type` is the content type, or nil for bytes.
+(deftype Operation [^boolean write? ^String target ^bytes octets ^long offset ^long length ^long line after done type])
 
 (defprotocol Source
   (take-next [source]

@@ -1,14 +1,12 @@
 (ns quorate.load.options
-  "The command line of `quorate.load`. Pure: [[parse]] returns the options, or an error message of one sentence."
+  "The command line of `quorate.load`. [[parse]] returns the options, or an error message of one sentence."
   (:require [clojure.string :as str]
             [clojure.tools.cli :as cli]
+            [quorate.cli.connection :as connection]
             [quorate.load.separator :as separator]
-            [quorate.ring.text :refer [lower]])
-  (:import (java.net URI URISyntaxException)))
+            [quorate.ring.address :as address]))
 
 (set! *warn-on-reflection* true)
-
-(def default-node "The node that gets the load if none is given." "localhost:3000")
 
 (def ^:private value-bytes-max
   "The largest value that a ring server accepts by default, minus the framing."
@@ -60,6 +58,14 @@
          (number-option whole 0 3600000))
    ["-s" "--separator TEXT" "What ends the key in a line: space, tab, comma, semicolon, or any other text" :default separator/default
     :default-desc "space" :parse-fn separator/of-text :validate [some? "it must not be empty"]]
+   (into [nil "--format F" "The input's format: lines, jsonl or csv; detected by default"] (one-of "lines" "jsonl" "csv"))
+   [nil "--key-column NAME" "The CSV column with the keys"]
+   [nil "--value-column NAME" "The CSV column with the values; unknown columns are then ignored"]
+   (into [nil "--skip LINES" "Ignore this many lines at the start"] (number-option whole 0 999999999999))
+   [nil "--server URL,URL" "The same as NODE arguments"]
+   [nil "--token-file FILE" "The access token; by default QUORATE_TOKEN or QUORATE_TOKEN_FILE"]
+   [nil "--ca FILE" "The CA certificate for HTTPS; by default QUORATE_CA"]
+   (into [nil "--timeout SECONDS" "--timeout-ms in seconds"] (number-option whole 1 600))
    [nil "--strict" "Stop at the first invalid line"]
    [nil "--plot FILE.svg" "Draw rate and latency over time" :parse-fn identity
     :validate [#(str/ends-with? % ".svg") "it must be the name of a file that ends in .svg"]]
@@ -67,7 +73,7 @@
    ["-h" "--help" "Show this"]])
 
 (def ^:private shapes-generated-load [:mix :keys :distribution :value-size])
-(def ^:private shapes-lines [:strict :separator])
+(def ^:private shapes-lines [:strict :separator :format :key-column :value-column :skip])
 
 (defn help
   "The text of --help."
@@ -75,11 +81,13 @@
   (str "Usage: quorate-load [OPTIONS] [NODE...] < lines
        quorate-load --duration S [OPTIONS] [NODE...]
 
-Writes data into ring servers, or generates load. A NODE is a URL or HOST:PORT (default " default-node ").
+Writes data into ring servers, or generates load. A NODE is a URL or HOST:PORT (default QUORATE_SERVER, then localhost:3000).
 
 Without --duration and --count it reads lines `key value` from the standard input and writes each. The key ends at the first space
 (or --separator); everything behind it is the value, including quotation marks and further separators. Lines with the same key take
 effect in their order. Lines end with LF or CRLF; empty lines are skipped. UTF-8 and UTF-16 are detected.
+
+JSON Lines, as written by quorate export, and CSV whose header names a key and a value column are detected too.
 
 " summary "
 
@@ -96,34 +104,25 @@ Exit status: 0 success, 1 errors or invalid lines, 2 wrong usage, 130 after Ctrl
 
 ;; ------------------------------------------------------------------------------------------------------------- nodes
 
-(defn- node-uri ^URI [text]
-  (try (URI. (if (str/includes? text "://") text (str "http://" text)))
-       (catch URISyntaxException _ nil)))
-
 (defn node
-  "A node from its URL or `HOST:PORT`: `{:name :host :port}`; nil if the text is invalid."
+  "A node from its URL or `HOST:PORT`: a `connection/endpoint` with a `:name`; nil if the text is invalid."
   [text]
-  (let [uri  (node-uri text)
-        host (some-> uri .getHost)
-        port (if uri (.getPort uri) -1)
-        port (if (and (neg? (long port)) (str/includes? text "://")) 80 port)]
-    (when (and host
-               (= "http" (some-> (.getScheme uri) lower))
-               (<= 1 port 65535)
-               (not (or (.getUserInfo uri) (.getQuery uri) (.getFragment uri)))
-               (contains? #{"" "/"} (.getPath uri)))
-      {:name (str host ":" port)
-       :host (str/replace host #"^\[|\]$" "")
-       :port port})))
+  (when-let [{:keys [url tls? host port prefix] :as endpoint} (when (re-find #"://|:\d+(/|$)" text) (connection/endpoint text))]
+    (assoc endpoint :name (if tls? url (str (address/host-port host port) prefix)))))
 
 (defn- nodes
   "`[nodes nil]`, or `[nil sentence]`."
-  [texts]
-  (let [texts (or (seq (remove str/blank? (mapcat #(str/split % #",") texts))) [default-node])
-        found (mapv node texts)]
-    (if-let [bad (first (keep (fn [[text found]] (when-not found text)) (map vector texts found)))]
-      [nil (str "\"" bad "\" is not a node; write it like http://localhost:3000 or localhost:3000.")]
-      [(vec (distinct found)) nil])))
+  [texts {:keys [server token-file ca]}]
+  (try
+    (let [texts (remove str/blank? (mapcat #(str/split % #",") texts))
+          texts (concat texts (when (or server (empty? texts)) (connection/servers server)))]
+      (if-let [bad (first (remove node texts))]
+        [nil (str "\"" bad "\" is not a node; write it like http://localhost:3000 or localhost:3000.")]
+        (let [found       (distinct (map node texts))
+              credentials (connection/credentials (map :url found) token-file ca)]
+          [(mapv #(assoc % :credentials credentials) found) nil])))
+    (catch clojure.lang.ExceptionInfo e
+      [nil (ex-message e)])))
 
 ;; ------------------------------------------------------------------------------------------------------------- parse
 
@@ -143,6 +142,8 @@ Exit status: 0 success, 1 errors or invalid lines, 2 wrong usage, 130 after Ctrl
   (cond (and (not generated?) (some given shapes-generated-load))
         (str "--" (name (first (filter given shapes-generated-load)))
              " applies to generated load only; add --duration or --count.")
+        (and (#{"lines" "jsonl"} (:format given)) (some given [:key-column :value-column]))
+        "--key-column and --value-column apply to CSV only."
         (and generated? (some given shapes-lines))
         (str "--" (name (first (filter given shapes-lines))) " applies to lines only, which --duration and --count do not read.")))
 
@@ -154,7 +155,7 @@ Exit status: 0 success, 1 errors or invalid lines, 2 wrong usage, 130 after Ctrl
     :read-share  share of reads, 0 to 1"
   [arguments]
   (let [{:keys [options errors summary] texts :arguments} (cli/parse-opts arguments specification)
-        [nodes bad-node] (nodes texts)
+        [nodes bad-node] (nodes texts options)
         generate?        (boolean (or (:duration options) (:count options)))]
     (if (:help options)
       {:help (help summary)}
@@ -162,4 +163,5 @@ Exit status: 0 success, 1 errors or invalid lines, 2 wrong usage, 130 after Ctrl
         {:error error}
         (-> options
             (dissoc :mix)
+            (cond-> (:timeout options) (assoc :timeout-ms (* 1000 (long (:timeout options)))))
             (assoc :nodes nodes, :generate? generate?, :read-share (:mix options)))))))

@@ -1,12 +1,9 @@
 (ns quorate.load.report
   "The output for users: a progress line during the run, and the summary at its end."
   (:require [clojure.string :as str]
+            [quorate.cli.terminal :as terminal]
             [quorate.ring.json :as json]
-            [quorate.ring.text :refer [fmt]])
-  (:import (java.io IOException)
-           (java.lang ProcessBuilder$Redirect)
-           (java.util List)
-           (java.util.concurrent TimeUnit)))
+            [quorate.ring.text :refer [fmt]]))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -14,24 +11,12 @@
 (def ^:private bar-length 24)
 (def ^:private named-reasons "How many kinds of errors are shown with an example." 10)
 
-(defn terminal?
-  "True if the standard error is a terminal. The JVM can only say whether input and output both are, and the input is often a file."
-  []
-  (try
-    (let [command ["test" "-t" "2"]
-          process (-> (ProcessBuilder. ^List command)
-                      (.redirectError ProcessBuilder$Redirect/INHERIT)
-                      (.start))]
-      (and (.waitFor process 2 TimeUnit/SECONDS)
-           (zero? (.exitValue process))))
-    (catch IOException _ (some? (System/console)))))
-
 ;; ---------------------------------------------------------------------------------------------------------- progress
 
 (defn screen
   "The standard error, for progress and messages. `:say` prints a line; `:drawn` is the length of the current progress line."
   []
-  {:terminal? (terminal?), :drawn (atom 0), :say #(.println System/err (str %))})
+  {:terminal? (terminal/terminal? 2), :drawn (atom 0), :say #(.println System/err (str %))})
 
 (defn- clear! [drawn]
   (when (pos? (long @drawn))
@@ -44,7 +29,7 @@
   [{:keys [drawn say]} message]
   (locking drawn
     (clear! drawn)
-    (say message)))
+    (say (terminal/safe-line message))))
 
 (defn draw!
   "Prints a progress line; on a terminal it replaces the last one."
@@ -92,7 +77,7 @@
     "Errors: none.\n"
     (str (fmt "Errors: %,d (%s).\n" (reduce + (vals errors)) (kinds errors))
          (str/join (for [kind (take named-reasons (keys errors))]
-                     (str "  " kind ", for example " (get reasons kind) "\n"))))))
+                     (str "  " kind ", for example " (terminal/safe-line (get reasons kind)) "\n"))))))
 
 (defn text
   "The summary as text for users."

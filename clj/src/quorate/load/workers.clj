@@ -87,6 +87,7 @@
               {:kind     (str "status " status)
                :reason   (str node-name ": " (http/text (aget connections at)))
                :curable? (curable? status)
+               :denied?  (= 401 status)
                :refused? (<= 400 status 499)}
               (= 404 status) (do (tally/absent! tally) nil)
               :else          nil))
@@ -104,8 +105,10 @@
 
 (defn- give-up!
   "Counts the operation as failed; too many failures in a row end the run."
-  [{:keys [tally invalid ^AtomicLong failed-in-row ^long failed-in-row-max] :as run} ^Operation op {:keys [kind reason refused?]}]
-  (if (and refused? (pos? (.-line op)))
+  [{:keys [tally invalid ^AtomicLong failed-in-row ^long failed-in-row-max] :as run} ^Operation op {:keys [kind reason refused? denied?]}]
+  (when denied?
+    (stop! run "Stopped: the servers require a valid token; set QUORATE_TOKEN or give --token-file."))
+  (if (and refused? (not denied?) (pos? (.-line op)))
     (invalid (.-line op) (str "was rejected: " reason))
     (do (tally/failed! tally kind reason)
         (when (and (not refused?) (<= failed-in-row-max (.incrementAndGet failed-in-row)))

@@ -66,7 +66,7 @@
                 reader (token! admin "reader" "--read" "app/")
                 writer (token! admin "writer" "--write" "app/" "--write" "_queues/")
                 other  (assoc ca "QUORATE_SERVER" (str "https://localhost:" b))]
-            (is (= [1 "" "Authentication required: send Authorization: Bearer TOKEN.\n"] (run nil "get" "app/k")))
+            (is (= [1 "" "Authentication required: set QUORATE_TOKEN to a valid token.\n"] (run nil "get" "app/k")))
             (is (= [1 "" "The token is invalid or has been revoked.\n"] (run "quorate_x" "get" "app/k")))
             (is (= [1 "" "Authentication required: set QUORATE_TOKEN to a valid token.\n"] (run nil "put" "app/k" "w")))
             (is (= [0 "v" ""] (run reader "get" "app/k")))

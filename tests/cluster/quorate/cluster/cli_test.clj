@@ -66,7 +66,7 @@
       ["put" "gr\uFFFDn" "v"]         "LC_ALL=C.UTF-8"
       ["replay" "." "reducer"]        "my.ns/reducer")
     (is (= 2 (first (quorate "1 2" "status")) (first (quorate 70000 "status"))
-           (first (quorate "1,localhost:2" "status"))))
+           (first (quorate "1,,localhost:2" "status"))))
     (is (str/includes? (second (quorate port "token" "--help")) "--read PREFIX"))))
 
 (defn total [state n _ctx]

@@ -4,6 +4,7 @@
             [clojure.java.shell :as shell]
             [clojure.string :as str]
             [clojure.test :refer [are deftest is use-fixtures]]
+            [quorate.cli.terminal :as terminal]
             [quorate.cluster.http :as http]
             [quorate.cluster.process :as process]
             [quorate.cluster.program :refer [quorate]]
@@ -28,12 +29,23 @@
                           (try (tests)
                                (finally (run! #(.destroyForcibly ^Process %) @started)))))))
 
-(defn- launch [servers command & words]
-  (let [line    (concat process/java ["-cp" (process/classpath) "quorate.cli.Main" command
-                                      "--server" (str/join "," (map :url servers))] words)
-        process (.start (.redirectErrorStream (ProcessBuilder. ^List (vec line)) true))]
+(defn- command-line [servers command words]
+  (concat process/java ["-cp" (process/classpath) "quorate.cli.Main" command
+                        "--server" (str/join "," (map :url servers))] words))
+
+(defn- start [words]
+  (let [process (.start (.redirectErrorStream (ProcessBuilder. ^List (vec words)) true))]
     (swap! started conj process)
     {:process process, :out (io/reader (.getInputStream process))}))
+
+(defn- launch [servers command & words]
+  (start (command-line servers command words)))
+
+(defn- on-terminal
+  "The parent of the tests may ignore SIGINT."
+  [command & words]
+  (start ["env" "--default-signal=INT" "TERM=xterm" "SHELL=/bin/sh" "script" "-qec"
+          (terminal/shell-command (cons "exec" (command-line [*server*] command words))) "/dev/null"]))
 
 (defn- locked [lock-name script & {:keys [ttl servers] :or {ttl 600}}]
   (launch (or servers [*server*]) "lock" lock-name "--ttl" (str ttl) "--" "sh" "-c" script))
@@ -90,6 +102,19 @@
     (is (running? worker))
     (signal! run "TERM")
     (is (= [9 false []] [(exit run) (running? worker) (contenders "signal")]))))
+
+(deftest ctrl-c-ends-the-command-and-releases-the-lock
+  (let [run   (on-terminal "lock" "interrupt" "--ttl" "600" "--" "sh" "-c" "echo $$; exec sleep 600")
+        child (line run)]
+    (is (= [true 1] [(running? child) (count (contenders "interrupt"))]))
+    (doto (.getOutputStream ^Process (:process run)) (.write 3) .flush)
+    (is (= [130 false []] [(exit run) (running? child) (contenders "interrupt")]))))
+
+(deftest progress-appears-only-on-a-terminal
+  (let [output (fn [run] (when (= 0 (exit run)) (slurp (:out run))))]
+    (is (re-matches #"(\rImporting  \d+ s\e\[K)+\r\e\[KImported 0 keys.\r\n"
+                    (output (on-terminal "import" "/dev/null"))))
+    (is (= "Imported 0 keys.\n" (output (launch [*server*] "import" "/dev/null"))))))
 
 (deftest the-command-dies-with-its-supervisor
   ;; The forwarded signal proves that supervision has begun.

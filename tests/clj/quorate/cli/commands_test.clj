@@ -1,0 +1,168 @@
+(ns quorate.cli.commands-test
+  "The commands for keys, queues, logs and locks, against real servers."
+  (:require [clojure.java.io :as io]
+            [clojure.string :as str]
+            [clojure.test :refer [are deftest is testing use-fixtures]]
+            [quorate.cli.progress :as progress]
+            [quorate.cli.support :refer [failure objects output run]]
+            [quorate.clusters :as clusters]
+            [quorate.kv :as kv]
+            [quorate.load-stub :as stub]
+            [quorate.locks :as l]
+            [quorate.queues :as q]
+            [quorate.ring.api :as api]
+            [quorate.test :as qt])
+  (:import (java.nio ByteBuffer)
+           (java.time Instant)))
+
+(set! *warn-on-reflection* true)
+
+(def ^:private ^:dynamic *store*)
+(def ^:private ^:dynamic *url*)
+(def ^:private ^:dynamic *path*)
+
+(use-fixtures :each (fn [test]
+                      (with-open [cluster (qt/cluster 1 (assoc api/patient :session-ms 600000))]
+                        (clusters/with-directory
+                         #(let [store (qt/node cluster "a")]
+                            (binding [*store* store, *url* (:url (api/serve store)), *path* (io/file % "keys")]
+                              (test)))))))
+
+(defn- ok [& words] (apply output *url* words))
+(defn- object [& words] (first (apply objects *url* words)))
+
+(defn- import! [text & words]
+  (spit *path* text)
+  (apply failure *url* "import" *path* words))
+
+(defn- numbered [n]
+  (str/join "\n" (cons "key,value" (for [i (range n)] (str "n/" i "," i)))))
+
+(deftest keys-get-a-ttl-and-are-deleted-by-prefix
+  (ok "put" "n" "v" "--ttl" 9000)
+  (is (<= 8000 (parse-long (ok "ttl" "n")) 9010))
+  (import! (numbered 2100))
+  (kv/put!! *store* "n/1" 1)
+  (is (= "none" (ok "ttl" "n/1")))
+  (doseq [words (into [[] ["--prefix" ""] ["n" "--all"] ["--prefix" "" "--keys" "text"]]
+                      (for [prefix ["" " " "nil" "[]" "\"\""]] ["--keys" "edn" "--prefix" prefix]))]
+    (is (= 2 (first (apply run *url* "delete" words))) words))
+  (is (= {:deleted 2100} (object "delete" "--prefix" "n/")))
+  (is (= ["n" "Deleted 1 key." "" "n/1"] [(ok "keys") (ok "delete" "--all") (ok "keys") (ok "keys" "--keys" "text")])))
+
+(defn- contents [store]
+  (let [comparable #(if (bytes? %) (ByteBuffer/wrap %) %)]
+    (for [view [store (kv/raw store)]]
+      (into {} (map (juxt (comp comparable :key) (comp comparable :value))) (kv/entries view nil)))))
+
+(deftest an-export-round-trips
+  (let [raw    (kv/raw *store*)
+        binary (byte-array (range -128 128))
+        expiry (Instant/parse "2099-01-31T09:00:00Z")]
+    (import! (numbered 1100))
+    (doseq [[k v] {binary binary, "metrics" binary, "empty" (byte-array 0), "zeros" (byte-array 9)
+                   "large" (doto (byte-array 6400000) (aset-byte 0 -1))}]
+      (kv/put!! raw k v))
+    (doseq [[k v] {[:users 42] {:name "\u001b\u00fc", :tags #{1.5M}}, "_text" binary, :none nil, "n/1" "typed"}]
+      (kv/put!! *store* k v))
+    (kv/put!! raw "session" binary {:ttl-ms 9000000})
+    (kv/put!! *store* :offer 1 {:expires-at expiry})
+    (let [expected (doall (contents *store*))]
+      (kv/put!! *store* :presence 1 {:while-alive? true})
+      (is (= [1111 1] ((juxt :exported :skipped) (object "export" "--output" *path*))))
+      (is (= #{nil "text"} (set (map :keys (objects *url* "export" "n/1")))))
+      (with-open [other (qt/cluster 1 (assoc api/patient :replicas 1, :raw-split-at ["n/5"]))]
+        (let [copy (qt/node other "a")]
+          (is (= "Imported 1,111 keys." (output (:url (api/serve copy)) "import" *path*)))
+          (is (true? (= expected (contents copy))))
+          (is (<= 8000000 (:ttl-ms (kv/ttl!! (kv/raw copy) "session")) 9010000))
+          (is (= {:expires-at expiry} (kv/ttl!! copy :offer))))))))
+
+(deftest failed-transfers-leave-no-partial-result
+  (is (re-find #"(?s)^1 Line 1502 has a field count.*Nothing was imported" (import! (str (numbered 1500) "\na,b,c"))))
+  (is (= "" (ok "keys")))
+  (spit *path* "before")
+  (is (= 1 (first (run *url* "export" "[" "--keys" "edn" "--output" *path*))))
+  (is (= ["before" ["keys"]] [(slurp *path*) (seq (.list (.getParentFile (io/file *path*))))]))
+  (testing "but a small body limit is no failure"
+    (spit *path* (str (numbered 100) "\nfull," (.repeat "x" 1024)))
+    (output (:url (api/serve *store* :limits {:body-bytes-max 1024})) "import" *path*)
+    (is (= 101 (count (str/split-lines (ok "keys")))))))
+
+(deftest the-loader-writes-json-lines-and-csv
+  (doseq [text ["{\"key\": \":a\", \"edn\": \"[1]\", \"keys\": \"edn\"}\n{\"key\": \"b\", \"base64\": \"/w==\"}"
+                "Value;Key;TTL\r\n\"x;\"\"y\";c d;9000\r\n"]]
+    (is (= [0 {}] ((juxt :invalid-lines :errors) (stub/run-load text "--timeout" "60" *url*)))))
+  (is (= [{:key "b", :base64 "/w=="} {:key "c d", :value "x;\"y"} {:key ":a", :edn "[1]", :keys "edn"}]
+         (map #(dissoc % :ttl_ms) (objects *url* "export"))))
+  (is (parse-long (ok "ttl" "c d"))))
+
+(deftest queues-and-dead-letters-are-managed
+  (let [queue  (q/queue *store* :mail)
+        mail   #(apply object %1 %2 ":mail" "--keys" "edn" %&)
+        counts #((juxt :ready :delayed :dead) (mail "queues" "show"))]
+    (dotimes [n 4]
+      (mail "queues" "put" {:n n})
+      (let [job (q/take!! queue)]
+        (is (= {:n n} @job))
+        (q/dead!! job "bounced")))
+    (is (= ["added" "duplicate"] (repeatedly 2 #(:status (mail "queues" "put" 1 "--id" "x" "--delay" 9000)))))
+    (is (re-find #"\n:mail +1 +0 +1 +0 +4 " (ok "queues" "--keys" "edn")))
+    (is (= ["x"] (map :id (:jobs (mail "queues" "jobs" "--state" "delayed")))))
+    (is (re-find #"bounced +\{:n 3\}" (ok "dead" "list" ":mail" "--keys" "edn")))
+    (let [[one two] (map :ref (:jobs (mail "dead" "list")))]
+      (is (= [{:retried 1} {:purged 1}] [(mail "dead" "retry" "--ref" one) (mail "dead" "purge" "--ref" two)]))
+      (doseq [verb ["retry" "purge"], ref [one "" "nil"]]
+        (is (not= 0 (first (run *url* "dead" verb ":mail" "--keys" "edn" "--ref" ref))) [verb ref])))
+    (is (= [1 1 2] (counts)))
+    (mail "queues" "cancel" "--id" "x")
+    (is (= [{:purged 2} {:purged 1} [0 0 0]] [(mail "dead" "purge") (mail "queues" "purge") (counts)]))
+    (mail "queues" "delete")
+    (is (not (q/exists? queue)))))
+
+(deftest logs-are-managed
+  (let [log      (q/log *store* "events")
+        entries  #(apply objects *url* "logs" "read" "events" %&)
+        follower (future (entries "--follow" "--limit" 3))]
+    (.close (q/reader log :audit))
+    (run! #(ok "logs" "append" "events" %) ["a" "b" "c"])
+    (let [[{:keys [id]} :as all] (entries)]
+      (is (= ["a" "b" "c"] (map :value all) (map :value (deref follower 120000 nil))))
+      (is (= ["b"] (map :value (entries "--after" id "--limit" 1))))
+      (is (re-find #"\nevents +3 .* 1 +3" (ok "logs")))
+      (is (re-find #"\n:audit .* 3" (ok "logs" "show" "events")))
+      (ok "logs" "trim" "events" id)
+      (is (= ["b" "c"] (map :value (entries)))))
+    (ok "logs" "forget" "events" ":audit" "--edn")
+    (is (empty? (q/readers log)))
+    (ok "logs" "delete" "events")
+    (is (not (q/exists? log)))))
+
+(deftest stored-text-cannot-control-a-terminal
+  (let [text  "a\u001b[2J\u009b\u202e\r\nforged"
+        queue (q/queue *store* text)]
+    (ok "put" text text)
+    (ok "logs" "append" text text)
+    (q/put!! queue text)
+    (q/dead!! (q/take!! queue) text)
+    (q/put!! queue text {:id text})
+    (q/schedule!! queue text text {:every-ms 86400000})
+    (l/acquire!! *store* text {:note text})
+    (doseq [words [["keys"] ["export"] ["queues"] ["queues" "show" text] ["queues" "jobs" text] ["dead" "list" text]
+                   ["queues" "schedules" text] ["logs"] ["logs" "show" text] ["logs" "read" text] ["locks"]
+                   ["locks" "--long"] ["locks" text] ["keys" "--json"]]
+            :let  [shown (apply ok words)]]
+      (is (str/includes? shown "\\u001b[2J") words)
+      (is (not (re-find #"[\e\u009b\u202e\r]|\nforged" shown)) (pr-str words)))))
+
+(deftest compaction-reports-each-server
+  (ok "put" "k" "v")
+  (stub/with-server (constantly {:status 503, :text "Starting."})
+    #(let [[status out err] (run [% *url*] "compact")]
+       (is (= [3 (str "Compacting http://" % " failed. Starting.\n")] [status err]))
+       (is (re-matches #"Compacted http\S+ from [\d.]+ \w+ to [\d.]+ \w+\.\n" out))))
+  (are [text report] (= text (progress/line "Work" report 3))
+    "Work  3 s"                                               nil
+    "Work  1.0 KiB  2,000 keys  3 s"                          {:done 1024, :total 0, :keys 2000}
+    "Work 2/3 (log)  [####............]  25% of 4.0 KiB  3 s" {:phase "log", :part 2, :parts 3, :done 1024
+                                                               :total 4096}))

@@ -1,0 +1,130 @@
+(ns quorate.cli.connection-test
+  "Failover, tokens, HTTPS and path prefixes."
+  (:require [clojure.java.io :as io]
+            [clojure.java.shell :as shell]
+            [clojure.string :as str]
+            [clojure.test :refer [are deftest is testing]]
+            [quorate.cli.connection :as connection]
+            [quorate.cli.support :refer [failure objects output run]]
+            [quorate.cli.terminal :as terminal]
+            [quorate.clusters :as clusters :refer [eventually]]
+            [quorate.load-stub :as stub]
+            [quorate.load.http :as load-http]
+            [quorate.load.nodes :as nodes]
+            [quorate.load.options :as options]
+            [quorate.ring.api :as api]
+            [quorate.ring.config :as config]
+            [quorate.ring.flags :as flags]
+            [quorate.test :as qt])
+  (:import (java.net InetAddress InetSocketAddress ServerSocket Socket)))
+
+(set! *warn-on-reflection* true)
+
+(defn- hung-server ^ServerSocket []
+  (ServerSocket. 0 50 (InetAddress/getByName "127.0.0.1")))
+
+(deftest dead-hung-and-leaderless-servers-are-passed-over
+  (with-open [cluster (qt/cluster 3 api/patient)
+              hung    (hung-server)
+              dead    (doto (Socket.) (.bind (InetSocketAddress. "127.0.0.1" 0)))]
+    (let [[a b]       (mapv #(:url (api/serve (qt/node cluster %) :assume-no-tokens? true)) ["a" "b"])
+          [hung dead] (map #(str "127.0.0.1:" %) [(.getLocalPort hung) (.getLocalPort dead)])]
+      (output a "put" "k" "1")
+      (is (eventually 60 #(= 0 (first (run a "status")))))
+      (qt/partition! cluster "a")
+      (output b "health" "--wait" 60)
+      (is (eventually 60 #(= 3 (first (run a "health")))))
+      (output [dead hung a b] "put" "k" "2")
+      (is (= "2" (:value (first (objects [a b] "get" "k")))))
+      (testing "status prints what it knows, and fails"
+        (run! #(qt/kill! cluster %) ["b" "c"])
+        (let [[status table message] (run [dead a] "status")]
+          (is (= 3 status))
+          (is (re-find #"SERVER +URL" table))
+          (is (re-find #"No majority" message))))
+      (testing "every server's failure is named"
+        (let [message (failure [dead hung] "put" "k" "3" "--timeout" 1)]
+          (is (every? #(str/includes? message %) ["3 No server" dead hung "timed out"]))
+          (is (not (str/includes? message "taken effect"))))))))
+
+(deftest a-hung-server-does-not-block-an-upload
+  (with-open [hung (hung-server)]
+    (let [server (str "127.0.0.1:" (.getLocalPort hung))
+          value  (.repeat "x" 8000000)
+          within #(deref (future (%)) 120000 "blocked")]
+      (is (re-find #"timed out" (within #(failure server "put" "k" value "--timeout" 1))))
+      (with-redefs [load-http/slowest-bytes-per-ms Long/MAX_VALUE]
+        (is (= {"timeout" 1}
+               (within #(:errors (stub/run-load (str "k " value) "--timeout-ms" "300" "--retry-ms" "0" server)))))))))
+
+(deftest only-a-read-is-repeated-when-its-outcome-is-unknown
+  (doseq [fault [{:break? true} {:status 503, :text "A write may still take effect."} {:status 504}]
+          :let  [received (atom 0)
+                 answer   #(if (or (= "/_health" (:path %)) (< 1 (swap! received inc))) {:status 200} fault)]]
+    (stub/with-server answer
+      (fn [a]
+        (stub/with-server answer
+          (fn [b]
+            (doseq [words [["queues" "put" "q" "v"] ["logs" "append" "l" "v"] ["put" "k" "v"] ["delete" "k"]
+                           ["queues" "purge" "q"] ["delete" "--prefix" "p"] ["token" "t"]]]
+              (reset! received 0)
+              (is (re-find #"(?s)^3 .*may (have taken|still take) effect" (apply failure [a b] words)))
+              (is (= 1 @received) words))
+            (reset! received 0)
+            (output [a b] "get" "k" "--json")
+            (is (= 2 @received))))))))
+
+(defn- shell-words [command]
+  (pop (str/split (:out (shell/sh "sh" "-c" (str "printf '%s\\0' " command))) #"\x00" -1)))
+
+(deftest quoted-words-survive-the-shell
+  (let [chance (java.util.Random. 1)
+        words  (repeatedly 300 (fn [] (str/join (repeatedly (.nextInt chance 6)
+                                                            #(nth "q '\"\\$*?[]~#=!{},\n" (.nextInt chance 18))))))]
+    (is (= words (shell-words (terminal/shell-command words))))))
+
+(defn- certificate! [directory]
+  (let [[cert key] (map #(str (io/file directory %)) ["it's a.pem" "a.key"])]
+    (is (= 0 (:exit (shell/sh "openssl" "req" "-x509" "-newkey" "ec" "-pkeyopt" "ec_paramgen_curve:prime256v1" "-nodes"
+                              "-subj" "/CN=a" "-addext" "subjectAltName=DNS:quorate_a_1,IP:127.0.0.1"
+                              "-keyout" key "-out" cert))))
+    {:cert cert, :key key, :ca cert}))
+
+(deftest commands-and-the-loader-reach-a-protected-server
+  (clusters/with-directory
+   (fn [directory]
+     (with-open [cluster (qt/cluster 1 api/patient)]
+       (with-redefs [connection/socket-address #(InetSocketAddress. "127.0.0.1" (int %2))]
+         (let [{:keys [ca key] :as tls} (certificate! directory)
+               serve  #(:url (api/serve (qt/node cluster "a") :tls tls, :admin-token api/admin, :prefix %))
+               at     #(str/replace %1 #"(?<=//)[^:]+" %2)
+               url    (at (serve "/kv") "quorate_a_1")
+               token  (doto (str directory "/token") (spit (str api/admin "\r\n")))
+               access ["--ca" ca "--token-file" token]
+               ok     #(apply output url (concat access %&))]
+           (is (= 1 (:operations (apply stub/run-load "k v\n" url "--timeout" "60" access))))
+           (is (= "{\"key\":\"k\",\"value\":\"v\"}" (ok "export")))
+           (ok "lock" "l" "--ttl" 600 "--" "true")
+           (ok "backup" (io/file directory "backup"))
+           (are [pattern server words] (re-find pattern (apply failure server "put" "k" "v" words))
+             #"^1 .*QUORATE_TOKEN"     url                    ["--ca" ca]
+             #"^3 .*--ca"              url                    []
+             #"^3 .*does not name"     (at url "quorate_b_1") access
+             #"^3 .*does not name"     (at url "localhost")   access
+             #"^2 .*--ca"              url                    ["--ca" token]
+             #"^2 .*only the token"    url                    ["--token-file" ca]
+             #"^2 .*cannot be read"    url                    ["--token-file" (str token "s")])
+           (let [{:keys [errors invalid-lines why]} (stub/run-load "k v\n" url "--timeout" "60" "--ca" ca)]
+             (is (= [{"status 401" 1} 0] [errors invalid-lines]))
+             (is (re-find #"QUORATE_TOKEN" why)))
+           (let [plain (at (serve nil) "127.0.0.1")
+                 wrong #(nodes/wrong-prefix (:nodes (options/parse (cons % access))) 60000)]
+             (is (= [nil (str plain "/kv")] (map wrong [url (str plain "/kv")])))
+             (testing "the command that add prints is a valid configuration"
+               (let [[{:keys [command]}] (apply objects plain "add" "b" "[::1]:4000" "--tls-cert" ca "--tls-key" key
+                                                "--tls-ca" ca access)
+                     ;; An ephemeral port may leave no room for the default Raft port.
+                     words (shell-words (str/replace command #"(a=https://[^:]+):\d+" "$1:3000"))]
+                 (is (= ["b" "https" "::1" 4000 true tls]
+                        ((juxt :name :scheme :host :port :join? :tls)
+                         (config/from-env (flags/variables (drop 2 words)))))))))))))))
