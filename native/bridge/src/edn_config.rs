@@ -8,6 +8,7 @@
 //!  :name "a"  :servers {"a" "127.0.0.1:7001" ...}  :listen nil  :data-dir "..."
 //!  :heartbeat-ms 100  :election-timeout-ms 500
 //!  :machine :kv                ; or :hosted, then  :machine-name "reducer"  says what it is
+//!  :storage nil                ; or :sled, :fjall
 //!  :snapshot-commands 100000  :log-keep-entries 20000  :log-keep-bytes 33554432  :log-bytes 268435456  :keep-history 0
 //!  :retry-ms 250  :join-only false  :forward true
 //!  :spin-us 700
@@ -39,9 +40,9 @@ use std::panic::catch_unwind;
 use std::path::PathBuf;
 
 use edn_rs::Edn;
-use quorate_engine::Failure;
 use quorate_engine::config::{ClientConfig, ClientPort, MachineKind, NodeConfig, TlsFiles, TransportKind};
 use quorate_engine::partitions::Layout;
+use quorate_engine::{Failure, Storage};
 use tracing::level_filters::LevelFilter;
 
 #[cfg(any(test, feature = "echo"))]
@@ -55,6 +56,7 @@ const ARCHIVE_KEYS: &[&str] = &["data-dir"];
 const MACHINE_KEYS: &[&str] = &[
     "machine",
     "machine-name",
+    "storage",
     "snapshot-commands",
     "log-keep-entries",
     "log-keep-bytes",
@@ -259,7 +261,10 @@ fn read_group(fields: &mut Fields) -> Result<NodeConfig, Failure> {
 fn read_machine(fields: &mut Fields, config: &mut NodeConfig) -> Result<(), Failure> {
     set(&mut config.machine, fields.choice("machine", MACHINES)?);
     config.machine_name = fields.string("machine-name")?;
-    set(&mut config.snapshot_commands, fields.number("snapshot-commands")?);
+    config.storage = fields.choice("storage", &[("sled", Storage::Sled), ("fjall", Storage::Fjall)])?;
+    if let Some(commands) = fields.number("snapshot-commands")? {
+        (config.snapshot_commands, config.snapshot_commands_fixed) = (commands, true);
+    }
     set(&mut config.log_keep_entries, fields.number("log-keep-entries")?);
     set(&mut config.log_keep_bytes, fields.number("log-keep-bytes")?);
     set(&mut config.log_bytes, fields.number("log-bytes")?);

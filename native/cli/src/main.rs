@@ -2,13 +2,15 @@
 //! node, without changing it.
 #![forbid(unsafe_code)]
 
+mod progress;
+
 use std::io::{self, BufWriter, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Parser;
 use quorate_engine::offline::Offline;
-use quorate_engine::{Failure, describe};
+use quorate_engine::{Failure, Meter, describe};
 
 const NOTES: &str = "\
 Stop the node first. DIR is not changed; `verify` copies the key-value store to a temporary directory (TMPDIR).
@@ -81,10 +83,11 @@ fn printing(error: &io::Error) -> Trouble {
 }
 
 fn verify(dir: &Path, out: &mut impl Write) -> Result<u8, Trouble> {
-    let offline = Offline::open(dir)?;
+    let meter = Meter::default();
+    let offline = Offline::open(dir)?.metered(&meter);
     let scratch = tempfile::tempdir().map_err(|error| Failure::io("Creating a temporary directory", &error))?;
     let mut status = SOUND;
-    for part in offline.verify(scratch.path()) {
+    for part in progress::showing(&meter, || offline.verify(scratch.path())) {
         let line = match &part.found {
             Ok(found) => format!("ok     {:<9} {found}", part.name),
             Err(failure) => {
@@ -106,9 +109,9 @@ fn log(dir: &Path, from: u64, to: u64, out: &mut impl Write) -> Result<u8, Troub
             return Ok(WRONG);
         }
     };
-    let (first, end) = log.range();
+    let ((first, end), store) = (log.range(), offline.has_store());
     for index in from.max(first)..to.saturating_add(1).min(end) {
-        let described = log.entry(index).and_then(|(entry, ..)| describe::entry(&entry, offline.has_store()));
+        let described = log.entry(index).and_then(|(entry, ..)| describe::entry(&entry, store));
         match described {
             Ok(lines) => out.write_all(lines.as_bytes()).map_err(|error| printing(&error))?,
             Err(failure) => {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use crate::base::cluster_version::CLUSTER_VERSION;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{GROUP_NAME_BYTES_MAX, MEMBERS_MAX, NAME_BYTES_MAX, SHARES_MAX};
+use crate::base::storage::Storage;
 use crate::datadir::group_dir;
 use crate::partitions::{GROUP_PREFIX, Layout, group_name};
 
@@ -18,7 +19,7 @@ pub use client::{CLIENT_SESSION_MS_MAX, CLIENT_TTL_MS, CLIENTS_MAX, ClientConfig
 /// Which state machine a node runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MachineKind {
-    /// The key-value store on sled, in the engine.
+    /// The key-value store, in the engine.
     KeyValue,
     /// A machine in the host process (see [`crate::hosted`]).
     Hosted,
@@ -72,6 +73,9 @@ pub struct NodeConfig {
     pub data_dir: PathBuf,
     /// Which state machine.
     pub machine: MachineKind,
+    /// The key-value store's engine. `None` keeps what the directory has, or sled if it is new. Naming the other engine
+    /// converts the store at start. Partitions use their node's setting, and so do groups without one of their own.
+    pub storage: Option<Storage>,
     /// Name of a hosted machine, a noun. The data directory records it, and a machine with another name is refused.
     pub machine_name: Option<String>,
     /// Interval of the leader's heartbeats.
@@ -79,8 +83,11 @@ pub struct NodeConfig {
     /// A follower that hears nothing for 1.2 to 1.8 times this long starts an election. Should be at least twice the
     /// round-trip time to the other servers; the status reports when it is not.
     pub election_timeout_ms: u64,
-    /// Take a snapshot after this many commands since the last one.
+    /// Take a snapshot after this many commands since the last one. At the default, the node also waits until the log
+    /// since then is as large as that snapshot.
     pub snapshot_commands: u64,
+    /// Follow `snapshot_commands` whatever the snapshot's size, even if it equals the default.
+    pub snapshot_commands_fixed: bool,
     /// How many Raft entries to keep before a snapshot, for followers that lag a little. Any number is safe: entries
     /// are only purged a second after they were applied (`node::snapshots`), and a follower that lags more gets a
     /// snapshot.
@@ -187,10 +194,12 @@ impl NodeConfig {
             listen: None,
             data_dir: data_dir.into(),
             machine: MachineKind::KeyValue,
+            storage: None,
             machine_name: None,
             heartbeat_ms: HEARTBEAT_MS,
             election_timeout_ms: ELECTION_TIMEOUT_MS,
             snapshot_commands: SNAPSHOT_COMMANDS,
+            snapshot_commands_fixed: false,
             log_keep_entries: LOG_KEEP_ENTRIES,
             log_keep_bytes: LOG_KEEP_BYTES,
             keep_history: 0,
@@ -244,7 +253,9 @@ impl NodeConfig {
             group: self.group,
             machine: self.machine,
             machine_name: self.machine_name,
+            storage: self.storage.or(node.storage.filter(|_| self.machine == MachineKind::KeyValue)),
             snapshot_commands: self.snapshot_commands,
+            snapshot_commands_fixed: self.snapshot_commands_fixed,
             log_keep_entries: self.log_keep_entries,
             log_keep_bytes: self.log_keep_bytes,
             keep_history: self.keep_history,
@@ -349,6 +360,9 @@ impl NodeConfig {
         self.clients.iter().try_for_each(|port| port.validate(self))?;
         self.validate_partitions()?;
         self.validate_read_replica()?;
+        if self.storage.is_some() && self.machine != MachineKind::KeyValue {
+            return Err(Failure::invalid("Only the key-value store has a storage engine: leave out :storage."));
+        }
         if self.snapshot_commands == 0 {
             return Err(Failure::invalid("The snapshot threshold must be at least 1 command."));
         }

@@ -20,6 +20,7 @@ mod copies;
 mod incarnations;
 mod metadata;
 mod recovery_marker;
+mod size;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;
@@ -40,6 +41,7 @@ use crate::base::planted::{self, Defect};
 use crate::runtime::disk::{Disk, Open, OsDisk, write_all_at};
 use crate::runtime::durable::{make_dir, wait_at_most};
 
+pub use self::size::bytes_in;
 pub use copies::confirm_copy;
 pub use incarnations::{Comparison, Incarnation, Incarnations};
 pub use metadata::{FileId, Metadata};

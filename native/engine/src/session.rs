@@ -72,6 +72,8 @@ pub enum Kind {
     /// Query every other member, with or without a quorum: empty body. Completes with an EDN vector of maps with
     /// `:name` and `:reachable`; from 0.4.0 on, reachable members also give `:url` and `:status` (EDN in a string).
     MemberReports = 10,
+    /// Compact this server, see [`crate::node::Node::compact`]: empty body. Completes with `before u64 · after u64`.
+    Compact = 20,
 }
 
 /// How fresh a read must be.
@@ -153,6 +155,8 @@ pub enum Op {
     HandOver = 30,
     /// Sets this node's URL for [`Kind::MemberReports`]: up to 2,048 bytes of UTF-8, empty for none. Empty answer.
     Advertise = 24,
+    /// Empty body → the current [`crate::Phase`] of a long operation as EDN, or `nil`. Also for a stopped node.
+    Progress = 40,
     /// Only for a stopped node's data directory, as all below; see [`crate::stopped::archive`]. Checks all files, or a backup: the path of an empty directory
     /// for copies → `parts u32`, for each `sound u8 · name text · what was found text`.
     Verify = 17,
@@ -236,6 +240,7 @@ from_u8!(
     Rebuild,
     Move,
     Backup,
+    Compact,
     MemberReports
 );
 from_u8!(Consistency, "consistency", Linearizable, Lease, Local);
@@ -263,6 +268,7 @@ from_u8!(
     Explain,
     SubmitAll,
     Advertise,
+    Progress,
     Verify,
     Describe,
     Recover,

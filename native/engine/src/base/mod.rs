@@ -8,6 +8,7 @@ pub mod dedup;
 pub mod error;
 pub mod limits;
 pub mod machine;
+pub mod meter;
 pub mod planted;
 pub mod registrations;
 pub mod revision;

@@ -13,7 +13,7 @@ pub type Around = Box<dyn FnOnce(KvMachine, KvReader) -> Box<dyn StateMachine> +
 
 /// What a node applies its log to.
 pub enum Machine {
-    /// The key-value store on sled.
+    /// The key-value store.
     KeyValue,
     /// The store behind a delegating wrapper, through which a simulation observes it.
     KeyValueWithin(Around),

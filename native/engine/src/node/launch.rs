@@ -15,7 +15,7 @@ use crate::config::{NodeConfig, TransportKind};
 use crate::consensus::log::shared_wal::SharedWal;
 use crate::datadir::DataDir;
 use crate::hosted::{self, Host};
-use crate::kv::{KvMachine, KvReader};
+use crate::kv::{KvMachine, KvReader, StoreOptions};
 use crate::node::apply::applier::{self, Applier};
 use crate::node::apply::apply_queue::ApplyQueue;
 use crate::node::apply::placed::Placed;
@@ -186,15 +186,14 @@ fn open_machine(
     bounds: hosted::Bounds,
     shares: u64,
 ) -> Result<(Box<dyn StateMachine>, Sides), Failure> {
-    let directory = data.state_dir(0);
+    let (directory, options) = (data.state_dir(0), StoreOptions { storage: config.storage, shares });
     match machine {
         Machine::KeyValue => {
-            let (machine, reader) =
-                KvMachine::open_with(&directory, crate::kv::StoreOptions { storage: None, shares })?;
+            let (machine, reader) = KvMachine::open_with(&directory, options)?;
             Ok((Box::new(machine), Sides { reader: Some(reader), host: None }))
         }
         Machine::KeyValueWithin(around) => {
-            let (machine, reader) = KvMachine::open(&directory)?;
+            let (machine, reader) = KvMachine::open_with(&directory, options)?;
             Ok((around(machine, reader.clone()), Sides { reader: Some(reader), host: None }))
         }
         Machine::Hosted => {

@@ -10,6 +10,7 @@ use crate::base::bundle;
 use crate::base::codec::Reader;
 use crate::base::command::CommandId;
 use crate::base::error::{Code, Failure};
+use crate::base::meter::Phase;
 use crate::config::NodeConfig;
 use crate::hosted::host_failure;
 use crate::node::apply::history;
@@ -69,6 +70,11 @@ impl Session for NodeSession {
             Kind::MemberReports => {
                 let ticket = self.node.open_request(timeout, Reply::Observer, Effect::Report)?;
                 self.node.begin_member_reports(ticket);
+                Ok(ticket)
+            }
+            Kind::Compact => {
+                let ticket = self.node.open_request(timeout, Reply::Observer, Effect::Possible)?;
+                self.node.begin_compaction(ticket);
                 Ok(ticket)
             }
             Kind::Rebuild => {
@@ -134,6 +140,7 @@ impl Session for NodeSession {
                 Ok(newest.map(|open| open.file.path.to_string_lossy().into_owned().into_bytes()).unwrap_or_default())
             }
             Op::Explain => Ok(self.node.explain().into_bytes()),
+            Op::Progress => Ok(Phase::edn(self.node.progress())),
             Op::Parameters => Ok(parameters(self.node.core().links.as_ref().map(|links| &links.routes)).into_bytes()),
             Op::Verify | Op::Describe | Op::Recover | Op::Restore | Op::ConfirmCopy => {
                 Err(Failure::invalid("This is only possible for the data directory of a stopped node."))

@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 use crate::base::command::CommandId;
 use crate::base::error::Failure;
 use crate::base::machine::Outcome;
+use crate::base::meter::Phase;
 use crate::config::{MachineKind, NodeConfig};
 use crate::kv::WatchSink;
 use crate::node::closing;
@@ -33,6 +34,7 @@ use crate::node::state::observer::Observer;
 use crate::node::state::pending::{Fate, Reply};
 use crate::node::state::requests::Effect;
 use crate::node::tasks::asking;
+use crate::node::tasks::compaction;
 use crate::node::tasks::handover;
 use crate::node::tasks::keepalive;
 use crate::node::tasks::rebuild;
@@ -315,6 +317,23 @@ impl Node {
     /// Writes a backup and answers `ticket`.
     pub(crate) fn begin_backup(&self, ticket: u64) {
         self.spawn(backups::serve(self.core.clone(), ticket));
+    }
+
+    /// Gives unused disk space back: takes a snapshot, purges the log behind it and compacts the key-value store, also
+    /// for each partition on this server. Needs no quorum. Returns the bytes on disk, `before u64 · after u64`. Fails
+    /// with `Invalid`, `Overloaded` (one is running), `Unavailable`, `Io`, and with `Timeout`, after which it goes on.
+    pub fn compact(&self, timeout: Duration) -> BoxFuture<'static, Outcome> {
+        self.request(timeout, Effect::Possible, |_, ticket| self.begin_compaction(ticket))
+    }
+
+    /// Compacts this server and answers `ticket`.
+    pub(crate) fn begin_compaction(&self, ticket: u64) {
+        self.spawn(compaction::serve(self.core.clone(), ticket));
+    }
+
+    /// The progress of the running compaction, backup or snapshot.
+    pub fn progress(&self) -> Option<Phase> {
+        compaction::progress(&self.core)
     }
 
     /// Replaces the wrong state of this node by another member's, and returns the index of the new state. A leader transfers

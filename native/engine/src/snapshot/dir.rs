@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use super::temporary::{Temporary, remove};
 use super::{OpenSnapshot, SnapshotFile, format};
 use crate::base::error::{Code, Failure};
+use crate::base::meter::Meter;
 use crate::base::planted::{self, Defect};
 use crate::raft_types::{LogId, SnapshotMeta};
 use crate::runtime::disk::{Disk, OsDisk};
@@ -42,6 +43,7 @@ struct Inner {
     /// Index of the first entry in the log: marks are of no use before it.
     log_begins: AtomicU64,
     state: Mutex<State>,
+    meter: Meter,
 }
 
 /// An older snapshot, or what is left of one.
@@ -86,8 +88,9 @@ impl SnapshotDir {
             remove(disk.as_ref(), &left_over);
         }
         let state = Mutex::new(State { purgeable: u64::MAX, ..State::default() });
-        let (history, log_begins) = (AtomicU64::new(0), AtomicU64::new(0));
-        let inner = Inner { path: path.to_path_buf(), disk, next: AtomicU64::new(1), history, log_begins, state };
+        let (history, log_begins, meter) = (AtomicU64::new(0), AtomicU64::new(0), Meter::default());
+        let inner =
+            Inner { path: path.to_path_buf(), disk, next: AtomicU64::new(1), history, log_begins, state, meter };
         Ok(SnapshotDir { inner: Arc::new(inner) })
     }
 
@@ -103,6 +106,11 @@ impl SnapshotDir {
     /// The last log entry that can be purged without losing history that must be kept.
     pub fn purgeable(&self) -> u64 {
         self.inner.state.lock().purgeable
+    }
+
+    /// The progress of the snapshot that is being taken.
+    pub fn meter(&self) -> &Meter {
+        &self.inner.meter
     }
 
     /// The log begins with the entry `first`.
@@ -303,13 +311,13 @@ pub type Checked = (PathBuf, Result<OpenSnapshot, Failure>);
 
 /// Reads and checks every snapshot in `dir`, oldest first, without changing anything. Fails with `Io` when the
 /// directory cannot be listed; a missing directory has no snapshots.
-pub fn check_all(dir: &Path) -> Result<Vec<Checked>, Failure> {
+pub fn check_all(dir: &Path, meter: &Meter) -> Result<Vec<Checked>, Failure> {
     let all = match list(dir, SUFFIX) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         all => all.map_err(|error| Failure::io(format!("Listing {}", dir.display()), &error))?,
     };
     let check = |path: PathBuf| {
-        let checked = open_whole(&path).and_then(|open| check_name(&path, open));
+        let checked = open_metered(&path, meter).and_then(|open| check_name(&path, open));
         (path, checked)
     };
     Ok(all.into_iter().map(check).collect())
@@ -335,8 +343,13 @@ fn open_file(path: &Path) -> Result<SnapshotFile, Failure> {
 
 /// Opens the snapshot at `path` and checks all of it. Fails with `Corrupt`, `Refused` (a newer format) and `Io`.
 pub fn open_whole(path: &Path) -> Result<OpenSnapshot, Failure> {
+    open_metered(path, &Meter::default())
+}
+
+/// [`open_whole`], with its progress on `meter`.
+pub fn open_metered(path: &Path, meter: &Meter) -> Result<OpenSnapshot, Failure> {
     let file = open_file(path)?;
-    format::verify(&file)?;
+    format::verify(&file, meter)?;
     format::open(file)
 }
 

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::{OpenSnapshot, SnapshotFile};
 use crate::base::error::{Code, Failure};
 use crate::base::limits::SNAPSHOT_CHUNK_BYTES;
+use crate::base::meter::Meter;
 use crate::raft_types::SnapshotMeta;
 
 const MAGIC: &[u8; 8] = b"quorsnap";
@@ -88,9 +89,11 @@ pub(super) fn header_bytes(file: &SnapshotFile) -> Result<Vec<u8>, Failure> {
 }
 
 /// Reads all of `file` and checks every checksum. Fails as [`open`] does.
-pub(super) fn verify(file: &SnapshotFile) -> Result<(), Failure> {
-    let mut payload = payload(file)?;
-    while payload.next_chunk()? {}
+pub(super) fn verify(file: &SnapshotFile, meter: &Meter) -> Result<(), Failure> {
+    let (mut payload, counter) = (payload(file)?, meter.begin("verify", file.len));
+    while payload.next_chunk()? {
+        counter.add(payload.chunk.len());
+    }
     Ok(())
 }
 

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use crate::base::error::Failure;
 use crate::raft_types::SnapshotMeta;
 
-pub use dir::{Checked, Older, SnapshotDir, all_heads, check_all, open_whole};
+pub use dir::{Checked, Older, SnapshotDir, all_heads, check_all, open_metered, open_whole};
 pub use format::Payload;
 pub use write::{IncomingSnapshot, SnapshotWriter};
 

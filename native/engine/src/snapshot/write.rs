@@ -8,6 +8,7 @@ use super::temporary::Temporary;
 use super::{OpenSnapshot, format};
 use crate::base::error::Failure;
 use crate::base::limits::SNAPSHOT_CHUNK_BYTES;
+use crate::base::meter::Meter;
 use crate::raft_types::SnapshotMeta;
 
 impl SnapshotDir {
@@ -124,7 +125,7 @@ impl IncomingSnapshot {
     /// [`SnapshotDir::adopt`]. Fails with `Corrupt`, `Refused` (a newer format) or `Io`; then the file is deleted.
     pub fn finish(self) -> Result<OpenSnapshot, Failure> {
         let file = self.temporary.sync()?;
-        format::verify(&file)?;
+        format::verify(&file, &Meter::default())?;
         let snapshot = format::open(file)?;
         self.dir.received(&snapshot.file);
         self.temporary.keep();

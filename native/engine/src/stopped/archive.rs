@@ -11,13 +11,14 @@ use parking_lot::Mutex;
 
 use crate::base::codec::{Reader, put_bytes};
 use crate::base::error::Failure;
+use crate::base::meter::{Meter, Phase};
 use crate::consensus::log::OfflineLog;
 use crate::datadir::confirm_copy;
 use crate::node::apply::history::{self, Source};
 use crate::partitions::backup;
 use crate::raft_types::Entry;
 use crate::session::{Kind, Op, Polled, Queue, Session};
-use crate::snapshot::{Older, open_whole};
+use crate::snapshot::{Older, open_metered};
 use crate::stopped::offline::{Offline, Part};
 use crate::stopped::{describe, recovery};
 
@@ -27,6 +28,7 @@ const PAGE_BYTES: usize = 1 << 20;
 struct Archive {
     dir: PathBuf,
     opened: Mutex<Option<Arc<Opened>>>,
+    meter: Meter,
 }
 
 struct Opened {
@@ -37,7 +39,7 @@ struct Opened {
 /// A session for the data directory `dir`. Its requests fail with `Locked` while a node uses the directory, `Invalid`
 /// when it is no data directory, `Corrupt` and `Io`.
 pub fn open(dir: &Path) -> Arc<dyn Session> {
-    Arc::new(Archive { dir: dir.to_path_buf(), opened: Mutex::default() })
+    Arc::new(Archive { dir: dir.to_path_buf(), opened: Mutex::default(), meter: Meter::default() })
 }
 
 impl Archive {
@@ -78,8 +80,9 @@ impl Opened {
         let (first, end) = self.log.range();
         let end = to.saturating_add(1).min(end);
         let (mut next, mut text) = (from.max(first), String::new());
+        let store = self.offline.has_store();
         while next < end && text.len() < PAGE_BYTES {
-            text += &describe::entry(&self.log.entry(next)?.0, self.offline.has_store())?;
+            text += &describe::entry(&self.log.entry(next)?.0, store)?;
             next += 1;
         }
         let mut answer = Vec::with_capacity(text.len() + 8);
@@ -90,8 +93,8 @@ impl Opened {
 }
 
 /// What a backup has.
-fn backup(file: &Path) -> Part {
-    let found = open_whole(file).and_then(|open| {
+fn backup(file: &Path, meter: &Meter) -> Part {
+    let found = open_metered(file, meter).and_then(|open| {
         let (index, partitioned) = match backup::layout(&open)? {
             Some(layout) => (backup::index(&open, &layout)?, format!(", {layout}")),
             None => (open.index, String::new()),
@@ -140,8 +143,8 @@ impl Session for Archive {
             Op::History => history::page(&*self.opened()?, body),
             Op::StateBefore => history::state_before(&*self.opened()?, body),
             // A damaged log is one of the things that it finds.
-            Op::Verify if self.dir.is_file() => Ok(encode(&[backup(&self.dir)])),
-            Op::Verify => Ok(encode(&Offline::open(&self.dir)?.verify(path(&body)?))),
+            Op::Verify if self.dir.is_file() => Ok(encode(&[backup(&self.dir, &self.meter)])),
+            Op::Verify => Ok(encode(&Offline::open(&self.dir)?.metered(&self.meter).verify(path(&body)?))),
             Op::Describe => self.opened()?.describe(body),
             Op::Recover => {
                 let opened = self.opened()?;
@@ -152,8 +155,9 @@ impl Session for Archive {
                 let mut fields = body.splitn(2, |byte| *byte == 0);
                 let backup = path(fields.next().unwrap_or_default())?;
                 let revision = revision(fields.next().unwrap_or_default())?;
-                Ok(recovery::restore(backup, &self.dir, revision)?.to_le_bytes().to_vec())
+                Ok(recovery::restore_metered(backup, &self.dir, revision, &self.meter)?.to_le_bytes().to_vec())
             }
+            Op::Progress => Ok(Phase::edn(self.meter.read())),
             Op::ConfirmCopy => Ok(vec![confirm_copy(&self.dir)?.into()]),
             _ => Err(Failure::invalid(
                 "This is the data directory of a stopped node; it can only be read, checked and recovered.",

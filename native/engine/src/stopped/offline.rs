@@ -2,22 +2,23 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use crate::base::error::{Code, Failure};
 use crate::base::machine::StateMachine;
+use crate::base::meter::{Counter, Meter};
 use crate::consensus::log::OfflineLog;
 use crate::consensus::log::shared_wal;
 use crate::datadir::{self, NodeIdentity};
-use crate::kv::KvMachine;
+use crate::kv::{self, KvMachine};
 use crate::node::apply::bookkeeping::Books;
 use crate::node::tasks::forming;
 use crate::raft_types::LogId;
 use crate::snapshot::{self, Older};
 
 const GROUP: &str = "group-0";
-/// sled's main file: without it there is no key-value store.
-const STORE: &str = "db";
+const COPY_BYTES: usize = 1 << 20;
 
 /// The result for one part of a data directory.
 #[derive(Clone, Debug)]
@@ -33,6 +34,7 @@ pub struct Offline {
     dir: PathBuf,
     /// Held, never read.
     _locks: Vec<File>,
+    meter: Meter,
 }
 
 /// What is needed to check whether the parts fit together.
@@ -58,7 +60,12 @@ impl Offline {
         for place in [dir.to_path_buf(), dir.join(GROUP).join("log")] {
             locks.extend(datadir::hold(&place)?);
         }
-        Ok(Offline { dir: dir.to_path_buf(), _locks: locks })
+        Ok(Offline { dir: dir.to_path_buf(), _locks: locks, meter: Meter::default() })
+    }
+
+    /// Reports the progress of [`Offline::verify`] on `meter`.
+    pub fn metered(self, meter: &Meter) -> Offline {
+        Offline { meter: meter.clone(), ..self }
     }
 
     /// The node's identity. Fails with `Corrupt` and with `Io`.
@@ -90,7 +97,8 @@ impl Offline {
 
     /// Whether the node has a key-value store.
     pub fn has_store(&self) -> bool {
-        self.dir.join(GROUP).join("state").join(STORE).exists()
+        // An unreadable directory counts, so that checking it reports the error.
+        !matches!(kv::storage_of(&self.dir.join(GROUP).join("state")), Ok(None))
     }
 
     /// Checks everything. The key-value store is checked on a copy in the empty directory `scratch`, because opening
@@ -121,7 +129,7 @@ impl Offline {
         for group in groups {
             match Offline::open(&datadir::group_dir(&self.dir, &group)) {
                 Ok(offline) => {
-                    let found = offline.verify(&scratch.join(&group)).into_iter();
+                    let found = offline.metered(&self.meter).verify(&scratch.join(&group)).into_iter();
                     parts.extend(found.map(|part| Part { name: format!("{group}/{}", part.name), ..part }));
                 }
                 Err(failure) => parts.push(Part { name: group, found: Err(failure) }),
@@ -165,6 +173,7 @@ impl Offline {
                 _ => Ok("none yet".into()),
             };
         }
+        let _phase = self.meter.begin("log", 0);
         let log = self.log()?;
         let commands = log.check_entries()?;
         if seen.identity.is_some() && !seen.forming && log.vote().is_none() && log.last().is_none() {
@@ -185,7 +194,7 @@ impl Offline {
 
     fn check_snapshots(&self, seen: &mut Seen, parts: &mut Vec<Part>) {
         let name = || "snapshot".to_string();
-        let all = match snapshot::check_all(&self.dir.join(GROUP).join("snapshots")) {
+        let all = match snapshot::check_all(&self.dir.join(GROUP).join("snapshots"), &self.meter) {
             Ok(all) => all,
             Err(failure) => return parts.push(Part { name: name(), found: Err(failure) }),
         };
@@ -218,19 +227,30 @@ impl Offline {
         }
         let copy = scratch.join("state");
         let failed = |error| Failure::io(format!("Copying {} to {}", state.display(), copy.display()), &error);
-        copy_dir(&state, &copy).map_err(failed)?;
-        let (mut machine, _reader) = KvMachine::open(&copy)?;
-        if let Some(why) = machine.was_reset() {
-            let why = why.split(" The store was set aside").next().unwrap_or_default();
-            let way_out = "On start, the node sets it aside and rebuilds it from the snapshot and the log.";
-            return Err(with_way_out(Failure::new(Code::Corrupt, why), &state, way_out));
-        }
-        let books = Books::from_notes(&machine.load_notes()?)?;
+        copy_dir(&state, &copy, &self.meter.begin("copy", datadir::bytes_in(&state)?)).map_err(failed)?;
+        let way_out = "When the node finds the damage, it rebuilds the store from the snapshot and the log.";
+        let books = self.check_store(&copy).map_err(|failure| match failure.code {
+            Code::Corrupt => with_way_out(failure, &state, way_out),
+            _ => failure,
+        })?;
         seen.applied = books.applied.log_id;
         let upto = seen.applied.map_or("nothing".into(), |log_id| format!("entry {}", log_id.index));
         let behind =
             if seen.applied < seen.snapshot { "; behind the snapshot, which the node installs on start" } else { "" };
         Ok(format!("applied up to {upto}, index {}; matches its digest{behind}", books.applied.index))
+    }
+
+    fn check_store(&self, copy: &Path) -> Result<Books, Failure> {
+        let opening = self.meter.begin("store", 0);
+        let (mut machine, reader) = KvMachine::open(copy)?;
+        drop(opening);
+        if let Some(why) = machine.was_reset() {
+            return Err(Failure::new(Code::Corrupt, why.split(" The store was set aside").next().unwrap_or_default()));
+        }
+        // Opening does not always read every record; a snapshot does.
+        let counter = self.meter.begin("store", reader.usage().data_bytes);
+        machine.freeze()?.write_to(&mut counter.wrap(io::sink()))?;
+        Books::from_notes(&machine.load_notes()?)
     }
 }
 
@@ -286,15 +306,17 @@ fn check_shared_wal(log: &OfflineLog, seen: &Seen) -> Result<String, Failure> {
     Err(Failure::new(Code::Corrupt, what))
 }
 
-fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {
+fn copy_dir(from: &Path, to: &Path, counter: &Counter) -> io::Result<()> {
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         let target = to.join(entry.file_name());
         if entry.file_type()?.is_dir() {
-            copy_dir(&entry.path(), &target)?;
+            copy_dir(&entry.path(), &target, counter)?;
         } else {
-            fs::copy(entry.path(), &target)?;
+            let mut file = io::BufReader::with_capacity(COPY_BYTES, counter.wrap(File::open(entry.path())?));
+            let mut copy = File::options().write(true).create(true).truncate(true).mode(0o600).open(&target)?;
+            io::copy(&mut file, &mut copy)?;
         }
     }
     Ok(())

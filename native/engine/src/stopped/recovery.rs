@@ -12,6 +12,7 @@ use bytes::BufMut;
 use crate::base::codec::put_bytes;
 use crate::base::error::Failure;
 use crate::base::limits::PARTITIONS_MAX;
+use crate::base::meter::{Counter, Meter};
 use crate::base::revision;
 use crate::consensus::log::OfflineLog;
 use crate::datadir::{DataDir, group_dir, groups_in, order_recovery, stored_in};
@@ -19,7 +20,7 @@ use crate::partitions::{backup, group_name};
 use crate::raft_types::Payload;
 use crate::runtime::chance::{fill_random, wall_ms};
 use crate::runtime::disk::{Disk, OsDisk};
-use crate::snapshot::{OpenSnapshot, SnapshotDir, open_whole};
+use crate::snapshot::{OpenSnapshot, SnapshotDir, open_metered};
 use crate::stopped::offline::Offline;
 
 const COPY_BYTES: usize = 1 << 20;
@@ -117,12 +118,17 @@ pub fn recover(
 /// snapshot file `backup`. Returns the index of its state. Fails with `Invalid`, `Corrupt`, `Refused` (the backup has a
 /// newer format), `Io`; then there is no data in `dir`.
 pub fn restore(backup: &Path, dir: &Path, revision: Option<u64>) -> Result<u64, Failure> {
+    restore_metered(backup, dir, revision, &Meter::default())
+}
+
+/// [`restore`], with its progress on `meter`.
+pub fn restore_metered(backup: &Path, dir: &Path, revision: Option<u64>, meter: &Meter) -> Result<u64, Failure> {
     let partitions = (1..=PARTITIONS_MAX as u16).map(|number| group_dir(dir, &group_name(number)));
     let made: Vec<PathBuf> = partitions.chain([dir.join("group-0")]).collect();
     if ["node", "forming"].iter().any(|name| dir.join(name).exists()) || made.iter().any(|path| path.exists()) {
         return Err(Failure::invalid(format!("{} has data already; restore into an empty directory.", dir.display())));
     }
-    let open = open_whole(backup)?;
+    let open = open_metered(backup, meter)?;
     let layout = backup::layout(&open)?;
     let index = layout.as_ref().map_or(Ok(open.index), |layout| backup::index(&open, layout))?;
     revision::check_order(index, wall_ms(), revision)?;
@@ -132,9 +138,10 @@ pub fn restore(backup: &Path, dir: &Path, revision: Option<u64>) -> Result<u64, 
         OsDisk.create_dir(node).map_err(|error| Failure::io(format!("Making {}", node.display()), &error))?;
     }
     let mut data = DataDir::open(dir, NOBODY)?;
+    let counter = meter.begin("copy", open.file.len);
     let restored = match layout {
-        Some(layout) => unpack(&open, layout.partitions(), &data, revision),
-        None => copy(backup, dir, &data, revision),
+        Some(layout) => unpack(&open, layout.partitions(), &data, revision, &counter),
+        None => copy(backup, dir, &data, revision, &counter),
     };
     if restored.is_err()
         && let Err(failure) = clear(&made, &mut data)
@@ -153,8 +160,14 @@ fn clear(made: &[PathBuf], data: &mut DataDir) -> Result<(), Failure> {
 }
 
 /// Gives the node of `data` all `partitions` of `backup`.
-fn unpack(backup: &OpenSnapshot, partitions: u16, data: &DataDir, revision: Option<u64>) -> Result<(), Failure> {
-    let (mut payload, own) = (backup.payload()?, SnapshotDir::open(&data.snapshots_dir(0))?);
+fn unpack(
+    backup: &OpenSnapshot,
+    partitions: u16,
+    data: &DataDir,
+    revision: Option<u64>,
+    counter: &Counter,
+) -> Result<(), Failure> {
+    let (mut payload, own) = (counter.wrap(backup.payload()?), SnapshotDir::open(&data.snapshots_dir(0))?);
     // Marker first, state last, so that a crash cannot leave a node that starts with only some partitions.
     order_recovery(data.path(), fresh_cluster()?, revision)?;
     for number in 1..=partitions {
@@ -165,11 +178,11 @@ fn unpack(backup: &OpenSnapshot, partitions: u16, data: &DataDir, revision: Opti
     backup::unpack_part(&mut payload, &own)
 }
 
-fn copy(backup: &Path, dir: &Path, data: &DataDir, revision: Option<u64>) -> Result<(), Failure> {
+fn copy(backup: &Path, dir: &Path, data: &DataDir, revision: Option<u64>, counter: &Counter) -> Result<(), Failure> {
     let failed = |error| Failure::io(format!("Reading {}", backup.display()), &error);
     let snapshots = SnapshotDir::open(&data.snapshots_dir(0))?;
     let mut incoming = snapshots.receive()?;
-    let (mut file, mut buffer) = (File::open(backup).map_err(failed)?, vec![0; COPY_BYTES]);
+    let (mut file, mut buffer) = (counter.wrap(File::open(backup).map_err(failed)?), vec![0; COPY_BYTES]);
     loop {
         match file.read(&mut buffer).map_err(failed)? {
             0 => break,

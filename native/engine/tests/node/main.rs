@@ -33,5 +33,6 @@ mod recovery;
 mod restore;
 mod revisions;
 mod revival;
+mod storage;
 mod tls;
 mod upgrade;

@@ -24,7 +24,7 @@ pub(super) fn append_name(seq: u64) -> String {
 }
 
 /// The log files in use, oldest first.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Ledger {
     first: u64,
     /// For each file, the highest index of an entry written to it.
@@ -59,10 +59,20 @@ impl Ledger {
             return 0;
         }
         let active = self.first + count - 1;
-        let older = self.highest.iter().take(count as usize - 1);
-        let dead = older.take_while(|highest| highest.is_none_or(|index| index <= purged)).count() as u64;
+        let dead = self.first_live(purged) - self.first;
         let watermark = (self.first + (count as f64 * REWRITE_RATIO) as u64).min(active - 1);
         if self.first + dead > watermark { dead } else { 0 }
+    }
+
+    /// The number of the oldest file that is needed when entries up to `purged` are dead.
+    pub fn first_live(&self, purged: u64) -> u64 {
+        let older = self.highest.iter().take(self.highest.len().saturating_sub(1));
+        self.first + older.take_while(|highest| highest.is_none_or(|index| index <= purged)).count() as u64
+    }
+
+    /// The size of the full files with entries after `index`.
+    pub fn bytes_after(&self, index: Option<u64>) -> u64 {
+        self.highest.iter().rev().skip(1).filter(|highest| **highest > index).count() as u64 * self.file_bytes
     }
 
     /// Records that the oldest `count` files are gone.

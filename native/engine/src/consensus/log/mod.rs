@@ -26,6 +26,7 @@ mod options;
 mod plants;
 mod reader;
 mod record;
+mod release;
 mod scan;
 pub(crate) mod shared_wal;
 mod state;

@@ -73,7 +73,22 @@ impl FileSystem for OnDisk {
     }
 
     fn delete<P: AsRef<Path>>(&self, path: P) -> io::Result<()> {
-        self.disk.remove(path.as_ref())
+        match self.disk.remove(path.as_ref()) {
+            // See `release`.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        }
+    }
+
+    fn reuse<P: AsRef<Path>>(&self, from: P, to: P) -> io::Result<()> {
+        match self.disk.rename(from.as_ref(), to.as_ref()) {
+            // See `release`. An empty spare file would be of no use.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => match append_seq(to.as_ref()) {
+                Some(_) => self.create(to).map(drop),
+                None => Ok(()),
+            },
+            renamed => renamed,
+        }
     }
 
     fn rename<P: AsRef<Path>>(&self, from: P, to: P) -> io::Result<()> {

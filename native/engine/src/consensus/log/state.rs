@@ -2,6 +2,7 @@
 //! queue.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::storage::IOFlushed;
@@ -15,6 +16,7 @@ use crate::base::error::{Code, Failure};
 use crate::base::limits::LOG_QUEUE_OPERATIONS;
 use crate::datadir::WAY_OUT;
 use crate::raft_types::{Entry, LogId, TypeConfig, Vote};
+use crate::runtime::disk::Disk;
 use crate::runtime::worker::within;
 
 /// One operation for the writer to make durable.
@@ -22,6 +24,7 @@ pub(super) enum Operation {
     Append { records: Vec<eraftpb::Entry>, tail: LogId, done: IOFlushed<TypeConfig> },
     Truncate { after: Option<LogId> },
     Purge { upto: LogId },
+    Release { disk: Arc<dyn Disk>, done: oneshot::Sender<Result<(), Failure>> },
     Vote { vote: Vote, done: oneshot::Sender<Result<(), Failure>> },
 }
 
@@ -39,7 +42,7 @@ impl Operation {
         match self {
             Operation::Append { done, .. } => done.io_completed(outcome.clone().map_err(Into::into)),
             // The caller may have stopped waiting.
-            Operation::Vote { done, .. } => drop(done.send(outcome.clone())),
+            Operation::Vote { done, .. } | Operation::Release { done, .. } => drop(done.send(outcome.clone())),
             Operation::Truncate { .. } | Operation::Purge { .. } => {}
         }
     }

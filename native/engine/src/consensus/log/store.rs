@@ -8,14 +8,14 @@ use std::sync::{Arc, OnceLock};
 use fs2::FileExt;
 use parking_lot::Mutex;
 use raft_engine::{Config, ReadableSize, RecoveryMode};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 use super::files::{Ledger, append_seq};
 use super::marks::{self, Marks};
 use super::on_disk::{OnDisk, system_error};
 use super::options::{LogOptions, LogStats};
 use super::reader::{self, Engine, Request};
-use super::state::{Shared, corrupt};
+use super::state::{Operation, Shared, corrupt};
 use super::sync_monitor::SyncMonitor;
 use super::writer::Writer;
 use super::{scan, state};
@@ -47,6 +47,9 @@ pub(super) struct Inner {
     pub requests: Mutex<Option<mpsc::Sender<Request>>>,
     pub listener: OnceLock<Listener>,
     seen: Arc<SyncMonitor>,
+    disk: Arc<dyn Disk>,
+    /// The files as they were at open.
+    found: Ledger,
     workers: Mutex<Vec<Worker>>,
     /// Reads files directly, for [`LogStore::read_now`]; `None` once closed.
     files: Mutex<Option<ReadFiles>>,
@@ -98,6 +101,8 @@ impl LogStore {
             requests: Mutex::new(Some(sender)),
             listener: OnceLock::new(),
             seen,
+            disk,
+            found: writer.ledger.clone(),
             workers: Mutex::new(Vec::new()),
             files: Mutex::new(None),
         };
@@ -141,6 +146,18 @@ impl LogStore {
         let state = self.inner.shared.state.lock();
         let (batches, entries, bytes) = (state.batches, state.entries, state.bytes);
         LogStats { syncs, batches, entries, bytes, sync_last_us, sync_mean_us, sync_max_us }
+    }
+
+    /// Roughly how many bytes followed the entry `index` when the store was opened, to within a file.
+    pub fn bytes_found_after(&self, index: Option<u64>) -> u64 {
+        self.inner.found.bytes_after(index)
+    }
+
+    /// Deletes the files that hold only purged entries, instead of keeping them for reuse. Fails with `Io`, `Closed`.
+    pub async fn release_files(&self) -> Result<(), Failure> {
+        let (disk, (done, released)) = (self.inner.disk.clone(), oneshot::channel());
+        self.inner.shared.submit(|_| Ok(Operation::Release { disk, done })).await?;
+        released.await.map_err(|_| Failure::closed())?
     }
 
     /// The vote, the first and the last entry (durable or not) and the last purged one, at this moment.

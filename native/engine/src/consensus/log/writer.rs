@@ -12,6 +12,7 @@ use super::on_disk::{system_error, system_error_in};
 use super::plants::{self, Plants};
 use super::reader::Engine;
 use super::record::Record;
+use super::release;
 use super::state::{Operation, Shared};
 use super::sync_monitor::SyncMonitor;
 use crate::base::error::{Code, Failure};
@@ -19,6 +20,7 @@ use crate::base::limits::LOG_BATCH_BYTES;
 use crate::base::planted::{self, Defect};
 use crate::runtime::chance::is_inline;
 use crate::runtime::delays::{Pace, Stage};
+use crate::runtime::disk::Disk;
 use crate::runtime::worker::apart;
 
 /// How long the writer waits for an operation before it writes the committed position alone.
@@ -34,7 +36,7 @@ pub(super) struct Writer {
     marks: Marks,
     /// First and last entry in raft-engine's index, which may extend beyond the tail.
     span: Option<(u64, u64)>,
-    ledger: Ledger,
+    pub ledger: Ledger,
     batch: LogBatch,
     plants: Plants,
 }
@@ -45,6 +47,8 @@ struct Contents {
     entries: u64,
     highest: Option<u64>,
     purges: bool,
+    /// The disk from which to delete purged files, if requested.
+    release: Option<Arc<dyn Disk>>,
 }
 
 impl Writer {
@@ -146,6 +150,9 @@ impl Writer {
         if sync && (contents.purges || new_file) {
             self.drop_files()?;
         }
+        if let Some((disk, purged)) = contents.release.zip(self.marks.purged).filter(|_| sync) {
+            release::delete_before(disk.as_ref(), self.engine.path().as_ref(), self.ledger.first_live(purged.index))?;
+        }
         Ok(())
     }
 
@@ -179,6 +186,7 @@ impl Writer {
                     self.compact(upto.index + 1);
                     contents.purges = true;
                 }
+                Operation::Release { disk, .. } => contents.release = Some(disk.clone()),
                 Operation::Vote { vote, .. } => self.marks.vote = Some(*vote),
             }
         }

@@ -457,12 +457,13 @@ impl Applier {
             (window.incarnation == incarnation).then_some(window.low)
         });
         let (next, level) = (self.next_log_index(), self.books.level());
-        let mut raised = false;
+        let (mut raised, data_bytes) = (false, self.machine.data_bytes());
         self.shared.progress.send_modify(|progress| {
             // A reopened machine may be behind for a while, but published progress never goes back.
             if next >= progress.next_log_index {
                 progress.next_log_index = next;
                 progress.index = self.books.applied.index;
+                progress.data_bytes = data_bytes;
                 raised = level > progress.level;
                 progress.level = level;
                 progress.own_low = own_low.unwrap_or(0);

@@ -10,5 +10,6 @@ pub mod history;
 pub mod jump;
 pub mod placed;
 pub mod shared;
+mod snapshot_policy;
 pub mod snapshots;
 pub mod until_closed;

@@ -37,6 +37,8 @@ pub struct Progress {
     pub snapshot_log_id: Option<LogId>,
     /// Bytes of its file.
     pub snapshot_bytes: u64,
+    /// Bytes of live data, if the machine knows them.
+    pub data_bytes: Option<u64>,
 }
 
 /// What the applying thread shares with the node.

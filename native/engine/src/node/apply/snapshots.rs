@@ -6,24 +6,26 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
+use parking_lot::Mutex;
 use tokio::sync::MutexGuard;
 use tokio::time::Instant;
 
 use crate::base::error::{Code, Failure};
 use crate::base::limits::LOG_KEEP_BYTES_MAX;
+use crate::base::meter::{Meter, Phase};
 use crate::base::planted::{self, Defect};
 use crate::config::NodeConfig;
+use crate::consensus::log::LogStore;
 use crate::node::apply::adapter::RaftNode;
 use crate::node::apply::apply_queue::Work;
 use crate::node::apply::freezing;
 use crate::node::apply::shared::{Progress, Shared};
+use crate::node::apply::snapshot_policy::{Shrinkage, is_due};
 use crate::node::state::problems::Problem;
 use crate::raft_types::LogId;
 use crate::runtime::durable::blocking;
 use crate::snapshot::{OpenSnapshot, SnapshotDir};
 
-/// A snapshot is due after this many logged bytes, however few the commands.
-const SNAPSHOT_LOG_BYTES: u64 = 256 << 20;
 /// The wait after the first failure; doubles with each further one, up to the longest.
 const RETRY_FIRST: Duration = Duration::from_secs(1);
 const RETRY_LONGEST: Duration = Duration::from_secs(60);
@@ -45,12 +47,34 @@ pub struct Snapshots {
     possible: bool,
     /// Held while one is being taken.
     busy: tokio::sync::Mutex<()>,
+    reclaim: Mutex<Option<Reclaim>>,
+    /// The requested compaction, while it runs.
+    pub compacting: Mutex<Option<Compacting>>,
+    /// The progress of a backup of partitions.
+    pub backup: Meter,
+}
+
+/// What a compaction is working on.
+#[derive(Clone)]
+pub struct Compacting {
+    /// The group; `None` for the node's own.
+    pub group: Option<String>,
+    /// The phase, without byte counts.
+    pub phase: Phase,
+}
+
+/// See [`Snapshots::reclaim_log`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Reclaim {
+    upto: u64,
+    everything: bool,
 }
 
 impl Snapshots {
     /// For the machine behind `shared`, into `directory`; `possible` says whether that machine can write snapshots.
     pub fn new(directory: SnapshotDir, shared: Arc<Shared>, possible: bool) -> Snapshots {
-        Snapshots { directory, shared, possible, busy: tokio::sync::Mutex::new(()) }
+        let (busy, reclaim, compacting, backup) = Default::default();
+        Snapshots { directory, shared, possible, busy, reclaim, compacting, backup }
     }
 
     /// Takes one now and returns its user-visible index when it is durable. When nothing was applied since the last,
@@ -128,25 +152,35 @@ impl Snapshots {
         Ok(open)
     }
 
-    /// Takes a snapshot whenever enough commands were applied, or many bytes logged, since the last, and purges the log behind
-    /// it. Runs until dropped.
+    /// Gives the log's space up to `snapshot` back to the file system, in the background. With `everything`, no entries
+    /// are retained for lagging followers.
+    pub fn reclaim_log(&self, snapshot: Option<LogId>, everything: bool) {
+        let Some(LogId { index: upto, .. }) = snapshot else { return };
+        let mut reclaim = self.reclaim.lock();
+        let everything = everything || reclaim.is_some_and(|earlier| earlier.everything);
+        *reclaim = Some(Reclaim { upto, everything });
+    }
+
+    /// Whether [`Snapshots::reclaim_log`] has yet to finish.
+    pub fn is_reclaiming(&self) -> bool {
+        self.reclaim.lock().is_some()
+    }
+
+    /// Takes a snapshot whenever `snapshot_policy` calls for one, and purges the log behind it. Runs until dropped.
     pub async fn run(&self, raft: RaftNode, config: &NodeConfig) {
         if !self.possible {
             return std::future::pending().await;
         }
-        let (mut logged_at_last, mut retry, mut not_before) = (self.logged_bytes(), RETRY_FIRST, Instant::now());
-        let begun = self.shared.progress.borrow().snapshot_log_id.map(|log_id| log_id.index);
-        let mut purge = Purge::new(config.log_keep_entries, begun);
-        let mut failed = true;
+        let (mut retry, mut not_before, mut failed) = (RETRY_FIRST, Instant::now(), true);
+        let begun = *self.shared.progress.borrow();
+        let mut purge = Purge::new(config.log_keep_entries, begun.snapshot_log_id.map(|log_id| log_id.index));
+        let (mut growth, mut shrinkage) = (Growth::new(self.log(), &begun), Shrinkage::new(config, &begun));
         loop {
             tokio::time::sleep(LOOK).await;
-            let progress = *self.shared.progress.borrow();
-            let logged = self.logged_bytes();
-            let weight =
-                if config.is_partition() { progress.snapshot_bytes / KEEP_SNAPSHOTS } else { progress.snapshot_bytes };
-            let keep_bytes = worth_keeping(weight, config.log_keep_bytes);
-            purge.look(&raft, progress.snapshot_log_id, logged, keep_bytes, &self.directory).await;
-            let due = is_due(config, &progress, logged.saturating_sub(logged_at_last));
+            self.purge(&raft, config, &mut purge).await;
+            let (progress, logged) = (*self.shared.progress.borrow(), self.logged_bytes());
+            let shrunk = shrinkage.is_due(&progress, Instant::now());
+            let due = is_due(config, &progress, growth.since(progress.snapshot_log_id, logged)) || shrunk;
             if !due && failed {
                 // Another member sent one before this node could take its own.
                 self.shared.problems.clear(Problem::Snapshot);
@@ -155,14 +189,36 @@ impl Snapshots {
             if !due || Instant::now() < not_before {
                 continue;
             }
-            failed = self.take(&raft).await.is_err();
-            if !failed {
-                (logged_at_last, retry) = (logged, RETRY_FIRST);
-            } else {
-                not_before = Instant::now() + retry;
-                retry = (retry * 2).min(RETRY_LONGEST);
+            let Ok(snapshot) = self.newest(&raft).await.map(|open| open.meta.last_log_id) else {
+                (failed, not_before, retry) = (true, Instant::now() + retry, (retry * 2).min(RETRY_LONGEST));
+                continue;
+            };
+            (failed, retry, growth) = (false, RETRY_FIRST, Growth { snapshot, logged, before_start: 0 });
+            if shrunk {
+                shrinkage.reclaimed(&progress);
+                self.reclaim_log(snapshot, false);
             }
         }
+    }
+
+    async fn purge(&self, raft: &RaftNode, config: &NodeConfig, purge: &mut Purge) {
+        let (progress, reclaim) = (*self.shared.progress.borrow(), *self.reclaim.lock());
+        let weight =
+            if config.is_partition() { progress.snapshot_bytes / KEEP_SNAPSHOTS } else { progress.snapshot_bytes };
+        let keep_bytes = worth_keeping(weight, config.log_keep_bytes);
+        purge.unwanted = reclaim.filter(|reclaim| reclaim.everything).map(|reclaim| reclaim.upto);
+        let done = purge.look(raft, progress.snapshot_log_id, self.logged_bytes(), keep_bytes, &self.directory).await;
+        if let Some(reclaim) = reclaim.filter(|reclaim| done && purge.settled >= Some(reclaim.upto))
+            && let Some(log) = self.log()
+            // The log reports its own failure; this is repeated once it has been reopened.
+            && log.release_files().await.is_ok()
+        {
+            self.reclaim.lock().take_if(|current| *current == reclaim);
+        }
+    }
+
+    fn log(&self) -> Option<LogStore> {
+        self.shared.log.lock().clone()
     }
 
     fn logged_bytes(&self) -> u64 {
@@ -170,13 +226,29 @@ impl Snapshots {
     }
 }
 
-/// Whether to take a snapshot, with `logged` bytes in the log since the last.
-fn is_due(config: &NodeConfig, progress: &Progress, logged: u64) -> bool {
-    let commands = progress.index.saturating_sub(progress.snapshot_index);
-    // A node has many partitions, each meant to be large: its log must stay small, but writing it whole must not cost much more.
-    let (least, enough) =
-        if config.is_partition() { (progress.snapshot_bytes / 2, config.log_bytes) } else { (0, SNAPSHOT_LOG_BYTES) };
-    logged >= least && (commands >= config.snapshot_commands || commands > 0 && logged >= enough)
+/// Measures the log since the newest snapshot.
+struct Growth {
+    snapshot: Option<LogId>,
+    /// The log's byte counter at that snapshot. It restarts whenever the log is opened.
+    logged: u64,
+    /// Bytes between the snapshot and that moment. Without them, frequent restarts would prevent all snapshots.
+    before_start: u64,
+}
+
+impl Growth {
+    fn new(log: Option<LogStore>, progress: &Progress) -> Growth {
+        let snapshot = progress.snapshot_log_id;
+        let before_start = log.map_or(0, |log| log.bytes_found_after(snapshot.map(|log_id| log_id.index)));
+        Growth { snapshot, logged: 0, before_start }
+    }
+
+    /// The bytes since `snapshot`, which may have been requested or received, with the counter at `logged`.
+    fn since(&mut self, snapshot: Option<LogId>, logged: u64) -> u64 {
+        if snapshot > self.snapshot {
+            *self = Growth { snapshot, logged, before_start: 0 };
+        }
+        self.before_start + logged.saturating_sub(self.logged)
+    }
 }
 
 /// How many bytes of log to keep behind a snapshot of `snapshot_bytes`; `least` is the configured minimum.
@@ -196,15 +268,26 @@ struct Purge {
     marks: VecDeque<(u64, u64)>,
     /// The last index that need not be kept for lagging followers: enough bytes were logged after it.
     too_old: Option<u64>,
+    /// The last index that a compaction wants purged.
+    unwanted: Option<u64>,
 }
 
 impl Purge {
     /// `begun` is the last index of the snapshot that this core started with. Its entries are never handed over again, so they
     /// can be purged at once. Otherwise a node that is restarted every second would never purge.
     fn new(keep: u64, begun: Option<u64>) -> Purge {
-        Purge { keep, applied: begun, settled: begun, looked: Instant::now(), marks: VecDeque::new(), too_old: None }
+        Purge {
+            keep,
+            applied: begun,
+            settled: begun,
+            looked: Instant::now(),
+            marks: VecDeque::new(),
+            too_old: None,
+            unwanted: None,
+        }
     }
 
+    /// Returns true if there is nothing to purge at the moment.
     async fn look(
         &mut self,
         raft: &RaftNode,
@@ -212,7 +295,7 @@ impl Purge {
         logged: u64,
         keep_bytes: u64,
         directory: &SnapshotDir,
-    ) {
+    ) -> bool {
         let (applied, purged) = {
             let metrics = raft.data_metrics();
             let metrics = metrics.borrow_watched();
@@ -226,11 +309,12 @@ impl Purge {
         directory.log_begins(purged.map_or(0, |purged| purged + 1));
         let upto = self.upto(snapshot.map(|log_id| log_id.index), purged);
         let Some(upto) = upto.map(|upto| upto.min(directory.purgeable())).filter(|upto| Some(*upto) > purged) else {
-            return;
+            return true;
         };
         if let Err(error) = raft.trigger().purge_log(upto).await {
             tracing::debug!("The log was not purged: {error}");
         }
+        false
     }
 
     /// Updates `too_old`, given that `logged` bytes were logged so far and the last `keep_bytes` of them are kept.
@@ -252,7 +336,7 @@ impl Purge {
         let (snapshot, settled) = (snapshot?, self.settled?);
         let begins = purged.map_or(0, |purged| purged + 1);
         let many = snapshot.checked_sub(self.keep).map(|upto| upto.min(settled));
-        let large = self.too_old.map(|upto| upto.min(snapshot).min(settled));
+        let large = self.too_old.max(self.unwanted).map(|upto| upto.min(snapshot).min(settled));
         many.filter(|upto| *upto >= begins + self.keep / 8).max(large.filter(|upto| *upto >= begins))
     }
 }

@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::calls;
 use crate::base::error::{Code, Failure};
 use crate::base::machine::Outcome;
+use crate::base::meter::Counter;
 use crate::node::apply::bookkeeping::Books;
 use crate::node::core::Core;
 use crate::node::state::messages::decode;
@@ -34,6 +35,7 @@ async fn save(core: &Arc<Core>, deadline: Instant) -> Outcome {
     core.check_layout()?;
     let busy = |_| Failure::new(Code::Overloaded, "This server is taking a backup already; wait until it is done.");
     let _one_at_a_time = links.saving.try_lock().map_err(busy)?;
+    let counter = core.snapshots.backup.begin("backup", 0);
     let (dir, mut index) = (core.snapshots.directory(), 0);
     let mut writer = blocking(move || backup::Writer::begin(&dir, &layout)).await?;
     // The own group comes last: a partition takes new users only from a membership that is newer than the one it knows
@@ -41,7 +43,7 @@ async fn save(core: &Arc<Core>, deadline: Instant) -> Outcome {
     for number in links.all.iter().map(|link| link.number).chain([EVERYWHERE]) {
         let export = Export::of(core, number, deadline).await.map_err(|failure| without(number, &failure))?;
         index = backup::add_index(index, export.head.index);
-        writer = export.copy(core, writer).await.map_err(|failure| without(number, &failure))?;
+        writer = export.copy(core, writer, &counter).await.map_err(|failure| without(number, &failure))?;
     }
     let path = blocking(move || writer.finish()).await?;
     let mut answer = Vec::new();
@@ -69,11 +71,17 @@ impl Export {
         Ok(Export { server, id, head })
     }
 
-    async fn copy(self, core: &Arc<Core>, mut writer: backup::Writer) -> Result<backup::Writer, Failure> {
+    async fn copy(
+        self,
+        core: &Arc<Core>,
+        mut writer: backup::Writer,
+        counter: &Counter,
+    ) -> Result<backup::Writer, Failure> {
         let (Export { server, id, head }, mut offset) = (self, 0);
         writer = blocking(move || writer.head(&head).map(|()| writer)).await?;
         loop {
             let piece = calls::call(core, &server, Request::Piece { id, offset }, TIMEOUT).await?;
+            counter.add(piece.len());
             let len = piece.len() as u64;
             writer = blocking(move || writer.piece(&piece).map(|()| writer)).await?;
             if len == 0 {

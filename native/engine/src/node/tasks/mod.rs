@@ -8,6 +8,7 @@ pub mod check_quorum;
 pub mod client_commands;
 pub mod client_expiry;
 pub mod cluster_version;
+pub mod compaction;
 pub mod digest_exchange;
 pub mod elections;
 pub mod event_recorder;

@@ -1,0 +1,112 @@
+//! Compacts a server on request: the snapshot, store and log of the node and of its replicas of partitions.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep};
+
+use crate::base::error::{Code, Failure};
+use crate::base::machine::Outcome;
+use crate::base::meter::Phase;
+use crate::datadir;
+use crate::node::apply::snapshots::Compacting;
+use crate::node::core::Core;
+use crate::partitions::group_name;
+use crate::runtime::durable::blocking;
+
+/// How long to wait for a node that is still starting.
+const START_TIMEOUT: Duration = Duration::from_secs(10);
+/// openraft postpones a purge while it sends the entries to a follower. The purge then completes in the background.
+const PURGE_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL: Duration = Duration::from_millis(50);
+
+/// Answers `ticket` as [`crate::node::Node::compact`] describes.
+pub async fn serve(core: Arc<Core>, ticket: u64) {
+    let running = &core.snapshots.compacting;
+    if running.lock().is_some() {
+        let busy = Failure::new(Code::Overloaded, "This server is already being compacted; wait until it is done.");
+        return core.answer(ticket, Err(busy));
+    }
+    *running.lock() = Some(Compacting { group: None, phase: Phase::new("snapshot", 0, 0) });
+    let outcome = compact(&core).await;
+    *running.lock() = None;
+    core.answer(ticket, outcome);
+}
+
+/// The progress of a compaction, or else of a backup or a snapshot.
+pub fn progress(core: &Arc<Core>) -> Option<Phase> {
+    let Some(Compacting { group, phase }) = core.snapshots.compacting.lock().clone() else {
+        return core.snapshots.backup.read().or_else(|| core.snapshots.directory().meter().read());
+    };
+    let group = group.map_or(Some(core.clone()), |name| core.groups.get(&name));
+    let measured = group.and_then(|group| {
+        let store = group.reader.as_ref()?.usage().compaction.map(|at| Phase::new("store", at.done, at.total));
+        [store, group.snapshots.directory().meter().read()].into_iter().flatten().find(|one| one.name == phase.name)
+    });
+    Some(measured.map_or(phase, |Phase { done, total, .. }| Phase { done, total, ..phase }))
+}
+
+async fn compact(core: &Arc<Core>) -> Outcome {
+    if core.reader.is_none() {
+        return Err(Failure::invalid("Only a key-value store can be compacted; take a snapshot instead."));
+    }
+    wait_until(core, START_TIMEOUT, || is_running(core)).await?;
+    core.raft()?;
+    let groups = running_groups(core);
+    let before = disk_bytes(&groups).await?;
+    let report = |name, part, group: &Core| {
+        let phase = Phase { part, parts: groups.len(), ..Phase::new(name, 0, 0) };
+        *core.snapshots.compacting.lock() = Some(Compacting { group: group.config.group.clone(), phase });
+    };
+    for (part, group) in (1..).zip(&groups) {
+        match compact_group(group, |name| report(name, part, group)).await {
+            // The partition has moved to another server.
+            Err(_) if group.is_closing() && !core.is_closing() => {}
+            compacted => compacted?,
+        }
+    }
+    report("log", groups.len(), core);
+    let purged = || groups.iter().all(|group| group.is_closing() || !group.snapshots.is_reclaiming());
+    wait_until(core, PURGE_TIMEOUT, purged).await?;
+    Ok([before.to_le_bytes(), disk_bytes(&groups).await?.to_le_bytes()].concat().into())
+}
+
+/// Whether the node runs, with all the replicas that are assigned to it.
+fn is_running(core: &Arc<Core>) -> bool {
+    running_groups(core).len() > core.map().map_or(0, |map| map.held_by(&core.config.name))
+}
+
+fn running_groups(core: &Arc<Core>) -> Vec<Arc<Core>> {
+    let replicas = core.all_links().filter_map(|link| core.groups.get(&group_name(link.number)));
+    replicas.chain([core.clone()]).filter(|group| group.raft().is_ok()).collect()
+}
+
+/// The snapshot comes first, since that frees space for the store's copy.
+async fn compact_group(group: &Core, report: impl Fn(&'static str)) -> Result<(), Failure> {
+    report("snapshot");
+    let snapshot = group.snapshots.newest(&group.raft()?).await?;
+    group.snapshots.reclaim_log(snapshot.meta.last_log_id, true);
+    let Some(store) = &group.reader else { return Ok(()) };
+    report("store");
+    let (done, compacted) = oneshot::channel();
+    store.compact(Box::new(move |outcome| drop(done.send(outcome))));
+    compacted.await.map_err(|_| Failure::closed())?
+}
+
+/// Waits up to `timeout` for `condition`. Fails only with `Closed`.
+async fn wait_until(core: &Core, timeout: Duration, condition: impl Fn() -> bool) -> Result<(), Failure> {
+    let deadline = Instant::now() + timeout;
+    while !core.is_closing() {
+        if condition() || Instant::now() >= deadline {
+            return Ok(());
+        }
+        sleep(POLL).await;
+    }
+    Err(Failure::closed())
+}
+
+async fn disk_bytes(groups: &[Arc<Core>]) -> Result<u64, Failure> {
+    let directories: Vec<_> = groups.iter().map(|group| group.config.data_dir.join("group-0")).collect();
+    blocking(move || directories.iter().map(|directory| datadir::bytes_in(directory)).sum()).await
+}
