@@ -8,7 +8,7 @@ export QUORATE_PROFILE=${QUORATE_PROFILE:-checks}
 # shellcheck source=dev/short-jvms.sh
 . dev/short-jvms.sh
 export JAVA_TOOL_OPTIONS=$short_jvm
-PATH=$PATH:$PWD/target/biome/bin # see dev/deps.sh
+PATH=$PWD/target/typescript/bin:$PATH:$PWD/target/biome/bin # see dev/deps.sh
 failed=()
 classes=$(mktemp -d)
 trap 'rm -rf "$classes"' EXIT
@@ -64,12 +64,23 @@ javadoc_warnings() {
     return $status
 }
 
-# In the page's folder: biome reads all that is below the present one, and crashes on what `make dist` fetches into target.
-# Qwik is a framework that the page does not use.
-page_lints() (
+# In the console's folder: biome reads all that is below the present one, and crashes on what `make dist` fetches into target.
+# A transaction has a field named "then", and [hidden] must win over every display rule.
+console_lints() (
     cd clj/resources/quorate/page &&
-        biome lint --only=correctness --only=security --skip=correctness/useQwikValidLexicalScope --error-on-warnings .
+        biome lint --skip=suspicious/noThenProperty --skip=complexity/noImportantStyles \
+            --skip=style/noDescendingSpecificity --error-on-warnings .
 )
+
+# Checks the JSDoc annotations, against the declarations in uPlot's jar.
+console_types() {
+    local uplot
+    uplot=$(tr : '\n' <<<"$classpath" | grep '/uplot-.*\.jar$') || return 1
+    mkdir -p target/console-types/vendor "$classes/uplot"
+    (cd "$classes/uplot" && jar xf "$uplot") &&
+        cp "$classes"/uplot/META-INF/resources/webjars/uplot/*/dist/uPlot.d.ts target/console-types/vendor/uplot.d.ts &&
+        tsc --project dev/console
+}
 
 # rustfmt leaves long comments and strings alone. Files from release 0.2.0 are exempt.
 line_lengths() {
@@ -118,7 +129,8 @@ others() {
     # Optional: neither Debian nor conda-forge packages it.
     [ -z "${CLJ_KONDO:-}" ] || check clj-kondo clj-kondo --lint clj tests
     check_with shellcheck shellcheck -x .ci/run bin/* dev/*.sh dev/platforms/*.sh tests/*.sh tests/*/*.sh benches/*.sh benches/*/*.sh
-    check_with biome page_lints
+    check_with biome console_lints
+    check_with tsc console_types
     check_with gofmt go_format
     check_with mypy mypy --strict --cache-dir /dev/null benches/*.py tests/*/*.py
 }

@@ -1,0 +1,39 @@
+// The overview: health at a glance, activity and events.
+
+import { h } from '../core/dom.js';
+import { count, none, plural, size } from '../core/format.js';
+import { failureTolerance, health, isMember, problems, statusOf, voters } from '../core/health.js';
+import { href } from '../core/route.js';
+import { state } from '../core/state.js';
+import { fromCluster } from '../ui/live.js';
+import { card, tiles } from '../ui/widgets.js';
+import { events } from './events.js';
+import { plots } from './plots.js';
+
+/** @param {Cluster} cluster */
+function summary(cluster) {
+  const { label, tone } = health(cluster);
+  const members = cluster.members.filter(({ name }) => isMember(cluster, name));
+  const { storage, disk, term, level } = statusOf(cluster, cluster.name) ?? {};
+  const spare = failureTolerance(cluster);
+  const versions = [...new Set(members.flatMap(({ version }) => version ?? []))].sort();
+  const found = problems(cluster);
+  return [
+    tiles([
+      state.error ? ['Health', 'Unknown', `Was: ${label}`]
+        : ['Health', label, cluster.leader ? `Leader ${cluster.leader}, term ${term}` : 'No leader', tone],
+      ['Servers reachable', `${members.filter(({ reachable }) => reachable).length} of ${members.length}`,
+        h('a', { href: href('cluster') }, plural(voters(cluster).length, 'voter'))],
+      ['Failure tolerance', spare, spare ? `${plural(spare, 'more server')} may fail`
+        : tone === 'bad' ? 'Already unavailable' : 'One failure can stop writes', spare ? undefined : 'warn'],
+      storage ? ['Data on this server', size(storage.data_bytes), `${count(storage.keys)} keys, incl. internal`]
+        : ['Free disk', size(disk?.free_bytes), 'On this server'],
+      ['Version', versions.join(', '), `Cluster version ${level ?? none}`, versions.length > 1 ? 'warn' : undefined],
+    ]),
+    found.length > 0 && card('Problems', h('ul', { class: 'problems' }, found.map(text => h('li', {}, text)))),
+  ];
+}
+
+/** @param {AbortSignal} signal @returns {View} */
+export const overviewView = signal =>
+  ({ nodes: [h('h1', {}, 'Overview'), fromCluster(signal, summary), plots(signal), events(signal)] });

@@ -1,0 +1,67 @@
+// Lists queues and logs, or shows the one that the URL names.
+
+import { get } from '../core/api.js';
+import { h } from '../core/dom.js';
+import { atLeast, count, duration, size } from '../core/format.js';
+import { allNames, listedName } from '../core/names.js';
+import { href } from '../core/route.js';
+import { state } from '../core/state.js';
+import { catalog } from '../ui/paging.js';
+import { badge, code, table } from '../ui/widgets.js';
+import { logDetails } from './log.js';
+import { queueDetails } from './queue.js';
+
+/** @param {'queue' | 'log'} kind @param {string} listed */
+function link(kind, listed) {
+  const { name, keys } = listedName(listed);
+  return h('a', { href: href('queues', { [kind]: name, keys }) }, code(name));
+}
+
+/** @param {string} kind @param {string} item */
+const nothing = (kind, item) => state.me?.admin ? `No ${kind}s yet. A ${kind} appears with its first ${item}.`
+  : `There are no ${kind}s that your token can read.`;
+
+/** @param {Queue[]} queues @param {string} noMatch */
+function queueTable(queues, noMatch) {
+  // These already show in their queue's row.
+  const deadLetters = new Set(queues.map(({ name }) => `[${name} :dead]`));
+  return table(queues.filter(q => !deadLetters.has(q.name)), q => q.name, noMatch || nothing('queue', 'job'), [
+    ['Queue', q => link('queue', q.name)],
+    ['Depth', q => count(q.count), 'number'],
+    ['Ready', q => atLeast(q.ready, q), 'number'],
+    ['Delayed', q => atLeast(q.delayed, q), 'number'],
+    ['In progress', q => atLeast(q.held, q), 'number'],
+    ['Oldest job', q => duration(q.oldest_age_ms), 'number'],
+    ['Workers', q => count(q.workers), 'number'],
+    ['Dead letters', q => q.dead ? badge(count(q.dead), 'bad') : count(q.dead), 'number'],
+  ]);
+}
+
+/** @param {Log[]} logs @param {string} noMatch */
+const logTable = (logs, noMatch) => table(logs, log => log.name, noMatch || nothing('log', 'entry'), [
+  ['Log', log => link('log', log.name)],
+  ['Entries', log => count(log.count), 'number'],
+  ['Size', log => size(log.bytes), 'number'],
+  ['Readers', log => count(log.readers), 'number'],
+  ['Reader lag', log => atLeast(log.lag, log), 'number'],
+]);
+
+/** @param {AbortSignal} signal @param {URLSearchParams} parameters @returns {View} */
+export function queuesView(signal, parameters) {
+  const queue = parameters.get('queue');
+  const name = queue || parameters.get('log');
+  if (name) {
+    const keys = parameters.get('keys') ?? undefined;
+    const target = { name, keys, path: `${queue ? '_queues' : '_logs'}/${encodeURIComponent(name)}` };
+    const title = h('h1', {}, h('a', { href: href('queues') }, queue ? 'Queues' : 'Logs'), ' / ', code(name));
+    return { nodes: [title, ...(queue ? queueDetails : logDetails)(signal, target)] };
+  }
+  const keys = allNames();
+  return {
+    nodes: [
+      h('h1', {}, 'Queues and logs'),
+      catalog(signal, 'Queues', (query, attempt) => get('_queues', { ...query, keys }, attempt), queueTable),
+      catalog(signal, 'Logs', (query, attempt) => get('_logs', { ...query, keys }, attempt), logTable),
+    ],
+  };
+}

@@ -1,0 +1,90 @@
+// Pages through listings, so that neither requests nor the DOM grow with the data.
+
+import { h } from '../core/dom.js';
+import { button } from './actions.js';
+import { live } from './live.js';
+import { card, empty, form, input, muted } from './widgets.js';
+
+const pageSize = 25;
+const requestsMax = 4;
+
+/**
+ * Filters and partitions make responses short or empty, so a page may take a few.
+ * @template {{ next?: string }} Response
+ * @template Item
+ * @param {string[]} trail the cursors that led to this page
+ * @param {(paging: Query) => Promise<Response>} load @param {(response: Response) => Item[]} itemsOf
+ */
+export async function loadPage(trail, load, itemsOf) {
+  /** @type {Item[]} */
+  const items = [];
+  let next = trail.at(-1);
+  let requests = 0;
+  do {
+    const response = await load({ limit: pageSize - items.length, cursor: next });
+    items.push(...itemsOf(response));
+    next = response.next;
+  } while (next && items.length < pageSize && ++requests < requestsMax);
+  return { items, next, trail };
+}
+
+/** @param {{ trail: string[], next?: string }} page @param {(trail: string[]) => void} go */
+export function pager({ trail, next }, go) {
+  return (next || trail.length > 0) && h('div', { class: 'row pager', 'data-id': 'pager' },
+    button('Previous', () => go(trail.slice(0, -1)), { blocked: !trail.length && 'This is the first page.' }),
+    muted(`Page ${trail.length + 1}`),
+    button('Next', () => next && go([...trail, next]), { blocked: !next && 'This is the last page.' }));
+}
+
+/**
+ * A live listing with a pager.
+ * @template {{ next?: string }} Page
+ * @template Item
+ * @param {AbortSignal} signal @param {(paging: Query, signal: AbortSignal) => Promise<Page>} load
+ * @param {(page: Page) => Item[]} items @param {(items: Item[]) => Content} render
+ */
+export function paged(signal, load, items, render) {
+  /** @type {string[]} */
+  let trail = [];
+  const { node, refresh } = live(signal, attempt => loadPage(trail, paging => load(paging, attempt), items),
+    page => [page.next && !page.items.length ? empty('Nothing on this page.') : render(page.items), pager(page, go)]);
+
+  /** @param {string[]} to */
+  function go(to) {
+    trail = to;
+    refresh();
+  }
+
+  return { node, restart: () => go([]) };
+}
+
+/**
+ * A card with a searchable listing of queues, logs or locks.
+ * @template Item
+ * @param {AbortSignal} signal @param {string} title
+ * @param {(query: Query, signal: AbortSignal) => Promise<Catalog<Item>>} load
+ * @param {(items: Item[], noMatch: string) => Content} render `noMatch` is empty unless the user is searching
+ */
+export function catalog(signal, title, load, render) {
+  const label = `Search ${title.toLowerCase()}`;
+  const search = input('search', { type: 'search', placeholder: label, 'aria-label': label });
+  const { node, restart } = paged(signal,
+    (paging, attempt) => load({ ...paging, details: true, contains: search.value }, attempt),
+    page => page.details, items => render(items, search.value && 'No name matches your search.'));
+  let typing = 0;
+  search.oninput = () => {
+    clearTimeout(typing);
+    typing = setTimeout(restart, 250);
+  };
+  return card(title, node, form(restart, { role: 'search' }, search));
+}
+
+/**
+ * A page of a listing that the server sends whole.
+ * @template Item
+ * @param {Item[]} all @param {Query} paging
+ */
+export function slice(all, { cursor = 0 }) {
+  const end = Number(cursor) + pageSize;
+  return { items: all.slice(Number(cursor), end), next: end < all.length ? String(end) : undefined };
+}

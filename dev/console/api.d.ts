@@ -1,0 +1,78 @@
+// The parts of the HTTP API's responses that the console uses.
+
+interface Status {
+  role: string; term: number; level?: number; failure_tolerance?: number | null;
+  problem?: string; waiting_for?: string; writes_refused?: string; diverged?: { server: string }[];
+  last_log_index?: number; applied_log_index?: number;
+  members?: { name: string; address: string; voter: boolean }[];
+  peers?: { address: string; connected: boolean; round_trip_us: number | null }[];
+  fsync?: { last_us: number };
+  disk?: { free_bytes: number; total_bytes: number };
+  storage?: { keys: number; data_bytes: number; disk_bytes: number };
+  certificates?: { expires_ms: number }[];
+}
+interface Connection { id: string; name?: string; address: string; token?: string; group?: string; since_ms: number }
+interface Member { name: string; url: string | null; reachable: boolean; version?: string; status?: Status }
+interface Partition {
+  partition: number; from: unknown; to: unknown; leader: string | null; keys: number; pinned: boolean;
+  servers: string[]; joining: string[]; leaving: string[]; problems: { server: string; problem: string }[];
+}
+interface Cluster {
+  name: string; leader: string | null; version: string; members: Member[]; operations_only?: boolean;
+  foreign?: { name: string; cluster_id: string }[]; join_flags?: string[];
+  partitions?: Partition[]; draining?: string[];
+}
+interface ServerEvent { time_ms: number; text: string }
+type Measure = 'applied' | 'reads' | 'writes' | 'read_ms' | 'write_ms' | 'sync_ms' | 'term';
+type Trends = Record<Measure, (number | null)[]> & { time_ms: number[] };
+
+type Grant = 'read' | 'write' | 'read_edn' | 'write_edn' | 'data' | 'locks' | 'queues' | 'logs' | 'groups';
+interface Token extends Partial<Record<Grant, string[]>> { name: string | null; admin: boolean }
+interface Identity extends Token { anonymous: boolean; typed: boolean; roots_edn?: string[] }
+
+interface Payload { value?: string; base64?: string; edn?: string; undecodable?: string }
+interface Expiry { ttl_ms?: number; expires_at?: string; ephemeral?: boolean }
+interface Listed { key?: string; key_base64?: string; prefix?: string; prefix_base64?: string }
+interface KeyPage {
+  keys: (Listed & Expiry & { revision: number; writable?: boolean })[];
+  prefixes: Listed[];
+  next?: string;
+}
+
+interface Catalog<Item> { details: Item[]; next?: string }
+interface Sized { name: string; count: number; bytes: number; capped?: boolean; writable?: boolean }
+interface Queue extends Sized {
+  ready: number; delayed: number; held: number; dead: number; oldest_age_ms?: number;
+  workers: number; processes: { server: string; threads: number }[];
+}
+interface Job extends Payload {
+  id?: string; ref?: string; state: 'ready' | 'delayed' | 'held'; attempts: number; at?: string; due_in_ms?: number;
+}
+interface Letter extends Job { queue?: string; reason?: string; job?: Job }
+interface Schedule extends Payload {
+  id?: string; ref?: string; next?: string; cron?: string; zone?: string; every_ms?: number;
+}
+interface Log extends Sized { readers: number; lag: number }
+interface Reader { name?: string; edn?: string; behind: number; offset: number }
+interface Contender { token: number; server?: string; since?: string; note?: string; note_edn?: string }
+interface LockState { name: string; holders: Contender[]; waiters: Contender[]; waiting: number }
+
+/** By path. Those without an underscore follow the path of a queue or log. */
+interface Responses {
+  _cluster: Cluster;
+  _whoami: Identity;
+  _explain: { events: ServerEvent[] };
+  _clients: { clients: (Connection & { server: string })[]; connected: number; unreachable: string[] };
+  _trends: Trends;
+  _tokens: { tokens: Token[] };
+  _keys: KeyPage;
+  _queues: Catalog<Queue>;
+  _logs: Catalog<Log>;
+  _locks: Catalog<LockState>;
+  '/stats': Queue & Log;
+  '/jobs': { jobs: Job[]; next?: string };
+  '/dead': { jobs: Letter[]; next?: string };
+  '/schedules': { schedules: Schedule[]; next?: string };
+  '/readers': { readers: Reader[] };
+  '': { entries: (Payload & { id: string })[]; next: string };
+}

@@ -1,0 +1,60 @@
+// Types that the console's modules share.
+
+type Content = Node | string | number | false | null | undefined | Content[];
+type Attributes = Record<string, string | number | boolean | undefined | ((event: Event) => unknown)>;
+type Query = Record<string, string | number | boolean | undefined>;
+type Tone = 'plain' | 'good' | 'warn' | 'bad';
+type Syntax = 'json' | 'edn';
+type Space = 'raw' | 'edn';
+
+/** Has no status if the server did not answer. */
+type Failure = Error & { status?: number };
+
+/** Resolves to a message for the user, if there is one. */
+type Action = () => Promise<string | void>;
+
+interface RequestOptions { headers?: Record<string, string>; body?: BodyInit; signal?: AbortSignal; timeoutMs?: number }
+
+interface ButtonOptions {
+  /** Why the action is impossible. */
+  blocked?: string | false;
+  style?: 'normal' | 'primary' | 'danger';
+  /** Completes the label for screen readers. */
+  subject?: string;
+}
+
+interface View {
+  nodes: Node[];
+  /** Handles new URL parameters. Without it, the view is opened again. */
+  update?(parameters: URLSearchParams): void;
+  isDirty?(): boolean;
+}
+
+interface Destination {
+  id: string;
+  title: string;
+  needsStore?: boolean;
+  /** `signal` aborts when the view is left. */
+  open(signal: AbortSignal, parameters: URLSearchParams): View;
+}
+
+interface Plot { title: string; unit: string; series: [measure: Measure, label: string][] }
+interface Address { keys: Space; key: string }
+interface Entry { revision: number; payload: Payload; writable?: boolean; expiry?: Expiry }
+
+/** A queue or log. */
+interface Target { name: string; keys?: string; path: string; rights?: { writable?: boolean } }
+
+interface Folder {
+  keys: Space;
+  prefix: string;
+  parent?: Folder;
+  children: Folder[];
+  /** When it was opened; 0 while it is closed. */
+  opened: number;
+  /** Its children are a token's prefixes rather than a listing. */
+  fixed?: boolean;
+  trail: string[];
+  page?: { items: Listed[]; trail: string[]; next?: string };
+  error?: Failure;
+}

@@ -1,0 +1,120 @@
+(ns quorate.console.cluster-test
+  "The overview and the cluster view in Chromium, while servers fail."
+  (:require [clojure.test :refer [deftest is testing use-fixtures]]
+            [quorate.clusters :refer [eventually]]
+            [quorate.console.browser :as browser]
+            [quorate.console.user :as user
+             :refer [fill! go! open! press! sees sees-disabled sees-no until value with-server]]
+            [quorate.raft :as raft]
+            [quorate.ring.api :as api]
+            [quorate.ring.console :as console]
+            [quorate.spi :as spi]
+            [quorate.test :as qt]))
+
+(set! *warn-on-reflection* true)
+
+(use-fixtures :once browser/with-browser)
+(use-fixtures :each user/check-page)
+
+(deftest a-cluster-loses-its-servers
+  (with-open [cluster (qt/cluster 3 user/patient)]
+    (let [old           (qt/until-leader cluster 120000)
+          [own, failed] (remove #{old} (qt/servers cluster))
+          server        (api/serve (qt/node cluster own) :admin-token api/admin)]
+      (api/call server "PUT /colour" :body "blue")
+      (open! server "overview")
+      (sees "3 of 3" "1 more server may fail" (str "Version " spi/version) #"Events .*term \d")
+      (testing "both axes are labelled"
+        (browser/js "const canvas = CanvasRenderingContext2D.prototype, { fillText } = canvas;
+                     window.labels = [];
+                     canvas.fillText = function (...all) { labels.push(all[0]); fillText.apply(this, all); }")
+        (is (until "[/^0 ms$/, /^0\\/s$/, /^\\d\\d:\\d\\d/].every(form => labels.some(label => form.test(label)))")))
+      (press! "Cluster and access")
+      ;; On a busy machine, an election may have come first.
+      (until "controls(args[0]).some(e => e.ariaDisabled ? e.title.includes('already') : !e.click())" (str "Lead " own))
+      (value "controls('Lead')[0]?.click()")
+      (sees-disabled (str "Lead " own) "already the leader")
+      (testing "one server is down"
+        (qt/kill! cluster failed)
+        (sees "Degraded" (str failed " unreachable – – – – – –"))
+        (sees-disabled (str "Lead " failed) "unreachable")
+        (sees-disabled (str "Remove " old) "would not form a quorum")
+        (press! (str "Replace " failed))
+        (is (= "" (value "usable('select')[0].value")) "no old member is proposed")
+        (fill! :by old)
+        (press! "Replace")
+        (sees "The server advises against this")
+        (press! "Cancel" "Overview")
+        (sees "2 of 3" "Failure tolerance 0" (str failed ": Unreachable"))
+        (press! "Cluster and access" (str "Remove " failed) "Remove")
+        ;; The server asks again if the third member was slow to report.
+        (until "text('#toast').includes('Removed') || controls('Continue anyway')[0]?.click()")
+        (is (eventually 120 #(= #{own old} (set (map :name (:members (raft/status (qt/node cluster own)))))))))
+      (testing "no quorum"
+        (qt/kill! cluster old)
+        (sees "No quorum. Writes fail")
+        (go! "data?key=colour")
+        (sees "blue")
+        (sees-disabled "Edit" "no leader"))
+      (testing "no server"
+        (qt/kill! cluster own)
+        (sees "Server unreachable" "Last update" "blue")
+        (sees-disabled "Delete" "unavailable")
+        (is (value "document.title.startsWith('(!)')"))))))
+
+(deftest partitions-lose-their-leaders
+  (with-open [cluster (qt/cluster 2 (assoc user/patient :replicas 2, :raw-split-at ["<b>m"]))]
+    (let [server (api/serve (qt/node cluster "a") :admin-token api/admin)]
+      (doseq [k ["1st" "last"]]
+        (is (= 201 (api/status server (str "PUT /" k) :body "v"))))
+      (open! server "data")
+      (sees "1st last")
+      (go! "cluster")
+      (sees "<b>m")
+      (sees-disabled "Unpin partition 1" "not pinned")
+      (sees-no "joining")
+      (press! "Move partition 1" "Move")
+      (sees #"Moved partition 1|are moving")
+      (press! "Unpin partition 1" "Unpin")
+      (sees-disabled "Unpin partition 1" "not pinned")
+      (qt/kill! cluster "b")
+      (sees #"No quorum. No leader for (\d) of \1 partitions: their keys are unavailable")
+      (run! #(sees-disabled % "no leader") ["Lead a" "Remove b" "Replace b" "Move partition 1" "Download backup"]))))
+
+(deftest a-reducer-under-a-prefix-without-uplot
+  (with-redefs [console/uplot (constantly nil)]
+    (with-open [cluster (qt/cluster 1 (assoc user/patient :reducer (fn [state _ _] [state nil])))]
+      (open! (api/serve (qt/node cluster "a") :prefix "/ops/raft") "overview")
+      (sees "1 of 1" "add org.webjars.npm:uplot" #"Writes \d")
+      (doseq [route ["data" "queues" "locks"]]
+        (go! route)
+        (sees "runs its own state machine"))
+      (sees "No JVM clients")
+      (testing "losing the network, and recovering"
+        (browser/command "/chromium/network_conditions" {"network_conditions" {"offline" true, "latency" 0
+                                                                               "throughput" -1}})
+        (try (sees "Server unreachable")
+             (finally (browser/command "/chromium/network_conditions"
+                                       {"network_conditions" {"latency" 0, "throughput" -1}})))
+        (is (until "!text('#banner')"))))))
+
+(deftest files-events-and-rare-problems
+  (with-server [_ server :admin-token api/admin]
+    (doseq [[path status] {"page.js" 200, "page.css" 200, "vendor/uplot.js" 200, "missing.js" 404
+                           "..%2Fring.clj" 401, "core%2F..%2Fpage.js" 401}]
+      (is (= status (api/status (dissoc server :token) (str "GET /_page/" path))) path))
+    (open! server "cluster")
+    (testing "the policy keeps strings from being parsed as HTML"
+      (is (= "TypeError" (browser/js "try { document.body.innerHTML = '<b>' } catch (e) { return e.name }")))
+      (is (eventually 60 #(seq (browser/errors)))))
+    (is (= [["n1 took 7.5 ms" 2] ["n2 took 900 ms" 1]]
+           (value "(await import('./_page/overview/events.js')).fold(args.map(text => ({ text })))
+                     .map(repeats => [repeats[0].text, repeats.length])"
+                  "n1 took 900 ms" "n2 took 900 ms" "n1 took 7.5 ms")))
+    (is (= ["x: It belongs to another cluster, 0a." "a: Its disk has only 1 B of 100 B left; free some space."
+            "c: Its state differs from the majority's; replace its data." "a, partition 1, 2: Full."]
+           (value "(await import('./_page/core/health.js')).problems(args[0])"
+                  {:foreign    [{:name "x", :cluster-id "0a"}]
+                   :members    [{:name   "a", :reachable true
+                                 :status {:diverged [{:server "c"}], :disk {:free-bytes 1, :total-bytes 100}}}]
+                   :partitions (for [n [1 2]] {:partition n, :problems [{:server "a", :problem "Full."}]})})))))

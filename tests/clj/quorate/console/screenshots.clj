@@ -1,0 +1,89 @@
+(ns quorate.console.screenshots
+  "Captures every view of a real cluster, for review and for the manual."
+  (:require [quorate.console.browser :as browser]
+            [quorate.console.user :as user]
+            [quorate.kv :as kv]
+            [quorate.locks :as locks]
+            [quorate.queues :as q]
+            [quorate.ring.api :as api]
+            [quorate.test :as qt]))
+
+(set! *warn-on-reflection* true)
+
+(def ^:private views (mapv #(vector % %) ["overview" "data" "queues" "locks" "cluster"]))
+
+(def ^:private details
+  [["key" "data?keys=edn&key=[:orders+1002]"] ["queue" "queues?queue=mail"] ["log" "queues?log=:orders&keys=edn"]])
+
+(defn- populate! [cluster store server]
+  (doseq [k ["config/checkout" "config/search" "flags/dark-mode" "sessions/7f3a" "motd"]]
+    (api/call server (str "PUT /" k) :body {:enabled true, :regions ["eu-west" "us-east"], :timeout-ms 2500}))
+  (doseq [id (range 1001 1007)
+          :let [order {:id id, :customer {:name "Ada Lovelace", :city "London"}, :placed (java.util.Date.)
+                       :tags #{:gift}, :lines (vec (for [sku ["TEA-1" "CUP-7"]] {:sku sku, :count 2, :price 4.50M}))}]]
+    (kv/put!! store [:orders id] order {:ttl-ms 5400000})
+    (q/append!! (q/log store :orders {:keep {:count 1000}}) order))
+  (with-open [reader (q/reader (q/log store :orders) :billing)]
+    (into [] (take 2) reader))
+  (doseq [[queue n] {"mail" 6, "thumbnails" 140, :billing/invoices 12}]
+    (run! deref (mapv #(q/put! (q/queue store queue) {:template :receipt, :order %}) (range n))))
+  (doseq [reason ["550 No such mailbox" (java.net.SocketTimeoutException. "Read timed out")]]
+    (q/dead!! (q/take!! (q/queue store "mail")) reason))
+  (q/schedule!! (q/queue store "mail") "digest" {:template :digest} {:cron "0 3 * * *"})
+  (q/work! (q/queue store "thumbnails") (fn [_] (Thread/sleep 5000)) {:threads 4, :grace-ms 1})
+  (let [{:keys [token]} (api/with-token server {:name "billing", :locks [":invoicing"]})]
+    (doseq [client ["billing-1" "billing-2" "billing-3"]]
+      (locks/acquire! (qt/client cluster {:this-server client, :token token})
+                      :invoicing {:note "Monthly run", :timeout-ms 900000})))
+  (api/call server "POST /_locks/migration?ttl=900&note=Schema 42")
+  (api/with-token server {:name "shop", :read ["config/" "flags/"], :queues ["mail"]}))
+
+(defn- traffic! [store server]
+  (dotimes [i 200]
+    (dotimes [_ (+ 12 (long (* 8 (Math/sin (/ i 25.0)))))]
+      (kv/put! store :visits i))
+    (api/call server "PUT /motd" :body "Welcome")
+    (dotimes [_ (rand-int 6)] (api/call server "GET /motd"))
+    (Thread/sleep 250)))
+
+(defn- capture! [directory state routes]
+  (doseq [[view route] routes]
+    (user/go! route)
+    (user/sees-no "Loading…")
+    (Thread/sleep 700) ; for the plots
+    (browser/screenshot! (str directory "/" state "-" view ".png"))))
+
+(defn capture-all! [directory]
+  (with-open [cluster (qt/cluster 3 user/patient)]
+    (let [store  (qt/node cluster "a")
+          server (api/serve store :admin-token api/admin)
+          shoot! (partial capture! directory)]
+      (browser/screen! 1280 860)
+      (user/open! server "overview")
+      (shoot! "empty" views)
+      (populate! cluster store server)
+      (traffic! store server)
+      (shoot! "busy" (concat views details))
+      (user/go! "data?key=config/checkout")
+      (user/press! "Edit" "Reformat")
+      (shoot! "busy" [["editor" "data?key=config/checkout"]])
+      (user/press! "Cancel" "Cluster and access" "New token")
+      (shoot! "busy" [["token" "cluster"]])
+      (user/press! "Cancel")
+      (browser/screen! 390 1000)
+      (shoot! "phone" (concat views details))
+      (browser/screen! 1280 860)
+      (browser/scheme! "dark")
+      (qt/kill! cluster "c")
+      (user/sees "Degraded")
+      (shoot! "broken" [["degraded" "cluster"]])
+      (qt/kill! cluster "b")
+      (user/sees "No quorum")
+      (shoot! "broken" (cons (first details) (reverse views)))
+      (qt/kill! cluster "a")
+      (user/sees "Server unreachable")
+      (shoot! "broken" [["unreachable" "overview"]]))))
+
+(defn -main [directory]
+  (browser/with-browser #(capture-all! directory))
+  (shutdown-agents))
