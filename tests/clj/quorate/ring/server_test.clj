@@ -189,11 +189,13 @@
 
 (deftest a-stop-waits-for-running-requests-only
   (let [port    (free-port)
-        server  (start port)
+        arrived (promise)
+        server  (server/start (fn [request respond raise] (handler request respond raise) (arrived true))
+                              {:listen "127.0.0.1", :port port, :http server/defaults})
         idle    (Socket. (InetAddress/getLoopbackAddress) (int port))
         running (future (binding [*port* port] (talk "GET /later HTTP/1.1\r\nHost: x\r\n\r\n")))]
-    (Thread/sleep 100)
-    (server/stop server)
+    (is (deref arrived 60000 false))
+    (server/stop server 10000)
     (is (= ["get /later ;"] (bodies @running)))
     (is (= -1 (.read (.getInputStream idle))))
     (.close idle)

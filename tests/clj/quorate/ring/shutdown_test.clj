@@ -1,11 +1,14 @@
 (ns quorate.ring.shutdown-test
   "The steps of a graceful shutdown."
-  (:require [clojure.test :refer [deftest is]]
+  (:require [clojure.java.io :as io]
+            [clojure.test :refer [deftest is]]
             [quorate.clusters :as clusters]
             [quorate.ring.address :as address]
             [quorate.ring.config :as config]
-            [quorate.ring.main :as main])
-  (:import (java.net Socket)))
+            [quorate.ring.main :as main]
+            [quorate.ring.server :as server])
+  (:import (java.io BufferedReader)
+           (java.net ConnectException Socket)))
 
 (set! *warn-on-reflection* true)
 
@@ -30,3 +33,20 @@
             (is (re-find #"^HTTP/1.1 201" (ask "PUT /k")))
             (is (future-cancel stopping) "it is still in its delay"))
           (finally (main/stop (assoc running :delay-ms 0))))))))
+
+(deftest a-client-between-two-requests-is-answered-and-told-to-leave
+  (let [{:keys [port] :as running} (server/start (fn [_ reply _] (reply {:status 204, :headers {}}))
+                                                 {:listen "127.0.0.1", :port 0, :http server/defaults})
+        stopping                   (delay (future (server/stop running 200000)))]
+    (try
+      (with-open [socket (doto (Socket. "127.0.0.1" (int port)) (.setSoTimeout 90000))]
+        (let [^BufferedReader in (io/reader socket)
+              put (fn []
+                    (.write (.getOutputStream socket) (.getBytes "PUT /k HTTP/1.1\r\nHost: x\r\n\r\n"))
+                    (set (take-while seq (repeatedly #(.readLine in)))))]
+          (is (contains? (put) "HTTP/1.1 204 No Content"))
+          (force stopping)
+          (is (clusters/eventually 60 #(try (.close (Socket. "127.0.0.1" (int port)))
+                                            (catch ConnectException _ true))))
+          (is (clusters/eventually #(contains? (put) "Connection: close")))))
+      (finally @@stopping))))
