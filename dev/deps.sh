@@ -125,5 +125,6 @@ if [ -n "$missing" ]; then
     [ -z "$still" ] || fail "Still missing after the installation: ${still//$'\n'/ }"
 fi
 [ "$purpose" != tests ] || install_promtool
+[ "$purpose" != tests ] || "$(dirname "$0")/../tests/openapi/install.sh"
 [ "$purpose" != tests ] || extract nginx usr/sbin/nginx
 [ "$purpose" != tests ] || [ -z "${VERIFY:-}" ] || install_typescript

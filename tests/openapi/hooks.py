@@ -28,7 +28,13 @@ def before_load_schema(_context: Any, description: dict[str, Any]) -> None:
 
 
 def before_call(_context: Any, case: Any, _kwargs: Any) -> None:
-    """Keeps requests from waiting."""
+    """Keeps requests from waiting, and from being invalid for two reasons."""
+    # An invalid query may be reported before an unsupported method.
+    if case.method.lower() != case.operation.method.lower():
+        case.query.clear()
+    # This header overrides the parameter, which would then go unchecked.
+    if "after" in case.query and str(case.headers.get("Last-Event-ID")).isdigit():
+        del case.headers["Last-Event-ID"]
     if re.fullmatch(r"[1-9]|1[0-9]|20", str(case.query.get("wait"))):
         case.query["wait"] = 0
     # Writers wait for room in a queue or log with a small limit.

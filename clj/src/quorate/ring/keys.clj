@@ -105,7 +105,7 @@
   [{:keys [polls store] :as context} {:keys [query-string headers]}]
   (let [{:strs [prefix after wait]} (request/parameters query-string ["prefix" "after" "wait"])
         sse?   (values/event-stream? headers)
-        after  (or (get headers "last-event-id") after)
+        after  (or (not-empty (get headers "last-event-id")) after)
         prefix (checked-prefix context (or prefix ""))
         wait   (request/whole "wait" wait 0 values/wait-seconds-max (if sse? values/wait-seconds-max 0))
         after  (when after (request/whole "after" after 0 Long/MAX_VALUE 0))]

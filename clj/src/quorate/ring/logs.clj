@@ -62,7 +62,7 @@
   (let [sse?  (values/event-stream? headers)
         limit (handles/page-size limit)
         wait  (long (request/whole "wait" wait 0 values/wait-seconds-max (if sse? values/wait-seconds-max 0)))
-        after (or (get headers "last-event-id") after)
+        after (or (not-empty (get headers "last-event-id")) after)
         place (if (= "last" after)
                 (long-polls/track polls (spi/log-end! log))
                 (done (when-not (str/blank? after) (place-of after))))]

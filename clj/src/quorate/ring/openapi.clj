@@ -17,7 +17,7 @@
     (case kind
       :bytes    (of "application/octet-stream" {:type "string", :format "binary"})
       :text     (of "text/plain" types/string)
-      :edn      (of "application/edn" types/string)
+      :edn      (of "application/edn" {})
       :events   (of "text/event-stream" types/string)
       :json     (of "application/json" {})
       :lines    (merge (of "application/x-ndjson" (types/named :LoadLine)) (content :bytes))

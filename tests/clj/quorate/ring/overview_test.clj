@@ -8,7 +8,8 @@
             [quorate.kv :as kv]
             [quorate.locks :as l]
             [quorate.queues :as q]
-            [quorate.ring.api :as api :refer [call data status with-server]])
+            [quorate.ring.api :as api :refer [call data status with-server]]
+            [quorate.test :as qt])
   (:import (java.io Closeable)
            (java.net URI)
            (java.time Instant)))
@@ -46,6 +47,44 @@
       (dotimes [n 3] (q/append!! log n))
       (.close ^Closeable (q/reader log :current {:from :now}))
       (is (= [[":events" 3 2 3]] (map (juxt :name :count :readers :lag) (details http "logs")))))))
+
+(deftest the-oldest-job-ages-from-when-it-was-due
+  (with-server [store http]
+    (let [queue (q/queue store "mail")
+          age   #(:oldest_age_ms (data http "GET /_queues/mail/stats"))]
+      (q/put!! queue 1 {:id "later", :delay-ms 36000000})
+      (is (nil? (age)))
+      (Thread/sleep 300)
+      (let [due (System/currentTimeMillis)]
+        @(q/reschedule! queue "later" {:delay-ms 0})
+        (Thread/sleep 200)
+        (q/put!! queue 2)
+        (is (<= 150 (age) (+ 50 (- (System/currentTimeMillis) due))))))))
+
+(deftest an-empty-event-id-does-not-rewind-a-reader
+  (with-server [store http]
+    (q/append!! (q/log store "events") 1)
+    (is (= [] (:entries (data http "GET /_logs/events?after=last" :headers {"Last-Event-ID" ""}))))))
+
+(deftest only-admins-see-the-clients-of-all-members
+  (with-open [cluster (qt/cluster 2 api/patient)]
+    (kv/put!! (qt/client cluster) :connected true)
+    (doseq [server ["a" "b"]
+            :let   [http (api/serve (qt/node cluster server) :admin-token api/admin)]]
+      (is (eventually 60 #(some :since_ms (:clients (data http "GET /_clients")))))
+      (doseq [path ["/_node" "/_cluster"]]
+        (is (not (re-find #"connections\"?[ :]\[" (api/text http (str "GET " path)))) path)))))
+
+(deftest a-compaction-is-started-and-polled
+  (with-server [store http]
+    (kv/put!! store :k 1)
+    (is (= [false "sled" nil] ((juxt :running :storage :bytes_after) (data http "GET /_compact"))))
+    (is (= [202 202] (repeatedly 2 #(status http "POST /_compact"))))
+    (is (eventually 120 #(false? (:running (data http "GET /_compact")))))
+    (let [result (data http "GET /_compact")]
+      (is (every? pos-int? ((juxt :bytes_before :bytes_after :keys) result)) result))
+    (is (= {} (data http "GET /_progress")))
+    (is (str/includes? (api/text http "GET /_node") ":storage :sled"))))
 
 (deftest idle-workers-are-listed-until-they-stop
   (with-redefs [registry/check-ms 50]

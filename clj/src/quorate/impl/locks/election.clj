@@ -165,7 +165,7 @@
         ref      (Leader. tracker lock-id known inner)
         on-head  (fn [{:keys [token] :as entry}]
                    (when (not= token (:token @known))
-                     (let [leader (delay (when entry (dissoc (entries/describe store entry) :permits :since-ms)))]
+                     (let [leader (delay (when entry (dissoc (entries/describe store entry) :permits)))]
                        (reset! known {:token token, :leader leader})
                        (when-not (.complete loaded leader)
                          (publish! leader)))))]

@@ -4,7 +4,8 @@
 
   In memory, keys and lock names are identified by their encoding, as Latin-1 strings: names that are the same key in
   the store are then the same lock, and events need not be decoded."
-  (:require [quorate.impl.codec.errors :as errors]
+  (:require [quorate.impl.codec :as codec]
+            [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-read :as read]
@@ -84,16 +85,28 @@
   (when-let [id (key-id key)]
     (->Entry id create-revision value)))
 
+(defn stamped
+  "The encoded `value` with a time, in the header of [[codec/numbers]]. Every release skips that when decoding, whereas
+  a new field would show up in the results of 0.3.0."
+  ^bytes [epoch-ms value]
+  (-> (wire/sink) (wire/u8! codec/format-numbered) (wire/u32! 0) (wire/u64! epoch-ms) (wire/u64! 0) (wire/u64! 0)
+      (wire/raw! value) wire/built))
+
+(defn since-ms
+  "The time of a [[stamped]] value, or nil."
+  [value]
+  (second (codec/numbers value)))
+
 (defn value-bytes
   "Encodes this node's entry. `permits` and the time are stored only for inspection."
   [store note permits]
-  (kv-op/value-bytes (:quorate.kv/coder store)
-                     (cond-> {:server (:this-server (:quorate.raft/runtime store)), :note note
-                              :since-ms (System/currentTimeMillis)}
-                       (not= 1 permits) (assoc :permits permits))))
+  (stamped (System/currentTimeMillis)
+           (kv-op/value-bytes (:quorate.kv/coder store)
+                              (cond-> {:server (:this-server (:quorate.raft/runtime store)), :note note}
+                                (not= 1 permits) (assoc :permits permits)))))
 
 (defn describe
-  "Decodes `entry` to `{:server :note :token}`, with any `:since-ms` and `:permits`, or to `{:undecodable :token}`."
+  "Decodes `entry` to `{:server :note :token}`, with `:permits` for a semaphore, or to `{:undecodable :token}`."
   [store {:keys [token value]}]
   (try
     (assoc (kv-op/value-of (:quorate.kv/coder store) value) :token token)

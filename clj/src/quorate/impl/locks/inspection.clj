@@ -37,7 +37,8 @@
                     (scanned (:quorate.raft/runtime store) (entries/prefix (entries/lock-id lock-name)) opts))]
     (if (< (long limit) (count found))
       {:capped? true}
-      (let [line (map #(entries/describe store %) (sort-by :token found))
+      (let [line (map #(assoc (entries/describe store %) :since-ms (entries/since-ms (:value %)))
+                      (sort-by :token found))
             ;; Release 0.3.0 does not store its permits, but all callers use the same number.
             [holders waiters] (split-at (or (some :permits line) 1) (map #(dissoc % :permits) line))]
         {:holders (vec holders), :waiters (vec waiters)}))))

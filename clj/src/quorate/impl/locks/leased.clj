@@ -38,8 +38,9 @@
   [rt lock-name {:keys [id ttl-ms permits note]} timeout-ms]
   (let [lease {:name (codec/check-key (:types rt) lock-name), :id (or id (random-uuid))}
         k     (key-of lease)
-        value (codec/encode (cond-> {:server "http", :note note, :ttl-ms ttl-ms, :since-ms (System/currentTimeMillis)}
-                              (not= 1 permits) (assoc :permits permits)))]
+        value (entries/stamped (System/currentTimeMillis)
+                               (codec/encode (cond-> {:server "http", :note note, :ttl-ms ttl-ms}
+                                               (not= 1 permits) (assoc :permits permits))))]
     (futures/then (submit! rt [:absent k] [:put k value {:ttl-ms ttl-ms}] timeout-ms)
                   #(assoc lease :token (if (:succeeded? %) (:revision %) (:create-revision (:current %)))))))
 
@@ -54,11 +55,11 @@
                                          (if (:next %) [n (assoc opts :after (:next %))] (reduced n)))))
                       [0 {:keys-only? true, :timeout-ms timeout-ms}])))
 
-(defn- standing [{:keys [ttl-ms permits] :or {permits 1} :as stored} ahead]
+(defn- standing [{:keys [ttl-ms permits] :or {permits 1} :as stored} value ahead]
   (let [held? (< (long ahead) (long permits))]
-    {:value (codec/encode (cond-> stored
-                            (and held? (not (:held? stored)))
-                            (assoc :held? true, :since-ms (System/currentTimeMillis))))
+    {:value (if (and held? (not (:held? stored)))
+              (entries/stamped (System/currentTimeMillis) (codec/encode (assoc stored :held? true)))
+              value)
      :ahead ahead, :permits permits, :ttl-ms ttl-ms, :held? held?}))
 
 (defn- locate!
@@ -70,8 +71,8 @@
                 (fn [{:keys [value create-revision]}]
                   (let [stored (when (= create-revision (:token lease)) (codec/decode value))]
                     (cond (nil? (:ttl-ms stored)) (throw (lost))
-                          (:held? stored)         (standing stored 0)
-                          :else (futures/then (count-ahead! rt lease timeout-ms) #(standing stored %)))))))
+                          (:held? stored)         (standing stored value 0)
+                          :else (futures/then (count-ahead! rt lease timeout-ms) #(standing stored value %)))))))
 
 (defn renew!
   "Returns a future of the lease with `:held?`, `:ahead`, `:permits` and `:ttl-ms`. Fails with `:locks/lost`."
