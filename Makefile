@@ -1,5 +1,5 @@
 # A command that lacks a tool names it and stops. `make deps` installs missing Debian packages.
-.PHONY: help deps build servers test test-clients test-deployments test-packages test-platforms verify fix repl demo cluster jar dist clean bench profile bench-report bench-drop-in bench-coordination bench-clients bench-store bench-ycsb scale powercut torture damage eio full soak fuzz verify-data sim mutants upgrade model churn
+.PHONY: help deps build servers test test-clients test-console openapi test-deployments test-packages test-platforms verify fix repl demo cluster jar dist clean bench profile bench-report bench-drop-in bench-coordination bench-clients bench-store bench-ycsb scale powercut torture damage eio full soak fuzz verify-data sim mutants upgrade model churn
 .DEFAULT_GOAL := help
 
 help:    ## list the commands
@@ -41,6 +41,11 @@ upgrade: deps    ## upgrade three servers of an earlier release one by one, unde
 	@dev/upgrade.sh "$(FROM)"
 model: deps    ## check queues, logs, locks and atoms against a model, under random faults: SEEDS=30 FROM=1 STEPS=500
 	@lein run -m quorate.model $(or $(FROM),1) $(or $(SEEDS),30) $(or $(STEPS),500)
+openapi: deps    ## test the OpenAPI description with schemathesis and a generated client: EXAMPLES=20 SEED=1
+	@tests/openapi/install.sh
+	@QUORATE_OPENAPI_EXAMPLES=$(or $(EXAMPLES),20) QUORATE_OPENAPI_SEED=$(or $(SEED),1) lein test :only quorate.ring.openapi-test
+test-console: deps    ## browse a large store in Chromium: KEYS=1000000
+	@dev/deps.sh tests && QUORATE_CONSOLE_KEYS=$(or $(KEYS),1000000) lein test :only quorate.console.data-test/large-stores-cost-no-more
 scale: deps    ## scale from 2 to 50 client processes and back, also by kill -9; no write may fail (8 GB of memory)
 	@QUORATE_FULL_SCALE=1 tests/cluster/run.sh quorate.cluster.scaling-test
 # A fixed, pre-touched heap leaves native memory as the only thing that can change the RSS.
