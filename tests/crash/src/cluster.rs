@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_engine::Failure;
+use quorate_engine::{Failure, Storage};
 
 use crate::process::{self, Answer, Process};
 
@@ -40,6 +40,20 @@ impl Default for Tuning {
     }
 }
 
+/// The storage engine called `name`. Fails with `Invalid`.
+pub fn engine_named(name: &str) -> Result<Storage, Failure> {
+    let found = Storage::ALL.into_iter().find(|storage| storage.to_string() == name);
+    found.ok_or_else(|| Failure::invalid(format!("STORAGE must be sled or fjall, not {name:?}.")))
+}
+
+/// The engine that the variable `STORAGE` names; without it, the engines take turns. Fails with `Invalid`.
+pub fn engine(turn: u64) -> Result<Storage, Failure> {
+    match std::env::var("STORAGE").ok().filter(|name| !name.is_empty()) {
+        Some(name) => engine_named(&name),
+        None => Ok(Storage::ALL[turn as usize % Storage::ALL.len()]),
+    }
+}
+
 /// A member of the cluster.
 pub struct Member {
     /// Its name.
@@ -52,6 +66,8 @@ pub struct Member {
     pub client_listen: Option<String>,
     /// Its data directory.
     pub dir: PathBuf,
+    /// The storage engine of its next start.
+    pub storage: Storage,
     /// Its process, while it runs.
     pub process: Option<Arc<Process>>,
     /// Extra time to apply each command, in microseconds.
@@ -80,13 +96,14 @@ impl Cluster {
         tuning: Tuning,
     ) -> Result<Cluster, Failure> {
         let listens = free_addresses(names.len())?;
-        let members = names.iter().zip(dirs).zip(listens);
-        let members = members.map(|((name, dir), listen)| Member {
+        let members = names.iter().zip(dirs).zip(listens).zip([engine(0)?, engine(1)?].into_iter().cycle());
+        let members = members.map(|(((name, dir), listen), storage)| Member {
             name: name.to_string(),
             address: listen.clone(),
             listen,
             client_listen: None,
             dir: dir.clone(),
+            storage,
             process: None,
             slow_us: 0,
             environment: Vec::new(),
@@ -122,6 +139,15 @@ impl Cluster {
             process.started(START_PATIENCE).map_err(|failure| Failure::internal(format!("{name}: {failure}")))?;
         }
         Ok(())
+    }
+
+    /// Restarts the member at `at` on `storage`, unless it already uses that. Fails as [`Cluster::start`].
+    pub fn switch(&mut self, at: usize, storage: Storage) -> Result<(), Failure> {
+        if std::mem::replace(&mut self.members[at].storage, storage) == storage {
+            return Ok(());
+        }
+        self.kill(at);
+        self.start(&[at])
     }
 
     /// The file with the stderr of the member at `at`.
@@ -187,6 +213,7 @@ impl Cluster {
             format!("--keep={keep}"),
             format!("--log-bytes={log_bytes}"),
             format!("--partitions={partitions}"),
+            format!("--storage={}", member.storage),
             format!("--slow-us={}", member.slow_us),
             format!("--client-listen={}", member.client_listen.as_deref().unwrap_or_default()),
             self.group_argument(),

@@ -2,7 +2,7 @@
 //! recover by itself when the errors end.
 //!
 //! strace makes system calls of the running process fail with EIO if they concern files of the log (appends and votes), of the
-//! store (sled and its journal), or snapshots. The data still reaches the page cache, as with a failing disk.
+//! store, or snapshots. The data still reaches the page cache, as with a failing disk.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use std::time::Duration;
 use quorate_engine::Failure;
 use serde::Serialize;
 
-use crate::cluster::{Cluster, Tuning, wait_for_writes};
+use crate::cluster::{Cluster, Tuning, engine, wait_for_writes};
 pub use crate::comeback::Plan;
 use crate::comeback::{self, BACK, Findings};
 use crate::ledger::Ledger;
@@ -29,7 +29,7 @@ const MORE_MS: (u64, u64) = (500, 4_000);
 const STRACE: Duration = Duration::from_secs(10);
 /// Time limit for the other nodes to acknowledge a write.
 const OTHERS: Duration = Duration::from_secs(10);
-/// New log files to expect while the disk fails.
+/// New log files, and generations of the store, to expect while the disk fails.
 const FILES_AHEAD: u64 = 64;
 /// System calls that write or sync.
 const WRITES: &str = "write,pwrite64,writev,pwritev,fdatasync,sync_file_range";
@@ -41,14 +41,14 @@ const CLIENTS: u64 = 6;
 pub enum Place {
     /// Appends and votes.
     Log,
-    /// sled and its journal.
+    /// The storage engine and its journal.
     Store,
-    /// Snapshot files. They are the only files that a running node syncs with fsync.
+    /// Snapshot files. They are the only files that a node on sled regularly syncs with fsync.
     Snapshot,
 }
 
 /// Every place.
-pub const PLACES: [Place; 3] = [Place::Log, Place::Store, Place::Snapshot];
+pub const PLACES: [Place; 3] = [Place::Store, Place::Log, Place::Snapshot];
 
 /// The report of a run.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -120,10 +120,7 @@ impl Trial {
         let group = self.cluster.members[FAILING].dir.join("group-0");
         match place {
             Place::Log => Strace::attach(process.pid(), &log_files(&group.join("log"))?, WRITES),
-            Place::Store => {
-                let files = ["db", "layer-0", "layer-1"].map(|name| group.join("state").join(name));
-                Strace::attach(process.pid(), &files, WRITES)
-            }
+            Place::Store => Strace::attach(process.pid(), &store_files(&group.join("state"))?, WRITES),
             Place::Snapshot => Strace::attach(process.pid(), &[], "fsync"),
         }
     }
@@ -138,6 +135,7 @@ impl comeback::Trial for Trial {
     }
 
     fn cycle(&mut self, number: u64, rng: &mut Rng) -> Result<(), Failure> {
+        self.cluster.switch(FAILING, engine(number / PLACES.len() as u64)?)?;
         let place = PLACES[number as usize % PLACES.len()];
         self.fail_at(place, rng).map_err(|failure| Failure::new(failure.code, format!("{place:?}: {failure}")))
     }
@@ -176,6 +174,24 @@ impl Drop for Trial {
     fn drop(&mut self) {
         (0..3).for_each(|at| self.cluster.kill(at));
     }
+}
+
+/// The files that every write to the store touches, in its present and next generations.
+fn store_files(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
+    const SLED: [&str; 3] = ["db", "layer-0", "layer-1"];
+    const FJALL: [&str; 3] = ["0.jnl", "1.jnl", "2.jnl"];
+    let listing = |error| Failure::io(format!("Listing {}", dir.display()), &error);
+    let items = std::fs::read_dir(dir).and_then(Iterator::collect::<Result<Vec<_>, _>>).map_err(listing)?;
+    let numbers = items.iter().filter_map(|item| {
+        let name = item.file_name().into_string().ok()?;
+        name.strip_prefix("sled-").or(name.strip_prefix("fjall-"))?.parse::<u64>().ok()
+    });
+    let (oldest, mut files) = (numbers.min().unwrap_or(0), SLED.map(|name| dir.join(name)).to_vec());
+    for number in oldest..=oldest + FILES_AHEAD {
+        files.extend(SLED.map(|name| dir.join(format!("sled-{number}/{name}"))));
+        files.extend(FJALL.map(|name| dir.join(format!("fjall-{number}/{name}"))));
+    }
+    Ok(files)
 }
 
 /// The paths of the log's present and next files.

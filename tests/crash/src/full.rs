@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use quorate_engine::Failure;
 use serde::Serialize;
 
-use crate::cluster::{Cluster, Tuning, wait_for_writes};
+use crate::cluster::{Cluster, Tuning, engine, wait_for_writes};
 pub use crate::comeback::Plan;
 use crate::comeback::{self, BACK, Findings};
 use crate::disk::Disk;
@@ -116,7 +116,8 @@ impl comeback::Trial for Trial {
         &mut self.report
     }
 
-    fn cycle(&mut self, _number: u64, rng: &mut Rng) -> Result<(), Failure> {
+    fn cycle(&mut self, number: u64, rng: &mut Rng) -> Result<(), Failure> {
+        self.cluster.switch(TIGHT, engine(number)?)?;
         let all: Vec<_> = (0..3).map(|at| self.cluster.process(at)).collect::<Result<_, _>>()?;
         all.iter().try_for_each(|process| wait_for_writes(process, BACK))?;
         if rng.chance(50) {

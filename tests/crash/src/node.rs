@@ -16,7 +16,7 @@
 //! | `unlock key owner` | `1`, or `0` if it is not `owner`'s |
 //! | `get key`, `lease key`, `local key` | `value`, or `-` |
 //! | `scan prefix after` (after `-`: from the start), linearizable; `peek prefix after`: this node's own state | `1` when there is more, else `0`; then `key=value` words |
-//! | `status`, `snapshot`, `transfer name`, `remove name` | the status map; nothing |
+//! | `status`, `snapshot`, `compact`, `transfer name`, `remove name` | the status map; nothing |
 //!
 //! With `--slow-us=N` applying a command takes N microseconds longer, and reads are not possible. With `--group=NAME` the requests go to this
 //! group beside the node. With `--partitions=N` the store has so many, each but the last for two clients of the ledger.
@@ -35,13 +35,13 @@ use bytes::Bytes;
 use clap::Parser;
 use quorate_engine::client::Client;
 use quorate_engine::config::{ClientConfig, ClientPort};
-use quorate_engine::kv::KvMachine;
 use quorate_engine::kv::op::{Condition, GetAnswer, Guard, Life, Read, ScanAnswer, Txn, TxnOutcome};
+use quorate_engine::kv::{KvMachine, StoreOptions};
 use quorate_engine::machine::{Applied, Committed, Frozen, Note, Notes, Outcome, StateMachine};
 use quorate_engine::node::{LeaderEvent, Machine, Node, Observer, Reply};
 use quorate_engine::partitions::Layout;
 use quorate_engine::session::Consistency;
-use quorate_engine::{Failure, NodeConfig};
+use quorate_engine::{Failure, NodeConfig, Storage};
 
 use crate::handle::Handle;
 
@@ -82,6 +82,8 @@ struct Options {
     partitions: u64,
     #[arg(long)]
     slow_us: u64,
+    #[arg(long, value_parser = crate::cluster::engine_named)]
+    storage: Storage,
     #[arg(long, default_value = "")]
     client_listen: String,
 }
@@ -137,6 +139,7 @@ fn configure(options: Options) -> (NodeConfig, Duration) {
     let servers = options.servers.into_iter().collect();
     let mut config = NodeConfig::new(options.name, servers, options.dir);
     config.listen = Some(options.listen);
+    config.storage = Some(options.storage);
     config.heartbeat_ms = options.heartbeat;
     config.election_timeout_ms = options.election;
     config.snapshot_commands = options.snapshot;
@@ -159,7 +162,8 @@ fn serve(config: NodeConfig, slow: Duration, say: &SyncSender<String>) -> Result
     let machine = if slow.is_zero() {
         Machine::KeyValue
     } else {
-        let (machine, _) = KvMachine::open(&config.data_dir.join("group-0/state"))?;
+        let options = StoreOptions { storage: config.storage, ..StoreOptions::default() };
+        let (machine, _) = KvMachine::open_with(&config.data_dir.join("group-0/state"), options)?;
         Machine::Own(Box::new(Slow { machine, each: slow }))
     };
     let printer = Arc::new(Printer(say.clone()));
@@ -258,6 +262,7 @@ async fn slow(node: Arc<Handle>, words: Vec<String>) -> Result<String, Failure> 
         ["scan", prefix, after] => scan(&node, Consistency::Linearizable, prefix, after).await,
         ["peek", prefix, after] => scan(&node, Consistency::Local, prefix, after).await,
         ["snapshot"] => node.member()?.snapshot(PATIENCE).await.map(|_| String::new()),
+        ["compact"] => node.member()?.compact(PATIENCE).await.map(|_| String::new()),
         ["remove", name] => node.member()?.remove_member(name, PATIENCE).await.map(|_| String::new()),
         ["transfer", name] => node.member()?.transfer_leader(name, PATIENCE).await.map(|_| String::new()),
         other => Err(Failure::invalid(format!("Unknown operation {other:?}."))),

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use quorate_engine::Failure;
 use serde::Serialize;
 
-use crate::cluster::{Cluster, Tuning, wait_for_writes};
+use crate::cluster::{Cluster, Tuning, engine, wait_for_writes};
 use crate::disk::{Cut, Disk};
 use crate::ledger::{Ledger, PREFIX};
 use crate::load::Load;
@@ -31,6 +31,8 @@ const LOAD_MS: (u64, u64) = (60, 700);
 
 /// Percentage of cuts that come right after a snapshot was written, which is when purging the log relies on the newest data.
 const AIMED_PERCENT: u64 = 50;
+/// The share of cuts that come during a compaction instead.
+const COMPACTING_PERCENT: u64 = 25;
 /// Longest time between the snapshot and such a cut, in microseconds.
 const AIM_US: u64 = 8_000;
 /// How long such a cut waits for a snapshot.
@@ -127,6 +129,7 @@ pub fn run(plan: &Plan, say: &dyn Fn(String)) -> Result<Totals, Failure> {
         }
         let mut rng = rng.split(cycle);
         let kind = [Kind::All, Kind::Solo, Kind::One, Kind::All, Kind::One][(cycle % 5) as usize];
+        solo.cluster.members[0].storage = engine(cycle / 20 + u64::from(plan.level))?;
         let group = if kind == Kind::Solo { &mut solo } else { &mut trio };
         let one = group.cycle(kind, &mut rng)?;
         tally.add(&one.line(plan, cycle, kind))?;
@@ -245,7 +248,11 @@ impl Group {
         let cut = Cut::arm(&cut_disks)?;
         let load = Load::start(&self.ledger, &processes, self.clients, rng)?;
         std::thread::sleep(Duration::from_millis(rng.range(LOAD_MS.0, LOAD_MS.1)));
-        if rng.chance(AIMED_PERCENT) {
+        if rng.chance(COMPACTING_PERCENT) {
+            // Not awaited, so that the cut interrupts it.
+            targets.iter().for_each(|at| drop(processes[*at].call("compact", Duration::ZERO)));
+            std::thread::sleep(Duration::from_millis(1 << rng.below(12)));
+        } else if rng.chance(AIMED_PERCENT) {
             let target = targets.first().map(|at| self.disks[*at].point().join("data/group-0/snapshots"));
             target.into_iter().for_each(|snapshots| await_change(&snapshots));
             std::thread::sleep(Duration::from_micros(rng.below(AIM_US)));

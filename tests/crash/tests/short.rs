@@ -2,12 +2,16 @@
 #![allow(clippy::unwrap_used, clippy::explicit_write)]
 
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use quorate_crash::cluster::{Cluster, Tuning, wait_for_writes};
+use quorate_crash::rng::Rng;
 use quorate_crash::{damage, disk, eio, full, powercut, soak, torture};
+use quorate_engine::Storage;
+use quorate_engine::kv::{KvMachine, storage_of};
 
 fn program() -> PathBuf {
     env!("CARGO_BIN_EXE_crash-node").into()
@@ -71,10 +75,10 @@ fn a_node_whose_disk_was_full_comes_back_by_itself() {
         return;
     }
     let (tally, stop) = (base.join("tally.jsonl"), Arc::new(AtomicBool::new(false)));
-    let plan = full::Plan { program: program(), base, tally, cycles: 1, seed: seed(), stop };
+    let plan = full::Plan { program: program(), base, tally, cycles: 2, seed: seed(), stop };
     let report = full::run(&plan, &|line| println!("{line}")).unwrap();
     assert_eq!(report.wrong, Vec::<String>::new());
-    assert!(report.cycles == 1 && !report.said.is_empty() && report.acknowledged > 0, "{report:?}");
+    assert!(report.cycles == 2 && !report.said.is_empty() && report.acknowledged > 0, "{report:?}");
 }
 
 #[test]
@@ -85,7 +89,7 @@ fn a_node_whose_disk_reports_errors_comes_back_by_itself() {
     }
     let (base, stop) = (base("eio"), Arc::new(AtomicBool::new(false)));
     let tally = base.join("tally.jsonl");
-    let plan = eio::Plan { program: program(), base, tally, cycles: 3, seed: seed(), stop };
+    let plan = eio::Plan { program: program(), base, tally, cycles: 4, seed: seed(), stop };
     let report = eio::run(&plan, &|line| println!("{line}")).unwrap();
     assert_eq!(report.wrong, Vec::<String>::new());
     let places: Vec<_> = report.said.iter().map(|(place, _)| *place).collect();
@@ -127,5 +131,46 @@ fn what_clients_see_among_kills_pauses_and_partitions_is_linearizable() {
     assert!(report.client_writes > 0, "{report}");
     if !report.skipped.is_empty() {
         writeln!(std::io::stderr(), "skipped: {:?}", report.skipped).unwrap();
+    }
+}
+
+fn is_converting(state: &Path) -> bool {
+    std::fs::read_dir(state).unwrap().any(|entry| entry.unwrap().path().extension() == Some("incomplete".as_ref()))
+}
+
+#[test]
+fn a_node_that_is_killed_while_it_switches_engines_keeps_its_store() {
+    const LONG: Duration = Duration::from_secs(60);
+    let (root, mut rng) = (tempfile::tempdir().unwrap(), Rng::new(seed()));
+    let (data, state) = (root.path().join("data"), root.path().join("data/group-0/state"));
+    let mut cluster = Cluster::new(&program(), &["a"], &[data], root.path(), Tuning::default()).unwrap();
+    let process = cluster.spawn(0).unwrap();
+    wait_for_writes(&process, LONG).unwrap();
+    let entries = Vec::from_iter((100..300).map(|number| (format!("k{number}"), number.to_string().repeat(5_000))));
+    for (key, value) in &entries {
+        process.call(&format!("put {key} {value}"), LONG).result().unwrap();
+    }
+    assert_eq!(process.end(), Some(0));
+
+    let mut interrupted = Vec::new();
+    for round in 0.. {
+        assert!(round < 100, "only these conversions were interrupted: {interrupted:?}");
+        let target = Storage::ALL.into_iter().find(|other| Some(*other) != storage_of(&state).unwrap()).unwrap();
+        cluster.members[0].storage = target;
+        let (process, deadline) = (cluster.spawn(0).unwrap(), Instant::now() + LONG);
+        while !is_converting(&state) && process.said().started.is_none() && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_micros(200));
+        }
+        std::thread::sleep(Duration::from_micros(1 << rng.below(18)));
+        cluster.kill(0);
+        interrupted.extend(is_converting(&state).then_some(target));
+        // Without its node, which would hide a loss by replaying the log.
+        assert_eq!(KvMachine::open_verified(&state).unwrap().1.usage().keys, entries.len() as u64 + 1);
+        cluster.start(&[0]).unwrap();
+        assert!(cluster.entries(0, "k", LONG).unwrap() == entries);
+        cluster.kill(0);
+        if round >= 5 && Storage::ALL.iter().all(|storage| interrupted.contains(storage)) {
+            break;
+        }
     }
 }

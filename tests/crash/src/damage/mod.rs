@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use quorate_engine::Failure;
 use quorate_engine::offline::Offline;
 
-use crate::cluster::{Cluster, REJOIN, Tuning, eventually, scan, wait_for_vote, wait_for_writes};
+use crate::cluster::{Cluster, REJOIN, Tuning, engine, eventually, scan, wait_for_vote, wait_for_writes};
 use crate::ledger::{value, whole};
 use crate::process::{Answer, Process, problem};
 use crate::rng::Rng;
@@ -33,6 +33,8 @@ const KEYS: u64 = 40;
 const WRITES: u64 = 1_500;
 /// Further writes that a recovered node must accept.
 const FURTHER: u64 = 5;
+/// Prepared nodes: closed and killed, on each storage engine.
+const MASTERS: u64 = 4;
 /// Prefix of its keys.
 const PREFIX: &str = "d/";
 
@@ -152,17 +154,19 @@ fn state_after(entries: &[(String, String)]) -> Option<u64> {
 }
 
 fn alone(plan: &Plan, dir: &Path, rng: &Rng, report: &mut Report, say: &dyn Fn(String)) -> Result<(), Failure> {
-    let masters = [prepare(plan, dir, "closed", true)?, prepare(plan, dir, "killed", false)?];
+    let masters = (0..MASTERS).map(|number| prepare(plan, dir, number)).collect::<Result<Vec<_>, _>>()?;
     let data = dir.join("alone");
     for trial in 0..plan.alone {
         if plan.stop.load(Ordering::Relaxed) {
             break;
         }
         let mut rng = rng.split(trial);
-        copy(&masters[(trial % 2) as usize], &data).map_err(|error| Failure::io("Copying a directory", &error))?;
+        copy(&masters[(trial % MASTERS) as usize], &data)
+            .map_err(|error| Failure::io("Copying a directory", &error))?;
         let wound = hurt(&data, &mut rng).map_err(|error| Failure::io("Damaging a file", &error))?;
         let sound = verify(&data)?;
         let mut cluster = Cluster::new(&plan.program, &["s"], std::slice::from_ref(&data), dir, tuning())?;
+        cluster.members[0].storage = engine(trial)?;
         let fate = start(&mut cluster, 0)?;
         let (wrong, serves) = (report.wrong.len(), fate.last());
         if sound && let Fate::Refused(why) = &fate {
@@ -200,9 +204,10 @@ fn keep_evidence(data: &Path, to: &Path) {
 }
 
 /// The data directory of a closed or killed node with all writes.
-fn prepare(plan: &Plan, dir: &Path, name: &str, close: bool) -> Result<PathBuf, Failure> {
-    let data = dir.join(name);
+fn prepare(plan: &Plan, dir: &Path, number: u64) -> Result<PathBuf, Failure> {
+    let (data, close) = (dir.join(format!("prepared-{number}")), number < MASTERS / 2);
     let mut cluster = Cluster::new(&plan.program, &["s"], std::slice::from_ref(&data), dir, tuning())?;
+    cluster.members[0].storage = engine(number)?;
     cluster.start(&[0])?;
     let process = cluster.process(0)?;
     wait_for_writes(&process, BOUND)?;

@@ -95,10 +95,11 @@ pub(super) fn copy(from: &Path, to: &Path) -> io::Result<()> {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    for file in files(from)? {
-        let target = to.join(file.strip_prefix(from).unwrap_or(&file));
-        target.parent().map_or(Ok(()), fs::create_dir_all)?;
-        fs::copy(&file, &target)?;
+    fs::create_dir_all(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let (source, target) = (entry.path(), to.join(entry.file_name()));
+        if entry.file_type()?.is_dir() { copy(&source, &target) } else { fs::copy(source, target).map(drop) }?;
     }
     Ok(())
 }
