@@ -199,7 +199,9 @@
   again with a new reducer then applies only new entries with it. When the snapshot fails, or takes longer than `:snapshot-timeout-ms`
   (60000), the node logs a warning and closes without it. Everything else takes seconds at most. Before the node stops serving,
   `lead!` functions are interrupted, and queue workers get two seconds to finish their jobs. The snapshot functions of a
-  `:state-machine` are not called: call [[snapshot!]] before, while their resources are still open."
+  `:state-machine` are not called: call [[snapshot!]] before, while their resources are still open.
+
+  A leader transfers its leadership if a quorum remains, and requests in flight get up to a second to complete."
   [node]
   (closing/close! (runtime node)))
 
@@ -317,11 +319,15 @@
       :apply-lag :in-flight :in-flight-bytes :requests :callbacks-waiting   load
       :election                             the last election that it saw: {:cause :term :ms-ago}
       :fsync                                {:count :entries :bytes :last-us :mean-us :max-us}
+      :voters :failure-tolerance            the number of voters, and how many more may fail (nil on a follower)
+      :storage                              of a store: {:engine :keys :data-bytes :disk-bytes :compactions :compaction}
+      :disk                                 {:free-bytes :total-bytes} of the data directory's file system
+      :certificates                         with TLS: [{:kind :file :expires-ms :expiring} ...]
       :last-problems                        recent values of :problem, [{:problem :ms-ago} ...]
       :last-error                           {:where :message :at} of the last error in one of your functions, if any
       :messages-dropped                     with your own transport: messages dropped because :send-rpc-fn was too slow
 
-  More keys may follow. A member with a client port has `:clients`, `{:listen :connected :registered}`. A client has `:role :client`,
+  More keys may follow. A member with a client port has `:clients`, `{:listen :connected :registered :connections}`. A client has `:role :client`,
   `:connected`, `:gateway` (the server it uses), `:reconnects`, and `:failed` (the `:error` of a permanent failure, or nil).
 
   After `close` it returns the last status, with `:role :closed`."

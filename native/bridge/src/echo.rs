@@ -98,7 +98,7 @@ impl Session for Echo {
                 Ok(answer)
             }
             // Each submission is answered by itself.
-            Op::Gather | Op::TryRead => Ok(Vec::new()),
+            Op::Gather | Op::HandOver | Op::TryRead => Ok(Vec::new()),
             // No ticket, and never room for a bundle.
             Op::SubmitAll if body[..] == [0; 4] => Ok(vec![0; 8 + 1]),
             other => Err(Failure::invalid(format!("The echo does not answer {other:?}."))),

@@ -2,6 +2,7 @@
   "Nodes for tests, on loopback and in a temporary directory. They are closed and deleted at the end."
   (:require [clojure.java.io :as io]
             [clojure.test :refer [is]]
+            [quorate.impl.node.closing :as closing]
             [quorate.raft :as raft])
   (:import (java.io File)
            (java.lang.management ManagementFactory)
@@ -71,6 +72,12 @@
 
 (defn client? [store]
   (:client? (:quorate.raft/runtime store)))
+
+(defn lose!
+  "Closes `node` without a handover, so that the others need an election."
+  [node]
+  (#'closing/hand-over! (:quorate.raft/runtime node) true)
+  (raft/close node))
 
 (defn with-nodes
   "Starts a node for each of `names` with `(start config)`, waits until they form a cluster, and calls `(f nodes)` with a map by name.

@@ -44,7 +44,7 @@
           (run! deref (map-indexed (fn [i m] (future (dotimes [j 30] (swap! m assoc [i j] (* i j))))) maps))
           (is (= 90 (count (deref (maps 1) 20000 nil)))))
         (testing "the leader is lost: the others go on"
-          (kv/close leader)
+          (clusters/lose! leader)
           (is (= 91 (swap! (refs 1) inc)))
           (is (= 91 (deref (refs 2) 20000 :late)))
           (is (= 1 (d/dosync b (swap! (maps 1) assoc :one 1) (get @(maps 1) :one)))))

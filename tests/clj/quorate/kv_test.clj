@@ -433,7 +433,7 @@
         (is (= server (:value (kv/get!! store [:by server] {:timeout-ms 10000}))) "linearizable on every node"))
       (let [leader (first (filter raft/leader? (vals stores)))
             others (remove #(identical? leader %) (vals stores))]
-        (kv/close leader)
+        (clusters/lose! leader)
         (is (eventually #(:succeeded? (kv/put!! (first others) "after" 1 {:timeout-ms 1000}))))
         (is (= 1 (:value (kv/get!! (second others) "after" {:timeout-ms 5000}))))
         (kv/close (first others))

@@ -269,7 +269,7 @@
             events    (atom [])]
         (doseq [node standing]
           (raft/add-leader-watch node :test #(swap! events conj %)))
-        (raft/close leader)
+        (clusters/lose! leader)
         (is (eventually #(= 1 (let [r (entry! (first standing) :two 2000)] (if (int? r) 1 nil)))))
         (is (eventually #(some (fn [e] (= :become-leader (:event e))) @events)))
         (is (every? #(= #{:key :event :cause :message :old-leader :new-leader :server :old-raft-state :new-raft-state}

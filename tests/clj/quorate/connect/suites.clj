@@ -102,6 +102,7 @@
         existing (fn [cluster server] (:client (pair-of pairs (handle (member cluster server)))))]
     {#'kv/open               (partial open-member kv/open topology)
      #'closing/close!        (closing-both closing/close! pairs)
+     #'clusters/lose!        (on-the-member clusters/lose! pairs)
      #'raft/leader?          (on-the-member raft/leader? pairs)
      #'raft/transfer-leader! (on-the-member raft/transfer-leader! pairs)
      #'clusters/under-test   (fn [one all]

@@ -2,7 +2,7 @@
   "Leader watches and the monitor get all events in order, and delay nobody."
   (:require [clojure.core.async :as async]
             [clojure.test :refer [deftest is testing]]
-            [quorate.clusters :refer [eventually]]
+            [quorate.clusters :as clusters :refer [eventually]]
             [quorate.fluree.nodes :as nodes :refer [config entry! error-of got in-directory told with-single with-three]]
             [quorate.impl.threads.task-queues :as task-queues]
             [quorate.impl.threads.runner :as runner]
@@ -37,7 +37,7 @@
           (is (true? (raft/add-leader-watch node :mine (fn [e] (swap! only conj e)) :become-leader))))
         (Thread/sleep 300)
         (is (every? empty? (map deref (vals seen))) "nothing is invented for a leader who was known at registration")
-        (raft/close a-leader)
+        (clusters/lose! a-leader)
         (let [next-leader (eventually #(first (filter raft/leader? others)))
               follower    (first (remove #(= next-leader %) others))
               won         (deref (seen (:this-server next-leader)))
@@ -180,7 +180,7 @@
         (raft/monitor-raft follower #(swap! seen conj (:event %)))
         (dotimes [i 20] (entry! a-leader [:write i i]))
         (is (eventually #(= 20 (reduce + (map (comp :count second) (filter (fn [[op]] (= :append-entries op)) @seen))))))
-        (raft/close a-leader)
+        (clusters/lose! a-leader)
         (is (eventually #(some (fn [[op data]] (and (contains? causes op) (contains? data :new-leader))) @seen)))))))
 
 (deftest a-monitor-that-hangs-or-throws-harms-nobody

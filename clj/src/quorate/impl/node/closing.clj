@@ -42,6 +42,16 @@
                                (runner/guarded "A callback threw." (pending/failed! waiter ticket 1 "The node was closed."))
                                (pending/settled! pending 1)))))))
 
+(def ^:private ^:const op-hand-over 30)
+
+(defn- hand-over!
+  "Transfers leadership and waits for the requests in flight, or waives that. Only the first call counts. Closing the
+  engine would do it too, but a closed handle accepts no results from the state machine."
+  [{:keys [client? handle]} abruptly?]
+  (when-not client?
+    (runner/guarded "The handover failed."
+      (session/control handle op-hand-over (byte-array [(if abruptly? 0 1)])))))
+
 (defn- close-engine! [rt]
   (try
     (session/close! (:handle rt))
@@ -165,10 +175,14 @@
        (close-groups! rt abruptly?)
        (when-not abruptly?
          (drain-queues! rt))
+       ;; Messages from the user's transport are dropped once the node is closing.
+       (when (= :user (:transport (:config rt)))
+         (hand-over! rt abruptly?))
        (.set ^AtomicBoolean (:closing rt) true)
        (.end (pending/outbox (:pending rt)))
        (close-groups! rt abruptly?)
        (channels/close! (:config rt))
+       (hand-over! rt abruptly?)
        (remember-last! rt)
        (when-not abruptly?
          (leave-snapshot! rt)
