@@ -1,4 +1,4 @@
-# Prometheus alerts. docs/operations.md explains each metric.
+# Prometheus alerts. docs/monitoring.md explains each metric.
 groups:
   - name: quorate
     rules:
@@ -26,7 +26,7 @@ groups:
         expr: quorate_foreign_peers > 0
         annotations: {summary: "{{ $labels.instance }} lists servers that belong to another cluster; see quorate status"}
       - alert: QuorateSingleVoter
-        expr: quorate_voters{group!~"partition-.*"} == 1 and quorate_members > 1
+        expr: quorate_voters{group!~"partition-.*"} == 1 and quorate_members - quorate_read_replicas > 1
         for: 5m
         annotations: {summary: "Only one member of the cluster of {{ $labels.instance }} votes; see quorate status"}
       - alert: QuorateMemberDown
@@ -40,3 +40,46 @@ groups:
         expr: quorate_log_used_ratio > 0.8
         for: 1m
         annotations: {summary: "The log {{ $labels.log }} is nearly full: its slowest reader is behind"}
+      - alert: QuorateFewerVotersThanMembers
+        expr: quorate_voters{group!~"partition-.*"} < quorate_members - quorate_read_replicas
+        for: 15m
+        annotations: {summary: "A member of the cluster of {{ $labels.instance }} has no vote; see quorate status"}
+      - alert: QuorateNoFailureTolerance
+        expr: quorate_failure_tolerance{group!~"partition-.*"} == 0 and quorate_leader == 1 and quorate_voters > 1
+        for: 5m
+        annotations: {summary: "The cluster of {{ $labels.instance }} loses its quorum if one more voter fails"}
+      - alert: QuorateCertificateExpiring
+        expr: quorate_certificate_expiring == 1
+        for: 1m
+        annotations: {summary: "A TLS certificate of {{ $labels.instance }} expires soon or has expired; see quorate status"}
+      - alert: QuorateHttpsCertificateExpiring
+        expr: >-
+          quorate_https_certificate_expiry_timestamp_seconds - time() < 7 * 86400
+          and changes(quorate_https_certificate_expiry_timestamp_seconds[7d]) == 0
+          or quorate_https_certificate_expiry_timestamp_seconds - time() < 3600
+        for: 1m
+        annotations: {summary: "The HTTPS certificate of {{ $labels.instance }} expires soon or has expired"}
+      - alert: QuorateDiskFilling
+        expr: quorate_disk_free_bytes / quorate_disk_size_bytes < 0.2
+        for: 5m
+        annotations: {summary: "The data disk of {{ $labels.instance }} is more than 80% full"}
+      - alert: QuorateSlowDisk
+        expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(quorate_log_sync_seconds_bucket[5m]))) > 0.25
+        for: 10m
+        annotations: {summary: "Log syncs on {{ $labels.instance }} are slow, which delays writes"}
+      - alert: QuorateQueueStalled
+        expr: min without (instance) (quorate_queue_oldest_job_age_seconds) > 900
+        for: 5m
+        annotations: {summary: "A job in the queue {{ $labels.queue }} has waited for more than 15 minutes"}
+      - alert: QuorateDeadLetters
+        expr: max without (instance) (quorate_queue_dead_letters) > 0
+        for: 5m
+        annotations: {summary: "The queue {{ $labels.queue }} has dead letters: retry or purge them"}
+      - alert: QuorateReaderLagging
+        expr: min without (instance) (quorate_log_reader_lag) > 10000
+        for: 15m
+        annotations: {summary: "A reader of the log {{ $labels.log }} is more than 10,000 entries behind"}
+      - alert: QuorateMetricsTruncated
+        expr: quorate_metrics_truncated == 1
+        for: 15m
+        annotations: {summary: "{{ $labels.instance }} leaves some queues or logs out of its metrics"}

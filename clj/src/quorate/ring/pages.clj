@@ -6,6 +6,7 @@
             [quorate.ring.futures :refer [fail-after then]]
             [quorate.ring.metrics :as metrics]
             [quorate.ring.openapi :as openapi]
+            [quorate.ring.queue-metrics :as queue-metrics]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
             [quorate.ring.store :as store]
@@ -65,9 +66,10 @@
 (defn- own-report [{:keys [report]} _]
   (response/answer 200 "application/edn" (.getBytes (pr-str (report)) StandardCharsets/UTF_8)))
 
-(defn- metrics-page [{:keys [store registry]} _]
+(defn- metrics-page [{:keys [store registry] :as context} _]
   (let [page (str (metrics/exposition registry) (some-> store store/metrics))]
-    (response/answer 200 metrics/content-type (.getBytes page StandardCharsets/UTF_8))))
+    (then (queue-metrics/exposition context)
+          #(response/answer 200 metrics/content-type (.getBytes (str page %) StandardCharsets/UTF_8)))))
 
 (defn- backup
   "The state of the cluster as a file, see `quorate.backup`."

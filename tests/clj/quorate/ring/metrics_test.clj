@@ -31,3 +31,10 @@
            (keep #(second (re-matches #"quorate_http_requests_total(.*)" %)) lines)))
     (is (some #{"quorate_http_request_seconds_count{method=\"GET\"} 3"} lines))
     (is (some #{"quorate_http_requests_in_flight 0"} lines))))
+
+(deftest the-histogram-is-cumulative-and-leaves-out-long-polls
+  (is (= [0 0 1 14 15] (map #'metrics/bucket [0 100000 100001 10000000000 10000000001])))
+  (let [text (metrics/exposition (answered [:get 200 true] [:get 404 true] [:get 200 false]))]
+    (doseq [sample ["bucket{method=\"GET\",le=\"0.5\"} 0" "bucket{method=\"GET\",le=\"+Inf\"} 2"
+                    "count{method=\"GET\"} 2"]]
+      (is (str/includes? text (str "quorate_http_key_request_seconds_" sample "\n"))))))

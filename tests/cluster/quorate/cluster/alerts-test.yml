@@ -58,15 +58,17 @@ tests:
       - eval_time: 10m
         alertname: QuoratePartitionWithoutLeader
         exp_alerts: [{exp_labels: {instance: a}, exp_annotations: {summary: "a knows no leader for 2 of the partitions; see quorate status"}}]
-  - name: a has a foreign peer and one voter of three, b runs alone
+  - name: a has a foreign peer and one voter of three, b has only read replicas
     interval: 10s
     input_series:
       - {series: 'quorate_foreign_peers{instance="a"}', values: '1x60'}
       - {series: 'quorate_voters{instance="a"}', values: '1x60'}
       - {series: 'quorate_members{instance="a"}', values: '3x60'}
+      - {series: 'quorate_read_replicas{instance="a"}', values: '0x60'}
+      - {series: 'quorate_read_replicas{instance="b"}', values: '2x60'}
       - {series: 'quorate_foreign_peers{instance="b"}', values: '0x60'}
       - {series: 'quorate_voters{instance="b"}', values: '1x60'}
-      - {series: 'quorate_members{instance="b"}', values: '1x60'}
+      - {series: 'quorate_members{instance="b"}', values: '3x60'}
     alert_rule_test:
       - eval_time: 10m
         alertname: QuorateForeignPeers
@@ -78,3 +80,127 @@ tests:
         exp_alerts:
           - exp_labels: {instance: a}
             exp_annotations: {summary: "Only one member of the cluster of a votes; see quorate status"}
+  - name: FewerVotersThanMembers fires for a, not for b
+    interval: 1m
+    input_series:
+      - {series: 'quorate_voters{instance="a"}', values: '2x20'}
+      - {series: 'quorate_voters{instance="b"}', values: '2x20'}
+      - {series: 'quorate_members{instance="a"}', values: '3x20'}
+      - {series: 'quorate_members{instance="b"}', values: '3x20'}
+      - {series: 'quorate_read_replicas{instance="a"}', values: '0x20'}
+      - {series: 'quorate_read_replicas{instance="b"}', values: '1x20'}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: QuorateFewerVotersThanMembers
+        exp_alerts:
+          - exp_labels: {instance: a}
+            exp_annotations: {summary: "A member of the cluster of a has no vote; see quorate status"}
+  - name: NoFailureTolerance fires for a, not for b
+    interval: 1m
+    input_series:
+      - {series: 'quorate_failure_tolerance{instance="a"}', values: '0x20'}
+      - {series: 'quorate_failure_tolerance{instance="b"}', values: '0x20'}
+      - {series: 'quorate_leader{instance="a"}', values: '1x20'}
+      - {series: 'quorate_leader{instance="b"}', values: '1x20'}
+      - {series: 'quorate_voters{instance="a"}', values: '3x20'}
+      - {series: 'quorate_voters{instance="b"}', values: '1x20'}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: QuorateNoFailureTolerance
+        exp_alerts:
+          - exp_labels: {instance: a}
+            exp_annotations: {summary: "The cluster of a loses its quorum if one more voter fails"}
+  - name: CertificateExpiring fires for a, not for b
+    interval: 1m
+    input_series:
+      - {series: 'quorate_certificate_expiring{instance="a"}', values: '1x20'}
+      - {series: 'quorate_certificate_expiring{instance="b"}', values: '0x20'}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: QuorateCertificateExpiring
+        exp_alerts:
+          - exp_labels: {instance: a}
+            exp_annotations: {summary: "A TLS certificate of a expires soon or has expired; see quorate status"}
+  - name: HttpsCertificateExpiring fires for a, not for b
+    interval: 1m
+    input_series:
+      - {series: 'quorate_https_certificate_expiry_timestamp_seconds{instance="a"}', values: '86400x20'}
+      - {series: 'quorate_https_certificate_expiry_timestamp_seconds{instance="b"}', values: '9000000x20'}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: QuorateHttpsCertificateExpiring
+        exp_alerts:
+          - exp_labels: {instance: a}
+            exp_annotations: {summary: "The HTTPS certificate of a expires soon or has expired"}
+  - name: DiskFilling fires for a, not for b
+    interval: 1m
+    input_series:
+      - {series: 'quorate_disk_free_bytes{instance="a"}', values: '10x20'}
+      - {series: 'quorate_disk_free_bytes{instance="b"}', values: '30x20'}
+      - {series: 'quorate_disk_size_bytes{instance="a"}', values: '100x20'}
+      - {series: 'quorate_disk_size_bytes{instance="b"}', values: '100x20'}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: QuorateDiskFilling
+        exp_alerts:
+          - exp_labels: {instance: a}
+            exp_annotations: {summary: "The data disk of a is more than 80% full"}
+  - name: SlowDisk fires for a, not for b
+    interval: 1m
+    input_series:
+      - {series: 'quorate_log_sync_seconds_bucket{instance="a",le="0.25"}', values: '0+9x20'}
+      - {series: 'quorate_log_sync_seconds_bucket{instance="b",le="0.25"}', values: '0+10x20'}
+      - {series: 'quorate_log_sync_seconds_bucket{instance="a",le="0.5"}', values: '0+10x20'}
+      - {series: 'quorate_log_sync_seconds_bucket{instance="b",le="0.5"}', values: '0+10x20'}
+      - {series: 'quorate_log_sync_seconds_bucket{instance="a",le="+Inf"}', values: '0+10x20'}
+      - {series: 'quorate_log_sync_seconds_bucket{instance="b",le="+Inf"}', values: '0+10x20'}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: QuorateSlowDisk
+        exp_alerts:
+          - exp_labels: {instance: a}
+            exp_annotations: {summary: "Log syncs on a are slow, which delays writes"}
+  - name: QueueStalled fires for a, not for b
+    interval: 1m
+    input_series:
+      - {series: 'quorate_queue_oldest_job_age_seconds{queue="a"}', values: '1000x20'}
+      - {series: 'quorate_queue_oldest_job_age_seconds{queue="b"}', values: '10x20'}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: QuorateQueueStalled
+        exp_alerts:
+          - exp_labels: {queue: a}
+            exp_annotations: {summary: "A job in the queue a has waited for more than 15 minutes"}
+  - name: DeadLetters fires for a, not for b
+    interval: 1m
+    input_series:
+      - {series: 'quorate_queue_dead_letters{queue="a"}', values: '1x20'}
+      - {series: 'quorate_queue_dead_letters{queue="b"}', values: '0x20'}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: QuorateDeadLetters
+        exp_alerts:
+          - exp_labels: {queue: a}
+            exp_annotations: {summary: "The queue a has dead letters: retry or purge them"}
+  - name: ReaderLagging fires for a, not for b
+    interval: 1m
+    input_series:
+      - {series: 'quorate_log_reader_lag{log="a"}', values: '20000x20'}
+      - {series: 'quorate_log_reader_lag{log="b"}', values: '5x20'}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: QuorateReaderLagging
+        exp_alerts:
+          - exp_labels: {log: a}
+            exp_annotations: {summary: "A reader of the log a is more than 10,000 entries behind"}
+  - name: MetricsTruncated fires for a, not for b
+    interval: 1m
+    input_series:
+      - {series: 'quorate_metrics_truncated{instance="a"}', values: '1x20'}
+      - {series: 'quorate_metrics_truncated{instance="b"}', values: '0x20'}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: QuorateMetricsTruncated
+        exp_alerts:
+          - exp_labels: {instance: a}
+            exp_annotations: {summary: "a leaves some queues or logs out of its metrics"}

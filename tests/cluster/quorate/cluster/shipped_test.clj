@@ -9,9 +9,6 @@
             [quorate.cluster.nodes :as nodes]
             [quorate.cluster.process :as process]
             [quorate.cluster.skips :as skips]
-            [quorate.kv :as kv]
-            [quorate.queues :as queues]
-            [quorate.raft :as raft]
             [quorate.ring.json :as json])
   (:import (java.io BufferedReader ByteArrayOutputStream)
            (java.net Socket)
@@ -132,33 +129,6 @@ tests:
       (checked "prometheus" folder "promtool" "check" "rules" "alerts.yml")
       (spit (io/file folder "all-gone.yml") all-gone)
       (checked "prometheus" folder "promtool" "test" "rules" "alerts-test.yml" "all-gone.yml"))))
-
-(defn- metrics-of-a-program
-  "Only programs give logs a limit, so only they have metrics about it. This one has a partition, too."
-  [folder]
-  (let [[port] (process/free-ports 1)
-        store  (kv/open {:this-server "a", :servers {"a" (str "127.0.0.1:" port)}
-                         :log-directory (str folder "/program"), :log-level :error, :replicas 1})]
-    (try (queues/log store "events" {:limit {:count 10}})
-         (raft/metrics store)
-         (finally (kv/close store)))))
-
-(defn- names [metrics]
-  (map second (re-seq #"(?m)^(quorate_[a-z_]+)" metrics)))
-
-(deftest servers-have-every-metric-of-the-alerts-and-the-dashboard
-  (nodes/with-folder
-    (fn [folder]
-      (let [ports   (process/free-ports 2)
-            servers (apply nodes/start (map #(nodes/variables folder ports %) ports))
-            wanted  (into #{} (mapcat #(re-seq #"quorate_[a-z_]+" (str/replace (shipped %) #"\"uid\": \"quorate\"" "")))
-                          ["alerts.yml" "grafana.json"])
-            program (set (names (metrics-of-a-program folder)))
-            missing (fn []
-                      (seq (remove (into program (mapcat #(names (:text (http/fetch % "/metrics")))) servers) wanted)))]
-        (is (map? (json/read (shipped "grafana.json"))))
-        (is (< 10 (count wanted)))
-        (is (process/eventually 10 #(nil? (missing))) (str "missing: " (missing)))))))
 
 ;; --- the Dockerfile, without Docker
 

@@ -1,0 +1,82 @@
+(ns quorate.ring.queue-metrics
+  "Metrics of the queues and logs that a token may read. They come from the local replica, so they need no quorum."
+  (:require [clojure.string :as str]
+            [clojure.tools.logging :as log]
+            [quorate.ring.access :as access]
+            [quorate.ring.futures :refer [all complete-after done otherwise then]]
+            [quorate.ring.metrics :as metrics]
+            [quorate.spi :as spi]
+            [quorate.spi.inspection :as inspection]))
+
+(set! *warn-on-reflection* true)
+(set! *unchecked-math* :warn-on-boxed)
+
+(def ^:private names-max "How many queues, and how many logs, get series." 200)
+(def ^:private budget-ms "How long a scrape may spend on them." 2000)
+
+(def ^:private gauges
+  {:queues [["quorate_queue_jobs" "Jobs in the queue, in any state." :count]
+            ["quorate_queue_ready_jobs" "Jobs that wait for a worker." :ready]
+            ["quorate_queue_held_jobs" "Jobs that workers hold." :held]
+            ["quorate_queue_oldest_job_age_seconds" "How long the next ready job has waited."
+             #(/ (double (:oldest-age-ms % 0)) 1e3)]
+            ["quorate_queue_dead_letters" "Jobs in the queue's dead-letter queue." :dead]]
+   :logs   [["quorate_log_entries" "Entries that the log retains." :count]
+            ["quorate_log_reader_lag" "Entries that the log's slowest reader has not consumed." :lag]]})
+
+(defn- label [kv kind x]
+  ;; Prometheus rejects duplicate series, so a string that could be another name's EDN keeps its quotes.
+  (let [plain? (and (string? x) (re-find #"^[\p{L}_]" x) (not (#{"nil" "true" "false"} x)))]
+    (str "{" (case kind :queues "queue", :logs "log") "=\""
+         (str/escape (if plain? x (spi/write-edn kv x)) {\\ "\\\\", \" "\\\"", \newline "\\n"})
+         "\"}")))
+
+(defn- dead-letter-queue?
+  "Default dead-letter queues count towards their source. No worker is expected to drain them."
+  [kind x]
+  (and (= :queues kind) (vector? x) (= [:dead] (rest x))))
+
+(defn- collect!
+  "Adds summaries to the atom `found`, by label, while `(in-time?)`. Returns true if none was left out. Blocks."
+  [found kv grant kind in-time?]
+  (reduce (fn [_ x]
+            (cond (not (in-time?))                           (reduced false)
+                  (dead-letter-queue? kind x)                true
+                  (not (access/may-use? grant :read kind x)) true
+                  (<= (long names-max) (count @found))       (reduced false)
+                  :else (do (swap! found assoc (label kv kind x) (inspection/summary kv kind x))
+                            true)))
+          true
+          (inspection/names kv kind {:consistency :local, :timeout-ms budget-ms})))
+
+(defn- families [kind found]
+  (str/join (for [[metric help value] (when (seq found) (gauges kind))]
+              (metrics/family metric help "gauge" (for [[labels summary] found]
+                                                    ["" labels (or (value summary) 0)])))))
+
+(defn- sample
+  "A future of `{:kind :text :complete?}`. It never fails: the other metrics matter most when the store is unreadable."
+  [kv grant kind ^long ms]
+  (let [found    (atom (sorted-map))
+        began    (System/nanoTime)
+        in-time? #(< (- (System/nanoTime) began) (* ms 1000000))]
+    (-> (spi/run-blocking! kv #(collect! found kv grant kind in-time?))
+        (otherwise (fn [thrown]
+                     (log/warn (str "The metrics of " (name kind) " are incomplete: " (ex-message thrown)))
+                     false))
+        (complete-after false ms)
+        (then (fn [complete?] {:kind kind, :text (families kind @found), :complete? complete?})))))
+
+(defn- text [samples]
+  (str (str/join (map :text samples))
+       (metrics/family "quorate_metrics_truncated" "1 if some queues or logs are missing from this scrape." "gauge"
+                       (for [{:keys [kind complete?]} samples]
+                         ["" (str "{kind=\"" (name kind) "\"}") (if complete? 0 1)]))))
+
+(defn exposition
+  "A future of the metrics as text; of nil while the server starts, and for a custom store."
+  [{{:keys [kv]} :store, :keys [grant command-timeout-ms]}]
+  (if kv
+    (let [ms (min (long budget-ms) (quot (long command-timeout-ms) 2))]
+      (then (all (mapv #(sample kv grant % ms) (keys gauges))) text))
+    (done nil)))
