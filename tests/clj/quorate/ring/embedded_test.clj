@@ -4,6 +4,7 @@
             [clojure.string :as str]
             [clojure.test :refer [are deftest is testing]]
             [quorate.backup :as backup]
+            [quorate.cli.support :as cli]
             [quorate.clusters :as clusters :refer [eventually]]
             [quorate.kv :as kv]
             [quorate.raft :as raft]
@@ -26,7 +27,7 @@
 (defn- rows
   "Server → `[url role]` from `quorate status`; leaders and followers are `:up`."
   [url]
-  (into {} (for [line (take-while seq (rest (str/split-lines (quorate url "status"))))
+  (into {} (for [line (take-while seq (rest (str/split-lines (second (cli/run url "status")))))
                  :let [[server url role] (str/split line #"  +")]]
              [server [url (if (#{"leader" "follower"} role) :up role)]])))
 
