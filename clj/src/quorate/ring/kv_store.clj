@@ -65,8 +65,6 @@
     (spi/run-blocking! kv #(queues/queue kv queue-name {:timeout-ms timeout-ms})))
   (log [_ log-name]
     (spi/run-blocking! kv #(queues/log kv log-name {:timeout-ms timeout-ms})))
-  (names [_ kind]
-    (spi/run-blocking! kv #((case kind :queues queues/queues, :logs queues/logs) kv)))
   (ttl [_ k]
     (kv/raw-ttl kv k {:timeout-ms timeout-ms}))
   (status [{:keys [certificate]}]

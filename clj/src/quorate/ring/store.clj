@@ -35,8 +35,6 @@
     "A CompletableFuture of the queue of `quorate.queues` with this name.")
   (log [store log-name]
     "A CompletableFuture of the log of `quorate.queues` with this name.")
-  (names [store kind]
-    "A CompletableFuture of the names of all `:queues` or `:logs`.")
   (ttl [store k]
     "A CompletableFuture of the key's expiry, see `quorate.kv/ttl`.")
   (status [store]
