@@ -365,9 +365,10 @@
   ([store key expected new opts] @(cas! store key expected new opts)))
 
 (defn get!!
-  "[[get]], and waits: returns its map or nil, or throws."
+  "[[get]], and waits: returns its map or nil, or throws. With `:consistency :local` and no `:timeout-ms`, a server
+  reads its replica on the calling thread, which is much faster; the disk access then has no timeout."
   ([store key] @(get store key))
-  ([store key opts] @(get store key opts)))
+  ([store key opts] (reads/await-get store (coder-of store) key (options/check! `get read-options opts))))
 
 (defn ttl!!
   "[[ttl]], and waits: returns its map or nil, or throws."

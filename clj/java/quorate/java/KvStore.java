@@ -28,6 +28,7 @@ public final class KvStore implements AutoCloseable {
     private static final IFn CLOSE = Clj.function("quorate.kv", "close");
     private static final IFn PUT = Clj.function("quorate.kv", "put!");
     private static final IFn GET = Clj.function("quorate.kv", "get");
+    private static final IFn GET_BLOCKING = Clj.function("quorate.kv", "get!!");
     private static final IFn DELETE = Clj.function("quorate.kv", "delete!");
     private static final IFn TXN = Clj.function("quorate.kv", "txn!");
     private static final IFn SCAN = Clj.function("quorate.kv", "scan");
@@ -271,6 +272,21 @@ public final class KvStore implements AutoCloseable {
         return Clj.then(
                 () -> GET.invoke(view, keys.key(key), consistency.options()),
                 found -> Optional.ofNullable(found).map(entry -> Entry.of(keys, key, entry)));
+    }
+
+    /**
+     * Reads a key with {@link Consistency#LOCAL} and blocks for the result. A server reads its replica on the calling
+     * thread, which is much faster than waiting for a future; the disk access then has no timeout.
+     *
+     * @param key the key
+     * @return the entry, or empty if the key does not exist
+     * @throws QuorateException if the read fails
+     */
+    public Optional<Entry> getLocal(String key) {
+        Args.given(key, "key");
+        Transactions.outside("KvStore.getLocal");
+        return Clj.call(() -> Optional.ofNullable(GET_BLOCKING.invoke(view, keys.key(key), Consistency.LOCAL.options()))
+                .map(entry -> Entry.of(keys, key, entry)));
     }
 
     /**

@@ -46,6 +46,7 @@
 (def ^:const op-confirm-copy 23)
 (def ^:const op-parameters 25)
 (def ^:const op-results 26)
+(def ^:const op-try-read 27)
 (def ^:const op-progress 40)
 
 (def gather-begins "The body of op-gather before many callbacks." (byte-array [1]))

@@ -14,10 +14,31 @@
   (let [rt (runtime store)]
     (node/request! rt wire/read-kind operation request (node/timeout-of rt opts) decode)))
 
+(defn- decode-get [coder k payload]
+  (when-let [found (read/get-answer kv-op/encoded payload)]
+    (assoc found :value (kv-op/value-at coder k (:value found) nil))))
+
 (defn get-with [store coder k opts]
-  (read! store :get (read/get-request coder (node/consistency-of opts) k) opts
-         (fn [payload]
-           (some-> (read/get-answer kv-op/encoded payload) (update :value #(kv-op/value-at coder k % nil))))))
+  (read! store :get (read/get-request coder (node/consistency-of opts) k) opts #(decode-get coder k %)))
+
+(defn- inline?
+  "Whether a get may run on this thread, where neither a timeout nor an interrupt could end it."
+  [rt opts]
+  (and (identical? :local (:consistency opts))
+       (nil? (:timeout-ms opts))
+       (not (node/closed? rt))
+       (not (.isInterrupted (Thread/currentThread)))))
+
+(defn await-get
+  "The result of [[get-with]], read on this thread if possible. Futures never take this shortcut: their callers must
+  not wait for the disk, and a loop of callbacks on completed futures would overflow the stack."
+  [store coder k opts]
+  (let [rt             (runtime store)
+        request        (read/get-request coder (node/consistency-of opts) k)
+        ^bytes payload (when (inline? rt opts) (node/control rt wire/op-try-read request))]
+    (if (and payload (pos? (alength payload)))
+      (decode-get coder k payload)
+      @(read! store :get request opts #(decode-get coder k %)))))
 
 (defn ttl-with [store coder k opts]
   (read! store :ttl (read/ttl-request coder (node/consistency-of opts) k) opts read/ttl-answer))
