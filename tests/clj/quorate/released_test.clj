@@ -15,8 +15,8 @@
   (merge {:this-server "a", :servers ["a"], :log-directory directory, :log-level :error,
           :default-command-timeout 30000} more))
 
-(defn- with-store [directory f]
-  (let [store (kv/open (config directory {}))]
+(defn- with-store [directory storage f]
+  (let [store (kv/open (config directory {:storage storage}))]
     (try (f store)
          (finally (kv/close store)))))
 
@@ -53,13 +53,13 @@
 
 (deftest what-a-release-stored-opens-and-is-whole
   (is (seq (releases)))
-  (doseq [release (releases)]
-    (testing (str release)
+  (doseq [release (releases), storage [nil :fjall]]
+    (testing (str release " " storage)
       (clusters/with-directory
        (fn [directory]
          (unpack release directory)
-         (with-store (io/file directory "kv-closed") check-closed-store)
-         (with-store (io/file directory "kv-killed")
+         (with-store (io/file directory "kv-closed") storage check-closed-store)
+         (with-store (io/file directory "kv-killed") storage
            (fn [store]
              (is (= 300 (kv/count-keys!! store nil)))
              (is (= 89401 (:value (kv/get!! store [:n 299]))))))
@@ -74,13 +74,12 @@
   (clusters/with-directory
    (fn [directory]
      (unpack (io/file "tests/released/31e8860") directory)
-     (let [restored (fn [from] (let [to (str (io/file directory (str "new-" from)))]
+     (let [restored (fn [from] (let [to (str (io/file directory (str (gensym from))))]
                                  ;; A backup is a snapshot file.
                                  (backup/restore! (first (.listFiles (io/file directory from "group-0/snapshots"))) to)
                                  to))]
-       (with-store (restored "kv-closed")
-         (fn [store]
-           (is (= "Grüße" (:value (kv/get!! store "plain"))))))
+       (doseq [storage [nil :fjall]]
+         (with-store (restored "kv-closed") storage #(is (= "Grüße" (:value (kv/get!! % "plain"))))))
        (is (= 500 (:last (state-of (restored "reducer") {:initial-state {:sum 0}, :reducer reducer} raft/state))))))))
 
 (deftest what-a-newer-version-stored-is-refused-by-name

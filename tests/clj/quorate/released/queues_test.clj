@@ -64,11 +64,11 @@
       (is (clusters/eventually 60 #(= 3 (:count @log))))
       (is (true? (q/delete!! log))))))
 
-(deftest stored-queues-and-logs-can-be-listed-edited-and-deleted
+(defn- check-stored [storage]
   (clusters/with-directory
    (fn [directory]
      (fixtures/unpack (io/file "tests/released/117fcc5") "queues.zip" directory)
-     (with-open [store (kv/open (fixtures/config directory "queues" nil))]
+     (with-open [store (kv/open (fixtures/config directory "queues" {:storage storage}))]
        (is (= names (set (q/queues store)) (set (q/logs store))))
        (doseq [k names
                :let [queue (q/queue store k)]]
@@ -81,3 +81,7 @@
        (let [remaining #(into [] (map :key) (kv/entries store nil))]
          (is (clusters/eventually 60 #(empty? (remaining))) (pr-str (remaining))))
        (is (empty? (kv/declared!! store)))))))
+
+(deftest stored-queues-and-logs-can-be-listed-edited-and-deleted
+  ;; Side by side, since each waits for the crashed process's session to expire.
+  (run! deref (mapv #(future (testing % (check-stored %))) [:sled :fjall])))

@@ -16,6 +16,8 @@
 
 (def ^:private partitioned {:replicas 1, :split-at [[:orders] [:users]]})
 
+(def ^:private engines [nil {:storage :fjall}])
+
 (defn- with-data [f]
   (doseq [release (fixtures/releases-since-0-3)]
     (testing (str release)
@@ -36,7 +38,7 @@
     (is (= [4 5] (deref (future (into [] (take 2) reader)) 30000 :timeout)))))
 
 (defn- check-store [directory child more]
-  (testing child
+  (testing (str child " " more)
     (with-open [^AutoCloseable store (kv/open (fixtures/config directory child more))]
       (raft/sync store)
       (is (= {:workers 5} @(data/atom store :config {})))
@@ -51,18 +53,20 @@
         (is (< (long (:value (kv/get!! store :last-token))) (long (:token grant))) "fencing tokens increase")))))
 
 (deftest stores-open
-  (with-data
-    (fn [directory]
-      (check-store directory "data-closed" nil)
-      (check-store directory "data-killed" nil)
-      (check-store directory "partitions" partitioned))))
+  (doseq [engine engines]
+    (with-data
+      (fn [directory]
+        (check-store directory "data-closed" engine)
+        (check-store directory "data-killed" engine)
+        (check-store directory "partitions" (merge partitioned engine))))))
 
 (deftest backups-restore
-  (with-data
-    (fn [directory]
-      (doseq [[file more] {"data" nil, "partitions" partitioned}]
-        (backup/restore! (str directory "/" file ".backup") (str directory "/" file "-restored"))
-        (check-store directory (str file "-restored") more)))))
+  (doseq [engine engines]
+    (with-data
+      (fn [directory]
+        (doseq [[file more] {"data" nil, "partitions" partitioned}]
+          (backup/restore! (str directory "/" file ".backup") (str directory "/" file "-restored"))
+          (check-store directory (str file "-restored") (merge more engine)))))))
 
 (deftest groups-open
   (with-data
