@@ -43,11 +43,11 @@ function clientTable({ clients, connected, unreachable }) {
     connected > clients.length && notice(`Showing ${clients.length} of ${count(connected)} connections.`, 'plain'),
     table(clients, client => `${client.server} ${client.id}`, !connected && 'No JVM clients are connected.', [
       ['Client', client => code(client.name ?? client.id)],
-      ['Address', client => client.address],
+      ['Address', client => client.address, 'wide'],
       ['Server', client => client.server],
       ['Token', client => client.token ?? none],
       ['Group', client => client.group ?? none],
-      ['Connected since', client => since(client.since_ms)],
+      ['Connected since', client => since(client.since_ms), 'wide'],
     ]),
   ];
 }

@@ -55,7 +55,7 @@ function options({ unit, series }) {
     },
     axes: [
       { ...axis, size: 24, space: 80, values: '{HH}:{mm}:{ss}' },
-      { ...axis, size: 64, space: 24, values: (_, ticks) => ticks.map(tick => quantity(tick, unit)) },
+      { ...axis, size: 72, space: 24, values: (_, ticks) => ticks.map(tick => quantity(tick, unit)) },
     ],
     series: [{}, ...series.map((_, i) => ({
       stroke: colour(`series-${i}`), fill: colour(`series-${i}`, '18'), width: 2, dash: i ? [5, 3] : [],
