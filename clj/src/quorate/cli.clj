@@ -176,7 +176,7 @@
   (let [[_ _ [least most] f] (described command)]
     (cond (arguments/help? words) (println (help-of command))
           (nil? least)            (f nil words)
-          :else (let [[context own] (arguments/parsed command (usage command) words)]
+          :else (let [[context own] (arguments/parsed command (usage command) (offline command) words)]
                   (when-not (<= (long least) (count own) (long most))
                     (stop 2 (usage command)))
                   (f context own)))))

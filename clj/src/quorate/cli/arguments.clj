@@ -73,10 +73,10 @@
   "`[context arguments]` of the `words` after `command`, which takes the common options and those in its `usage`. The
   context has what `quorate.cli.failover` needs, `:json?`, `:force?`, the `:keyspace` unless it is raw, and all
   `:options` by their names. Ends the command with status 2 for anything else."
-  [command usage words]
+  [command usage offline? words]
   (run! check-decoded words)
   (let [[options arguments] (split command (into common (re-seq #"--[a-z-]+" usage)) words)
-        servers             (connection/servers (options "--server"))]
+        servers             (when-not offline? (connection/servers (options "--server")))]
     (check-separator usage words arguments)
     [{:servers     servers
       :current     (atom nil)

@@ -8,6 +8,7 @@
 
 (def ^:private ^:const head-start-ms "How long a server is probed before the next one is, too." 1000)
 (def ^:private ^:const probe-ms 10000)
+(def ^:private ^:const reprobes 3)
 (def ^:private ^:const failover-ms "The default timeout if another server can take the request." 15000)
 (def ^:private ^:const patient-ms "The default timeout otherwise." 90000)
 
@@ -45,7 +46,9 @@
           healthy #(:server (first (filter healthy? %)))]
       (if (seq alive)
         ;; An election may have been in progress.
-        {:server (or (healthy answers) (when (next alive) (healthy (probe context alive))) (first alive))}
+        {:server (or (healthy answers)
+                     (when (next alive) (some healthy (repeatedly reprobes #(probe context alive))))
+                     (first alive))}
         {:failures (mapv #(assoc % :unsent? true) answers)}))
     {:server (first servers)}))
 

@@ -24,7 +24,7 @@
   (ServerSocket. 0 50 (InetAddress/getByName "127.0.0.1")))
 
 (deftest dead-hung-and-leaderless-servers-are-passed-over
-  (with-open [cluster (qt/cluster 3 api/patient)
+  (with-open [cluster (qt/cluster 3 (assoc api/patient :timeout-ms 1000))
               hung    (hung-server)
               dead    (doto (Socket.) (.bind (InetSocketAddress. "127.0.0.1" 0)))]
     (let [[a b]       (mapv #(:url (api/serve (qt/node cluster %) :assume-no-tokens? true)) ["a" "b"])
