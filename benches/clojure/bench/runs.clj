@@ -43,6 +43,12 @@
     (.addShutdownHook (Runtime/getRuntime) (Thread. ^Runnable clean!))
     (every? true? (mapv passes systems))))
 
+(defn check-storage!
+  "Throws unless there is a fjall store below `dir` exactly if `system` is fjall."
+  [system dir]
+  (when-not (= (= "fjall" system) (boolean (some #(re-matches #"fjall-\d+" (.getName ^File %)) (file-seq dir))))
+    (throw (ex-info (str "The store in " dir " is not " system ". Check QUORATE_LIBRARY and QUORATE_CLASSPATH.") {}))))
+
 (defn file
   "An output file. Smoke tests have their own."
   ^File [part options extension]

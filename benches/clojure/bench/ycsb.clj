@@ -3,8 +3,7 @@
   (:require [bench.clients.servers :as servers]
             [bench.harness :as harness]
             [bench.runs :as runs]
-            [bench.ycsb.summary :as summary]
-            [clojure.java.io :as io]))
+            [bench.ycsb.summary :as summary]))
 
 (set! *warn-on-reflection* true)
 
@@ -22,8 +21,7 @@
                              ["jetcd" {"ETCD_QUOTA_BACKEND_BYTES" (str (* 8 1024 1024 1024))}]
                              ["quorate" {"STORAGE" system}])
         cluster (doto (servers/start! kind dir :size n :environment environment) servers/by-role)]
-    (when-not (= (= "fjall" system) (boolean (some #(= "fjall" (.getName (io/file %))) (file-seq dir))))
-      (throw (ex-info (str "The servers do not use " system ". Check QUORATE_LIBRARY and QUORATE_CLASSPATH.") {})))
+    (runs/check-storage! system dir)
     cluster))
 
 (defn- phase! [client cluster request]

@@ -106,6 +106,8 @@
               roles
 
               (or (< deadline (System/nanoTime)) (not-every? #(.isAlive ^Process (:process %)) servers))
-              (throw (ex-info (str/join "\n" (cons "The servers are not ready:" (map (comp slurp :log) servers))) {}))
+              (throw (ex-info (str/join "\n" (cons (str "The servers are not ready: " (update-vals roles count))
+                                                   (map (comp slurp :log) servers)))
+                              {}))
 
               :else (do (Thread/sleep 200) (recur)))))))

@@ -1,6 +1,7 @@
 (ns bench.store.process
   "Starts a `bench.store.worker`, and observes its memory and files from outside. Needs Linux."
   (:require [bench.harness :as harness]
+            [bench.runs :as runs]
             [clojure.edn :as edn]
             [clojure.java.io :as io]
             [clojure.java.shell :as shell])
@@ -35,10 +36,10 @@
                                          "-cp" (str (variable "CLASSPATH") ":benches/clojure")
                                          "clojure.main" "-m" "bench.store.worker"])
         opened   (ask! worker {:op :open, :dir (str dir)
-                               :config (cond-> config (= "fjall" system) (assoc :storage :fjall))})]
-    (when-not (= (= "fjall" system) (.exists (io/file dir "group-0/state/fjall")))
-      (throw (ex-info (str "The store in " dir " is not " system ". Check QUORATE_LIBRARY and QUORATE_CLASSPATH.") {})))
-    (assoc worker :dir dir, :startup {:open-s (:seconds opened), :process-s (/ (- (System/nanoTime) began) 1e9)})))
+                               :config (cond-> config (= "fjall" system) (assoc :storage :fjall))})
+        seconds  (/ (- (System/nanoTime) began) 1e9)]
+    (runs/check-storage! system dir)
+    (assoc worker :dir dir, :startup {:open-s (:seconds opened), :process-s seconds})))
 
 (defn kill! [{:keys [^Process process]}]
   (.waitFor (.destroyForcibly process)))
