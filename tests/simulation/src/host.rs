@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_engine::Storage;
 use quorate_engine::config::TransportKind;
 use quorate_engine::node::{Machine, Node, Reply};
 use quorate_engine::surroundings::{Surroundings, enter};
@@ -190,6 +191,9 @@ impl Host {
             host_bounds: self.hosting.map(|hosting| hosting.bounds()).unwrap_or_default(),
         };
         let _entered = enter(chance.clone());
+        if self.lives.is_multiple_of(4) {
+            self.config.storage = Storage::ALL.into_iter().find(|other| Some(*other) != self.config.storage);
+        }
         let config = self.config.clone();
         let (begun, started) = runtime.block_on(async {
             let begun = Instant::now();
@@ -414,6 +418,7 @@ fn config(plan: &Plan, index: usize, directory: &Path) -> NodeConfig {
     servers.insert(plan.name(index), plan.address(index));
     let mut config = NodeConfig::new(plan.name(index), servers, directory);
     config.transport = if plan.datagrams { TransportKind::Host } else { TransportKind::Tcp };
+    config.storage = Some(Storage::ALL[(plan.seed as usize ^ index) % Storage::ALL.len()]);
     config.heartbeat_ms = plan.heartbeat_ms;
     config.election_timeout_ms = plan.election_ms;
     config.snapshot_commands = plan.snapshot_commands;

@@ -1,4 +1,4 @@
-//! What a crash leaves of the store's files. sled writes them to the real file system, so the simulated disk does not
+//! What a crash leaves of the store's files. They are in the real file system, so the simulated disk does not
 //! know them.
 //!
 //! What was applied in the last second is not in them yet, as in production: the engine gets it from snapshot and log.
@@ -21,7 +21,13 @@ fn unless_absent(removed: io::Result<()>) -> io::Result<()> {
 
 /// A killed process has not sealed its store. Fails as the file system does.
 pub fn unseal(data: &Path) -> io::Result<()> {
-    directories(data).try_for_each(|state| unless_absent(fs::remove_file(state.join("sealed"))))
+    for state in directories(data).filter(|state| state.exists()) {
+        let children = fs::read_dir(&state)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+        for generation in children.iter().filter(|child| child.is_dir()).chain([&state]) {
+            unless_absent(fs::remove_file(generation.join("sealed")))?;
+        }
+    }
+    Ok(())
 }
 
 /// The power cut damaged the store, so that the engine would start with an empty one. Fails as the file system does.

@@ -1,4 +1,4 @@
-//! Nodes with the real key-value store on sled, and their clients.
+//! Nodes with the real key-value store, and their clients.
 //!
 //! [`observed`] reports applied commands and watch events to the checkers. [`operations`] encodes the ordinary clients'
 //! commands. [`owners`] use TTLs, sessions and locks, and [`work`] has their queue and log.

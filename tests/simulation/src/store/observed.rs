@@ -234,6 +234,10 @@ impl StateMachine for Observed {
         self.inner.digest(done);
     }
 
+    fn data_bytes(&self) -> Option<u64> {
+        self.inner.data_bytes()
+    }
+
     fn settled(&mut self) -> BoxFuture<'_, Result<(), Failure>> {
         self.inner.settled()
     }
