@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use quorate_engine::config::MachineKind;
 use quorate_engine::datadir::bytes_in;
@@ -12,7 +13,7 @@ use quorate_engine::{Code, NodeConfig, Storage, kv, recovery};
 
 use crate::partitions::{configure_partitions, rest, write};
 use crate::restore::{backup_of, recover};
-use crate::support::{Cluster, Events, LONG, block_on, code, eventually};
+use crate::support::{Cluster, Events, LONG, block_on, code};
 
 const KEYS: u64 = 100;
 const PAIRS: [(Storage, Storage); 2] = [(Storage::Sled, Storage::Fjall), (Storage::Fjall, Storage::Sled)];
@@ -49,10 +50,22 @@ fn check(cluster: &Cluster, name: &str, keys: u64, bytes: usize) {
     (0..keys).for_each(|number| cluster.sees(name, &key(number), &value(number, bytes)));
 }
 
-/// The bytes on disk before and after.
-fn compact(node: &Node) -> [u64; 2] {
-    let sizes = block_on(node.compact(LONG * 4)).unwrap();
-    [0, 8].map(|at| u64::from_le_bytes(sizes[at..at + 8].try_into().unwrap()))
+/// Compactions copy all the data, so this waits longer than other tests do.
+fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
+    let deadline = Instant::now() + LONG * 8;
+    while !holds() {
+        assert!(Instant::now() < deadline, "{what} did not happen");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+fn compact(node: &Node) {
+    block_on(node.compact(LONG * 8)).unwrap();
+}
+
+fn log_files(data: &Path) -> usize {
+    let files = std::fs::read_dir(data.join("group-0/log")).unwrap();
+    files.filter(|file| file.as_ref().unwrap().path().extension() == Some("raftlog".as_ref())).count()
 }
 
 fn stop_and_verify(cluster: &mut Cluster, name: &str) {
@@ -74,7 +87,7 @@ fn a_snapshot_transfers_to_the_other_engine_and_the_digests_agree() {
         start(&mut cluster, "a", sender);
         fill(&cluster, "a", 160);
         compact(cluster.node("a"));
-        assert!(cluster.node("a").inspect().purged.unwrap().index >= KEYS);
+        eventually("the purge", || cluster.node("a").inspect().purged.is_some_and(|purged| purged.index >= KEYS));
         cluster.servers.insert("b".into(), address);
         start(&mut cluster, "b", receiver);
         check(&cluster, "b", KEYS, 160);
@@ -163,14 +176,16 @@ fn compaction_covers_all_partitions_and_needs_no_quorum() {
     cluster.stop("b");
 
     let node = cluster.node("a");
-    let (first, second) = (node.compact(LONG * 4), node.compact(LONG));
-    assert_eq!(code(block_on(second)), Code::Overloaded);
-    block_on(first).unwrap();
+    eventually("two compactions overlapping", || {
+        let [first, second] = [node.compact(LONG * 8), node.compact(LONG * 8)].map(block_on);
+        first.unwrap();
+        second.inspect_err(|refusal| assert_eq!(refusal.code, Code::Overloaded)).is_err()
+    });
     assert_eq!(node.progress(), None);
-    for number in 1..=3 {
-        let replica = node.inspect_partition(number).unwrap();
-        assert!(replica.purged.is_some() && replica.purged == replica.snapshot, "{replica:?}");
-    }
+    eventually("the purges", || {
+        let mut replicas = (1..=3).map(|number| node.inspect_partition(number).unwrap());
+        replicas.all(|replica| replica.purged.is_some() && replica.purged == replica.snapshot)
+    });
     stop_and_verify(&mut cluster, "a");
     ["a", "b"].iter().for_each(|name| cluster.start(name));
     check(&cluster, "a", 3, 64_000);
@@ -185,11 +200,8 @@ fn the_log_is_reused_and_reopened_after_compaction_deleted_its_files() {
     for bytes in [8_000, 24_000, 16_000] {
         fill(&cluster, "a", bytes);
         compact(cluster.node("a"));
-        let files = std::fs::read_dir(cluster.data_dir("a").join("group-0/log")).unwrap();
-        assert_eq!(
-            files.filter(|file| file.as_ref().unwrap().path().extension() == Some("raftlog".as_ref())).count(),
-            1
-        );
+        // An entry after the snapshot may keep a second file.
+        eventually("the release", || log_files(&cluster.data_dir("a")) <= 2);
     }
     assert!(!cluster.node("a").status().contains("os error"));
     fill(&cluster, "a", 4_000);

@@ -4,27 +4,28 @@
 //! unlinked and truncated here; `on_disk` substitutes a new file when raft-engine wants to reuse one.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::files::append_seq;
 use super::scan;
 use crate::base::error::Failure;
 use crate::runtime::disk::{Disk, Open};
 
+const OPEN_FILES_MAX: usize = 64;
+
 /// Deletes the log files in `dir` before number `first_live`, oldest first. Fails with `Io`.
 pub(super) fn delete_before(disk: &dyn Disk, dir: &Path, first_live: u64) -> Result<(), Failure> {
     let files = scan::list(dir)?;
-    let is_dead = |path: &Path| append_seq(path).is_some_and(|seq| seq < first_live);
-    for path in files.stale.iter().chain(&files.live).filter(|path| is_dead(path)) {
-        delete(disk, dir, path).map_err(|error| Failure::io(format!("Deleting {}", path.display()), &error))?;
-    }
-    Ok(())
+    let mut dead = [files.stale, files.live].concat();
+    dead.retain(|path| append_seq(path).is_some_and(|seq| seq < first_live));
+    let deleted = dead.chunks(OPEN_FILES_MAX).try_for_each(|paths| delete(disk, dir, paths));
+    deleted.map_err(|error| Failure::io(format!("Deleting purged log files in {}", dir.display()), &error))
 }
 
-fn delete(disk: &dyn Disk, dir: &Path, path: &Path) -> io::Result<()> {
-    let file = disk.open(path, Open::ReadWrite)?;
-    disk.remove(path)?;
-    // Otherwise a power cut could bring the name back with an empty file, which would count as damage.
+fn delete(disk: &dyn Disk, dir: &Path, paths: &[PathBuf]) -> io::Result<()> {
+    let files = paths.iter().map(|path| disk.open(path, Open::ReadWrite)).collect::<io::Result<Vec<_>>>()?;
+    paths.iter().try_for_each(|path| disk.remove(path))?;
+    // Otherwise a power cut could bring a name back with an empty file, which would count as damage.
     disk.sync_dir(dir)?;
-    file.set_len(0)
+    files.iter().try_for_each(|file| file.set_len(0))
 }

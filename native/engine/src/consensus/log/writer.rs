@@ -47,8 +47,6 @@ struct Contents {
     entries: u64,
     highest: Option<u64>,
     purges: bool,
-    /// The disk from which to delete purged files, if requested.
-    release: Option<Arc<dyn Disk>>,
 }
 
 impl Writer {
@@ -96,11 +94,28 @@ impl Writer {
             let outcome = self.turn(&operations);
             pace.pass(Stage::LogSynced).await;
             self.shared.state.lock().finished(operations.len() as u64);
-            operations.into_iter().for_each(|operation| operation.complete(&outcome));
+            self.complete(operations, &outcome);
             if closing {
                 return;
             }
         }
+    }
+
+    /// Releases come last, so that no append waits for them. Their failures leave the log intact.
+    fn complete(&self, operations: Vec<Operation>, outcome: &Result<(), Failure>) {
+        let mut releases = Vec::new();
+        for operation in operations {
+            match operation {
+                Operation::Release { disk, done } if outcome.is_ok() => releases.push((disk, done)),
+                other => other.complete(outcome),
+            }
+        }
+        releases.into_iter().for_each(|(disk, done)| drop(done.send(self.release_files(disk.as_ref()))));
+    }
+
+    fn release_files(&self, disk: &dyn Disk) -> Result<(), Failure> {
+        let Some(purged) = self.marks.purged else { return Ok(()) };
+        release::delete_before(disk, self.engine.path().as_ref(), self.ledger.first_live(purged.index))
     }
 
     fn turn(&mut self, operations: &[Operation]) -> Result<(), Failure> {
@@ -150,9 +165,6 @@ impl Writer {
         if sync && (contents.purges || new_file) {
             self.drop_files()?;
         }
-        if let Some((disk, purged)) = contents.release.zip(self.marks.purged).filter(|_| sync) {
-            release::delete_before(disk.as_ref(), self.engine.path().as_ref(), self.ledger.first_live(purged.index))?;
-        }
         Ok(())
     }
 
@@ -186,7 +198,7 @@ impl Writer {
                     self.compact(upto.index + 1);
                     contents.purges = true;
                 }
-                Operation::Release { disk, .. } => contents.release = Some(disk.clone()),
+                Operation::Release { .. } => {}
                 Operation::Vote { vote, .. } => self.marks.vote = Some(*vote),
             }
         }

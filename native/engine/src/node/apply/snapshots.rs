@@ -210,9 +210,10 @@ impl Snapshots {
         let done = purge.look(raft, progress.snapshot_log_id, self.logged_bytes(), keep_bytes, &self.directory).await;
         if let Some(reclaim) = reclaim.filter(|reclaim| done && purge.settled >= Some(reclaim.upto))
             && let Some(log) = self.log()
-            // The log reports its own failure; this is repeated once it has been reopened.
-            && log.release_files().await.is_ok()
         {
+            if let Err(failure) = log.release_files().await {
+                tracing::warn!("The log keeps its unused files until the next compaction: {failure}");
+            }
             self.reclaim.lock().take_if(|current| *current == reclaim);
         }
     }
