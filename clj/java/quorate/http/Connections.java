@@ -23,6 +23,7 @@ final class Connections implements Connection.Listener {
 
     private final Limits limits;
     private final Map<Connection, Client> open = new ConcurrentHashMap<>();
+    private volatile boolean closing;
 
     Connections(Limits limits) {
         this.limits = limits;
@@ -70,6 +71,10 @@ final class Connections implements Connection.Listener {
                 case SENDING -> limits.sendMs();
                 case DRAINING -> DRAIN_MS;
             };
+        }
+
+        boolean serverIsStopping() {
+            return closing;
         }
 
         /** Returns false if the connection has been evicted. */
@@ -150,15 +155,16 @@ final class Connections implements Connection.Listener {
     }
 
     /**
-     * Closes each connection once it has been idle for a tenth of {@code graceMs}, and all after {@code graceMs}.
-     * Closing a busy client's connection between two requests would race with the next one. Jetty answers that request
+     * Closes each connection once it has been idle for a fifth of {@code graceMs}, and all after {@code graceMs}.
+     * Closing a busy client's connection between two requests would race with the next one. That request is answered
      * with {@code Connection: close} instead.
      */
     void close(long graceMs) throws InterruptedException {
+        closing = true;
         long deadline = System.nanoTime() + TimeUnit.MILLISECONDS.toNanos(graceMs);
         try {
             while (!open.isEmpty() && System.nanoTime() < deadline) {
-                open.values().forEach(client -> client.closeIfIdle(graceMs / 10));
+                open.values().forEach(client -> client.closeIfIdle(graceMs / 5));
                 Thread.sleep(10);
             }
         } finally {

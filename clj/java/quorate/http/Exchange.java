@@ -111,7 +111,7 @@ final class Exchange {
         HttpFields.Mutable fields = response.getHeaders();
         response.setStatus(status);
         headers.forEach((name, value) -> fields.add((String) name, value.toString()));
-        if (mustClose || !consumed) {
+        if (mustClose || !consumed || client.serverIsStopping()) {
             fields.put(HttpFields.CONNECTION_CLOSE);
         }
         Callback sent = Callback.from(consumed || awaitsContinue ? this::finish : this::drain, completion::failed);

@@ -108,9 +108,8 @@ public final class JettyServer {
         // An interrupt would abort the stop halfway and leak the selectors.
         boolean interrupted = Thread.interrupted();
         try {
-            // The default of one second would cut off slow transfers early.
-            connector.setShutdownIdleTimeout(graceMs);
-            connector.shutdown();
+            // Not shutdown(): it closes a connection unannounced if its response has just been committed.
+            connector.close();
             connections.close(graceMs);
         } catch (InterruptedException e) {
             interrupted = true;
