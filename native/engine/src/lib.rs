@@ -33,8 +33,8 @@ pub mod surroundings;
 
 pub use base::command::{self, Command, CommandId};
 pub use base::error::{self, Code, Failure};
-pub use base::storage::Storage;
 pub use base::meter::{Meter, Phase};
+pub use base::storage::Storage;
 pub use base::{limits, machine};
 pub use config::NodeConfig;
 pub use runtime::disk;

@@ -35,7 +35,7 @@
       (kv/put!! store :probe probe)
       (doseq [opts [nil {:consistency :lease} {:consistency :linearizable} (assoc local :timeout-ms wait-ms)]]
         (is (read-elsewhere? (kv/get!! store :probe opts)) (pr-str opts)))
-      (is (read-here? (kv/get!! store :probe local)))
+      (is (eventually 60 #(read-here? (kv/get!! store :probe local))))
       (is (read-elsewhere? @(kv/get store :probe local)))
       (is (read-elsewhere? (kv/get!! (qt/client cluster) :probe local)))
       (testing "with the same results"

@@ -1,5 +1,5 @@
-//! Replaces the whole store by a snapshot. It is loaded into a new generation, so a crash leaves either the old state
-//! or the new one.
+//! Replaces the whole store by a snapshot. It is loaded into a new generation, so a crash leaves the old state, an
+//! empty store or the new state.
 
 use std::io;
 
@@ -12,6 +12,9 @@ use crate::kv::snapshot::{Loaded, PayloadReader};
 use crate::kv::state::layers::Layers;
 use crate::kv::state::shared::Mode;
 use crate::kv::storage::Store;
+
+/// A larger store is deleted before the snapshot is loaded, so that the disk need not hold both.
+const KEPT_BYTES_MAX: u64 = 16 << 20;
 
 impl KvMachine {
     /// See [`crate::base::machine::StateMachine::install`]. Reads fail with `Unavailable` meanwhile; running snapshots fail; every
@@ -54,6 +57,11 @@ impl KvMachine {
         let replaced = Failure::new(Code::Unavailable, "The store was replaced by a snapshot while it was being read.");
         self.shared.end_walks(&replaced);
         self.shared.visible.write().layers = Layers::default();
+        if store.disk_bytes()? > KEPT_BYTES_MAX {
+            store.clear()?;
+            self.shared.read_from(store);
+            store.delete_retired();
+        }
         let (mut draft, mut meta) = (store.draft()?, Meta { revision: index, ..Meta::default() });
         while let Some(Loaded { space, key, stored }) = payload.next(meta.entries)? {
             if space != EXPIRY {

@@ -178,7 +178,7 @@ pub enum Phase {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Meta {
     pub phase: Phase,
-    /// How many batches were written so far; only sled counts them.
+    /// How many batches were written so far; only the storage engine counts them.
     pub batches: u64,
     /// Revision of the last command applied.
     pub revision: u64,

@@ -150,15 +150,6 @@ pub fn lock(root: &Path) -> Result<File, Failure> {
     }
 }
 
-/// The total length of the files under `path`, which may come and go meanwhile.
-pub fn size(path: &Path) -> io::Result<u64> {
-    let Some(found) = unless_absent(path.metadata())? else { return Ok(0) };
-    if !found.is_dir() {
-        return Ok(found.len());
-    }
-    unless_absent(fs::read_dir(path))?.into_iter().flatten().map(|item| size(&item?.path())).sum()
-}
-
 /// Makes the names in `dir` durable.
 pub fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()

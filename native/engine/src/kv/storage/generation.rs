@@ -79,7 +79,7 @@ impl Draft {
         let (path, files) = (location.path(), Files { location, keep: false });
         files.location.create().map_err(|error| Failure::io(format!("Creating {}", path.display()), &error))?;
         let (engine, _) = match files.location.storage {
-            Storage::Sled => Sled::open(&path, shares, Check::Quick).map(boxed)?,
+            Storage::Sled => Sled::create(&path, shares).map(boxed)?,
             Storage::Fjall => Fjall::create(&path, shares).map(boxed)?,
         };
         Ok(Draft { generation: Generation { engine, files }, buffer: Vec::new(), buffered_bytes: 0 })

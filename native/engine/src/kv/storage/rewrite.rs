@@ -8,6 +8,7 @@
 use super::directory::Location;
 use super::generation::{Draft, Finished, weight};
 use super::interface::{ALL, Change, Order, Reader};
+use super::verify::Tally;
 use crate::base::error::{Code, Failure};
 use crate::base::storage::Storage;
 use crate::kv::record::{META, Meta, just_after};
@@ -29,7 +30,8 @@ pub struct Rewrite {
     target: Location,
     /// All keys before this one are copied.
     cursor: Vec<u8>,
-    copied: u64,
+    /// What the draft holds. Without checking it, a copy would give damaged data valid checksums.
+    copied: Tally,
     /// The weight of the writes ahead of the cursor since the last step. Steps grow with it, so that the copy ends.
     added: usize,
 }
@@ -39,26 +41,35 @@ impl Rewrite {
     pub fn begin(target: Location, shares: u64, meta: &Meta) -> Result<Rewrite, Failure> {
         check_room(&target, meta.bytes)?;
         let draft = Draft::create(target.clone(), shares)?;
-        Ok(Rewrite { draft, target, cursor: ALL.0.to_vec(), copied: 0, added: 0 })
+        Ok(Rewrite { draft, target, cursor: ALL.0.to_vec(), copied: Tally::default(), added: 0 })
     }
 
-    /// Takes note of `changes` that were written to the source.
-    pub fn follow(&mut self, changes: &[Change]) -> Result<(), Failure> {
+    /// Takes note of `changes` that are about to be written to `source`.
+    pub fn follow(&mut self, source: &dyn Reader, changes: &[Change]) -> Result<(), Failure> {
         let (behind, ahead) = changes.split_at(changes.partition_point(|(key, _)| **key < *self.cursor));
         self.added += ahead.iter().map(weight).sum::<usize>();
-        behind.iter().try_for_each(|change| self.draft.push(change.clone()))
+        for (key, stored) in behind {
+            if let Some(former) = source.get(key)? {
+                self.copied.remove(key, &former);
+            }
+            if let Some(stored) = stored {
+                self.copied.add(key, stored)?;
+            }
+            self.draft.push((key.clone(), stored.clone()))?;
+        }
+        Ok(())
     }
 
     /// Copies the next records of `source`, whose state is `meta`. Returns true when all are copied.
     pub fn step(&mut self, source: &dyn Reader, meta: &Meta) -> Result<bool, Failure> {
-        check_room(&self.target, meta.bytes.saturating_sub(self.copied))?;
+        check_room(&self.target, meta.bytes.saturating_sub(self.copied.bytes()))?;
         let mut budget = self.draft.batch_bytes().max(2 * std::mem::take(&mut self.added));
         for item in source.range(&self.cursor, ALL.1, Order::Ascending) {
             let (key, stored) = item?;
             if key == META {
                 continue;
             }
-            self.copied += (key.len() + stored.len()) as u64;
+            self.copied.add(&key, &stored)?;
             let change = (key.clone(), Some(stored));
             budget = budget.saturating_sub(weight(&change));
             self.draft.push(change)?;
@@ -71,11 +82,12 @@ impl Rewrite {
     }
 
     pub fn progress(&self, meta: &Meta) -> Progress {
-        Progress { done: self.copied.min(meta.bytes), total: meta.bytes }
+        Progress { done: self.copied.bytes().min(meta.bytes), total: meta.bytes }
     }
 
     /// Must directly follow the last step.
     pub fn finish(self, meta: &Meta) -> Result<Finished, Failure> {
+        self.copied.check(meta)?;
         self.draft.finish(meta)
     }
 }

@@ -56,8 +56,7 @@ impl Store {
         let mut store = Store { current, meta, rewrite: None, retired: Vec::new(), last_number, shares, _lock };
         if meta.phase == Phase::Installing {
             tracing::warn!("The installation of a snapshot was interrupted, so the key-value store starts empty.");
-            let empty = store.draft()?.finish(&Meta::default())?;
-            store.switch_to(empty)?;
+            store.clear()?;
         }
         Ok(store)
     }
@@ -76,19 +75,18 @@ impl Store {
 
     /// The size of all generations.
     pub fn disk_bytes(&self) -> Result<u64, Failure> {
-        let root = &self.current.location().root;
-        directory::size(root).map_err(|error| Failure::io(format!("Measuring {}", root.display()), &error))
+        crate::datadir::bytes_in(&self.current.location().root)
     }
 
     /// See [`super::interface::Engine::write`].
     pub fn write(&mut self, changes: &[Change], meta: &Meta, pause: &mut dyn FnMut(Duration)) -> Result<(), Failure> {
-        self.current.engine.write(changes, meta, pause)?;
-        self.meta = *meta;
         if let Some(Ok(rewrite)) = &mut self.rewrite
-            && let Err(failure) = rewrite.follow(changes)
+            && let Err(failure) = rewrite.follow(self.current.engine.reader().as_ref(), changes)
         {
             self.rewrite = Some(Err(failure));
         }
+        self.current.engine.write(changes, meta, pause)?;
+        self.meta = *meta;
         Ok(())
     }
 
@@ -107,6 +105,12 @@ impl Store {
     pub fn draft(&mut self) -> Result<Draft, Failure> {
         self.rewrite = None;
         Draft::create(self.next_location(self.storage()), self.shares)
+    }
+
+    /// Switches to an empty generation.
+    pub fn clear(&mut self) -> Result<(), Failure> {
+        let empty = self.draft()?.finish(&Meta::default())?;
+        self.switch_to(empty)
     }
 
     /// Starts or continues a copy of the store with `storage`. A failure abandons the copy and leaves the store usable.

@@ -151,3 +151,15 @@ fn a_rewrite_that_would_fill_the_disk_is_refused_and_harms_nothing() {
     model.write(&mut store, 10);
     model.check(&store);
 }
+
+#[test]
+fn a_rewrite_does_not_copy_damage() {
+    for storage in Storage::ALL {
+        let (dir, mut model) = (tempfile::tempdir().unwrap(), Model::new(short_key, 20));
+        let mut store = open(dir.path(), Some(storage));
+        model.write(&mut store, 10);
+        store.write_partly(&[(model.records.pop_first().unwrap().0, None)]).unwrap();
+        let failure = store.continue_rewrite(storage).map(drop).unwrap_err();
+        assert!(failure.message.contains("do not match its digest"), "{failure}");
+    }
+}

@@ -71,3 +71,38 @@ fn a_missing_truncated_or_changed_file_is_never_served() {
     }
     assert!(found_late > 0, "no damage was left for a read to find");
 }
+
+#[test]
+fn a_table_that_claims_billions_of_sections_does_not_abort_the_process() {
+    let parent = tempfile::tempdir().unwrap();
+    let dir = parent.path().join("state");
+    fill(&dir);
+    let table = fs::read_dir(dir.join("fjall-2/keyspaces/1/tables")).unwrap().next().unwrap().unwrap().path();
+    let mut bytes = fs::read(&table).unwrap();
+    let contents = bytes.windows(4).rposition(|window| window == b"TOC!").unwrap();
+    bytes[contents + 7] = u8::MAX;
+    fs::write(table, bytes).unwrap();
+    assert!(KvMachine::open(&dir).unwrap().0.was_reset().unwrap().contains("number of sections"));
+}
+
+#[test]
+fn a_batch_that_is_lost_or_reordered_in_the_journal_is_noticed() {
+    let filled = tempfile::tempdir().unwrap();
+    fill(filled.path());
+    let (journal, (mut machine, _reader)) = ("fjall-2/0.jnl", open(filled.path()));
+    let ends = [(101, "a"), (102, "b"), (103, "c")].map(|(revision, key)| {
+        put(&mut machine, revision, key, "v");
+        machine.checkpoint().unwrap();
+        fs::metadata(filled.path().join(journal)).unwrap().len() as usize
+    });
+    let whole = fs::read(filled.path().join(journal)).unwrap();
+    // A batch begins with a tag, the number of its items and its sequence number.
+    let renumbered = |number: u64| [&whole[..ends[0] + 5], &number.to_le_bytes(), &whole[ends[0] + 13..]].concat();
+    for damaged in [renumbered(0), renumbered(1 << 30), [&whole[..ends[0]], &whole[ends[1]..]].concat()] {
+        let parent = tempfile::tempdir().unwrap();
+        let dir = parent.path().join("state");
+        copy_store(filled.path(), &dir);
+        fs::write(dir.join(journal), damaged).unwrap();
+        assert!(KvMachine::open(&dir).unwrap().0.was_reset().unwrap().contains("missing or out of order"));
+    }
+}

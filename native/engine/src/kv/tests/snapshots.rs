@@ -292,6 +292,19 @@ fn a_machine_killed_during_an_installation_has_its_old_state() {
 }
 
 #[test]
+fn a_large_store_makes_room_before_a_snapshot_is_loaded() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut machine, reader) = open(dir.path());
+    put(&mut machine, 1, "k", "v");
+    let payload = written(machine.freeze().unwrap());
+    apply(&mut machine, 2, &(0..4_000).map(|n| Txn::put(format!("{n:04}"), vec![7; 5_000])).collect::<Vec<_>>());
+    machine.checkpoint().unwrap();
+    let at = || assert!(crate::datadir::bytes_in(dir.path()).unwrap() < 4 << 20);
+    machine.install(5_000, &mut Interrupted { payload: &payload, position: 13, at: Some(Box::new(at)) }, &[]).unwrap();
+    assert_eq!(scan_all(&reader, b"", 0).len(), 1);
+}
+
+#[test]
 fn a_damaged_payload_breaks_the_machine_and_leaves_it_empty() {
     let dir = tempfile::tempdir().unwrap();
     let (mut source, _reader, _, revision) = filled(&dir.path().join("source"), &mut Rng::new(8), 300);
@@ -318,6 +331,7 @@ fn a_damaged_payload_breaks_the_machine_and_leaves_it_empty() {
 }
 
 also_on_fjall!(
+    a_large_store_makes_room_before_a_snapshot_is_loaded,
     changes_between_the_chunks_do_not_show_and_two_snapshots_do_not_disturb_each_other,
     a_count_is_of_one_revision_although_applies_go_on,
     a_walk_in_parts_shows_the_state_at_its_begin_in_both_directions,

@@ -1,6 +1,6 @@
 //! Opens fjall's files, and tells damage from failures of the disk.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -9,6 +9,7 @@ use fjall::compaction::Leveled;
 use fjall::config::{PartitioningPolicy, PinningPolicy};
 use fjall::{Database, Error, Keyspace, KeyspaceCreateOptions, LsmError};
 
+use super::integrity;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{FJALL_CACHE_BYTES, FJALL_MEMTABLE_BYTES, FJALL_OPEN_FILES_MAX};
 
@@ -28,7 +29,7 @@ pub fn create(dir: &Path, shares: u64) -> Result<(), Failure> {
 
 /// Opens the existing database in `dir`. Fails with `Locked`, `Corrupt`, `Io`; may panic.
 pub fn open(dir: &Path, shares: u64) -> Result<(Database, Keyspace), Failure> {
-    check(dir).map_err(|error| failure(&format!("Checking {}", dir.display()), error))?;
+    integrity::check_files(dir).map_err(|error| failure(&format!("Checking {}", dir.display()), error))?;
     open_or_create(dir, shares)
 }
 
@@ -59,26 +60,6 @@ fn options(shares: u64) -> KeyspaceCreateOptions {
         .filter_block_partitioning_policy(PartitioningPolicy::all(false))
         .filter_block_pinning_policy(PinningPolicy::all(true))
         .index_block_partitioning_policy(PartitioningPolicy::new([false, true]))
-}
-
-/// Finds the damage that fjall 3.1 would overlook, after which it could return outdated values: it stores the checksum
-/// of a manifest without verifying it, and restarts its sequence numbers if there is no journal.
-fn check(dir: &Path) -> io::Result<()> {
-    let damaged = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what);
-    let files = fs::read_dir(dir)?.map(|item| Ok(item?.path())).collect::<io::Result<Vec<_>>>()?;
-    let has_journal = files.iter().any(|file| file.extension().is_some_and(|extension| extension == "jnl"));
-    if !has_journal || !files.contains(&dir.join("version")) {
-        return Err(damaged("the journal or the version file is missing"));
-    }
-    for keyspace in ["keyspaces/0", "keyspaces/1"].map(|name| dir.join(name)) {
-        let current = fs::read(keyspace.join("current"))?;
-        let (version, checksum) = current.split_first_chunk().ok_or_else(|| damaged("a manifest is truncated"))?;
-        let manifest = fs::read(keyspace.join(format!("v{}", u64::from_le_bytes(*version))))?;
-        if !checksum.starts_with(&xxhash_rust::xxh3::xxh3_128(&manifest).to_le_bytes()) {
-            return Err(damaged("a manifest does not match its checksum"));
-        }
-    }
-    Ok(())
 }
 
 /// A [`Failure`] with the action (`doing`) during which fjall reported `error`.

@@ -4,6 +4,7 @@
 
 mod files;
 mod gaps;
+mod integrity;
 mod long_keys;
 mod reader;
 mod store;

@@ -8,8 +8,8 @@ use std::time::Duration;
 use fjall::{AbstractTree, PersistMode};
 
 use super::files::{self, L0_TABLES, failure};
-use super::long_keys;
 use super::reader::Tree;
+use super::{integrity, long_keys};
 use crate::base::error::{Code, Failure};
 use crate::kv::record::{META, Meta};
 use crate::kv::storage::interface::{Change, Check, Engine, Reader};
@@ -22,6 +22,7 @@ const STALL_POLL: Duration = Duration::from_millis(5);
 pub struct Fjall {
     tree: Arc<Tree>,
     memtable_bytes: u64,
+    batches: u64,
 }
 
 impl Fjall {
@@ -36,10 +37,11 @@ impl Fjall {
         let (db, records) = files::open(dir, shares)?;
         let tree = Arc::new(Tree { records, gaps: Default::default(), db });
         let mut meta = tree.get(META)?.map_or(Ok(Meta::default()), |stored| parse_meta(&stored))?;
+        integrity::check_markers(&tree.records, meta.batches).map_err(|error| failure("Checking the store", error))?;
         if check == Check::Full {
             meta = verify(tree.as_ref(), meta)?;
         }
-        Ok((Fjall { tree, memtable_bytes: files::memtable_bytes(shares) }, meta))
+        Ok((Fjall { tree, memtable_bytes: files::memtable_bytes(shares), batches: meta.batches }, meta))
     }
 
     /// Waits until fjall has caught up. Its own write stalls, which begin later, never end if its worker has failed or
@@ -79,6 +81,8 @@ impl Engine for Fjall {
     }
 
     fn write(&mut self, changes: &[Change], meta: &Meta, _pause: &mut dyn FnMut(Duration)) -> Result<(), Failure> {
+        self.batches += 1;
+        let meta = Meta { batches: self.batches, ..*meta };
         self.change(changes, |Tree { db, records, .. }| {
             let mut batch = db.batch().durability(Some(PersistMode::SyncData));
             for (key, value) in changes.iter().map(long_keys::encode) {
@@ -88,6 +92,7 @@ impl Engine for Fjall {
                 }
             }
             batch.insert(records, META, [&meta.store()[..], &meta.bytes.to_le_bytes()].concat());
+            integrity::mark(&mut batch, records, meta.batches);
             batch.commit()
         })
     }

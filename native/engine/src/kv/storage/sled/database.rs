@@ -53,15 +53,21 @@ fn identity(dir: &Path) -> Option<(u64, u64)> {
 /// Fails with `Corrupt` if this process can never close the database in `dir`, so that it is replaced, or with
 /// `Unavailable` after too many of those.
 pub fn check_not_kept(dir: &Path) -> Result<(), Failure> {
-    let (identity, kept) = (identity(dir), KEPT.lock());
-    if identity.is_none() || !kept.contains(&identity) {
+    let identity = identity(dir);
+    if identity.is_none() || !KEPT.lock().contains(&identity) {
         return Ok(());
     }
-    if kept.len() > KEPT_DATABASES_MAX {
+    check_few_kept()?;
+    Err(Failure::new(Code::Corrupt, "sled could not write part of the store and cannot close it."))
+}
+
+/// Fails with `Unavailable` if this process holds too many databases that it can never close.
+pub fn check_few_kept() -> Result<(), Failure> {
+    if KEPT.lock().len() > KEPT_DATABASES_MAX {
         let message = "sled failed too often. Restart this process to free the memory that sled still holds.";
         return Err(Failure::new(Code::Unavailable, message));
     }
-    Err(Failure::new(Code::Corrupt, "sled could not write part of the store and cannot close it."))
+    Ok(())
 }
 
 /// An open database; derefs to sled's own handle.

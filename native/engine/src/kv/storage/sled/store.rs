@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::database::{Database, check_not_kept, sled_failure};
+use super::database::{Database, check_few_kept, check_not_kept, sled_failure};
 use super::journal::{Journal, Journaled};
 use super::mark::DurableMark;
 use super::seal;
@@ -81,6 +81,12 @@ impl Engine for Sled {
 }
 
 impl Sled {
+    /// Creates a database that is to replace another. Each failed attempt may leak one, so their number is limited.
+    pub fn create(dir: &Path, shares: u64) -> Result<(Sled, Meta), Failure> {
+        check_few_kept()?;
+        Sled::open(dir, shares, Check::Quick)
+    }
+
     /// Opens or creates the database in `dir`, which must exist. Fails with `Locked`, `Corrupt`, `Io`, `Unavailable` or
     /// `Internal`; may panic.
     pub fn open(dir: &Path, shares: u64, check: Check) -> Result<(Sled, Meta), Failure> {
