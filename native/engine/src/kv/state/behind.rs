@@ -399,12 +399,14 @@ impl Behind {
     }
 
     pub fn seal(&self) -> Option<Arc<Layer>> {
-        self.shared.visible.write().layers.seal()
+        let sealed = self.shared.visible.write().layers.seal();
+        // The fresh layer has room again. Taking the lock ensures that whoever found it full is waiting by now.
+        drop(self.state.lock());
+        self.news.notify_all();
+        sealed
     }
 
     pub fn settle(&self, layer: &Arc<Layer>) {
         self.shared.visible.write().layers.settle(layer);
-        drop(self.state.lock());
-        self.news.notify_all();
     }
 }

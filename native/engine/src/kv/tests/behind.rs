@@ -253,6 +253,8 @@ fn applying_waits_when_the_layer_is_full_and_goes_on_when_it_is_not() {
     thread::sleep(Duration::from_millis(100));
     assert!(!waiting.is_finished());
     assert_eq!(reader.entries() as usize, UNWRITTEN_KEYS_MAX);
+    behind.seal().unwrap();
+    eventually("applying before the sealed layer is written", || reader.revision() == next);
     drop(store);
     waiting.join().unwrap();
     let (_machine, reader) = open(dir.path());
