@@ -66,7 +66,7 @@ const LASTED: Duration = Duration::from_secs(30);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the consensus core and the log are each given to end.
 const STOP_PATIENCE: Duration = Duration::from_millis(1_500);
-/// How long sending a snapshot may take.
+/// How long a snapshot transfer may go without progress, as when the receiver verifies and syncs the file.
 const SNAPSHOT_TIMEOUT_MS: u64 = 600_000;
 /// Entries in one AppendEntries.
 const APPEND_ENTRIES_MAX: u64 = 4_096;

@@ -11,7 +11,7 @@ use openraft::raft::{
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::time::{Duration, timeout};
+use tokio::time::{Duration, Instant, timeout};
 
 use crate::base::error::{Code, Failure};
 use crate::consensus::Snapshot;
@@ -85,14 +85,34 @@ impl Client {
         let head = encode(&(vote, snapshot.meta))?;
         let stall = SNAPSHOT_STALL.min(option.hard_ttl());
         let sending = self.peers.send_snapshot(&self.address, self.target, head, snapshot.snapshot, stall);
-        match timeout(option.hard_ttl(), sending).await {
-            Ok(answer) => decode(&answer?),
-            Err(_) => {
-                let message = format!("Sending a snapshot timed out after {} ms.", option.hard_ttl().as_millis());
-                Err(Failure::new(Code::Timeout, message))
-            }
+        // `stall` is not enough: a receiver whose disk hangs after the last chunk still sends signs of life.
+        let sent = || self.peers.stats_of(&self.address, self.target)?.snapshot;
+        let answer = while_progressing(sending, sent, option.hard_ttl()).await.ok_or_else(|| {
+            let message = format!("Sending a snapshot made no progress for {} ms.", option.hard_ttl().as_millis());
+            Failure::new(Code::Timeout, message)
+        })?;
+        decode(&answer?)
+    }
+}
+
+/// Waits for `work`; `None` once `progress` has not changed for about `limit`.
+async fn while_progressing<T, P: PartialEq>(
+    work: impl Future<Output = T>,
+    progress: impl Fn() -> P,
+    limit: Duration,
+) -> Option<T> {
+    tokio::pin!(work);
+    let (mut seen, mut moved) = (progress(), Instant::now());
+    while moved.elapsed() < limit {
+        if let Ok(done) = timeout(limit / 10, &mut work).await {
+            return Some(done);
+        }
+        let now = progress();
+        if now != seen {
+            (seen, moved) = (now, Instant::now());
         }
     }
+    None
 }
 
 impl RaftNetworkV2<TypeConfig> for Client {
@@ -175,5 +195,21 @@ impl RaftNetworkV2<TypeConfig> for Client {
     fn backoff(&self) -> Option<Backoff> {
         let (first, longest) = BACKOFF;
         Some(Backoff::new(std::iter::successors(Some(first), move |last| Some((*last * 2).min(longest)))))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_transfer_times_out_only_without_progress() {
+        let limit = Duration::from_secs(600);
+        for (stalls_after, outcome, took) in [(9, Some(()), 5), (2, None, 3)] {
+            let began = Instant::now();
+            let progress = || began.elapsed().min(limit * stalls_after);
+            assert_eq!(while_progressing(tokio::time::sleep(limit * 5), progress, limit).await, outcome);
+            assert_eq!(began.elapsed(), limit * took);
+        }
     }
 }
