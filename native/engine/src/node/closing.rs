@@ -48,9 +48,12 @@ pub fn close(core: &Arc<Core>) {
     }
 }
 
-/// Runs the [`handover`] unless it has run or was waived, and waits for its end.
+/// Runs the [`handover`] unless it was waived, and waits for its end.
 pub fn hand_over(core: &Arc<Core>) {
-    core.shutdown.handover.call_once(|| run_handover(core));
+    let waived = core.shutdown.handover_waived.lock();
+    if !*waived {
+        run_handover(core);
+    }
 }
 
 fn run_handover(core: &Arc<Core>) {
@@ -62,7 +65,7 @@ fn run_handover(core: &Arc<Core>) {
         drop(running);
     });
     // The core thread may be stuck.
-    if ended.recv_timeout(handover::TIMEOUT) == Err(mpsc::RecvTimeoutError::Timeout) {
+    if ended.recv_timeout(handover::time_limit(core)) == Err(mpsc::RecvTimeoutError::Timeout) {
         task.abort();
     }
 }

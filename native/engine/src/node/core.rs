@@ -1,7 +1,7 @@
 //! What the parts of a running node share.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Once, OnceLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
@@ -139,8 +139,10 @@ pub struct Diagnostics {
 pub struct Shutdown {
     /// The core thread's runtime, on which the handover runs.
     pub runtime: OnceLock<Handle>,
-    /// Completed when the handover is over or was waived.
-    pub handover: Once,
+    /// Whether to close without a handover. Locked while one runs, so that a concurrent close waits for it.
+    pub handover_waived: Mutex<bool>,
+    /// The last term in which a handover tried to transfer leadership.
+    pub handover_term: Mutex<Option<u64>>,
     /// Set when the handover begins. The node still serves, but declines to succeed a closing leader.
     pub leaving: AtomicBool,
     /// Set at close.
@@ -155,7 +157,8 @@ impl Default for Shutdown {
     fn default() -> Shutdown {
         Shutdown {
             runtime: OnceLock::new(),
-            handover: Once::new(),
+            handover_waived: Mutex::new(false),
+            handover_term: Mutex::new(None),
             leaving: AtomicBool::new(false),
             closing: AtomicBool::new(false),
             notifier: Notify::new(),

@@ -525,8 +525,8 @@ impl Node {
         Box::pin(async move { keepalive::end_session_inline(&core).await })
     }
 
-    /// Transfers the leadership of this node and its groups, then waits for the requests in flight, for three seconds
-    /// at most. [`Node::close`] does this itself, except for an inline node.
+    /// Transfers the leadership of this node and its groups within four election timeouts (2 to 6 s), then waits up
+    /// to a second for the requests in flight. [`Node::close`] does this itself, except for an inline node.
     pub fn hand_over(&self) -> BoxFuture<'static, Outcome> {
         let task = self.handle.spawn(Box::pin(handover::run(self.core.clone())) as BoxFuture<'static, ()>);
         Box::pin(async move { task.await.map(|()| Bytes::new()).map_err(|_| Failure::closed()) })
@@ -539,7 +539,7 @@ impl Node {
 
     /// Makes [`Node::close`] skip [`Node::hand_over`], so that the other members see a crash.
     pub fn skip_handover(&self) {
-        self.core.shutdown.handover.call_once(|| ());
+        *self.core.shutdown.handover_waived.lock() = true;
     }
 
     /// [`Node::close`] for an inline node: shuts it down cleanly, in its own runtime.

@@ -45,8 +45,8 @@
 (def ^:private ^:const op-hand-over 30)
 
 (defn- hand-over!
-  "Transfers leadership and waits for the requests in flight, or waives that. Only the first call counts. Closing the
-  engine would do it too, but a closed handle accepts no results from the state machine."
+  "Transfers leadership and waits for the requests in flight, or waives that. Closing the engine does it too, which
+  covers a re-election meanwhile, but a closed handle accepts no results from the state machine."
   [{:keys [client? handle]} abruptly?]
   (when-not client?
     (runner/guarded "The handover failed."

@@ -22,19 +22,33 @@ use crate::node::state::messages::{CAN_LEAD, decode, encode};
 use crate::node::state::problems::Problem;
 use crate::node::tasks::quorum::{self, Voters};
 
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
+const TRANSFER_TIMEOUT_MIN: Duration = Duration::from_secs(2);
+/// The HTTP server gives its node 8 s to close.
+const TRANSFER_TIMEOUT_MAX: Duration = Duration::from_secs(6);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
-/// The longest that [`run`] takes.
-pub const TIMEOUT: Duration = TRANSFER_TIMEOUT.saturating_add(DRAIN_TIMEOUT);
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// Hands over `core` and, if it is a root group, all groups of its node. Must run on the core thread.
+fn transfer_timeout(core: &Core) -> Duration {
+    core.call_timeout().clamp(TRANSFER_TIMEOUT_MIN, TRANSFER_TIMEOUT_MAX)
+}
+
+/// The longest that [`run`] takes.
+pub fn time_limit(core: &Core) -> Duration {
+    transfer_timeout(core) + DRAIN_TIMEOUT
+}
+
+/// Hands over `core` and, if it is a root group, all groups of its node. Must run on the core thread. Running it again
+/// only transfers leadership that was won since.
 pub async fn run(core: Arc<Core>) {
+    let (within, repeated) = (transfer_timeout(&core), core.shutdown.leaving.load(Ordering::Acquire));
     let mut groups = if core.config.group.is_none() { core.groups.all() } else { Vec::new() };
     groups.push(core);
     groups.iter().for_each(|group| group.shutdown.leaving.store(true, Ordering::Release));
-    join_all(groups.iter().map(|group| step_down(group))).await;
+    join_all(groups.iter().map(|group| step_down(group, within))).await;
+    if repeated {
+        return;
+    }
     // Closing fails whatever is left.
     drop(timeout(DRAIN_TIMEOUT, join_all(groups.iter().map(|group| drain(group)))).await);
 }
@@ -49,11 +63,15 @@ pub fn can_lead(core: &Core) -> Outcome {
     encode(&![Problem::Machine, Problem::Diverged].into_iter().any(|problem| core.problems.has(problem)))
 }
 
-async fn step_down(core: &Core) {
+async fn step_down(core: &Core, within: Duration) {
     let Some(raft) = core.raft().ok().filter(|_| core.leads()) else { return };
+    let term = core.leadership.borrow().term;
+    if core.shutdown.handover_term.lock().replace(term) == Some(term) {
+        return;
+    }
     let late = |_| Err(Failure::new(Code::Timeout, "No successor was elected in time."));
     let (group, name) = (core.config.of_group(), &core.config.name);
-    match timeout(TRANSFER_TIMEOUT, transfer(core, &raft)).await.unwrap_or_else(late) {
+    match timeout(within, transfer(core, &raft)).await.unwrap_or_else(late) {
         Ok(Some(leader)) => tracing::info!("{group}{name} transferred leadership to {leader} before closing."),
         Ok(None) => {}
         Err(failure) => tracing::info!("{group}{name} closes without having transferred leadership. {failure}"),

@@ -128,3 +128,30 @@ fn close_hands_over_unless_told_not_to() {
         assert_eq!(leader.explain().contains("transfers its leadership"), !skip);
     }
 }
+
+#[test]
+fn a_server_that_is_elected_again_hands_over_again() {
+    fleet::run(async |fleet| {
+        fleet.start_voters().await;
+        for _ in 0..2 {
+            fleet.lead("a").await;
+            fleet.node("a").hand_over().await.unwrap();
+            assert!(fleet.node("a").leader().is_some_and(|leader| leader != "a"));
+        }
+    });
+}
+
+#[test]
+fn a_longer_election_timeout_allows_a_slower_handover() {
+    fleet::run(async |fleet| {
+        fleet.tune = |config| config.election_timeout_ms = 4_000;
+        fleet.start_voters().await;
+        fleet.lead("a").await;
+        fleet.deafen(&["b"]);
+        let handover = fleet.node("a").hand_over();
+        pause(2_500).await;
+        fleet.deafen(&[]);
+        handover.await.unwrap();
+        assert!(fleet.node("a").leader().is_some_and(|leader| leader != "a"));
+    });
+}
