@@ -96,6 +96,10 @@
                 :log     log
                 :role    #(try (role server) (catch IOException _ :unreachable))})))))
 
+(defn- post-mortem [{:keys [address log ^Process process]}]
+  (str address (if (.isAlive process) " is running" (str " exited with status " (.exitValue process))) ":\n"
+       (slurp log)))
+
 (defn by-role
   "Waits for one leader with all others following, and returns `{:leader [server], :follower [server ...]}`."
   [servers]
@@ -107,7 +111,7 @@
 
               (or (< deadline (System/nanoTime)) (not-every? #(.isAlive ^Process (:process %)) servers))
               (throw (ex-info (str/join "\n" (cons (str "The servers are not ready: " (update-vals roles count))
-                                                   (map (comp slurp :log) servers)))
+                                                   (map post-mortem servers)))
                               {}))
 
               :else (do (Thread/sleep 200) (recur)))))))
