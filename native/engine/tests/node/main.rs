@@ -20,6 +20,7 @@ mod gathering;
 mod groups;
 mod hosted_snapshots;
 mod inline;
+mod joining;
 mod layers;
 mod learners;
 mod lost_entries;

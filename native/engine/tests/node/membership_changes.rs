@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_engine::NodeConfig;
 use tokio::time::sleep;
 
-use crate::support::fleet::{Fleet, address, members, pass, put, run};
+use crate::support::fleet::{Fleet, address, logged, members, pass, put, run};
 use crate::support::inline::TIMEOUT;
 
 async fn lose_disk(fleet: &mut Fleet, name: &str) {
@@ -82,15 +82,12 @@ fn only_the_voter_whose_close_costs_the_quorum_warns() {
     run(async |fleet| {
         fleet.start_voters().await;
         fleet.lead("a").await;
-        let log = tempfile::NamedTempFile::new().unwrap();
-        // With a single dispatcher, tracing lets other tests' threads disable a log statement for this one too.
-        let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
-        let subscriber = tracing_subscriber::fmt().with_writer(log.reopen().unwrap()).finish();
-        let _logging = tracing::subscriber::set_default(subscriber);
-        for name in ["c", "b", "a"] {
-            fleet.close(name).await;
-        }
-        let log = std::fs::read_to_string(log.path()).unwrap();
+        let log = logged(async {
+            for name in ["c", "b", "a"] {
+                fleet.close(name).await;
+            }
+        })
+        .await;
         assert_eq!(log.matches("not a quorum").count(), 1, "{log}");
         assert!(log.contains("Closing b leaves 1 of 3 voters") && log.contains("data directory: b, c."), "{log}");
     });

@@ -165,7 +165,12 @@ async fn raise(core: &Core, raft: &RaftNode, version: u16) {
             tracing::info!("All members support cluster version {version}; it is now active.");
         }
     };
-    drop(tokio::time::timeout(RAISE, raised).await);
+    if tokio::time::timeout(RAISE, raised).await.is_err() {
+        let line = format!("Cluster version {version} was proposed, but is not applied after {} s.", RAISE.as_secs());
+        if let Some(line) = core.problems.said.line("version", line) {
+            tracing::info!("{}{line}", core.config.of_group());
+        }
+    }
 }
 
 #[cfg(test)]

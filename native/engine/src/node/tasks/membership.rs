@@ -6,6 +6,7 @@
 pub mod departure;
 pub mod read_replica;
 pub mod replica_registry;
+mod waits;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,6 +18,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, Fatal, ForwardReason, RaftError};
 use tokio::time::Instant;
 
+use self::waits::{bounded, catch_up, commit};
 use crate::base::error::{Code, Failure};
 use crate::base::limits::MEMBERS_MAX;
 use crate::node::apply::adapter::RaftNode;
@@ -32,12 +34,6 @@ pub use crate::node::tasks::change_requests::change;
 
 /// How long a member is given to introduce itself.
 const ABOUT_TIMEOUT: Duration = Duration::from_millis(500);
-/// A learner gets its vote when it lacks at most this many entries.
-const CAUGHT_UP_ENTRIES: u64 = 1_000;
-/// A learner that makes no progress for this long is given up.
-const CATCH_UP_PATIENCE: Duration = Duration::from_secs(20);
-/// How often to check the learner's progress.
-const CATCH_UP_LOOK: Duration = Duration::from_millis(20);
 /// How often a leader looks for a change that was left half-way.
 const HALF_WAY_LOOK: Duration = Duration::from_secs(1);
 /// How often, and for how long, a change is retried while the leader has no lease.
@@ -157,6 +153,11 @@ pub async fn finish_changes(core: Arc<Core>, raft: RaftNode) {
         }
         if !is_half_way(&raft) {
             told = false;
+            if check_settled(&raft).is_ok()
+                && let Err(failure) = step_down_if_demoted(&raft).await
+            {
+                tracing::warn!("Cannot transfer the leadership: {failure}");
+            }
             finish_replacement(&core, &raft).await;
             record_learners(&core, &raft).await;
             continue;
@@ -166,10 +167,10 @@ pub async fn finish_changes(core: Arc<Core>, raft: RaftNode) {
             continue;
         }
         if !told {
-            tracing::warn!("A former leader left a membership change unfinished; completing it.");
+            tracing::warn!("A membership change was left unfinished; completing it.");
         }
         let nothing_new = ChangeMembers::AddVoterIds(BTreeSet::new());
-        if let Err(failure) = continue_change(&raft, nothing_new, false).await
+        if let Err(failure) = continue_change(&raft, nothing_new, is_demotion(&membership(&raft))).await
             && !told
         {
             tracing::warn!("Cannot complete the membership change yet: {failure}");
@@ -222,6 +223,12 @@ fn check_settled(raft: &RaftNode) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::new(Code::Unavailable, "Another membership change is in progress. Try again later."))
+}
+
+/// Whether the voter that `joint` takes out is to stay as a learner.
+fn is_demotion(joint: &Membership) -> bool {
+    let [old, new] = joint.get_joint_config().as_slice() else { return false };
+    old.difference(new).any(|id| joint.get_node(id).is_some_and(|member| member.kind == MemberKind::Learner))
 }
 
 fn is_half_way(raft: &RaftNode) -> bool {
@@ -319,7 +326,8 @@ async fn join(core: &Arc<Core>, raft: &RaftNode, id: u64, member: Member, voter:
         }
         partition_service::check_newcomer(core, &member.name, core.config.reach(&member.name, &member.address)).await?;
         let who = format!("{} ({id:x}) at {}", member.name, member.address);
-        raft.add_learner(id, Member { kind, ..member.clone() }, false).await.map_err(refused)?;
+        let adding = raft.add_learner(id, Member { kind, ..member.clone() }, false);
+        bounded("A membership change", adding).await?.map_err(refused)?;
         tracing::info!("Adding {who} to the cluster.");
     }
     let outdated = present.get_node(&id).filter(|known| match known.kind {
@@ -328,14 +336,37 @@ async fn join(core: &Arc<Core>, raft: &RaftNode, id: u64, member: Member, voter:
     });
     let changes = Vec::from_iter(outdated.map(|known| set_kind(id, known, kind)));
     if present.voter_ids().any(|present| present == id) {
-        return if voter { Ok(()) } else { take_vote(raft, id, changes).await };
+        // A newcomer stops asking once it is told yes, so its vote must be committed.
+        return if voter { check_settled(raft) } else { take_vote(raft, id, changes).await };
     }
-    tokio::select! {
-        biased;
-        caught_up = catch_up(raft, id) => caught_up?,
-        failure = superseded(core, id, &member) => return Err(failure),
+    let finish = async {
+        tokio::select! {
+            biased;
+            caught_up = catch_up(core, raft, id, &member) => caught_up?,
+            failure = superseded(core, id, &member) => return Err(failure),
+        }
+        promote(raft, id, voter, namesakes().map(|(former, _)| *former).collect(), changes).await
+    };
+    let outcome = finish.await;
+    log_join(core, &format!("{} ({id:x})", member.name), voter, &outcome);
+    outcome
+}
+
+/// The server that asked may be gone, so the answer alone could reach nobody.
+fn log_join(core: &Core, who: &str, voter: bool, outcome: &Result<(), Failure>) {
+    let group = core.config.of_group();
+    match outcome {
+        Ok(()) => tracing::info!("{group}{who} has caught up and is a {}.", if voter { "voter" } else { "learner" }),
+        Err(failure) => {
+            if let Some(line) = core.problems.said.line("join", format!("{who} has not finished joining: {failure}")) {
+                match failure.code {
+                    // The request is retried.
+                    Code::NotLeader | Code::Unavailable => tracing::info!("{group}{line}"),
+                    _ => tracing::warn!("{group}{line}"),
+                }
+            }
+        }
     }
-    promote(raft, id, voter, namesakes().map(|(former, _)| *former).collect(), changes).await
 }
 
 /// The raft id of the server at the address of `member`, if one answers.
@@ -362,9 +393,15 @@ async fn take_vote(raft: &RaftNode, id: u64, mut changes: Changes) -> Result<(),
     }
     changes.push(ChangeMembers::RemoveVoters([id].into()));
     continue_change(raft, ChangeMembers::Batch(changes), true).await?;
-    // openraft lets a leader without a vote lead on (`step_down_watcher.rs`).
+    step_down_if_demoted(raft).await
+}
+
+/// openraft lets a leader without a vote lead on (`step_down_watcher.rs`).
+async fn step_down_if_demoted(raft: &RaftNode) -> Result<(), Failure> {
+    let id = *raft.node_id();
+    let demoted = membership(raft).learner_ids().any(|learner| learner == id);
     match most_caught_up(raft, id) {
-        Some(heir) if id == *raft.node_id() => raft.trigger().transfer_leader(heir).await.map_err(stopped),
+        Some(heir) if demoted => raft.trigger().transfer_leader(heir).await.map_err(stopped),
         _ => Ok(()),
     }
 }
@@ -390,41 +427,12 @@ async fn promote(raft: &RaftNode, id: u64, voter: bool, former: Vec<u64>, mut ch
 async fn continue_change(raft: &RaftNode, step: ChangeMembers<u64, Member>, retain: bool) -> Result<(), Failure> {
     let deadline = Instant::now() + LEASE_TIMEOUT;
     loop {
-        match raft.change_membership(step.clone(), retain).await {
+        match commit(raft, step.clone(), retain).await? {
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))
                 if forward.reason == ForwardReason::LeaseExpired && Instant::now() < deadline => {}
-            outcome => return outcome.map(drop).map_err(refused),
+            outcome => return outcome.map_err(refused),
         }
         tokio::time::sleep(LEASE_RETRY).await;
-    }
-}
-
-async fn catch_up(raft: &RaftNode, id: u64) -> Result<(), Failure> {
-    let metrics = raft.data_metrics();
-    let (mut best, mut moved) = (None, Instant::now());
-    loop {
-        let (last, matched) = {
-            let metrics = metrics.borrow_watched();
-            let replication = metrics.replication.as_ref().ok_or_else(Failure::not_leader)?;
-            (
-                metrics.last_log.map(|log_id| log_id.index),
-                replication.get(&id).copied().flatten().map(|log_id| log_id.index),
-            )
-        };
-        if let (Some(last), Some(matched)) = (last, matched)
-            && matched + CAUGHT_UP_ENTRIES >= last
-        {
-            return Ok(());
-        }
-        if matched > best {
-            (best, moved) = (matched, Instant::now());
-        }
-        if moved.elapsed() > CATCH_UP_PATIENCE {
-            let message =
-                format!("The new member {id:x} stopped catching up and stays a learner; add it again to retry.");
-            return Err(Failure::new(Code::Membership, message));
-        }
-        tokio::time::sleep(CATCH_UP_LOOK).await;
     }
 }
 
@@ -434,7 +442,7 @@ async fn readdress(raft: &RaftNode, id: u64, member: Member) -> Result<(), Failu
         Some(known) if known.name == member.name && known.address == member.address => Ok(()),
         Some(known) if known.name == member.name => {
             let change = set_kind(id, &member, known.kind);
-            raft.change_membership(change, true).await.map(drop).map_err(refused)
+            commit(raft, change, true).await?.map_err(refused)
         }
         _ => Err(Failure::new(Code::Membership, format!("There is no member {:?} with the id {id:x}.", member.name))),
     }
@@ -488,7 +496,7 @@ async fn remove(core: &Core, raft: &RaftNode, name: &str) -> Result<(), Failure>
         let address = core.config.reach(&member.name, &member.address);
         drop(core.network.peers.call(address, None, LEAVE, Bytes::new(), ABOUT_TIMEOUT).await);
     }
-    raft.change_membership(change, false).await.map_err(refused)?;
+    commit(raft, change, false).await?.map_err(refused)?;
     tracing::info!("Removed {name} ({id:x}) from the cluster.");
     Ok(())
 }
@@ -516,7 +524,7 @@ async fn transfer(core: &Arc<Core>, raft: &RaftNode, name: &str) -> Result<(), F
     raft.trigger().transfer_leader(id).await.map_err(|error| Failure::new(Code::Unavailable, error.to_string()))?;
     // The heir may be out of reach and another be elected: a wait for the heir alone would never end, and no other change begin.
     let settled = leadership.wait_for(|view| view.leader_id() == Some(id) || view.leader.is_some() && view.term > term);
-    let heir = settled.await.map_err(|_| Failure::closed())?.leader_id();
+    let heir = bounded("A leadership transfer", settled).await?.map_err(|_| Failure::closed())?.leader_id();
     if heir == Some(id) {
         return Ok(());
     }

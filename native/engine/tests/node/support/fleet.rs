@@ -34,12 +34,16 @@ struct Port {
     deaf: watch::Receiver<BTreeSet<String>>,
     killed: Arc<AtomicBool>,
     resets: Resets,
+    bulk_delay: Duration,
 }
 
 impl Port {
     async fn relay(mut self, mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin, receiver: String) {
         let (mut buffer, opened) = (vec![0; 16 << 10], Instant::now());
         while let Ok(read @ 1..) = from.read(&mut buffer).await {
+            if read == buffer.len() && !self.bulk_delay.is_zero() {
+                sleep(self.bulk_delay).await;
+            }
             let ended = self.deaf.wait_for(|deaf| !deaf.contains(&receiver)).await.is_err()
                 || self.resets.lock().get(&receiver).is_some_and(|reset| *reset >= opened);
             if ended || self.killed.load(Ordering::Relaxed) || to.write_all(&buffer[..read]).await.is_err() {
@@ -74,6 +78,8 @@ pub struct Fleet {
     resets: Resets,
     nodes: BTreeMap<String, (Node, Port)>,
     pub tune: fn(&mut NodeConfig),
+    /// How long each 16 KiB of a large message takes, for nodes that start from now on.
+    pub bulk_delay: Duration,
 }
 
 /// Runs `test` with no node started yet.
@@ -90,12 +96,24 @@ pub fn run(test: impl AsyncFnOnce(&mut Fleet)) {
             resets: Resets::default(),
             nodes: BTreeMap::new(),
             tune: |_| {},
+            bulk_delay: Duration::ZERO,
         };
         test(&mut fleet).await;
         for (node, _) in fleet.nodes.values() {
             node.close_inline().await;
         }
     });
+}
+
+/// What the nodes log during `work`.
+pub async fn logged(work: impl Future<Output = ()>) -> String {
+    let log = tempfile::NamedTempFile::new().unwrap();
+    // With a single dispatcher, tracing lets other tests' threads disable a log statement for this one too.
+    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
+    let subscriber = tracing_subscriber::fmt().with_writer(log.reopen().unwrap()).finish();
+    let _logging = tracing::subscriber::set_default(subscriber);
+    work.await;
+    std::fs::read_to_string(log.path()).unwrap()
 }
 
 pub fn address(name: &str) -> String {
@@ -143,6 +161,7 @@ impl Fleet {
             deaf: self.deaf.subscribe(),
             killed: Arc::default(),
             resets: self.resets.clone(),
+            bulk_delay: self.bulk_delay,
         };
         let (wire, disk, delays) = (Arc::new(port.clone()), Arc::new(OsDisk), Arc::new(SlowSync));
         let around = Surroundings { wire, disk, delays, host_bounds: Bounds::default() };
