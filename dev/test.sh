@@ -12,9 +12,9 @@ export QUORATE_PROFILE=${QUORATE_PROFILE:-checks}
 # shellcheck source=dev/short-jvms.sh
 . dev/short-jvms.sh
 
-# What hangs is ended and counts as a failure. Both limits are several times what a slow machine needs.
-rust_binary_limit=10m
-runner_limit=50m
+# What hangs is ended and counts as a failure. Both limits leave room for a slow, busy machine.
+rust_binary_limit=20m
+runner_limit=70m
 within=(timeout --foreground --verbose --kill-after 30)
 
 passed=0

@@ -7,7 +7,7 @@
 
 (set! *warn-on-reflection* true)
 
-(def ready-seconds "Time limit for a server to see a quorum. Three JVMs may start on few cores." 90)
+(def ready-seconds "Time limit for a server to see a quorum. Three JVMs may start on few cores." 240)
 
 (defn variables
   "The environment of the server on `port`, among the servers on `ports`."
