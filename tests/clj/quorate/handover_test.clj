@@ -3,8 +3,10 @@
   (:require [clojure.test :refer [deftest is]]
             [quorate.clusters :as clusters :refer [eventually]]
             [quorate.fluree.bus :as bus]
+            [quorate.impl.node.closing :as closing]
             [quorate.kv :as kv]
-            [quorate.raft :as raft]))
+            [quorate.raft :as raft])
+  (:import (java.util.concurrent CountDownLatch TimeUnit)))
 
 (set! *warn-on-reflection* true)
 
@@ -35,3 +37,20 @@
     (try
       (clusters/with-nodes ["a" "b" "c"] start raft/close #(is (handed-over? % raft/close)))
       (finally (bus/stop! bus)))))
+
+(deftest groups-hand-over-concurrently
+  (clusters/with-nodes ["a"] #(kv/open (assoc % :default-command-timeout 60000)) kv/close
+    (fn [{node "a"}]
+      (let [[groups met closers] (repeatedly #(atom []))
+            close-fn   (fn [] (run! raft/close @groups) (swap! closers conj (Thread/currentThread)))
+            config     {:initial-state 0, :reducer (fn [state _ _] [state state]), :close-fn close-fn}
+            arrived    (CountDownLatch. 3)
+            hand-over! @#'closing/hand-over!]
+        (reset! groups (mapv #(raft/start-group node % config) ["x" "y" "z"]))
+        (with-redefs [closing/hand-over! (fn [rt abruptly?]
+                                           (.countDown arrived)
+                                           (swap! met conj (.await arrived 30 TimeUnit/SECONDS))
+                                           (hand-over! rt abruptly?))]
+          (kv/close node))
+        (is (= [true true true true] @met))
+        (is (= (repeat 3 (Thread/currentThread)) @closers) ":close-fn stays on this thread, and may close a group")))))

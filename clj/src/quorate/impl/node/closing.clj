@@ -154,10 +154,72 @@
   [{:keys [callbacks watches pool] :as rt}]
   (or (background/mine? rt) (runner/mine? callbacks) (runner/mine? watches) (task-queues/mine? pool)))
 
-(declare close!)
+(defn- hand-over-all!
+  "Each handover may take seconds, so they run concurrently."
+  [rts abruptly?]
+  (let [threads (mapv (fn [rt] (doto (runner/daemon "quorate-handover" #(hand-over! rt abruptly?)) .start)) (rest rts))]
+    (some-> (first rts) (hand-over! abruptly?))
+    (run! interrupts/join! threads)))
+
+(declare close-all!)
 
 (defn- close-groups! [{:keys [groups]} abruptly?]
-  (run! (fn [group] (close! (commands/runtime group) abruptly?)) (vals @groups)))
+  (close-all! (mapv commands/runtime (vals @groups)) abruptly?))
+
+(defn- drain! [rt abruptly?]
+  ;; First, so that workers can still acknowledge their jobs and leaders stop before losing their locks.
+  (when-not abruptly?
+    (background/drain! rt grace-ms))
+  ;; A group's workers may use this node.
+  (close-groups! rt abruptly?)
+  (when-not abruptly?
+    (drain-queues! rt)))
+
+(defn- reject-requests! [rt abruptly?]
+  (.set ^AtomicBoolean (:closing rt) true)
+  (.end (pending/outbox (:pending rt)))
+  ;; Groups may have been opened while draining.
+  (close-groups! rt abruptly?)
+  (channels/close! (:config rt)))
+
+(defn- finish! [rt abruptly?]
+  (remember-last! rt)
+  (when-not abruptly?
+    (leave-snapshot! rt)
+    (remember-last! rt))
+  (close-engine! rt)
+  (join-threads! rt)
+  (user-transport/stop! (:courier rt) join-ms)
+  (stop-transfers! rt)
+  (answer-the-rest! rt)
+  (run! (fn [f] (runner/guarded "A close hook failed." (f)))
+        (concat @(:at-close rt) (keep :close! (vals @(:queues rt)))))
+  (background/end! rt join-ms)
+  (registered/stop! (:registered rt) (partial node/pass! rt))
+  (monitor/stop! (:monitor rt))
+  (let [result (if (and abruptly? (not @(:failure rt))) :closed (closed-by-user rt))]
+    (stop-runners! rt)
+    (Running/remove (:closing rt))
+    (deliver (:ended rt) result)))
+
+(def ^:private ^:dynamic *closing*
+  "The `:ended` promises of the nodes that this thread is closing. A `:close-fn` that closes one must not wait for it."
+  #{})
+
+(defn- await-close [{:keys [ended] :as rt}]
+  (let [ms (if (or (mine? rt) (*closing* ended)) 0 (+ (snapshot-timeout-ms rt) (* 11 (long join-ms))))]
+    (interrupts/uninterrupted #(deref ended ms :closed))))
+
+(defn- close-all! [rts abruptly?]
+  (let [claimed (filterv background/begin-close! rts)]
+    (binding [*closing* (into *closing* (map :ended) claimed)]
+      (run! #(drain! % abruptly?) claimed)
+      ;; Messages from the user's transport are dropped once the node is closing.
+      (hand-over-all! (filter #(= :user (:transport (:config %))) claimed) abruptly?)
+      (run! #(reject-requests! % abruptly?) claimed)
+      (hand-over-all! claimed abruptly?)
+      (run! #(finish! % abruptly?) claimed))
+    (mapv await-close rts)))
 
 (defn close!
   "Closes the groups of the node. Writes a reducer's state, closes the engine, fails pending requests, ends the threads, calls `:close-fn`. Returns the result of
@@ -165,43 +227,4 @@
   With `abruptly?`, for tests and after a failed start, it neither writes the state nor calls `:close-fn`, as when the process dies.
   A client that has failed is closed abruptly too, but with `:close-fn`."
   ([rt] (close! rt false))
-  ([{:keys [ended] :as rt} abruptly?]
-   (if (background/begin-close! rt)
-     (do
-       ;; First, so that workers can still acknowledge their jobs and leaders stop before losing their locks.
-       (when-not abruptly?
-         (background/drain! rt grace-ms))
-       ;; A group's workers may use this node. The second call catches groups that were opened meanwhile.
-       (close-groups! rt abruptly?)
-       (when-not abruptly?
-         (drain-queues! rt))
-       ;; Messages from the user's transport are dropped once the node is closing.
-       (when (= :user (:transport (:config rt)))
-         (hand-over! rt abruptly?))
-       (.set ^AtomicBoolean (:closing rt) true)
-       (.end (pending/outbox (:pending rt)))
-       (close-groups! rt abruptly?)
-       (channels/close! (:config rt))
-       (hand-over! rt abruptly?)
-       (remember-last! rt)
-       (when-not abruptly?
-         (leave-snapshot! rt)
-         (remember-last! rt))
-       (close-engine! rt)
-       (join-threads! rt)
-       (user-transport/stop! (:courier rt) join-ms)
-       (stop-transfers! rt)
-       (answer-the-rest! rt)
-       (run! (fn [f] (runner/guarded "A close hook failed." (f)))
-             (concat @(:at-close rt) (keep :close! (vals @(:queues rt)))))
-       (background/end! rt join-ms)
-       (registered/stop! (:registered rt) (partial node/pass! rt))
-       (monitor/stop! (:monitor rt))
-       (let [result (if (and abruptly? (not @(:failure rt))) :closed (closed-by-user rt))]
-         (stop-runners! rt)
-         (Running/remove (:closing rt))
-         (deliver ended result)
-         result))
-     (if (mine? rt)
-       (if (realized? ended) @ended :closed)
-       (interrupts/uninterrupted (fn [] (deref ended (+ (snapshot-timeout-ms rt) (* 11 (long join-ms))) :closed)))))))
+  ([rt abruptly?] (first (close-all! [rt] abruptly?))))
