@@ -11,7 +11,8 @@
 
 (set! *warn-on-reflection* true)
 
-(defn- reply! [^HttpExchange exchange {:keys [status ^String text break?]}]
+(defn- reply! [^HttpExchange exchange {:keys [status ^String text break? location]}]
+  (some->> location (.set (.getResponseHeaders exchange) "Location"))
   (if break?
     (.close exchange)
     (let [octets (.getBytes (or text "") StandardCharsets/UTF_8)]
@@ -25,7 +26,9 @@
     (handle [_ exchange]
       (let [body (String. (.readAllBytes (.getRequestBody exchange)) StandardCharsets/UTF_8)]
         (reply! exchange (answer {:method (.getRequestMethod exchange), :path (str (.getRawPath (.getRequestURI exchange)))
-                                  :query (.getRawQuery (.getRequestURI exchange)), :body body}))))))
+                                  :query (.getRawQuery (.getRequestURI exchange)), :body body
+                                  :target (str (.getRequestURI exchange))
+                                  :authorization (.getFirst (.getRequestHeaders exchange) "Authorization")}))))))
 
 (defn with-server
   "Calls `(f node)` with a server on loopback that answers each request, `{:method :path :query :body}`, with `(answer request)`: `{:status :text}`, or

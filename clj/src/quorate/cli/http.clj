@@ -2,9 +2,10 @@
   "One request to one server, on its own connection. The JDK's clients do not fit: HttpURLConnection repeats requests
   by itself, and java.net.http starts slowly and rejects host names with underscores."
   (:require [clojure.string :as str]
-            [quorate.cli.connection :as connection])
+            [quorate.cli.connection :as connection]
+            [quorate.ring.certificates :as certificates])
   (:import (java.io ByteArrayInputStream IOException InputStream)
-           (java.net Socket URLEncoder)
+           (java.net InetSocketAddress Proxy Proxy$Type ProxySelector Socket URI URISyntaxException URLEncoder)
            (java.nio.charset StandardCharsets)
            (org.apache.hc.core5.http ClassicHttpRequest ClassicHttpResponse HttpException)
            (org.apache.hc.core5.http.config Http1Config)
@@ -15,6 +16,7 @@
 (set! *warn-on-reflection* true)
 
 (def ^:private ^:const connect-ms 3000)
+(def ^:private ^:const redirects-max 20)
 
 (defn escaped
   "Percent-encodes `s`."
@@ -66,29 +68,75 @@
                  (read-body stream (max 0 (.getContentLength entity)))
                  (ByteArrayInputStream. (.readAllBytes ^InputStream stream)))}))
 
-(defn ask
-  "Sends a request to `server`, a URL, and waits up to `:wait-ms` for the response. Other `options`: `:credentials`,
-  `:headers`, `:body`, bytes, its `:type`, and `:read-body`, a function of the stream and length of a 200 response.
+(defn- forward-proxy
+  "The `:host` and `:port` of the HTTP proxy that the JVM's settings select for an endpoint, or nil."
+  [{:keys [url]}]
+  (let [^Proxy selected (first (some-> (ProxySelector/getDefault) (.select (URI. url))))]
+    (when (= Proxy$Type/HTTP (some-> selected .type))
+      (let [^InetSocketAddress address (.address selected)]
+        {:host (.getHostString address), :port (.getPort address)}))))
 
-  Returns `{:status :header :type :revision :body}`, or `{:error why}`, with `:unsent?` if nothing was sent."
-  [server method path {:keys [credentials wait-ms read-body] :as options}]
+(defn- tunnel!
+  "Starts TLS with an endpoint through the proxy to which `socket` is connected."
+  [socket {:keys [authority host port]} {:keys [trust]}]
+  (let [place  (cond-> authority (= 443 port) (str ":443"))
+        status (.getCode (exchange socket (request {:authority place} "CONNECT" place
+                                                   {:headers {"Content-Length" nil}})))]
+    (when-not (= 200 status)
+      (throw (IOException. (str "CONNECT was rejected with status " status))))
+    (certificates/handshake trust socket host)))
+
+(defn- ask-once [{:keys [tls? url] :as endpoint} method path {:keys [credentials wait-ms read-body] :as options}]
   (with-open [socket (Socket.)]
-    (let [endpoint (connection/endpoint server)
+    (let [via      (forward-proxy endpoint)
+          ;; A proxy needs the whole URL.
+          endpoint (cond-> endpoint (and via (not tls?)) (assoc :prefix url))
           sent?    (volatile! false)
           timer    (connection/watchdog socket wait-ms)]
       (try
-        (let [channel  (connection/connect! socket endpoint credentials connect-ms wait-ms)
+        (let [channel  (cond-> (connection/connect! socket (or via endpoint) credentials connect-ms wait-ms)
+                         (and via tls?) (tunnel! endpoint credentials))
               _        (vreset! sent? true)
               response (exchange channel (request endpoint method path options))]
           (.complete timer nil)
           (answer response read-body))
         (catch IOException e
-          {:error   (if (.isCompletedExceptionally timer) "it timed out" (connection/reason e))
+          {:error   (str (if (.isCompletedExceptionally timer) "it timed out" (connection/reason e))
+                         (when via (str " (through the proxy " (:host via) ":" (:port via) ")")))
            :unsent? (not @sent?)})
         (catch HttpException _
           {:error "the response is not HTTP; check the URL's scheme and port"})
         (finally
           (.complete timer nil))))))
+
+(defn- redirection
+  "The `[endpoint path]` at which to repeat a request, or nil. Only 307 and 308 promise that a write may be repeated."
+  [{:keys [url tls?]} method path {:keys [status header]}]
+  (when-let [^String location (when (contains? (case method
+                                                 "GET"    #{301 302 303 307 308}
+                                                 "DELETE" #{301 302 307 308}
+                                                 #{307 308})
+                                               status)
+                                (header "Location"))]
+    (when-let [^URI uri (try (.resolve (URI. (str url path)) (URI. location)) (catch URISyntaxException _ nil))]
+      (let [endpoint (connection/endpoint (str (.getScheme uri) "://" (.getRawAuthority uri)))]
+        (when (= tls? (:tls? endpoint))
+          [endpoint (str (or (not-empty (.getRawPath uri)) "/") (some->> (.getRawQuery uri) (str "?")))])))))
+
+(defn ask
+  "Sends a request to `server`, a URL, and waits up to `:wait-ms` for each response. Other `options`: `:credentials`,
+  `:headers`, `:body`, bytes, its `:type`, and `:read-body`, a function of the stream and length of a 200 response.
+  Follows redirects, without the token once they leave the origin.
+
+  Returns `{:status :header :type :revision :body}`, or `{:error why}`, with `:unsent?` if nothing was sent."
+  [server method path options]
+  (loop [endpoint (connection/endpoint server), path path, options options, redirects 0]
+    (let [answer (ask-once endpoint method path options)]
+      (if-let [[to path] (when (< redirects redirects-max) (redirection endpoint method path answer))]
+        (recur to path
+               (cond-> options (not= (:authority endpoint) (:authority to)) (update :credentials dissoc :authorization))
+               (inc redirects))
+        answer))))
 
 (defn content
   "The body of an answer."

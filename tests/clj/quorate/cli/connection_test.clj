@@ -1,10 +1,11 @@
 (ns quorate.cli.connection-test
-  "Failover, tokens, HTTPS and path prefixes."
+  "Failover, redirects, proxies, tokens, HTTPS and path prefixes."
   (:require [clojure.java.io :as io]
             [clojure.java.shell :as shell]
             [clojure.string :as str]
             [clojure.test :refer [are deftest is testing]]
             [quorate.cli.connection :as connection]
+            [quorate.cli.http :as http]
             [quorate.cli.support :refer [failure objects output run]]
             [quorate.cli.terminal :as terminal]
             [quorate.clusters :as clusters :refer [eventually]]
@@ -128,3 +129,66 @@
                  (is (= ["b" "https" "::1" 4000 true tls]
                         ((juxt :name :scheme :host :port :join? :tls)
                          (config/from-env (flags/variables (drop 2 words)))))))))))))))
+
+(deftest redirects-are-followed-and-the-token-stays-with-its-origin
+  (let [echo (fn [request] {:status 200, :text (pr-str (mapv request [:method :target :body :authorization]))})]
+    (stub/with-server echo
+      (fn [other]
+        (stub/with-server #(case (:path %)
+                             "/near" {:status 302, :location "/a%2Fb?x=1"}
+                             "/far"  {:status 307, :location (str "http://" other "/k")}
+                             "/tls"  {:status 301, :location (str "https://" other "/k")}
+                             "/loop" {:status 308, :location "loop"}
+                             "/bad"  {:status 302, :location "a b"}
+                             (echo %))
+          (fn [server]
+            (let [ask #(http/ask server %1 %2 {:credentials {:authorization "Bearer t"}, :wait-ms 60000
+                                               :body        (when (= "PUT" %1) (.getBytes "v"))})]
+              (is (= (pr-str ["GET" "/a%2Fb?x=1" "" "Bearer t"]) (http/text (ask "GET" "/near"))))
+              (is (= (pr-str ["PUT" "/k" "v" nil]) (http/text (ask "PUT" "/far"))))
+              (is (= [301 308 302] (map #(:status (ask "GET" %)) ["/tls" "/loop" "/bad"])))
+              (is (= 302 (:status (ask "PUT" "/near")))))))))))
+
+(defn- with-proxy
+  "Calls `f` with the JVM's settings for a proxy on `port`. Every host name resolves to loopback."
+  [scheme port f]
+  (let [wanted {(str scheme ".proxyHost") "127.0.0.1", (str scheme ".proxyPort") (str port)
+                "http.nonProxyHosts"      "direct.test"}
+        before (mapv (fn [[k v]] [k (System/setProperty k v)]) wanted)]
+    (try (with-redefs [connection/socket-address #(InetSocketAddress. "127.0.0.1" (int %2))] (f))
+         (finally (doseq [[k v] before] (if v (System/setProperty k v) (System/clearProperty k)))))))
+
+(defn- port-of [server]
+  (:port (connection/endpoint server)))
+
+(deftest the-jvm-s-proxy-settings-apply
+  (stub/with-server (fn [request] {:status 200, :text (:target request)})
+    (fn [server]
+      (let [port   (port-of server)
+            target #(http/text (http/ask (str % ":" port "/kv") "GET" "/k" {:wait-ms 60000}))]
+        (is (= [(str "http://far.test:" port "/kv/k") "/kv/k"]
+               (with-proxy "http" port #(mapv target ["far.test" "direct.test"]))))))))
+
+(defn- tunnel-once!
+  "Accepts one CONNECT, delivers its lines to `head`, and relays it to `port`."
+  [^ServerSocket listener port head]
+  (future
+    (with-open [near (.accept listener), far (Socket. "127.0.0.1" (int port))]
+      (deliver head (vec (take-while seq (line-seq (io/reader near)))))
+      (io/copy "HTTP/1.1 200 OK\r\n\r\n" (.getOutputStream near))
+      (future (io/copy (.getInputStream far) (.getOutputStream near)))
+      (io/copy (.getInputStream near) (.getOutputStream far)))))
+
+(deftest https-is-tunnelled-through-a-proxy
+  (clusters/with-directory
+   (fn [directory]
+     (let [tls   (certificate! directory)
+           token (doto (str directory "/token") (spit api/admin))
+           head  (promise)]
+       (api/with-server [_ server nil {:tls tls, :admin-token api/admin}]
+         (with-open [listener (hung-server)]
+           (let [place (str "quorate_a_1:" (port-of (:url server)))]
+             (tunnel-once! listener (port-of place) head)
+             (with-proxy "https" (.getLocalPort listener)
+               #(output (str "https://" place) "put" "k" "v" "--ca" (:ca tls) "--token-file" token))
+             (is (= [(str "CONNECT " place " HTTP/1.1") (str "Host: " place)] (deref head 0 nil))))))))))
