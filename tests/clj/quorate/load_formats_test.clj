@@ -81,6 +81,8 @@
       (is (re-find #"long" (first (parsed (str start (.repeat "x" 100000)))))))))
 
 (deftest columns-can-be-chosen
+  (is (= [{"key" "a", "value" "Ada"}]
+         (parsed "key,name,ttl,expires_at,ephemeral,keys\na,Ada,1,2020-01-01T00:00:00Z,true,edn" :value-column "name")))
   (is (= [{"key" "a", "value" "1.0", "ttl" 60}] (parsed "ttl,key,value\n60.0,a,1.0")))
   (is (= [{"key" "1", "value" "Ada"}] (parsed "value;ID;name\nx;1;Ada" :key-column "id", :value-column "name")))
   (is (= [{"key" "a", "value" "1"}] (parsed "key, value\ra, 1\r" :separator (separator/of-text ", ")))))

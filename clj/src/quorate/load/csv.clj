@@ -46,11 +46,10 @@
   "The entry field for the column `title`, or nil."
   [{:keys [key-column value-column]} title]
   (let [[title k v] (map #(some-> % str/trim lower) [title key-column value-column])]
-    (cond (= k title)                                  "key"
-          (= v title)                                  "value"
-          (and k (some #{title} entries/key-fields))   nil
-          (and v (some #{title} entries/value-fields)) nil
-          :else                                        (entries/fields title))))
+    (cond (= k title)                        "key"
+          (= v title)                        "value"
+          (some #{title} entries/key-fields) (when-not k title)
+          (nil? v)                           (entries/fields title))))
 
 (defn header?
   "Whether `titles` include a key column and a value column."
@@ -72,7 +71,7 @@
 
           (and (seq unknown) (not (:value-column options)))
           (str "has the unknown column " (json/shown (first unknown)) "; to ignore other columns, give "
-               "--value-column"))))
+               "--value-column, which loads only keys and values"))))
 
 (defn- typed [field text]
   (case field

@@ -60,7 +60,7 @@
     :default-desc "space" :parse-fn separator/of-text :validate [some? "it must not be empty"]]
    (into [nil "--format F" "The input's format: lines, jsonl or csv; detected by default"] (one-of "lines" "jsonl" "csv"))
    [nil "--key-column NAME" "The CSV column with the keys"]
-   [nil "--value-column NAME" "The CSV column with the values; unknown columns are then ignored"]
+   [nil "--value-column NAME" "The CSV column with the values; only keys and values are then loaded"]
    (into [nil "--skip LINES" "Ignore this many lines at the start"] (number-option whole 0 999999999999))
    [nil "--server URL,URL" "The same as NODE arguments"]
    [nil "--token-file FILE" "The access token; by default QUORATE_TOKEN or QUORATE_TOKEN_FILE"]
