@@ -31,7 +31,7 @@ interface Token extends Partial<Record<Grant, string[]>> { name: string | null; 
 interface Identity extends Token { anonymous: boolean; typed: boolean; roots_edn?: string[] }
 
 interface Payload { value?: string; base64?: string; edn?: string; undecodable?: string }
-interface Expiry { ttl_ms?: number; expires_at?: string; ephemeral?: boolean }
+interface Expiry { revision?: number; ttl_ms?: number; expires_at?: string; ephemeral?: boolean }
 interface Listed { key?: string; key_base64?: string; prefix?: string; prefix_base64?: string }
 interface KeyPage {
   keys: (Listed & Expiry & { revision: number; writable?: boolean })[];

@@ -10,7 +10,8 @@
             [quorate.kv :as kv]
             [quorate.queues :as q]
             [quorate.ring.api :as api]
-            [quorate.ring.json :as json]))
+            [quorate.ring.json :as json]
+            [quorate.ring.times :as times]))
 
 (set! *warn-on-reflection* true)
 
@@ -80,6 +81,20 @@
       (keys! :tab :enter)
       (sees "does not exist")
       (is (nil? (kv/get!! store [:users 42]))))))
+
+(deftest a-permanent-key-is-saved-without-keep-ttl
+  (with-server [_ server]
+    (api/call server "PUT /k" :body "old")
+    (open! server "data?key=k")
+    (sees "old" "No expiry")
+    (press! "Edit")
+    (fill! :value "new")
+    (let [expiry times/expiry, sent (atom [])]
+      (with-redefs [times/expiry #(do (swap! sent conj %) (expiry %))]
+        (press! "Save")
+        (sees "Saved"))
+      (is (not-any? #(get % "keep_ttl") @sent) "a cluster with older members would reject it"))
+    (is (= "new" (api/text server "GET /k")))))
 
 (def ^:private awkward-json "{\"id\":9007199254740993,\"id\":1.10,\"e\":1E400,\"2\":\"\\u0041,  :\",\"1\":[{},-0]}")
 
