@@ -77,7 +77,8 @@
           (cond (nil? owner)                     (throw thrown)
                 (= owner (:former-name config))  (open-named config owner)
                 :else (refuse :ring/config "The data in " (:data-dir config) " belongs to the server " owner ", but this server is " (:name config)
-                              "; if you moved the server, start it with NAME=" owner ".")))))))
+                              "; if you moved or upgraded the server, start it with NAME=" owner ". Under systemd, set "
+                              "that in /etc/quorate/quorate.env.")))))))
 
 (defn- wrap-readiness
   "Fails `/_health` once the server is `stopping`, so that load balancers move away while it still serves."

@@ -40,7 +40,8 @@
 (defn systemd []
   (let [pairs    #(into {} (map (comp vec rest)) (re-seq #"(?m)^(\w+)=(.*)" %))
         unit     (pairs (shipped "quorate.service"))
-        settings (-> (unit "EnvironmentFile") (str/replace "/etc/quorate/" "") shipped (str/replace "change-me" token))]
+        settings (-> (unit "EnvironmentFile") (str/replace "-/etc/quorate/" "") shipped
+                     (str/replace "change-me" token))]
     {:setup   (setup (slurp "docs/deployment.md"))
      :servers (for [machine ["a" "b" "c"]]
                 {:host     (str machine ".example")

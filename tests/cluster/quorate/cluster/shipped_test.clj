@@ -9,6 +9,7 @@
             [quorate.cluster.nodes :as nodes]
             [quorate.cluster.process :as process]
             [quorate.cluster.skips :as skips]
+            [quorate.ring.config :as config]
             [quorate.ring.json :as json])
   (:import (java.io BufferedReader ByteArrayOutputStream)
            (java.net Socket)
@@ -94,6 +95,19 @@
       (checked "systemd" folder "systemd-analyze" "verify" (str folder "/quorate.service"))
       (checked "systemd" folder "systemd-analyze" "security" "--offline=true" "--threshold=20"
                (str folder "/quorate.service")))))
+
+(deftest the-unit-says-how-to-upgrade-from-one-without-a-settings-file
+  (nodes/with-folder
+    (fn [folder]
+      (let [[_ script] (re-find #"ExecStartPre=\+/bin/sh -c '(.*)'"
+                                (str/replace (shipped "quorate.service") "\\\n" " "))
+            check      #(shell/sh "sh" "-c" (str/replace script "/etc/quorate" folder))
+            released   {"PORT" "3000", "CLUSTER" "http://localhost:4000,http://localhost:5000"}]
+        (is (= 1 (:exit (check))))
+        (is (re-find #"quorate.env is missing.*the line NAME= " (:err (check))))
+        (spit (io/file folder "quorate.env") "NAME=\n")
+        (is (= 0 (:exit (check))))
+        (is (= "localhost:3000" (:name (config/from-env (assoc released "NAME" "")))))))))
 
 (deftest the-unit-keeps-data-private-and-keeps-trying
   ;; By default everybody may read a state directory, and systemd gives up after five quick failures.
