@@ -43,7 +43,7 @@ groups:
       - alert: QuorateFewerVotersThanMembers
         expr: quorate_voters{group!~"partition-.*"} < quorate_members - quorate_read_replicas
         for: 15m
-        annotations: {summary: "A member of the cluster of {{ $labels.instance }} has no vote; see quorate status"}
+        annotations: {summary: "A member of the cluster of {{ $labels.instance }} has no vote; see quorate status. Silence this alert if it was added as a permanent learner"}
       - alert: QuorateNoFailureTolerance
         expr: quorate_failure_tolerance{group!~"partition-.*"} == 0 and quorate_leader == 1 and quorate_voters > 1
         for: 5m

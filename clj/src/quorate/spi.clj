@@ -9,6 +9,7 @@
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-read :as read]
             [quorate.impl.codec.reader :as reader]
+            [quorate.impl.codec.record-literals :as record-literals]
             [quorate.impl.codec.split-keys :as split-keys]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.codec.writer :as writer]
@@ -185,6 +186,11 @@
 
 ;; --- queues and logs
 
+(defn tls-files
+  "The `:tls` option of `node`, or nil."
+  [node]
+  (:tls (:config (runtime node))))
+
 (defn write-edn
   "`value` as EDN, with the tags under which `node` stores byte arrays, java.time values and the application's types."
   ^String [node value]
@@ -273,6 +279,15 @@
   "The stored form of `value`. Throws `:raft/unreadable` if `node` could not read it back."
   ^bytes [node value]
   (codec/encode (:types (runtime node)) value))
+
+(defn encode-edn
+  "[[encode-value]] for a `value` that was read from `text`. Records get the bytes that their application would write."
+  ^bytes [node value text]
+  ;; Only this encoding checks that the node's readers accept the records.
+  (let [checked (encode-value node value)]
+    (if-let [[exact] (record-literals/read-records text)]
+      (encode-value node exact)
+      checked)))
 
 (defn value-content
   "A stored value as `{:bytes array}` or `{:edn array}`, in UTF-8."

@@ -49,7 +49,7 @@
     {:handler (handler/handler
                (merge (kv-store/access-options store-now config)
                       (select-keys config [:anybody? :embedded? :allow-local? :operations-only? :waiting-for
-                                           :command-timeout-ms])
+                                           :command-timeout-ms :tls])
                       (select-keys http [:body-bytes-max :body-ms])
                       {:store-now store-now
                        :members   #(cluster/members client config (status) (kv-store/member-reports (store-now)))

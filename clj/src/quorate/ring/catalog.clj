@@ -28,28 +28,47 @@
     (reduce #(cond-> (conj %1 (details context kind summary %2)) (< details-ns (- (System/nanoTime) began)) reduced)
             [] names)))
 
-(defn- readable
-  "The first `n` names after `cursor` that match `pred`. No page ends on a hidden name, which its cursor would reveal."
-  [{{:keys [kv timeout-ms]} :store, :keys [grant]} kind cursor pred n]
-  (into [] (comp (filter #(and (access/may-use? grant :read kind %) (pred %))) (take n))
-        (inspection/names kv kind {:timeout-ms timeout-ms, :after (some-> cursor cursors/decode)})))
+(defn- search-ns [timeout-ms]
+  (* 1000000 (quot (long timeout-ms) 2)))
 
-(defn- page [{:keys [keyspace] :as context} kind summary {:strs [limit cursor contains] :as parameters}]
+(defn- search
+  "`:found` has the first `n` readable names after `cursor` that match `pred`. If it is `:late?`, the search can resume
+  after the last readable name, which `:reached` holds in a vector. A cursor at a hidden name would reveal it."
+  [{{:keys [kv timeout-ms]} :store, :keys [grant keyspace]} kind cursor pred n]
+  (reduce (fn [{:keys [deadline] :as state} x]
+            (if (and deadline (<= (long deadline) (System/nanoTime)))
+              (reduced (assoc state :late? true))
+              (let [readable? (and (or keyspace (string? x)) (access/may-use? grant :read kind x))
+                    state     (cond-> state
+                                ;; The first read may have waited for an election.
+                                (nil? deadline) (assoc :deadline (+ (System/nanoTime) (long (search-ns timeout-ms))))
+                                readable?                (assoc :reached [x])
+                                (and readable? (pred x)) (update :found conj x))]
+                (cond-> state (= n (count (:found state))) reduced))))
+          {:found []}
+          (inspection/names kv kind {:timeout-ms timeout-ms, :after (some-> cursor cursors/decode)})))
+
+(defn- too-many-hidden [kind]
+  (request/refuse 503 "The listing timed out among " (name kind) " that it may not show; request yours by name, "
+                  "or use ?keys=edn and a token with wider grants."))
+
+(defn- page [context kind summary {:strs [limit cursor contains] :as parameters}]
   (let [details? (request/flag "details" (parameters "details"))
         limit    (long (request/whole "limit" limit 1 1000 (if details? 100 1000)))
-        wanted?  #(and (or keyspace (string? %))
-                       (or (nil? contains) (str/includes? (lower (name-text context %)) (lower contains))))
-        found    (readable context kind cursor wanted? (inc limit))
+        wanted?  #(or (nil? contains) (str/includes? (lower (name-text context %)) (lower contains)))
+        {:keys [found late? reached]} (search context kind cursor wanted? (inc limit))
         detailed (when details? (some-details context kind summary (take limit found)))
-        names    (take (if details? (count detailed) limit) found)]
+        names    (take (if details? (count detailed) limit) found)
+        passed   (cond (< (count names) (count found)) names
+                       late?                           (or reached (too-many-hidden kind)))]
     (cond-> {kind (mapv #(name-text context %) names)}
-      details?                        (assoc :details detailed)
-      (< (count names) (count found)) (assoc :next (cursors/encode (inspection/position (last names)))))))
+      details? (assoc :details detailed)
+      passed   (assoc :next (cursors/encode (inspection/position (last passed)))))))
 
 (defn- with-hint [page {:keys [keyspace] :as context} request kind]
   (cond-> page
-    (and (empty? (page kind)) (nil? keyspace) (keyspaces/typed-allowed? context request)
-         (seq (readable context kind nil (complement string?) 1)))
+    (and (empty? (page kind)) (nil? (:next page)) (nil? keyspace) (keyspaces/typed-allowed? context request)
+         (seq (:found (search (assoc context :keyspace :edn) kind nil (complement string?) 1))))
     (assoc :hint (str "There are " (name kind) " whose names are not strings; list them with ?keys=edn."))))
 
 (defn listing

@@ -18,6 +18,7 @@
 
 (def ^:private keys-default "Keys per response." 100)
 (def ^:private keys-max 1000)
+(def ^:private rereads-max 100)
 
 (defn- checked-prefix [context text]
   (keyspaces/check context :read (keyspaces/prefix-bytes context text) text))
@@ -25,11 +26,24 @@
 (defn- expiry-json [expiry]
   (cond-> expiry (:expires-at expiry) (update :expires-at str)))
 
-(defn- with-expiries
-  "Omits keys that have vanished since the scan, which an export would otherwise make permanent."
-  [{:keys [store keyspace]} {:keys [entries] :as page}]
-  (then (all (mapv #(view-store/local-ttl store keyspace (:key %)) entries))
-        #(assoc page :entries (filterv :expiry (map (fn [entry expiry] (assoc entry :expiry expiry)) entries %)))))
+(defn- with-expiry
+  "A future of the entry of `k` that the future `read` yields, or of a newer one, with the expiry of that very revision.
+  nil if the key has vanished, which an export would otherwise make permanent."
+  [{:keys [store keyspace] :as context} values? k read rereads]
+  (then-compose
+   (all [read (view-store/local-ttl store keyspace k)])
+   (fn [[{:keys [value revision] :as entry} ttl]]
+     (cond (not (and entry ttl))                               (done nil)
+           (or (not values?) (= revision (:mod-revision ttl))) (done (assoc ttl :key k, :value value))
+           (< (long rereads) (long rereads-max))
+           (with-expiry context values? k (store/fetch store k :local) (inc (long rereads)))
+
+           :else (throw (ex-info "A key kept changing while its value and expiry were read; try again."
+                                 {:error :raft/unavailable}))))))
+
+(defn- with-expiries [context values? {:keys [entries] :as page}]
+  (then (all (mapv #(with-expiry context values? (:key %) (done (assoc % :revision (:mod-revision %))) 0) entries))
+        #(assoc page :entries (filterv some? %))))
 
 (defn- entry-json [context values? {:keys [mod-revision value expiry] k :key}]
   (merge (keyspaces/key-json context k)
@@ -60,7 +74,7 @@
     (-> (if delimiter
           (tree/page context (:prefix view) (tree/folder-fn context prefix delimiter) opts)
           (scans/page context (:prefix view) opts))
-        (cond-> ttl? (then-compose #(with-expiries context %)))
+        (cond-> ttl? (then-compose #(with-expiries context (:values? view) %)))
         (then-compose
          (fn [{:keys [entries folders next] :as page}]
            (then (if (or cursor next (seq entries) (seq folders))

@@ -130,9 +130,14 @@
 ;; --- values
 
 (defn stored-value
-  "What to store for `x`: a byte array or, under a typed key, any value."
+  "What to store for the byte array `x`."
   [{:keys [keyspace store]} x]
   (if keyspace (spi/encode-value (:kv store) x) x))
+
+(defn stored-edn
+  "What to store under a typed key for the EDN `text`. `what` names that part of the request."
+  [{:keys [store]} what text]
+  (spi/encode-edn (:kv store) (payloads/read-edn what text) text))
 
 (defn check-content-type
   "`curl -d` labels any body as a form. Storing EDN as bytes by mistake would break the application that reads it."
@@ -144,7 +149,9 @@
 (defn sent-value
   "What to store for the body of a PUT."
   [context request octets]
-  (if (:keyspace context) (stored-value context (payloads/sent request octets)) octets))
+  (if (and (:keyspace context) (payloads/edn? request))
+    (stored-edn context "body" (values/body-text octets))
+    (stored-value context octets)))
 
 (defn- content [{:keys [keyspace store]} stored]
   (if keyspace (spi/value-content (:kv store) stored) {:bytes stored}))

@@ -1,16 +1,19 @@
 (ns quorate.ring.pages
   "Health, status, metrics, backups and the console."
-  (:require [quorate.ring.callers :as callers]
+  (:require [quorate.ring.access :as access]
+            [quorate.ring.callers :as callers]
             [quorate.ring.compaction :as compaction]
             [quorate.ring.console :as console]
             [quorate.ring.futures :refer [fail-after then]]
             [quorate.ring.metrics :as metrics]
             [quorate.ring.openapi :as openapi]
             [quorate.ring.queue-metrics :as queue-metrics]
+            [quorate.ring.redaction :as redaction]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
             [quorate.ring.store :as store]
-            [quorate.ring.text :as text])
+            [quorate.ring.text :as text]
+            [quorate.spi.inspection :as inspection])
   (:import (java.nio.channels FileChannel)
            (java.nio.charset StandardCharsets)
            (java.util.concurrent CompletableFuture)
@@ -24,8 +27,8 @@
 
 (defn- unhealthy
   "503 with the problems that the node reports, if any."
-  [store ms]
-  (let [{:keys [problem waiting-for]} (store/status store)]
+  [{:keys [store] :as context} ms]
+  (let [{:keys [problem waiting-for]} (redaction/status (store/status store) context)]
     (response/unavailable
      (text/distinct-sentences [(str "This server could not confirm a leader within " ms " ms.") problem waiting-for]))))
 
@@ -47,13 +50,13 @@
 
 (defn- health
   "200 if reads and writes are possible here: a majority confirms a leader, and this node has caught up with it."
-  [{:keys [store command-timeout-ms]} _]
+  [{:keys [store command-timeout-ms] :as context} _]
   (let [ms (min (long health-ms) (long command-timeout-ms))]
     (-> (.copy (confirm store ms))
         (fail-after (+ ms 100))
         (.handle (reify BiFunction
                    (apply [_ _ thrown]
-                     (if thrown (unhealthy store ms) (with-quorum store))))))))
+                     (if thrown (unhealthy context ms) (with-quorum store))))))))
 
 (defn- alive
   "200 if this process responds, whatever the state of the cluster. For supervisors that restart dead processes."
@@ -63,11 +66,14 @@
 (defn- cluster [{:keys [members]} _]
   (then (members) #(response/json 200 %)))
 
-(defn- own-report [{:keys [report]} _]
-  (response/answer 200 "application/edn" (.getBytes (pr-str (report)) StandardCharsets/UTF_8)))
+(defn- own-report [{:keys [report] :as context} _]
+  (let [report (report)
+        public (cond-> report (:status report) (update :status redaction/status context))]
+    (response/answer 200 "application/edn" (.getBytes (pr-str public) StandardCharsets/UTF_8))))
 
-(defn- metrics-page [{:keys [store registry] :as context} _]
-  (let [page (str (metrics/exposition registry) (some-> store store/metrics))]
+(defn- metrics-page [{:keys [store registry grant] :as context} _]
+  (let [page (str (metrics/exposition registry)
+                  (inspection/with-visible-logs #(access/may-use? grant :read :logs %) #(some-> store store/metrics)))]
     (then (queue-metrics/exposition context)
           #(response/answer 200 metrics/content-type (.getBytes (str page %) StandardCharsets/UTF_8)))))
 

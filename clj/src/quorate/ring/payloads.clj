@@ -33,10 +33,15 @@
       (request/refuse 400 "The " what " must be exactly one EDN value."))
     value))
 
+(defn edn?
+  "Whether the body of a request is EDN."
+  [{:keys [headers]}]
+  (str/starts-with? (lower (get headers "content-type" "")) edn-type))
+
 (defn sent
   "The value that a client sent."
-  [{:keys [headers]} octets]
-  (if (str/starts-with? (lower (get headers "content-type" "")) edn-type)
+  [request octets]
+  (if (edn? request)
     (read-edn "body" (values/body-text octets))
     octets))
 

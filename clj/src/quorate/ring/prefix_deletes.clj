@@ -2,6 +2,7 @@
   "`DELETE /_keys`. It deletes what a listing would show, so reserved keys are out of its reach."
   (:require [quorate.ring.futures :refer [all done otherwise then-compose]]
             [quorate.ring.keyspaces :as keyspaces]
+            [quorate.ring.payloads :as payloads]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
             [quorate.ring.scans :as scans]
@@ -30,10 +31,13 @@
                 (otherwise #(response/partial-failure (str deleted " keys were deleted; repeat the request.") %)))
             (done (response/json 200 {:deleted deleted, :more (some? next)})))))))))
 
+(defn- empty-prefix? [{:keys [keyspace]} text]
+  (or (empty? text) (and (= :edn keyspace) (contains? #{nil "" []} (payloads/read-edn "prefix" text)))))
+
 (defn- delete! [{:keys [command-timeout-ms] :as context} query]
   (let [{:strs [prefix limit] :or {prefix ""} :as given} (request/parameters query ["prefix" "all" "limit"])]
     ;; An empty prefix usually comes from an unset variable in a script.
-    (when (not= (empty? prefix) (request/flag "all" (given "all")))
+    (when (not= (empty-prefix? context prefix) (request/flag "all" (given "all")))
       (request/refuse 400 "Specify either a prefix that is not empty, or all=true to delete every key."))
     (delete-from! context
                   {:prefix      (keyspaces/check context :write (keyspaces/prefix-bytes context prefix) prefix)

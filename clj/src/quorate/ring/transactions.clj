@@ -4,7 +4,6 @@
             [quorate.ring.futures :refer [done otherwise then then-compose]]
             [quorate.ring.json :as json]
             [quorate.ring.keyspaces :as keyspaces]
-            [quorate.ring.payloads :as payloads]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
             [quorate.ring.routes :as routes]
@@ -44,14 +43,15 @@
                   (catch IllegalArgumentException _
                     (request/refuse 400 "Invalid base64: " (json/shown item) ".")))
     "edn"    (do (check-typed context field item)
-                 (payloads/read-edn "value" text))))
+                 (keyspaces/stored-edn context "value" text))))
 
 (defn- value-of
   "What to store for the one of the [[value-fields]] that `item` has; nil if it has none."
   ^bytes [context item]
   (let [[field other] (filter item value-fields)]
     (cond other                  (request/refuse 400 "Specify " field " or " other ", not both: " (json/shown item) ".")
-          (string? (item field)) (keyspaces/stored-value context (parse-value context field (item field) item))
+          (string? (item field)) (cond->> (parse-value context field (item field) item)
+                                   (not= "edn" field) (keyspaces/stored-value context))
           field                  (request/refuse 400 "A value must be a string: " (json/shown item) "."))))
 
 (def ^:private guard-fields (into #{"key" "revision" "exists"} value-fields))

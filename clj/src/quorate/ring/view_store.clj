@@ -56,9 +56,11 @@
   (or (:kv store) (request/refuse 404 "This server's custom store does not support this request.")))
 
 (defn local-ttl
-  "`store/ttl` without another round trip to a quorum, for a key that a scan has just returned."
+  "`store/ttl` without another round trip to a quorum, for a key that a scan has just returned.
+  A future of `{:expiry :mod-revision}`, or of nil."
   [store typed? k]
-  (kv/ttl (spi/byte-view (node store) typed?) k {:consistency :local, :timeout-ms (:timeout-ms store)}))
+  (then (kv/ttl (spi/byte-view (node store) typed?) k {:consistency :local, :timeout-ms (:timeout-ms store)})
+        #(when % {:expiry %, :mod-revision (:mod-revision (meta %))})))
 
 (defn view
   "`store` over encoded typed keys if `typed?`, otherwise over raw keys. A lock's `lease` fences all writes."

@@ -4,6 +4,7 @@
             [quorate.impl.node :as node]
             [quorate.impl.queues.catalog :as catalog]
             [quorate.impl.queues.entries :as entries]
+            [quorate.impl.queues.log-usage :as log-usage]
             [quorate.impl.queues.overview :as overview]))
 
 (set! *warn-on-reflection* true)
@@ -26,6 +27,12 @@
   "The counts of a queue or log on the local replica, as in the HTTP API's listings. The work is bounded."
   [store kind object-name]
   ((case kind :queues overview/queue-summary, :logs overview/log-summary) (node/store-runtime store) object-name))
+
+(defn with-visible-logs
+  "Calls `f`. In it, a node's metrics cover only the logs whose names satisfy `visible?`."
+  [visible? f]
+  (binding [log-usage/*visible?* visible?]
+    (f)))
 
 (defn contenders
   "`quorate.locks/info` with each contender's `:since-ms`. Only `{:capped? true}` if there are more than `:limit`."

@@ -8,10 +8,13 @@
             [quorate.locks :as l]
             [quorate.queues :as q]
             [quorate.ring.api :as api :refer [call data status text with-server]]
-            [quorate.ring.futures :refer [then]]
+            [quorate.ring.catalog :as catalog]
+            [quorate.ring.cursors :as cursors]
+            [quorate.ring.futures :refer [then then-compose]]
             [quorate.ring.json :as json]
             [quorate.ring.scans :as scans]
             [quorate.ring.values :as values]
+            [quorate.spi.inspection :as inspection]
             [quorate.test :as qt])
   (:import (java.time Instant)))
 
@@ -127,3 +130,50 @@
     (is (= 415 (status http "PUT /k" :headers {"Content-Encoding" "gzip"})))
     (doseq [body ["[{\"key\":\"a\",\"value\":\"b\"}]" "[\n{}\n]" "{\n\"key\": \"a\"\n}"]]
       (is (str/includes? (text http "POST /_keys" :body body) "one object on each line")))))
+
+(deftest an-empty-edn-prefix-deletes-nothing-without-all
+  (with-server [store http]
+    (put-all! store ["a" [:a] :a])
+    (doseq [prefix ["nil" "[]" "()" "\"\"" "[ ,]" "#_1 nil"]]
+      (is (= 400 (status http (str "DELETE /_keys?keys=edn&prefix=" prefix))) prefix))
+    (is (= [1 2] (mapv #(:deleted (data http (str "DELETE /_keys?keys=edn&all=true&prefix=" %))) ["[]" "nil"])))))
+
+(deftest a-listed-value-has-the-expiry-of-its-own-write
+  (with-server [store http]
+    (doseq [[view space] [[(kv/raw store) "raw"] [store "text"]]
+            :let [page      scans/page
+                  overwrite (fn [found] (then (kv/put! view "k" (.getBytes "new")) (constantly found)))]]
+      (kv/put!! view "k" (.getBytes "old") {:ttl-ms 3600000})
+      (let [listed (with-redefs [scans/page #(then-compose (apply page %&) overwrite)]
+                     (:keys (data http (str "GET /_keys?values=true&ttl=true&keys=" space))))]
+        (is (= [{:key "k", :value "new", :revision (:mod-revision (kv/get!! view "k"))}] listed))))))
+
+(deftest a-search-for-names-has-a-deadline
+  (with-server [store http nil {:admin-token api/admin}]
+    (run! #(q/put!! (q/queue store %) 1) ["a" "b" "c"])
+    (with-redefs [catalog/search-ns (constantly 0)]
+      (is (= [[] [] ["c"]] (map :queues (api/pages http "GET /_queues?contains=c"))))
+      (testing "and no cursor reveals a hidden name"
+        (let [narrow (api/with-token http {:read ["_queues/a"]})
+              cursor (cursors/encode (inspection/position "a"))]
+          (is (= {:queues ["a"], :next cursor} (data narrow "GET /_queues")))
+          (is (= 503 (status narrow (str "GET /_queues?cursor=" cursor)))))))))
+
+(defrecord Order [id])
+(defrecord Wide [a b c d e f g h i j])
+
+(deftest records-keep-their-bytes
+  (with-server [store http]
+    (let [leaves (gen/elements [\{ \} \" \; \\ "#a.B{" "}\"\\" 'a#b.C :k (apply ->Wide (range 10))
+                                (tagged-literal 'my.Order {:id 1})])
+          nested (gen/recursive-gen #(gen/one-of [(gen/fmap ->Order %) (gen/vector %) (gen/set %) (gen/map % %)])
+                                    leaves)
+          value  (into [(->Order (.repeat "\"x" 20000)) (apply ->Wide (range 10)) (set (map ->Order (range 20)))]
+                       (map #(gen/generate nested 8 %))
+                       (range 100))
+          same?  #(:succeeded? (kv/txn!! store {:if [[:value % value]]}))]
+      (kv/put!! store :original value)
+      (let [[entry] (:keys (data http "GET /_keys?keys=edn&values=true"))]
+        (call http "POST /_keys?keys=edn" :body (assoc entry :key ":imported"))
+        (call http "PUT /:saved?keys=edn" :edn (str "; {\n" (str/replace (:edn entry) ":id " ":id\n  ")))
+        (is (= [true true true] (map same? [:original :imported :saved])))))))

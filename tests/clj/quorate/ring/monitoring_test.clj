@@ -57,7 +57,10 @@
         (is (pos? (scraped "queue_oldest_job_age_seconds{queue=\"mail\"}")))
         (is (= #{"mail" ":x" "\\\":x\\\"" "a\\\"\\n\\\\"} (queues-in scraped))))
       (testing "a token sees only what it may read"
-        (is (= [#{"mail"} nil] ((juxt queues-in #(% "log_entries{log=\"events\"}")) (scrape limited)))))
+        (is (= [#{"mail"} nil] ((juxt queues-in #(% "log_entries{log=\"events\"}")) (scrape limited))))
+        (is (not (str/includes? (api/text limited "GET /metrics") "\"events\"")))
+        (doseq [reader [server (api/with-token server {:read ["_logs/events"]})]]
+          (is (= 0.2 ((scrape reader) "log_used_ratio{log=\"events\"}")))))
       (testing "too many queues"
         (with-redefs [queue-metrics/names-max 2]
           (is (= [2 true] ((juxt (comp count queues-in) truncated?) (scrape server))))))
@@ -103,3 +106,17 @@
              (testing "and the manual lists every metric"
                (is (empty? (remove (names (slurp "docs/monitoring.md"))
                                    (map second (re-seq #"# TYPE (\S+)" (text))))))))))))))
+
+(deftest routes-without-a-token-name-no-tls-files
+  (#'tls-test/with-certificates
+   (fn [_ certificates]
+     (let [tls #(#'tls-test/files certificates %)]
+       (clusters/with-nodes ["a" "b"] #(kv/open (merge % api/patient {:tls (tls (:this-server %))})) kv/close
+         (fn [{:strs [a b]}]
+           (let [{:keys [url]} (api/serve a :tls (tls "b"), :admin-token api/admin)]
+             (kv/close b)
+             (run! #(spit % "damaged") [(:key (tls "a")) (:cert (tls "b"))])
+             (doseq [path ["/_node" "/_health"]
+                     :let [text #(:out (shell/sh "curl" "-sk" "--noproxy" "*" "-m" "60" (str url path)))]]
+               (is (eventually #(every? (partial str/includes? (text)) ["<key file>" "<cert file>"])) (text))
+               (is (not (str/includes? (text) (str certificates))))))))))))

@@ -94,7 +94,7 @@ tests:
         alertname: QuorateFewerVotersThanMembers
         exp_alerts:
           - exp_labels: {instance: a}
-            exp_annotations: {summary: "A member of the cluster of a has no vote; see quorate status"}
+            exp_annotations: {summary: "A member of the cluster of a has no vote; see quorate status. Silence this alert if it was added as a permanent learner"}
   - name: NoFailureTolerance fires for a, not for b
     interval: 1m
     input_series:

@@ -30,10 +30,12 @@
   (-> (wire/sink) (wire/u8! consistency) (wire/u8! 9) (wire/blob! (key-bytes coder k)) wire/built))
 
 (defn ttl-answer
-  "nil for a missing key, else `{}`, `{:ttl-ms left}`, `{:expires-at Instant}` or `{:ephemeral? true}`."
+  "nil for a missing key, else `{}`, `{:ttl-ms left}`, `{:expires-at Instant}` or `{:ephemeral? true}`, with the key's
+  `:mod-revision` as metadata."
   [payload]
-  (let [{:keys [expires-at] :as expiry} (:value (get-answer typed payload))]
-    (cond-> expiry expires-at (assoc :expires-at (Instant/ofEpochMilli expires-at)))))
+  (when-let [{{:keys [expires-at] :as expiry} :value, :as found} (get-answer typed payload)]
+    (cond-> (with-meta expiry (select-keys found [:mod-revision]))
+      expires-at (assoc :expires-at (Instant/ofEpochMilli expires-at)))))
 
 (defn session-request
   "Asks about the session of an incarnation of a node, in the partition of the encoded key `k`."

@@ -31,10 +31,13 @@
        (str/escape (if (string? log-name) log-name (pr-str log-name)) {\\ "\\\\", \" "\\\"", \newline "\\n"})
        "\""))
 
+(def ^:dynamic *visible?* "Whether the current scrape may see the log with a given name." any?)
+
 (defn- samples [rt]
   (try
     (into (sorted-map)
           (for [[log-name flat] @(reads/children! rt (entries/prefix-bytes [:quorate.queues/options :log]))
+                :when (*visible?* log-name)
                 :when (some (codec/decode flat) [:limit-count :limit-bytes :limit-heft])]
             [(label log-name) (used-ratio (catalog/target rt :log log-name reads/read-timeout-ms))]))
     ;; The other metrics matter most when the store cannot be read.
