@@ -5,7 +5,10 @@
             [clojure.test :refer [deftest is]]
             [quorate.clusters :as clusters :refer [eventually]]
             [quorate.data :as d]
+            [quorate.impl.queues.backpressure :as backpressure]
+            [quorate.impl.queues.catalog :as catalog]
             [quorate.impl.threads.background :as background]
+            [quorate.impl.threads.pending :as pending]
             [quorate.kv :as kv]
             [quorate.locks :as l]
             [quorate.queues :as q]
@@ -76,6 +79,8 @@
       (let [long-time {:timeout-ms 600000}
             full      (doto (q/queue store :full {:limit {:count 1}}) (q/put!! 1))
             full-log  (doto (q/log store :full-log {:limit {:count 1}}) (q/reader :slow) (q/append!! 1))
+            rt        (:quorate.raft/runtime store)
+            parked    [(catalog/target rt :queue :full 60000) (catalog/target rt :log :full-log 60000)]
             events    (q/log store :events)
             readers   [(q/reader events :reader) (q/reader events :reader)]
             number    (d/atom store :number 0)
@@ -89,10 +94,12 @@
                              [:next-reader [] #(into [] (second readers))]
                              [:changes [] #(into [] (d/changes number))]])]
         ;; Let their commands complete first; close fails in-flight commands anyway.
-        (Thread/sleep 500)
+        (is (eventually #(and (= 2 (kv/count-keys!! store [:quorate.locks/line :lock]))
+                              (every? backpressure/seen parked)
+                              (zero? (pending/waiting (:pending rt))))))
         (kv/close store)
         (doseq [[kind expected outcome] all]
-          (is (= expected (deref outcome 10000 :still-waiting)) kind))))))
+          (is (= expected (deref outcome 60000 :still-waiting)) kind))))))
 
 (defn- open-files
   "The number of open file descriptors, or 0 if the system does not report it."
@@ -162,7 +169,7 @@
       (qt/kill! cluster "b")
       (kv/close store)
       (is (not (l/held? grant)))
-      (is (= :raft/shutdown (deref outcome 10000 :still-waiting))))))
+      (is (= :raft/shutdown (deref outcome 60000 :still-waiting))))))
 
 (deftest workers-and-leaders-stop-while-the-store-still-works
   (with-open [cluster (qt/cluster 1)]

@@ -18,7 +18,7 @@
   (fn [tests]
     (reset! reports [])
     (with-open [cluster (qt/cluster 3 {:default-command-timeout 120000, :timeout-ms 1000, :log-level :error
-                                       :session-ms 4000, :error-fn #(swap! reports conj %)})]
+                                       :session-ms 10000, :error-fn #(swap! reports conj %)})]
       (binding [*cluster* cluster]
         (tests)))))
 

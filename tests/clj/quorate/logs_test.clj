@@ -6,6 +6,7 @@
             [quorate.data :as d]
             [quorate.kv :as kv]
             [quorate.queues :as q]
+            [quorate.queues.support :as support]
             [quorate.raft :as raft])
   (:import (clojure.lang ExceptionInfo)))
 
@@ -158,8 +159,11 @@
           (d/dosync a (q/append! log :x) (q/append! log :y) (reset! sum 0))
           (is (= [:x :y] (into [] (comp (drop-while number?) (take 2)) (q/reader log :late)))))))))
 
+(defn- with-patient-store [f]
+  (support/with-patient-commands #(with-store f)))
+
 (deftest a-full-log-waits-for-its-slowest-reader
-  (with-store
+  (with-patient-store
     (fn [store]
       (let [log   (q/log store :events {:limit {:count 5, :heft 1000}, :heft :weight})
             fast  (q/reader log :fast)
@@ -185,7 +189,7 @@
             (is (false? @(q/forget! log :slow)))))))))
 
 (deftest a-log-without-readers-keeps-what-there-is-up-to-its-limit
-  (with-store
+  (with-patient-store
     (fn [store]
       (let [log (q/log store :events {:limit {:count 3}})]
         (run! #(q/append!! log %) [1 2 3])

@@ -4,7 +4,8 @@
             [quorate.clusters :as clusters :refer [eventually]]
             [quorate.data :as d]
             [quorate.kv :as kv]
-            [quorate.queues :as q])
+            [quorate.queues :as q]
+            [quorate.queues.support :as support])
   (:import (clojure.lang ExceptionInfo)
            (java.io Closeable)
            (java.util.concurrent CountDownLatch TimeUnit)))
@@ -200,8 +201,11 @@
         (is (contains? #{:raft/command-timeout :raft/unavailable}
                        (error-of (q/put!! queue :alone {:timeout-ms 200}))))))))
 
+(defn- with-patient-store [f]
+  (support/with-patient-commands #(with-store f)))
+
 (deftest puts-that-gave-up-do-not-hold-up-one-that-waits
-  (with-store
+  (with-patient-store
     (fn [store]
       (let [queue (q/queue store :work {:limit {:count 1}})]
         (q/put!! queue :first)
@@ -214,7 +218,7 @@
           (is (int? (deref patient 20000 :late))))))))
 
 (deftest a-full-queue-lets-others-wait
-  (with-store
+  (with-patient-store
     (fn [store]
       (let [queue (q/queue store :small {:limit {:count 2}})]
         (run! #(q/put!! queue %) [1 2])

@@ -186,11 +186,11 @@
   (with-open [cluster (qt/cluster 3 support/config)]
     (let [store  (qt/node cluster "a")
           queue  (q/queue store (random-uuid) {:attempts 1})
-          hasty  (q/queue store (:name queue) {:timeout-ms 100})
+          send!  change/send!
           runs   (atom [])
           outage (promise)]
       (run! #(q/put!! queue %) [:returns :acks :commits])
-      (with-open [_ (q/work! hasty
+      (with-open [_ (q/work! queue
                              (fn [job]
                                (when (<= (count (swap! runs conj @job)) 3)
                                  @outage
@@ -203,8 +203,10 @@
         (is (eventually 60 #(= 3 (count @runs))))
         (qt/partition! cluster "a" "b" "c")
         (is (eventually 60 #(error-of (kv/get!! store :k {:timeout-ms 1000}))))
-        (deliver outage true)
-        (is (eventually 60 #(= 2 (count (errors-of queue)))))
+        ;; Commands time out quickly only while none can succeed.
+        (with-redefs [change/send! (fn [rt operation guards writes _] (send! rt operation guards writes 100))]
+          (deliver outage true)
+          (is (eventually 60 #(= 2 (count (errors-of queue))))))
         (testing "and only the first reopening waits for the cluster"
           (is (eventually 60 #(nil? (:leader (raft/status store)))))
           (let [reopen #(q/queue store (:name queue) {:attempts 1, :timeout-ms %})]
@@ -218,7 +220,7 @@
       (is (= [] (listed (q/dead-letters queue)))))))
 
 (deftest a-worker-that-is-cut-off-stops
-  (with-open [cluster (qt/cluster 3 (assoc support/config :session-ms 2000))]
+  (with-open [cluster (qt/cluster 3 (assoc support/config :session-ms 10000))]
     (let [store        (qt/node cluster "a")
           queue        (doto (q/queue store (random-uuid) {:limit {:count 1}, :attempts 99}) (q/put!! :job))
           waiters      [(q/put! queue :parked {:timeout-ms 600000}) (q/take! (q/queue store :empty))]

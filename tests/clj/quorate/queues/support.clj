@@ -1,6 +1,7 @@
 (ns quorate.queues.support
   "A shared single-node store and helpers for the queue tests."
-  (:require [quorate.queues :as q]
+  (:require [quorate.impl.data.change :as change]
+            [quorate.queues :as q]
             [quorate.test :as qt])
   (:import (clojure.lang ExceptionInfo)))
 
@@ -34,6 +35,13 @@
 
 (defmacro error-of [& body]
   `(try ~@body nil (catch ExceptionInfo e# (:error (ex-data e#)))))
+
+(defn with-patient-commands
+  "Calls `f`. In it, a short `:timeout-ms` still bounds the wait for capacity or a job, but commands outlast a stall."
+  [f]
+  (let [send! change/send!]
+    (with-redefs [change/send! (fn [rt operation guards writes _] (send! rt operation guards writes wait-ms))]
+      (f))))
 
 (defn awaited [x]
   (deref x wait-ms ::timed-out))

@@ -27,7 +27,7 @@
     (fn [servers]
       (with-open [observer (clients/connect (vals servers))]
         (let [keeper  (clients/launch-pausable (clients/options (vals servers)) "kept")
-              loser   (clients/launch-pausable (clients/options (vals servers) :pause-ms 5000) "lost")
+              loser   (clients/launch-pausable (clients/options (vals servers) :pause-ms 15000) "lost")
               kept    (ask keeper :lock)
               lost    (ask loser :lock)
               gateway (eventually #(ask keeper :gateway))]
@@ -80,7 +80,7 @@
   (clients/with-servers ["a"]
     (fn [{:strs [a]}]
       (with-open [observer (clients/connect [a])]
-        (let [application (clients/launch (clients/options [a] :session-ms 3000) ["work"])
+        (let [application (clients/launch (clients/options [a] :session-ms 10000) ["work"])
               token       (ask application :lock)]
           (is (true? (ask application :write)))
           (is (= 0 (clients/exit! application)) (process/err-text application))

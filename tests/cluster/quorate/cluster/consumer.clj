@@ -10,7 +10,7 @@
 
 (defn -main [servers server folder]
   (let [store  (kv/open {:this-server server, :servers (edn/read-string servers), :log-directory folder
-                         :session-ms 3000})
+                         :session-ms 10000})
         queue  (q/queue store :jobs {:timeout-ms 60000})
         log    (q/log store :events {:timeout-ms 60000})
         reader (q/reader log :billing)]

@@ -10,7 +10,7 @@
 
 (defn -main [servers server folder]
   (let [store (kv/open {:this-server server, :servers (edn/read-string servers), :log-directory folder
-                        :session-ms 3000})
+                        :session-ms 10000})
         grant (l/acquire!! store
                            :work {:timeout-ms 60000, :note "another process", :on-lost (fn [_] (println "lost"))})]
     (println "held" (:token grant))

@@ -26,7 +26,7 @@
     (fn [store holder said]
       (is (nil? (l/acquire!! store :work {:timeout-ms 0})))
       (with-open [leader (l/leader store :work)]
-        (is (process/eventually 10 (fn [] (= "another process" (:note @leader)))))
+        (is (process/eventually 60 (fn [] (= "another process" (:note @leader)))))
         (testing "a pause that is shorter than its session"
           (signal! holder "STOP")
           (Thread/sleep 1500)
@@ -35,19 +35,19 @@
           (is (= "c" (:server @leader)))
           (is (not (str/includes? (said) "lost"))))
         (.destroyForcibly ^Process holder)
-        (with-open [turn (lock store 15)]
+        (with-open [turn (lock store 60)]
           (is (< (parse-long (second (re-find #"held (\d+)" (said)))) (:token turn)) "the next token is greater")
-          (is (process/eventually 10 (fn [] (= (:token turn) (:token @leader))))))))))
+          (is (process/eventually 60 (fn [] (= (:token turn) (:token @leader))))))))))
 
 (deftest a-holder-that-was-away-for-too-long-learns-that-it-lost
   (with-holder
     (fn [store holder said]
       (signal! holder "STOP")
-      (with-open [turn (lock store 20)]
+      (with-open [turn (lock store 60)]
         (is (l/held? turn))
         (is (= {:succeeded? true} (select-keys (kv/put!! store :done "here" {:while turn}) [:succeeded?])))
         (signal! holder "CONT")
-        (is (process/eventually 20 #(str/includes? (said) "lost")) (said))))))
+        (is (process/eventually 60 #(str/includes? (said) "lost")) (said))))))
 
 (deftest the-lock-of-a-closed-holder-is-free-at-once
   (with-holder

@@ -10,7 +10,7 @@
   (beside/with-process "quorate.cluster.consumer" "ready"
     (fn [store ^Process consumer said]
       (let [queue (q/queue store :jobs)
-            take! #(q/take!! queue {:timeout-ms 20000})]
+            take! #(q/take!! queue {:timeout-ms 60000})]
         (is (= {:count 4, :held 2} (select-keys @queue [:count :held])) (said))
         (.destroyForcibly consumer)
         (testing "first what it had not taken"

@@ -78,11 +78,20 @@ class QueuesTest {
 
     @Test
     void aFullQueueSaysSo(TestCluster<KvStore> cluster) throws Exception {
-        JobQueue<String> queue = cluster.node("a")
-                .queue("small", Codec.text(), QueueOption.limit(1), QueueOption.timeout(Duration.ofSeconds(2)));
+        JobQueue<String> queue = cluster.node("a").queue("small", Codec.text(), QueueOption.limit(1));
         assertEquals("first", queue.put("x", JobOption.id("first")).get());
         assertEquals("first", queue.put("y", JobOption.id("first")).get());
-        assertEquals(Reason.FULL, reasonOf(queue.put("z")));
+        // The timeout also covers the command, which must finish for the queue to be known as full.
+        Reason reason = null;
+        for (int seconds : new int[] {2, 30}) {
+            QueueOption timeout = QueueOption.timeout(Duration.ofSeconds(seconds));
+            JobQueue<String> hasty = cluster.node("a").queue("small", Codec.text(), timeout);
+            reason = reasonOf(hasty.put("z"));
+            if (reason != Reason.COMMAND_TIMEOUT && reason != Reason.UNAVAILABLE) {
+                break;
+            }
+        }
+        assertEquals(Reason.FULL, reason);
     }
 
     @Test

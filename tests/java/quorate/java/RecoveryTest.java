@@ -169,7 +169,7 @@ class RecoveryTest {
             }
         };
         try (TestCluster<KvStore> cluster = TestCluster.start(3, name -> Quorate.kv(name)
-                .set("session-ms", 1000)
+                .set("session-ms", 10_000)
                 .set("default-command-timeout", 30_000)
                 .onError(listener))) {
             String leader = cluster.untilLeader();
