@@ -20,7 +20,7 @@
             http { access_log off; gzip on; gzip_types *; gzip_min_length 1;"
            (str/join (map #(str % "_temp_path " % ";") ["client_body" "proxy" "fastcgi" "uwsgi" "scgi"]))
            "server { listen " address "; location /plain/ { proxy_pass http://127.0.0.1:3000/; }"
-           (second (re-find #"(?s)```nginx(.*?)```" (slurp "docs/console.md"))) "}}")
+           (second (re-find #"(?s)```nginx(.*?)```" (slurp "docs/deployment.md"))) "}}")
       (str/replace #":3000\b" (str ":" port))))
 
 (defn with-proxy

@@ -174,6 +174,7 @@
       (bury! (q/queue store :app/mail) "ada")
       (nginx/with-proxy server
         (fn [origin]
+          (is (= "doubled" (api/text (assoc server :url (str origin "/quorate")) "GET /a//b")))
           (testing "a proxy that merges slashes and weakens ETags"
             (open! (assoc server :url (str origin "/plain")) "data?key=a//b")
             (sees "doubled")
