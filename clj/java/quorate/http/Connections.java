@@ -2,7 +2,9 @@ package quorate.http;
 
 import java.util.Comparator;
 import java.util.Map;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.RejectedExecutionException;
 import java.util.concurrent.TimeUnit;
 import org.eclipse.jetty.io.Connection;
 import org.eclipse.jetty.io.EndPoint;
@@ -37,6 +39,8 @@ final class Connections implements Connection.Listener {
         private long bytesWhenIdle;
         /** Run by every sweep during a long poll. */
         volatile Runnable probe;
+        /** The body that the current request has asked for. */
+        volatile CompletableFuture<byte[]> upload;
 
         private Client(Connection connection) {
             this.connection = connection;
@@ -91,6 +95,14 @@ final class Connections implements Connection.Listener {
                 open.remove(connection);
             }
             close();
+        }
+
+        /** Lets the handler of an unfinished upload respond before the connection is closed. */
+        private void rejectUpload() {
+            CompletableFuture<byte[]> pending = upload;
+            if (pending != null) {
+                pending.completeExceptionally(new RejectedExecutionException());
+            }
         }
 
         private void close() {
@@ -168,6 +180,7 @@ final class Connections implements Connection.Listener {
                 Thread.sleep(10);
             }
         } finally {
+            open.values().forEach(Client::rejectUpload);
             open.values().forEach(Client::close);
         }
     }

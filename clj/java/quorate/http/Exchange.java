@@ -51,7 +51,9 @@ final class Exchange {
 
     CompletableFuture<byte[]> readBody(IntPredicate budget) {
         awaitsContinue = false;
-        return body.read(budget);
+        CompletableFuture<byte[]> upload = body.read(budget);
+        client.upload = upload;
+        return upload;
     }
 
     /** Whether the client has disconnected; discards the body. Jetty does not read while a request is handled. */
@@ -95,6 +97,7 @@ final class Exchange {
             responded = true;
         }
         client.probe = null;
+        client.upload = null;
         client.enter(Phase.SENDING);
         try {
             send(status, headers, payload);

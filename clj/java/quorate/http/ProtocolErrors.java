@@ -11,6 +11,8 @@ import org.eclipse.jetty.util.Callback;
 record ProtocolErrors(Limits limits) implements Request.Handler {
     static final String INTERNAL = "The request failed because of an internal error; see this server's log.";
     /** Jetty keeps neither the path nor the rule that it broke. */
+    private static final String RAISE_LIMIT =
+        "raise the server's HTTP_HEADER_BYTES (:header-bytes-max). 131072 fits the cursor of any key.";
     private static final String BAD_PATH = "The path cannot be decoded: it must start with a slash, be UTF-8 with two "
         + "hexadecimal digits other than 00 after each %, and not climb above the root with a .. segment "
         + "(including %2E%2E and ..;x).";
@@ -37,8 +39,8 @@ record ProtocolErrors(Limits limits) implements Request.Handler {
         boolean badPath = (reason + cause).contains("URI")
             || cause instanceof IllegalArgumentException && !isOriginalPath(request.getHttpURI().getPath());
         return switch (status) {
-            case 414 -> "The path and query exceed " + limits.headerBytes() + " bytes.";
-            case 431 -> "The headers exceed " + limits.headerBytes() + " bytes.";
+            case 414 -> "The path and query exceed " + limits.headerBytes() + " bytes; " + RAISE_LIMIT;
+            case 431 -> "The headers exceed " + limits.headerBytes() + " bytes; " + RAISE_LIMIT;
             case 417 -> "Only Expect: 100-continue is supported.";
             case 500 -> INTERNAL;
             case 505 -> "Unsupported HTTP version; use HTTP/1.1.";

@@ -8,7 +8,7 @@
   (:import (java.io ByteArrayOutputStream InputStream IOException)
            (java.nio ByteBuffer)
            (java.nio.charset CharacterCodingException CodingErrorAction StandardCharsets)
-           (java.util.concurrent CompletableFuture CompletionException TimeoutException)
+           (java.util.concurrent CompletableFuture CompletionException RejectedExecutionException TimeoutException)
            (java.util.concurrent.atomic AtomicLong)
            (java.util.function BiFunction)))
 
@@ -276,6 +276,8 @@
     (condp instance? cause
       TimeoutException (refuse 408 "The body took longer than " (/ (long body-ms) 1000.0) " seconds.")
       Error            (throw cause)
+      RejectedExecutionException
+      (throw (ex-info "This server is stopping, so nothing was written; use another server." {:error :raft/shutdown}))
       (broken-off))))
 
 (defn body

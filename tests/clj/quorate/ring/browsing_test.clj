@@ -177,3 +177,11 @@
         (call http "POST /_keys?keys=edn" :body (assoc entry :key ":imported"))
         (call http "PUT /:saved?keys=edn" :edn (str "; {\n" (str/replace (:edn entry) ":id " ":id\n  ")))
         (is (= [true true true] (map same? [:original :imported :saved])))))))
+
+(deftest a-cursor-that-is-too-long-names-a-limit-that-fits
+  (with-server [store http]
+    (put-all! (kv/raw store) [(.repeat "a" 13000) (.repeat "b" 65535) "c"])
+    (let [message   (text http (str "GET /_keys?cursor=" (:next (data http "GET /_keys?limit=1"))))
+          [_ limit] (re-find #"HTTP_HEADER_BYTES\D+(\d+)" message)
+          roomy     (api/serve store :limits {:header-bytes-max (parse-long limit)})]
+      (is (= 3 (count (mapcat :keys (api/pages roomy "GET /_keys?limit=1"))))))))

@@ -6,7 +6,10 @@
             [quorate.ring.address :as address]
             [quorate.ring.config :as config]
             [quorate.ring.main :as main]
-            [quorate.ring.server :as server])
+            [quorate.ring.request :as request]
+            [quorate.ring.server :as server]
+            [quorate.ring.servers :as servers]
+            [quorate.test :as qt])
   (:import (java.io BufferedReader)
            (java.net ConnectException Socket)))
 
@@ -27,6 +30,11 @@
             ask       (partial respond (:port (:http running)))]
         (try
           (is (clusters/eventually 60 #(re-find #"^HTTP/1.1 200" (ask "GET /_health"))))
+          (ask "POST /_queues/mail")
+          (ask "POST /_logs/events")
+          (is (clusters/eventually #(re-find #"(?s)queue_jobs\{queue=.mail.} 1.*log_entries\{log=.events.} 1"
+                                             (ask "GET /metrics")))
+              "a standalone server has the metrics of queues and logs")
           (let [stopping (future (main/stop running))]
             (is (clusters/eventually 60 #(re-find #"(?s)^HTTP/1.1 503.*is stopping" (ask "GET /_health"))))
             (is (re-find #"^HTTP/1.1 200" (ask "GET /_alive")))
@@ -50,3 +58,17 @@
                                             (catch ConnectException _ true))))
           (is (clusters/eventually #(contains? (put) "Connection: close")))))
       (finally @@stopping))))
+
+(deftest a-stalled-upload-is-told-that-the-server-is-stopping
+  (with-open [cluster (qt/cluster 1 {:default-command-timeout 60000})]
+    (let [running (server/start (servers/server (qt/node cluster "a") :command-timeout-ms 60000)
+                                {:listen "127.0.0.1", :port 0, :http server/defaults})
+          body    request/body
+          reading (promise)]
+      (with-open [socket (doto (Socket. "127.0.0.1" (int (:port running))) (.setSoTimeout 90000))]
+        (try
+          (with-redefs [request/body #(doto (apply body %&) (->> (deliver reading)))]
+            (.write (.getOutputStream socket) (.getBytes "PUT /k HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nv"))
+            (is (deref reading 60000 nil)))
+          (finally (server/stop running 5000)))
+        (is (re-find #"(?s)^HTTP/1.1 503.*Retry-After.*is stopping" (slurp socket)))))))
