@@ -81,7 +81,8 @@
     [{:servers     servers
       :current     (atom nil)
       :credentials (delay (connection/credentials servers (options "--token-file") (options "--ca")))
-      :timeout-ms  (some-> (whole {:options options} "--timeout" 1 nil) long (min 86400) (* 1000))
+      :timeout-ms  (when-let [seconds (whole {:options options} "--timeout" 1 nil)]
+                     (* 1000 (min 86400 (long seconds))))
       :json?       (options "--json")
       :force?      (options "--force")
       :keyspace    (#{"text" "edn"} (choice {:options options} "--keys" ["raw" "text" "edn"]))

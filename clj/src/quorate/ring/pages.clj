@@ -9,7 +9,6 @@
             [quorate.ring.openapi :as openapi]
             [quorate.ring.queue-metrics :as queue-metrics]
             [quorate.ring.redaction :as redaction]
-            [quorate.ring.request :as request]
             [quorate.ring.response :as response]
             [quorate.ring.store :as store]
             [quorate.ring.text :as text]

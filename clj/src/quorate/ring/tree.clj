@@ -74,7 +74,7 @@
                     (assoc :next  (later k end)
                            :seek? (some? found)
                            :room  (dec (long room))
-                           :size  (+ (long size) (count k) (if found 0 (count (:value entry)))))))))
+                           :size  (+ (long size) (count k) (count (when-not found (:value entry)))))))))
 
 (defn- fill [{:keys [store] :as context} prefix folder-of opts page scans-left]
   (then-compose
