@@ -85,7 +85,7 @@
 //!   not declared.
 //! - An entry with a life ends by itself, with an ordinary delete event: never early, and later when very many end at once, or
 //!   while there is no leader. Until then it is there for everybody. Each write of its key, except 12 and 13, replaces its life.
-//! - The total of a declared prefix is a get's answer with an EDN map, see [`Total`](super::totals::Total). The guard *at most* finds
+//! - The total of a declared prefix is a get's answer with an EDN map, see [`Total`](super::record::totals::Total). The guard *at most* finds
 //!   the same when it fails. It does not hold for a prefix that is not declared.
 //! - An append writes the key `prefix · revision · position of the write in its command · end`, both numbers as `quorate.kv` has integers
 //!   in keys. So keys are in the order of their writing. Before the value it puts `4 u8 · taken u32 · count u64 · bytes u64 · weight u64`:
