@@ -119,7 +119,7 @@
      [:get "/_tokens" "listTokens" "List tokens" {:returns (ok :Tokens)}]
      [:post "/_tokens" "createToken" "Create a token"
       {:body :TokenRequest, :returns {201 ["Created" :NewToken]}, :errors [409]}]
-     [:delete "/_tokens/{token}" "revokeToken" "Revoke a token" {:takes [:force], :errors [409]}]
+     [:delete "/_tokens/{name}" "revokeToken" "Revoke a token" {:takes [:force], :errors [409]}]
      [:get "/_clients" "listClients" "List the connections to all client ports" {:returns (ok :Connections)}]
      [:get "/_backup" "downloadBackup" "Download a backup"
       {:returns {200 ["The backup" :bytes "Content-Disposition"]}, :errors [409]}]

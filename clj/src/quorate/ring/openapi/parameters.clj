@@ -11,13 +11,12 @@
 
 (defn- in-path []
   {:path/key      [nonempty "May contain slashes. metrics, and keys that start with _, are reserved."]
-   :path/name     [nonempty "A string, or EDN with keys=edn."]
+   :path/name     [nonempty "A string, or EDN where keys=edn is given."]
    :path/ticket   [ticket "The ticket from acquiring the lock."]
    :path/job      [nonempty "The Job-Ticket from taking the job."]
    :path/schedule [nonempty "The schedule's id."]
    :path/reader   [nonempty "The reader's name."]
    :path/server   [nonempty "A member's name."]
-   :path/token    [nonempty "The token's name, not its secret."]
    :path/number   [(integer 1 Integer/MAX_VALUE) "The partition's number."]})
 
 (defn- in-headers []
