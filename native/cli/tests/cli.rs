@@ -184,7 +184,7 @@ fn damage_is_told_with_file_and_offset() {
         *data = [&b"QKVD"[..], &1_000_000_u64.to_le_bytes()].concat();
         data.extend(crc32fast::hash(data).to_le_bytes());
     });
-    assert!(line.contains("sled has lost durable changes") && line.contains("rebuilds it"), "{line}");
+    assert!(line.contains("sled has lost durable changes") && line.contains("rebuilds the store"), "{line}");
     assert_eq!(verify(&dir).0, 0, "all is as it was");
     let logs: Vec<&PathBuf> = sound.keys().filter(|path| path.to_str().unwrap().ends_with(".raftlog")).collect();
     let before = logs[logs.len() - 2];

@@ -10,5 +10,5 @@
     "Cargo.toml"              #"(?m)^version = \"(.+)\""
     "project.clj"             #"\(defproject quorate \"(.+)\""
     "examples/bank/pom.xml"   #"<artifactId>quorate</artifactId>\s*<version>(.+)</version>"
-    "docs/operations.md"      #"quorate-(\d+\.\d+\.\d+)"
+    "docs/deployment.md"      #"quorate-(\d+\.\d+\.\d+)"
     "docs/getting-started.md" #"(?:quorate[-a-z :{/\"]*|<version>)(\d+\.\d+\.\d+)"))

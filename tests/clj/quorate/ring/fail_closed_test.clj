@@ -18,7 +18,7 @@
 (set! *warn-on-reflection* true)
 
 (def ^:private public #{"/" "/_alive" "/_health" "/_node" "/_openapi.json" "/_page/page.js" "/_page/page.css"})
-(def ^:private diagnostics #{"/metrics" "/_cluster" "/_explain" "/_trends"})
+(def ^:private diagnostics #{"/metrics" "/_cluster" "/_explain" "/_trends" "/_whoami"})
 (def ^:private local-reads #{"/key?consistency=local" "/_keys?consistency=local"})
 
 (def ^:private routes
