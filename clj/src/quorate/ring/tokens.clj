@@ -139,7 +139,7 @@
         answer (response/json 201 {:name token-name, :token token})]
     {:guards [[:absent (token-key token-name)]]
      :write  [:put (token-key token-name) (.getBytes value "UTF-8")]
-     :finish #(if (empty? grants) (after-leases answer) (done answer))}))
+     :finish #(after-leases answer)}))
 
 (defn- revocation [{:keys [tokens] caller :grant} token-name force? {:keys [grants unchanged]}]
   (let [target (or (named grants token-name) (request/refuse 404 "There is no token " token-name "."))

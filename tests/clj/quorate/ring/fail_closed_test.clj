@@ -162,6 +162,16 @@
         (admin! a nil "ops")
         (is (= (cond-> diagnostics (empty? layout) (into local-reads)) (open-routes c nil)))))))
 
+(deftest a-new-token-is-never-rejected-as-unknown
+  (with-open [cluster (qt/cluster 3)]
+    (let [leader (qt/until-leader cluster)
+          other  (first (remove #{leader} (qt/servers cluster)))
+          [a c]  (mapv #(server (qt/node cluster %)) [leader other])
+          ops    (admin! a nil "ops")]
+      (is (eventually #(= 404 (status c :get "/key" :token ops))))
+      (qt/partition! cluster other)
+      (is (= 503 (status c :get "/key" :token (admin! a ops "new")))))))
+
 (deftest assuming-no-tokens-keeps-partitions-available-without-a-majority
   (with-open [cluster (qt/cluster 3 {:replicas 1})]
     (raft/sync (qt/node cluster "a") {:timeout-ms 30000})
