@@ -109,6 +109,60 @@ pub enum Defect {
     ClientGatewayLags = 51,
     /// A gateway responds to a write before it sends the watch events of that write.
     ClientReplyBeforeEvents = 52,
+    /// A partition applies a write to a range that it has sealed.
+    SealedRangeWritten = 53,
+    /// A read of a sealed range is answered although its sender does not know of the split.
+    SealedRangeRead = 54,
+    /// A scan or a count includes keys that have moved and are not yet purged.
+    ReadNotClipped = 55,
+    /// A split does not copy changes to keys that it has already copied.
+    CopyMissesChanges = 56,
+    /// Imported keys lose their TTL or their session.
+    ImportDropsExpiry = 57,
+    /// A new partition does not take over its parent's clock.
+    ChildClockRestarts = 58,
+    /// Watches see the purge of moved keys as deletions.
+    PurgeEmitsEvents = 59,
+    /// A range is sealed while a prepared transaction holds keys in it.
+    SealIgnoresIntents = 60,
+    /// A write or a prepare ignores the intents on its keys.
+    IntentDoesNotLock = 61,
+    /// A transaction commits after a participant was told that it had aborted.
+    LateDecisionCommits = 62,
+    /// A snapshot lacks the prepared transactions.
+    SnapshotWithoutIntents = 63,
+    /// A new partition's revisions do not continue above the seal.
+    ChildRevisionsRestart = 64,
+    /// A new partition opens without the changes that came just before the seal.
+    OpenBeforeLastChanges = 65,
+    /// The keys that a cancelled split has copied stay in the new partition.
+    CancelledChildKept = 66,
+    /// A parent never purges the keys that have moved.
+    MovedKeysKept = 67,
+    /// A command overtakes an earlier one for the same key that has to be resubmitted.
+    ResubmittedOutOfOrder = 68,
+    /// A session is not renewed in the partition that its keys have moved to.
+    ChildSessionNotRenewed = 69,
+    /// A transaction succeeds although a guard failed in a partition that does not decide.
+    ParticipantGuardIgnored = 70,
+    /// A commit record is deleted before every participant has finished.
+    CommitRecordDroppedEarly = 71,
+    /// Nobody resolves the intents of a coordinator that has died.
+    IntentsNeverResolved = 72,
+    /// A linearizable read or a barrier does not wait for prepared transactions.
+    ReadIgnoresIntents = 73,
+    /// A watch switches to the new partition before it has read the parent up to the seal.
+    WatchLeavesParentEarly = 74,
+    /// A watch misses the first change in a new partition.
+    WatchJoinsChildLate = 75,
+    /// Catching up after a lock or a job was acquired leaves local reads of partitions stale.
+    CatchUpSkipsPartitions = 76,
+    /// A backup does not ensure that the views of all groups were current at one moment.
+    BackupUnconfirmed = 77,
+    /// A recovered partition continues at the revision of its survivor.
+    PartitionReusesRevisions = 78,
+    /// A replica from before its partition's recovery stays in use.
+    OldReplicaKept = 79,
 }
 
 #[cfg(feature = "planted")]
