@@ -1,5 +1,6 @@
 package quorate.http;
 
+import org.eclipse.jetty.http.HttpFields;
 import org.eclipse.jetty.http.HttpHeader;
 import org.eclipse.jetty.io.Content;
 import org.eclipse.jetty.server.Request;
@@ -23,6 +24,8 @@ record ProtocolErrors(Limits limits) implements Request.Handler {
         int status = response.getStatus() == 426 ? 505 : response.getStatus();
         response.setStatus(status);
         response.getHeaders().put(HttpHeader.CONTENT_TYPE, "text/plain; charset=utf-8");
+        // After a bad request line, Jetty closes the connection without saying so, and a client would reuse it.
+        response.getHeaders().put(HttpFields.CONNECTION_CLOSE);
         Content.Sink.write(response, true, message(status, request) + "\n", callback);
         return true;
     }

@@ -15,6 +15,7 @@
             [quorate.test :as qt])
   (:import (clojure.lang ExceptionInfo)
            (java.io Closeable IOException)
+           (java.net Socket URI)
            (java.time Duration)
            (java.util.function Function)
            (quorate.java HttpApi KvStore Quorate QuorateException TestCluster)))
@@ -159,6 +160,15 @@
       (is (str/includes? text "with a .. segment (including %2E%2E and ..;x)") path))
     (doseq [path ["/..%2Fx" "/..%3B/z" "/a/..;/z"]]
       (is (= 201 (status "PUT" (str (:url server) path))) path))))
+
+(deftest a-protocol-error-announces-that-the-connection-closes
+  (with-open [cluster (qt/cluster 1)
+              server  (ring/serve (qt/node cluster "a") any-port)]
+    (doseq [path ["/../z" "/%zz" "/a b"]]
+      (with-open [socket (Socket. "localhost" (.getPort (URI. (:url server))))]
+        (.setSoTimeout socket 30000)
+        (io/copy (str "GET " path " HTTP/1.1\r\nHost: localhost\r\n\r\n") (.getOutputStream socket))
+        (is (str/includes? (slurp socket) "\r\nConnection: close\r\n") path)))))
 
 (deftest restore-prints-the-layout-and-warns-about-tokens
   (doseq [[layout advice] {{:replicas 2, :raw-split-at ["n" "a,b"]} "--replicas 2 --split-at a%2Cb,n\n"
