@@ -41,6 +41,7 @@ use crate::node::state::problems::Problems;
 use crate::node::state::read_queue::ReadQueue;
 use crate::node::state::requests::Requests;
 use crate::node::state::view::{Leader, View};
+use crate::partitions::Routes;
 use crate::partitions::map::Map;
 use crate::runtime::durable::blocking;
 use crate::runtime::histogram::Histogram;
@@ -181,8 +182,6 @@ pub struct Core {
     pub shared_wal: Arc<SharedWal>,
     /// For a partition's replica: among how many the memory of a store is divided. Otherwise 1.
     pub shares: u64,
-    /// The ways to the partitions, if the store has any.
-    pub links: Option<Arc<Links>>,
     /// What runs; none before the start and after the end.
     pub workers: Mutex<Option<Workers>>,
     /// The locked data directory.
@@ -322,14 +321,29 @@ impl Core {
         Duration::from_millis(self.config.election_timeout_ms) / 2
     }
 
+    /// The links to the partitions, once the store is or is becoming partitioned.
+    pub fn links(&self) -> Option<&Links> {
+        Some(&self.applier.links).filter(|links| !links.created().is_empty())
+    }
+
+    /// The current routes.
+    pub fn routes(&self) -> Arc<Routes> {
+        self.applier.links.routes()
+    }
+
+    /// Whether any keys belong to a partition.
+    pub fn is_partitioned(&self) -> bool {
+        self.links().is_some_and(|links| !links.all().is_empty())
+    }
+
     /// The link to partition `number`; `None` for the node's own group.
     pub fn link(&self, number: u16) -> Option<&Link> {
-        self.links.as_ref()?.to(number)
+        self.applier.links.to(number)
     }
 
     /// The links to all partitions.
     pub fn all_links(&self) -> impl Iterator<Item = &Link> {
-        self.links.iter().flat_map(|links| &links.all)
+        self.applier.links.created().iter()
     }
 
     /// The answers that `take` removes from the commands for each partition.
@@ -339,15 +353,15 @@ impl Core {
 
     /// The map of partitions, once there is one and if this node's configuration agrees with it.
     pub fn map(&self) -> Option<Arc<Map>> {
-        self.applier.placed.borrow().map.clone().filter(|map| self.config.partitions.as_ref() == Some(&map.layout))
+        self.applier.placed.borrow().map.clone().filter(|map| self.config.partitions.as_ref() == map.configured())
     }
 
     /// Fails with `Invalid` when this node would look for keys where they are not.
     pub fn check_layout(&self) -> Result<(), Failure> {
         // In this order: a map is published before the progress that has it.
-        let written = self.links.is_some() && self.applier.progress.borrow().index > 0;
+        let written = self.config.partitions.is_some() && self.applier.progress.borrow().index > 0;
         match &self.applier.placed.borrow().map {
-            Some(map) if self.config.partitions.as_ref() != Some(&map.layout) => Err(other_layout()),
+            Some(map) if self.config.partitions.as_ref() != map.configured() => Err(other_layout()),
             None if written => Err(Failure::invalid(
                 "This store was created without partitions and cannot be partitioned: leave out :replicas and \
                  :split-at, or copy its keys into a new store.",

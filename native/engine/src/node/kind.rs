@@ -63,7 +63,7 @@ pub fn check_restored(books: &Books, config: &NodeConfig) -> Result<(), Failure>
              without :read-replica? (READ_REPLICA), or give the replica an empty directory.",
         ));
     }
-    let layout = books.placed.map.as_ref().map(|map| &map.layout);
+    let layout = books.placed.map.as_ref().and_then(|map| map.configured());
     if books.applied.log_id.is_none() || layout == config.partitions.as_ref() {
         return Ok(());
     }

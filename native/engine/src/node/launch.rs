@@ -10,6 +10,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::runtime::Handle;
 
 use crate::base::error::Failure;
+use crate::base::limits::PARTITIONS_MAX;
 use crate::base::machine::StateMachine;
 use crate::config::{NodeConfig, TransportKind};
 use crate::consensus::log::shared_wal::SharedWal;
@@ -143,7 +144,8 @@ pub fn open(
     let snapshots = SnapshotDir::open_on(disk, &data.snapshots_dir(0))?.keeping(config.keep_history);
     let bounds = surroundings.as_ref().map(|around| around.host_bounds).unwrap_or_default();
     let (machine, sides) = open_machine(machine, &data, &config, bounds, within.shares(&config))?;
-    let (applier, shared) = open_applier(machine, &snapshots, &identity, observer, pace)?;
+    let (applier, shared) =
+        open_applier(machine, &snapshots, &identity, observer, pace, Links::new(config.partitions.clone()))?;
     if data.recovery().is_some() {
         kind::check_restored(applier.books(), &config)?;
     }
@@ -212,6 +214,7 @@ fn open_applier(
     identity: &Known,
     observer: Arc<dyn Observer>,
     pace: Pace,
+    links: Links,
 ) -> Result<(Applier, Arc<Shared>), Failure> {
     let pending = Arc::new(Pending::default());
     if identity.cluster.is_some() {
@@ -229,6 +232,7 @@ fn open_applier(
         handed: Mutex::default(),
         divergence: Divergence::default(),
         placed: watch::channel(Placed::default()).0,
+        links,
         clients: Default::default(),
         kept: ResultCache::default(),
     });
@@ -264,7 +268,6 @@ fn assemble(
         },
         shared_wal: within.shared_wal(&config),
         shares: within.shares(&config),
-        links: config.partitions.as_ref().map(|layout| Arc::new(Links::new(layout))),
         workers: Mutex::new(None),
         config,
         data: Mutex::new(data),
@@ -352,7 +355,7 @@ fn probes(wire: &Arc<dyn Wire>, core: &Weak<Core>) -> Peers {
 
 /// Binds the node's address and starts its threads. Fails with `AddressInUse`, `Io`.
 pub fn launch(core: &Arc<Core>, applier: Applier, snapshots: SnapshotDir) -> Result<Handle, Failure> {
-    let threads = DISK_THREADS + core.all_links().count();
+    let threads = DISK_THREADS + if core.reader.is_some() { PARTITIONS_MAX } else { 0 };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().max_blocking_threads(threads).build();
     let runtime = runtime.map_err(|error| Failure::io("Starting the runtime", &error))?;
     let transport = runtime.block_on(listen(core))?;

@@ -128,7 +128,7 @@ impl Session for NodeSession {
             }
             Op::Digested => self.digested(body),
             Op::SessionLeft => Ok(self.session_left()),
-            Op::History | Op::StateBefore | Op::SnapshotPath if self.node.core().links.is_some() => {
+            Op::History | Op::StateBefore | Op::SnapshotPath if self.node.core().is_partitioned() => {
                 Err(Failure::invalid(
                     "A store with partitions has no single log, and so no history: watch its keys instead.",
                 ))
@@ -141,7 +141,9 @@ impl Session for NodeSession {
             }
             Op::Explain => Ok(self.node.explain().into_bytes()),
             Op::Progress => Ok(Phase::edn(self.node.progress())),
-            Op::Parameters => Ok(parameters(self.node.core().links.as_ref().map(|links| &links.routes)).into_bytes()),
+            Op::Parameters => {
+                Ok(parameters(self.node.core().links().map(|links| links.routes()).as_deref()).into_bytes())
+            }
             Op::Verify | Op::Describe | Op::Recover | Op::Restore | Op::ConfirmCopy => {
                 Err(Failure::invalid("This is only possible for the data directory of a stopped node."))
             }

@@ -128,7 +128,7 @@ impl Node {
     pub fn submit(&self, body: Bytes, timeout: Duration, reply: Reply) -> Result<u64, Failure> {
         let _clock = self.clock();
         keepalive::check_session(&self.core, &body)?;
-        if let Some(links) = &self.core.links {
+        if let Some(links) = self.core.links() {
             return writing::submit(&self.core, links, body, timeout, reply);
         }
         let level = self.core.version_for(&body);

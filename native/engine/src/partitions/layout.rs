@@ -14,7 +14,7 @@ pub const EVERYWHERE: u16 = 0;
 /// The prefix of all keys of queues and logs. A command on one of them may touch others, such as a dead-letter queue.
 const QUEUES: &[u8] = b"\x01\x30\x21\x02quorate.queues\0";
 
-/// How a key-value store is partitioned. All its servers must have the same, from their first start on.
+/// How a key-value store is partitioned at first. All its servers must have the same, from their first start on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layout {
     /// The replication factor, capped by the number of servers.
@@ -62,7 +62,7 @@ impl fmt::Display for Layout {
 }
 
 /// A range of keys that have one owner. A partition has several if keys that are [`EVERYWHERE`] lie within it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Piece {
     /// The partition.
     pub owner: u16,
@@ -72,40 +72,133 @@ pub struct Piece {
     pub to: Option<Vec<u8>>,
 }
 
-/// All keys in pieces, ascending; neighbours have different owners.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Routes(Vec<Piece>);
+impl Piece {
+    /// Whether `key` lies in it.
+    pub fn contains(&self, key: &[u8]) -> bool {
+        self.from.as_slice() <= key && self.to.as_deref().is_none_or(|to| key < to)
+    }
+
+    /// Whether it shares a key with the range from `from` to before `to`.
+    pub fn overlaps(&self, from: &[u8], to: Option<&[u8]>) -> bool {
+        let first = from.max(self.from.as_slice());
+        self.contains(first) && to.is_none_or(|to| first < to)
+    }
+}
+
+/// A published split.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Split {
+    pub parent: u16,
+    pub child: u16,
+    /// The split key; empty if the parent is the root group.
+    pub key: Vec<u8>,
+    /// The keys that moved, ascending.
+    pub ranges: Vec<Piece>,
+    /// The parent's revision of the seal.
+    pub sealed: u64,
+    /// The child's first revision with all its keys; greater than `sealed`.
+    pub opened: u64,
+}
+
+impl Split {
+    /// Whether it moved `key`.
+    pub fn contains(&self, key: &[u8]) -> bool {
+        self.ranges.iter().any(|range| range.contains(key))
+    }
+
+    /// Whether it moved a key of the range from `from` to before `to`.
+    pub fn overlaps(&self, from: &[u8], to: Option<&[u8]>) -> bool {
+        self.ranges.iter().any(|range| range.overlaps(from, to))
+    }
+}
+
+/// The owner of every key, and the splits that led there.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Routes {
+    /// All keys, ascending; neighbours have different owners.
+    pieces: Vec<Piece>,
+    /// The first key of each partition, by number.
+    starts: Vec<Vec<u8>>,
+    splits: Vec<Split>,
+}
+
+impl Default for Routes {
+    fn default() -> Routes {
+        Routes::undivided()
+    }
+}
 
 impl Routes {
+    /// The root group has all keys.
+    pub fn undivided() -> Routes {
+        let pieces = vec![Piece { owner: EVERYWHERE, from: Vec::new(), to: None }];
+        Routes { pieces, starts: Vec::new(), splits: Vec::new() }
+    }
+
     /// The routes of `layout`.
     pub fn of(layout: &Layout) -> Routes {
         let ends = layout.everywhere.iter().filter_map(|prefix| end_of(prefix));
-        let mut starts: Vec<Vec<u8>> = layout.borders.iter().chain(&layout.everywhere).cloned().chain(ends).collect();
-        starts.push(Vec::new());
-        starts.sort();
-        starts.dedup_by_key(|start| layout.owner(start));
-        let piece = |(at, from): (usize, &Vec<u8>)| Piece {
-            owner: layout.owner(from),
-            from: from.clone(),
-            to: starts.get(at + 1).cloned(),
-        };
-        Routes(starts.iter().enumerate().map(piece).collect())
+        let bounds = layout.borders.iter().chain(&layout.everywhere).cloned().chain(ends).collect();
+        let starts = [Vec::new()].into_iter().chain(layout.borders.iter().cloned()).collect();
+        Routes { pieces: pieces(bounds, |key| layout.owner(key)), starts, splits: Vec::new() }
+    }
+
+    /// The routes after `split`.
+    pub fn after(mut self, split: &Split) -> Routes {
+        let ranges = self.pieces.iter().chain(&split.ranges);
+        let bounds = ranges.flat_map(|range| range.to.iter().chain([&range.from])).cloned().collect();
+        self.pieces = pieces(bounds, |key| if split.contains(key) { split.child } else { self.owner(key) });
+        self.starts.push(split.key.clone());
+        self.splits.push(split.clone());
+        self
+    }
+
+    /// Grows with each split.
+    pub fn version(&self) -> u16 {
+        self.splits.len() as u16
+    }
+
+    /// All splits, oldest first.
+    pub fn splits(&self) -> &[Split] {
+        &self.splits
+    }
+
+    /// How often `partition` has been split.
+    pub fn splits_of(&self, partition: u16) -> u16 {
+        self.splits.iter().filter(|split| split.parent == partition).count() as u16
+    }
+
+    /// The split that created `child`.
+    pub fn origin(&self, child: u16) -> Option<&Split> {
+        self.splits.iter().find(|split| split.child == child)
+    }
+
+    /// The number of partitions, without the root group.
+    pub fn partitions(&self) -> u16 {
+        self.starts.len() as u16
+    }
+
+    /// The partitions with their first keys.
+    pub fn in_key_order(&self) -> Vec<(u16, &[u8])> {
+        let mut all: Vec<(u16, &[u8])> = (1..).zip(self.starts.iter().map(Vec::as_slice)).collect();
+        all.sort_by_key(|(_, start)| *start);
+        all
     }
 
     fn position(&self, key: &[u8]) -> usize {
-        self.0.partition_point(|piece| piece.from.as_slice() <= key) - 1
+        self.pieces.partition_point(|piece| piece.from.as_slice() <= key) - 1
     }
 
     /// The partition of `key`.
     pub fn owner(&self, key: &[u8]) -> u16 {
-        self.0[self.position(key)].owner
+        self.pieces[self.position(key)].owner
     }
 
     /// The piece of `from`, and those after it that begin before `to`.
     pub fn between(&self, from: &[u8], to: Option<&[u8]>) -> &[Piece] {
         let first = self.position(from);
-        let end = self.0.partition_point(|piece| to.is_none_or(|to| piece.from.as_slice() < to));
-        &self.0[first..end.max(first + 1)]
+        let end = self.pieces.partition_point(|piece| to.is_none_or(|to| piece.from.as_slice() < to));
+        &self.pieces[first..end.max(first + 1)]
     }
 
     /// The partitions that have keys with `prefix`, ascending.
@@ -144,6 +237,19 @@ impl Routes {
         txn.writes.iter().chain(&txn.else_writes).try_for_each(|write| route.write(write))?;
         Ok(route.first.map_or(EVERYWHERE, |(_, owner)| owner))
     }
+}
+
+/// Cuts the key space at those of `bounds` where the owner changes.
+fn pieces(mut bounds: Vec<Vec<u8>>, owner: impl Fn(&[u8]) -> u16) -> Vec<Piece> {
+    bounds.push(Vec::new());
+    bounds.sort();
+    bounds.dedup_by_key(|start| owner(start));
+    let piece = |(at, from): (usize, &Vec<u8>)| Piece {
+        owner: owner(from),
+        from: from.clone(),
+        to: bounds.get(at + 1).cloned(),
+    };
+    bounds.iter().enumerate().map(piece).collect()
 }
 
 /// The routing decision for the part of a transaction examined so far.
@@ -185,7 +291,7 @@ impl<'a> Route<'a> {
             return Ok(());
         }
         let (low, high) = (first.min(key), first.max(key));
-        let (low, split_key, high) = (hex(low), hex(&self.routes.0[self.routes.position(high)].from), hex(high));
+        let (low, split_key, high) = (hex(low), hex(&self.routes.pieces[self.routes.position(high)].from), hex(high));
         let message = format!(
             "The keys #x{low} and #x{high} are in different partitions, with the split key #x{split_key} between \
              them, so nothing was done: use one transaction for each partition."

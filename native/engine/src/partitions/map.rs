@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::layout::Layout;
+use super::layout::{Layout, Routes};
+use super::splits::Splits;
 
 /// The node in the id of a control command; no node has this id.
 pub const CONTROL_NODE: u64 = 0;
@@ -15,11 +16,15 @@ pub const CONTROL_NODE: u64 = 0;
 pub struct Map {
     /// Counts its changes.
     pub epoch: u64,
+    /// The initial layout.
     pub layout: Layout,
-    /// Partition 1 first.
+    /// Partition 1 first. The last may be the child of an unfinished or cancelled split, and then serves nothing.
     pub partitions: Vec<Partition>,
     /// Servers that give up their replicas, and are then removed.
     pub draining: BTreeSet<String>,
+    /// Stored separately, so that the rest keeps the format of 0.3.0.
+    #[serde(skip)]
+    pub splits: Splits,
 }
 
 /// Where one partition is. Servers are named, so one that lost its disk keeps its partitions, and gets them again.
@@ -72,9 +77,21 @@ pub enum Control {
     Users(Users),
     /// `server` has the partition from a backup, and bootstraps its group as `cluster`.
     Restored { partition: u16, server: String, cluster: [u8; 16] },
+    /// For any group: its revisions continue above `revision`.
+    Advance { revision: u64 },
 }
 
 impl Map {
+    /// The layout that its servers must be configured with.
+    pub fn configured(&self) -> Option<&Layout> {
+        (!self.splits.began_undivided).then_some(&self.layout)
+    }
+
+    /// The current routes.
+    pub fn routes(&self) -> Routes {
+        self.splits.published.iter().fold(self.configured().map(Routes::of).unwrap_or_default(), Routes::after)
+    }
+
     /// The partition with this number.
     pub fn partition(&self, number: u16) -> Option<&Partition> {
         self.partitions.get(usize::from(number).checked_sub(1)?)
@@ -114,7 +131,7 @@ impl Map {
             }),
             Control::Drain { server, drains: true } => drop(self.draining.insert(server)),
             Control::Drain { server, drains: false } => drop(self.draining.remove(&server)),
-            Control::Place { .. } | Control::Bootstrap(_) | Control::Users(_) => return,
+            Control::Place { .. } | Control::Bootstrap(_) | Control::Users(_) | Control::Advance { .. } => return,
         }
         self.epoch = next;
     }

@@ -5,9 +5,10 @@ pub(crate) mod backup;
 mod layout;
 pub(crate) mod map;
 pub(crate) mod placement;
+pub(crate) mod splits;
 
 pub use layout::Layout;
-pub(crate) use layout::{EVERYWHERE, Piece, Routes, end_of, hex};
+pub(crate) use layout::{EVERYWHERE, Piece, Routes, Split, end_of, hex};
 
 /// What the names of the partitions' groups begin with.
 pub(crate) const GROUP_PREFIX: &str = "partition-";

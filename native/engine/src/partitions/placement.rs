@@ -28,7 +28,7 @@ pub fn first(layout: &Layout, servers: &[String]) -> Map {
     let (mut in_turn, replicas) = (servers.iter().cloned().cycle(), layout.replicas.min(servers.len()));
     let partition = |_| Partition { servers: in_turn.by_ref().take(replicas).collect(), ..Partition::default() };
     let partitions = (0..layout.partitions()).map(partition).collect();
-    let mut map = Map { epoch: 0, layout: layout.clone(), partitions, draining: [].into() };
+    let mut map = Map { epoch: 0, layout: layout.clone(), partitions, draining: [].into(), splits: Default::default() };
     let servers: Servers = servers.iter().map(|server| (server.clone(), Health::Up)).collect();
     while let Some(moves) = Planner::new(&map, &servers).spread_leaders() {
         map.apply(Control::Place { epoch: map.epoch, moves });

@@ -96,6 +96,12 @@ impl<T> Sender<T> {
     }
 }
 
+impl<T: Default> Default for Sender<T> {
+    fn default() -> Sender<T> {
+        channel(T::default()).0
+    }
+}
+
 impl<T> Clone for Sender<T> {
     fn clone(&self) -> Sender<T> {
         self.0.senders.fetch_add(1, Ordering::AcqRel);

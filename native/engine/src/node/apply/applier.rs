@@ -442,6 +442,9 @@ impl Applier {
     fn publish_placed(&self) {
         let placed = &self.books.placed;
         if placed.version() > 0 && placed.version() > self.shared.placed.borrow().version() {
+            if let Some(map) = &placed.map {
+                self.shared.links.follow(map);
+            }
             self.shared.placed.send_modify(|known| *known = placed.clone());
             if placed.map.is_some() {
                 self.shared.pending.reach(MAPPED);

@@ -14,13 +14,15 @@ use crate::base::machine::{Note, Notes};
 use crate::base::planted::{self, Defect};
 use crate::base::registrations::Registrations;
 use crate::node::apply::placed::Placed;
-use crate::partitions::map::CONTROL_NODE;
+use crate::partitions::map::{CONTROL_NODE, Control, Map, Users};
+use crate::partitions::splits::Splits;
 use crate::raft_types::{LogId, Membership, StoredMembership};
 
 const APPLIED_KEY: &[u8] = b"applied";
 const MEMBERSHIP_KEY: &[u8] = b"membership";
 const LEVEL_KEY: &[u8] = b"level";
 const PLACED_KEY: &[u8] = b"partitions";
+const SPLITS_KEY: &[u8] = b"splits";
 const CLIENTS_KEY: &[u8] = b"clients";
 const CLIENT_PREFIX: &[u8] = b"client/";
 const WINDOW_PREFIX: &[u8] = b"window/";
@@ -61,11 +63,13 @@ impl Books {
     /// Rebuilds the books from a machine's notes; empty notes are empty books. Fails with `Corrupt`.
     pub fn from_notes(notes: &[(Vec<u8>, Vec<u8>)]) -> Result<Books, Failure> {
         let mut books = Books::default();
+        let (mut map, mut users, mut splits) = (None::<Map>, Users::default(), Splits::default());
         for (key, value) in notes {
             match key.as_slice() {
                 APPLIED_KEY => books.applied = decode(value)?,
                 MEMBERSHIP_KEY => books.membership = decode(value)?,
-                PLACED_KEY => books.placed = Placed::restore(decode(value)?),
+                PLACED_KEY => (map, users) = decode(value)?,
+                SPLITS_KEY => splits = decode(value)?,
                 LEVEL_KEY => books.level = known(decode(value)?)?,
                 CLIENTS_KEY => books.clients.counters = decode(value)?,
                 key if key.starts_with(CLIENT_PREFIX) => {
@@ -74,6 +78,7 @@ impl Books {
                 key => books.sessions.restore(id_in(key, WINDOW_PREFIX)?, decode::<Window>(value)?),
             }
         }
+        books.placed = Placed::restore((map.map(|map| Map { splits, ..map }), users));
         Ok(books)
     }
 
@@ -83,6 +88,9 @@ impl Books {
             vec![(APPLIED_KEY.to_vec(), encode(&self.applied)?), (MEMBERSHIP_KEY.to_vec(), encode(&self.membership)?)];
         if self.placed.version() > 0 {
             notes.push((PLACED_KEY.to_vec(), encode(&self.placed.stored())?));
+        }
+        if let Some(splits) = self.placed.splits() {
+            notes.push((SPLITS_KEY.to_vec(), encode(splits)?));
         }
         if self.level > 0 {
             notes.push((LEVEL_KEY.to_vec(), encode(&self.level)?));
@@ -107,6 +115,9 @@ impl Books {
         }
         if std::mem::take(&mut self.placed_changed) {
             notes.push((PLACED_KEY.to_vec(), Some(encode(&self.placed.stored())?)));
+            if let Some(splits) = self.placed.splits() {
+                notes.push((SPLITS_KEY.to_vec(), Some(encode(splits)?)));
+            }
         }
         if std::mem::take(&mut self.level_changed) {
             notes.push((LEVEL_KEY.to_vec(), Some(encode(&self.level)?)));
@@ -186,6 +197,7 @@ impl Books {
     fn control(&mut self, body: &[u8]) {
         let before = self.placed.version();
         match decode(body) {
+            Ok(Control::Advance { revision }) => self.applied.index = self.applied.index.max(revision),
             Ok(control) => self.placed.apply(control, self.applied.index > 0),
             Err(failure) => tracing::error!("Every member ignores a control command: {failure}"),
         }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use crate::base::error::Failure;
 use crate::kv::op::Txn;
 use crate::partitions::map::{Control, Map, Partition, Users};
+use crate::partitions::splits::Splits;
 use crate::partitions::{EVERYWHERE, Routes};
 
 /// The map and the permitted clients. Both are absent in an unpartitioned store.
@@ -14,20 +15,25 @@ use crate::partitions::{EVERYWHERE, Routes};
 pub struct Placed {
     pub map: Option<Arc<Map>>,
     pub users: Arc<Users>,
-    /// The routing table derived from the map.
+    /// The initial routes of a store that was created with partitions. In any other, a seal guards the moved keys.
     routes: Option<Arc<Routes>>,
 }
 
 impl Placed {
     /// From what [`Placed::stored`] returned.
     pub fn restore((map, users): (Option<Map>, Users)) -> Placed {
-        let routes = map.as_ref().map(|map| Arc::new(Routes::of(&map.layout)));
+        let routes = map.as_ref().and_then(Map::configured).map(|layout| Arc::new(Routes::of(layout)));
         Placed { map: map.map(Arc::new), users: Arc::new(users), routes }
     }
 
     /// What to store.
     pub fn stored(&self) -> (Option<&Map>, &Users) {
         (self.map.as_deref(), &self.users)
+    }
+
+    /// What to store about splits, if there has been one.
+    pub fn splits(&self) -> Option<&Splits> {
+        self.map.as_ref().map(|map| &map.splits).filter(|splits| **splits != Splits::default())
     }
 
     /// Grows with each change; 0 while there is nothing.

@@ -11,6 +11,7 @@ use crate::node::apply::apply_queue::ApplyQueue;
 use crate::node::apply::placed::Placed;
 use crate::node::state::client_results::ClientResults;
 use crate::node::state::divergence::Divergence;
+use crate::node::state::links::Links;
 use crate::node::state::observer::Observer;
 use crate::node::state::pending::Pending;
 use crate::node::state::problems::Problems;
@@ -65,7 +66,9 @@ pub struct Shared {
     pub divergence: Divergence,
     /// The map of partitions, or the users of this one, as applied.
     pub placed: watch::Sender<Placed>,
-    /// Outcomes for those users.
+    /// The routes and the links to the partitions, which follow the map.
+    pub links: Links,
+    /// Outcomes for a partition's users.
     pub kept: ResultCache,
     /// Registrations and outcomes of clients.
     pub clients: ClientResults,

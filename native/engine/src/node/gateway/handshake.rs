@@ -100,7 +100,7 @@ fn check(target: &Core, hello: &Hello) -> Result<[u8; 16], Failure> {
     }
     target.require(REQUIRED_CLUSTER_VERSION, "A client")?;
     target.check_layout().map_err(|failure| unavailable(failure.message))?;
-    if target.links.is_some() && target.map().is_none() {
+    if target.links().is_some() && target.map().is_none() {
         return Err(unavailable("The partitions have not been bootstrapped yet."));
     }
     Ok(cluster)

@@ -88,8 +88,8 @@ fn check(caller: &Caller, partition: u16, body: &Bytes) -> Result<(), Failure> {
     let txn = Txn::decode(body.clone())?;
     caller.rights.check_command(&txn)?;
     caller.target.require(txn.level(), "This operation")?;
-    match &caller.target.links {
-        Some(links) if links.routes.of_txn(&txn)? != partition => {
+    match caller.target.links() {
+        Some(links) if links.routes().of_txn(&txn)? != partition => {
             Err(Failure::invalid(format!("The command does not belong to partition {partition}.")))
         }
         _ => Ok(()),

@@ -19,7 +19,7 @@ use crate::partitions::placement::{self, Health};
 /// Applies a membership `change`. A server is drained before it is removed; adding it again cancels the drain. Fails as
 /// [`membership::change`].
 pub async fn change(core: &Arc<Core>, change: Change, deadline: Instant) -> Result<(), Failure> {
-    match (change, &core.links) {
+    match (change, core.links()) {
         (Change::Remove { name }, Some(links)) => remove(core, links, &name, deadline).await,
         (Change::Remove { name }, None) => leaving::remove(core, &name, deadline).await,
         (change, _) => {
@@ -61,8 +61,8 @@ async fn remove(core: &Arc<Core>, links: &Links, server: &str, deadline: Instant
 /// See [`crate::node::Node::move_partition`].
 pub async fn pin(core: &Arc<Core>, number: u16, servers: Vec<String>, deadline: Instant) -> Result<(), Failure> {
     let none = || Failure::invalid("This store has no partitions. Create a new store with :replicas or :split-at.");
-    let links = core.links.as_ref().ok_or_else(none)?;
-    let count = links.all.len();
+    let links = core.links().ok_or_else(none)?;
+    let count = links.all().len();
     links.to(number).ok_or_else(|| Failure::invalid(format!("There is no partition {number}, only 1 to {count}.")))?;
     let present = || core.map().and_then(|map| map.partition(number).cloned()).unwrap_or_default();
     let map = confirmed_map(core, deadline).await?;

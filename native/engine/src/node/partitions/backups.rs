@@ -31,7 +31,7 @@ pub async fn serve(core: Arc<Core>, ticket: u64) {
 
 async fn save(core: &Arc<Core>, deadline: Instant) -> Outcome {
     let undivided = || Failure::invalid("This store has no partitions: its snapshot is its backup.");
-    let (links, layout) = core.links.as_ref().zip(core.config.partitions.clone()).ok_or_else(undivided)?;
+    let (links, layout) = core.links().zip(core.config.partitions.clone()).ok_or_else(undivided)?;
     core.check_layout()?;
     let busy = |_| Failure::new(Code::Overloaded, "This server is taking a backup already; wait until it is done.");
     let _one_at_a_time = links.saving.try_lock().map_err(busy)?;
@@ -40,7 +40,7 @@ async fn save(core: &Arc<Core>, deadline: Instant) -> Outcome {
     let mut writer = blocking(move || backup::Writer::begin(&dir, &layout)).await?;
     // The own group comes last: a partition takes new users only from a membership that is newer than the one it knows
     // (`Users`).
-    for number in links.all.iter().map(|link| link.number).chain([EVERYWHERE]) {
+    for number in links.all().iter().map(|link| link.number).chain([EVERYWHERE]) {
         let export = Export::of(core, number, deadline).await.map_err(|failure| without(number, &failure))?;
         index = backup::add_index(index, export.head.index);
         writer = export.copy(core, writer, &counter).await.map_err(|failure| without(number, &failure))?;

@@ -20,23 +20,27 @@ pub mod writing;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::runtime::Handle;
 
 use crate::base::error::Failure;
 use crate::node::core::Core;
-use crate::node::state::links::Links;
+use crate::node::state::links::{Link, Links};
 use crate::node::state::problems::Problem;
 
-/// Starts the tasks of a node whose store has partitions. They end with it.
+/// Starts the tasks of a node's key-value store, which idle until it has partitions. They end with the node.
 pub fn start(core: &Arc<Core>, handle: &Handle) {
-    let (core, Some(links)) = (core.clone(), core.links.clone()) else { return };
+    if core.reader.is_none() {
+        return;
+    }
+    let core = core.clone();
     handle.spawn(async move {
         let mut released = core.shutdown.released.subscribe();
         tokio::select! {
             biased;
             _ = released.wait_for(|released| *released) => {}
-            _ = std::panic::AssertUnwindSafe(run(&core, &links)).catch_unwind() => {
+            _ = std::panic::AssertUnwindSafe(run(&core, &core.applier.links)).catch_unwind() => {
                 let failure = Failure::internal("The partition tasks ended unexpectedly; restart the node.");
                 tracing::error!("{failure}");
                 core.problems.set(Problem::Partitions, failure);
@@ -46,18 +50,41 @@ pub fn start(core: &Arc<Core>, handle: &Handle) {
 }
 
 async fn run(core: &Arc<Core>, links: &Links) {
+    created(core, 1).await;
     let mut tasks = FuturesUnordered::new();
     tasks.extend([survey::run(core, links).boxed(), rebalancer::run(core, links).boxed()]);
     tasks.push(writing::follow_cluster_version(core, links).boxed());
-    for link in &links.all {
-        tasks.extend([
-            calls::find_leader(core, link).boxed(),
-            writing::run(core, link).boxed(),
-            writing::renew_session(core, link).boxed(),
-            watching::run(core, link).boxed(),
-            replicas::run(core, links, link.number).boxed(),
-            reconciler::run(core, links, link.number).boxed(),
-        ]);
+    for number in 1.. {
+        tokio::select! {
+            biased;
+            link = created(core, number) => tasks.extend(serve(core, links, link)),
+            _ = tasks.next() => return,
+        }
     }
-    tasks.next().await;
+}
+
+/// Waits until partition `number` exists.
+async fn created(core: &Core, number: u16) -> &Link {
+    let mut placed = core.applier.placed.subscribe();
+    loop {
+        if let Some(link) = core.link(number) {
+            return link;
+        }
+        // `core` owns the sender.
+        let _open = placed.changed().await;
+    }
+}
+
+/// The tasks for one partition.
+fn serve<'a>(core: &'a Arc<Core>, links: &'a Links, link: &'a Link) -> Vec<BoxFuture<'a, ()>> {
+    let version = core.applier.progress.borrow().level;
+    link.pending.reach(version);
+    vec![
+        calls::find_leader(core, link).boxed(),
+        writing::run(core, link).boxed(),
+        writing::renew_session(core, link).boxed(),
+        watching::run(core, link).boxed(),
+        replicas::run(core, links, link.number).boxed(),
+        reconciler::run(core, links, link.number).boxed(),
+    ]
 }

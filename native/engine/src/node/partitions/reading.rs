@@ -54,7 +54,7 @@ pub enum Question {
 /// Answers the open request `ticket` from the node's own state, or from the partitions. `handle` is the core's runtime.
 pub fn begin(core: &Arc<Core>, handle: &Handle, ticket: u64, consistency: Consistency, question: Question) {
     match question {
-        _ if core.links.is_some() => drop(handle.spawn(serve(core.clone(), ticket, consistency, question).boxed())),
+        _ if core.links().is_some() => drop(handle.spawn(serve(core.clone(), ticket, consistency, question).boxed())),
         Question::Read(operation) => reads::submit(core, ticket, consistency, Then::Read(operation)),
         Question::Revision(_) => reads::submit(core, ticket, consistency, Then::Index),
     }
@@ -62,9 +62,9 @@ pub fn begin(core: &Arc<Core>, handle: &Handle, ticket: u64, consistency: Consis
 
 /// Answers a local get on the calling thread if this server's replica can; `None` leaves it to [`begin`].
 pub fn try_local(core: &Core, operation: &[u8]) -> Option<Vec<u8>> {
-    let Some(links) = &core.links else { return reads::try_local(core, operation) };
+    let Some(links) = core.links() else { return reads::try_local(core, operation) };
     let Ok(Read::Get { key }) = Read::decode(operation) else { return None };
-    let Some(link) = links.to(links.routes.owner(&key)) else { return reads::try_local(core, operation) };
+    let Some(link) = links.to(links.routes().owner(&key)) else { return reads::try_local(core, operation) };
     if core.is_closing() || !is_here(core, link.number) {
         return None;
     }
@@ -84,7 +84,7 @@ fn is_here(core: &Core, owner: u16) -> bool {
 }
 
 async fn serve(core: Arc<Core>, ticket: u64, consistency: Consistency, question: Question) {
-    let (Some(links), Some(deadline)) = (&core.links, core.requests.deadline(ticket)) else { return };
+    let (Some(links), Some(deadline)) = (core.links(), core.requests.deadline(ticket)) else { return };
     let asking = Asking { core: &core, links, ticket, consistency, deadline };
     let answer = async {
         core.check_layout()?;
@@ -101,8 +101,8 @@ async fn serve(core: Arc<Core>, ticket: u64, consistency: Consistency, question:
 impl Asking<'_> {
     async fn read(&self, read: Read) -> Outcome {
         match &read {
-            Read::Get { key } => Ok(self.ask(self.links.routes.owner(key), &read).await?.body),
-            Read::Total { prefix } => Ok(self.ask(self.links.routes.of_prefix(prefix)?, &read).await?.body),
+            Read::Get { key } => Ok(self.ask(self.links.routes().owner(key), &read).await?.body),
+            Read::Total { prefix } => Ok(self.ask(self.links.routes().of_prefix(prefix)?, &read).await?.body),
             Read::Count { prefix } => self.count(prefix, &read).await,
             Read::Scan { prefix, after, limit, keys_only } => {
                 let page = |after| Read::Scan { prefix: prefix.clone(), after, limit: *limit, keys_only: *keys_only };
@@ -113,11 +113,11 @@ impl Asking<'_> {
                 self.scan(prefix, after, page).await.map_err(|failure| self.unsupported(failure))
             }
             Read::Expiry { key } => {
-                let answer = self.ask(self.links.routes.owner(key), &read).await;
+                let answer = self.ask(self.links.routes().owner(key), &read).await;
                 Ok(answer.map_err(|failure| self.unsupported(failure))?.body)
             }
             Read::Session { key, node, incarnation } => {
-                let owner = self.links.routes.owner(key);
+                let owner = self.links.routes().owner(key);
                 let node = if owner == EVERYWHERE || *incarnation >= CLIENT_INCARNATIONS { *node } else { user(*node) };
                 let read = Read::Session { key: key.clone(), node, incarnation: *incarnation };
                 Ok(self.ask(owner, &read).await.map_err(|failure| self.unsupported(failure))?.body)
@@ -136,8 +136,8 @@ impl Asking<'_> {
 
     async fn revision(&self, key: &[u8]) -> Outcome {
         let owners: Vec<u16> = match key {
-            [] => (EVERYWHERE..=self.links.all.len() as u16).collect(),
-            key => vec![self.links.routes.owner(key)],
+            [] => (EVERYWHERE..=self.links.all().len() as u16).collect(),
+            key => vec![self.links.routes().owner(key)],
         };
         for link in owners.iter().filter_map(|owner| self.links.to(*owner)) {
             watching::in_step(link).await;
@@ -149,7 +149,7 @@ impl Asking<'_> {
     }
 
     async fn count(&self, prefix: &[u8], read: &Read) -> Outcome {
-        let owners = self.links.routes.owners(prefix);
+        let owners = self.links.routes().owners(prefix);
         let mut sum = CountAnswer { revision: 0, count: 0 };
         for answer in try_join_all(owners.into_iter().map(|owner| self.ask(owner, read))).await? {
             let part = CountAnswer::decode(answer.body)?;
@@ -161,7 +161,8 @@ impl Asking<'_> {
     /// The entries of the first non-empty range. A page is a consistent view, so it ends at a split key.
     async fn scan(&self, prefix: &Bytes, after: &Option<Bytes>, page_after: impl Fn(Option<Bytes>) -> Read) -> Outcome {
         let first = after.as_ref().map_or(prefix, |after| after.max(prefix));
-        let mut pieces = self.links.routes.between(first, end_of(prefix).as_deref()).iter();
+        let routes = self.links.routes();
+        let mut pieces = routes.between(first, end_of(prefix).as_deref()).iter();
         let (mut after, mut page) = (after.clone(), ScanAnswer { revision: 0, more: false, entries: Vec::new() });
         while page.entries.is_empty()
             && let Some(piece) = pieces.next()

@@ -20,7 +20,7 @@ pub async fn begin(asking: &Asking<'_>, from: &[u8], to: &[u8], descending: bool
         from: from.max(&piece.from).to_vec(),
         to: Some(piece.to.as_deref().map_or(to, |end| end.min(to)).to_vec()),
     };
-    let mut rest: Vec<Piece> = asking.links.routes.between(from, Some(to)).iter().map(within).collect();
+    let mut rest: Vec<Piece> = asking.links.routes().between(from, Some(to)).iter().map(within).collect();
     if !descending {
         rest.reverse();
     }

@@ -24,7 +24,7 @@ pub struct Watching(Vec<(u16, u64)>);
 pub fn watch(core: &Core, from: u64, exact: bool, key: &[u8], sink: Arc<dyn WatchSink>) -> Result<Watching, Failure> {
     let own = core.reader.as_ref().ok_or_else(|| Failure::invalid("This node has no key-value store to watch."))?;
     core.check_layout()?;
-    let owners = owners(core.links.as_ref().map(|links| &links.routes), from, exact, key, sink.as_ref())?;
+    let owners = owners(core.links().map(|links| links.routes()).as_deref(), from, exact, key, sink.as_ref())?;
     // Only the node's own store can refuse, and it comes first.
     let begin = |owner| match core.link(owner) {
         None => Ok((owner, own.watch(from, exact, key, sink.clone())?)),

@@ -29,7 +29,7 @@ pub fn submit(core: &Core, links: &Links, body: Bytes, timeout: Duration, reply:
     core.check_layout()?;
     let txn = Txn::decode(body.clone())?;
     let version = core.version_for(&body);
-    let Some(link) = links.to(links.routes.of_txn(&txn)?) else {
+    let Some(link) = links.to(links.routes().of_txn(&txn)?) else {
         // A command before the map would make this a store without partitions.
         return core.pending.submit(body, MAPPED | version, timeout, reply);
     };
@@ -46,7 +46,7 @@ pub async fn follow_cluster_version(core: &Core, links: &Links) {
     let mut progress = core.applier.progress.subscribe();
     for version in 1..=core.config.level {
         if progress.wait_for(|progress| progress.level >= version).await.is_ok() {
-            links.all.iter().for_each(|link| link.pending.reach(version));
+            links.created().iter().for_each(|link| link.pending.reach(version));
         }
     }
     std::future::pending().await

@@ -26,7 +26,7 @@ pub fn leader(core: &Core, links: &Links, number: u16) -> Option<(String, Report
 
 /// All partitions; none if the store is not partitioned.
 pub fn all(core: &Core) -> Vec<PartitionStatus> {
-    let (Some(links), map) = (&core.links, core.map()) else { return Vec::new() };
+    let (Some(links), map) = (core.links(), core.map()) else { return Vec::new() };
     let status = |number| {
         let placed = map.as_ref().and_then(|map| map.partition(number)).cloned().unwrap_or_default();
         let reports = reports(core, links, number);
@@ -48,7 +48,7 @@ pub fn all(core: &Core) -> Vec<PartitionStatus> {
             keys,
         }
     };
-    links.all.iter().map(|link| status(link.number)).collect()
+    links.all().iter().map(|link| status(link.number)).collect()
 }
 
 /// Why this node cannot use all keys, if it cannot.
@@ -56,8 +56,8 @@ pub fn problem(core: &Core) -> Option<String> {
     if let Err(failure) = core.check_layout() {
         return Some(failure.message);
     }
-    let links = core.links.as_ref()?;
-    let unled = links.all.iter().filter(|link| leader(core, links, link.number).is_none());
+    let links = core.links()?;
+    let unled = links.all().iter().filter(|link| leader(core, links, link.number).is_none());
     let unled = unled.map(|link| link.number.to_string()).collect::<Vec<_>>().join(", ");
     if unled.is_empty() {
         return None;
@@ -66,7 +66,7 @@ pub fn problem(core: &Core) -> Option<String> {
     // The remedy is the same for all of this server's replicas, so one of them is enough.
     let waiting =
         |link: &Link| Some((link.number, core.groups.get(&group_name(link.number))?.problems.of(Problem::Copied)?));
-    if let Some((number, failure)) = links.all.iter().find_map(waiting) {
+    if let Some((number, failure)) = links.all().iter().find_map(waiting) {
         problem += &format!(" Partition {number}: {failure}");
     }
     Some(problem)

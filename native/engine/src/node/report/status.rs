@@ -311,7 +311,7 @@ fn members(
 fn problems(core: &Core, edn: Edn) -> Edn {
     let mut sentences = core.problems.sentences();
     sentences.extend(core.host.as_ref().and_then(|host| host.overdue()));
-    if core.links.is_some() && core.problems.loss().is_some() {
+    if core.links().is_some() && core.problems.loss().is_some() {
         sentences.push("Partitions that have a leader keep working inside the JVM.".into());
     }
     sentences.extend(partitions::problem(core));

@@ -1,15 +1,18 @@
 //! A node's client state for partitions, whether or not it hosts their replicas.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use crate::base::limits::PARTITIONS_MAX;
 use crate::kv::remote_watch::RemoteWatches;
 use crate::node::state::exports::Exports;
 use crate::node::state::pending::{Due, Fate, Pending};
+use crate::partitions::map::Map;
 use crate::partitions::{Layout, Piece, Routes};
 use crate::runtime::watch;
 
@@ -27,6 +30,7 @@ pub fn ticket_of(partition: u16, sequence: u64) -> u64 {
 }
 
 /// The client state for one partition.
+#[derive(Default)]
 pub struct Link {
     /// The number of the partition.
     pub number: u16,
@@ -122,10 +126,15 @@ pub struct Scan {
 }
 
 /// The additional state of a node with a partitioned store.
+#[derive(Default)]
 pub struct Links {
-    pub routes: Routes,
-    /// Partition 1 first.
-    pub all: Vec<Link>,
+    /// The layout in this node's configuration.
+    configured: Option<Layout>,
+    routes: watch::Sender<Arc<Routes>>,
+    /// One for each possible partition, so that references stay valid across splits.
+    slots: OnceLock<Vec<Link>>,
+    /// How many of them are in use.
+    created: AtomicUsize,
     /// By the name of the server, this one included.
     pub heard: Mutex<BTreeMap<String, Heard>>,
     /// Why replicas that should run here do not.
@@ -139,25 +148,65 @@ pub struct Links {
 }
 
 impl Links {
-    /// For a store with this `layout`.
-    pub fn new(layout: &Layout) -> Links {
-        let link = |number| Link {
-            number,
-            pending: Pending::default(),
-            leader: watch::channel(None).0,
-            heard: AtomicU64::new(0),
-            shown: AtomicU64::new(0),
-            watches: watch::channel(RemoteWatches::default()).0,
-            covered: watch::channel(0).0,
-            session_writes: watch::channel(0).0,
-        };
-        let (routes, all) = (Routes::of(layout), (1..=layout.partitions()).map(link).collect());
-        let (heard, unstarted, scans, exports, saving) = Default::default();
-        Links { routes, all, heard, unstarted, scans, exports, saving }
+    /// For a node that is configured with this layout.
+    pub fn new(configured: Option<Layout>) -> Links {
+        let links = Links { configured, ..Links::default() };
+        if let Some(layout) = &links.configured {
+            links.create(layout.partitions().into());
+            links.routes.send_modify(|routes| *routes = Arc::new(Routes::of(layout)));
+        }
+        links
+    }
+
+    fn create(&self, count: usize) {
+        let link = |number| Link { number, ..Link::default() };
+        let slots = self.slots.get_or_init(|| (1..=PARTITIONS_MAX as u16).map(link).collect());
+        self.created.fetch_max(count.min(slots.len()), Ordering::AcqRel);
+    }
+
+    /// Adopts the partitions and routes of `map`, unless this node's configuration contradicts it.
+    pub fn follow(&self, map: &Map) {
+        if self.configured.as_ref() != map.configured() {
+            return;
+        }
+        self.create(map.partitions.len());
+        let new = map.splits.published.get(self.routes().splits().len()..).unwrap_or_default();
+        for (split, child) in new.iter().filter_map(|split| Some((split, self.to(split.child)?))) {
+            // A replica that is still importing must not serve local reads.
+            child.show(split.opened);
+            if self.to(split.parent).is_some_and(|parent| *parent.session_writes.borrow() > 0) {
+                child.session_writes.send_modify(|writes| *writes += 1);
+            }
+        }
+        if !new.is_empty() {
+            let routes = Arc::new(map.routes());
+            self.routes.send_modify(|known| *known = routes);
+        }
+    }
+
+    /// The current routes.
+    pub fn routes(&self) -> Arc<Routes> {
+        self.routes.borrow().clone()
+    }
+
+    /// Follows the routes.
+    pub fn subscribe(&self) -> watch::Receiver<Arc<Routes>> {
+        self.routes.subscribe()
+    }
+
+    /// The links to the partitions that serve keys, by number.
+    pub fn all(&self) -> &[Link] {
+        let serving = usize::from(self.routes.borrow().partitions());
+        &self.created()[..serving]
+    }
+
+    /// [`Links::all`], and the link to the child of an unpublished split.
+    pub fn created(&self) -> &[Link] {
+        self.slots.get().map_or(&[], |slots| &slots[..self.created.load(Ordering::Acquire)])
     }
 
     /// The link to partition `number`; `None` for the root group.
     pub fn to(&self, number: u16) -> Option<&Link> {
-        self.all.get(usize::from(number).checked_sub(1)?)
+        self.created().get(usize::from(number).checked_sub(1)?)
     }
 }

@@ -110,7 +110,7 @@ pub async fn answer(core: &Arc<Core>, request: Request) -> Outcome {
 }
 
 fn links(core: &Core) -> Result<&Links, Failure> {
-    core.links.as_deref().ok_or_else(|| Failure::invalid("This server has no partitions."))
+    core.links().ok_or_else(|| Failure::invalid("This server has no partitions."))
 }
 
 /// The replica of partition `number` on this server, if it belongs to the group that the map names.
@@ -216,7 +216,7 @@ fn reports(core: &Core) -> Result<BTreeMap<u16, Report>, Failure> {
             Some(Report { id: 0, term: 0, leads: false, ready: false, revision: 0, keys: 0, problem })
         }
     };
-    Ok(links.all.iter().filter_map(|link| Some((link.number, of(link.number)?))).collect())
+    Ok(links.created().iter().filter_map(|link| Some((link.number, of(link.number)?))).collect())
 }
 
 fn report(replica: &Core, leads: bool) -> Report {
@@ -242,7 +242,7 @@ pub async fn check_newcomer(core: &Core, name: &str, address: &str) -> Result<()
         core.network.peers.call(address, None, PARTITIONS, encode(&Request::Layout)?, core.call_timeout()).await;
     // The connection may be from before it knew its cluster.
     let answer = answer.map_err(|failure| Failure::new(Code::Unavailable, failure.message))?;
-    if decode::<Option<Layout>>(&answer)?.as_ref() == Some(&map.layout) {
+    if decode::<Option<Layout>>(&answer)?.as_ref() == map.configured() {
         return Ok(());
     }
     Err(Failure::new(Code::Membership, format!("{name:?} cannot join. {}", other_layout())))

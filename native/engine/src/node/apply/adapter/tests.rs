@@ -81,6 +81,7 @@ fn build(
         handed: Mutex::default(),
         divergence: Default::default(),
         placed: watch::channel(Default::default()).0,
+        links: Default::default(),
         clients: Default::default(),
         kept: Default::default(),
     });

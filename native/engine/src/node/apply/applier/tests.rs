@@ -75,6 +75,7 @@ fn shared() -> Arc<Shared> {
         handed: Mutex::default(),
         divergence: Default::default(),
         placed: watch::channel(Default::default()).0,
+        links: Default::default(),
         clients: Default::default(),
         kept: Default::default(),
     })
