@@ -41,6 +41,6 @@ mod tests {
     fn a_code_is_found_by_its_number() {
         assert_eq!(Code::of(3), Some(Code::Overloaded));
         assert_eq!(Code::of(0), None);
-        assert_eq!(Code::of(20), None);
+        assert_eq!(Code::of(22), None);
     }
 }

@@ -42,7 +42,11 @@ public enum Code {
     /** The keys are in several partitions, and must be in one; nothing was done. */
     CROSS_PARTITION(18),
     /** The client's token is unknown, or lacks a right; nothing was done. */
-    DENIED(19);
+    DENIED(19),
+    /** A split has moved the keys to another partition. The engine retries there, so callers never see this. */
+    MOVED(20),
+    /** A transaction across partitions has locked the keys. The engine retries, so callers never see this. */
+    BUSY(21);
 
     private final int number;
 

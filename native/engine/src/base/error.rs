@@ -46,11 +46,15 @@ pub enum Code {
     CrossPartition = 18,
     /// A client's token is unknown or lacks a right; nothing was done.
     Denied = 19,
+    /// A split has moved the keys to another partition; nothing was done. The engine retries there by itself.
+    Moved = 20,
+    /// A transaction across partitions has locked the keys; nothing was done. The engine retries by itself.
+    Busy = 21,
 }
 
 impl Code {
     /// All codes.
-    pub const ALL: [Code; 19] = [
+    pub const ALL: [Code; 21] = [
         Code::Closed,
         Code::Invalid,
         Code::Overloaded,
@@ -70,6 +74,8 @@ impl Code {
         Code::NoNumber,
         Code::CrossPartition,
         Code::Denied,
+        Code::Moved,
+        Code::Busy,
     ];
 
     /// The code with this number, if there is one.

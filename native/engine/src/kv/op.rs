@@ -105,13 +105,31 @@
 //!   without `more`, which may be empty, it has ended by itself.
 //! - A watch that gets a *compacted* event goes on by itself with the changes of revision `oldest` and later.
 
+mod envelope;
 mod event;
 mod keepalive;
 mod outcome;
+mod packed;
 mod query;
 mod queue;
+mod span;
+mod split;
+mod two_phase;
 mod txn;
 mod write;
+
+pub(in crate::kv) use envelope::Routed;
+pub(in crate::kv) use packed::pack;
+pub(in crate::kv) use span::{Keys, QUEUES};
+#[doc(hidden)]
+pub use {
+    envelope::{open_envelope, revision_read, with_splits},
+    packed::unpack,
+    span::{Footprint, KeyRange, Span},
+    split::{Cursor, Export, Import, ImportPhase, ImportState, MovedSession, Opening, ParentState, Seal},
+    split::{SpanSize, SplitOp, SplitQuery},
+    two_phase::{Decide, Decision, Prepare, TwoPhase, TxnId, Verdict, Vote},
+};
 
 pub use event::Event;
 pub use keepalive::Upkeep;

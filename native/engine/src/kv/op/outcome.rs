@@ -1,6 +1,7 @@
 //! Outcomes of commands.
 
 use bytes::{BufMut, Bytes};
+use serde::{Deserialize, Serialize};
 
 use super::txn::take_list;
 use super::{flag, malformed};
@@ -10,7 +11,7 @@ use crate::base::error::Failure;
 const NO_GUARD: u16 = u16::MAX;
 
 /// An entry as the store keeps it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     /// Revision that created it (after the last delete, if any).
     pub create: u64,
@@ -21,7 +22,7 @@ pub struct Entry {
 }
 
 /// The first guard that failed, and the entry it found.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailedGuard {
     /// Its position among the guards, from 0. For a full queue or log: the number of guards plus the write's position.
     pub index: u16,
@@ -30,7 +31,7 @@ pub struct FailedGuard {
 }
 
 /// The result of one write.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Written {
     /// Of a put, delete or declare: whether the key or declaration existed before.
     Existed(bool),
@@ -59,7 +60,7 @@ pub enum Written {
 }
 
 /// The result of a command.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TxnOutcome {
     /// The command's revision.
     pub revision: u64,
