@@ -163,6 +163,14 @@ pub enum Defect {
     PartitionReusesRevisions = 78,
     /// A replica from before its partition's recovery stays in use.
     OldReplicaKept = 79,
+    /// A sender uses a new partition before its commands to the parent are answered.
+    RerouteSkipsDrain = 80,
+    /// A coordinator aborts a transaction although the outcome of its decision is unknown.
+    UnknownDecisionAborts = 81,
+    /// A split can be cancelled after the seal.
+    SplitCancelledAfterSeal = 82,
+    /// A new partition does not adopt the registrations of the clients that own its sessions.
+    SplitDropsRegistrations = 83,
 }
 
 #[cfg(feature = "planted")]
