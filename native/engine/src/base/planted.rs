@@ -171,6 +171,10 @@ pub enum Defect {
     SplitCancelledAfterSeal = 82,
     /// A new partition does not adopt the registrations of the clients that own its sessions.
     SplitDropsRegistrations = 83,
+    /// A new partition answers while a progress watch still reads its parent.
+    ChildAnswersBeforeWatch = 84,
+    /// A watch of moved keys reports a revision of the parent from after the seal.
+    PositionPastSeal = 85,
 }
 
 #[cfg(feature = "planted")]
