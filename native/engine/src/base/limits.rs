@@ -214,3 +214,17 @@ pub const GATEWAY_WATCH_BYTES_MAX: usize = 224 << 20;
 pub const CLIENT_RESPONSE_BYTES_MAX: usize = 128 << 20;
 /// The same for all clients of a gateway.
 pub const GATEWAY_RESPONSE_BYTES_MAX: usize = 512 << 20;
+/// Prepared transactions in one partition; further ones wait. Members must agree on it.
+pub const INTENTS_MAX: usize = 1_024;
+/// The same in bytes; the last one may exceed it. Members must agree on it.
+pub const INTENT_BYTES_MAX: usize = 64 << 20;
+/// Commit records in one partition; further decisions wait. Members must agree on it.
+pub const COMMIT_RECORDS_MAX: usize = 65_536;
+/// Outcomes that a partition keeps for slow coordinators; then the oldest is dropped. Members must agree on it.
+pub const RECEIPTS_MAX: usize = 1_024;
+/// Commands that queue for the locked keys of one partition; others only retry. Members must agree on it.
+pub const LOCK_WAITERS_MAX: usize = 64;
+/// Senders whose retries a partition keeps in order; then the oldest is dropped. Members must agree on it.
+pub const FENCES_MAX: usize = REGISTRATIONS_MAX + MEMBERS_MAX;
+/// Deletions that a split logs while it copies; then it fails. Members must agree on it.
+pub const SPLIT_DELETIONS_MAX: u64 = 1 << 24;
