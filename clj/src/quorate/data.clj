@@ -19,8 +19,8 @@
     to `:error-fn`.
   - **`.close`** stops a reference's watches. The cache is freed soon after the last reference is closed; see also
     [[delete!]]. A closed reference still works, but may have to load the structure again.
-  - In a **partitioned** store, a structure, and all structures in a [[dosync]], must be within one partition;
-    otherwise the call fails with `:raft/cross-partition`.
+  - In a **partitioned** store, each map or set must be within one partition; otherwise opening it fails with
+    `:raft/cross-partition`. A [[dosync]] may span partitions.
 
   Options:
 
@@ -194,7 +194,10 @@
   `quorate.locks`): if the lock has been lost, nothing is written and ex-info `:locks/lost` is thrown.
 
   A read-only body does not contact the cluster. Blocking functions such as [[wait-for]] throw IllegalStateException in
-  a transaction. A nested `dosync` joins the outer one."
+  a transaction. A nested `dosync` joins the outer one.
+
+  A body that reads several partitions may see an inconsistent snapshot, and is then retried even if it only reads or
+  throws. Its result or exception always comes from a consistent one; confirming that needs those partitions' quorums."
   [store & body]
   (let [[store opts] (if (vector? store) store [store nil])]
     `(transact ~store ~opts (fn [] ~@body))))

@@ -12,8 +12,8 @@
   - **Consistency** of reads, `:consistency` in the options: `:linearizable` (default; sees every write that was acknowledged
     before, on any node; costs a message to the leader), `:lease` (asks only the leader; relies on clocks that do not drift
     apart by more than the lease's margin), `:local` (the data that this node has applied, which may be stale).
-  - **Partitions**: with `:replicas` or `:split-at` in the configuration, each range of keys has its own log and its own revisions, on some of the
-    servers. A transaction must stay in one, else it throws `:raft/cross-partition`. See [[partitions]] and `docs/partitions.md`.
+  - **Partitions**: after [[split!]], or with `:replicas` or `:split-at` in the configuration, each range of keys has its
+    own log and its own revisions, on some of the servers. Transactions may span partitions. See `docs/partitions.md`.
 
   Functions that need the cluster exist in two forms: `put!` returns a CompletableFuture at once (`@`, `deref` with a timeout and
   `.thenApply` work; `@` throws the failure itself); `put!!`, with one more `!`, waits and returns the value or throws. `get` and
@@ -36,6 +36,7 @@
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-read :as read]
             [quorate.impl.codec.kv-txn :as txn]
+            [quorate.impl.codec.split-keys :as split-keys]
             [quorate.impl.config :as config]
             [quorate.impl.config.from-java :as from-java]
             [quorate.impl.config.options :as options]
@@ -51,6 +52,7 @@
             [quorate.impl.node.kv-writes :as writes]
             [quorate.impl.node.members :as members]
             [quorate.impl.node.partitions :as partitions]
+            [quorate.impl.node.splits :as splits]
             [quorate.impl.reloadable :refer [defrecord-once]]
             [quorate.impl.threads.in-transaction :as in-transaction]
             [quorate.raft :as raft])
@@ -437,12 +439,13 @@
 (defn partitions
   "The partitions of `store` in the order of their keys, as this node last heard of them; empty for a store without any. Each is a map:
 
-      :partition          its number, from 1
+      :partition          its number, from 1 in order of creation
       :from :to           it has the keys from `:from` on and before `:to`; nil at either end. A raw split key is a string if it is UTF-8
       :servers :leader    the servers that have it, and the one that leads it, or nil
       :joining :leaving   servers, while it moves
       :pinned?            true after a [[move!]] to certain servers
       :revision :keys     its revision and the number of its keys
+      :bytes              the approximate size of its keys and values
       :problems           [{:server :problem} ...]"
   [store]
   (when (partitions/partitioned? (runtime store))
@@ -463,6 +466,75 @@
   "[[move!]], and waits: returns true, or throws."
   ([store partition servers] @(move! store partition servers))
   ([store partition servers opts] @(move! store partition servers opts)))
+
+(def ^:private split-options #{:force? :replicas :timeout-ms})
+
+(defn- split-key [raw? key]
+  (cond
+    (nil? key) (throw (errors/error :raft/invalid "A split key cannot be nil; pass the first key of the new partition."))
+    raw?       (split-keys/hex (kv-op/key-bytes kv-raw/coder key))
+    :else      (split-keys/typed key)))
+
+(defn split!
+  "Moves the keys from `key` up to the next split key into a new partition, while reads and writes continue. A string or
+  vector sorts before all keys that it is a prefix of, so `[:users]` starts a partition at the map `:users`. Returns a
+  CompletableFuture of true. Idempotent; concurrent splits run one after another. `opts`:
+
+      :force? true    confirms a split that changes the store's behaviour, as the first one does; see [[check-split]]
+      :replicas n     the replication factor, for the first split of an undivided store (3)
+      :timeout-ms n   ten minutes by default; after `:raft/command-timeout` the split continues, see [[split-progress]]
+
+  Fails with `:raft/invalid` on a client, or if the store cannot be split at `key`, for example inside an open map. If
+  only the confirmation is missing, the error has `:needs-force? true` and the `:differences`. Fails with
+  `:raft/unavailable` if the split could not start or was cancelled."
+  ([store key] (split! store key nil))
+  ([store key opts]
+   (splits/split! (runtime store) (split-key (::raw? store) key) (options/check! `split! split-options opts))))
+
+(defn split!!
+  "[[split!]], and waits: returns true, or throws."
+  ([store key] @(split! store key))
+  ([store key opts] @(split! store key opts)))
+
+(defn raw-split!
+  "[[split!]] at a raw key, a byte array or a string."
+  ([store key] (raw-split! store key nil))
+  ([store key opts]
+   (splits/split! (runtime store) (split-key true key) (options/check! `raw-split! split-options opts))))
+
+(defn check-split
+  "A dry run of [[split!]]. Returns a CompletableFuture of `{:differences [sentence ...]}`, the changes in behaviour that
+  `:force?` would have to confirm. Fails with `:raft/invalid` if even a forced split would be refused."
+  ([store key] (check-split store key nil))
+  ([store key opts]
+   (splits/check! (runtime store) (split-key (::raw? store) key) (options/check! `check-split split-options opts))))
+
+(defn check-split!!
+  "[[check-split]], and waits: returns its map, or throws."
+  ([store key] @(check-split store key))
+  ([store key opts] @(check-split store key opts)))
+
+(defn cancel-split!
+  "Cancels the running split. Returns a CompletableFuture of true, or of false if there is none. Fails with
+  `:raft/invalid` once the keys have been copied and the cutover has begun. `opts`: `:timeout-ms`."
+  ([store] (cancel-split! store nil))
+  ([store opts] (splits/cancel! (runtime store) (options/check! `cancel-split! #{:timeout-ms} opts))))
+
+(defn cancel-split!!
+  "[[cancel-split!]], and waits: returns true or false, or throws."
+  ([store] @(cancel-split! store))
+  ([store opts] @(cancel-split! store opts)))
+
+(defn split-progress
+  "The running split as this server last heard of it, or nil. Throws `:raft/invalid` on a client.
+
+      :partition :child            the partition that is being split (0 for an undivided store), and the new one
+      :key                         the split key
+      :phase                       :starting, :copying, :sealing, :purging or :cancelling
+      :copied-bytes :total-bytes   the progress of the copy; the total is an estimate
+      :problem                     what is holding the split up, or nil"
+  [store]
+  (:split (node/status (node/member (runtime store) "follow a split"))))
 
 ;; -------------------------------------------------------------------------------------------------- compaction
 

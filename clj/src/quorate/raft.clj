@@ -308,6 +308,7 @@
       :members                              [{:name :id :address :voter :matched-log-index} ...]
       :peers                                [{:address :connected :round-trip-us :last-error} ...]
       :level :level-behind                  cluster version that all members support, and the names of members that prevent a higher one
+      :split :unsplittable                  see `quorate.kv/split-progress`; [{:partition :reason} ...] that :split-bytes cannot split
       :partitions :draining                 with partitions: see `quorate.kv/partitions`, and the servers that give theirs up to be removed
       :index                                index of the last entry applied here
       :snapshot-index                       index of the last snapshot

@@ -65,7 +65,7 @@
      (let [load-class (compile! directory (filter #(.isFile ^File %) (file-seq (io/file "tests/java"))))]
        (doseq [[tests n] {"SharedDataTest" 9, "LocksTest" 5, "QueuesTest" 6, "StateTest" 4, "MisuseTest" 22,
                           "CodecTest" 7, "InteropTest" 10, "ClusterTest" 6, "ClientTest" 5,
-                          "PartitionsTest" 1, "ManagementTest" 8, "RecoveryTest" 9}]
+                          "PartitionsTest" 2, "ManagementTest" 8, "RecoveryTest" 9}]
          (is (= [n []] (outcome (load-class (str "quorate.java." tests)))) tests))))))
 
 (deftest the-junit-test-of-the-page-passes

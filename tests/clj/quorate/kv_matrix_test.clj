@@ -115,18 +115,16 @@
     (is (= (if refusal [0 {:hours 1}] [nil nil]) @(state store k)))))
 
 (deftest every-write-combines-with-every-expiry-and-a-lock
-  (doseq [[store head crossing] [[*plain* :x nil]
-                                 [*partitioned* :quorate/everywhere nil]
-                                 [*partitioned* :x #":raft/cross-partition .* a lock"]]
+  (doseq [[store head] [[*plain* :x] [*partitioned* :quorate/everywhere] [*partitioned* :x]]
           :let [grant (locks/acquire!! store :matrix)
                 check (fn [opts refusal]
                         (testing (pr-str head (keys opts) refusal)
                           (check-cells store head opts refusal)
                           (check-deletes store head opts refusal)))]]
     (check nil nil)
-    (check {:while grant} crossing)
+    (check {:while grant} nil)
     @(locks/release! grant)
-    (check {:while grant} (or crossing #":locks/lost"))))
+    (check {:while grant} #":locks/lost")))
 
 (deftest contradictions-are-refused-with-the-reason
   (let [store *plain*, given (remove empty? (keys expiries))]

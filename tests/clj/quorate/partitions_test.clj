@@ -46,7 +46,7 @@
                     [:split-at {:split-at [[:quorate.locks/line]]}]
                     [:raw-split-at {:raw-split-at [:m]}]
                     [:raw-split-at {:raw-split-at ["_tokens/"]}]
-                    [:replace-after-ms {:replace-after-ms 5000}]]]
+                    [:split-bytes {:split-bytes 0}]]]
     (is (= k (:key (failure (configuration/checked (merge {:this-server "a", :servers ["a"], :machine :kv} more)))))))
   (is (= :replicas (:key (failure (raft/start-group (on "a") "more" {:machine :kv, :replicas 1}))))))
 
@@ -89,35 +89,43 @@
     (is (true? (eventually #(= (sort @seen) (for [type [:delete :put], k all] [type k])))))
     (kv/unwatch! store watch)))
 
-(deftest an-error-names-the-keys-and-the-split-key
-  (let [store   (on "d")
-        refused (failure (kv/txn! store {:then [[:put "key/z" 1] [:put "key/a" 1]]}))]
-    (is (= [["key/a" "key/z"] "key/m"] ((juxt :keys :border) refused)))
-    (is (crossing? #"\"key/a\" and \"key/z\".* split key \"key/m\"" refused))
-    (is (crossing? #"split key \"k\""
-                   (failure (kv/raw-txn! store {:then [[:delete (.getBytes "a")] [:delete (.getBytes "z")]]}))))
+(deftest a-transaction-spans-partitions
+  (let [store  (on "d")
+        values (fn [] (mapv #(:value (kv/get!! (on "a") %)) ["key/a" "key/z"]))
+        txn    {:if   [[:absent "key/b"] [:absent "key/z"]]
+                :then [[:put "key/z" 1] [:add "key/a" 2]]
+                :else [[:delete "key/a"]]}]
+    (is (= {:succeeded? true, :results [{:existed? false} {:value 2}]} (dissoc (kv/txn!! store txn soon) :revision)))
+    (is (= [2 1] (values)))
+    (is (= [false 1 1] ((juxt :succeeded? :failed-guard (comp :value :current)) (kv/txn!! store txn soon))))
+    (is (= [nil 1] (values)))
+    (is (:succeeded? @(kv/raw-txn! store {:then [[:delete (.getBytes "a")] [:delete (.getBytes "z")]]} soon)))))
+
+(deftest an-error-names-the-split-key
+  (let [store (on "d")]
     (is (crossing? #"\[:wide 50\]" (failure (kv/watch! store [:wide] {:prefix? true, :from-revision 1} identity))))
     (is (crossing? #"\[:wide\] spans the split key \[:wide 50\]" (failure (d/map store :wide))))))
 
 ;; -------------------------------------------------------------------------------------------------- structures
 
-(deftest a-transaction-stays-in-one-partition
+(deftest a-dosync-spans-partitions
   (let [store (on "d")
         left  (d/atom store [:left] 1)
         right (d/atom store [:right] 2)]
-    (doseq [body [#(+ @left @right) #(do (d/add! left 1) (d/add! right 1)) #(swap! left (fn [n] (+ n @right)))]]
-      (is (crossing? #"\[:left\] and \[:right\].* split key \[:n\]" (failure (d/transact store nil body)))))
-    (is (= [1 2] (map #(deref % 10000 nil) [left right])))))
+    (is (= 3 (d/dosync [store soon] (+ @left @right))))
+    (d/dosync [store soon] (d/add! left 1) (d/add! right 1))
+    (d/dosync [store soon] (swap! left + @right))
+    (is (= [5 3] [@left @right] (map #(:value (kv/get!! (on "a") [%])) [:left :right])))))
 
 (deftest progress-of-one-partition-completes-nothing-in-another
   (let [[left right] (mapv #(d/atom (on "d") [% :mixed] 1) [:left :right])
         [p of-left]  (ref/inside left)
         [_ of-right] (ref/inside right)]
     (locking p
-      (cache/arrived! p (Event. of-left view/only nil Long/MAX_VALUE))
-      (cache/complete! p of-right)
+      (cache/arrived! p (cache/owner p of-left) (Event. of-left view/only nil Long/MAX_VALUE))
+      (cache/complete! p (cache/owner p of-right))
       (is (= 1 @left))
-      (cache/complete! p of-left)
+      (cache/complete! p (cache/owner p of-left))
       (is (nil? @left)))))
 
 ;; A remote poll stays open for one heartbeat and does not cover watches added in the meantime.
@@ -166,20 +174,26 @@
 
 ;; -------------------------------------------------------------------------------------------- locks and queues
 
-(deftest locks-and-jobs-go-only-with-keys-that-are-everywhere
+(deftest locks-jobs-and-logs-combine-with-partitioned-keys
   (let [store  (on "d")
         apart  (d/atom store [:apart] 0)
-        shared (d/atom store [:quorate/everywhere :done] 0)
-        queue  (q/queue store :mail)]
-    (q/put!! queue 1)
-    (with-open [^java.io.Closeable turn (locks/acquire!! store :turn)
-                job (q/take!! queue)]
-      (is (crossing? #"\[:apart\] .* a lock" (failure (kv/put!! store [:apart] 1 {:while turn}))))
-      (is (crossing? #"a lock" (failure (kv/delete-range!! store [:apart] {:while turn}))))
-      (is (crossing? #"a lock" (failure (d/dosync [store {:while turn}] (swap! apart inc)))))
-      (is (crossing? #"a queue" (failure (d/dosync store (swap! apart inc) (q/done! job)))))
-      (d/dosync [store {:while turn}] (swap! shared inc) (q/done! job)))
-    (is (= [0 1 0] [@apart @shared (:count @queue)]))))
+        queue  (doto (q/queue store :mail) (q/put!! 1))
+        events (q/log store :events)
+        turn   (locks/acquire!! store :turn soon)
+        fenced (assoc soon :while turn)]
+    (with-open [job (q/take!! queue)]
+      (d/dosync [store fenced] (swap! apart + @job) (q/done! job) (q/append! events 10) (q/append! events 100)))
+    (dotimes [_ 2]
+      (with-open [reader (q/reader events :sum {:auto-commit? false})]
+        (let [n (first reader)]
+          (d/dosync [store soon] (swap! apart + n) (q/seen! reader)))))
+    (is (= [111 0] [@apart (:count @queue)]))
+    (let [written (mapv #(:revision (kv/put!! store [:wide %] 1 fenced)) [1 99])]
+      (is (= written (mapv #(:mod-revision (kv/get!! store [:wide %])) [1 99]))))
+    (is (= 2 (:count (kv/delete-range!! store [:wide] fenced))))
+    @(locks/release! turn)
+    (is (= :locks/lost (:error (failure (d/dosync [store fenced] (swap! apart inc))))))
+    (is (= 111 (deref apart 60000 nil)))))
 
 (deftest a-partition-that-is-down-stops-nothing-else
   (with-open [cluster (qt/cluster 4 {:replicas 1, :split-at ["m"]})]

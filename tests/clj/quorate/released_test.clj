@@ -70,6 +70,28 @@
                   (state-of (io/file directory "fluree") (fluree-machine state (io/file directory "fluree-snapshots"))
                             (fn [_] [(count @state) (:k49 @state)]))))))))))
 
+(deftest what-a-release-stored-can-be-split
+  (doseq [release (releases)]
+    (testing (str release)
+      (clusters/with-directory
+       (fn [directory]
+         (unpack release directory)
+         (with-store (io/file directory "kv-closed") nil
+           (fn [store]
+             (let [users  #(into [] (kv/entries store [:user]))
+                   before (users)
+                   split  (kv/split! store [:user 1000] {:force? true, :replicas 1})
+                   counts (into [] (take-while some?)
+                                (repeatedly #(when-not (future-done? split) (:value (kv/add!! store [:visits] 1)))))]
+               (is (true? @split))
+               (is (= (range 1 (inc (count counts))) counts))
+               (is (= before (users)) "values and revisions are kept")
+               (kv/delete!! store [:visits]))))
+         (with-store (io/file directory "kv-closed") nil
+           (fn [store]
+             (check-closed-store store)
+             (is (= [nil [:user 1000]] (map :from (kv/partitions store)))))))))))
+
 (deftest a-backup-of-a-released-version-bootstraps-a-cluster
   (clusters/with-directory
    (fn [directory]

@@ -16,6 +16,7 @@ import java.util.concurrent.locks.Lock;
 import java.util.function.Consumer;
 import java.util.function.Function;
 import java.util.function.Supplier;
+import java.util.stream.Collectors;
 
 /**
  * A replicated key-value store, with the shared values, maps, locks and queues built on it. Thread-safe.
@@ -36,6 +37,10 @@ public final class KvStore implements AutoCloseable {
     private static final IFn UNWATCH = Clj.function("quorate.kv", "unwatch!");
     private static final IFn PARTITIONS = Clj.function("quorate.kv", "partitions");
     private static final IFn MOVE = Clj.function("quorate.kv", "move!");
+    private static final IFn SPLIT = Clj.function("quorate.kv", "split!");
+    private static final IFn CHECK_SPLIT = Clj.function("quorate.kv", "check-split");
+    private static final IFn CANCEL_SPLIT = Clj.function("quorate.kv", "cancel-split!");
+    private static final IFn SPLIT_PROGRESS = Clj.function("quorate.kv", "split-progress");
     private static final IFn COMPACT = Clj.function("quorate.kv", "compact!");
     private static final IFn RAW = Clj.function("quorate.kv", "raw");
     private static final IFn ADD = Clj.function("quorate.kv", "add!");
@@ -71,8 +76,8 @@ public final class KvStore implements AutoCloseable {
         }
 
         /**
-         * Adds split keys, up to 63 in total. They must be the same on all servers, from their first start. A
-         * transaction must stay within one partition, and cannot combine a lock, queue or log with other data.
+         * Adds initial split keys, up to 63 in total. They must be the same on all servers, and stay the same after
+         * {@link KvStore#split}.
          *
          * @param keys the first key of each new partition, in any order; they also apply to values and counters
          * @return this object
@@ -98,6 +103,16 @@ public final class KvStore implements AutoCloseable {
                 splitKeys.add(splitKey.apply(text));
             }
             return set("split-at", List.copyOf(splitKeys));
+        }
+
+        /**
+         * Splits partitions automatically by size. An undivided store needs one {@link KvStore#split} first.
+         *
+         * @param bytes the size above which a partition is split; by default none is
+         * @return this object
+         */
+        public Builder splitBytes(long bytes) {
+            return set("split-bytes", Args.atLeast(1, bytes, "bytes"));
         }
 
         /**
@@ -630,6 +645,85 @@ public final class KvStore implements AutoCloseable {
         servers.forEach(server -> Args.given(server, "servers"));
         Transactions.outside("KvStore.move");
         return Clj.then(() -> MOVE.invoke(store, (long) partition, servers), done -> null);
+    }
+
+    /**
+     * Gets the approximate size of each partition's keys and values, as last reported to this server.
+     *
+     * @return bytes by partition number
+     */
+    public Map<Integer, Long> partitionBytes() {
+        List<?> all = (List<?>) Clj.call(() -> PARTITIONS.invoke(store));
+        return all.stream()
+                .collect(Collectors.toUnmodifiableMap(
+                        one -> (int) Clj.number(one, "partition"), one -> Clj.numberOr(one, "bytes", 0)));
+    }
+
+    /**
+     * Moves the keys from {@code key} up to the next split key into a new partition. Reads and writes continue
+     * meanwhile. Idempotent, and not available on a client.
+     *
+     * @param key the first key of the new partition
+     * @param options the first split of an undivided store needs {@link SplitOption#force}
+     * @return a future that completes after the split. It fails with {@link QuorateException.Reason#INVALID} if the
+     *     split is refused, and {@link QuorateException.Reason#UNAVAILABLE} if it could not start or was cancelled
+     */
+    public CompletableFuture<Void> split(String key, SplitOption... options) {
+        Args.given(key, "key");
+        return splitAt(view, keys.key(key), options);
+    }
+
+    /**
+     * Like {@link #split}, for maps and sets, which sort by name after all keys.
+     *
+     * @param name the first map or set of the new partition
+     * @param options as for {@link #split}
+     * @return a future that completes after the split
+     */
+    public CompletableFuture<Void> splitAtCollection(String name, SplitOption... options) {
+        Args.given(name, "name");
+        return splitAt(
+                structures(), keys.key(name) instanceof List<?> path ? path : Clj.vector(keys.key(name)), options);
+    }
+
+    private static CompletableFuture<Void> splitAt(Object target, Object key, SplitOption[] options) {
+        Args.given(options, "options");
+        Transactions.outside("KvStore.split");
+        return Clj.then(() -> SPLIT.invoke(target, key, Option.map(options)), done -> null);
+    }
+
+    /**
+     * Previews a {@link #split} without changing anything.
+     *
+     * @param key the first key of the new partition
+     * @return a future of the changes in behaviour that {@link SplitOption#force} would have to confirm
+     */
+    public CompletableFuture<List<String>> checkSplit(String key) {
+        Args.given(key, "key");
+        Transactions.outside("KvStore.checkSplit");
+        return Clj.then(
+                () -> CHECK_SPLIT.invoke(view, keys.key(key)),
+                found -> Clj.list(Clj.get(found, "differences"), String.class::cast));
+    }
+
+    /**
+     * Cancels the running split.
+     *
+     * @return a future of whether there was one. It fails with {@link QuorateException.Reason#INVALID} once the cutover
+     *     has begun
+     */
+    public CompletableFuture<Boolean> cancelSplit() {
+        Transactions.outside("KvStore.cancelSplit");
+        return Clj.then(() -> CANCEL_SPLIT.invoke(store), Boolean.class::cast);
+    }
+
+    /**
+     * Describes the running split as last reported to this server.
+     *
+     * @return its progress, or empty if there is none
+     */
+    public Optional<SplitProgress> splitProgress() {
+        return Optional.ofNullable(Clj.call(() -> SPLIT_PROGRESS.invoke(store))).map(SplitProgress::of);
     }
 
     // The server.

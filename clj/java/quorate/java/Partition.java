@@ -5,7 +5,7 @@ import java.util.List;
 /**
  * A key range with its own Raft log. See {@link KvStore#partitions}.
  *
- * @param number the position in key order, from 1
+ * @param number from 1, in order of creation
  * @param from the inclusive lower bound, null for the first partition; a split key at a map or set is shown as
  *     {@code ["name"]}
  * @param to the exclusive upper bound, null for the last partition

@@ -63,6 +63,7 @@
    :replicas                amount
    :split-at                ["a vector of keys other than nil" #(and (sequential? %) (every? some? %))]
    :raw-split-at            ["a vector of byte arrays or strings" #(and (sequential? %) (every? (some-fn bytes? string?) %))]
+   :split-bytes             amount
    :replace-after-ms        ms
    :timeout-ms              ms
    :heartbeat-ms            ms

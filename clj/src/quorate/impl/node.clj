@@ -54,7 +54,7 @@
                         :strict?    (= :strict (:compat config))
                         :client?    (config/client? config)
                         :parameters parameters
-                        :routes     (not-empty (into (sorted-map) (:routes parameters)))))))
+                        :routes     (atom (partitions/table (:routes parameters)))))))
 
 (defn limit
   "The engine's limit `k` for a store; see `native/engine/src/node/report/parameters.rs`."
@@ -153,6 +153,7 @@
   (zipmap [:name :group :groups :id :incarnation :cluster-id
            :role :connected :gateway :failed :waiting-for :problem
            :term :leader :leader-address :voted-for :members :peers :level :level-behind :partitions :draining
+           :split :unsplittable
            :index :snapshot-index :snapshot-term
            :last-log-index :committed-index :applied-log-index :purged-log-index :log-first-index
            :diverged :agreed-index :foreign-peers :writes-refused :version
@@ -190,6 +191,8 @@
                     :callbacks-waiting (pending/waiting (:pending rt)))
        (:client? rt)  (-> (dissoc :voted-for :foreign-peers :diverged) (update :failed errors/keywords))
        (:partitions raw) (partitions/readable (partial server rt))
+       (:split raw)   (update :split partitions/readable-split)
+       (:unsplittable raw) (update :unsplittable partitions/readable-reasons)
        @(:last-error rt) (assoc :last-error @(:last-error rt))
        (:courier rt)  (assoc :messages-dropped (user-transport/dropped (:courier rt)))
        (monitor/on? (:monitor rt)) (assoc :monitor-dropped (monitor/dropped (:monitor rt)))
@@ -261,6 +264,7 @@
         failure  (worded rt (errors/from-code code message (merge {:id entry-id} data)))]
     (cond
       (strict? rt)                         failure
+      (pending/routed? ticket)             (errors/may-take-effect-unseen failure)
       (pos? (pending/partition-of ticket)) (errors/may-take-effect-in failure (pending/partition-of ticket))
       (:client? rt)                        (errors/may-take-effect-unseen failure)
       :else                                (errors/may-take-effect failure entry-id))))
@@ -378,6 +382,12 @@
     (session/control (:handle rt) op body)
     (catch clojure.lang.ExceptionInfo e
       (throw (if (errors/closed? e) (closed-error rt e) e)))))
+
+(defn refresh-local-reads!
+  "Makes the next local read of each partition see every write acknowledged before this call. Does no I/O."
+  [rt]
+  (when (partitions/partitioned? rt)
+    (control rt wire/op-refresh (byte-array 0))))
 
 (defn metrics
   "The engine's metrics and the `:gauges` of this process, in Prometheus' text format."

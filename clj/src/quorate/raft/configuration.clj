@@ -16,8 +16,9 @@
       :state-hash      for a :state-machine: (fn [] value); the value must depend on the whole state. The nodes compare it to
                        detect a state that differs
       :machine         :kv instead of a reducer: the key-value store, see `quorate.kv/attach`
-      :split-at :raw-split-at   keys, and raw keys, at which a key-value store is divided into partitions (`docs/partitions.md`)
+      :split-at :raw-split-at   keys, and raw keys, at which a key-value store is initially divided into partitions (`docs/partitions.md`)
       :replicas        how many servers have each partition (3). These three are the same on all servers, for ever
+      :split-bytes     splits a partition that grows beyond this size (off); an undivided store needs `quorate.kv/split!` first
       :replace-after-ms    how long a server may be silent before others get its partitions, in ms (1800000)
       :callbacks       :readme or :source: fluree's convention for functions whose arities fit both; see
                        `quorate.impl.config.conventions`

@@ -60,6 +60,14 @@
         (check-store directory "data-killed" engine)
         (check-store directory "partitions" (merge partitioned engine))))))
 
+(deftest stores-split
+  (with-data
+    (fn [directory]
+      (doseq [[child more] {"data-killed" nil, "partitions" partitioned}]
+        (with-open [^AutoCloseable store (kv/open (fixtures/config directory child more))]
+          (is (true? (kv/split!! store [:session] (when-not more {:force? true, :replicas 1})))))
+        (check-store directory child more)))))
+
 (deftest backups-restore
   (doseq [engine engines]
     (with-data

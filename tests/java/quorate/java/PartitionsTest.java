@@ -8,6 +8,8 @@ import static quorate.java.Failures.reasonOf;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.List;
+import java.util.Optional;
+import java.util.Set;
 import org.junit.jupiter.api.Test;
 import quorate.java.QuorateException.Reason;
 
@@ -24,7 +26,27 @@ class PartitionsTest {
     }
 
     @Test
-    void partitionsAreListedMovedAndKeptApart() {
+    void anUndividedStoreIsSplit() {
+        try (TestCluster<KvStore> cluster = TestCluster.start(1, name -> Quorate.kv(name).splitBytes(1L << 30))) {
+            KvStore store = cluster.node("a");
+            SharedSet users = store.set("users");
+            users.add("ada");
+            assertTrue(store.checkSplit("m").join().size() > 0);
+            assertEquals(Reason.INVALID, reasonOf(store.split("m")));
+            store.split("m", SplitOption.force(), SplitOption.replicas(1)).join();
+            store.splitAtCollection("users", SplitOption.timeout(Duration.ofMinutes(1))).join();
+            assertEquals(
+                    Arrays.asList(null, "m", "[\"users\"]"),
+                    store.partitions().stream().map(Partition::from).toList());
+            assertEquals(Set.of(1, 2, 3), store.partitionBytes().keySet());
+            assertEquals(Optional.empty(), store.splitProgress());
+            assertEquals(false, store.cancelSplit().join());
+            assertTrue(users.remove("ada"));
+        }
+    }
+
+    @Test
+    void partitionsAreListedMovedAndCombined() {
         try (TestCluster<KvStore> cluster = TestCluster.start(2, PartitionsTest::settings)) {
             KvStore store = cluster.node("a");
             assertEquals(
@@ -40,15 +62,9 @@ class PartitionsTest {
             assertTrue(cluster.node("b").set("users").contains("ada"));
             store.move(3, List.of()).join();
 
-            assertEquals(
-                    Reason.CROSS_PARTITION,
-                    reasonOf(store.transact(new Txn().put("a", ONE).put("z", ONE))));
-            assertEquals(
-                    Reason.CROSS_PARTITION,
-                    assertThrows(
-                                    QuorateException.class,
-                                    () -> store.atomically(() -> users.add("bob") && guests.add("bob")))
-                            .reason());
+            assertTrue(store.transact(new Txn().put("a", ONE).put("z", ONE)).join().succeeded());
+            assertTrue(store.atomically(() -> users.add("bob") && guests.add("bob")));
+            assertTrue(users.contains("bob") && guests.contains("bob"));
             assertEquals(
                     Reason.INVALID,
                     assertThrows(QuorateException.class, () -> store.move(4, List.of("a")))

@@ -85,7 +85,7 @@
     e))
 
 (defn may-take-effect-unseen
-  "[[may-take-effect]] for a client, which does not learn the outcome of a write after its timeout."
+  "[[may-take-effect]] for a write whose outcome cannot be asked for, such as a client's."
   [e]
   (if (= :raft/command-timeout (:error (ex-data e)))
     (ex-info (str (ex-message e) " It may still take effect; retry it only if it is idempotent or conditional.") (ex-data e))

@@ -295,6 +295,17 @@
         out
         (recur (inc i) (conj out (result coder in)))))))
 
+(defn- with-revisions [outcome ^ByteBuffer in]
+  (if (.hasRemaining in)
+    (with-meta outcome
+      {::revisions (into {} (repeatedly (.getShort in) #(vector (long (.getShort in)) (.getLong in))))})
+    outcome))
+
+(defn revisions
+  "If the transaction with this [[outcome]] spanned partitions: a map from each of them to its revision there."
+  [outcome]
+  (::revisions (meta outcome)))
+
 (defn outcome
   "The answer to a [[command]]: `:succeeded? :revision :results`, with one map for each executed write: `{:existed?
   bool}`, `{:value n}` of an :add, `{:key k}` of an :append, `{:entries [{:key k :value v} ...]}` of a :take, or of a
@@ -305,11 +316,12 @@
         succeeded? (flag in)
         revision   (.getLong in)
         failed     (bit-and (.getShort in) 0xffff)]
-    (if (= failed 0xffff)
-      {:succeeded? succeeded?, :revision revision, :results (results coder in)}
-      (let [current (found coder in)]
-        {:succeeded? succeeded?, :revision revision, :failed-guard failed, :current current
-         :results (results coder in)}))))
+    (-> (if (= failed 0xffff)
+          {:succeeded? succeeded?, :revision revision, :results (results coder in)}
+          (let [current (found coder in)]
+            {:succeeded? succeeded?, :revision revision, :failed-guard failed, :current current
+             :results (results coder in)}))
+        (with-revisions in))))
 
 (defn decoded-outcome
   "Decodes the [[outcome]] of `txn` that was read with [[kv-op/encoded]]. The transaction has run by now, so a failure

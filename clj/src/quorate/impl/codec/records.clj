@@ -12,6 +12,7 @@
   "The handler for records of the events queue."
   (completion! [_ ticket status payload] "The answer to `ticket`: `status` 0 and the result, or an error code and its message, as bytes.")
   (leader! [_ text] "Leadership changed; an EDN map as text.")
+  (routes! [_ edn] "The routing table changed; EDN as bytes.")
   (log! [_ level target message] "A log line of the engine; level 1 (error) to 5 (trace).")
   (watch! [_ watch event] "An event of a key-value watch, as bytes.")
   (datagram! [_ server bytes] "Send `bytes` to the node named `server`; they may get lost.")
@@ -61,6 +62,7 @@
     7 (let [ticket (.getLong in), from (short-text in)]
         (asked! to ticket from (wire/take-bytes in (rest-of in end)))
         false)
+    8 (do (routes! to (wire/take-bytes in (rest-of in end))) false)
     false))
 
 (defn- begin! [^ByteBuffer in ^long n]

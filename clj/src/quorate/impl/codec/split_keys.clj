@@ -95,7 +95,7 @@
                (display internal))]
     (errors/error :raft/cross-partition
                   (str (display other) " is in a partition and " what
-                       " is not, so nothing was done: use them separately"
+                       " is not, so nothing was done: upgrade all servers to 0.4.0, use them separately"
                        (when (vector? k) ", or store the data under [:quorate/everywhere]") ".")
                   {:keys (mapv readable (sort [internal other]))})))
 

@@ -19,6 +19,7 @@
 (def ^:const move 8)
 (def ^:const backup 9)
 (def ^:const compact 20)
+(def ^:const split 21)
 
 ;; synchronous operations
 (def ^:const op-status 1)
@@ -47,6 +48,7 @@
 (def ^:const op-parameters 25)
 (def ^:const op-results 26)
 (def ^:const op-try-read 27)
+(def ^:const op-refresh 28)
 (def ^:const op-progress 40)
 
 (def gather-begins "The body of op-gather before many callbacks." (byte-array [1]))

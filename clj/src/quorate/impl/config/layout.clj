@@ -8,7 +8,7 @@
 
 (def config-keys
   "The configuration keys related to partitioning."
-  [:replicas :split-at :raw-split-at :replace-after-ms])
+  [:replicas :split-at :raw-split-at :replace-after-ms :split-bytes])
 
 (def ^:private ^:const replicas-default 3)
 
@@ -44,14 +44,13 @@
                                                    " to quorate.kv/open."))
       (not= :kv (:machine config)) (refuse! k (str "Only a key-value store can have partitions; pass " k
                                                    " to quorate.kv/open."))
-      (nil? (encoded-split-keys config))
-      (refuse! k (str k " applies only to partitioned stores; add :replicas or :split-at, or remove it.")))))
+      :else                        (encoded-split-keys config))))
 
 (defn for-engine
-  "The partition settings in the engine's format, or nil if the store is not partitioned."
+  "The partition settings in the engine's format. An undivided store uses some of them once it has been split."
   [config]
-  (when-let [all (encoded-split-keys config)]
-    (assoc (select-keys config [:replace-after-ms])
-           :replicas   (:replicas config replicas-default)
-           :split-at   (str/join " " all)
-           :everywhere (str/join " " split-keys/everywhere))))
+  (merge (into {} (filter val) (select-keys config [:replace-after-ms :split-bytes]))
+         (when-let [all (encoded-split-keys config)]
+           {:replicas   (:replicas config replicas-default)
+            :split-at   (str/join " " all)
+            :everywhere (str/join " " split-keys/everywhere)})))

@@ -29,11 +29,11 @@
 ;; A structure's cells, their value, and the revision of the last change they include.
 (deftype-once State [cells value ^long changed])
 
-;; A cached structure. `number` gives sources a total order, and `owner` is the partition. `state` duplicates the cache
-;; entry for fast reads. During a load, `loading` buffers the latest event for each entry; otherwise it is nil. `ready`
-;; holds a future that completes when the load does. `usage` belongs to `quorate.impl.data.handle`.
+;; A cached structure. `number` gives sources a total order, and `route` memoizes [[owner]]. `state` duplicates the
+;; cache entry for fast reads. During a load, `loading` buffers the latest event for each entry; otherwise it is nil.
+;; `ready` holds a future that completes when the load does. `usage` belongs to `quorate.impl.data.handle`.
 (deftype-once Source
-  [id ^long number ^long owner view decode pipeline ^Volatile state ^Volatile observers ^Volatile loading
+  [id ^long number ^Volatile route view decode pipeline ^Volatile state ^Volatile observers ^Volatile loading
    ^AtomicReference ready ^Volatile evicted usage])
 
 ;; `entry` was set to `cell` at `revision`, or deleted if `cell` is nil.
@@ -54,7 +54,7 @@
                   (throw (errors/undecodable e (keys/decode (view/key-bytes view entry)))))))
             (fn [value] (codec/encode types value))
             (AtomicLong.) (volatile! {}) (volatile! {})
-            (vec (repeatedly (inc (long (partitions/highest rt))) #(ArrayList.)))
+            (vec (repeatedly (inc partitions/count-max) #(ArrayList.)))
             (volatile! {}))))
 
 (defn of
@@ -95,6 +95,15 @@
   ^long [^Source source]
   (.-number source))
 
+(defn owner
+  "The partition that `source` is in now."
+  [^Cache cache ^Source source]
+  (let [routes         (partitions/routes (.-rt cache))
+        [known number] (.deref ^Volatile (.-route source))]
+    (if (identical? known routes)
+      number
+      (peek (vreset! (.-route source) [routes (partitions/owner (.-rt cache) (view/location (.-view source)))])))))
+
 (defn begin-loading!
   "Starts buffering events for `source`. The caller must hold the cache's monitor."
   [^Source source]
@@ -108,7 +117,7 @@
     (if-let [source (get (.deref ^Volatile (.-sources cache)) id)]
       [source false]
       (let [source (Source. id (.incrementAndGet ^AtomicLong (.-numbers cache))
-                            (partitions/owner (.-rt cache) (view/location view))
+                            (volatile! [nil 0])
                             view (partial (.-decode cache) view) pipeline (volatile! nil) (volatile! [])
                             (volatile! nil) (AtomicReference.) (volatile! false) (volatile! nil))]
         (begin-loading! source)
@@ -171,17 +180,12 @@
                    (run! #(observer/offer! % state) (.deref ^Volatile (.-observers source)))))
                nil new)))
 
-(defn- pending-batch
-  "The incomplete batch for the partition of `source`."
-  ^ArrayList [^Cache cache ^Source source]
-  (nth (.-arrived cache) (.-owner source)))
-
 (defn arrived!
-  "Adds an event to its partition's incomplete batch."
-  [^Cache cache ^Event event]
+  "Adds an event to the incomplete batch of the partition `origin`. During a split, that need not be the [[owner]]."
+  [^Cache cache origin ^Event event]
   (locking cache
     (when-not (evicted? (.-source event))
-      (.add (pending-batch cache (.-source event)) event))))
+      (.add ^ArrayList (nth (.-arrived cache) origin) event))))
 
 (defn evict!
   "Removes `source` from the cache. Returns nil if that had already happened."
@@ -191,8 +195,8 @@
       (vreset! (.-evicted source) true)
       (vswap! (.-sources cache) dissoc (.-id source))
       (vswap! (.-states cache) dissoc source)
-      (.removeIf (pending-batch cache source)
-                 (reify Predicate (test [_ event] (identical? source (.-source ^Event event)))))
+      (let [own? (reify Predicate (test [_ event] (identical? source (.-source ^Event event))))]
+        (run! #(.removeIf ^ArrayList % own?) (.-arrived cache)))
       true)))
 
 (defn- apply-event [cells ^Event event]
@@ -210,10 +214,10 @@
       (assoc changed source (apply-event (or (get changed source) (.-cells (state source))) event)))))
 
 (defn complete!
-  "Publishes the batch for the partition of `source`, one revision at a time so that observers see each."
-  [^Cache cache source]
+  "Publishes the batch of the partition `origin`, one revision at a time so that observers see each."
+  [^Cache cache origin]
   (locking cache
-    (let [arrived (pending-batch cache source)
+    (let [^ArrayList arrived (nth (.-arrived cache) origin)
           n (.size arrived)]
       (loop [i 0, changed {}]
         (when (< i n)

@@ -40,12 +40,15 @@
 (defn- usage [^Source source]
   (.-usage source))
 
+(declare follow-split!)
+
 (defn- upkeep
   "A volatile of the sweep `:timer` and the `:watch` of tickets, which exist only while a structure is open."
   [cache]
   (cache/part cache ::upkeep
               (fn [rt]
                 (swap! (:at-close rt) conj #(run! subscription/end-loading! (vals (cache/sources cache))))
+                (partitions/on-split! rt ::cache #(follow-split! cache))
                 (volatile! nil))))
 
 ;; ------------------------------------------------------------------------------------------------------ eviction
@@ -124,6 +127,22 @@
           (vswap! (usage source) assoc :recent? false)
           (evict! cache source))))))
 
+(defn evict-unused!
+  "Evicts `source` unless it is pinned. Returns true if it is no longer cached."
+  [cache source]
+  (locking cache
+    (when (empty? (:pins (prune! cache source)))
+      (evict! cache source))
+    (cache/evicted? source)))
+
+(defn- follow-split!
+  "A split avoids open maps, but not those of a disconnected process. Using one must then fail, as opening it would."
+  [^Cache cache]
+  (doseq [^Source source (vals (cache/sources cache))
+          :let  [view (.-view source)]
+          :when (and (view/prefix? view) (partitions/split-key-within (.-rt cache) (view/location view)))]
+    (background/later! (.-rt cache) 0 #(evict! cache source))))
+
 (defn- futile-gc [cache]
   (cache/part cache ::futile-gc (fn [_] (volatile! false))))
 
@@ -190,9 +209,11 @@
 
 (defn open!
   "Loads the structure unless it is cached, and returns a pin owned by `h`. Blocks. Throws ex-info `:raft/unavailable`,
-  `:raft/overloaded` or `:raft/shutdown`. Only a member's first load of it needs a quorum."
+  `:raft/overloaded`, `:raft/cross-partition` or `:raft/shutdown`. Only a member's first load of it needs a quorum."
   [^Handle h timeout-ms]
   (let [cache (.-cache h)
+        _     (when (view/prefix? (.-view h))
+                (partitions/check-single-partition (.-rt ^Cache cache) (view/location (.-view h))))
         _     (make-room! cache (.-id h))
         [{:keys [source] :as pin} new?]
         (locking cache
@@ -212,11 +233,9 @@
         (throw t)))))
 
 (defn handle
-  "A handle for [[open!]]. Takes the arguments of [[view/view]], and throws its errors or `:raft/cross-partition`."
+  "A handle for [[open!]]. Takes the arguments of [[view/view]], and throws its errors."
   [^Cache cache kind k form]
   (let [view (view/view kind k form)]
-    (when (view/prefix? view)
-      (partitions/check-single-partition (.-rt cache) (view/location view)))
     (Handle. cache [kind (ByteBuffer/wrap (view/location view)) form] k view (volatile! nil))))
 
 (defn last-source

@@ -11,6 +11,7 @@
             [quorate.impl.data.subscription :as subscription]
             [quorate.impl.data.transaction :as transaction]
             [quorate.impl.data.view :as view]
+            [quorate.impl.data.visibility :as visibility]
             [quorate.impl.data.watches :as watches]
             [quorate.impl.reloadable :refer [defprotocol-once deftype-once]])
   (:import (clojure.lang IAtom2 IBlockingDeref IReference IRef)
@@ -38,11 +39,11 @@
 
 (defn- readable-source
   "The source for `deref`, which falls back on the last value if a closed reference cannot be loaded again."
-  [h timeout-ms]
+  [cache h timeout-ms]
   (try
     (handle/source! h timeout-ms)
     (catch clojure.lang.ExceptionInfo e
-      (if (or (unreachable? e) (errors/closed? e))
+      (if (or (and (unreachable? e) (not (visibility/promised? cache))) (errors/closed? e))
         (handle/last-source h)
         (throw e)))))
 
@@ -174,7 +175,7 @@
   (deref [_]
     (if-let [t (transaction-of cache)]
       (transaction/value t (handle/source! h timeout-ms))
-      (cache/value (cache/state (readable-source h timeout-ms)))))
+      (cache/value (cache/state (readable-source cache h timeout-ms)))))
   (setValidator [this f]
     (validate f @this)
     (reset! validator f)

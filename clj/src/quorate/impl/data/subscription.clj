@@ -163,13 +163,18 @@
 
 ;; -------------------------------------------------------------------------------------------------------- events
 
+(defn- origin
+  "The partition that an event came from, which follows its fields unless it is the root group."
+  ^long [^ByteBuffer in]
+  (if (.hasRemaining in) (long (.getShort in)) 0))
+
 (defn- arrived! [^Cache cache ^Source source ^ByteBuffer in revision put?]
   (let [entry (view/entry-name (.-view source) (wire/take-blob in))]
     (when-not (= view/no-entry entry)
       (let [cell (when put?
                    (.getLong in)
                    (Cell. (long revision) entry (wire/take-blob in) (.-decode source)))]
-        (cache/arrived! cache (Event. source entry cell revision))))))
+        (cache/arrived! cache (origin in) (Event. source entry cell revision))))))
 
 (defn- event!
   "Handles a watch event, laid out as in [[kv-watch/event]]."
@@ -181,7 +186,7 @@
       1 (arrived! cache source in revision true)
       2 (arrived! cache source in revision false)
       3 (invalidate! cache source)
-      4 (do (cache/complete! cache source) (published))
+      4 (do (cache/complete! cache (origin in)) (published))
       nil)))
 
 (defn watch!

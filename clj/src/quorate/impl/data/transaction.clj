@@ -1,15 +1,20 @@
 (ns quorate.impl.data.transaction
   "Optimistic transactions across structures of one store. The body runs against a snapshot of the local cache. Its
-  writes become one command, guarded by everything it read, and the body is retried on a conflict."
+  writes become one command, guarded by everything it read, and the body is retried on a conflict.
+
+  Across partitions the snapshot may be inconsistent. The guards detect that for a body that writes. One that only
+  reads, or throws, is validated separately, and retried on a consistent cut."
   (:require [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.data.cache :as cache]
             [quorate.impl.data.change :as change]
+            [quorate.impl.data.cut :as cut]
             [quorate.impl.data.pipeline :as pipeline]
             [quorate.impl.data.subscription :as subscription]
             [quorate.impl.data.turns :as turns]
             [quorate.impl.data.view :as view]
             [quorate.impl.locks.fence :as fence]
+            [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.in-transaction :as in-transaction :refer [running]])
@@ -45,15 +50,6 @@
 
 ;; --------------------------------------------------------------------------------------------------- in the body
 
-(defn- check-partition
-  "Throws if the transaction has already accessed another partition. Reads count too, because there is no consistent
-  snapshot across partitions."
-  [^Transaction t ^Source source]
-  (let [rt (.-rt ^Cache (.-cache t))]
-    (when-let [^Source other (and (partitions/partitioned? rt) (first (.keySet ^HashMap (.-drafts t))))]
-      (when-not (= (.-owner source) (.-owner other))
-        (throw (partitions/cross-partition-error rt (view/location (.-view source)) (view/location (.-view other))))))))
-
 (defn check-store
   "Throws unless the transaction `t` runs on the store `rt`."
   [^Transaction t rt]
@@ -70,8 +66,7 @@
 
 (defn- first-draft [^Transaction t source]
   (if-let [^State state (get (.-states t) source)]
-    (do (check-partition t source)
-        (Draft. (.-cells state) {} {} [] nil))
+    (Draft. (.-cells state) {} {} [] nil)
     (do (vreset! (.-stale t) true)
         (throw (IllegalStateException. "A structure was loaded after this d/dosync began, so it will be retried.")))))
 
@@ -222,20 +217,49 @@
     [(for [[owner [_ k]] guards :when (instance? Source owner)] k)
      (mapcat (fn [[^Source source ^Draft draft]] (change/accessed (.-view source) (keys (.-writes draft)))) drafts)]))
 
+(defn- read-sources [^Transaction t]
+  (for [[source ^Draft draft] (.-drafts t) :when (seq (.-made draft))] source))
+
+(defn- reads-unchanged?
+  "True if the cache still has what the transaction read of `source`."
+  [^Transaction t source]
+  (when-let [^State now (get (cache/states (.-cache t)) source)]
+    (or (identical? now (get (.-states t) source))
+        (every? (fn [^Change made]
+                  (let [^Notes notes (.-notes made)]
+                    (and (not (.isWhole notes))
+                         ;; An entry that is still absent may have existed in between.
+                         (every? (fn [[entry cell]] (and cell (identical? cell (get (.-cells now) entry))))
+                                 (.read notes)))))
+                (.-made ^Draft (get (.-drafts t) source))))))
+
+(defn- torn?
+  "True if the attempt may have read a combination of partitions' states that never existed."
+  [^Transaction t {:keys [cut timeout-ms]}]
+  (let [^Cache cache (.-cache t)
+        sources      (when (partitions/partitioned? (.-rt cache)) (read-sources t))]
+    (when (and (next sources) (cut/spanning? cache sources) (not-every? #(contains? cut %) sources))
+      (let [unchanged? (fn [] (every? #(reads-unchanged? t %) sources))]
+        (not (and (unchanged?)
+                  (do (cut/sync! cache sources timeout-ms)
+                      (unchanged?))))))))
+
 (defn- commit!
-  "Commits the transaction and returns `:done`, `:conflict` or `:again`. A read-only one completes locally unless
-  `confirmed?`."
-  [^Transaction t {:keys [contender confirmed? grant timeout-ms]}]
+  "Commits the transaction with the encoded `changes` of its structures, and returns `:done`, `:conflict`, `:torn` or
+  `:again`. A read-only one within a partition completes locally unless `confirmed?`."
+  [^Transaction t changes {:keys [contender confirmed? grant timeout-ms] :as opts}]
   (let [cache  (.-cache t)
         drafts (vec (.-drafts t))
         parts  (sort-by (complement :first?) (participants t))
-        ;; Encode the writes before the guards, because encoding may extend the read set.
-        writes (into (owned key #(source-writes t %) drafts) (owned identity :writes parts))
+        writes (into changes (owned identity :writes parts))
         guards (into (owned key #(source-guards t %) drafts) (owned identity :guards parts))
         done!  (fn [] (run! (fn [f] (f)) (keep :done parts)) :done)]
     (cond
       (empty? writes)
-      (if (or (not confirmed?) (every? #(still-current? t contender (key %) timeout-ms) drafts)) (done!) :conflict)
+      (cond
+        (not confirmed?)                                                 (if (torn? t opts) :torn (done!))
+        (every? #(still-current? t contender (key %) timeout-ms) drafts) (done!)
+        :else                                                            :conflict)
 
       (turns/yield? contender (accessed drafts guards))
       :again
@@ -253,20 +277,50 @@
               (conflict! cache contender failed current timeout-ms))))
         (if succeeded? :done :conflict)))))
 
+(defn- reported-once?
+  "True if a retry would lose `failure`, which does not depend on what the body read."
+  [failure]
+  (some #(or (instance? InterruptedException %) (#{:queues/trimmed :queues/lost} (:error (ex-data %))))
+        (take 8 (iterate ex-cause failure))))
+
+(defn- run-body!
+  "Returns the `:value` of `body` and its encoded `:changes`, or the reason to `:retry` it."
+  [^Transaction t body opts]
+  (try
+    (let [value (try
+                  (.set ^ThreadLocal running t)
+                  (body)
+                  (finally (.remove ^ThreadLocal running)))]
+      (if @(.-stale t)
+        {:retry :conflict}
+        ;; Encoding realizes lazy values, which may extend the read set or throw.
+        {:value value, :changes (owned key #(source-writes t %) (vec (.-drafts t)))}))
+    ;; Including errors, since an assertion may have failed on an inconsistent snapshot.
+    (catch Throwable e
+      (cond
+        (and @(.-stale t) (instance? Exception e))    {:retry :conflict}
+        (and (not (reported-once? e)) (torn? t opts)) {:retry :torn}
+        :else                                         (throw e)))))
+
+(defn- cut!
+  "A consistent cut of `sources`, or nil. An older cluster cannot take one, so there the reader queues with writers."
+  [^Cache cache sources {:keys [contender timeout-ms]}]
+  (if (cluster-version/at-least? (.-rt cache) 2)
+    (cut/take! cache (into [] (remove cache/evicted?) sources) timeout-ms)
+    (run! #(turns/conflict! contender (view/location (.-view ^Source %))) sources)))
+
 (defn- attempt!
-  "Runs `body` once. Returns the result of [[commit!]], the body's value, and the sources that it accessed."
-  [cache body opts]
-  (let [stale (volatile! false)
-        t     (Transaction. cache (cache/states cache) (HashMap.) (volatile! {}) (volatile! {}) stale (ArrayList.)
-                            (:contender opts))]
+  "Runs `body` once, on the states in `:cut` where it has any. Returns the result of [[commit!]], the body's value, the
+  sources that it accessed, and after `:torn` the cut for the next attempt."
+  [cache body {:keys [cut] :as opts}]
+  (let [t (Transaction. cache (cond-> (cache/states cache) cut (into cut)) (HashMap.) (volatile! {}) (volatile! {})
+                        (volatile! false) (ArrayList.) (:contender opts))]
     (try
-      (let [value (try
-                    (.set ^ThreadLocal running t)
-                    (body)
-                    (catch Exception e
-                      (when-not @stale (throw e)))
-                    (finally (.remove ^ThreadLocal running)))]
-        [(if @stale :conflict (commit! t opts)) value (.keySet ^HashMap (.-drafts t))])
+      (let [{:keys [retry value changes]} (run-body! t body opts)
+            result (or retry (commit! t changes opts))]
+        [result value (.keySet ^HashMap (.-drafts t))
+         ;; Cuts only grow, so a body that chooses what to read by what it has read finishes too.
+         (when (= :torn result) (cut! cache (into (set (keys cut)) (read-sources t)) opts))])
       (catch Exception e
         (run! (fn [f] (f e)) (keep :failed (participants t)))
         (throw e))
@@ -294,14 +348,15 @@
       (body))
     (let [deadline-ns (pipeline/deadline-ns timeout-ms)
           contender   (turns/contender cache deadline-ns)
-          attempt     #(attempt! cache body
-                                 {:contender contender, :confirmed? confirmed?, :grant grant, :timeout-ms timeout-ms})]
-      (loop [attempts 1, used nil, took-ms 0]
+          opts        {:contender contender, :confirmed? confirmed?, :grant grant, :timeout-ms timeout-ms}]
+      (loop [attempts 1, used nil, took-ms 0, cut nil]
         (let [start   (System/nanoTime)
-              [result value used] (turns/in-turn contender #(pipeline/exclusively used took-ms deadline-ns attempt))
+              attempt #(attempt! cache body (cond-> opts cut (assoc :cut cut)))
+              [result value used cut] (turns/in-turn contender #(pipeline/exclusively used took-ms deadline-ns attempt))
               took-ms (quot (- (System/nanoTime) start) 1000000)]
           (cond
             (= :done result)                   value
-            (not (pipeline/past? deadline-ns)) (recur (inc attempts) (sort-by cache/number used) took-ms)
-            (= :again result)                  (recur attempts nil took-ms)
+            (not (pipeline/past? deadline-ns)) (recur (inc attempts) (when-not cut (sort-by cache/number used))
+                                                      took-ms cut)
+            (= :again result)                  (recur attempts nil took-ms nil)
             :else                              (throw (change/contended attempts))))))))

@@ -9,6 +9,7 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-txn :as txn]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.data.visibility :as visibility]
             [quorate.impl.locks.entries :as entries]
             [quorate.impl.locks.lease :as lease]
             [quorate.impl.locks.tracker :as tracker]
@@ -181,12 +182,37 @@
           (answer! attempt (fn [^Answer out] (when-not (.complete out grant) (release! grant)))))
       (release! grant))))
 
+(defn- grant-if-certain!
+  "An expired session's keys are deleted one by one, so a key may reach the front just before its own deletion."
+  [attempt grant]
+  (cond
+    (certain? grant)            (grant! attempt grant)
+    (end! grant :waiting :lost) (requeue! attempt)))
+
+(defn- when-visible!
+  "Calls `proceed!` once earlier holders' writes are visible, or `retry!` if that is impossible for now."
+  [{:keys [rt done queued] :as attempt} proceed! retry!]
+  (if-let [caught-up (visibility/catch-up! rt #(not @done))]
+    (do (swap! queued assoc :catching-up? true)
+        (futures/on-complete! caught-up (fn [_ failure]
+                                          (cond
+                                            (nil? failure)                          (proceed!)
+                                            (visibility/transient-failure? failure) (retry!)
+                                            :else                                   (give-up! attempt failure)))))
+    (proceed!)))
+
+(defn- stand-aside!
+  "Stays out of the wait queue until this process has caught up, so that it does not block those that have."
+  [attempt]
+  (when-not @(:done attempt)
+    (background/later! (:rt attempt) retry-ms
+                       (fn [] (when-visible! attempt #(requeue! attempt) #(stand-aside! attempt))))))
+
 (defn- on-notice! [attempt grant what]
   (case what
-    ;; An expired session's keys are deleted one by one, so a key may reach the front just before its own deletion.
-    :turn    (cond
-               (certain? grant)            (grant! attempt grant)
-               (end! grant :waiting :lost) (requeue! attempt))
+    :turn    (when-visible! attempt
+                            #(grant-if-certain! attempt grant)
+                            #(when (end! grant :waiting :lost) (stand-aside! attempt)))
     :not-now (give-up! attempt nil)
     :lost    (if (end! grant :waiting :lost)
                (requeue! attempt)
@@ -227,8 +253,14 @@
 (defn- timeout-error [{:keys [lock-name queued]} wait-ms]
   (errors/error :locks/timeout
                 (str "The lock " (pr-str lock-name) " was not acquired within " wait-ms " ms: "
-                     (if @queued
+                     (cond
+                       (:catching-up? @queued)
+                       "this process has atoms, maps or sets open in a partition that did not respond; see the status."
+
+                       @queued
                        "it is held by others."
+
+                       :else
                        "the cluster did not respond; the node's status says why, and if servers must be upgraded."))
                 {:name lock-name}))
 

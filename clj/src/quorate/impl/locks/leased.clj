@@ -82,7 +82,9 @@
                 (fn [{:keys [value ttl-ms] :as found}]
                   (let [k (key-of lease)]
                     (futures/then (transact! rt [:create-revision k token] [:put k value {:ttl-ms ttl-ms}] timeout-ms)
-                                  (fn [_] (merge lease (dissoc found :value))))))))
+                                  (fn [_]
+                                    (node/refresh-local-reads! rt)
+                                    (merge lease (dissoc found :value))))))))
 
 (defn release!
   "Leaves the wait queue. The future fails with `:locks/lost` if the lease has already ended."

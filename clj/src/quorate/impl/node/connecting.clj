@@ -22,6 +22,8 @@
                   (completion! [_ _ code payload]
                     (vreset! outcome [code (String. ^bytes payload StandardCharsets/UTF_8)]))
                   (leader! [_ text] (vreset! leader text))
+                  ;; The runtime reads the table when it is created.
+                  (routes! [_ _] nil)
                   (log! [_ level target message] (polling/engine-log! level target message)))
         buffer  (polling/fresh-buffer handle wire/events-queue polling/buffer-bytes-min)]
     (session/submit! handle wire/barrier (byte-array [(:linearizable wire/consistencies)]) timeout-ms)

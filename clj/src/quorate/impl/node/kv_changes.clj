@@ -57,7 +57,7 @@
                                                                                :known? true))
                                                             (answer! [] revision)))
                                          :compacted     (.complete ^Answer out {:changes [], :compacted? true,
-                                                                                :next (dec (long oldest))})
+                                                                                :next (max 0 (dec (long oldest)))})
                                          nil))))
         timer   (background/later! rt wait-ms (fn []
                                                 (let [{:keys [upto known?]} (swap! state assoc :late? true)]
@@ -91,9 +91,9 @@
   `:compacted? true` means that history is only available from `:next`. It is also set if `after` is ahead of the
   cluster, for example after a restore. Without a quorum, fails within `timeout-ms` rather than reporting no changes."
   ^CompletableFuture [rt coder prefix after wait-ms timeout-ms]
-  (let [stored (when (partitions/partitioned? rt) (kv-op/prefix-bytes coder prefix))
+  (let [stored (kv-op/prefix-bytes coder prefix)
         ;; The status reports the root group's index, not the partition's.
-        index  (when-not stored (:index (node/live-status rt)))
+        index  (when-not (partitions/partitioned? rt) (:index (node/live-status rt)))
         ended  (CompletableFuture.)
         watch! (fn [index]
                  (let [wait (watched! rt coder prefix after wait-ms index)]

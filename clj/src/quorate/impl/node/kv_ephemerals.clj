@@ -5,12 +5,13 @@
   its current session began: keys written before that belonged to an expired one. The runtime's `:kv-ephemerals` maps
   each such partition to `:listed`, a sorted map from hex key to revision, `:oldest`, a lower bound on those
   revisions, and `:kept`, the size after the last pruning. Pruning drops the keys that other processes have deleted,
-  which keeps the map proportional to the live ones."
+  which keeps the map proportional to the live ones. `:routes` is the table by which all listed keys belong there."
   (:require [clojure.string :as str]
             [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-read :as read]
+            [quorate.impl.codec.kv-txn :as txn]
             [quorate.impl.codec.split-keys :as split-keys]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.node :as node]
@@ -87,52 +88,76 @@
 (defn- reconcile!
   "Reports lost keys, and prunes whenever their number has doubled. The session is read after the lookups, so that a
   key that expired with it is never taken for deleted."
-  [{:keys [kv-ephemerals] :as rt} number stored-key]
-  (let [{:keys [listed kept] :or {kept 0}} (get @kv-ephemerals number)
+  [{:keys [kv-ephemerals] :as rt} number {:keys [listed kept routes] :or {kept 0}}]
+  (let [stored  (split-keys/stored (key (first listed)))
+        ;; After a split, the answer may be about another partition's session.
+        valid?  #(identical? routes (partitions/routes rt))
         prune?  (< (max (long prune-min) (* 2 (long kept))) (count listed))
         stale   (select! rt (when prune? listed) (complement :ephemeral?))
-        session (then stale (fn [_] (read! rt (read/session-request linearizable stored-key (node/ask-identity! rt))
+        session (then stale (fn [_] (read! rt (read/session-request linearizable stored (node/ask-identity! rt))
                                            read/session-answer)))]
-    (-> (then session #(expire! rt number %))
+    (-> (then session #(when (valid?) (expire! rt number %)))
         (then (fn [_]
-                (when (and prune? (not (neg? (long @session))))
+                (when (and prune? (valid?) (not (neg? (long @session))))
                   (swap! kv-ephemerals assoc-in [number :kept] (- (count listed) (count (forget! rt number @stale)))))
                 nil)))))
 
-(defn- check!
-  "Checks the session in partition `number`, which contains `stored-key`, for as long as it has keys."
-  [{:keys [kv-ephemerals] :as rt} number stored-key]
-  (when (and (contains? (swap! kv-ephemerals #(cond-> % (empty? (:listed (% number))) (dissoc number))) number)
-             (not (node/closed? rt)))
-    (.whenComplete ^CompletableFuture (reconcile! rt number stored-key)
-                   (reify BiConsumer
-                     (accept [_ _ failure]
-                       (some-> failure (log/debug "Cannot check the session yet."))
-                       (background/later! rt (check-ms rt) #(check! rt number stored-key)))))))
+(defn- with-key
+  "Lists the hex key `k` under its partition."
+  [state rt k revision]
+  (let [routes (partitions/routes rt)]
+    (update state (partitions/owner rt (split-keys/stored k))
+            #(-> (or % {:listed (sorted-map), :oldest revision, :routes routes})
+                 (update-in [:listed k] (fnil max revision) revision)
+                 (update :oldest min revision)))))
 
-(defn- track! [{:keys [kv-ephemerals] :as rt} stored-key revision]
+(defn- regrouped
+  "Moves the keys that splits have taken from partition `number`, and removes it if none is left."
+  [state rt number]
+  (let [routes (partitions/routes rt)
+        state  (if (identical? routes (:routes (state number)))
+                 state
+                 (reduce-kv #(with-key %1 rt %2 %3) (dissoc state number) (:listed (state number))))]
+    (cond-> state (empty? (:listed (state number))) (dissoc number))))
+
+(declare check!)
+
+(defn- change!
+  "Updates and returns the state, and starts checking the partitions that are new in it."
+  [{:keys [kv-ephemerals] :as rt} f]
+  (let [[before after] (swap-vals! kv-ephemerals f)]
+    (doseq [number (remove before (keys after))]
+      (background/later! rt (check-ms rt) #(check! rt number)))
+    after))
+
+(defn- check!
+  "Checks the session in partition `number` for as long as it has keys."
+  [rt number]
+  (let [tracked (get (change! rt #(regrouped % rt number)) number)]
+    (when (and tracked (not (node/closed? rt)))
+      (.whenComplete ^CompletableFuture (reconcile! rt number tracked)
+                     (reify BiConsumer
+                       (accept [_ _ failure]
+                         (some-> failure (log/debug "Cannot check the session yet."))
+                         (background/later! rt (check-ms rt) #(check! rt number))))))))
+
+(defn- track! [rt stored-key outcome]
   ;; Locks and queues report their own losses.
   (when-not (split-keys/internal? stored-key)
-    (let [number   (partitions/owner rt stored-key)
-          k        (split-keys/hex stored-key)
-          [before] (swap-vals! kv-ephemerals update number
-                               #(-> (update % :listed (fnil assoc (sorted-map)) k revision)
-                                    (update :oldest (fnil min revision) revision)))]
-      (when-not (contains? before number)
-        (background/later! rt (check-ms rt) #(check! rt number stored-key))))))
+    (let [revision (if-let [revisions (txn/revisions outcome)]
+                     ;; If a split has moved the key since, a revision that is too high at least reports no false loss.
+                     (or (revisions (partitions/owner rt stored-key)) (reduce max (vals revisions)))
+                     (:revision outcome))]
+      (change! rt #(with-key % rt (split-keys/hex stored-key) revision)))))
 
 (defn- untrack!
-  "Forgets the keys `(select listed)` in the partition of `stored-key`."
-  [{:keys [kv-ephemerals] :as rt} stored-key select]
-  (let [number (partitions/owner rt stored-key)]
-    (swap! kv-ephemerals
-           (fn [state]
-             (cond-> state
-               (contains? state number) (update-in [number :listed] #(reduce dissoc % (select %))))))))
+  "Forgets the keys `(select listed)` in every partition."
+  [{:keys [kv-ephemerals]} select]
+  (swap! kv-ephemerals update-vals (fn [tracked] (update tracked :listed #(reduce dissoc % (select %))))))
 
 (defn written!
   "Records which keys are ephemeral after the executed `writes` of a command with `outcome`."
-  [{:keys [kv-ephemerals] :as rt} coder writes {:keys [revision results]}]
+  [{:keys [kv-ephemerals] :as rt} coder writes {:keys [results] :as outcome}]
   (reduce (fn [i [kind k _ {:keys [while-alive? keep-ttl?]}]]
             (when (contains? #{:put :add :delete} kind)
               (cond
@@ -140,18 +165,17 @@
                 nil
 
                 while-alive?
-                (track! rt (kv-op/key-bytes coder k) revision)
+                (track! rt (kv-op/key-bytes coder k) outcome)
 
                 (seq @kv-ephemerals)
-                (let [stored-key (kv-op/key-bytes coder k)
-                      hex        (split-keys/hex stored-key)]
+                (let [hex (split-keys/hex (kv-op/key-bytes coder k))]
                   (when (some #(contains? (:listed %) hex) (vals @kv-ephemerals))
-                    (untrack! rt stored-key (constantly [hex]))))))
+                    (untrack! rt (constantly [hex]))))))
             (inc (long i)))
           0 writes)
   nil)
 
 (defn range-deleted!
-  "Records that the encoded key range `[from to]`, within one partition, is now empty."
+  "Records that the encoded key range `[from to]` is now empty."
   [rt [from to]]
-  (untrack! rt from #(keys (subseq % >= (split-keys/hex from) < (split-keys/hex to)))))
+  (untrack! rt #(keys (subseq % >= (split-keys/hex from) < (split-keys/hex to)))))

@@ -75,10 +75,10 @@
         (runner/offer! (:watches rt) (fn [] (drain! rt watch q coder f)))))))
 
 (defn- merged
-  "`f` for a watch of several partitions, where no revision says which changes are lost."
-  [f]
+  "`f` for a watch of the encoded `prefix`. Once that spans partitions, no revision says which changes are lost."
+  [f rt prefix]
   (fn [event]
-    (f (cond-> event (= :compacted (:type event)) (assoc :oldest 0)))))
+    (f (cond-> event (and (= :compacted (:type event)) (partitions/split-key-within rt prefix)) (assoc :oldest 0)))))
 
 (defn watch!
   "Starts a watch; returns its number. With `progress?`, `f` also gets `{:type :progress :revision n}` after the changes of one or more
@@ -86,7 +86,7 @@
   ([rt coder k prefix? from-revision f] (watch! rt coder k prefix? from-revision false f))
   ([rt coder k prefix? from-revision progress? f]
    (let [request (watch/watch-request coder from-revision prefix? progress? k)
-         f       (cond-> f (and prefix? (partitions/split-key-within rt (kv-op/prefix-bytes coder k))) merged)
+         f       (cond-> f prefix? (merged rt (kv-op/prefix-bytes coder k)))
          others  (when prefix? (kv-op/others coder k))]
      (pending/shared (:pending rt)
                      (fn []

@@ -179,12 +179,19 @@
     (cas-step! store key expected new opts out (deadline store opts) (cas-guards key expected))
     out))
 
+(defn- fenced-ranges
+  "The steps of a fenced deletion. The root group comes last, because the range may include the lock itself."
+  [rt whole]
+  (if (cluster-version/at-least? rt 2)
+    (sort-by #(split-keys/everywhere? (split-keys/hex (first %))) (partitions/split-range rt whole))
+    ;; An older cluster cannot fence a partition, and must refuse before anything is removed.
+    [whole]))
+
 (defn delete-range! [store prefix opts]
   (let [coder   (coder-of store)
         guards  (when-let [grant (:while opts)] (:if (fence/guarded nil grant)))
         whole   (kv-op/key-range coder prefix opts)
-        ;; A grant guards no partition: refused as a whole, before anything is removed.
-        ranges  (if guards [whole] (partitions/split-range (runtime store) whole))
+        ranges  (if guards (fenced-ranges (runtime store) whole) (partitions/split-range (runtime store) whole))
         out     (node/answer (runtime store))]
     (delete-range-step! store ranges guards out (deadline store opts) 0)
     out))

@@ -84,7 +84,7 @@
 (defn- move-refusal [rt number servers]
   (cond
     (not (partitions/partitioned? rt))
-    "This store has no partitions to move: every server has all keys. Set :replicas and :split-at when creating a store."
+    "This store has no partitions to move: every server has all keys. Split it first."
 
     (not (and (pos-int? number) (<= (long number) (long (partitions/highest rt)))))
     (str "There is no partition " (pr-str number) "; give a number from 1 to " (partitions/highest rt) ".")

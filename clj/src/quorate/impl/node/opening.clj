@@ -20,6 +20,7 @@
             [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.node.connecting :as connecting]
             [quorate.impl.node.members :as members]
+            [quorate.impl.node.partitions :as partitions]
             [quorate.impl.node.polling :as polling]
             [quorate.impl.threads.background :as background]
             [quorate.impl.threads.blocking-calls :as blocking-calls]
@@ -169,6 +170,7 @@
              :last-raft-state (atom nil)
              :kv-watches      (atom {})
              :kv-probes       (atom {})
+             :kv-probed       (atom {})
              :kv-user-watches (atom {})
              :kv-scans        (atom {})
              :blocking-calls  (blocking-calls/registry)
@@ -229,6 +231,7 @@
     (user-snapshots/attach! machine rt)
     (assoc (with-courier rt)
            :on-leader    (fn [text] (leader-event! rt text))
+           :on-routes    (fn [edn] (partitions/reroute! rt (:routes (codec/read-text edn))))
            :on-watch     (fn [watch event] (watch-event! rt watch event))
            :on-applied   (fn [body result] (entry-applied! rt body result))
            :on-digest    (digests/digester rt)

@@ -1,32 +1,62 @@
 (ns quorate.impl.node.partitions
   "Lookups in the engine's routing table, for operations that span several requests; the engine routes single requests
-  itself. Partition 0 is the root group, which holds all keys of an unpartitioned store."
+  itself. Partition 0 is the root group, which holds all keys of an unpartitioned store.
+
+  Splits change the table at any time. A key only ever moves to a new partition, where its revisions keep increasing."
   (:require [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.split-keys :as split-keys]))
 
 (set! *warn-on-reflection* true)
 
+(def ^:const count-max "The most partitions that a store can have." 64)
+
+(defn table
+  "A sorted map from each range's first key, in hex, to its partition, given the engine's `pairs`; nil if undivided."
+  [pairs]
+  (when (some (comp pos? second) pairs)
+    (into (sorted-map) pairs)))
+
+(defn routes
+  "The current [[table]], which stays `identical?` until the next split."
+  [rt]
+  @(:routes rt))
+
+(defn- newest ^long [routes]
+  (long (reduce max 0 (vals routes))))
+
+(defn reroute!
+  "Adopts the engine's `pairs` unless they are outdated."
+  [rt pairs]
+  (let [new (table pairs)]
+    (when (< (newest (routes rt)) (newest new))
+      (reset! (:routes rt) new))))
+
+(defn on-split!
+  "Calls `f` on the events thread after each change of the table. Replaces an earlier function with the key `k`."
+  [rt k f]
+  (add-watch (:routes rt) k (fn [_ _ _ _] (f))))
+
 (defn partitioned?
   "True if the store is partitioned."
   [rt]
-  (some? (:routes rt)))
+  (some? (routes rt)))
 
 (defn highest
-  "The number of the last partition."
+  "The number of the newest partition."
   [rt]
-  (reduce max 0 (vals (:routes rt))))
+  (newest (routes rt)))
 
 (defn owner
   "The partition that contains the encoded key `k`."
   [rt k]
-  (if-let [routes (:routes rt)]
+  (if-let [routes (routes rt)]
     (val (first (rsubseq routes <= (split-keys/hex k))))
     0))
 
 (defn split-range
   "Splits the encoded key range `[from to]` at partition boundaries. Returns one or more ranges in order."
   [rt [from to]]
-  (let [cuts (when-let [routes (:routes rt)]
+  (let [cuts (when-let [routes (routes rt)]
                (map (comp split-keys/stored key) (subseq routes > (split-keys/hex from) < (split-keys/hex to))))]
     (mapv vector (cons from cuts) (concat cuts [to]))))
 
@@ -44,15 +74,6 @@
                                   " between two partitions: "
                                   "use one structure on each side of it, or quorate.kv.")))))
 
-(defn cross-partition-error
-  "The error for a transaction whose structures, at the encoded keys `one` and `other`, are in different partitions."
-  [{:keys [routes]} one other]
-  (let [[low high] (sort (map split-keys/hex [one other]))]
-    (split-keys/crossing (str "The structures #x" low " and #x" high
-                           " are in different partitions, with the split key #x"
-                           (key (first (rsubseq routes <= high)))
-                           " between them, so nothing was done: use one d/dosync for each partition."))))
-
 ;; ------------------------------------------------------------------------------------------------------ status
 
 (defn- partition-status [server {:keys [from servers leader joining leaving problems] :as one} to]
@@ -66,7 +87,18 @@
              :pinned?   (:pinned? one)
              :revision  (:revision one)
              :keys      (:keys one)
+             :bytes     (:bytes one)
              :problems  (mapv #(update % :server server) problems)))
+
+(defn readable-split
+  "Decodes the keys in the `:split` of a status."
+  [split]
+  (-> split (update :key split-keys/readable) (update :problem #(some-> % split-keys/in-words))))
+
+(defn readable-reasons
+  "Decodes the keys in the `:unsplittable` of a status."
+  [reasons]
+  (mapv #(update % :reason split-keys/in-words) reasons))
 
 (defn readable
   "Decodes the keys in a partitioned store's `status` and maps its server names with `server`."

@@ -9,6 +9,7 @@
   A queue has a dispatcher only while this process waits for or holds its jobs."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
+            [quorate.impl.data.visibility :as visibility]
             [quorate.impl.node :as node]
             [quorate.impl.queues.active :as active]
             [quorate.impl.queues.arrivals :as arrivals]
@@ -44,6 +45,7 @@
 ;;     :watch       an id or nil
 ;;     :retry?      the next tick should poll
 ;;     :unknown?    a failed poll may have taken jobs
+;;     :behind?     jobs were released because the open structures could not catch up
 ;;     :check       the future and start time of the last check of held jobs
 ;;     :abandoned?  closing has given up jobs that are yet to be released
 ;;     :released    the batches of them that are
@@ -78,17 +80,34 @@
     (nil? taker)                                       (job/finish! job job/release)
     (not (.complete out (job/assign! job queue opts))) (recur dispatcher job (next-taker! dispatcher))))
 
-(defn- deliver!
+(defn- distribute!
   "Delivers each job in its own callback, so that consumers do not block each other."
-  [{:keys [rt queue holdings] :as dispatcher} {:keys [revision results attempts-max]} sent-ns]
-  (let [jobs       (holdings/add! holdings queue (:entries (first results)) revision sent-ns)
-        exhausted? #(and attempts-max (> (long (:attempt %)) (long attempts-max)))]
+  [{:keys [rt] :as dispatcher} jobs attempts-max]
+  (let [exhausted? #(and attempts-max (> (long (:attempt %)) (long attempts-max)))]
     (runner/offer-each! (:callbacks rt)
                         (fn [[job taker]] (hand-over! dispatcher job taker))
                         (into [] (comp (remove exhausted?) (map (fn [job] [job (next-taker! dispatcher)]))) jobs))
     (doseq [job jobs, :when (exhausted? job)]
       (job/finish! (update job :attempt dec)
                    (job/dead job "On every attempt, the job was released or its process exited.")))))
+
+(defn- catch-up! [{:keys [rt ^ArrayDeque waiting]}]
+  (visibility/catch-up! rt #(not-every? done? (locking waiting (.toArray waiting)))))
+
+(defn- deliver!
+  "Delivers the jobs of a poll once the writes that preceded them are visible. Returns `outcome`, or a future of it."
+  [{:keys [queue holdings state] :as dispatcher} {:keys [revision results attempts-max] :as outcome} sent-ns]
+  (let [jobs    (holdings/add! holdings queue (:entries (first results)) revision sent-ns)
+        finish! (fn [_ failure]
+                  (when failure
+                    (swap! state assoc :behind? true)
+                    (run! #(job/finish! % job/release) jobs)
+                    (throw failure))
+                  (distribute! dispatcher jobs attempts-max)
+                  outcome)]
+    (if-let [caught-up (when (seq jobs) (catch-up! dispatcher))]
+      (futures/handle caught-up finish!)
+      (finish! nil nil))))
 
 ;; ------------------------------------------------------------------------------------------------------ polling
 
@@ -154,13 +173,23 @@
     (compat/claim! queue n timeout-ms)
     (entries/submit! rt :take [] [(ops/claim queue n)] timeout-ms)))
 
+(defn- claim-when-current!
+  "Leaves the jobs to other processes for as long as this one could not deliver them."
+  [{:keys [queue state] :as dispatcher} n]
+  (if (:behind? @state)
+    (futures/then (or (catch-up! dispatcher) (futures/completed nil))
+                  (fn [_]
+                    (swap! state dissoc :behind?)
+                    (claim! queue n)))
+    (claim! queue n)))
+
 (defn- poll!
   "Polls for the waiting consumers that are not covered yet."
-  [{:keys [queue] :as dispatcher}]
+  [dispatcher]
   (when-let [[asked :as poll] (begin-poll! dispatcher)]
     (let [sent-ns (System/nanoTime)]
-      (-> (futures/attempt #(claim! queue asked))
-          (futures/then (fn [outcome] (deliver! dispatcher outcome sent-ns) outcome))
+      (-> (futures/attempt #(claim-when-current! dispatcher asked))
+          (futures/then #(deliver! dispatcher % sent-ns))
           (futures/on-complete! (fn [outcome failure]
                                   (try
                                     (when failure

@@ -42,6 +42,8 @@
 (defn- scan! [log [number :as cursor] limit]
   (futures/then (reads/scan! log (when (not= start cursor) (key-after log cursor)) limit)
                 (fn [{:keys [entries]}]
+                  (when (seq entries)
+                    (node/refresh-local-reads! (:rt log)))
                   (let [found (mapv #(decode-entry log %) entries)]
                     {:entries found
                      :missed  (if-let [[found-number] (:place (first found))]

@@ -5,6 +5,7 @@
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.data.transaction :as transaction]
+            [quorate.impl.data.visibility :as visibility]
             [quorate.impl.node :as node]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.log-reads :as reads]
@@ -127,6 +128,19 @@
   (some (fn [_] (or (.tryAcquire signal ownership/poll-ms TimeUnit/MILLISECONDS) (not (ownership/held? reader lease))))
         (range (ownership/polls-per-read reader))))
 
+(defn- await-visible!
+  "Blocks until the writes that preceded the fetched page are visible, or drops the page."
+  [{:keys [rt] :as reader} {:keys [cursor] :as lease}]
+  (try
+    (when (cursor/peek-entry cursor)
+      (some-> (visibility/catch-up! rt #(and (= :held @(:state lease)) (not (ownership/closed? reader)))) deref))
+    (catch Exception e
+      (cursor/seek! cursor (cursor/mark cursor))
+      (when-not (visibility/transient-failure? e)
+        (throw e))
+      (logging/debug e "A reader's process has not caught up with a partition; trying again.")
+      (Thread/sleep (long ownership/poll-ms)))))
+
 (defn- await-page!
   "Blocks until the cursor has entries or the lease has ended."
   [{:keys [rt log ^Semaphore signal] :as reader} {:keys [cursor] :as lease}]
@@ -145,6 +159,7 @@
           (.drainPermits signal))
         (finally
           (notifier/remove! rt watch)))))
+  (await-visible! reader lease)
   ;; The page might belong to a new log with the same name.
   (ownership/check-exists! reader))
 

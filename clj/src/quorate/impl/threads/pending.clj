@@ -87,6 +87,11 @@
   ^long [^long ticket]
   (bit-and (bit-shift-right ticket 48) 0x3fff))
 
+(defn routed?
+  "True if the command with `ticket` was not assigned to a single partition when it was submitted."
+  [ticket]
+  (== 0x7f (partition-of ticket)))
+
 (def ^:private ^:const partition-stride "Each partition counts its own tickets; the golden ratio of the ring keeps them apart." 5063)
 
 (defn- place ^long [^AtomicReferenceArray ring ^long ticket]

@@ -1,0 +1,81 @@
+(ns quorate.impl.data.visibility
+  "Makes locks, jobs and log entries act as memory barriers in a partitioned store.
+
+  They arrive through the root group, which says nothing about how far this process has followed the partitions. Before
+  one is handed over, the open structures therefore catch up, and local reads are told to do so when next used."
+  (:require [quorate.impl.codec.errors :as errors]
+            [quorate.impl.data.cache :as cache]
+            [quorate.impl.data.handle :as handle]
+            [quorate.impl.data.subscription :as subscription]
+            [quorate.impl.node :as node]
+            [quorate.impl.node.partitions :as partitions]
+            [quorate.impl.queues.futures :as futures]
+            [quorate.impl.threads.background :as background]
+            [quorate.impl.threads.runner :as runner])
+  (:import (quorate.impl Answer)))
+
+(set! *warn-on-reflection* true)
+(set! *unchecked-math* :warn-on-boxed)
+
+(def ^:private timeout-ms "How long a process that cannot catch up may keep a lock or job from others." 5000)
+
+(def ^:private ^:const check-ms "How often a wait checks whether it is still needed." 200)
+
+(defn- promised [cache]
+  (cache/part cache ::promised (fn [_] (volatile! false))))
+
+(defn promised?
+  "True once a caller may rely on [[catch-up!]], so that an evicted source's last value must not be served."
+  [cache]
+  @(promised cache))
+
+(defn- behind [number]
+  (errors/error :raft/unavailable
+                (str "The atoms, maps and sets that this process has open in partition " number
+                     " could not catch up with it. Restore that partition's quorum, or close them.")
+                {:partition number}))
+
+(defn- supervise!
+  "Ends the wait `out` once it is overdue or unwanted, or if only closed structures depend on the partition."
+  [rt ^Answer out [number sources :as group] wanted? left-ms]
+  (let [unused? (fn [] (every? #(handle/evict-unused! (cache/of rt) %) sources))
+        left-ms (- (long left-ms) check-ms)
+        check   #(cond
+                   (node/closed? rt)              (.completeExceptionally out (node/closed-error rt))
+                   (unused?)                      (.complete out nil)
+                   (and (pos? left-ms) (wanted?)) (supervise! rt out group wanted? left-ms)
+                   :else                          (.completeExceptionally out (behind number)))]
+    (runner/cancel-with! out (background/later! rt check-ms check))))
+
+(defn- catch-up-partition! [rt [_ sources :as group] wanted?]
+  (let [out (Answer.)]
+    (-> (subscription/barrier! (cache/of rt) (first sources) timeout-ms)
+        ;; A first load merges the events that have now arrived, but a reload serves the old state until it ends.
+        (futures/then (fn [_] (futures/all (mapv cache/ready (filter cache/state sources)))))
+        (futures/on-complete! #(if %2 (.completeExceptionally out %2) (.complete out nil))))
+    (supervise! rt out group wanted? timeout-ms)
+    out))
+
+(defn catch-up!
+  "Makes the writes acknowledged before this call visible to open structures and local reads. Returns nil if there is
+  nothing to wait for, and otherwise a future. That fails if a partition with open structures does not respond for some
+  seconds, or earlier once `(wanted?)` is false. Never blocks or throws."
+  [rt wanted?]
+  (when-let [routes (partitions/routes rt)]
+    (futures/attempt
+     (fn []
+       ;; First, so that it covers the structures that are opened from now on.
+       (node/refresh-local-reads! rt)
+       (let [cache (cache/of rt)]
+         (vreset! (promised cache) true)
+         (when-let [groups (seq (dissoc (group-by #(cache/owner cache %) (vals (cache/sources cache))) 0))]
+           (futures/then (futures/all (mapv #(catch-up-partition! rt % wanted?) groups))
+                         (fn [_]
+                           (when-not (identical? routes (partitions/routes rt))
+                             (catch-up! rt wanted?))))))))))
+
+(defn transient-failure?
+  "True if a [[catch-up!]] that ended with `failure` is worth repeating."
+  [failure]
+  (and (contains? #{:raft/unavailable :raft/command-timeout :raft/overloaded} (:error (ex-data failure)))
+       (not (errors/closed? failure))))

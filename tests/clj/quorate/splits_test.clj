@@ -1,0 +1,99 @@
+(ns quorate.splits-test
+  "Splitting a running store, and what a process has open meanwhile."
+  (:require [clojure.test :refer [deftest is testing]]
+            [quorate.clusters :refer [eventually]]
+            [quorate.connect.support :as support :refer [awaited failure]]
+            [quorate.data :as d]
+            [quorate.kv :as kv]
+            [quorate.test :as qt])
+  (:import (java.io Closeable)))
+
+(set! *warn-on-reflection* true)
+
+(def ^:private first-split {:force? true, :replicas 1})
+
+(deftest a-split-is-previewed-confirmed-or-refused
+  (with-open [cluster (qt/cluster 1 support/config)]
+    (let [store   (qt/node cluster "a")
+          refused (failure (kv/split!! store "m"))]
+      (is (= [:raft/invalid true] ((juxt :error :needs-force?) refused)))
+      (is (= (seq (:differences refused)) (:differences (kv/check-split!! store "m"))))
+      (is (= [[] nil false] [(kv/partitions store) (kv/split-progress store) (kv/cancel-split!! store)]))
+      (is (= [true true true]
+             [(kv/split!! store "m" first-split) (kv/split!! store "m") @(kv/raw-split! store "r")]))
+      (is (= {:differences []} (kv/check-split!! store "c")))
+      (kv/split!! store "c")
+      (is (= [[1 nil] [4 "c"] [2 "m"] [3 "r"]] (map (juxt :partition :from) (kv/partitions store))))
+      (is (:needs-force? (failure (kv/split!! store [:users 5]))))
+      (with-open [client       (qt/client cluster)
+                  ^Closeable _ (d/map client :users)]
+        (doseq [[words target k opts] [[#"\[:users\]" store [:users 5] {:force? true}]
+                                       [#":quorate.locks/line" store [:quorate.locks/line] nil]
+                                       [#"nil" store nil nil]
+                                       [#":replicas" store "x" {:replicas 256}]
+                                       [#"raw key" (kv/raw store) :x nil]
+                                       [#"client" client "x" nil]]
+                :let [{:keys [error message needs-force?]} (failure (kv/split!! target k opts))]]
+          (is (= [:raft/invalid nil] [error needs-force?]))
+          (is (re-find words message)))))))
+
+(deftest structures-and-watches-follow-their-keys
+  (with-open [cluster (qt/cluster 1 support/config)]
+    (let [member (qt/node cluster "a")
+          over   (promise)
+          use!   (fn [store id]
+                   (let [total (d/atom store [:count id] 0), items (d/map store [:items id]), seen (atom [])]
+                     (kv/watch! store [:items id] {:prefix? true} #(swap! seen conj (:value %)))
+                     (future
+                       (loop [n 1]
+                         (d/dosync store (swap! items #(assoc % (count %) n)) (d/add! total 1))
+                         (cond
+                           (not= n @total (count @items)) [n @total @items]
+                           (deref over 10 false)          (or (eventually #(= (range 1 (inc n)) @seen)) @seen)
+                           :else                          (recur (inc n)))))))
+          users  [(use! member 1) (use! (qt/client cluster) 2)]]
+      (try
+        (kv/split!! member [:d] first-split)
+        (kv/split!! member [:items 2] {:force? true})
+        (finally (deliver over true)))
+      (is (= [true true] (mapv awaited users)))
+      (is (= (kv/count-keys!! member [:items]) (:count (kv/delete-range!! member [:items])))))))
+
+(deftest outages-and-lost-keys-are-reported-for-the-new-partition
+  (let [reports (atom [])
+        config  (assoc support/config :session-ms 3000, :error-fn #(swap! reports conj %))]
+    (with-open [cluster (qt/cluster 3 #(cond-> config (= "c" %) (assoc :default-command-timeout 1000)))]
+      (let [[a c]    (map #(qt/node cluster %) ["a" "c"])
+            patient  {:timeout-ms support/wait-ms}
+            reported (fn [where] (filter #(= where (:where %)) @reports))]
+        (kv/watch! c "z" nil identity)
+        (run! #(kv/put!! c % 1 (assoc patient :while-alive? true)) ["b" "y" "z"])
+        (kv/split!! a "m" {:force? true})
+        (kv/txn!! c {:then (mapv #(vector :put % 1 {:while-alive? true}) ["c" "x"])} patient)
+        (qt/partition! cluster "c")
+        (is (eventually (fn [] (some #(re-find #"of partition 2" (ex-message (:error %))) (reported :watch-outage)))))
+        (is (eventually #(zero? (kv/count-keys!! a ""))))
+        (qt/heal! cluster)
+        (is (eventually #(= ["b" "c" "x" "y" "z"] (sort (mapcat :keys (reported :ephemeral-keys-lost))))))))))
+
+(deftest a-split-shows-its-progress-and-can-be-cancelled
+  (with-open [cluster (qt/cluster 1 (assoc support/config :replicas 1))]
+    (let [store (qt/node cluster "a")]
+      (run! deref (mapv #(kv/put! store (str "z" %) (byte-array 10000)) (range 100)))
+      (let [split    (kv/split! store "m")
+            progress (loop [] (or (kv/split-progress store) (when-not (future-done? split) (Thread/sleep 1) (recur))))
+            ;; Cancelling races with the cutover; either outcome must be reported truthfully.
+            stopped? (try (kv/cancel-split!! store)
+                          (catch clojure.lang.ExceptionInfo e (not (is (= :raft/invalid (:error (ex-data e)))))))]
+        (is (contains? #{[1 "m"] [nil nil]} ((juxt :partition :key) progress)))
+        (is (= (if stopped? [:raft/unavailable 1] [nil 2]) [(:error (failure @split)) (count (kv/partitions store))])))
+      (testing "a cancelled split can be repeated"
+        (is (= [true 100] [(kv/split!! store "m") (kv/count-keys!! store "z")]))))))
+
+(deftest a-partition-splits-by-size
+  (with-open [cluster (qt/cluster 1 (assoc support/config :replicas 1, :split-bytes 1048576))]
+    (let [store (qt/node cluster "a")]
+      (run! deref (mapv #(kv/put! store (str "k" %) (byte-array 10000)) (range 150)))
+      (is (eventually 120 #(let [sizes (map :bytes (kv/partitions store))]
+                             (and (next sizes) (every? (fn [n] (< 0 n 1048576)) sizes)))))
+      (is (= 150 (kv/count-keys!! store "k"))))))
