@@ -49,6 +49,7 @@ use crate::node::tasks::removal_check;
 use crate::node::tasks::resources;
 use crate::node::tasks::single_voter;
 use crate::raft_types::{LogId, Member, MemberKind, Membership};
+use crate::runtime::aligned;
 use crate::runtime::durable::blocking;
 use crate::snapshot::SnapshotDir;
 use crate::transport::Transport;
@@ -86,23 +87,21 @@ pub struct Parts {
 /// Runs the node until it is closed.
 pub async fn run(core: Arc<Core>, parts: Parts) {
     core.shutdown.runtime.get_or_init(tokio::runtime::Handle::current);
-    let life = live(core.clone(), &parts);
-    let deadlines = watch_deadlines(core.clone());
-    let reads = reads::run(core.clone());
-    // In a set, so that it is polled only when woken.
-    let mut probes = FuturesUnordered::from_iter([foreign::watch(&core).boxed(), resources::watch(&core).boxed()]);
-    let wake_bell = core.shutdown.notifier.notified();
-    tokio::pin!(wake_bell);
+    let closed = core.shutdown.notifier.notified();
     if !core.is_closing() {
-        // None but the first ends while all is well.
+        // In a set, so that each is polled only when woken. None ends while all is well.
+        let mut tasks = FuturesUnordered::from_iter([
+            foreign::watch(&core).boxed(),
+            resources::watch(&core).boxed(),
+            watch_deadlines(core.clone()).boxed(),
+            reads::run(core.clone()).boxed(),
+            carry(&core).boxed(),
+        ]);
         tokio::select! {
             biased;
-            _ = &mut wake_bell => {}
-            () = life => {}
-            _ = probes.next() => {}
-            () = deadlines => {}
-            () = reads => {}
-            () = carry(&core) => {}
+            () = closed => {}
+            () = live(core.clone(), &parts) => {}
+            _ = tasks.next() => {}
         }
     }
     let departure = Departure::of(&core);
@@ -225,6 +224,7 @@ async fn start_raft(core: &Arc<Core>, parts: &Parts) -> Result<RaftNode, Failure
         TransportKind::Tcp => Network::new(peers, me),
         TransportKind::Host => Network::by_name(peers, me),
     };
+    let network = if core.config.is_partition() { network.with_lazy_commits() } else { network };
     let told = Arc::downgrade(core);
     let network =
         network.telling(Arc::new(move |who| told.upgrade().iter().for_each(|core| event_recorder::forgot(core, who))));
@@ -459,11 +459,9 @@ async fn ask_to_join(core: &Arc<Core>, raft: &RaftNode, id: u64) {
 
 async fn watch_deadlines(core: Arc<Core>) {
     // Callers wait at their own nodes, not at the replicas of partitions.
-    let mut tick =
-        tokio::time::interval(if core.config.is_partition() { core.partition_poll_interval() } else { DEADLINES });
-    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let interval = if core.config.is_partition() { core.partition_poll_interval() } else { DEADLINES };
     loop {
-        tick.tick().await;
+        aligned::tick(interval).await;
         let now = Instant::now();
         core.pending.tell();
         let mut due = core.pending.expire(now, |level| core.missing(level));

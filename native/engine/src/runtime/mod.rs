@@ -1,5 +1,6 @@
 //! What the other modules run on: worker threads, clocks, random numbers, a watch channel, the disk, durable files.
 
+pub mod aligned;
 pub mod chance;
 pub mod coarse;
 pub mod delays;

@@ -8,11 +8,12 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::task::AbortHandle;
-use tokio::time::{Duration, Instant, MissedTickBehavior, interval};
+use tokio::time::{Duration, Instant, interval};
 
 use crate::base::codec::Reader;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{CALLS_IN_FLIGHT_MAX, CALLS_QUEUED_MAX, SEND_QUEUE_BYTES};
+use crate::runtime::aligned;
 
 use super::frame::{Frame, FrameReader, FrameSink, decode_outcome, kind};
 use super::handshake::{Host, strangers};
@@ -189,7 +190,6 @@ impl Run {
 
     async fn talk(&mut self) -> Result<(), Failure> {
         let mut ping = interval(PING_EVERY);
-        ping.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 biased;
@@ -199,7 +199,10 @@ impl Run {
                 },
                 Some(request) = self.queue.recv(), if self.sink.queued() < SEND_QUEUE_BYTES => self.send(request)?,
                 flushed = self.sink.flush(), if self.sink.unflushed() => flushed?,
-                _ = ping.tick() => self.ping()?,
+                _ = ping.tick() => {
+                    ping.reset_at(aligned::next(PING_EVERY));
+                    self.ping()?;
+                }
             }
         }
     }

@@ -18,12 +18,18 @@ pub(super) struct Appends {
     pub(super) stream: Option<Stream>,
     /// Statistics about holding requests back.
     pub(super) hold: Hold,
+    /// How long a request without entries waits to be merged into one with entries.
+    pub(super) hold_for: Duration,
     opening: Option<Opening>,
     /// Consecutive attempts that gave no stream, or one without any answer.
     useless_openings: u32,
 }
 
 impl Appends {
+    pub(super) fn new(hold_for: Duration) -> Appends {
+        Appends { hold_for, ..Appends::default() }
+    }
+
     /// Ensures that a stream to node `target` at `address` is open.
     pub(super) async fn open(
         &mut self,

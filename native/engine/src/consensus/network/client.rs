@@ -51,8 +51,15 @@ fn patience(option: &RPCOption) -> Duration {
 }
 
 impl Client {
-    pub(super) fn new(peers: Peers, me: u64, target: u64, address: String, acknowledged: Acknowledged) -> Client {
-        Client { peers, me, target, address, appends: Appends::default(), acknowledged }
+    pub(super) fn new(
+        peers: Peers,
+        me: u64,
+        target: u64,
+        address: String,
+        acknowledged: Acknowledged,
+        hold: Duration,
+    ) -> Client {
+        Client { peers, me, target, address, appends: Appends::new(hold), acknowledged }
     }
 
     fn error(&self, failure: &Failure, action: RPCTypes, within: Duration) -> RPCError<TypeConfig> {

@@ -5,6 +5,12 @@
 //! of all requests. Without load, or when the next command waits for a follower to apply this one, it only adds
 //! delay. So each useless hold doubles the number of requests that are then sent at once.
 
+use std::time::Duration;
+
+/// How long a request waits to be merged if callers may be waiting for the follower to apply.
+pub(super) const BRIEF: Duration = Duration::from_millis(1);
+/// The same if the leader answers all callers.
+pub(super) const LONG: Duration = Duration::from_millis(25);
 /// Limit for the number of requests sent at once after useless holds.
 const SKIPPED_MAX: u32 = 1_024;
 

@@ -23,6 +23,7 @@ mod stream;
 mod tests;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use openraft::network::RaftNetworkFactory;
 
@@ -58,12 +59,13 @@ pub struct Network {
     me: u64,
     by_name: bool,
     forgot: Forgot,
+    hold: Duration,
 }
 
 impl Network {
     /// For node `me`, over the connections of `peers`.
     pub fn new(peers: Peers, me: u64) -> Network {
-        Network { peers, me, by_name: false, forgot: Arc::new(|_| {}) }
+        Network { peers, me, by_name: false, forgot: Arc::new(|_| {}), hold: hold::BRIEF }
     }
 
     /// Like [`Network::new`], but uses a member's name as its address, whatever the membership says.
@@ -76,10 +78,16 @@ impl Network {
         Network { forgot, ..self }
     }
 
+    /// The same, but the commit index waits longer to be piggybacked on entries. This suits a partition: its entries
+    /// are further apart, and no caller waits for its followers.
+    pub fn with_lazy_commits(self) -> Network {
+        Network { hold: hold::LONG, ..self }
+    }
+
     fn client(&self, target: u64, node: &Member, heartbeats: bool) -> Client {
         let address = if self.by_name { &node.name } else { &node.address };
         let acknowledged = Acknowledged::new(node.name.clone(), self.forgot.clone(), heartbeats);
-        Client::new(self.peers.clone(), self.me, target, address.clone(), acknowledged)
+        Client::new(self.peers.clone(), self.me, target, address.clone(), acknowledged, self.hold)
     }
 }
 

@@ -22,9 +22,6 @@ use super::errors::{broken, unreachable};
 use super::split::split;
 use super::stream::Stream;
 
-/// How long a request without entries waits to be merged into one with entries.
-const HOLD: Duration = Duration::from_millis(1);
-
 type Item = Result<Answer, RPCError<TypeConfig>>;
 
 struct Held {
@@ -125,7 +122,7 @@ impl<'a, S: Requests<Item = Request> + Unpin> Pipeline<'a, S> {
             held.request = request; // the same, but with a later commit index
             return;
         } else if self.begun && self.appends.hold.worthwhile() {
-            self.held = Some(Held { request, until: Instant::now() + HOLD });
+            self.held = Some(Held { request, until: Instant::now() + self.appends.hold_for });
             return;
         }
         self.begun = true;

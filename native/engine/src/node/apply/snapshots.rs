@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
-use tokio::sync::MutexGuard;
+use tokio::sync::{MutexGuard, Notify};
 use tokio::time::Instant;
 
 use crate::base::error::{Code, Failure};
@@ -24,6 +24,7 @@ use crate::node::apply::snapshot_policy::{Shrinkage, is_due};
 use crate::node::state::problems::Problem;
 use crate::raft_types::LogId;
 use crate::runtime::durable::blocking;
+use crate::runtime::{aligned, watch};
 use crate::snapshot::{OpenSnapshot, SnapshotDir};
 
 /// The wait after the first failure; doubles with each further one, up to the longest.
@@ -38,6 +39,9 @@ const KEEP_SNAPSHOTS: u64 = 8;
 const MARK_BYTES: u64 = 2 << 20;
 /// How often to check whether a snapshot is due.
 const LOOK: Duration = Duration::from_millis(100);
+/// After this long without changes the purge has caught up, and checks are [`IDLE_INTERVAL`] apart.
+const IDLE_AFTER: Duration = Duration::from_secs(3);
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Takes snapshots, one at a time.
 pub struct Snapshots {
@@ -48,6 +52,7 @@ pub struct Snapshots {
     /// Held while one is being taken.
     busy: tokio::sync::Mutex<()>,
     reclaim: Mutex<Option<Reclaim>>,
+    reclaim_requested: Notify,
     /// The requested compaction, while it runs.
     pub compacting: Mutex<Option<Compacting>>,
     /// The progress of a backup of partitions.
@@ -74,7 +79,7 @@ impl Snapshots {
     /// For the machine behind `shared`, into `directory`; `possible` says whether that machine can write snapshots.
     pub fn new(directory: SnapshotDir, shared: Arc<Shared>, possible: bool) -> Snapshots {
         let (busy, reclaim, compacting, backup) = Default::default();
-        Snapshots { directory, shared, possible, busy, reclaim, compacting, backup }
+        Snapshots { directory, shared, possible, busy, reclaim, reclaim_requested: Notify::new(), compacting, backup }
     }
 
     /// Takes one now and returns its user-visible index when it is durable. When nothing was applied since the last,
@@ -159,6 +164,7 @@ impl Snapshots {
         let mut reclaim = self.reclaim.lock();
         let everything = everything || reclaim.is_some_and(|earlier| earlier.everything);
         *reclaim = Some(Reclaim { upto, everything });
+        self.reclaim_requested.notify_one();
     }
 
     /// Whether [`Snapshots::reclaim_log`] has yet to finish.
@@ -175,8 +181,9 @@ impl Snapshots {
         let begun = *self.shared.progress.borrow();
         let mut purge = Purge::new(config.log_keep_entries, begun.snapshot_log_id.map(|log_id| log_id.index));
         let (mut growth, mut shrinkage) = (Growth::new(self.log(), &begun), Shrinkage::new(config, &begun));
+        let (mut changes, mut active) = (self.shared.progress.subscribe(), Instant::now());
         loop {
-            tokio::time::sleep(LOOK).await;
+            self.pause(&mut changes, &mut active).await;
             self.purge(&raft, config, &mut purge).await;
             let (progress, logged) = (*self.shared.progress.borrow(), self.logged_bytes());
             let shrunk = shrinkage.is_due(&progress, Instant::now());
@@ -199,6 +206,19 @@ impl Snapshots {
                 self.reclaim_log(snapshot, false);
             }
         }
+    }
+
+    /// Waits for the next check. `active` is when there was last something to do.
+    async fn pause(&self, changes: &mut watch::Receiver<Progress>, active: &mut Instant) {
+        tokio::select! {
+            biased;
+            _ = changes.changed() => *active = Instant::now(),
+            () = self.reclaim_requested.notified() => *active = Instant::now(),
+            () = std::future::ready(()), if active.elapsed() < IDLE_AFTER => {}
+            () = aligned::tick(IDLE_INTERVAL) => return,
+        }
+        // Not aligned, because this is also the minimum time between two snapshots.
+        tokio::time::sleep(LOOK).await;
     }
 
     async fn purge(&self, raft: &RaftNode, config: &NodeConfig, purge: &mut Purge) {

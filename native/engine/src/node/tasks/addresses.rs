@@ -10,13 +10,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use openraft::async_runtime::WatchReceiver;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::node::apply::adapter::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::messages::{ABOUT, About, Change, JOIN, decode, encode};
 use crate::node::tasks::membership;
 use crate::raft_types::{Member, StoredMembership};
+use crate::runtime::aligned;
 
 /// How long a server has to answer a probe.
 pub const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -62,7 +63,7 @@ pub async fn route(core: &Core, raft: &RaftNode) {
         routes = located.into_iter().flatten().collect();
         core.network.peers.set_routes(routes.clone());
         core.network.bulk.set_routes(routes.clone());
-        if let Ok(Err(_)) = timeout(INTERVAL, metrics.changed()).await {
+        if let Ok(Err(_)) = timeout_at(aligned::next(INTERVAL), metrics.changed()).await {
             // A core that stopped is reported by its own watch.
             return std::future::pending().await;
         }

@@ -13,6 +13,7 @@ use crate::node::apply::adapter::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::messages::READ_INDEX;
 use crate::node::tasks::quorum::{POLLS_PER_TIMEOUT, Voters};
+use crate::runtime::aligned;
 use crate::runtime::watch::Sender;
 
 /// Checks per election timeout.
@@ -24,6 +25,9 @@ const BY_LEASE: &[u8] = &[1];
 pub async fn watch(core: &Core, raft: &RaftNode, doubt: &Sender<Option<u64>>) {
     let timeout = Duration::from_millis(core.config.election_timeout_ms);
     loop {
+        if doubt.borrow().is_none() {
+            until(raft, || to_ask(core, raft).is_some()).await;
+        }
         tokio::time::sleep(timeout / QUESTIONS).await;
         let doubted = match to_ask(core, raft) {
             None => None,
@@ -47,12 +51,16 @@ pub async fn confirm(core: &Core, raft: &RaftNode, confirmed: &Sender<Option<Ins
     let timeout = Duration::from_millis(core.config.election_timeout_ms);
     let (mut acknowledged, mut since) = (None, Instant::now());
     loop {
-        tokio::time::sleep(timeout / POLLS_PER_TIMEOUT).await;
+        aligned::tick(timeout / POLLS_PER_TIMEOUT).await;
         let last = raft.data_metrics().borrow_watched().last_quorum_acked.as_deref().copied();
         if std::mem::replace(&mut acknowledged, last) != last {
             since = Instant::now();
         }
-        if since.elapsed() < timeout / 2 || !leads_others(raft) {
+        if since.elapsed() < timeout / 2 {
+            continue;
+        }
+        if !leads_others(raft) {
+            until(raft, || leads_others(raft)).await;
             continue;
         }
         if core.reads.next_round().await.is_ok() {
@@ -60,6 +68,17 @@ pub async fn confirm(core: &Core, raft: &RaftNode, confirmed: &Sender<Option<Ins
                 *at = Some(Instant::now());
                 true
             });
+        }
+    }
+}
+
+/// Waits for a condition that depends only on the vote, the role and the membership.
+async fn until(raft: &RaftNode, holds: impl Fn() -> bool) {
+    let mut metrics = raft.server_metrics();
+    while !holds() {
+        if metrics.changed().await.is_err() {
+            // A core that stopped is reported by its own watch.
+            return std::future::pending().await;
         }
     }
 }

@@ -29,6 +29,7 @@ use crate::node::state::messages::ABOUT;
 use crate::node::state::pending::MAPPED;
 use crate::node::state::view::Leader;
 use crate::raft_types::Member;
+use crate::runtime::aligned;
 use crate::runtime::chance::wall_ms;
 use crate::runtime::durable::blocking;
 
@@ -103,7 +104,7 @@ pub async fn run(core: &Arc<Core>, raft: RaftNode) {
             core.diagnostics.behind.lock().clear();
         }
         // A new leader checks immediately, so that a new cluster starts with the right version.
-        drop(tokio::time::timeout(POLL_INTERVAL, leadership.changed()).await);
+        drop(tokio::time::timeout_at(aligned::next(POLL_INTERVAL), leadership.changed()).await);
     }
 }
 

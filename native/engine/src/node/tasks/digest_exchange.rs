@@ -18,6 +18,7 @@ use crate::node::state::divergence::{Digest, Diverged, Range};
 use crate::node::state::messages::{ABOUT, DIGESTS, decode, encode};
 use crate::node::state::problems::Problem;
 use crate::raft_types::StoredMembership;
+use crate::runtime::aligned;
 
 /// How often to check whether there is work; new digests are sent at once.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -48,7 +49,7 @@ pub async fn run(core: Arc<Core>, raft: RaftNode) {
     let (mut index, mut position, mut since) = (0, 0, Instant::now());
     loop {
         // Check again in either case.
-        let _timeout_or_digest = tokio::time::timeout(POLL_INTERVAL, own.news.notified()).await;
+        let _timeout_or_digest = tokio::time::timeout_at(aligned::next(POLL_INTERVAL), own.news.notified()).await;
         let Progress { index: applied, next_log_index, .. } = *core.applier.progress.borrow();
         if std::mem::replace(&mut position, next_log_index) == next_log_index {
             own.reached(next_log_index, applied);

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use openraft::async_runtime::WatchReceiver;
 use openraft::type_config::alias::InstantOf;
 use openraft::{Instant as _, ServerState};
@@ -25,10 +26,11 @@ use crate::node::core::Core;
 use crate::node::state::event_log::Kind;
 use crate::node::state::problems::Problem;
 use crate::raft_types::{Member, TypeConfig, Vote};
+use crate::runtime::aligned;
 use crate::runtime::chance::random_u64;
 use crate::transport::PeerStats;
 
-/// Checks in one election timeout.
+/// Checks in one election timeout, while there is no leader.
 const LOOKS: u32 = 8;
 /// How often round trips are compared with the election timeout.
 const ROUND_TRIPS_LOOK: Duration = Duration::from_secs(1);
@@ -76,11 +78,17 @@ impl Timer {
         true
     }
 
-    /// How long to wait, from `now` on, before the next check.
+    /// How long to wait, from `now` on, before the next check, unless the vote, role or membership changes.
     fn pause(&self, seen: Seen, now: Instant) -> Duration {
         let due = self.due(seen).map_or(Duration::ZERO, |due| due.saturating_duration_since(now));
         let longest = self.timeout / LOOKS;
-        if due.is_zero() || !seen.may_stand { longest } else { due.min(longest) }
+        match seen {
+            Seen { may_stand: false, .. } => self.timeout * 2,
+            _ if due.is_zero() => longest,
+            // Heartbeats can only postpone the deadline.
+            Seen { led: true, .. } if self.asked.is_none() => due,
+            _ => due.min(longest),
+        }
     }
 
     /// When to ask for votes; `None` for at once.
@@ -108,8 +116,11 @@ pub async fn run(core: Arc<Core>, raft: RaftNode) {
     // openraft treats its start as if it had heard from its leader.
     let started = if is_released(&core, &raft).await { last_heard(&raft).await } else { None };
     // Nodes that were started at the same time do not stand at the same time.
-    tokio::time::sleep((timeout / LOOKS).mul_f64(chance())).await;
+    let jitter = || tokio::time::sleep((timeout / LOOKS).mul_f64(chance()));
+    jitter().await;
+    let mut metrics = raft.server_metrics();
     loop {
+        drop(metrics.borrow_and_update());
         // A core that stopped is reported by its own watch.
         let Some(seen) = look(&raft, started).await else { return std::future::pending().await };
         let now = Instant::now();
@@ -117,7 +128,8 @@ pub async fn run(core: Arc<Core>, raft: RaftNode) {
         if timer.is_due(seen, now) && raft.trigger().elect(!seen.alone).await.is_err() {
             return std::future::pending().await;
         }
-        tokio::time::sleep(timer.pause(seen, now)).await;
+        let changed = metrics.changed().then(|_| jitter());
+        let _due_or_changed = tokio::time::timeout(timer.pause(seen, now), changed).await;
     }
 }
 
@@ -186,7 +198,7 @@ pub async fn watch_round_trips(core: &Core, raft: RaftNode) {
     let timeout = Duration::from_millis(core.config.election_timeout_ms);
     let (mut suspect, mut advised) = (None, None::<(Duration, Instant)>);
     loop {
-        tokio::time::sleep(ROUND_TRIPS_LOOK).await;
+        aligned::tick(ROUND_TRIPS_LOOK).await;
         let slow = slowest(&core.network.peers.stats(), &voters(core, &raft), timeout);
         match &slow {
             None => core.problems.clear(Problem::RoundTrip),
@@ -263,6 +275,7 @@ mod tests {
         for (chance, first) in [(0.0, 120), (1.0, 180)] {
             let mut timer = timer(chance);
             assert!(!timer.is_due(led, begun + ms(first - 1)));
+            assert_eq!(timer.pause(led, begun), ms(first), "a follower sleeps until its deadline");
             assert_eq!(timer.pause(led, begun + ms(first - 5)), ms(5), "it looks in time");
             assert!(!timer.is_due(Seen { may_stand: false, ..led }, begun + ms(first)));
             assert!(timer.is_due(led, begun + ms(first)));

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
-use tokio::time::Instant;
 
 use crate::node::apply::adapter::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::event_log::Kind;
 use crate::node::state::observer::{LeaderEvent, Role};
 use crate::node::state::problems::Problem;
+use crate::runtime::aligned;
 
 /// How often the node is sampled.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -30,11 +30,13 @@ struct Seen {
 /// Watches until dropped.
 pub async fn run(core: &Arc<Core>, raft: &RaftNode) {
     let mut seen = Seen::default();
+    // The root group already records the pauses and broken connections of a partition's node.
+    let interval = if core.config.is_partition() { POLL_INTERVAL * 4 } else { POLL_INTERVAL };
     loop {
-        let before = Instant::now();
-        tokio::time::sleep(POLL_INTERVAL).await;
+        let due = aligned::next(interval);
+        tokio::time::sleep_until(due).await;
         let term = core.leadership.borrow().term;
-        let late = before.elapsed().saturating_sub(POLL_INTERVAL);
+        let late = due.elapsed();
         if late >= SLOW {
             core.diagnostics.events.note_slow(Kind::Pause, term, late);
         }

@@ -11,6 +11,7 @@ use openraft::async_runtime::WatchReceiver;
 
 use crate::node::apply::adapter::RaftNode;
 use crate::node::core::Core;
+use crate::runtime::aligned;
 
 /// Runs until dropped. A consensus core that stops is reported elsewhere.
 pub async fn run(core: &Core, raft: &RaftNode) {
@@ -18,7 +19,7 @@ pub async fn run(core: &Core, raft: &RaftNode) {
     loop {
         let leads = metrics.borrow_watched().state == ServerState::Leader;
         if leads && raft.trigger().heartbeat().await.is_ok() {
-            tokio::time::sleep(Duration::from_millis(core.config.heartbeat_ms)).await;
+            aligned::tick(Duration::from_millis(core.config.heartbeat_ms)).await;
         } else if metrics.changed().await.is_err() {
             std::future::pending::<()>().await;
         }

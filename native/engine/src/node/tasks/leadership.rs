@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use openraft::metrics::RaftServerMetrics;
@@ -18,6 +20,7 @@ use crate::node::state::view::{Leader, View};
 use crate::node::tasks::quorum::{self, POLLS_PER_TIMEOUT};
 use crate::node::tasks::{check_quorum, event_recorder};
 use crate::raft_types::{Member, StoredMembership, TypeConfig};
+use crate::runtime::aligned;
 use crate::runtime::watch;
 
 /// A missing majority is detected only if this many round trips fit into an election timeout.
@@ -27,13 +30,14 @@ const ROUND_TRIPS_FOR_SIGNS: u32 = 3;
 pub async fn run(core: Arc<Core>, raft: RaftNode) {
     let (doubt, doubted) = watch::channel(None);
     let (confirm, confirmed) = watch::channel(None);
-    tokio::select! {
-        biased;
-        () = follow(&core, &raft, doubted, confirmed) => {}
-        () = check_quorum::watch(&core, &raft, &doubt) => {}
-        () = check_quorum::confirm(&core, &raft, &confirm) => {}
-        () = quorum::watch(&core, &raft) => {}
-    }
+    // In a set, so that each is polled only when woken.
+    let mut tasks = FuturesUnordered::from_iter([
+        follow(&core, &raft, doubted, confirmed).boxed(),
+        check_quorum::watch(&core, &raft, &doubt).boxed(),
+        check_quorum::confirm(&core, &raft, &confirm).boxed(),
+        quorum::watch(&core, &raft).boxed(),
+    ]);
+    tasks.next().await;
 }
 
 /// Follows openraft's metrics. These change with elections only: a leader without a majority keeps leading there, and a
@@ -66,6 +70,7 @@ async fn follow(
         // On slow connections such signs come too late. Then only an election decides, until the connections break.
         let over = doubtful && slowest_round_trip(core, raft) * ROUND_TRIPS_FOR_SIGNS <= office.timeout;
         publish(core, if over { without_majority(view) } else { view });
+        let next = if doubtful || leads { aligned::next(office.timeout / POLLS_PER_TIMEOUT) } else { until };
         tokio::select! {
             biased;
             changed = server.changed() => if changed.is_err() { return },
@@ -73,7 +78,7 @@ async fn follow(
             changed = data.changed(), if over && leads => if changed.is_err() { return },
             changed = confirmed.changed() => if changed.is_err() { return },
             changed = doubted.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep_until(if doubtful || leads { now + office.timeout / POLLS_PER_TIMEOUT } else { until }) => {}
+            () = tokio::time::sleep_until(next) => {}
         }
     }
 }

@@ -29,6 +29,7 @@ use crate::node::tasks::change_requests::{late, majority_lost, unfinished};
 use crate::node::tasks::keepalive;
 use crate::node::tasks::partition_service;
 use crate::raft_types::{Member, MemberKind, Membership, TypeConfig};
+use crate::runtime::aligned;
 
 pub use crate::node::tasks::change_requests::change;
 
@@ -146,7 +147,7 @@ fn set_kind(id: u64, member: &Member, kind: MemberKind) -> ChangeMembers<u64, Me
 pub async fn finish_changes(core: Arc<Core>, raft: RaftNode) {
     let mut told = false;
     loop {
-        tokio::time::sleep(HALF_WAY_LOOK).await;
+        aligned::tick(HALF_WAY_LOOK).await;
         if core.leadership.borrow().leader != Some(Leader::Me) {
             told = false;
             continue;

@@ -20,6 +20,7 @@ use crate::node::state::loss::Loss;
 use crate::node::state::messages::ABOUT;
 use crate::node::state::problems::Problem;
 use crate::node::state::view::Leader;
+use crate::runtime::aligned;
 
 /// Checks in one election timeout.
 pub const POLLS_PER_TIMEOUT: u32 = 8;
@@ -158,7 +159,7 @@ pub async fn watch(core: &Core, raft: &RaftNode) {
         tokio::select! {
             biased;
             changed = leadership.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(timeout / POLLS_PER_TIMEOUT) => {}
+            () = watch.pause(leader.as_ref()) => {}
         }
     }
 }
@@ -178,6 +179,34 @@ struct Watch<'a> {
 }
 
 impl Watch<'_> {
+    /// Waits for the next check, which is unnecessary while the leader's heartbeats arrive.
+    async fn pause(&mut self, leader: Option<&Leader>) {
+        match (leader, self.core.diagnostics.arrivals.last()) {
+            // `leadership` detects a lost quorum, and openraft keeps the times that the report then needs.
+            (Some(Leader::Me), _) => aligned::tick(self.timeout).await,
+            (Some(Leader::Other { id, .. }), Some(mut heard))
+                if self.called.is_none() && heard.elapsed() < self.silence() =>
+            {
+                loop {
+                    self.liveness.answered(*id, heard);
+                    tokio::time::sleep_until(heard + self.silence()).await;
+                    match self.core.diagnostics.arrivals.last() {
+                        Some(later) if later > heard => heard = later,
+                        _ => break,
+                    }
+                }
+            }
+            _ => tokio::time::sleep(self.timeout / POLLS_PER_TIMEOUT).await,
+        }
+    }
+
+    /// How long the leader may be silent before the others are called.
+    fn silence(&self) -> Duration {
+        let missed = Duration::from_millis(self.core.config.heartbeat_ms) + self.timeout / POLLS_PER_TIMEOUT;
+        // This leaves as much time for the answers as they get without a leader.
+        missed.max(self.timeout / 2)
+    }
+
     /// On the leader: `acknowledged` has the times at which the heartbeats were sent that the others answered.
     fn read(&mut self, voters: &Voters, acknowledged: &BTreeMap<u64, Option<Instant>>) {
         let now = Instant::now();
@@ -194,10 +223,9 @@ impl Watch<'_> {
     /// Asks the others, when a heartbeat of the leader is missing.
     async fn ask(&mut self, voters: &Voters, leader: Option<&Leader>) {
         let (now, heard) = (Instant::now(), self.core.diagnostics.arrivals.last());
-        let quiet = Duration::from_millis(self.core.config.heartbeat_ms) + self.timeout / POLLS_PER_TIMEOUT;
         self.led |= heard.is_some();
         match (leader, heard) {
-            (Some(Leader::Other { id, .. }), Some(heard)) if heard + quiet > now => {
+            (Some(Leader::Other { id, .. }), Some(heard)) if heard + self.silence() > now => {
                 // What was known about the others is outdated.
                 self.liveness.0.clear();
                 self.liveness.answered(*id, heard);

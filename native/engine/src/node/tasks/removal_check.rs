@@ -15,6 +15,7 @@ use crate::node::core::Core;
 use crate::node::state::messages::{ABOUT, About, Stage, decode};
 use crate::node::state::problems::Problem;
 use crate::node::tasks::leadership;
+use crate::runtime::aligned;
 
 /// How often to check.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -27,7 +28,7 @@ const TWICE_LASTS: Duration = Duration::from_secs(15);
 pub async fn watch(core: &Arc<Core>, raft: &RaftNode) {
     let mut last_append = core.diagnostics.arrivals.last();
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        aligned::tick(POLL_INTERVAL).await;
         core.problems.settle(Problem::Twice, TWICE_LASTS);
         let Some(forgotten) = hears_nobody(core, raft).await else { return std::future::pending().await };
         let before_asking = core.diagnostics.arrivals.last();

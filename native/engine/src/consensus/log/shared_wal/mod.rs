@@ -43,7 +43,6 @@ pub struct SharedWal {
     dir: PathBuf,
     bytes: u64,
     queue: Mutex<CommitQueue>,
-    turn_over: Condvar,
     wal: Mutex<WalFile>,
     syncs: AtomicU64,
 }
@@ -52,9 +51,16 @@ pub struct SharedWal {
 #[derive(Default)]
 struct CommitQueue {
     waiting: Vec<(Arc<LogFile>, Vec<u8>)>,
-    /// The result of writing that block.
-    outcome: Arc<OnceLock<Result<(), String>>>,
+    block: Arc<Block>,
     writing: bool,
+}
+
+/// What the writers of one block wait for.
+#[derive(Default)]
+struct Block {
+    outcome: OnceLock<Result<(), String>>,
+    /// Wakes one of them to write the block, and the others once it is written.
+    wake: Condvar,
 }
 
 #[derive(Default)]
@@ -72,7 +78,7 @@ impl SharedWal {
     pub fn new(disk: Arc<dyn Disk>, dir: &Path, log_bytes: u64) -> SharedWal {
         let bytes = (log_bytes / 8).min(BYTES_MAX).next_multiple_of(FILL_BYTES);
         let (queue, wal, syncs) = (Mutex::default(), Mutex::default(), AtomicU64::new(0));
-        SharedWal { disk, dir: dir.to_owned(), bytes, queue, turn_over: Condvar::new(), wal, syncs }
+        SharedWal { disk, dir: dir.to_owned(), bytes, queue, wal, syncs }
     }
 
     /// The underlying disk.
@@ -143,9 +149,10 @@ impl SharedWal {
     fn commit(&self, file: Arc<LogFile>, parts: Vec<u8>) -> io::Result<()> {
         let mut queue = self.queue.lock();
         queue.waiting.push((file, parts));
-        let outcome = queue.outcome.clone();
+        let block = queue.block.clone();
+        let Block { outcome, wake } = &*block;
         while queue.writing && outcome.get().is_none() {
-            self.turn_over.wait(&mut queue);
+            wake.wait(&mut queue);
         }
         if outcome.get().is_none() {
             let waiting =
@@ -153,7 +160,8 @@ impl SharedWal {
             let written = MutexGuard::unlocked(&mut queue, || self.guarded(|wal| self.append(wal, waiting)));
             outcome.get_or_init(|| written.map_err(|error| error.to_string()));
             queue.writing = false;
-            self.turn_over.notify_all();
+            queue.block.wake.notify_one();
+            wake.notify_all();
         }
         outcome.wait().clone().map_err(io::Error::other)
     }
