@@ -7,8 +7,6 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::TryStreamExt;
-use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::state::State;
@@ -34,12 +32,12 @@ struct Connection<'a> {
 /// Returns when the client has closed in good order. Fails when it needs another gateway.
 pub async fn run(state: &State, inbound: Inbound, outbound: Outbound, idle_max: Duration) -> Result<(), Failure> {
     let queue = &Queue::default();
-    let writers = state.windows().iter().map(|window| Writer { state, window, queue, idle_max }.run());
+    let writers = state.for_each_window(|window| Writer { state, window, queue, idle_max }.run());
     let connection =
         Connection { state, queue, writing: BTreeMap::new(), last_sent: Instant::now(), events: Vec::new() };
     tokio::select! {
         biased;
-        closed = writers.collect::<FuturesUnordered<_>>().try_collect() => closed,
+        closed = writers => closed,
         Err(failure) = connection.run(inbound, outbound) => Err(failure),
     }
 }

@@ -10,18 +10,17 @@ use parking_lot::Mutex;
 use tokio::runtime::{EnterGuard, Handle};
 use tokio::sync::oneshot;
 
-use super::run::{CLOSE_TIMEOUT, run};
+use super::run::run;
 use super::state::State;
 use super::status::status;
 use crate::base::codec::Reader;
-use crate::base::error::{Code, Failure};
-use crate::base::limits::{CLIENT_IN_FLIGHT_BYTES_MAX, IN_FLIGHT_MAX};
+use crate::base::error::Failure;
 use crate::base::machine::Outcome;
 use crate::config::{ClientConfig, MachineKind};
 use crate::kv::WatchSink;
-use crate::kv::op::{Read, Txn, Upkeep, Write, check_prefix};
+use crate::kv::op::{Read, Txn, check_prefix};
 use crate::node::partitions::watching;
-use crate::node::state::links::{parts_of, ticket_of};
+use crate::node::state::links::parts_of;
 use crate::node::state::requests::Effect;
 use crate::node::{Fate, Observer, Reply};
 use crate::protocol::{Query, too_many_watches};
@@ -69,30 +68,15 @@ impl Client {
         self.inline.as_ref().map(Handle::enter)
     }
 
-    /// As [`crate::node::Node::submit`]. Commands for one partition take effect in the order of their submission, each
+    /// As [`crate::node::Node::submit`]. Commands that share a key take effect in the order of their submission, each
     /// at most once. Also fails with `Unavailable` before the first connection, and with [`Client::failure`].
     pub fn submit(&self, body: Bytes, timeout: Duration, reply: Reply) -> Result<u64, Failure> {
-        let (_clock, cluster) = (self.clock(), self.state.cluster()?);
-        let (mut partition, mut needs_session) = (0, false);
-        if self.state.config.machine == MachineKind::KeyValue {
-            let txn = Txn::decode(body.clone())?;
-            partition = cluster.routes.as_ref().map_or(Ok(0), |routes| routes.of_txn(&txn))?;
-            needs_session = txn.writes.iter().chain(&txn.else_writes).any(Write::needs_session);
-        }
-        let window = &cluster.windows[usize::from(partition)];
-        let (count, bytes) = window.pending.in_flight();
-        // Leaves room for keepalives.
-        if count >= IN_FLIGHT_MAX - 64 || bytes >= CLIENT_IN_FLIGHT_BYTES_MAX {
-            let message =
-                format!("Too many requests in flight ({count}, {bytes} bytes). Wait for some to finish, then retry.");
-            return Err(Failure::new(Code::Overloaded, message));
-        }
-        let sequence = window.pending.submit(body, 0, timeout, reply)?;
-        if needs_session {
-            window.session_writes.send_modify(|writes| *writes += 1);
-        }
-        self.state.submitted.notify_one();
-        Ok(ticket_of(partition, sequence))
+        let (_clock, state) = (self.clock(), self.state.as_ref());
+        state.cluster()?;
+        let txn = (state.config.machine == MachineKind::KeyValue).then(|| Txn::decode(body.clone())).transpose()?;
+        let ticket = state.router.submit(state, (body, txn), timeout, reply)?;
+        state.submitted.notify_one();
+        Ok(ticket)
     }
 
     /// As [`Client::submit`], with the outcome as a future.
@@ -135,8 +119,7 @@ impl Client {
     /// Callers know one constant identity, but a session belongs to a registration in one partition.
     fn with_incarnation(&self, operation: Bytes) -> Result<Bytes, Failure> {
         let Read::Session { key, node, incarnation } = Read::decode(&operation)? else { return Ok(operation) };
-        let cluster = self.state.cluster()?;
-        let window = &cluster.windows[usize::from(cluster.routes.as_ref().map_or(0, |routes| routes.owner(&key)))];
+        let window = self.state.window(self.state.partitioned()?.map_or(0, |routes| routes.owner(&key)));
         let incarnation = window.registration.lock().map_or(incarnation, |(registered, _)| registered);
         Ok(Read::Session { key, node, incarnation }.encode().into())
     }
@@ -147,7 +130,7 @@ impl Client {
         if self.state.config.machine != MachineKind::KeyValue {
             return Err(Failure::invalid("This client has no key-value store to watch."));
         }
-        let partitions = watching::owners(self.state.cluster()?.routes.as_ref(), from, exact, key, sink.as_ref())?;
+        let partitions = watching::owners(self.state.partitioned()?.as_deref(), from, exact, key, sink.as_ref())?;
         if let Some(welcome) = &self.state.view.borrow().welcome {
             welcome.rights.check_watch(exact, key)?;
             if welcome.description.watches_full {
@@ -167,11 +150,13 @@ impl Client {
 
     /// What became of the command with this ticket. A client may never learn that after a timeout.
     pub fn outcome(&self, ticket: u64) -> Fate {
-        let (partition, sequence) = parts_of(ticket);
-        match self.state.windows().get(usize::from(partition)).map(|one| one.pending.outcome(sequence, u64::MAX)) {
-            None | Some(Fate::Discarded) => Fate::Unknown,
-            Some(fate) => fate,
-        }
+        self.state.router.fate(ticket, |ticket| {
+            let (partition, sequence) = parts_of(ticket);
+            match self.state.windows().nth(partition.into()).map(|one| one.pending.outcome(sequence, u64::MAX)) {
+                None | Some(Fate::Discarded) => Fate::Unknown,
+                Some(fate) => fate,
+            }
+        })
     }
 
     /// The `node` in the ids of its commands.
@@ -223,18 +208,7 @@ impl Client {
     }
 
     fn begin_closing(&self) {
-        let (_clock, windows) = (self.clock(), self.state.windows());
-        // Under the flag's lock: a writer that sees the flag also sees these commands.
-        self.state.closing.send_modify(|closing| {
-            for window in windows.iter().filter(|window| !*closing && *window.session_writes.borrow() > 0) {
-                let ending = window.pending.submit(Upkeep::End.encode(), 0, CLOSE_TIMEOUT, Reply::Call(Box::new(drop)));
-                if let Err(failure) = ending {
-                    tracing::info!("The client's locks and ephemeral keys remain until they expire: {failure}");
-                }
-            }
-            *closing = true;
-        });
-        windows.iter().for_each(|window| window.pending.wake.notify_one());
+        self.state.closing.send_modify(|closing| *closing = true);
     }
 }
 

@@ -11,6 +11,7 @@ mod dial;
 mod handle;
 mod keepalive;
 mod reads;
+mod routing;
 mod run;
 mod session;
 mod state;

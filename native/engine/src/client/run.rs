@@ -3,24 +3,26 @@
 use std::future::pending;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::dial::Dialer;
 use super::state::State;
 use super::{connection, keepalive};
 use crate::base::error::{Code, Failure};
 use crate::base::limits::TIMEOUT_MAX;
+use crate::kv::op::Upkeep;
 use crate::node::apply::applier::deliver;
-use crate::node::state::pending::Due;
+use crate::node::state::pending::{Due, Reply};
 use crate::transport::backoff::backoff;
 use crate::transport::wire::Wire;
 
 /// How long closing may take to end the sessions and registrations.
-pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often deadlines are checked while there are any.
 const DEADLINES: Duration = Duration::from_millis(10);
 /// A connection that lasted this long resets the backoff.
@@ -29,8 +31,12 @@ const STABLE: Duration = Duration::from_secs(2);
 /// Runs the client until it is closed or fails permanently.
 pub async fn run(state: Arc<State>, wire: Arc<dyn Wire>) {
     // In a set, so that they are polled only when woken.
-    let mut duties =
-        FuturesUnordered::from_iter([closed(&state).boxed(), deadlines(&state).boxed(), sessions(&state).boxed()]);
+    let mut duties = FuturesUnordered::from_iter([
+        closed(&state).boxed(),
+        deadlines(&state).boxed(),
+        sessions(&state).boxed(),
+        route(&state).boxed(),
+    ]);
     let life = async {
         tokio::select! {
             biased;
@@ -46,7 +52,8 @@ pub async fn run(state: Arc<State>, wire: Arc<dyn Wire>) {
         state.announce("failed", |view| view.connected = false);
     }
     state.view.send_modify(|view| view.connected = false);
-    state.windows().iter().for_each(|window| state.answer(window, window.pending.close()));
+    state.answer(state.router.close());
+    state.windows().for_each(|window| state.answer(window.pending.close()));
     deliver(state.requests.close(), state.observer.as_ref());
 }
 
@@ -70,18 +77,33 @@ async fn stay_connected(state: &State, wire: Arc<dyn Wire>) -> Result<(), Failur
 /// Returns when closing has nothing to wait for, or has taken too long.
 async fn closed(state: &State) {
     drop(state.closing.subscribe().wait_for(|closing| *closing).await);
-    let mut windows = state.windows().iter();
-    if windows.any(|window| window.registration.lock().is_some() || window.pending.in_flight().0 > 0) {
-        sleep(CLOSE_TIMEOUT).await;
+    let (began, count) = (Instant::now(), state.router.submitted());
+    // The end of a session must not overtake a request that is being routed, such as a write under a lock.
+    while state.router.has_before(count, state.windows().map(|window| &window.pending))
+        && began.elapsed() < CLOSE_TIMEOUT / 2
+    {
+        sleep(DEADLINES).await;
+    }
+    for window in state.windows().filter(|window| *window.session_writes.borrow() > 0) {
+        window.pending.submit_follow_up(Upkeep::End.encode(), 0, CLOSE_TIMEOUT, Reply::Call(Box::new(drop)));
+    }
+    state.flushing.store(true, Ordering::Release);
+    state.windows().for_each(|window| window.pending.wake.notify_one());
+    if state.windows().any(|window| window.registration.lock().is_some() || window.pending.in_flight().0 > 0) {
+        sleep_until(began + CLOSE_TIMEOUT).await;
         tracing::info!("The client closes without a quorum; its locks and ephemeral keys remain until they expire.");
     }
 }
 
 async fn sessions(state: &State) {
-    drop(state.view.subscribe().wait_for(|view| view.welcome.is_some()).await);
-    let renewals = state.windows().iter().map(|window| keepalive::run(state, window));
-    renewals.collect::<FuturesUnordered<_>>().collect::<()>().await;
+    let Ok(()) = state.for_each_window(|window| keepalive::run(state, window).never_error()).await;
     pending().await
+}
+
+async fn route(state: &State) {
+    // The router starts from the first routes that it sees.
+    drop(state.view.subscribe().wait_for(|view| view.welcome.is_some()).await);
+    state.router.run(state, state.routes.subscribe(), state.observer.as_ref()).await;
 }
 
 /// Sleeps while nothing is in flight, so that an idle client costs nothing.
@@ -91,7 +113,7 @@ async fn deadlines(state: &State) {
             state.submitted.notified().await;
         }
         sleep(DEADLINES).await;
-        state.windows().iter().for_each(|window| window.pending.tell());
+        state.windows().for_each(|window| window.pending.tell());
         expire(state, Instant::now());
     }
 }
@@ -100,7 +122,7 @@ fn expire(state: &State, now: Instant) {
     for window in state.windows() {
         let (mut due, problem) = (window.pending.expire(now, |_| None), window.problem.lock().clone());
         explain(state, &mut due, problem);
-        state.answer(window, due);
+        state.answer(due);
     }
     let mut due = state.requests.expire(now);
     due.iter().for_each(|(ticket, ..)| state.reads.lock().expired(*ticket));

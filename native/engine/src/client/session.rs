@@ -74,7 +74,7 @@ impl Session for ClientSession {
                 let (left, began) = client.session_left();
                 Ok([(left.as_millis() as u64).to_le_bytes(), began.to_le_bytes()].concat())
             }
-            Op::Parameters => Ok(parameters(state.cluster()?.routes.as_ref()).into_bytes()),
+            Op::Parameters => Ok(parameters(state.partitioned()?.as_deref()).into_bytes()),
             _ => Err(members_only()),
         }
     }
@@ -93,7 +93,7 @@ impl ClientSession {
     }
 
     fn gather(&self, body: Bytes) -> Result<Vec<u8>, Failure> {
-        match (self.client.state.windows().first(), Reader::new(body).u8()?) {
+        match (self.client.state.windows().next(), Reader::new(body).u8()?) {
             (Some(root), 0) => root.pending.end_gathering(),
             (Some(root), _) => root.pending.begin_gathering(),
             (None, _) => {}
@@ -107,7 +107,7 @@ impl ClientSession {
             return Err(Failure::invalid("A key-value store accepts no bundles: submit the commands one by one."));
         }
         self.events.check_room()?;
-        let pending = &state.cluster()?.windows[0].pending;
+        let pending = state.cluster().map(|_| &state.window(0).pending)?;
         let first = pending.submit_all(bundle::decode(bundle)?)?;
         state.submitted.notify_one();
         let room = self.events.is_half_free() && pending.is_half_free();

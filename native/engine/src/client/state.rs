@@ -1,8 +1,9 @@
 //! What a client's callers and its thread share.
 
-use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -11,19 +12,22 @@ use super::watches::Watches;
 use crate::access::client_id;
 use crate::base::command::CLIENT_INCARNATIONS;
 use crate::base::error::{Code, Failure};
+use crate::base::limits::PARTITIONS_MAX;
 use crate::config::ClientConfig;
 use crate::node::apply::applier::{contain, deliver};
+use crate::node::router::Router;
 use crate::node::state::links::ticket_of;
 use crate::node::state::own_session::OwnSession;
 use crate::node::state::pending::{Due, Pending};
 use crate::node::state::requests::Requests;
 use crate::node::{LeaderEvent, Observer, Role};
 use crate::partitions::Routes;
-use crate::protocol::Welcome;
+use crate::protocol::{REQUIRED_CLUSTER_VERSION, Welcome};
 use crate::runtime::chance::{Moment, fill_random};
 use crate::runtime::watch;
 
 /// The client's commands for the root group or for one partition.
+#[derive(Default)]
 pub struct Window {
     pub partition: u16,
     pub pending: Pending,
@@ -42,9 +46,6 @@ pub struct Window {
 /// What the first connection revealed. It never changes.
 pub struct Cluster {
     pub id: [u8; 16],
-    pub routes: Option<Routes>,
-    /// By partition, beginning with the root group.
-    pub windows: Vec<Window>,
 }
 
 /// The state of the connection.
@@ -84,6 +85,9 @@ pub struct State {
     pub id: u64,
     pub observer: Arc<dyn Observer>,
     pub cluster: OnceLock<Cluster>,
+    pub routes: watch::Sender<Arc<Routes>>,
+    pub router: Router,
+    windows: [OnceLock<Box<Window>>; PARTITIONS_MAX + 1],
     pub view: watch::Sender<View>,
     pub requests: Requests,
     pub reads: Mutex<Reads>,
@@ -92,6 +96,8 @@ pub struct State {
     /// Why the client has failed permanently.
     pub failure: OnceLock<Failure>,
     pub closing: watch::Sender<bool>,
+    /// Closing has submitted its last command, so each writer ends once its window is empty.
+    pub flushing: AtomicBool,
     /// Notified when there are reads or watches to send.
     pub outgoing: Notify,
     /// Notified when there is a new deadline to watch.
@@ -112,6 +118,9 @@ impl State {
             nonce,
             observer,
             cluster: OnceLock::new(),
+            routes: watch::Sender::default(),
+            router: Router::default(),
+            windows: [const { OnceLock::new() }; PARTITIONS_MAX + 1],
             view: watch::channel(View::default()).0,
             requests: Requests::default(),
             reads: Mutex::default(),
@@ -119,6 +128,7 @@ impl State {
             session: OwnSession::default(),
             failure: OnceLock::new(),
             closing: watch::channel(false).0,
+            flushing: AtomicBool::new(false),
             outgoing: Notify::new(),
             submitted: Notify::new(),
             heartbeat: Notify::new(),
@@ -140,40 +150,82 @@ impl State {
         self.cluster.get().ok_or_else(|| Failure::new(Code::Unavailable, "The client has not connected yet."))
     }
 
-    /// All windows; none before the first connection.
-    pub fn windows(&self) -> &[Window] {
-        self.cluster.get().map_or(&[], |cluster| &cluster.windows)
+    /// The current routes.
+    pub fn routes(&self) -> Arc<Routes> {
+        self.routes.borrow().clone()
+    }
+
+    /// The routes of a partitioned store. Fails as [`State::cluster`].
+    pub fn partitioned(&self) -> Result<Option<Arc<Routes>>, Failure> {
+        self.cluster().map(|_| Some(self.routes()).filter(|routes| routes.partitions() > 0))
+    }
+
+    /// Adopts `routes` if they are newer.
+    pub fn set_routes(&self, routes: Routes) {
+        if routes.partitions() > self.routes().partitions() {
+            self.routes.send_modify(|known| *known = Arc::new(routes));
+        }
+    }
+
+    /// The window of a partition in the routes.
+    pub fn window(&self, partition: u16) -> &Window {
+        self.windows[usize::from(partition)].get_or_init(|| {
+            let pending = Pending::with_tickets(ticket_of(partition, 0));
+            pending.identify(self.id, CLIENT_INCARNATIONS);
+            // No older cluster accepts clients.
+            pending.reach(REQUIRED_CLUSTER_VERSION);
+            Box::new(Window { partition, pending, ..Window::default() })
+        })
+    }
+
+    /// All windows, beginning with the root group's.
+    pub fn windows(&self) -> impl Iterator<Item = &Window> {
+        let last = self.routes.borrow().partitions();
+        (0..=last).map(|partition| self.window(partition))
+    }
+
+    /// Runs `task` for each window, including those that splits add, until all have returned or one fails.
+    pub async fn for_each_window<'a, E, F>(&'a self, task: impl Fn(&'a Window) -> F) -> Result<(), E>
+    where
+        F: Future<Output = Result<(), E>>,
+    {
+        let (mut routes, mut tasks, mut started) = (self.routes.subscribe(), FuturesUnordered::new(), 0);
+        loop {
+            for window in self.windows().skip(started) {
+                tasks.push(task(window));
+                started += 1;
+            }
+            tokio::select! {
+                biased;
+                Ok(()) = routes.changed() => {}
+                ended = tasks.next() => match ended {
+                    Some(result) => result?,
+                    None => return Ok(()),
+                },
+            }
+        }
     }
 
     /// Requests and commands that have not been answered.
     pub fn in_flight(&self) -> usize {
-        self.requests.len() + self.windows().iter().map(|window| window.pending.in_flight().0).sum::<usize>()
+        let commands: usize = self.windows().map(|window| window.pending.in_flight().0).sum();
+        self.requests.len() + self.router.in_flight().0 + commands
     }
 
-    /// Delivers the answers to commands of `window`.
-    pub fn answer(&self, window: &Window, due: Vec<Due>) {
-        let ticketed = |(sequence, reply, outcome)| (ticket_of(window.partition, sequence), reply, outcome);
-        deliver(due.into_iter().map(ticketed), self.observer.as_ref());
+    /// Delivers answers.
+    pub fn answer(&self, due: Vec<Due>) {
+        deliver(due, self.observer.as_ref());
     }
 
     /// Prepares to send everything unanswered to a new gateway.
     pub fn connected(&self, welcome: Welcome) {
         self.watches.lock().restart(&welcome.revisions);
         self.reads.lock().restart();
-        self.cluster.get_or_init(|| Cluster {
-            id: welcome.cluster,
-            routes: welcome.layout.as_ref().map(Routes::of),
-            windows: (0..welcome.revisions.len() as u16).map(|partition| self.window(partition)).collect(),
-        });
+        self.set_routes(welcome.layout.as_ref().map(Routes::of).unwrap_or_default());
+        self.cluster.get_or_init(|| Cluster { id: welcome.cluster });
         self.announce("connected", |view| {
             *view = View { welcome: Some(welcome), connected: true, connections: view.connections + 1, problem: None };
         });
-    }
-
-    fn window(&self, partition: u16) -> Window {
-        let (pending, registration, sent, failovers, problem): (Pending, _, _, _, _) = Default::default();
-        pending.identify(self.id, CLIENT_INCARNATIONS);
-        Window { partition, pending, registration, session_writes: watch::channel(0).0, sent, failovers, problem }
     }
 
     /// Changes the view, and tells the observer if that affects the leader or the connection.

@@ -7,7 +7,7 @@ use crate::node::tasks::bootstrap::short;
 /// The status as an EDN map, with a member's keys where they apply.
 pub fn status(state: &State) -> String {
     let (revision, in_flight) = (state.watches.lock().revision(), state.in_flight());
-    let writing = state.windows().iter().find_map(|window| window.problem.lock().clone());
+    let writing = state.windows().find_map(|window| window.problem.lock().clone());
     let view = state.view.borrow();
     let description = view.welcome.as_ref().map(|welcome| &welcome.description);
     let members = description.iter().flat_map(|description| &description.members);

@@ -38,7 +38,7 @@ impl Writer<'_> {
     pub async fn run(self) -> Result<(), Failure> {
         let (pending, mut failing_since) = (&self.window.pending, None);
         loop {
-            let closing = *self.state.closing.borrow();
+            let closing = self.state.flushing.load(Ordering::Acquire);
             if pending.in_flight().0 == 0 {
                 if closing {
                     return self.unregister().await;
@@ -100,7 +100,7 @@ impl Writer<'_> {
                 if executed.iter().any(|(_, index, _)| *index > 0) {
                     *self.window.registration.lock() = Some((incarnation, sent));
                 }
-                self.state.answer(self.window, pending.resolve(executed.into_iter()));
+                self.state.answer(pending.resolve(executed.into_iter()));
             }
             Written::Expired => self.expired(),
             Written::Registered(_) => return Err(unexpected()),
@@ -116,7 +116,7 @@ impl Writer<'_> {
         }
         let written = self.call(Write::Register).await.inspect_err(|failure| {
             if failure.code == Code::Overloaded {
-                self.state.answer(self.window, self.window.pending.refuse_unsent(failure));
+                self.state.answer(self.window.pending.refuse_unsent(failure));
             }
         });
         let Written::Registered(incarnation) = written? else { return Err(unexpected()) };
@@ -133,7 +133,7 @@ impl Writer<'_> {
         if !planted::is(Defect::ClientRenumbers) {
             let message = "The client's registration expired before the answer arrived, so the command may or may not \
                            have taken effect. Read the data to find out.";
-            self.state.answer(self.window, self.window.pending.abandon_sent(&Failure::new(Code::Timeout, message)));
+            self.state.answer(self.window.pending.abandon_sent(&Failure::new(Code::Timeout, message)));
         }
     }
 

@@ -84,7 +84,8 @@ fn begin(core: &Core) {
     core.shutdown.closing.store(true, Ordering::Release);
     core.shutdown.notifier.notify_one();
     core.clients.stop.send_modify(|stop| *stop = true);
-    let mut due = core.pending.close();
+    let mut due = core.router.close();
+    due.extend(core.pending.close());
     due.extend(core.requests.close());
     due.extend(core.due_in_partitions(|pending| pending.close()));
     applier::deliver(due, core.observer.as_ref());

@@ -25,6 +25,7 @@ use crate::node::apply::adapter::RaftNode;
 use crate::node::apply::applier;
 use crate::node::apply::shared::Shared;
 use crate::node::apply::snapshots::Snapshots;
+use crate::node::router::Router;
 use crate::node::state::arrivals::Arrivals;
 use crate::node::state::asks::Asks;
 use crate::node::state::client_port::ClientPortState;
@@ -192,6 +193,8 @@ pub struct Core {
     pub memory: Memory,
     /// Submitted commands.
     pub pending: Arc<Pending>,
+    /// Chooses the windows for the key-value store's commands.
+    pub router: Router,
     /// Other requests.
     pub requests: Requests,
     /// Shared with the applying thread.
@@ -346,9 +349,14 @@ impl Core {
         self.applier.links.created().iter()
     }
 
+    /// The submission windows of the root group and of all partitions.
+    pub fn windows(&self) -> impl Iterator<Item = &Pending> {
+        std::iter::once(&*self.pending).chain(self.all_links().map(|link| &link.pending))
+    }
+
     /// The answers that `take` removes from the commands for each partition.
     pub fn due_in_partitions(&self, take: impl Fn(&Pending) -> Vec<Due>) -> Vec<Due> {
-        self.all_links().flat_map(|link| link.ticketed(take(&link.pending))).collect()
+        self.all_links().flat_map(|link| take(&link.pending)).collect()
     }
 
     /// The map of partitions, once there is one and if this node's configuration agrees with it.

@@ -274,6 +274,7 @@ fn assemble(
         identity: RwLock::new(identity),
         memory,
         pending: shared.pending.clone(),
+        router: Default::default(),
         requests: Requests::default(),
         problems: shared.problems.clone(),
         snapshots: Snapshots::new(snapshots, shared.clone(), possible),
@@ -425,7 +426,8 @@ fn fail_all(core: &Core) {
     let failure = Failure::internal("The node's main thread panicked; restart the node.");
     tracing::error!("{failure}");
     core.problems.set(Problem::Consensus, failure);
-    let mut due = core.pending.close();
+    let mut due = core.router.close();
+    due.extend(core.pending.close());
     due.extend(core.requests.close());
     due.extend(core.due_in_partitions(Pending::close));
     applier::deliver(due, core.observer.as_ref());

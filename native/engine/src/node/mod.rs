@@ -19,6 +19,7 @@ mod kind;
 mod launch;
 pub(crate) mod partitions;
 pub(crate) mod report;
+pub(crate) mod router;
 mod run;
 mod session;
 mod start;

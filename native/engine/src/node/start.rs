@@ -128,11 +128,10 @@ impl Node {
     pub fn submit(&self, body: Bytes, timeout: Duration, reply: Reply) -> Result<u64, Failure> {
         let _clock = self.clock();
         keepalive::check_session(&self.core, &body)?;
-        if let Some(links) = self.core.links() {
-            return writing::submit(&self.core, links, body, timeout, reply);
+        if self.core.reader.is_some() {
+            return writing::submit(&self.core, body, timeout, reply);
         }
-        let level = self.core.version_for(&body);
-        self.core.pending.submit(body, level, timeout, reply)
+        self.core.pending.submit(body, 0, timeout, reply)
     }
 
     /// As [`Node::submit`] with [`Reply::Observer`], for all of `commands` or none; returns the sequence number of the first. Fails with
@@ -455,14 +454,14 @@ impl Node {
     /// What became of the command with this sequence number of `incarnation`.
     pub fn outcome(&self, incarnation: u64, sequence: u64) -> Fate {
         match self.core.pending.identity() {
-            Some((_, mine)) if mine == incarnation => {
+            Some((_, mine)) if mine == incarnation => self.core.router.fate(sequence, |sequence| {
                 let (partition, within) = links::parts_of(sequence);
                 if let Some(link) = self.core.link(partition) {
                     return link.fate(within);
                 }
                 let low = self.core.applier.progress.borrow().own_low;
                 self.core.pending.outcome(sequence, low)
-            }
+            }),
             _ => Fate::Unknown,
         }
     }

@@ -7,7 +7,8 @@ use std::path::Path;
 const ENGINE: &str = "base runtime raft_types datadir snapshot kv partitions access config session records hosted \
                       transport protocol surroundings consensus node client stopped";
 const KV: &str = "op prefixes record storage state watch commands snapshot reader remote_watch machine";
-const NODE: &str = "state apply core tasks report run kind closing launch partitions gateway events start session";
+const NODE: &str =
+    "state apply router core tasks report run kind closing launch partitions gateway events start session";
 
 /// The code of a file or a folder, without comments and tests.
 fn code(path: &Path) -> String {

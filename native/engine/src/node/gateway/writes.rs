@@ -1,5 +1,6 @@
 //! Checks a client's commands, and relays them to the group that owns their keys.
 
+use std::iter::successors;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -10,13 +11,14 @@ use super::context::{Caller, Gateway};
 use super::outbox::Outbox;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{BATCH_COMMANDS_MAX, CLIENT_SESSION_MS_MAX};
-use crate::kv::op::{Txn, Upkeep};
+use crate::kv::op::{Decide, KeyRange, Prepare, TwoPhase, Txn, TxnId, Upkeep};
 use crate::node::core::Core;
 use crate::node::partitions::{calls, watching};
 use crate::node::state::messages::decode;
 use crate::node::state::pending::check_size;
 use crate::node::tasks::client_commands;
 use crate::node::tasks::partition_service::Request;
+use crate::partitions::Routes;
 use crate::protocol::{Commands, Executed, Response, Write, Written};
 
 /// The partition of a write.
@@ -85,15 +87,53 @@ fn check(caller: &Caller, partition: u16, body: &Bytes) -> Result<(), Failure> {
         Some(Upkeep::Tick { .. }) => return Err(Failure::new(Code::Denied, "Only the leader advances the clock.")),
         None => {}
     }
-    let txn = Txn::decode(body.clone())?;
-    caller.rights.check_command(&txn)?;
+    if let Some(step) = TwoPhase::decode(body) {
+        return check_step(caller, partition, &step);
+    }
+    check_txn(caller, partition, &Txn::decode(body.clone())?)
+}
+
+fn check_txn(caller: &Caller, partition: u16, txn: &Txn) -> Result<(), Failure> {
+    caller.rights.check_command(txn)?;
     caller.target.require(txn.level(), "This operation")?;
     match caller.target.links() {
-        Some(links) if links.routes().of_txn(&txn)? != partition => {
+        Some(links) if !ever_belonged(&links.routes(), partition, txn) => {
             Err(Failure::invalid(format!("The command does not belong to partition {partition}.")))
         }
         _ => Ok(()),
     }
+}
+
+/// A former owner must see the command too: only it knows whether an earlier copy took effect before the split.
+fn ever_belonged(routes: &Routes, partition: u16, txn: &Txn) -> bool {
+    let descends =
+        |owner| successors(Some(owner), |child| Some(routes.origin(*child)?.parent)).any(|it| it == partition);
+    let within =
+        |range: &KeyRange| routes.between(&range.from, range.to.as_deref()).iter().all(|it| descends(it.owner));
+    routes.of_txn(txn) == Ok(partition) || txn.footprint().all.ranges().iter().all(within)
+}
+
+fn check_step(caller: &Caller, partition: u16, step: &TwoPhase) -> Result<(), Failure> {
+    let (own, last) = (|id: &TxnId| id.owner == caller.id, caller.target.routes().partitions());
+    // The resolvers could never settle a transaction that names a missing partition.
+    let (allowed, valid) = match step {
+        TwoPhase::Prepare(Prepare { id, decider, .. }) => (own(id), *decider < partition && partition <= last),
+        TwoPhase::Decide(Decide { id, participants, .. }) => {
+            let above = participants.iter().all(|other| (partition + 1..=last).contains(other));
+            (own(id), above && !participants.is_empty() && participants.is_sorted_by(|one, next| one < next))
+        }
+        TwoPhase::Finish { id, keep, .. } => (own(id) && !keep, true),
+        TwoPhase::Forget { ids } => (ids.iter().all(own), true),
+        TwoPhase::Resolve { .. } => (false, true),
+        TwoPhase::Resume => (true, true),
+    };
+    if !allowed {
+        return Err(Failure::new(Code::Denied, "A client may coordinate only its own transactions."));
+    }
+    if !valid {
+        return Err(Failure::invalid("A transaction's partitions must exist, and the lowest must decide."));
+    }
+    step.part().map_or(Ok(()), |part| check_txn(caller, partition, part))
 }
 
 async fn relay(core: Arc<Core>, client: u64, to: Destination, write: Write) -> Result<Written, Failure> {

@@ -53,6 +53,7 @@ async fn run(core: &Arc<Core>, links: &Links) {
     created(core, 1).await;
     let mut tasks = FuturesUnordered::new();
     tasks.extend([survey::run(core, links).boxed(), rebalancer::run(core, links).boxed()]);
+    tasks.push(writing::route(core).boxed());
     tasks.push(writing::follow_cluster_version(core, links).boxed());
     for number in 1.. {
         tokio::select! {

@@ -7,38 +7,75 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use tokio::time::{Instant, sleep};
 
 use super::{calls, watching};
 use crate::base::command::{Batch, BatchBuilder};
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
-use crate::kv::op::{Txn, Upkeep, Write};
+use crate::kv::op::{Txn, Upkeep};
 use crate::node::apply::applier;
 use crate::node::core::Core;
+use crate::node::router::{REQUIRED_VERSION, Sender};
 use crate::node::state::links::{Link, Links};
 use crate::node::state::messages::decode;
-use crate::node::state::pending::{MAPPED, Reply};
+use crate::node::state::pending::{MAPPED, Pending, Reply};
 use crate::node::state::problems::Problem;
 use crate::node::tasks::partition_service::{Executed, Request};
 use crate::node::tasks::{foreign, keepalive};
 use crate::partitions::map::user;
+use crate::partitions::{EVERYWHERE, Routes};
 
-/// Accepts a command for the partition of its keys, and returns its ticket. Fails as [`crate::node::Node::submit`].
-pub fn submit(core: &Core, links: &Links, body: Bytes, timeout: Duration, reply: Reply) -> Result<u64, Failure> {
-    core.check_layout()?;
-    let txn = Txn::decode(body.clone())?;
-    let version = core.version_for(&body);
-    let Some(link) = links.to(links.routes().of_txn(&txn)?) else {
-        // A command before the map would make this a store without partitions.
-        return core.pending.submit(body, MAPPED | version, timeout, reply);
-    };
-    core.problems.of(Problem::TakenOut).map_or(Ok(()), Err)?;
-    let sequence = link.pending.submit(body, version, timeout, reply)?;
-    if txn.writes.iter().chain(&txn.else_writes).any(Write::needs_session) {
-        link.session_writes.send_modify(|writes| *writes += 1);
+/// Accepts a command for the key-value store, and returns its ticket. Fails as [`crate::node::Node::submit`].
+pub fn submit(core: &Core, body: Bytes, timeout: Duration, reply: Reply) -> Result<u64, Failure> {
+    // An undivided store does not pay for decoding.
+    let txn = core.links().map(|_| core.check_layout().and_then(|()| Txn::decode(body.clone()))).transpose()?;
+    core.router.submit(core, (body, txn), timeout, reply)
+}
+
+/// Runs the router until dropped.
+pub async fn route(core: &Core) {
+    core.router.run(core, core.applier.links.subscribe(), core.observer.as_ref()).await;
+}
+
+impl Sender for Core {
+    fn id(&self) -> u64 {
+        self.pending.identity().map_or(0, |(node, _)| node)
     }
-    Ok(link.ticket(sequence))
+
+    fn routes(&self) -> Arc<Routes> {
+        self.applier.links.routes()
+    }
+
+    fn window(&self, partition: u16) -> &Pending {
+        self.link(partition).map_or(&self.pending, |link| &link.pending)
+    }
+
+    fn admit(&self, partition: u16, body: &Bytes) -> Result<u16, Failure> {
+        let version = self.version_for(body);
+        if partition != EVERYWHERE {
+            return self.problems.of(Problem::TakenOut).map_or(Ok(version), Err);
+        }
+        // A command before the map would make this a store without partitions.
+        Ok(if self.config.partitions.is_some() { MAPPED | version } else { version })
+    }
+
+    fn is_outdated(&self) -> bool {
+        // A node that has just started does not know the version yet.
+        (1..REQUIRED_VERSION).contains(&self.applier.progress.borrow().level)
+    }
+
+    fn has_session(&self, partition: u16) -> bool {
+        // Commands for the root group are not inspected. One renewal finds out.
+        self.link(partition).is_none_or(|link| *link.session_writes.borrow() > 0)
+    }
+
+    fn keep_session(&self, partition: u16) {
+        if let Some(link) = self.link(partition) {
+            link.session_writes.send_modify(|writes| *writes += 1);
+        }
+    }
 }
 
 /// Releases the commands that wait for a cluster version when the root group reaches it. Runs until dropped.
@@ -65,7 +102,7 @@ pub async fn run(core: &Arc<Core>, link: &Link) {
         // Commands that found no leader were never sent, and their callers learn that.
         let leader = calls::leader(link).await;
         if let Some(failure) = foreign::refusal(core) {
-            applier::deliver(link.ticketed(link.pending.refuse_unsent(&failure)), core.observer.as_ref());
+            applier::deliver(link.pending.refuse_unsent(&failure), core.observer.as_ref());
         }
         let mut batch = BatchBuilder::default();
         if link.pending.take(BATCH_COMMANDS_MAX, BATCH_BYTES_MAX, Instant::now(), &mut batch).is_none() {
@@ -88,7 +125,7 @@ async fn send(core: &Arc<Core>, link: &Link, leader: &str, batch: Batch) -> Resu
     watching::show(link, executed.iter().map(|(_, index, _)| *index).max().unwrap_or(0)).await;
     let failure = |(code, message)| Failure::new(Code::of(code).unwrap_or(Code::Internal), message);
     let outcomes = executed.into_iter().map(|(sequence, index, result)| (sequence, index, result.map_err(failure)));
-    applier::deliver(link.ticketed(link.pending.resolve(outcomes)), core.observer.as_ref());
+    applier::deliver(link.pending.resolve(outcomes), core.observer.as_ref());
     Ok(())
 }
 
@@ -97,12 +134,19 @@ async fn send(core: &Arc<Core>, link: &Link, leader: &str, batch: Batch) -> Resu
 pub async fn renew_session(core: &Arc<Core>, link: &Link) {
     let (mut writes, mut leader) = (link.session_writes.subscribe(), link.leader.subscribe());
     let last = Duration::from_millis(core.config.session_ms);
-    while writes.wait_for(|writes| *writes > 0).await.is_ok() {
+    // The count of writes at which the session was last found not to exist.
+    let mut ended = 0;
+    while let Ok(written) = writes.wait_for(|writes| *writes > ended).map(|writes| writes.map(|count| *count)).await {
         drop(leader.borrow_and_update());
-        let renew = Upkeep::Renew { last_ms: core.config.session_ms };
-        let renewed = !core.own_session.is_abandoned(Duration::from_millis(core.config.pause_ms))
-            && keepalive::submit_to(&link.pending, renew, last).await.is_ok();
+        let mut pause = last / 20;
+        if !core.own_session.is_abandoned(Duration::from_millis(core.config.pause_ms)) {
+            match keepalive::submit_to(&link.pending, Upkeep::Renew { last_ms: core.config.session_ms }, last).await {
+                Ok(began) if began.iter().all(|byte| *byte == 0) => (ended, pause) = (written, calls::RETRY),
+                Ok(_) => pause = last * 3 / 10,
+                Err(failure) => tracing::debug!("The session in partition {} was not renewed: {failure}", link.number),
+            }
+        }
         // A new leader soon expires sessions that are not renewed.
-        drop(tokio::time::timeout(if renewed { last * 3 / 10 } else { last / 20 }, leader.changed()).await);
+        drop(tokio::time::timeout(pause, leader.changed()).await);
     }
 }

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::base::limits::PARTITIONS_MAX;
 use crate::kv::remote_watch::RemoteWatches;
 use crate::node::state::exports::Exports;
-use crate::node::state::pending::{Due, Fate, Pending};
+use crate::node::state::pending::{Fate, Pending};
 use crate::partitions::map::Map;
 use crate::partitions::{Layout, Piece, Routes};
 use crate::runtime::watch;
@@ -51,16 +51,6 @@ pub struct Link {
 }
 
 impl Link {
-    /// The ticket of the command with this sequence number.
-    pub fn ticket(&self, sequence: u64) -> u64 {
-        ticket_of(self.number, sequence)
-    }
-
-    /// `due` with tickets in place of sequence numbers.
-    pub fn ticketed(&self, due: Vec<Due>) -> impl Iterator<Item = Due> {
-        due.into_iter().map(|(sequence, reply, outcome)| (self.ticket(sequence), reply, outcome))
-    }
-
     /// The fate of the command with this sequence number. This node never learns that of an abandoned command.
     pub fn fate(&self, sequence: u64) -> Fate {
         match self.pending.outcome(sequence, u64::MAX) {
@@ -159,7 +149,7 @@ impl Links {
     }
 
     fn create(&self, count: usize) {
-        let link = |number| Link { number, ..Link::default() };
+        let link = |number| Link { number, pending: Pending::with_tickets(ticket_of(number, 0)), ..Link::default() };
         let slots = self.slots.get_or_init(|| (1..=PARTITIONS_MAX as u16).map(link).collect());
         self.created.fetch_max(count.min(slots.len()), Ordering::AcqRel);
     }
@@ -174,9 +164,6 @@ impl Links {
         for (split, child) in new.iter().filter_map(|split| Some((split, self.to(split.child)?))) {
             // A replica that is still importing must not serve local reads.
             child.show(split.opened);
-            if self.to(split.parent).is_some_and(|parent| *parent.session_writes.borrow() > 0) {
-                child.session_writes.send_modify(|writes| *writes += 1);
-            }
         }
         if !new.is_empty() {
             let routes = Arc::new(map.routes());

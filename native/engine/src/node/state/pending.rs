@@ -12,10 +12,12 @@ use std::time::Duration;
 use std::{iter, mem, ptr};
 
 use bytes::Bytes;
-use parking_lot::Mutex;
-use tokio::sync::Notify;
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
+use self::routed::Routing;
+pub use self::routed::{Origin, Routed};
 use crate::base::command::{BatchBuilder, CommandId};
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{ENTRY_BYTES_MAX, IN_FLIGHT_BYTES_MAX, IN_FLIGHT_MAX};
@@ -79,6 +81,7 @@ struct Slot {
     deadline: Instant,
     reply: Reply,
     sent_at: Option<Instant>,
+    origin: Option<Origin>,
 }
 
 impl Slot {
@@ -105,11 +108,14 @@ struct Window {
     handed: VecDeque<(u64, u64)>,
     /// The last index that the host has applied.
     acknowledged: u64,
+    routing: Routing,
 }
 
 /// The submission window of one node. Shared by callers, the proposer and the applying thread; locks are short.
 pub struct Pending {
     identity: OnceLock<(u64, u64)>,
+    /// The bits that turn a sequence number into a ticket.
+    tickets: u64,
     window: Mutex<Window>,
     /// Wakes the proposer.
     pub wake: Notify,
@@ -147,12 +153,26 @@ impl Default for Pending {
             applied: Vec::new(),
             handed: VecDeque::new(),
             acknowledged: 0,
+            routing: Routing::default(),
         };
-        Pending { identity: OnceLock::new(), window: Mutex::new(window), wake: Notify::new() }
+        Pending { identity: OnceLock::new(), tickets: 0, window: Mutex::new(window), wake: Notify::new() }
     }
 }
 
 impl Pending {
+    /// The window for a partition, whose answers have the bits of `tickets` in their tickets.
+    pub fn with_tickets(tickets: u64) -> Pending {
+        Pending { tickets, ..Pending::default() }
+    }
+
+    fn ticket(&self, sequence: u64, slot: &Slot) -> u64 {
+        slot.origin.map(|origin| origin.ticket).filter(|ticket| *ticket != 0).unwrap_or(self.tickets | sequence)
+    }
+
+    fn due(&self, sequence: u64, slot: Slot, outcome: Outcome) -> Due {
+        (self.ticket(sequence, &slot), slot.reply, outcome)
+    }
+
     /// Sets the node and incarnation of the commands; before that, [`Pending::take`] returns none. Only the first call counts.
     pub fn identify(&self, node: u64, incarnation: u64) {
         let _ = self.identity.set((node, incarnation));
@@ -169,7 +189,15 @@ impl Pending {
     pub fn submit(&self, body: Bytes, level: u16, timeout: Duration, reply: Reply) -> Result<u64, Failure> {
         check_size(&body)?;
         let deadline = coarse::deadline(timeout);
-        self.accept(body.len(), iter::once(Slot { body, level, deadline, reply, sent_at: None }))
+        self.accept(body.len(), iter::once(Slot { body, level, deadline, reply, sent_at: None, origin: None }))
+    }
+
+    /// As [`Pending::submit`], and waits for the outcome.
+    pub async fn call(&self, body: Bytes, level: u16, timeout: Duration) -> Outcome {
+        let (reply, answer) = oneshot::channel();
+        // The caller may have dropped this future.
+        self.submit(body, level, timeout, Reply::Call(Box::new(move |outcome| drop(reply.send(outcome)))))?;
+        answer.await.map_err(|_| Failure::closed())?
     }
 
     /// As [`Pending::submit`] for all of `commands` or none. They need no level, and the observer gets their outcomes. Returns the
@@ -177,15 +205,25 @@ impl Pending {
     pub fn submit_all(&self, commands: Vec<(Bytes, Duration)>) -> Result<u64, Failure> {
         commands.iter().try_for_each(|(body, _)| check_size(body))?;
         let now = coarse::deadline(Duration::ZERO);
-        let slot =
-            |(body, timeout)| Slot { body, level: 0, deadline: now + timeout, reply: Reply::Observer, sent_at: None };
+        let slot = |(body, timeout)| Slot {
+            body,
+            level: 0,
+            deadline: now + timeout,
+            reply: Reply::Observer,
+            sent_at: None,
+            origin: None,
+        };
         self.accept(commands.iter().map(|(body, _)| body.len()).sum(), commands.into_iter().map(slot))
     }
 
     /// Adds `slots`, whose bodies have `bytes` together.
     fn accept(&self, bytes: usize, slots: impl ExactSizeIterator<Item = Slot>) -> Result<u64, Failure> {
-        let mut window = self.window.lock();
+        let window = self.window.lock();
         window.check_room(slots.len(), bytes)?;
+        Ok(self.push(window, bytes, slots))
+    }
+
+    fn push(&self, mut window: MutexGuard<Window>, bytes: usize, slots: impl ExactSizeIterator<Item = Slot>) -> u64 {
         window.count += slots.len();
         window.bytes += bytes;
         let first = window.base + window.slots.len() as u64;
@@ -199,7 +237,7 @@ impl Pending {
         if wake {
             self.wake.notify_one();
         }
-        Ok(first)
+        first
     }
 
     /// Whether there is room for half as many commands and bytes as an empty window takes.
@@ -307,9 +345,13 @@ impl Pending {
         let mut window = self.window.lock();
         let mut due = Vec::with_capacity(window.count.min(outcomes.size_hint().1.unwrap_or(0)));
         for (sequence, index, outcome) in outcomes {
+            if let Err(failure @ Failure { code: Code::Moved | Code::Busy, .. }) = outcome {
+                due.extend(self.refuse(&mut window, sequence, failure));
+                continue;
+            }
             window.note_applied(sequence, index);
             if let Some(slot) = window.remove(sequence) {
-                due.push((sequence, slot.reply, outcome));
+                due.push(self.due(sequence, slot, outcome));
             }
         }
         due
@@ -319,7 +361,7 @@ impl Pending {
     pub fn discard(&self, sequences: impl Iterator<Item = u64>, failure: &Failure) -> Vec<Due> {
         let mut window = self.window.lock();
         let slots =
-            sequences.filter_map(|sequence| Some((sequence, window.remove(sequence)?.reply, Err(failure.clone()))));
+            sequences.filter_map(|sequence| Some(self.due(sequence, window.remove(sequence)?, Err(failure.clone()))));
         slots.collect()
     }
 
@@ -335,7 +377,7 @@ impl Pending {
                 window.note_applied(sequence, INDEX_UNKNOWN);
             }
             if held && let Some(slot) = window.remove(sequence) {
-                due.push((sequence, slot.reply, Err(failure.clone())));
+                due.push(self.due(sequence, slot, Err(failure.clone())));
             }
         }
         due
@@ -359,7 +401,7 @@ impl Pending {
             if window.slot(sequence).is_some_and(|slot| slot.sent_at.is_none())
                 && let Some(slot) = window.remove(sequence)
             {
-                due.push((sequence, slot.reply, Err(failure.clone())));
+                due.push(self.due(sequence, slot, Err(failure.clone())));
             }
         }
         due
@@ -427,7 +469,7 @@ impl Pending {
         for sequence in late {
             if let Some(slot) = window.remove(sequence) {
                 let failure = missing(slot.level).unwrap_or_else(|| overdue(slot.sent_at.is_some()));
-                due.push((sequence, slot.reply, Err(failure)));
+                due.push(self.due(sequence, slot, Err(failure)));
             }
         }
         due
@@ -441,8 +483,10 @@ impl Pending {
         window.count = 0;
         window.bytes = 0;
         window.handed.clear();
+        let refused = window.routing.close();
         let left = window.slots.drain(..).enumerate();
-        left.filter_map(|(offset, slot)| slot.map(|slot| (base + offset as u64, slot.reply, Err(Failure::closed()))))
+        left.filter_map(|(offset, slot)| slot.map(|slot| self.due(base + offset as u64, slot, Err(Failure::closed()))))
+            .chain(refused)
             .collect()
     }
 
@@ -552,6 +596,9 @@ impl Window {
     fn remove(&mut self, sequence: u64) -> Option<Slot> {
         let offset = sequence.checked_sub(self.base)? as usize;
         let slot = self.slots.get_mut(offset)?.take()?;
+        if slot.origin.is_some() {
+            self.routing.removed();
+        }
         self.count -= 1;
         self.bytes -= slot.body.len();
         while let Some(None) = self.slots.front() {
@@ -576,5 +623,6 @@ impl Window {
     }
 }
 
+mod routed;
 #[cfg(test)]
 mod tests;

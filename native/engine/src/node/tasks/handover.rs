@@ -145,11 +145,12 @@ fn fitness(response: Outcome) -> Result<bool, Failure> {
 
 /// Waits for the writes and reads that are in flight now, as long as there is a leader to serve them.
 async fn drain(core: &Core) {
-    let mut windows = vec![(&*core.pending, core.pending.next_sequence())];
-    windows.extend(core.all_links().map(|link| (&link.pending, link.pending.next_sequence())));
-    let ticket = core.requests.next_ticket();
+    let windows: Vec<_> = core.windows().map(|window| (window, window.next_sequence())).collect();
+    let (ticket, routed) = (core.requests.next_ticket(), core.router.submitted());
     while core.leadership.borrow().leader.is_some()
-        && (core.requests.has_read_before(ticket) || windows.iter().any(|(window, end)| window.has_before(*end)))
+        && (core.requests.has_read_before(ticket)
+            || core.router.has_before(routed, core.windows())
+            || windows.iter().any(|(window, end)| window.has_before(*end)))
     {
         sleep(DRAIN_POLL_INTERVAL).await;
     }

@@ -4,7 +4,6 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 use crate::base::error::{Code, Failure};
@@ -27,6 +26,9 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_millis(500);
 /// How long closing waits until the session is over.
 const END_TIMEOUT: Duration = Duration::from_secs(1);
+/// Before that, how often and for how long it waits for requests that the end of the session could overtake.
+const DRAIN_POLLS: u32 = 200;
+const DRAIN_POLL: Duration = Duration::from_millis(5);
 /// The cluster version of the first release that knows these commands.
 const REQUIRED_VERSION: u16 = 1;
 
@@ -149,11 +151,7 @@ async fn submit(core: &Core, upkeep: Upkeep, time_limit: Duration) -> Outcome {
 
 /// Submits `keepalive` through the window `pending`, and waits for its outcome.
 pub async fn submit_to(pending: &Pending, upkeep: Upkeep, time_limit: Duration) -> Outcome {
-    let (reply, answer) = oneshot::channel();
-    // The receiver is dropped when the consensus core stops.
-    let reply = Reply::Call(Box::new(move |outcome| drop(reply.send(outcome))));
-    pending.submit(upkeep.encode(), REQUIRED_VERSION, time_limit, reply)?;
-    answer.await.map_err(|_| Failure::closed())?
+    pending.call(upkeep.encode(), REQUIRED_VERSION, time_limit).await
 }
 
 /// Where this node has a session that must end before it closes, and there is a leader to tell.
@@ -164,16 +162,26 @@ fn sessions(core: &Core) -> Vec<&Pending> {
     own.into_iter().chain(links.map(|link| &link.pending)).collect()
 }
 
+/// Yields pauses while earlier requests that may need the session, such as writes under a lock, are being routed.
+fn drain_pauses(core: &Core) -> impl Iterator<Item = Duration> {
+    let (needed, count) = (core.links().is_some() && !sessions(core).is_empty(), core.router.submitted());
+    (0..DRAIN_POLLS).map_while(move |_| (needed && core.router.has_before(count, core.windows())).then_some(DRAIN_POLL))
+}
+
 /// [`end_session`] for a node without threads.
 pub async fn end_session_inline(core: &Core) -> Outcome {
+    for pause in drain_pauses(core) {
+        sleep(pause).await;
+    }
     for pending in sessions(core) {
         submit_to(pending, Upkeep::End, END_TIMEOUT).await?;
     }
     Ok(Bytes::new())
 }
 
-/// Ends this node's session, if any, so that its locks are released immediately. Blocks for at most a second.
+/// Ends this node's session, if any, so that its locks are released immediately. Blocks for at most two seconds.
 pub fn end_session(core: &Core) {
+    drain_pauses(core).for_each(std::thread::sleep);
     let end = |pending: &Pending| {
         let (done, ended) = mpsc::sync_channel(1);
         let reply = Reply::Call(Box::new(move |outcome: Outcome| drop(done.try_send(outcome))));

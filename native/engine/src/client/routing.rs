@@ -1,0 +1,53 @@
+//! A client as its router sees it.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::state::State;
+use crate::base::error::{Code, Failure};
+use crate::base::limits::{CLIENT_IN_FLIGHT_BYTES_MAX, IN_FLIGHT_MAX};
+use crate::node::router::Sender;
+use crate::node::state::pending::Pending;
+use crate::partitions::Routes;
+
+impl Sender for State {
+    fn id(&self) -> u64 {
+        self.id
+    }
+
+    fn routes(&self) -> Arc<Routes> {
+        State::routes(self)
+    }
+
+    fn window(&self, partition: u16) -> &Pending {
+        &State::window(self, partition).pending
+    }
+
+    fn admit(&self, partition: u16, _body: &Bytes) -> Result<u16, Failure> {
+        let (count, bytes) = State::window(self, partition).pending.in_flight();
+        // Leaves room for keepalives.
+        if count >= IN_FLIGHT_MAX - 64 || bytes >= CLIENT_IN_FLIGHT_BYTES_MAX {
+            let message =
+                format!("Too many requests in flight ({count}, {bytes} bytes). Wait for some to finish, then retry.");
+            return Err(Failure::new(Code::Overloaded, message));
+        }
+        Ok(0)
+    }
+
+    fn is_outdated(&self) -> bool {
+        false
+    }
+
+    fn has_session(&self, partition: u16) -> bool {
+        *State::window(self, partition).session_writes.borrow() > 0
+    }
+
+    fn keep_session(&self, partition: u16) {
+        State::window(self, partition).session_writes.send_modify(|writes| *writes += 1);
+    }
+
+    fn submitted(&self) {
+        self.submitted.notify_one();
+    }
+}

@@ -1,0 +1,117 @@
+//! Settles the transactions of coordinators that died or stalled, in the groups that this node leads.
+//!
+//! Every step is idempotent and safe beside a live coordinator or another resolver, so timing affects only progress.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::future::try_join_all;
+use futures_util::stream::FuturesUnordered;
+use tokio::time::{Instant, sleep_until};
+
+use crate::base::error::{Code, Failure};
+use crate::base::machine::Outcome;
+use crate::base::planted::{self, Defect};
+use crate::kv::op::{TwoPhase, TxnId, Verdict, unpack};
+use crate::node::core::Core;
+use crate::node::router::REQUIRED_VERSION;
+use crate::node::tasks::{client_commands, partition_service};
+use crate::partitions::EVERYWHERE;
+use crate::protocol::{Commands, Write, Written};
+use crate::runtime::aligned;
+use crate::runtime::chance::random_u64;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The least time that a coordinator gets.
+const GRACE: Duration = Duration::from_secs(2);
+
+enum Leftover {
+    Intent { decider: u16, epoch: u64 },
+    Commit { verdict: Verdict, participants: Vec<u16> },
+}
+
+/// Runs until dropped.
+pub async fn run(core: &Arc<Core>) {
+    let (mut due, mut settling) = (BTreeMap::new(), FuturesUnordered::new());
+    loop {
+        let (now, before) = (Instant::now(), std::mem::take(&mut due));
+        for group in std::iter::once(EVERYWHERE).chain(core.all_links().map(|link| link.number)) {
+            for (id, leftover) in leftovers(core, group) {
+                let mut at = before.get(&(group, id)).copied().unwrap_or(now + grace(core));
+                if at <= now && !planted::is(Defect::IntentsNeverResolved) {
+                    settling.push(settle(core, group, id, leftover));
+                    at = now + grace(core);
+                }
+                due.insert((group, id), at);
+            }
+        }
+        let next = aligned::next(POLL_INTERVAL);
+        loop {
+            tokio::select! {
+                biased;
+                Some(settled) = settling.next() => if let Err(failure) = settled {
+                    tracing::debug!("A transaction is not resolved yet: {failure}");
+                },
+                () = sleep_until(next) => break,
+            }
+        }
+    }
+}
+
+/// Grows with the election timeout, or no transaction could commit in a slow cluster.
+fn grace(core: &Core) -> Duration {
+    GRACE.max(core.call_timeout())
+}
+
+fn leftovers(core: &Arc<Core>, group: u16) -> Vec<(TxnId, Leftover)> {
+    let replica = if group == EVERYWHERE { Some(core.clone()) } else { partition_service::replica(core, group).ok() };
+    let Some(reader) = replica.as_ref().filter(|replica| replica.leads()).and_then(|led| led.reader.as_ref()) else {
+        return Vec::new();
+    };
+    let intent = |(id, decider, epoch)| (id, Leftover::Intent { decider, epoch });
+    let commit = |(id, verdict, participants)| (id, Leftover::Commit { verdict, participants });
+    reader.intents().into_iter().map(intent).chain(reader.commits().into_iter().map(commit)).collect()
+}
+
+async fn settle(core: &Arc<Core>, group: u16, id: TxnId, leftover: Leftover) -> Outcome {
+    let finish = |partition, verdict| call(core, partition, TwoPhase::Finish { id, verdict, keep: true });
+    match leftover {
+        Leftover::Intent { decider, epoch } => {
+            let verdict: Verdict = unpack(&call(core, decider, TwoPhase::Resolve { id, epoch }).await?)?;
+            tracing::debug!("Resolving {id:?} in partition {group}: {verdict:?}.");
+            finish(group, verdict).await
+        }
+        Leftover::Commit { verdict, participants } => {
+            if !planted::is(Defect::CommitRecordDroppedEarly) {
+                try_join_all(participants.into_iter().map(|partition| finish(partition, verdict))).await?;
+            }
+            call(core, group, TwoPhase::Forget { ids: vec![id] }).await
+        }
+    }
+}
+
+async fn call(core: &Arc<Core>, partition: u16, command: TwoPhase) -> Outcome {
+    let window = match core.link(partition) {
+        Some(link) => &link.pending,
+        None if partition != EVERYWHERE => {
+            return Err(Failure::new(Code::Unavailable, format!("Partition {partition} is not known here yet.")));
+        }
+        None if !core.config.forward && !core.leads() => return call_as_client(core, command.encode()?).await,
+        None => &*core.pending,
+    };
+    window.call(command.encode()?, REQUIRED_VERSION, grace(core) * 2).await
+}
+
+/// A server that does not forward its own commands to the root group's leader still relays those of clients.
+async fn call_as_client(core: &Arc<Core>, body: Bytes) -> Outcome {
+    let (client, lost) = (random_u64()?, || Failure::new(Code::Timeout, "The root group did not answer."));
+    let write = |write| client_commands::write(core, client, write);
+    let Written::Registered(incarnation) = write(Write::Register).await? else { return Err(lost()) };
+    let written = write(Write::Execute(Commands { incarnation, bodies: vec![(1, body)] })).await;
+    write(Write::Unregister(incarnation)).await?;
+    let Written::Executed(mut executed) = written? else { return Err(lost()) };
+    executed.pop().ok_or_else(lost)?.2
+}

@@ -1,0 +1,173 @@
+//! One attempt at a two-phase commit, as a state machine without I/O.
+//!
+//! Partitions are prepared one by one in descending order, and the lowest decides. A transaction thus waits only for
+//! partitions below those that it has locked, which rules out deadlock; and the root group never holds intents.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::plan::{ELSE, Plan, THEN};
+use crate::base::error::{Code, Failure};
+use crate::base::machine::Outcome;
+use crate::base::planted::{self, Defect};
+use crate::kv::op::{Decide, Decision, FailedGuard, Prepare, TwoPhase, TxnId, TxnOutcome, Verdict, Vote, unpack};
+
+/// What to do after an answer.
+pub enum Next {
+    /// Send [`Coordinator::command`], unless answers are outstanding.
+    Proceed,
+    /// Send this verdict to the participants.
+    Finish(Verdict),
+    /// Discard the intents and start over, with the decider's new abort epoch if that was the cause.
+    Restart(Option<u64>),
+    /// Discard the intents and give this answer. Nothing was written.
+    Abort(Outcome),
+    /// Give this answer, and leave the rest to the resolvers.
+    Abandon(Failure),
+    /// Give this answer. Every participant has finished.
+    Done(Bytes),
+}
+
+pub struct Coordinator {
+    pub id: TxnId,
+    /// The version of the routes behind `plan`.
+    pub version: u16,
+    /// Whether [`Coordinator::command`] is in a window.
+    pub sent: bool,
+    epoch: u64,
+    plan: Plan,
+    /// The part to prepare next; 0 once only the decider is left.
+    current: usize,
+    /// The first failed guard so far, and its part.
+    failed: Option<(usize, FailedGuard)>,
+    /// Why a participant cannot apply each branch.
+    vetoes: [Option<Failure>; 2],
+    /// By partition; empty until the commit.
+    outcomes: BTreeMap<u16, TxnOutcome>,
+}
+
+impl Coordinator {
+    /// `plan` has at least two parts.
+    pub fn new(id: TxnId, plan: Plan, epoch: u64, version: u16) -> Coordinator {
+        let (current, (failed, vetoes, outcomes)) = (plan.parts.len() - 1, Default::default());
+        Coordinator { id, version, sent: false, epoch, plan, current, failed, vetoes, outcomes }
+    }
+
+    pub fn decider(&self) -> u16 {
+        self.plan.parts[0].partition
+    }
+
+    pub fn is_committed(&self) -> bool {
+        !self.outcomes.is_empty()
+    }
+
+    /// The partitions that may hold an intent, with whether their part needs a session.
+    pub fn participants(&self) -> impl Iterator<Item = (u16, bool)> {
+        self.plan.parts[self.current.max(1)..].iter().map(|part| (part.partition, super::needs_session(&part.txn)))
+    }
+
+    /// Where [`Coordinator::command`] goes.
+    pub fn partition(&self) -> u16 {
+        self.plan.parts[self.current].partition
+    }
+
+    /// The next `Prepare`, or the `Decide`.
+    pub fn command(&self) -> TwoPhase {
+        let (id, epoch, part) = (self.id, self.epoch, self.plan.parts[self.current].txn.clone());
+        if self.current > 0 {
+            return TwoPhase::Prepare(Prepare { id, decider: self.decider(), epoch, part });
+        }
+        TwoPhase::Decide(Decide {
+            id,
+            epoch,
+            participants: self.participants().map(|(partition, _)| partition).collect(),
+            failed_elsewhere: self.failed.is_some(),
+            allow_then: self.vetoes[THEN].is_none(),
+            allow_else: self.vetoes[ELSE].is_none(),
+            part,
+        })
+    }
+
+    /// Takes an answer other than `Moved` and `Busy`.
+    pub fn receive(&mut self, partition: u16, answer: Outcome) -> Next {
+        self.sent = false;
+        if self.is_committed() {
+            return self.finished(partition, answer).unwrap_or_else(|cause| Next::Abandon(unconfirmed(&cause.message)));
+        }
+        match answer {
+            Err(failure) if self.current > 0 && failure.code == Code::Timeout => Next::Restart(None),
+            Err(failure) if self.current > 0 || had_no_effect(&failure) => Next::Abort(Err(failure)),
+            Err(failure) if planted::is(Defect::UnknownDecisionAborts) => Next::Abort(Err(failure)),
+            Err(failure) => Next::Abandon(failure),
+            Ok(vote) if self.current > 0 => self.voted(&vote).unwrap_or_else(|failure| Next::Abort(Err(failure))),
+            Ok(decision) => {
+                self.decided(&decision).unwrap_or_else(|cause| Next::Abandon(Failure::internal(cause.message)))
+            }
+        }
+    }
+
+    fn voted(&mut self, answer: &Bytes) -> Result<Next, Failure> {
+        let Vote { failed, then, otherwise } = unpack(answer)?;
+        self.note_guard(failed.filter(|_| !planted::is(Defect::ParticipantGuardIgnored)))?;
+        for (veto, result) in self.vetoes.iter_mut().zip([then, otherwise]) {
+            *veto = result.err().or(veto.take());
+        }
+        self.current -= 1;
+        Ok(Next::Proceed)
+    }
+
+    fn note_guard(&mut self, failed: Option<FailedGuard>) -> Result<(), Failure> {
+        let Some(failed) = failed else { return Ok(()) };
+        let failed = self.plan.renumber(self.current, THEN, failed)?;
+        if self.failed.as_ref().is_none_or(|(_, first)| failed.index < first.index) {
+            self.failed = Some((self.current, failed));
+        }
+        Ok(())
+    }
+
+    fn decided(&mut self, answer: &Bytes) -> Result<Next, Failure> {
+        let (verdict, mut outcome) = match unpack(answer)? {
+            Decision::Stale { epoch } => return Ok(Next::Restart(Some(epoch))),
+            Decision::Decided { verdict, outcome } => (verdict, outcome),
+        };
+        let guards = self.plan.parts[0].txn.guards.len();
+        if let Some(full) = outcome.failed.take_if(|failed| usize::from(failed.index) >= guards) {
+            outcome.failed = Some(self.plan.renumber(0, usize::from(self.failed.is_some()), full)?);
+            return Ok(Next::Abort(Ok(outcome.encode().into())));
+        }
+        self.note_guard(outcome.failed.take())?;
+        if verdict == Verdict::Abort {
+            let veto = self.vetoes[usize::from(self.failed.is_some())].take();
+            return Ok(Next::Abort(Err(veto.ok_or_else(|| Failure::internal("An abort has no cause."))?)));
+        }
+        self.outcomes.insert(self.decider(), outcome);
+        Ok(Next::Finish(verdict))
+    }
+
+    fn finished(&mut self, partition: u16, answer: Outcome) -> Result<Next, Failure> {
+        let lost = || Failure::new(Code::Timeout, format!("Partition {partition} did not report its results."));
+        let outcome: Option<TxnOutcome> = unpack(&answer.map_err(|_| lost())?)?;
+        self.outcomes.insert(partition, outcome.ok_or_else(lost)?);
+        if self.outcomes.len() < self.plan.parts.len() {
+            return Ok(Next::Proceed);
+        }
+        let outcomes: Vec<TxnOutcome> = self.outcomes.values().cloned().collect();
+        self.plan.assemble(&outcomes, self.failed.take()).map(Next::Done)
+    }
+}
+
+/// Whether a `Decide` that failed like this can never commit.
+fn had_no_effect(failure: &Failure) -> bool {
+    use Code::{CrossPartition, Denied, Invalid, NoNumber, NotLeader, Overloaded, TooLarge, Unavailable};
+    matches!(
+        failure.code,
+        CrossPartition | Denied | Invalid | NoNumber | NotLeader | Overloaded | TooLarge | Unavailable
+    )
+}
+
+/// The error for a committed transaction whose results are incomplete.
+pub fn unconfirmed(cause: &str) -> Failure {
+    let message = format!("The transaction was committed, but its results are unknown; read them instead. {cause}");
+    Failure::new(Code::Timeout, message)
+}

@@ -1,0 +1,163 @@
+//! The requests that are not simply in a window, and what each of them waits for.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use tokio::time::Instant;
+
+use super::conflicts::{Access, Conflicts, accesses};
+use super::coordinator::Coordinator;
+use crate::base::error::{Code, Failure};
+use crate::base::limits::{IN_FLIGHT_BYTES_MAX, IN_FLIGHT_MAX};
+use crate::base::planted::{self, Defect};
+use crate::kv::op::Txn;
+use crate::node::state::pending::Routed;
+
+/// What a request waits for. Timers sort first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Wait {
+    /// The end of a backoff.
+    Until(Instant),
+    /// An earlier request for the same keys.
+    Request(u64),
+    /// The draining of a partition's window.
+    Window(u16),
+    /// Newer routes.
+    Routes,
+    /// The answers to its coordinator's commands.
+    Answers,
+}
+
+/// A queued request.
+pub struct Request {
+    pub command: Routed,
+    pub txn: Txn,
+    /// The current attempt, if it spans partitions.
+    pub coordinator: Option<Box<Coordinator>>,
+    /// The last reason for a retry, for the error at the deadline.
+    pub setback: Option<(u16, Code)>,
+}
+
+struct Entry {
+    accesses: Vec<Access>,
+    deadline: Instant,
+    bytes: usize,
+    wait: Option<Wait>,
+}
+
+/// The requests by their submission order. One that is taken keeps its place until it is removed.
+#[derive(Default)]
+pub struct Queue {
+    requests: BTreeMap<u64, Request>,
+    entries: BTreeMap<u64, Entry>,
+    conflicts: Conflicts,
+    ready: BTreeSet<u64>,
+    waiting: BTreeSet<(Wait, u64)>,
+    deadlines: BTreeSet<(Instant, u64)>,
+    bytes: usize,
+}
+
+impl Queue {
+    pub fn first(&self) -> Option<u64> {
+        self.entries.keys().next().copied()
+    }
+
+    /// The number of requests, and their bytes.
+    pub fn size(&self) -> (usize, usize) {
+        (self.entries.len(), self.bytes)
+    }
+
+    /// Fails with `Overloaded` when the queue is full.
+    pub fn check_room(&self) -> Result<(), Failure> {
+        let (count, bytes) = self.size();
+        if count < IN_FLIGHT_MAX && bytes < IN_FLIGHT_BYTES_MAX {
+            return Ok(());
+        }
+        let message =
+            format!("Too many requests in flight ({count}, {bytes} bytes). Wait for some to finish, then retry.");
+        Err(Failure::new(Code::Overloaded, message))
+    }
+
+    /// Reserves the place of a request, and returns it as if taken.
+    pub fn add(&mut self, command: Routed, txn: Txn) -> Request {
+        let (order, deadline, bytes) = (command.origin.order, command.deadline, command.body.len());
+        let accesses = accesses(&txn);
+        self.conflicts.add(order, &accesses);
+        self.deadlines.insert((deadline, order));
+        self.bytes += bytes;
+        self.entries.insert(order, Entry { accesses, deadline, bytes, wait: None });
+        Request { command, txn, coordinator: None, setback: None }
+    }
+
+    /// Puts a taken request back. Without `wait`, it is ready.
+    pub fn put(&mut self, request: Request, wait: Option<Wait>) {
+        let order = request.command.origin.order;
+        self.requests.insert(order, request);
+        self.entries.entry(order).and_modify(|entry| entry.wait = wait);
+        match wait {
+            Some(wait) => self.waiting.insert((wait, order)),
+            None => self.ready.insert(order),
+        };
+    }
+
+    pub fn take(&mut self, order: u64) -> Option<Request> {
+        self.ready.remove(&order);
+        if let Some(wait) = self.entries.get_mut(&order)?.wait.take() {
+            self.waiting.remove(&(wait, order));
+        }
+        self.requests.remove(&order)
+    }
+
+    /// Takes the oldest request that is ready.
+    pub fn take_ready(&mut self) -> Option<Request> {
+        self.take(*self.ready.first()?)
+    }
+
+    /// Frees the place of a taken request.
+    pub fn remove(&mut self, order: u64) {
+        let Some(entry) = self.entries.remove(&order) else { return };
+        self.conflicts.remove(order, &entry.accesses);
+        self.deadlines.remove(&(entry.deadline, order));
+        self.bytes -= entry.bytes;
+        self.wake(Wait::Request(order));
+    }
+
+    /// An earlier request that `txn`, with this `order`, must wait for.
+    pub fn blocker(&self, order: u64, txn: &Txn) -> Option<u64> {
+        if self.first()? >= order || planted::is(Defect::ResubmittedOutOfOrder) {
+            return None;
+        }
+        match self.entries.get(&order) {
+            Some(entry) => self.conflicts.blocker(order, &entry.accesses),
+            None => self.conflicts.blocker(order, &accesses(txn)),
+        }
+    }
+
+    pub fn wake(&mut self, wait: Wait) {
+        while let Some(&(_, order)) = self.waiting.range((wait, 0)..=(wait, u64::MAX)).next() {
+            self.waiting.remove(&(wait, order));
+            self.ready.insert(order);
+        }
+    }
+
+    /// Wakes the requests whose backoff or deadline has passed.
+    pub fn wake_timers(&mut self, now: Instant) {
+        while let Some(end) = self.next_backoff().filter(|end| *end <= now) {
+            self.wake(Wait::Until(end));
+        }
+        while self.deadlines.first().is_some_and(|(deadline, _)| *deadline <= now) {
+            self.ready.extend(self.deadlines.pop_first().map(|(_, order)| order));
+        }
+    }
+
+    pub fn next_timer(&self) -> Option<Instant> {
+        self.next_backoff().into_iter().chain(self.deadlines.first().map(|(deadline, _)| *deadline)).min()
+    }
+
+    fn next_backoff(&self) -> Option<Instant> {
+        if let (Wait::Until(end), _) = self.waiting.first()? { Some(*end) } else { None }
+    }
+
+    pub fn into_requests(self) -> impl Iterator<Item = Request> {
+        self.requests.into_values()
+    }
+}

@@ -1,0 +1,176 @@
+//! Connects the coordinators to the windows.
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::REQUIRED_VERSION;
+use super::coordinator::{Coordinator, Next, unconfirmed};
+use super::dispatch::Dispatch;
+use super::plan::Plan;
+use super::queue::{Request, Wait};
+use crate::base::error::{Code, Failure};
+use crate::base::machine::Outcome;
+use crate::base::planted::{self, Defect};
+use crate::kv::op::{TwoPhase, Txn, TxnId, TxnOutcome, Verdict};
+use crate::node::state::pending::{Fate, Reply, Routed};
+use crate::runtime::chance::random_u64;
+
+/// How long a command is retried that nobody waits for. If it is lost, a resolver or the next refusal makes up for it.
+const FOLLOW_UP: Duration = Duration::from_secs(10);
+/// Commit records are deleted in batches, after this long.
+const FORGET_DELAY: Duration = Duration::from_millis(200);
+
+/// The order of a request, a partition, and its answer.
+type Answer = (u64, u16, Outcome);
+
+/// What the coordinators share.
+#[derive(Default)]
+pub struct Transactions {
+    last: TxnId,
+    /// The abort epoch of each decider, as last heard.
+    epochs: BTreeMap<u16, u64>,
+    /// At most one for each command in a window.
+    answers: Arc<Mutex<Vec<Answer>>>,
+    /// The commit records to delete, by decider.
+    finished: BTreeMap<u16, Vec<TxnId>>,
+    forget_at: Option<Instant>,
+}
+
+impl Dispatch<'_> {
+    /// Sends the next `Prepare` or the `Decide` of a request that spans partitions.
+    pub fn coordinate(&mut self, mut request: Request) {
+        let coordinator = match request.coordinator.take().map_or_else(|| self.begin(&request.txn), Ok) {
+            Ok(coordinator) => request.coordinator.insert(coordinator),
+            Err(failure) => return self.discard(request, Err(failure)),
+        };
+        let partition = coordinator.partition();
+        if self.state.holds.contains_key(&partition) {
+            return self.state.queue.put(request, Some(Wait::Window(partition)));
+        }
+        let (step, origin, deadline) = (coordinator.command(), request.command.origin, request.command.deadline);
+        let sent = step.encode().and_then(|body| {
+            let command = Routed { origin, body, deadline, reply: self.reply_to(origin.order, partition) };
+            self.send(partition, command, step.part()).map_err(|(failure, _)| failure)
+        });
+        coordinator.sent = sent.is_ok();
+        match sent {
+            Ok(_) => self.state.queue.put(request, Some(Wait::Answers)),
+            Err(failure) => self.not_sent(request, partition, failure),
+        }
+    }
+
+    fn begin(&mut self, txn: &Txn) -> Result<Box<Coordinator>, Failure> {
+        let (plan, version) = (Plan::of(txn, self.routes())?, self.routes().version());
+        let Transactions { last, epochs, .. } = &mut self.state.transactions;
+        // Random, because a restore can repeat incarnations.
+        let run = if last.number == 0 { random_u64()? } else { last.run };
+        *last = TxnId { owner: self.sender.id(), run, number: last.number + 1 };
+        let epoch = epochs.get(&plan.parts[0].partition).copied().unwrap_or(0);
+        Ok(Box::new(Coordinator::new(*last, plan, epoch, version)))
+    }
+
+    fn reply_to(&self, order: u64, partition: u16) -> Reply {
+        let (answers, wake) = (self.state.transactions.answers.clone(), self.wake.clone());
+        Reply::Call(Box::new(move |outcome| {
+            answers.lock().push((order, partition, outcome));
+            wake.notify_one();
+        }))
+    }
+
+    pub fn receive_answers(&mut self) {
+        let answers = mem::take(&mut *self.state.transactions.answers.lock());
+        for (order, partition, answer) in answers {
+            if let Some(request) = self.state.queue.take(order) {
+                self.receive(request, partition, answer);
+            }
+        }
+    }
+
+    fn receive(&mut self, mut request: Request, partition: u16, answer: Outcome) {
+        let Some(coordinator) = &mut request.coordinator else { return self.state.queue.put(request, None) };
+        match coordinator.receive(partition, answer) {
+            Next::Proceed => self.state.queue.put(request, None),
+            Next::Finish(verdict) => {
+                self.finish(coordinator, &request.command, verdict);
+                self.state.queue.put(request, None);
+            }
+            Next::Restart(epoch) => {
+                tracing::debug!("Restarting {:?} because of partition {partition}; epoch {epoch:?}.", coordinator.id);
+                self.state.transactions.epochs.extend(epoch.map(|epoch| (partition, epoch)));
+                self.abort(&mut request);
+                self.back_off(request, partition, Code::Timeout);
+            }
+            Next::Abort(outcome) => self.discard(request, outcome),
+            Next::Abandon(failure) => self.answer(request, Err(failure), Fate::Unknown),
+            Next::Done(outcome) => {
+                self.forget_later(coordinator);
+                let fate = TxnOutcome::decode(outcome.clone()).map_or(Fate::Unknown, |it| Fate::Applied(it.revision));
+                self.answer(request, Ok(outcome), fate);
+            }
+        }
+    }
+
+    fn finish(&mut self, coordinator: &Coordinator, command: &Routed, verdict: Verdict) {
+        let finish = TwoPhase::Finish { id: coordinator.id, verdict, keep: false };
+        let timeout = command.deadline.saturating_duration_since(Instant::now()) + FOLLOW_UP;
+        for (partition, needs_session) in coordinator.participants() {
+            self.follow_up(partition, &finish, timeout, self.reply_to(command.origin.order, partition));
+            if needs_session {
+                self.sender.keep_session(partition);
+            }
+        }
+        if planted::is(Defect::CommitRecordDroppedEarly) {
+            self.tell(coordinator.decider(), &TwoPhase::Forget { ids: vec![coordinator.id] });
+        }
+    }
+
+    /// Answers a committed transaction at its deadline. Its `Finish` commands go on.
+    pub fn give_up_results(&mut self, request: Request) {
+        self.answer(request, Err(unconfirmed("A partition did not answer in time.")), Fate::Unknown);
+    }
+
+    /// Ends the current attempt, if any. It must be unable to commit.
+    pub fn abort(&self, request: &mut Request) {
+        let Some(coordinator) = request.coordinator.take() else { return };
+        let finish = TwoPhase::Finish { id: coordinator.id, verdict: Verdict::Abort, keep: false };
+        coordinator.participants().for_each(|(partition, _)| self.tell(partition, &finish));
+    }
+
+    fn forget_later(&mut self, coordinator: &Coordinator) {
+        let transactions = &mut self.state.transactions;
+        transactions.finished.entry(coordinator.decider()).or_default().push(coordinator.id);
+        transactions.forget_at.get_or_insert_with(|| Instant::now() + FORGET_DELAY);
+    }
+
+    /// Deletes the commit records that are due. Returns when the next ones are.
+    pub fn forget_finished(&mut self, now: Instant) -> Option<Instant> {
+        if self.state.transactions.forget_at.take_if(|at| *at <= now).is_some() {
+            for (decider, ids) in mem::take(&mut self.state.transactions.finished) {
+                self.tell(decider, &TwoPhase::Forget { ids });
+            }
+        }
+        self.state.transactions.forget_at
+    }
+
+    /// Sends a command that nobody waits for.
+    pub fn tell(&self, partition: u16, command: &TwoPhase) {
+        let log = move |outcome: Outcome| {
+            if let Err(failure) = outcome {
+                tracing::debug!("A follow-up command for partition {partition} failed: {failure}");
+            }
+        };
+        self.follow_up(partition, command, FOLLOW_UP, Reply::Call(Box::new(log)));
+    }
+
+    fn follow_up(&self, partition: u16, command: &TwoPhase, timeout: Duration, reply: Reply) {
+        match command.encode() {
+            Ok(body) => self.sender.window(partition).submit_follow_up(body, REQUIRED_VERSION, timeout, reply),
+            Err(failure) => tracing::error!("Cannot encode {command:?}: {failure}"),
+        }
+    }
+}
