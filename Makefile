@@ -1,5 +1,5 @@
 # A command that lacks a tool names it and stops. `make deps` installs missing Debian packages.
-.PHONY: help deps build servers test test-clients test-console openapi test-deployments test-packages test-platforms verify fix repl demo cluster jar dist clean bench profile bench-report bench-drop-in bench-coordination bench-clients bench-store bench-ycsb scale powercut torture damage eio full soak fuzz verify-data sim mutants upgrade model churn
+.PHONY: help deps build servers test test-clients test-console openapi test-deployments test-packages test-platforms verify fix repl demo cluster jar dist clean bench profile bench-report bench-drop-in bench-coordination bench-clients bench-store bench-ycsb scale powercut torture damage eio full soak fuzz verify-data sim mutants upgrade model growth churn
 .DEFAULT_GOAL := help
 
 help:    ## list the commands
@@ -41,6 +41,8 @@ upgrade: deps    ## upgrade three servers of an earlier release one by one, unde
 	@dev/upgrade.sh "$(FROM)"
 model: deps    ## check queues, logs, locks and atoms against a model, under random faults: SEEDS=30 FROM=1 STEPS=500
 	@lein run -m quorate.model $(or $(FROM),1) $(or $(SEEDS),30) $(or $(STEPS),500)
+growth: deps    ## run a bank through clients while its store grows to eight partitions on five servers, with crashes
+	@lein run -m quorate.growth
 openapi: deps    ## test the OpenAPI description with schemathesis and a generated client: EXAMPLES=20 SEED=1
 	@tests/openapi/install.sh
 	@QUORATE_OPENAPI_EXAMPLES=$(or $(EXAMPLES),20) QUORATE_OPENAPI_SEED=$(or $(SEED),1) lein test :only quorate.ring.openapi-test
@@ -77,9 +79,9 @@ powercut:    ## cut the power of real disks under load (root): CYCLES=100 LEVEL=
 fuzz:    ## feed malformed input to everything that parses bytes: SECONDS=60 for each parser, SEED=
 	@QUORATE_FUZZ_SECONDS=$(or $(SECONDS),60) $(if $(SEED),QUORATE_FUZZ_SEED=$(SEED)) cargo test --locked --profile checks \
 	  -p quorate-engine -p quorate-bridge --lib --test fuzz -- fuzz --show-output
-torture:    ## kill, pause, partition and wipe nodes, then check the history: MINUTES=5 SEED= CLIENTS= KEYS= KILLS=percent
+torture:    ## kill, pause, isolate and wipe nodes and split the store, then check the histories: MINUTES=5 SEED= CLIENTS= KEYS= KILLS=percent SPLITS=percent
 	@$(CRASH) torture --minutes $(or $(MINUTES),5) $(if $(SEED),--seed $(SEED)) $(if $(CLIENTS),--clients $(CLIENTS)) \
-	    $(if $(KEYS),--keys $(KEYS)) $(if $(KILLS),--kills $(KILLS))
+	    $(if $(KEYS),--keys $(KEYS)) $(if $(KILLS),--kills $(KILLS)) $(if $(SPLITS),--splits $(SPLITS))
 eio:    ## make a node's log, store and snapshots fail with I/O errors (strace): CYCLES=12 SEED=
 	@$(CRASH) eio --cycles $(or $(CYCLES),12) $(if $(SEED),--seed $(SEED))
 full:    ## fill a node's disk and free it again (root): CYCLES=10 SEED=
@@ -90,8 +92,8 @@ damage:    ## damage files of stopped nodes and restart them: ALONE=200 THREE=50
 	@$(CRASH) damage --alone $(or $(ALONE),200) --among-three $(or $(THREE),50) $(if $(SEED),--seed $(SEED))
 
 SIM = cargo run --locked --profile $(or $(PROFILE),checks) -p quorate-simulation
-sim:    ## run simulated clusters, one for each seed, on two threads: SEEDS=1000 FROM=1 PARTITIONS=1 OPERATOR=1 QUEUES=1 CLIENTS=1 PROFILE=release
-	@$(SIM) -- run --seeds $(or $(SEEDS),1000) --from $(or $(FROM),1) $(if $(PARTITIONS),--partitions) $(if $(OPERATOR),--operator) $(if $(QUEUES),--queues) $(if $(CLIENTS),--clients)
+sim:    ## run simulated clusters, one for each seed, on two threads: SEEDS=1000 FROM=1 PARTITIONS=1 SPLITS=1 OPERATOR=1 QUEUES=1 CLIENTS=1 PROFILE=release
+	@$(SIM) -- run --seeds $(or $(SEEDS),1000) --from $(or $(FROM),1) $(if $(PARTITIONS),--partitions) $(if $(SPLITS),--splits) $(if $(OPERATOR),--operator) $(if $(QUEUES),--queues) $(if $(CLIENTS),--clients)
 mutants:    ## plant known defects and see how soon the simulation finds each: ONLY=number FROM=number SEEDS=2000
 	@$(SIM) --features planted -- mutants --seeds $(or $(SEEDS),2000) $(if $(ONLY),--only $(ONLY)) $(if $(FROM),--from $(FROM))
 
@@ -99,6 +101,7 @@ mutants:    ## plant known defects and see how soon the simulation finds each: O
 BENCH = cargo run --quiet --locked --profile $(or $(PROFILE),release) -p quorate-bench --
 partitions:    ## load five nodes, then kill, add and drain one under load and check every key: KEYS=10000000 PARTITIONS=32
 	@$(BENCH) partitions $(if $(KEYS),--keys $(KEYS)) $(if $(PARTITIONS),--partitions $(PARTITIONS))
-bench-partitions:    ## measure what partitions cost: ONLY=idle,puts,quiet,latency,failover ROUNDS=3 SECONDS=2 BYTES=128
+bench-partitions:    ## measure what partitions cost: ONLY=idle,puts,quiet,latency,failover,split,transactions,servers ROUNDS=3 SECONDS=2 BYTES=128 COUNTS=0,32 WRITERS=256 KEYS=150000 AGAINST=program
 	@$(BENCH) partition-costs $(if $(ONLY),--only $(ONLY)) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(SECONDS),--seconds $(SECONDS)) \
-	    $(if $(BYTES),--bytes $(BYTES))
+	    $(if $(BYTES),--bytes $(BYTES)) $(if $(COUNTS),--counts $(COUNTS)) $(if $(WRITERS),--writers $(WRITERS)) \
+	    $(if $(KEYS),--keys $(KEYS)) $(if $(AGAINST),--against "$(AGAINST)")

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 
 use crate::base::limits::PARTITIONS_MAX;
 use crate::kv::remote_watch::RemoteWatches;
+use crate::node::state::batch_limit::BatchLimit;
 use crate::node::state::exports::Exports;
 use crate::node::state::pending::{Fate, Pending};
 use crate::partitions::map::Map;
@@ -127,6 +128,8 @@ pub struct Links {
     created: AtomicUsize,
     /// By the name of the server, this one included.
     pub heard: Mutex<BTreeMap<String, Heard>>,
+    /// For the commands to all partitions.
+    pub batch_limit: BatchLimit,
     /// Why replicas that should run here do not.
     pub unstarted: Mutex<BTreeMap<u16, String>>,
     /// By the ticket of the request that began them.

@@ -2,6 +2,7 @@
 
 pub mod arrivals;
 pub mod asks;
+pub mod batch_limit;
 pub mod client_port;
 pub mod client_results;
 pub mod divergence;
