@@ -98,19 +98,28 @@ pub async fn run(core: &Arc<Core>, link: &Link) {
         }
     }
     foreign::first_probes(core).await;
+    let mut fastest = Duration::MAX;
     loop {
         // Commands that found no leader were never sent, and their callers learn that.
         let leader = calls::leader(link).await;
         if let Some(failure) = foreign::refusal(core) {
             applier::deliver(link.pending.refuse_unsent(&failure), core.observer.as_ref());
         }
-        let mut batch = BatchBuilder::default();
-        if link.pending.take(BATCH_COMMANDS_MAX, BATCH_BYTES_MAX, Instant::now(), &mut batch).is_none() {
-            link.pending.wake.notified().await;
-        } else if let Err(failure) = send(core, link, &leader, batch.finish(0, 0)).await {
-            tracing::debug!("Resending commands to partition {}: {failure}", link.number);
-            link.pending.rewind(0);
-            sleep(calls::RETRY).await;
+        let next = async {
+            let mut batch = BatchBuilder::default();
+            match link.pending.take(BATCH_COMMANDS_MAX, BATCH_BYTES_MAX, Instant::now(), &mut batch) {
+                Some(_) => send(core, link, &leader, batch.finish(0, 0)).await.map(|()| true),
+                None => Ok(false),
+            }
+        };
+        match core.applier.links.batch_limit.run(link.pending.in_flight(), &mut fastest, next).await {
+            Ok(true) => {}
+            Ok(false) => link.pending.wake.notified().await,
+            Err(failure) => {
+                tracing::debug!("Resending commands to partition {}: {failure}", link.number);
+                link.pending.rewind(0);
+                sleep(calls::RETRY).await;
+            }
         }
     }
 }
