@@ -40,8 +40,8 @@ impl Rights {
         match step {
             TwoPhase::Prepare(prepare) => self.check_command(&prepare.part),
             TwoPhase::Decide(decide) => self.check_command(&decide.part),
-            TwoPhase::Finish { keep: false, .. } | TwoPhase::Resume => Ok(()),
-            TwoPhase::Finish { keep: true, .. } | TwoPhase::Resolve { .. } | TwoPhase::Forget { .. } => {
+            TwoPhase::Finish { keep: false, .. } | TwoPhase::Forget { .. } | TwoPhase::Resume => Ok(()),
+            TwoPhase::Finish { keep: true, .. } | TwoPhase::Resolve { .. } => {
                 Err(self.denied("resolve transactions. Only servers do that"))
             }
         }

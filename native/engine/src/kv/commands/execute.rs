@@ -5,12 +5,14 @@ use bytes::{Bytes, BytesMut};
 use crate::base::error::{Code, Failure};
 use crate::base::limits::ENTRY_BYTES_MAX;
 use crate::base::machine::{Committed, Outcome};
-use crate::kv::commands::expiry;
-use crate::kv::commands::number;
+use crate::kv::commands::admission::{self, Role};
 use crate::kv::commands::overlay::Overlay;
 use crate::kv::commands::queues::{self, entries};
 use crate::kv::commands::step::{Abort, Step};
-use crate::kv::op::{Condition, Entry, FailedGuard, Guard, Life, Txn, TxnOutcome, Upkeep, Write, Written};
+use crate::kv::commands::{expiry, number, split, two_phase};
+use crate::kv::op::{
+    Condition, Entry, FailedGuard, Guard, Life, SplitOp, TwoPhase, Txn, TxnOutcome, Upkeep, Write, Written,
+};
 use crate::kv::record::Record;
 use crate::kv::record::SharedBytes;
 use crate::kv::record::totals::{self, Total};
@@ -39,6 +41,7 @@ impl Outcomes {
 
 /// The outcome of `command`, which may be a refusal. `Err` means that the store failed.
 pub fn execute(overlay: &mut Overlay, command: &Committed, outcomes: &mut Outcomes) -> Result<Outcome, Failure> {
+    overlay.begin();
     if let Some(upkeep) = Upkeep::decode(&command.body) {
         let outcome = expiry::execute(overlay, &upkeep, command)?;
         if matches!(upkeep, Upkeep::Tick { .. }) {
@@ -46,13 +49,39 @@ pub fn execute(overlay: &mut Overlay, command: &Committed, outcomes: &mut Outcom
         }
         return Ok(Ok(outcome));
     }
-    let txn = match Txn::decode(command.body.clone()) {
-        Ok(txn) => txn,
-        Err(refusal) => return Ok(Err(refusal)),
+    let result = match Txn::decode(command.body.clone()) {
+        Ok(txn) => run(overlay, command, &txn).map(|outcome| outcomes.add(outcome.encode())),
+        Err(malformed) => match (TwoPhase::decode(&command.body), SplitOp::decode(&command.body)) {
+            (Some(step), _) => two_phase::execute(overlay, command, step),
+            (_, Some(step)) => split::execute(overlay, command, step),
+            (None, None) => Err(Abort::Refused(malformed)),
+        },
     };
-    overlay.begin();
+    match result {
+        Ok(outcome) => Ok(Ok(outcome)),
+        Err(Abort::Refused(refusal)) => Ok(Err(refusal)),
+        Err(Abort::Full(_)) => Ok(Err(overloaded())),
+        Err(Abort::Failed(failure)) => Err(failure),
+    }
+}
+
+fn run(overlay: &mut Overlay, command: &Committed, txn: &Txn) -> Result<TxnOutcome, Abort> {
+    admission::admit(overlay, command, txn, Role::Apply)?;
     let failed = first_failed(overlay, &txn.guards)?;
     let writes = if failed.is_none() { &txn.writes } else { &txn.else_writes };
+    let outcome = run_writes(overlay, command, writes, txn.guards.len())?.map_err(Abort::Refused)?;
+    Ok(TxnOutcome { failed: outcome.failed.or(failed), ..outcome })
+}
+
+/// Applies all `writes` of a transaction with so many `guards`, or none. The inner error is a refusal, and a failed
+/// guard in the outcome is a full queue or log.
+pub fn run_writes(
+    overlay: &mut Overlay,
+    command: &Committed,
+    writes: &[Write],
+    guards: usize,
+) -> Result<Result<TxnOutcome, Failure>, Failure> {
+    overlay.begin();
     let mut results = Vec::with_capacity(writes.len());
     let mut step = Step::new(overlay, command, writes.len());
     for (position, write) in writes.iter().enumerate() {
@@ -66,19 +95,21 @@ pub fn execute(overlay: &mut Overlay, command: &Committed, outcomes: &mut Outcom
             }
             Err(Abort::Full(total)) => {
                 overlay.undo();
-                return Ok(full(txn.guards.len() + position, total, command.index));
+                return Ok(full(guards + position, total, command.index));
             }
         }
     }
-    Ok(Ok(outcomes.add(TxnOutcome { revision: command.index, failed, results }.encode())))
+    Ok(Ok(TxnOutcome { revision: command.index, failed: None, results }))
 }
 
 /// Reports a full queue or log like a failed guard, so that the client learns which write did not fit.
-fn full(index: usize, found: Option<Entry>, revision: u64) -> Outcome {
-    let Some(index) = u16::try_from(index).ok().filter(|index| *index < u16::MAX) else {
-        return Err(Failure::new(Code::Overloaded, "A queue or log is full, so nothing was written. Try again later."));
-    };
-    Ok(TxnOutcome { revision, failed: Some(FailedGuard { index, found }), results: Vec::new() }.encode().into())
+fn full(index: usize, found: Option<Entry>, revision: u64) -> Result<TxnOutcome, Failure> {
+    let index = u16::try_from(index).ok().filter(|index| *index < u16::MAX).ok_or_else(overloaded)?;
+    Ok(TxnOutcome { revision, failed: Some(FailedGuard { index, found }), results: Vec::new() })
+}
+
+fn overloaded() -> Failure {
+    Failure::new(Code::Overloaded, "A queue or log is full, so nothing was written. Try again later.")
 }
 
 fn perform(step: &mut Step, write: &Write) -> Result<Written, Abort> {
@@ -142,7 +173,7 @@ fn add(step: &mut Step, key: &[u8], number: i64, keep: bool, life: Option<Life>)
     Ok(Written::Number(sum))
 }
 
-fn first_failed(overlay: &mut Overlay, guards: &[Guard]) -> Result<Option<FailedGuard>, Failure> {
+pub fn first_failed(overlay: &mut Overlay, guards: &[Guard]) -> Result<Option<FailedGuard>, Failure> {
     for (index, guard) in guards.iter().enumerate() {
         let total = matches!(guard.condition, Condition::Unchanged(_) | Condition::AtMost(..));
         let stored = if total { overlay.total(&guard.key)? } else { overlay.get(&guard.key)? };

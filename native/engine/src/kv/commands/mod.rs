@@ -1,9 +1,13 @@
 //! Executes commands against an [`overlay`]. The results do not depend on the storage engine or on what is cached.
 
+mod admission;
 pub mod execute;
 pub mod expiry;
 mod number;
 pub mod overlay;
 pub mod queue_heads;
 pub mod queues;
+pub mod split;
 mod step;
+mod two_phase;
+mod waiters;

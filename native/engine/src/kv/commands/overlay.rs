@@ -4,13 +4,19 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry as Place;
 use std::sync::Arc;
 
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
 use super::queue_heads::{self, First, QueueHeads};
+use super::split::change_log;
 use crate::base::error::Failure;
 use crate::base::limits::{DECLARED_MAX, REUSED_ITEMS_MAX};
 use crate::kv::record::clock::{CLOCK, Clock};
+use crate::kv::record::coordination;
 use crate::kv::record::mark::{Mark, PRESENT};
 use crate::kv::record::totals::{Declared, Sums, Total};
 use crate::kv::record::{DATA, EXPIRY, Meta, Record, SharedBytes, TOTAL, end_of_prefix, key_in};
+use crate::kv::state::coordination::Coordination;
 use crate::kv::state::merged::Merged;
 use crate::kv::state::shared::Shared;
 use crate::kv::state::slots::Slots;
@@ -30,6 +36,9 @@ pub struct Overlay<'a> {
     shared: &'a Arc<Shared>,
     declared: &'a mut Declared,
     queue_heads: &'a mut QueueHeads,
+    pub coordination: &'a mut Coordination,
+    /// An intent is being applied. It must not be refused because its session has ended since it was prepared.
+    pub finishing: bool,
     slots: HashMap<SharedBytes, Slot>,
     /// Only the changes, until the end.
     effects: Effects,
@@ -71,7 +80,7 @@ impl<'a> Overlay<'a> {
     /// For so many `commands`; `effects` are empty.
     pub fn new(
         shared: &'a Arc<Shared>,
-        (declared, queue_heads): (&'a mut Declared, &'a mut QueueHeads),
+        (declared, queue_heads, coordination): (&'a mut Declared, &'a mut QueueHeads, &'a mut Coordination),
         mut effects: Effects,
         commands: usize,
     ) -> Overlay<'a> {
@@ -79,7 +88,19 @@ impl<'a> Overlay<'a> {
         slots.reserve(commands);
         effects.changes.reserve(commands);
         let (former, key_scratch, value_scratch) = (Vec::new(), Vec::new(), Vec::new());
-        Overlay { shared, declared, queue_heads, slots, effects, former, begun: 0, key_scratch, value_scratch }
+        Overlay {
+            shared,
+            declared,
+            queue_heads,
+            coordination,
+            finishing: false,
+            slots,
+            effects,
+            former,
+            begun: 0,
+            key_scratch,
+            value_scratch,
+        }
     }
 
     /// Begins a command, which [`Overlay::undo`] takes back.
@@ -127,6 +148,35 @@ impl<'a> Overlay<'a> {
         let former = slot.set(stored);
         self.former.push((full, former));
         Ok(())
+    }
+
+    /// A record of [`coordination`], or the default if it is absent.
+    pub fn load<T: DeserializeOwned + Default>(&mut self, key: &[u8]) -> Result<T, Failure> {
+        coordination::parse_or_default(self.found(EXPIRY, key)?)
+    }
+
+    /// Stores a record of [`coordination`].
+    pub fn save<T: Serialize>(&mut self, key: &[u8], value: &T) -> Result<(), Failure> {
+        self.set(EXPIRY, key, Some(coordination::store(value)?))
+    }
+
+    /// Stores or removes a record that moves between partitions; `full` has its keyspace byte. To users nothing
+    /// changes, so neither watches nor totals see it.
+    pub fn transfer(&mut self, full: &[u8], stored: Option<SharedBytes>) -> Result<(), Failure> {
+        let (space, key) = (full[0], &full[1..]);
+        match space {
+            DATA => {
+                let former = self.get(key)?;
+                self.index_expiry(key, former.as_ref(), stored.as_ref())?;
+                self.queue_heads.forget(full);
+            }
+            TOTAL if stored.is_some() => {
+                self.declared.get_or_insert(key, full.into());
+            }
+            TOTAL => self.declared.remove(key),
+            _ => {}
+        }
+        self.set(space, key, stored)
     }
 
     /// Sets a key; returns whether it was there.
@@ -239,6 +289,7 @@ impl<'a> Overlay<'a> {
     /// Notes a change of an entry that was `former`.
     fn changed(&mut self, change: Change, former: Option<SharedBytes>) -> Result<(), Failure> {
         self.index_expiry(change.user_key(), former.as_ref(), change.stored.as_ref())?;
+        change_log::record(self, &change, former.as_deref())?;
         if former.is_some() != change.stored.is_some() {
             self.queue_heads.note(&change.key, change.stored.is_some());
         }
@@ -329,7 +380,8 @@ impl<'a> Overlay<'a> {
         if self.total(prefix)?.is_some() {
             return Ok(Ok(true));
         }
-        if self.declared.len() >= DECLARED_MAX {
+        let intents = self.coordination.unsettled.intents.values().filter(|_| !self.finishing);
+        if self.declared.len() + intents.map(|intent| intent.declares).sum::<usize>() >= DECLARED_MAX {
             let message = format!(
                 "The store already has {DECLARED_MAX} queues, logs and declared prefixes (such as those of shared maps), \
                  which is the maximum. Delete some that are no longer used."

@@ -1,11 +1,14 @@
 //! The context in which a command's writes run, and the ways in which they can fail.
 
+use bytes::Bytes;
+use serde::Serialize;
+
 use crate::base::error::Failure;
 use crate::base::limits::{DELETE_RANGE_MAX, ENTRY_BYTES_MAX, QUEUE_WORK_BYTES_MAX};
 use crate::base::machine::Committed;
 use crate::kv::commands::expiry;
 use crate::kv::commands::overlay::Overlay;
-use crate::kv::op::{Entry, Life};
+use crate::kv::op::{Entry, Life, pack};
 use crate::kv::record::Record;
 use crate::kv::record::SharedBytes;
 use crate::kv::record::mark::Mark;
@@ -25,6 +28,16 @@ impl From<Failure> for Abort {
     fn from(failure: Failure) -> Abort {
         Abort::Failed(failure)
     }
+}
+
+/// A refusal with `Invalid`.
+pub fn invalid(message: &str) -> Abort {
+    Abort::Refused(Failure::invalid(message))
+}
+
+/// Encodes the result of a split or two-phase command.
+pub fn answer(result: Result<impl Serialize, impl Into<Abort>>) -> Result<Bytes, Abort> {
+    Ok(pack(&[], &result.map_err(Into::into)?)?.into())
 }
 
 /// What a command may still do: a small one can cause much work.

@@ -3,7 +3,7 @@
 mod install;
 mod opening;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
@@ -21,6 +21,7 @@ use crate::kv::record::totals::Declared;
 use crate::kv::record::{Meta, NOTE, NOTE_END, SharedBytes, fingerprint, key_in};
 use crate::kv::snapshot::KvFrozen;
 use crate::kv::state::behind::Behind;
+use crate::kv::state::coordination::Coordination;
 use crate::kv::state::frozen::FrozenState;
 use crate::kv::state::layers::Layers;
 use crate::kv::state::shared::{Mode, Shared};
@@ -42,6 +43,7 @@ pub struct KvMachine {
     notes: HashMap<Vec<u8>, u64>,
     declared: Declared,
     queue_heads: QueueHeads,
+    coordination: Coordination,
     /// The memory of the last call.
     spent: Effects,
     broken: Option<Failure>,
@@ -72,7 +74,8 @@ impl KvMachine {
 
     fn apply_all(&mut self, commands: &[Committed], notes: &[Note]) -> Result<Applied, Failure> {
         let mut meta = self.meta;
-        let (kept, spent) = ((&mut self.declared, &mut self.queue_heads), std::mem::take(&mut self.spent));
+        let kept = (&mut self.declared, &mut self.queue_heads, &mut self.coordination);
+        let spent = std::mem::take(&mut self.spent);
         let mut overlay = Overlay::new(&self.shared, kept, spent, commands.len());
         let (mut outcomes, mut encoded) = (Vec::with_capacity(commands.len()), Outcomes::of(commands.len()));
         for command in commands {
@@ -121,15 +124,43 @@ impl KvMachine {
         let filled = visible.layers.fill();
         let before = visible.revision;
         visible.show(&meta);
+        if meta.revision >= before {
+            self.publish_ownership();
+        }
         drop(visible);
         self.shared.publish_size(&meta);
         if meta.revision > before {
             // A reopened machine repeats changes that were already delivered.
             effects.changes.retain(|change| change.revision > before);
-            self.reader.watches.lock().publish(meta.revision, &mut effects.changes);
+            let mut hub = self.reader.watches.lock();
+            if let Some(child) = self.coordination.ownership.child.as_ref().filter(|child| child.state.opened > before)
+            {
+                // The parent has the changes up to the seal, and there were none since.
+                hub.reset(child.state.sealed);
+            }
+            hub.publish(meta.revision, &mut effects.changes);
+        }
+        if meta.revision >= before {
+            self.publish_transactions();
         }
         self.meta = meta;
         self.behind.applied(fill, filled)
+    }
+
+    fn publish_ownership(&self) {
+        if !Arc::ptr_eq(&self.shared.ownership.read(), &self.coordination.ownership) {
+            *self.shared.ownership.write() = self.coordination.ownership.clone();
+        }
+    }
+
+    /// Wakes the readers that wait for intents, so the effects must be visible already.
+    fn publish_transactions(&mut self) {
+        let (now, shown) = (&self.coordination.unsettled, &self.reader.unsettled);
+        match self.coordination.unpublished.replace(BTreeSet::new()) {
+            None => shown.send_modify(|shown| shown.clone_from(now)),
+            Some(ids) if ids.is_empty() => {}
+            Some(ids) => shown.send_modify(|shown| ids.into_iter().for_each(|id| shown.follow(now, id))),
+        }
     }
 }
 

@@ -12,6 +12,7 @@ use crate::kv::reader::KvReader;
 use crate::kv::record::totals::Declared;
 use crate::kv::record::{NOTE, NOTE_END, TOTAL, TOTAL_END, fingerprint};
 use crate::kv::state::behind::{Behind, Drive};
+use crate::kv::state::coordination::Coordination;
 use crate::kv::state::layers::Layers;
 use crate::kv::state::shared::{Mode, View};
 use crate::kv::storage::recover::{self, Recovered};
@@ -23,12 +24,14 @@ struct Caches {
     notes: HashMap<Vec<u8>, u64>,
     declared: Declared,
     lives: Lives,
+    coordination: Coordination,
 }
 
 impl Caches {
     fn load(db: &Arc<dyn Reader>) -> Result<Caches, Failure> {
         let view = View { layers: &Layers::default(), db };
-        let mut caches = Caches { notes: HashMap::new(), declared: Declared::default(), lives: Lives::of(&view)? };
+        let (lives, coordination) = (Lives::of(&view)?, Coordination::load(&view)?);
+        let mut caches = Caches { notes: HashMap::new(), declared: Declared::default(), lives, coordination };
         for item in view.range(&[NOTE], &[NOTE_END]) {
             let (key, value) = item?;
             caches.notes.insert(key[1..].to_vec(), fingerprint(&key, &value));
@@ -81,10 +84,22 @@ impl KvMachine {
         drop(visible);
         let behind = Behind::start(store, shared.clone(), drive).inspect_err(|_| shared.visible.write().db = None)?;
         *reader.behind.lock() = Arc::downgrade(&behind);
-        let (notes, declared, queue_heads, spent, broken) = Default::default();
+        let (notes, declared, queue_heads, coordination, spent, broken) = Default::default();
         let dir = dir.to_owned();
-        let mut machine =
-            KvMachine { behind, reader, dir, shared, meta, notes, declared, queue_heads, spent, broken, reset };
+        let mut machine = KvMachine {
+            behind,
+            reader,
+            dir,
+            shared,
+            meta,
+            notes,
+            declared,
+            queue_heads,
+            coordination,
+            spent,
+            broken,
+            reset,
+        };
         machine.set_caches(loaded);
         Ok(machine)
     }
@@ -96,8 +111,14 @@ impl KvMachine {
         Ok(())
     }
 
-    fn set_caches(&mut self, Caches { notes, declared, lives }: Caches) {
+    fn set_caches(&mut self, Caches { notes, declared, lives, coordination }: Caches) {
         (self.notes, self.declared, self.queue_heads) = (notes, declared, Default::default());
+        self.coordination = coordination;
+        // A reopened machine may be behind what readers have seen.
+        if self.meta.revision >= self.reader.revision() {
+            self.publish_ownership();
+            self.publish_transactions();
+        }
         self.shared.publish_size(&self.meta);
         self.reader.lives.send_if_modified(|present| std::mem::replace(present, lives) != *present);
     }

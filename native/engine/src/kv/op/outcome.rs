@@ -184,6 +184,11 @@ fn decode_outcome(mut reader: Reader) -> Result<TxnOutcome, Failure> {
         false => Some(FailedGuard { index, found: Entry::decode_found(&mut reader)? }),
     };
     let results = take_list(&mut reader, Written::decode)?;
+    if reader.remaining() > 0 {
+        // The router appends each partition's number and revision to the outcome of a transaction across partitions.
+        let partitions = usize::from(reader.u16()?);
+        reader.take(partitions.max(1) * (2 + 8))?;
+    }
     reader.end()?;
     Ok(TxnOutcome { revision, failed, results })
 }

@@ -41,13 +41,6 @@ pub enum SplitOp {
         /// How many to delete; 0 for as many as allowed.
         max_keys: u32,
     },
-    /// Parent: restores a seal that a forced recovery may have lost.
-    Disown {
-        /// The keys that moved.
-        span: Span,
-        /// The revision of the seal.
-        sealed: u64,
-    },
     /// Child: deletes what earlier attempts imported, and awaits this one. Repeat until the outcome is `true`.
     Clear {
         /// The split.
@@ -57,8 +50,7 @@ pub enum SplitOp {
     Import(Import),
     /// Child: starts serving. The outcome is the revision at which it did.
     Open(Opening),
-    /// Child: starts the clock, once session holders can know where to renew. After a forced recovery, it also opens a
-    /// child whose import is incomplete.
+    /// Child: starts the clock, once session holders can know where to renew.
     Activate,
 }
 
@@ -154,7 +146,7 @@ pub struct ImportState {
 /// Keys that a partition has given up.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seal {
-    /// The split; 0 after [`SplitOp::Disown`].
+    /// The split.
     pub attempt: u64,
     /// The keys.
     pub span: Span,

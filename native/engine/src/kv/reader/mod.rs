@@ -1,5 +1,8 @@
 //! Reads and watches, from any thread.
 
+mod export;
+mod splits;
+mod transactions;
 mod walks;
 mod watches;
 
@@ -16,13 +19,15 @@ use crate::base::planted::{self, Defect};
 use crate::kv::commands::execute::entry;
 use crate::kv::commands::expiry::{self, Lives};
 use crate::kv::commands::queues;
-use crate::kv::op::{CountAnswer, Entry, GetAnswer, Read, ScanWriter};
+use crate::kv::op::{CountAnswer, Entry, GetAnswer, Keys, Read, Routed, ScanWriter};
+use crate::kv::record::coordination::{Bounds, bounds};
 use crate::kv::record::mark::SessionId;
 use crate::kv::record::totals::{self, Total};
-use crate::kv::record::{DATA, Record, TOTAL, end_of_prefix, key_in};
+use crate::kv::record::{DATA, Record, TOTAL, just_after, key_in};
 use crate::kv::state::behind::Behind;
+use crate::kv::state::coordination::Unsettled;
 use crate::kv::state::shared::{Shared, Usage, Visible};
-use crate::kv::state::walk::Walk;
+use crate::kv::state::walk::ChainedWalk;
 use crate::kv::storage::panics::guarded_read;
 use crate::kv::storage::{Order, Stored};
 use crate::kv::watch::watching::Watches;
@@ -30,6 +35,8 @@ use crate::runtime::watch;
 
 /// How long [`KvReader::try_read`] waits for a batch that is being applied.
 const LOCK_PATIENCE: Duration = Duration::from_millis(1);
+
+type Locked<'a> = RwLockReadGuard<'a, Visible>;
 
 /// Reads and watches the key-value store. Cheap to clone. It outlives its machine; then every call fails with
 /// `Closed`, or with `StateMachine` if the machine failed and may be reopened.
@@ -39,6 +46,7 @@ pub struct KvReader {
     pub(super) watches: Arc<Watches>,
     /// What ends by itself in the present state.
     pub(super) lives: Arc<watch::Sender<Lives>>,
+    pub(super) unsettled: watch::Sender<Unsettled>,
     /// The writer of the current machine.
     pub(super) behind: Arc<Mutex<Weak<Behind>>>,
     walks: Arc<Walks>,
@@ -53,6 +61,7 @@ impl KvReader {
             shared: Arc::new(Shared::new(shares)),
             watches: Arc::new(Watches::new(revision, shares)),
             lives: Arc::new(watch::channel(Lives::default()).0),
+            unsettled: watch::channel(Unsettled::default()).0,
             behind: Arc::default(),
             walks: Arc::default(),
             counts: Arc::default(),
@@ -105,107 +114,93 @@ impl KvReader {
     /// Fails with `Invalid` when the operation is malformed, `Overloaded` when [`COUNTS_MAX`] counts are running or
     /// [`WALKS_MAX`](crate::base::limits::WALKS_MAX) walks are open, `Compacted` when a walk has ended,
     /// `Unavailable` while a snapshot is being installed, `Corrupt` or `Io` when the storage fails, `StateMachine` when the
-    /// machine is broken, `Closed` after it was dropped.
+    /// machine is broken, `Closed` after it was dropped, `Moved` when a split has taken the keys.
     pub fn read(&self, operation: &[u8]) -> Result<Vec<u8>, Failure> {
-        let read = Read::decode(operation)?;
-        self.guarded(|| match &read {
-            Read::Get { key } => get(self.shared.visible.read(), key),
-            Read::Scan { prefix, after, limit, keys_only } => {
-                self.scan(DATA, prefix, after.as_deref(), *limit, *keys_only)
-            }
-            Read::Count { prefix } => self.count(prefix),
-            Read::Walk { from, to, descending } => self.walk(from, to, *descending),
-            Read::Next { walk } => self.walks.next(*walk),
-            Read::End { walk } => {
+        let (known, routed) = Routed::decode(operation)?;
+        self.guarded(|| match &routed {
+            Routed::Split(query) => self.split_query(query),
+            Routed::Read(Read::Next { walk }) => self.walks.next(*walk),
+            Routed::Read(Read::End { walk }) => {
                 self.walks.end(*walk);
                 Ok(self.revision().to_le_bytes().to_vec())
             }
-            Read::Total { prefix } => self.total(prefix),
-            Read::Declared { prefix, after, limit } => self.scan(TOTAL, prefix, after.as_deref(), *limit, false),
-            Read::Expiry { key } => self.expiry(key),
-            Read::Session { node, incarnation, .. } => {
-                self.session(SessionId { node: *node, incarnation: *incarnation })
-            }
+            _ => self.read_current(self.shared.visible.read(), known, &routed),
         })
     }
 
-    /// Like [`KvReader::read`] for the get of a single key. `None` for any other operation, and while the store is
-    /// locked.
+    /// Like [`KvReader::read`] for the get of a single key, or of the revision. `None` for any other operation, and
+    /// while the store is locked.
     pub fn try_read(&self, operation: &[u8]) -> Option<Result<Vec<u8>, Failure>> {
-        let Ok(Read::Get { key }) = Read::decode(operation) else { return None };
-        let visible = self.shared.visible.try_read_for(LOCK_PATIENCE)?;
-        Some(self.guarded(|| get(visible, &key)))
-    }
-
-    fn total(&self, prefix: &[u8]) -> Result<Vec<u8>, Failure> {
-        let visible = self.shared.visible.read();
-        let revision = visible.revision;
-        let view = visible.view()?;
-        let found = view.get(&key_in(TOTAL, prefix))?.map(|stored| queues::read_total(&view, prefix, &stored));
-        Ok(GetAnswer { revision, found: found.transpose()? }.encode())
-    }
-
-    fn expiry(&self, key: &[u8]) -> Result<Vec<u8>, Failure> {
-        let visible = self.shared.visible.read();
-        let view = visible.view()?;
-        let found = view.get(&key_in(DATA, key))?.map(|stored| {
-            let Record { create, modified, .. } = Record::parse(&stored)?;
-            expiry::describe(&view, &stored).map(|value| Entry { create, modified, value })
-        });
-        Ok(GetAnswer { revision: visible.revision, found: found.transpose()? }.encode())
-    }
-
-    fn session(&self, session: SessionId) -> Result<Vec<u8>, Failure> {
-        let visible = self.shared.visible.read();
-        let count = expiry::session_start(&visible.view()?, session)?;
-        Ok(CountAnswer { revision: visible.revision, count }.encode())
-    }
-
-    fn scan(
-        &self,
-        space: u8,
-        prefix: &[u8],
-        after: Option<&[u8]>,
-        limit: u32,
-        keys_only: bool,
-    ) -> Result<Vec<u8>, Failure> {
-        let limit = match limit as usize {
-            0 => SCAN_ENTRIES_MAX,
-            limit => limit.min(SCAN_ENTRIES_MAX),
+        let (known, routed @ (Routed::Read(Read::Get { .. }) | Routed::Revision(_))) =
+            Routed::decode(operation).ok()?
+        else {
+            return None;
         };
-        let prefix = key_in(space, prefix);
-        let end = end_of_prefix(&prefix);
-        let mut from = prefix;
-        if let Some(after) = after {
-            let mut next = key_in(space, after);
-            next.push(0);
-            from = from.max(next);
-        }
-        let visible = self.shared.visible.read();
-        let view = visible.view()?;
-        let mut found = view.range(&from, &end);
-        if planted::is(Defect::PageSkips) && after.is_some() {
-            drop(found.next());
-        }
-        let (entries, more) = page(found, limit, keys_only)?;
-        Ok(entries.finish(visible.revision, more))
+        let visible = self.shared.visible.try_read_for(LOCK_PATIENCE)?;
+        Some(self.guarded(|| self.read_current(visible, known, &routed)))
     }
 
-    fn count(&self, prefix: &[u8]) -> Result<Vec<u8>, Failure> {
-        let visible = self.shared.visible.read();
-        let view = visible.view()?;
-        let revision = visible.revision;
-        if prefix.is_empty() {
+    /// Checks the ownership of the keys and reads them under one lock, so that no seal comes in between.
+    fn read_current(&self, visible: Locked, known: u16, routed: &Routed) -> Result<Vec<u8>, Failure> {
+        visible.view()?;
+        self.check_ownership(known, routed)?;
+        match routed {
+            Routed::Read(Read::Get { key }) => get(visible, key),
+            Routed::Read(Read::Scan { prefix, after, limit, keys_only }) => {
+                scan(&visible, self.owned(DATA, Keys::Prefix(prefix)), after.as_deref(), *limit, *keys_only)
+            }
+            Routed::Read(Read::Declared { prefix, after, limit }) => {
+                scan(&visible, self.owned(TOTAL, Keys::Prefix(prefix)), after.as_deref(), *limit, false)
+            }
+            Routed::Read(Read::Count { prefix }) => self.count(visible, prefix),
+            Routed::Read(Read::Walk { from, to, descending }) => self.walk(visible, from, to, *descending),
+            Routed::Read(Read::Total { prefix }) => total(&visible, prefix),
+            Routed::Read(Read::Expiry { key }) => expiry(&visible, key),
+            Routed::Read(Read::Session { node, incarnation, .. }) => {
+                session(&visible, SessionId { node: *node, incarnation: *incarnation })
+            }
+            Routed::Revision(_) => Ok(visible.revision.to_le_bytes().to_vec()),
+            Routed::Split(_) | Routed::Read(Read::Next { .. } | Read::End { .. }) => {
+                Err(Failure::internal("This read must not lock the store."))
+            }
+        }
+    }
+
+    fn check_ownership(&self, known: u16, routed: &Routed) -> Result<(), Failure> {
+        let ownership = self.shared.ownership.read();
+        ownership.check_open()?;
+        match (routed, routed.keys().filter(|_| !planted::is(Defect::SealedRangeRead))) {
+            (_, None) => Ok(()),
+            // These answers cannot leave out what has moved.
+            (_, Some(keys @ Keys::One(_))) | (Routed::Read(Read::Total { .. }), Some(keys)) => {
+                ownership.check_owned(keys, 0)
+            }
+            (_, Some(keys)) => ownership.check_owned(keys, known),
+        }
+    }
+
+    /// The stored ranges of `keys`, without those that have moved.
+    fn owned(&self, space: u8, keys: Keys) -> Vec<Bounds> {
+        if planted::is(Defect::ReadNotClipped) {
+            return bounds(space, &[keys.range()]);
+        }
+        bounds(space, &self.shared.ownership.read().moved.remove_from(keys.range()))
+    }
+
+    fn count(&self, visible: Locked, prefix: &[u8]) -> Result<Vec<u8>, Failure> {
+        let (revision, keys) = (visible.revision, Keys::Prefix(prefix));
+        // The running counts include moved keys until these are purged.
+        let counted = self.shared.ownership.read().seals.iter().all(|seal| seal.purged || !seal.span.touches(keys));
+        if counted && prefix.is_empty() {
             return Ok(CountAnswer { revision, count: visible.entries }.encode());
         }
-        if let Some(total) = view.get(&key_in(TOTAL, prefix))? {
+        if counted && let Some(total) = visible.view()?.get(&key_in(TOTAL, prefix))? {
             let count = Total::of(&Record::parse(&total)?)?.count;
             return Ok(CountAnswer { revision, count }.encode());
         }
-        let _turn = Turn::take(&self.counts)?;
-        let from = key_in(DATA, prefix);
-        let end = end_of_prefix(&from);
-        let mut walk = Walk::begin(&self.shared, from, end, Order::Ascending);
+        // Counting all keys never fails with `Overloaded`, so a split must not make it.
+        let _turn = if prefix.is_empty() { None } else { Some(Turn::take(&self.counts)?) };
+        let mut walk = ChainedWalk::begin(&self.shared, self.owned(DATA, keys), Order::Ascending);
         drop(visible);
         let mut count = 0;
         while let Some(chunk) = walk.next_chunk()? {
@@ -214,18 +209,56 @@ impl KvReader {
         Ok(CountAnswer { revision, count }.encode())
     }
 
-    fn walk(&self, from: &[u8], to: &[u8], descending: bool) -> Result<Vec<u8>, Failure> {
+    fn walk(&self, visible: Locked, from: &[u8], to: &[u8], descending: bool) -> Result<Vec<u8>, Failure> {
         let order = if descending { Order::Descending } else { Order::Ascending };
-        let visible = self.shared.visible.read();
-        visible.view()?;
         let revision = visible.revision;
-        let walk = Walk::begin(&self.shared, key_in(DATA, from), key_in(DATA, to), order);
+        let walk = ChainedWalk::begin(&self.shared, self.owned(DATA, Keys::Between(from, to)), order);
         drop(visible);
         self.walks.begin(walk, revision)
     }
 }
 
-fn get(visible: RwLockReadGuard<Visible>, key: &[u8]) -> Result<Vec<u8>, Failure> {
+fn total(visible: &Visible, prefix: &[u8]) -> Result<Vec<u8>, Failure> {
+    let view = visible.view()?;
+    let found = view.get(&key_in(TOTAL, prefix))?.map(|stored| queues::read_total(&view, prefix, &stored));
+    Ok(GetAnswer { revision: visible.revision, found: found.transpose()? }.encode())
+}
+
+fn expiry(visible: &Visible, key: &[u8]) -> Result<Vec<u8>, Failure> {
+    let view = visible.view()?;
+    let found = view.get(&key_in(DATA, key))?.map(|stored| {
+        let Record { create, modified, .. } = Record::parse(&stored)?;
+        expiry::describe(&view, &stored).map(|value| Entry { create, modified, value })
+    });
+    Ok(GetAnswer { revision: visible.revision, found: found.transpose()? }.encode())
+}
+
+fn session(visible: &Visible, session: SessionId) -> Result<Vec<u8>, Failure> {
+    let count = expiry::session_start(&visible.view()?, session)?;
+    Ok(CountAnswer { revision: visible.revision, count }.encode())
+}
+
+fn scan(
+    visible: &Visible,
+    ranges: Vec<Bounds>,
+    after: Option<&[u8]>,
+    limit: u32,
+    keys_only: bool,
+) -> Result<Vec<u8>, Failure> {
+    let limit = match limit as usize {
+        0 => SCAN_ENTRIES_MAX,
+        limit => limit.min(SCAN_ENTRIES_MAX),
+    };
+    let (view, next) = (visible.view()?, after.map(just_after).unwrap_or_default());
+    let mut found = ranges.into_iter().flat_map(|(from, end)| view.range(&key_in(from[0], &next).max(from), &end));
+    if planted::is(Defect::PageSkips) && after.is_some() {
+        drop(found.next());
+    }
+    let (entries, more) = page(found, limit, keys_only)?;
+    Ok(entries.finish(visible.revision, more))
+}
+
+fn get(visible: Locked, key: &[u8]) -> Result<Vec<u8>, Failure> {
     let (revision, stored) = (visible.revision, visible.view()?.get(&key_in(DATA, key))?);
     drop(visible);
     Ok(GetAnswer { revision, found: stored.as_ref().map(entry).transpose()? }.encode())

@@ -9,13 +9,13 @@ use crate::base::error::{Code, Failure};
 use crate::base::limits::WALKS_MAX;
 use crate::kv::op::{ScanWriter, WalkAnswer};
 use crate::kv::record::Record;
-use crate::kv::state::walk::Walk;
+use crate::kv::state::walk::ChainedWalk;
 
 /// A cursor that is idle for this long may be evicted.
 const IDLE: Duration = Duration::from_secs(60);
 
 struct Open {
-    walk: Walk,
+    walk: ChainedWalk,
     revision: u64,
     asked: Instant,
 }
@@ -27,7 +27,7 @@ pub struct Walks(Mutex<(u64, BTreeMap<u64, Open>)>);
 impl Walks {
     /// The first part of `walk`, which begins at `revision`, as an encoded [`WalkAnswer`]. Fails with `Overloaded` when
     /// [`WALKS_MAX`] others are in use.
-    pub fn begin(&self, walk: Walk, revision: u64) -> Result<Vec<u8>, Failure> {
+    pub fn begin(&self, walk: ChainedWalk, revision: u64) -> Result<Vec<u8>, Failure> {
         let mut walks = self.0.lock();
         let (last, open) = &mut *walks;
         if open.len() >= WALKS_MAX {
@@ -45,7 +45,7 @@ impl Walks {
     }
 
     /// The next part of walk `id`, as an encoded [`WalkAnswer`]. Fails with `Compacted` when it has ended, and as
-    /// [`Walk::next_chunk`] does.
+    /// [`ChainedWalk::next_chunk`] does.
     pub fn next(&self, id: u64) -> Result<Vec<u8>, Failure> {
         let open = self.0.lock().1.remove(&id).ok_or_else(|| {
             Failure::new(Code::Compacted, "This cursor was closed, or was idle for too long. Open a new one.")

@@ -7,6 +7,8 @@ use crate::base::error::{Code, Failure};
 
 /// The key of the clock in the expiry keyspace.
 pub const CLOCK: &[u8] = &[4];
+/// The term of a clock that was copied from another partition and has not ticked since.
+pub const INHERITED: u64 = u64::MAX;
 const CLOCK_BYTES: usize = 32;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

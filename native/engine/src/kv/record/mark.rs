@@ -60,6 +60,12 @@ impl Mark {
         (self.0[0], (&self.0[1..]).get_u64())
     }
 
+    /// The session with which it expires, if any.
+    pub fn session(&self) -> Option<SessionId> {
+        let mut numbers = self.0.strip_prefix(&[WITH])?;
+        Some(SessionId { node: numbers.get_u64(), incarnation: numbers.get_u64() })
+    }
+
     /// The mark of a stored entry, if it has one.
     pub fn of(stored: &[u8]) -> Option<Mark> {
         let (_, mark) = split(stored);

@@ -13,7 +13,9 @@
 //! records either match them or are damaged.
 
 pub mod clock;
+pub mod coordination;
 pub mod mark;
+pub mod page;
 pub mod totals;
 
 use bytes::{Buf, BufMut};
@@ -39,7 +41,7 @@ const META_VERSION: u8 = 1;
 const META_BYTES: usize = 2 + 6 * 8;
 pub const HEADER_BYTES: usize = 16;
 /// The bit above it marks an entry that ends by itself.
-const REVISION_MAX: u64 = u64::MAX >> 1;
+pub const REVISION_MAX: u64 = u64::MAX >> 1;
 
 /// A stored entry, borrowed.
 #[derive(Clone, Copy)]

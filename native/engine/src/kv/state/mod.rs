@@ -5,6 +5,7 @@
 
 pub mod behind;
 pub mod compaction;
+pub mod coordination;
 pub mod frozen;
 pub mod layers;
 pub mod merged;

@@ -4,6 +4,7 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::{Mutex, RwLock};
 
+use super::coordination::Ownership;
 use super::layers::Layers;
 use super::merged::Merged;
 use super::undo::UndoLogs;
@@ -120,6 +121,8 @@ pub type Pin = Mutex<Snapshot>;
 
 pub struct Shared {
     pub visible: RwLock<Visible>,
+    /// Matches `visible` whenever that is readable, but can be read without waiting for that lock.
+    pub ownership: RwLock<Arc<Ownership>>,
     pub undo: UndoLogs,
     pins: Mutex<Vec<Weak<Pin>>>,
     /// Has its own lock, because `visible` may be held while reading the disk.
@@ -132,8 +135,12 @@ impl Shared {
     /// A store that is not open yet.
     pub fn new(shares: u64) -> Shared {
         let visible = Visible { db: None, layers: Layers::default(), mode: Mode::Closed, revision: 0, entries: 0 };
-        let (undo, pins, usage) = Default::default();
-        Shared { visible: RwLock::new(visible), undo, pins, usage, shares }
+        let (ownership, undo, pins, usage) = Default::default();
+        Shared { visible: RwLock::new(visible), ownership, undo, pins, usage, shares }
+    }
+
+    pub fn ownership(&self) -> Arc<Ownership> {
+        self.ownership.read().clone()
     }
 
     /// Directs readers to the current generation of `store`, unless the machine was dropped.

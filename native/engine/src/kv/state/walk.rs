@@ -5,13 +5,14 @@
 //! that moves down meanwhile is seen at least once, unchanged. Then it replaces what changed by the recorded previous
 //! entries. Walk and applies block each other only while the log is accessed or that part is copied.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use super::merged::Merged;
 use super::shared::Shared;
 use crate::base::error::Failure;
 use crate::kv::record::SharedBytes;
+use crate::kv::record::coordination::Bounds;
 use crate::kv::storage::{Order, Stored};
 
 pub const CHUNK_ENTRIES: usize = 512;
@@ -84,6 +85,30 @@ impl Walk {
 impl Drop for Walk {
     fn drop(&mut self) {
         self.shared.undo.end(self.id);
+    }
+}
+
+/// A [`Walk`] over several ranges.
+pub struct ChainedWalk(VecDeque<Walk>);
+
+impl ChainedWalk {
+    /// `ranges` are ascending. No batch may be applied during this call.
+    pub fn begin(shared: &Arc<Shared>, mut ranges: Vec<Bounds>, order: Order) -> ChainedWalk {
+        if order == Order::Descending {
+            ranges.reverse();
+        }
+        ChainedWalk(ranges.into_iter().map(|(from, end)| Walk::begin(shared, from, end, order)).collect())
+    }
+
+    /// See [`Walk::next_chunk`].
+    pub fn next_chunk(&mut self) -> Result<Option<Vec<Stored>>, Failure> {
+        self.0.retain(|walk| !walk.is_done());
+        self.0.front_mut().map_or(Ok(None), Walk::next_chunk)
+    }
+
+    /// Whether everything was read.
+    pub fn is_done(&self) -> bool {
+        self.0.iter().all(Walk::is_done)
     }
 }
 

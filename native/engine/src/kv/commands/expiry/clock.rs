@@ -6,7 +6,7 @@ use crate::base::error::Failure;
 use crate::base::machine::Committed;
 use crate::base::planted::{self, Defect};
 use crate::kv::commands::overlay::Overlay;
-use crate::kv::record::clock::Clock;
+use crate::kv::record::clock::{Clock, INHERITED};
 use crate::kv::record::mark::{AT, Mark, UNTIL};
 use crate::kv::record::{EXPIRY, key_in};
 
@@ -26,6 +26,8 @@ pub fn tick(
     let (before, term) = (overlay.clock()?, command.term);
     let ticks = if before.term == term { before.ticks + 1 } else { 1 };
     let from = if ticks == 1 && planted::is(Defect::ClockBeginsAnew) { 0 } else { before.ms };
+    // The parent partition may have counted this time already.
+    let elapsed_ms = if before.term == INHERITED { 0 } else { elapsed_ms };
     let clock = Clock { ms: from + elapsed_ms.min(TICK_MAX_MS), term, ticks, ..before };
     overlay.set_clock(clock)?;
     if ticks <= GRACE_TICKS {

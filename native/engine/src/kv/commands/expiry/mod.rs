@@ -15,6 +15,7 @@
 //! 'f' 6 | 7 deadline u64 · set u64 · key := 16 zero bytes                  a [`Timer`]
 //! 'f' 8 name                             := ...                            see `queues::retention`
 //! 'f' 9                                  := 16 zero bytes · epoch ms u64   see `queues::schedules`
+//! 'f' 10 and above                       := ...                            see `record::coordination`
 //! ```
 //!
 //! An expired entry moves to its requeue key, or is deleted if that is empty. Integers in keys are big-endian, so keys
@@ -39,14 +40,17 @@ use crate::base::limits::{LIVES_ENDED_MAX, LIVES_MOVED_BYTES};
 use crate::base::machine::Committed;
 use crate::base::planted::{self, Defect};
 use crate::kv::commands::overlay::Overlay;
-use crate::kv::op::{Life, Upkeep};
+use crate::kv::commands::split::change_log;
+use crate::kv::commands::waiters;
+use crate::kv::op::{Footprint, ImportPhase, KeyRange, Keys, Life, Upkeep};
 use crate::kv::record::SharedBytes;
 use crate::kv::record::clock::{CLOCK, Clock};
+use crate::kv::record::coordination::Waiting;
 use crate::kv::record::mark::{self, MARK_BYTES, Mark, PRESENT, SessionId};
 use crate::kv::record::{EXPIRY, Record, end_of_prefix, key_in};
 use crate::kv::state::shared::View;
 
-pub use sessions::session_start;
+pub use sessions::{ALL as SESSIONS, export_sessions, import_sessions, session_start};
 pub use summary::Lives;
 pub use summary::SummaryUpdate;
 pub use timers::Timer;
@@ -61,11 +65,19 @@ pub const LATEST_SCHEDULED: &[u8] = &[9];
 
 /// Executes a tick or a session command and returns its outcome. `Err` means that the store failed.
 pub fn execute(overlay: &mut Overlay, upkeep: &Upkeep, command: &Committed) -> Result<Bytes, Failure> {
-    overlay.begin();
-    let mut budget = ExpiryBudget { revision: command.index, left: LIVES_ENDED_MAX, bytes_left: LIVES_MOVED_BYTES };
+    let mut budget = ExpiryBudget {
+        revision: command.index,
+        left: LIVES_ENDED_MAX,
+        bytes_left: LIVES_MOVED_BYTES,
+        locked: Vec::new(),
+    };
     match upkeep {
+        // Sessions cannot be renewed in a new partition before its split is published.
+        Upkeep::Tick { .. } if overlay.coordination.ownership.phase() != ImportPhase::Active => {}
         Upkeep::Tick { term, elapsed_ms } if *term == command.term || planted::is(Defect::LateTickCounts) => {
             clock::tick(overlay, command, *elapsed_ms, &mut budget)?;
+            let queue = if budget.locked.is_empty() { waiters::leave } else { waiters::join };
+            queue(overlay, Waiting::Expiry, Footprint::exclusive(budget.locked.into()), command.time_ms)?;
         }
         // A stale tick: the new leader's ticks account for the time.
         Upkeep::Tick { .. } => {}
@@ -85,7 +97,7 @@ pub fn begin(overlay: &mut Overlay, life: Life, writer: &Committed) -> Result<Re
         Life::Until(epoch_ms) => Ok(Ok(Mark::new(mark::UNTIL, epoch_ms, 0))),
         Life::Session => {
             let session = session(&writer.id);
-            if sessions::begin(overlay, session, writer.index)? {
+            if sessions::begin(overlay, session, writer.index)? || overlay.finishing {
                 return Ok(Ok(Mark::with(session)));
             }
             let message =
@@ -97,6 +109,7 @@ pub fn begin(overlay: &mut Overlay, life: Life, writer: &Committed) -> Result<Re
 
 /// Makes the entry `key`, just written with `mark`, move to `requeue_key` when it expires.
 pub fn requeue_on_expiry(overlay: &mut Overlay, mark: Mark, key: &[u8], requeue_key: &[u8]) -> Result<(), Failure> {
+    change_log::record_requeue(overlay, key, requeue_key)?;
     overlay.set(EXPIRY, &mark.key(key), Some(SharedBytes::from([&PRESENT[..], requeue_key].concat())))
 }
 
@@ -149,19 +162,44 @@ struct ExpiryBudget {
     left: usize,
     /// How many more value bytes may be requeued; the last value may exceed this.
     bytes_left: usize,
+    /// The overdue keys that intents have locked.
+    locked: Vec<KeyRange>,
 }
 
 impl ExpiryBudget {
     /// Expires the entries indexed in `from..to` of the [`EXPIRY`] keyspace. False if some remain.
     fn remove(&mut self, overlay: &mut Overlay, from: &[u8], to: &[u8]) -> Result<bool, Failure> {
-        for life in overlay.keys(from, to, self.left + 1)? {
+        let locked = self.locked.len();
+        for life in self.due(overlay, from, to)? {
             if self.left == 0 || self.bytes_left == 0 {
                 return Ok(false);
             }
             self.end(overlay, &life[1..])?;
             self.left -= 1;
         }
-        Ok(true)
+        Ok(self.locked.len() == locked)
+    }
+
+    /// The first index keys of `from..to`, except those of entries that have moved to another partition or are locked.
+    fn due(&mut self, overlay: &Overlay, from: &[u8], to: &[u8]) -> Result<Vec<SharedBytes>, Failure> {
+        let (state, mut due) = (&overlay.coordination, Vec::new());
+        overlay.scan(from, to, |mut index| {
+            while due.len() <= self.left
+                && let Some((life, indexed)) = index.next().transpose()?
+            {
+                let (key, requeue_key) = (&life[1 + MARK_BYTES..], &indexed[PRESENT.len()..]);
+                let touched = [key, requeue_key].into_iter().filter(|key| !key.is_empty());
+                if touched.clone().any(|key| state.unsettled.locks(key)) {
+                    self.locked.extend(touched.map(|key| Keys::One(key).range()));
+                    if self.locked.len() > LIVES_ENDED_MAX {
+                        break;
+                    }
+                } else if !state.ownership.moved.contains(key) {
+                    due.push(life.clone());
+                }
+            }
+            Ok(due)
+        })
     }
 
     /// Expires the entry with this index key, given without its keyspace byte.

@@ -6,8 +6,9 @@ use super::{ExpiryBudget, TICK_MAX_MS};
 use crate::base::error::{Code, Failure};
 use crate::base::limits::SESSION_MS;
 use crate::kv::commands::overlay::Overlay;
+use crate::kv::op::{MovedSession, Span};
 use crate::kv::record::SharedBytes;
-use crate::kv::record::mark::{MARK_BYTES, Mark, SessionId};
+use crate::kv::record::mark::{MARK_BYTES, Mark, SessionId, WITH};
 use crate::kv::record::{EXPIRY, end_of_prefix, just_after, key_in};
 use crate::kv::state::shared::View;
 
@@ -84,6 +85,50 @@ fn end(overlay: &mut Overlay, session: SessionId, budget: &mut ExpiryBudget) -> 
     let all = budget.remove(overlay, &from, &end_of_prefix(&from))?;
     // The next tick ends what is left.
     write(overlay, session, (!all).then_some(Session { deadline: OVER, began: budget.revision }))
+}
+
+/// The sessions that own keys in `span`, and have lasted since these were `sealed`.
+pub fn export_sessions(view: &View, span: &Span, sealed: u64) -> Result<Vec<MovedSession>, Failure> {
+    let mut moved = Vec::new();
+    for item in view.range(&ALL.0, &ALL.1) {
+        let (key, stored) = item?;
+        let id = parse_key(&key)?;
+        if let Some(Session { deadline, began }) = parse(Some(stored))?
+            && deadline != OVER
+            && began < sealed
+            && owns_any(view, id, span)?
+        {
+            moved.push(MovedSession { node: id.node, incarnation: id.incarnation, deadline, began });
+        }
+    }
+    Ok(moved)
+}
+
+fn owns_any(view: &View, session: SessionId, span: &Span) -> Result<bool, Failure> {
+    let indexed = |key: &[u8]| key_in(EXPIRY, &Mark::with(session).key(key));
+    for range in span.ranges() {
+        let end = range.to.as_deref().map_or_else(|| end_of_prefix(&indexed(b"")), indexed);
+        if view.range(&indexed(&range.from), &end).next().transpose()?.is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Gives the `live` sessions at least [`SESSION_MS`] to be renewed here. All other owners of imported keys have ended.
+pub fn import_sessions(overlay: &mut Overlay, live: &[MovedSession], revision: u64) -> Result<(), Failure> {
+    let (mut owners, mut from) = (Vec::new(), vec![EXPIRY, WITH]);
+    while let Some(indexed) = overlay.keys(&from, &[EXPIRY, WITH + 1], 1)?.pop() {
+        owners.push(parse_key(&indexed[..=MARK_BYTES])?);
+        from = end_of_prefix(&indexed[..=MARK_BYTES]);
+    }
+    for owner in owners {
+        write(overlay, owner, Some(Session { deadline: OVER, began: revision }))?;
+    }
+    let grace = deadline(overlay, SESSION_MS)?;
+    live.iter().try_for_each(|&MovedSession { node, incarnation, deadline, began }| {
+        write(overlay, SessionId { node, incarnation }, Some(Session { deadline: deadline.max(grace), began }))
+    })
 }
 
 /// The session whose key, with its keyspace byte, is `key`. Fails with `Corrupt`.

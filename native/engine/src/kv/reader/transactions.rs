@@ -1,0 +1,49 @@
+//! The intents and commit records of a store. Nothing here waits for the disk.
+
+use futures_util::future::{BoxFuture, FutureExt};
+
+use super::KvReader;
+use crate::kv::op::{Keys, Routed, TxnId, Verdict};
+use crate::kv::state::coordination::Unsettled;
+
+#[doc(hidden)]
+impl KvReader {
+    /// The prepared transactions, each with its decider and abort epoch.
+    pub fn intents(&self) -> Vec<(TxnId, u16, u64)> {
+        let unsettled = self.unsettled.borrow();
+        let prepared = unsettled.intents.values().map(|intent| &intent.stored.prepare);
+        prepared.map(|prepare| (prepare.id, prepare.decider, prepare.epoch)).collect()
+    }
+
+    /// The commit records, each with its verdict and participants.
+    pub fn commits(&self) -> Vec<(TxnId, Verdict, Vec<u16>)> {
+        let unsettled = self.unsettled.borrow();
+        unsettled.commits.values().map(|commit| (commit.id, commit.verdict, commit.participants.clone())).collect()
+    }
+
+    /// Completes when there is an intent or a commit record.
+    pub fn await_transactions(&self) -> BoxFuture<'static, ()> {
+        self.await_unsettled(|unsettled| !unsettled.intents.is_empty() || !unsettled.commits.is_empty())
+    }
+
+    /// Completes when the present intents that may write what `operation` reads are finished, and their changes are
+    /// visible; `None` if there are none. Later intents do not delay it. A revision read counts as reading every key.
+    pub fn intents_blocking(&self, operation: &[u8]) -> Option<BoxFuture<'static, ()>> {
+        let unsettled = self.unsettled.borrow();
+        if unsettled.intents.is_empty() {
+            return None;
+        }
+        // The read itself reports a malformed operation.
+        let (_, read) = Routed::decode(operation).ok()?;
+        let keys = if matches!(read, Routed::Revision(_)) { Keys::Prefix(b"") } else { read.keys()? };
+        let blocking = unsettled.intents.iter().filter(|(_, intent)| intent.footprint.written.touches(keys));
+        let ids: Vec<TxnId> = blocking.map(|(id, _)| *id).collect();
+        (!ids.is_empty()).then(|| self.await_unsettled(move |now| !ids.iter().any(|id| now.intents.contains_key(id))))
+    }
+
+    fn await_unsettled(&self, holds: impl Fn(&Unsettled) -> bool + Send + 'static) -> BoxFuture<'static, ()> {
+        // Owning a sender keeps the channel open, so the wait cannot fail.
+        let sender = self.unsettled.clone();
+        async move { drop(sender.subscribe().wait_for(holds).await) }.boxed()
+    }
+}
