@@ -4,10 +4,11 @@
       (backup/save! node \"monday.backup\")          ; the whole cluster's state, from any node
       (backup/restore! \"monday.backup\" \"data/a\")   ; a node started there bootstraps a new cluster
       (backup/recover! \"data/b\")                   ; quorum is lost for good, but this directory survived
+      (backup/recover-partition! store 3)          ; only one partition has lost its quorum
 
   The next node started in a restored or recovered directory bootstraps a new single-node cluster, under any name and
-  address. The others join it with empty directories and `:join? true`. A partitioned store needs its original
-  `:replicas` and `:split-at`. Newer releases can read older backups. The new cluster's revisions jump to a number
+  address. The others join it with empty directories and `:join? true`. A store that was created with `:replicas` or
+  `:split-at` needs them again. Newer releases can read older backups. The new cluster's revisions jump to a number
   derived from that node's clock, so no revision is reused.
 
   A node's backup does not include groups started with `quorate.raft/start-group`. Save each one separately, and
@@ -38,6 +39,10 @@
     @groups-warning
     {:groups-left-out (vec groups)}))
 
+(defn- runtime [node what]
+  (or (:quorate.raft/runtime node)
+      (throw (errors/error :raft/invalid (str what " needs a running node or store as its first argument.")))))
+
 (defn- open-snapshot [rt timeout-ms progress-fn]
   (let [opened (backups/open! rt (or timeout-ms (if (partitions/partitioned? rt) 600000 60000)))]
     (when progress-fn
@@ -50,7 +55,7 @@
   verified and synced.
 
   Returns `{:index :bytes}`, plus the names of the node's groups, if any, as `:groups-left-out`. A partitioned store is
-  saved one partition at a time, through a temporary file in the node's data directory.
+  saved as of one moment, which pauses its writes briefly, through a temporary file in the node's data directory.
 
   `opts`: `:timeout-ms` for the snapshot (default 60000, or 600000 in total for a partitioned store).
 
@@ -59,8 +64,7 @@
   ([node target] (save! node target nil))
   ([node target opts]
    (let [opts (options/check! `save! #{:timeout-ms :progress-fn} opts)
-         rt   (or (:quorate.raft/runtime node)
-                  (throw (errors/error :raft/invalid "A backup needs a running node or store as its first argument.")))
+         rt   (runtime node "A backup")
          f    (progress/guarded (:progress-fn opts))
          {:keys [index ^FileChannel channel]} (open-snapshot rt (:timeout-ms opts) f)]
      (with-open [channel channel]
@@ -87,17 +91,66 @@
       :last-entry        the last entry in its log; later entries are lost
       :time-ms           when its last writes were submitted, in epoch milliseconds
       :committed-entry   the last entry it knows to be committed; later ones are kept, acknowledged or not
-      :groups            the names of its groups, each of which is recovered from this server's copy"
+      :groups            the names of its groups, each of which is recovered from this server's copy
+
+  For a partitioned store also:
+
+      :partitions           the numbers of those in `dir`
+      :missing-partitions   `{:partition :servers}` for each of the others
+      :warning              what a recovery risks"
   [dir]
-  (archive/recover! dir false nil))
+  (archive/recover! dir :dry-run nil))
 
 (defn recover!
   "Recovers from permanent loss of quorum: the next node started in `dir` replaces its log with a snapshot and
   bootstraps a new cluster. Returns the same as [[survey]]. Choose the server with the highest `:last-entry`. Do not
-  restart the old cluster; its servers reject those of the new one. `opts`: `:revision`, as for [[restore!]]."
+  restart the old cluster; its servers reject those of the new one. `opts`: `:revision`, as for [[restore!]].
+
+  Throws ex-info `:raft/invalid` if `dir` lacks partitions: first copy their `group-partition-N` directories into it
+  from other stopped survivors. With `:partial? true` they stay unavailable until [[recover-partition!]] instead. A
+  transaction across partitions may remain applied in only some of them."
   ([dir] (recover! dir nil))
   ([dir opts]
-   (archive/recover! dir true (:revision (options/check! `recover! #{:revision} opts)))))
+   (let [{:keys [revision partial?]} (options/check! `recover! #{:revision :partial?} opts)]
+     (archive/recover! dir (if (true? partial?) :partial :whole) revision))))
+
+(defn survey-partition
+  "A dry run of [[recover-partition!]]. Describes what is left of partition `number`:
+
+      :partition     its number
+      :leader        its leader, or nil; with one, it needs no recovery
+      :survivors     `{:server :term :last-entry :revision :keys :outdated?}` for each reachable replica, best first;
+                     an outdated one was set aside by an earlier recovery
+      :unreachable   those of its servers that did not answer
+      :warning       what a recovery risks
+
+  `opts`: `:timeout-ms`. Throws ex-info `:raft/invalid` for an unknown partition or a client, and `:raft/unavailable` if
+  the cluster itself has no quorum."
+  ([store number] (survey-partition store number nil))
+  ([store number opts]
+   @(backups/recover-partition! (runtime store "A recovery") number false
+                                (options/check! `survey-partition #{:timeout-ms} opts))))
+
+(defn recover-partition!
+  "Recovers partition `number` from permanent loss of quorum, while the rest of the store keeps serving. Blocks until it
+  has a leader, and returns what [[survey-partition]] found before. Its revisions jump ahead, its watches get
+  `:compacted`, and the ephemeral keys of clients expire.
+
+  Acknowledged writes can be lost, and a transaction across partitions may remain applied in only some of them.
+
+  The data comes from the best survivor, unless `opts` has one of:
+
+      :server   the survivor to use
+      :backup   a backup file of this store, which this server reads
+      :empty?   true to continue without the partition's keys
+
+  Other `opts`: `:revision`, as for [[restore!]], and `:timeout-ms` (600000). Throws like [[survey-partition]], and
+  ex-info `:raft/invalid` if the partition has a leader or no such survivor, `:raft/corrupt` for a damaged backup, and
+  `:raft/timeout`, after which the recovery may continue."
+  ([store number] (recover-partition! store number nil))
+  ([store number opts]
+   (let [opts (options/check! `recover-partition! #{:server :backup :empty? :revision :timeout-ms} opts)]
+     @(backups/recover-partition! (runtime store "A recovery") number true opts))))
 
 (defn confirm-copy!
   "States that the data directory `dir` was copied while its server was stopped, and that the original has not been

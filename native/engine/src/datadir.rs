@@ -20,6 +20,7 @@ mod copies;
 mod incarnations;
 mod metadata;
 mod recovery_marker;
+mod replica;
 mod size;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
@@ -46,6 +47,7 @@ pub use copies::confirm_copy;
 pub use incarnations::{Comparison, Incarnation, Incarnations};
 pub use metadata::{FileId, Metadata};
 pub use recovery_marker::{order_recovery, ordered_in, ordered_revision};
+pub use replica::ReplicaDirs;
 
 /// Format of the first release. Once its cluster has a level, a directory has a format higher by that level
 /// ([`crate::node::tasks::cluster_version`]), so that releases that do not know the level refuse to open it.

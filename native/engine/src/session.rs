@@ -74,6 +74,10 @@ pub enum Kind {
     MemberReports = 10,
     /// Compact this server, see [`crate::node::Node::compact`]: empty body. Completes with `before u64 · after u64`.
     Compact = 20,
+    /// See [`crate::node::Node::recover_partition`]: `number u16 · source u8 · server or path (u32 length, UTF-8) ·
+    /// optional revision u64`. Source 0 only lists the survivors; 1 is the best one, 2 the named one, 3 a backup, 4 no
+    /// data. Completes with the encoded [`crate::partitions::Survivors`].
+    RecoverPartition = 22,
 }
 
 /// How fresh a read must be.
@@ -163,7 +167,8 @@ pub enum Op {
     /// A page of log entries as text: `from u64 · to u64` → `next u64 · text`; `next` is 0 at the end.
     Describe = 18,
     /// What founding a new cluster from the directory would keep, and with `1 u8` also the order to do it at the node's next start:
-    /// `really u8 · optional revision u64` → see [`crate::stopped::recovery::Prospect`].
+    /// `really u8 · optional revision u64` → see [`crate::stopped::recovery::Prospect`]. With `2 u8`, partitions may
+    /// be missing.
     Recover = 19,
     /// Makes the directory, which must be empty, one from which a new cluster is founded: the path of a backup,
     /// optionally `0 u8 · revision u64` → `index u64`.
@@ -240,6 +245,7 @@ from_u8!(
     Rebuild,
     Move,
     Backup,
+    RecoverPartition,
     Compact,
     MemberReports
 );

@@ -5,7 +5,8 @@ import java.nio.file.Path;
 import java.util.List;
 
 /**
- * A completed {@link Cluster#backup(Path) backup}. The static methods need no running server.
+ * A completed {@link Cluster#backup(Path) backup}. The static methods restore and recover; those without a
+ * store argument need no running server.
  *
  * @param index the last log index that it includes
  * @param bytes its size
@@ -13,6 +14,20 @@ import java.util.List;
 public record Backup(long index, long bytes) {
     private static final IFn RESTORE = Clj.function("quorate.backup", "restore!");
     private static final IFn VERIFY = Clj.function("quorate.backup", "verify");
+    private static final IFn RECOVER = Clj.function("quorate.backup", "recover!");
+    private static final IFn SURVEY_PARTITION = Clj.function("quorate.backup", "survey-partition");
+    private static final IFn RECOVER_PARTITION = Clj.function("quorate.backup", "recover-partition!");
+
+    /**
+     * A reachable replica of a partition.
+     *
+     * @param server the server that has it
+     * @param term the term of its last log entry
+     * @param lastEntry the index of that entry
+     * @param keys how many keys it has; 0 if it is outdated
+     * @param outdated whether an earlier recovery set it aside; it is then used only if its server is named
+     */
+    public record Survivor(String server, long term, long lastEntry, long keys, boolean outdated) {}
 
     /**
      * Restores a backup. The next server opened in the directory bootstraps a new cluster, which the others
@@ -26,6 +41,96 @@ public record Backup(long index, long bytes) {
         Args.given(file, "file");
         Args.given(directory, "directory");
         Clj.call(() -> RESTORE.invoke(file.toFile(), directory.toFile()));
+    }
+
+    /**
+     * Recovers from the permanent loss of a cluster's quorum. The next server opened in the directory bootstraps a new
+     * cluster, as after {@link #restore}. Writes that the survivor lacks are lost, and a transaction across partitions
+     * may remain applied in only some of them.
+     *
+     * @param directory the data directory of a stopped survivor
+     * @throws QuorateException if it lacks partitions; the message names the directories to copy into it
+     */
+    public static void recover(Path directory) {
+        Args.given(directory, "directory");
+        Clj.call(() -> RECOVER.invoke(directory.toFile()));
+    }
+
+    /**
+     * Like {@link #recover}, even if partitions are missing. Each of those is unavailable until
+     * {@link #recoverPartitionFrom} or {@link #resetPartition}.
+     *
+     * @param directory the data directory of a stopped survivor
+     */
+    public static void recoverPartially(Path directory) {
+        Args.given(directory, "directory");
+        Clj.call(() -> RECOVER.invoke(directory.toFile(), Clj.map("partial?", true)));
+    }
+
+    /**
+     * Lists the reachable replicas of a partition.
+     *
+     * @param store a member of a cluster that has a quorum
+     * @param partition its number
+     * @return the replicas, best first
+     */
+    public static List<Survivor> survivors(KvStore store, int partition) {
+        Object found = request(SURVEY_PARTITION, store, partition);
+        return Clj.list(Clj.get(found, "survivors"), one -> new Survivor(Clj.text(one, "server"),
+                Clj.number(one, "term"), Clj.number(one, "last-entry"), Clj.number(one, "keys"),
+                Clj.truth(one, "outdated?")));
+    }
+
+    /**
+     * Recovers a partition that has permanently lost its quorum from its best survivor, and waits for its new leader.
+     * Acknowledged writes can be lost, and a transaction across partitions may remain applied in only some of them.
+     *
+     * @param store a member of a cluster that has a quorum
+     * @param partition its number
+     * @throws QuorateException if the partition has a leader, or no survivor
+     */
+    public static void recoverPartition(KvStore store, int partition) {
+        request(RECOVER_PARTITION, store, partition);
+    }
+
+    /**
+     * Like {@link #recoverPartition(KvStore, int)}, from a chosen survivor.
+     *
+     * @param store a member of a cluster that has a quorum
+     * @param partition its number
+     * @param server the survivor's server
+     */
+    public static void recoverPartition(KvStore store, int partition, String server) {
+        Args.given(server, "server");
+        request(RECOVER_PARTITION, store, partition, "server", server);
+    }
+
+    /**
+     * Like {@link #recoverPartition(KvStore, int)}, with the partition's keys in a backup.
+     *
+     * @param store a voter of a cluster that has a quorum
+     * @param partition its number
+     * @param file a backup of this store, which may be older than the partition
+     */
+    public static void recoverPartitionFrom(KvStore store, int partition, Path file) {
+        Args.given(file, "file");
+        request(RECOVER_PARTITION, store, partition, "backup", file.toFile());
+    }
+
+    /**
+     * Like {@link #recoverPartition(KvStore, int)}, but gives up all of the partition's keys.
+     *
+     * @param store a member of a cluster that has a quorum
+     * @param partition its number
+     */
+    public static void resetPartition(KvStore store, int partition) {
+        request(RECOVER_PARTITION, store, partition, "empty?", true);
+    }
+
+    private static Object request(IFn function, KvStore store, long partition, Object... options) {
+        Args.given(store, "store");
+        Transactions.outside("recovery");
+        return Clj.call(() -> function.invoke(store.store, partition, Clj.map(options)));
     }
 
     /**

@@ -114,24 +114,33 @@
     (apply say context (assoc restored :notes notes)
            (str "Restored the backup into " directory ", at index " (:index restored) ".") notes)))
 
-(defn- findings [directory {:keys [server last-entry committed-entry time-ms groups]}]
+(defn- missing-advice [{number :partition, :keys [servers]}]
+  (str "Partition " number " is missing" (some->> (seq servers) (str/join ", ") (str "; it was on "))
+       ". Without a copy of group-partition-" number ", recovery needs --partial, and then recover --partition "
+       number "."))
+
+(defn- findings [directory {:keys [server last-entry committed-entry time-ms groups partitions missing-partitions]}]
   (cond-> [(str directory " has the data of the server " server ", up to log entry " last-entry
                 (when (pos? (long time-ms)) (str ", written " (Instant/ofEpochMilli time-ms))) ".")
            "Any later writes existed only on the lost servers and are missing."]
     (< (long committed-entry) (long last-entry))
     (conj (str "The entries after " committed-entry " may never have been acknowledged; they are kept."))
     (seq groups)
-    (conj (str "These groups are also recovered: " (str/join ", " groups) "."))))
+    (conj (str "These groups are also recovered: " (str/join ", " groups) "."))
+    (seq partitions)
+    (conj (str "It has these partitions: " (str/join ", " partitions) "."))
+    (seq missing-partitions)
+    (into (map missing-advice) missing-partitions)))
 
-(defn recover [{:keys [force?] :as context} [directory]]
-  (let [opts  (chosen-revision context)
+(defn recover [{:keys [force? options] :as context} [directory]]
+  (let [opts  (assoc (chosen-revision context) :partial? (contains? options "--partial"))
         found (refusing (if force? (backup/recover! directory opts) (backup/survey directory)))
         notes [(token-warning "this server's last entry")
                (if force?
                  bootstrap-advice
                  "If the majority is lost for good and no other survivor has a later entry, rerun with --force.")]]
     (apply say context (assoc found :recovered (boolean force?), :notes notes)
-           (into (findings directory found) notes))))
+           (concat (findings directory found) (some-> (:warning found) vector) notes))))
 
 (defn confirm-copy [{:keys [force?] :as context} [directory]]
   (cond

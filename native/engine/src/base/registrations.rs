@@ -116,6 +116,12 @@ impl Registrations {
         Verdict::New
     }
 
+    /// Ends all registrations, for a new snapshot. Later ones are numbered above `serial`.
+    pub fn restart_above(&mut self, serial: u64) {
+        self.all.clear();
+        self.counters.issued = self.counters.issued.max(serial);
+    }
+
     fn control(&mut self, client: u64, body: &[u8]) {
         match Control::decode(body) {
             Some(Control::Register) => self.register(client),

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::{FORMING, INCARNATIONS, WAY_OUT, read, replace, text};
 use crate::base::error::{Code, Failure};
-use crate::runtime::disk::OsDisk;
+use crate::runtime::disk::{Disk, OsDisk};
 
 /// Its file in the data directory.
 pub const FILE: &str = "recovery";
@@ -12,14 +12,18 @@ const HEAD: &str = "quorate-recovery 1\ncluster ";
 
 /// Durably marks the stopped node at `dir` to bootstrap `cluster`, at `revision` if given. Fails with `Io`.
 pub fn order_recovery(dir: &Path, cluster: [u8; 16], revision: Option<u64>) -> Result<(), Failure> {
+    order_recovery_on(&OsDisk, dir, cluster, revision)
+}
+
+/// [`order_recovery`] on `disk`.
+pub fn order_recovery_on(disk: &dyn Disk, dir: &Path, cluster: [u8; 16], revision: Option<u64>) -> Result<(), Failure> {
     // The peer incarnations and bootstrap state of the old cluster no longer apply.
     for former in [INCARNATIONS, FORMING].map(|name| dir.join(name)).iter().filter(|path| path.exists()) {
-        std::fs::remove_file(former).map_err(|error| Failure::io(format!("Removing {}", former.display()), &error))?;
+        disk.remove(former).map_err(|error| Failure::io(format!("Removing {}", former.display()), &error))?;
     }
     let content = RecoveryMarker { cluster, revision }.print();
     let path = dir.join(FILE);
-    replace(&OsDisk, &path, content.as_bytes())
-        .map_err(|error| Failure::io(format!("Writing {}", path.display()), &error))
+    replace(disk, &path, content.as_bytes()).map_err(|error| Failure::io(format!("Writing {}", path.display()), &error))
 }
 
 /// The cluster that the node of the directory at `dir` is to bootstrap, if any. Fails with `Corrupt` and with `Io`.

@@ -24,7 +24,7 @@ use crate::kv::state::frozen::FrozenState;
 use crate::kv::storage::Stored;
 use crate::kv::storage::panics::guarded_read;
 
-const MAGIC: &[u8; 4] = b"QKV1";
+pub const MAGIC: &[u8; 4] = b"QKV1";
 
 /// The store at one revision.
 pub struct KvFrozen {
@@ -82,13 +82,13 @@ pub fn renumber_snapshot(input: &mut dyn io::Read, revision: u64, out: &mut dyn 
     out.write_all(&buffer).map_err(writing)
 }
 
-fn put_end(buffer: &mut Vec<u8>, digest: Digest) {
+pub fn put_end(buffer: &mut Vec<u8>, digest: Digest) {
     buffer.put_u8(0);
     buffer.put_u64_le(digest.count);
     buffer.put_u64_le(digest.sum);
 }
 
-fn put_chunk(buffer: &mut Vec<u8>, chunk: &[Stored], digest: &mut Digest) -> Result<(), Failure> {
+pub fn put_chunk(buffer: &mut Vec<u8>, chunk: &[Stored], digest: &mut Digest) -> Result<(), Failure> {
     for (key, stored) in chunk {
         digest.enter(key, stored);
         Record::parse(stored)?;

@@ -32,6 +32,7 @@ use crate::node::state::client_port::ClientPortState;
 use crate::node::state::event_log::EventLog;
 use crate::node::state::foreign::ForeignPeers;
 use crate::node::state::forwarded::ForwardQueue;
+use crate::node::state::gate::Gate;
 use crate::node::state::groups::Groups;
 use crate::node::state::memory::Memory;
 use crate::node::state::messages::ClusterId;
@@ -205,6 +206,8 @@ pub struct Core {
     pub leadership: watch::Sender<View>,
     /// Commands forwarded to this node.
     pub forwarded: ForwardQueue,
+    /// Pauses proposals for a backup.
+    pub gate: Gate,
     /// The client port.
     pub clients: ClientPortState,
     /// Reads that wait for their barrier.

@@ -282,6 +282,7 @@ fn assemble(
         observer,
         leadership: watch::channel(View::default()).0,
         forwarded: ForwardQueue::default(),
+        gate: Default::default(),
         clients: ClientPortState::default(),
         reads: ReadQueue::default(),
         asks: Asks::default(),

@@ -26,6 +26,7 @@ use crate::node::state::messages::Change;
 use crate::node::state::observer::Observer;
 use crate::node::state::pending::{Fate, Reply};
 use crate::node::state::requests::Effect;
+use crate::partitions::recovery::Order;
 use crate::session::{Consistency, Kind, Op, Polled, Queue, Session};
 
 /// A node and its two queues.
@@ -62,6 +63,7 @@ impl Session for NodeSession {
             Kind::Membership => self.membership(body, timeout),
             Kind::Ask => self.ask(body, timeout),
             Kind::Move => self.move_partition(body, timeout),
+            Kind::RecoverPartition => self.recover_partition(body, timeout),
             Kind::Backup => {
                 let ticket = self.node.open_request(timeout, Reply::Observer, Effect::Report)?;
                 self.node.begin_backup(ticket);
@@ -224,6 +226,13 @@ impl NodeSession {
         }
         let ticket = self.node.open_request(timeout, Reply::Observer, Effect::Possible)?;
         self.node.begin_move(ticket, number, servers);
+        Ok(ticket)
+    }
+
+    fn recover_partition(&self, body: Bytes, timeout: Duration) -> Result<u64, Failure> {
+        let order = Order::decode(body)?;
+        let ticket = self.node.open_request(timeout, Reply::Observer, Effect::Possible)?;
+        self.node.begin_recovery(ticket, order, |found| Ok(found.encode()));
         Ok(ticket)
     }
 

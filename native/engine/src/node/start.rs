@@ -21,7 +21,7 @@ use crate::node::kind::Machine;
 use crate::node::launch::{self, Within};
 use crate::node::partitions::reading::{self, Question};
 use crate::node::partitions::watching::{self, Watching};
-use crate::node::partitions::{self, admin, backups, writing};
+use crate::node::partitions::{self, admin, backups, recovery, writing};
 use crate::node::report::inspect::{self, Inspection, LogEntry};
 use crate::node::report::members;
 use crate::node::report::metrics;
@@ -29,7 +29,7 @@ use crate::node::report::status;
 use crate::node::state::asks;
 use crate::node::state::divergence::Diverged;
 use crate::node::state::links;
-use crate::node::state::messages::Change;
+use crate::node::state::messages::{Change, decode, encode};
 use crate::node::state::observer::Observer;
 use crate::node::state::pending::{Fate, Reply};
 use crate::node::state::requests::Effect;
@@ -38,7 +38,8 @@ use crate::node::tasks::compaction;
 use crate::node::tasks::handover;
 use crate::node::tasks::keepalive;
 use crate::node::tasks::rebuild;
-use crate::partitions::{PartitionStatus, group_name};
+use crate::partitions::recovery::Order;
+use crate::partitions::{PartitionStatus, RecoverFrom, Survivors, group_name};
 use crate::runtime::chance::is_inline;
 use crate::session::{Consistency, Polled};
 use crate::surroundings::Surroundings;
@@ -307,10 +308,44 @@ impl Node {
     }
 
     /// Writes the backup of a store in partitions to a file in the data directory, and returns `index u64 · path`; the caller deletes the
-    /// file. It has every write that was acknowledged before the call, and one state of each partition. Fails with `Invalid` for
+    /// file. It has every write that was acknowledged before the call, as of one moment. Fails with `Invalid` for
     /// another store, whose snapshot is its backup, and with `Unavailable`, `Overloaded`, `Io`.
     pub fn backup(&self, timeout: Duration) -> BoxFuture<'static, Outcome> {
         self.request(timeout, Effect::Report, |_, ticket| self.begin_backup(ticket))
+    }
+
+    /// The reachable replicas of partition `number`. Fails with `Invalid`, and with `Unavailable` if the cluster itself
+    /// has no quorum.
+    pub fn survivors(&self, number: u16, timeout: Duration) -> BoxFuture<'static, Result<Survivors, Failure>> {
+        self.recovery(Order { partition: number, from: None, revision: None }, timeout)
+    }
+
+    /// Gives partition `number`, which has permanently lost its quorum, a new group with the data `from`; see
+    /// [`crate::partitions::RECOVERY_WARNING`]. Its revisions continue above `revision`, or above one derived from the
+    /// clock. Returns the former [`Node::survivors`] once it has a leader. Also fails with `Invalid` if it has a leader
+    /// or no such survivor, with `Corrupt`, `Io`, and with `Timeout`, after which the recovery may go on.
+    pub fn recover_partition(
+        &self,
+        number: u16,
+        from: RecoverFrom,
+        revision: Option<u64>,
+        timeout: Duration,
+    ) -> BoxFuture<'static, Result<Survivors, Failure>> {
+        self.recovery(Order { partition: number, from: Some(from), revision }, timeout)
+    }
+
+    fn recovery(&self, order: Order, timeout: Duration) -> BoxFuture<'static, Result<Survivors, Failure>> {
+        let answer = self.request(timeout, Effect::Possible, |_, ticket| self.begin_recovery(ticket, order, encode));
+        Box::pin(async move { decode(&answer.await?) })
+    }
+
+    /// Carries `order` out and answers `ticket`.
+    pub(crate) fn begin_recovery(&self, ticket: u64, order: Order, encode: fn(&Survivors) -> Outcome) {
+        let core = self.core.clone();
+        self.spawn(async move {
+            let Some(deadline) = core.requests.deadline(ticket) else { return };
+            core.answer(ticket, recovery::run(&core, order, deadline).await.and_then(|found| encode(&found)));
+        });
     }
 
     /// Writes a backup and answers `ticket`.

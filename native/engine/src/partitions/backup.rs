@@ -5,16 +5,18 @@
 //! part    := head bytes · (piece bytes)* · 0 u32       a `Head` as postcard, then the state
 //! ```
 //!
-//! The file's own header has nothing but the layout, as a note. Its checksums cover everything, so it is checked like
-//! any snapshot. The *index* of such a backup is the sum of those of its parts: the number of all writes. But see
-//! [`add_index`].
+//! The file's own header has only notes: the initial layout and, after a split, the lineage. Its checksums cover
+//! everything, so it is checked like any snapshot. The *index* of such a backup is the sum of those of its parts: the
+//! number of all writes. But see [`add_index`].
 
 use std::io::{self, Read, Write};
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use super::layout::Layout;
+use super::layout::{EVERYWHERE, Layout, Routes};
+use super::map::Map;
+use super::splits::Splits;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::BACKUP_PIECE_BYTES_MAX;
 use crate::base::machine::Notes;
@@ -22,6 +24,7 @@ use crate::raft_types::SnapshotMeta;
 use crate::snapshot::{OpenSnapshot, SnapshotDir, SnapshotWriter};
 
 const LAYOUT_KEY: &[u8] = b"backup of partitions";
+const SPLITS_KEY: &[u8] = b"splits";
 
 /// A snapshot's metadata.
 #[derive(Debug, Serialize, Deserialize)]
@@ -43,8 +46,12 @@ pub struct Writer(SnapshotWriter);
 
 impl Writer {
     /// Begins a temporary file in `dir`.
-    pub fn begin(dir: &SnapshotDir, layout: &Layout) -> Result<Writer, Failure> {
-        dir.create(&SnapshotMeta::default(), 0, &[(LAYOUT_KEY.to_vec(), encode(layout)?)]).map(Writer)
+    pub fn begin(dir: &SnapshotDir, map: &Map) -> Result<Writer, Failure> {
+        let mut notes = vec![(LAYOUT_KEY.to_vec(), encode(&map.layout)?)];
+        if map.splits != Splits::default() {
+            notes.push((SPLITS_KEY.to_vec(), encode(&(map.splits.began_undivided, &map.splits.published))?));
+        }
+        dir.create(&SnapshotMeta::default(), 0, &notes).map(Writer)
     }
 
     /// Begins the next part.
@@ -74,18 +81,70 @@ pub fn cut_piece(state: &mut impl Read) -> Result<Vec<u8>, Failure> {
     Ok(piece)
 }
 
-/// The partition layout of `backup`; `None` if it is unpartitioned. Fails with `Corrupt`.
-pub fn layout(backup: &OpenSnapshot) -> Result<Option<Layout>, Failure> {
-    let Some((_, stored)) = backup.notes.iter().find(|(key, _)| key == LAYOUT_KEY) else { return Ok(None) };
-    let layout: Layout = postcard::from_bytes(stored).map_err(damaged)?;
-    layout.validate().map_err(damaged)?;
-    Ok(Some(layout))
+/// How the store in a backup was partitioned.
+pub struct Contents {
+    /// The layout that its servers must be configured with.
+    pub configured: Option<Layout>,
+    pub routes: Routes,
 }
 
-/// The index of `backup`, a store with this `layout`. Reads all of it. Fails with `Corrupt`, `Io`.
-pub fn index(backup: &OpenSnapshot, layout: &Layout) -> Result<u64, Failure> {
+impl Contents {
+    /// The end of a sentence about the backup.
+    pub fn describe(&self) -> String {
+        let partitions = self.routes.partitions();
+        match &self.configured {
+            Some(layout) if layout.partitions() == partitions => format!(", {layout}"),
+            Some(layout) => format!(", {partitions} partitions, created with {layout}"),
+            None => format!(", {partitions} partitions, created without partition options"),
+        }
+    }
+}
+
+/// The contents of `backup`; `None` if it is a plain snapshot. Fails with `Corrupt`.
+pub fn contents(backup: &OpenSnapshot) -> Result<Option<Contents>, Failure> {
+    let note = |wanted: &[u8]| backup.notes.iter().find(|(key, _)| key == wanted).map(|(_, stored)| stored);
+    let Some(stored) = note(LAYOUT_KEY) else { return Ok(None) };
+    let layout: Layout = postcard::from_bytes(stored).map_err(damaged)?;
+    layout.validate().map_err(damaged)?;
+    let mut splits = Splits::default();
+    if let Some(stored) = note(SPLITS_KEY) {
+        (splits.began_undivided, splits.published) = postcard::from_bytes(stored).map_err(damaged)?;
+    }
+    let map = Map { epoch: 0, layout, partitions: Vec::new(), draining: [].into(), splits };
+    Ok(Some(Contents { configured: map.configured().cloned(), routes: map.routes() }))
+}
+
+/// The head and the state of group `number` in `backup`. Fails with `Corrupt`, `Io`.
+pub fn part(backup: &OpenSnapshot, contents: &Contents, number: u16) -> Result<(Head, impl Read + use<>), Failure> {
     let mut payload = backup.payload()?;
-    (0..=layout.partitions()).try_fold(0_u64, |sum, _| {
+    for _ in 0..if number == EVERYWHERE { contents.routes.partitions() } else { number - 1 } {
+        read_head(&mut payload)?;
+        copy_state(&mut payload, &mut io::sink())?;
+    }
+    let head = read_head(&mut payload)?;
+    Ok((head, State { piece: io::Cursor::new(read_piece(&mut payload)?), payload }))
+}
+
+/// Reads the state of one part.
+struct State<R> {
+    piece: io::Cursor<Vec<u8>>,
+    payload: R,
+}
+
+impl<R: Read> Read for State<R> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        let len = self.piece.get_ref().len() as u64;
+        if len > 0 && self.piece.position() == len {
+            self.piece = io::Cursor::new(read_piece(&mut self.payload)?);
+        }
+        self.piece.read(out)
+    }
+}
+
+/// The index of `backup`. Reads all of it. Fails with `Corrupt`, `Io`.
+pub fn index(backup: &OpenSnapshot, contents: &Contents) -> Result<u64, Failure> {
+    let mut payload = backup.payload()?;
+    (0..=contents.routes.partitions()).try_fold(0_u64, |sum, _| {
         let head = read_head(&mut payload)?;
         copy_state(&mut payload, &mut io::sink()).map(|()| add_index(sum, head.index))
     })
@@ -158,14 +217,14 @@ mod tests {
     /// The payload of a backup with one part.
     fn packed(dir: &SnapshotDir, mut state: &[u8]) -> Vec<u8> {
         let partitioned = Layout { replicas: 3, borders: vec![b"m".into()], everywhere: Vec::new() };
-        let mut writer = Writer::begin(dir, &partitioned).unwrap();
+        let mut writer = Writer::begin(dir, &crate::partitions::placement::first(&partitioned, &["a".into()])).unwrap();
         writer.head(&Head { meta: SnapshotMeta::default(), index: 7, notes: vec![(vec![1], vec![2])] }).unwrap();
         while !state.is_empty() {
             writer.piece(&cut_piece(&mut state).unwrap()).unwrap();
         }
         writer.piece(&[]).unwrap();
         let backup = open_whole(&writer.finish().unwrap()).unwrap();
-        assert_eq!(layout(&backup).unwrap(), Some(partitioned));
+        assert_eq!(contents(&backup).unwrap().unwrap().configured, Some(partitioned));
         io::BufReader::new(backup.payload().unwrap()).bytes().map(Result::unwrap).collect()
     }
 
@@ -183,7 +242,7 @@ mod tests {
             unpack_part(&mut payload.as_slice(), &dir).unwrap();
             let (snapshot, mut found) = (dir.latest().unwrap().unwrap(), Vec::new());
             snapshot.payload().unwrap().read_to_end(&mut found).unwrap();
-            assert!(found == state && layout(&snapshot).unwrap().is_none());
+            assert!(found == state && contents(&snapshot).unwrap().is_none());
             assert_eq!((snapshot.index, snapshot.notes), (7, vec![(vec![1], vec![2])]));
         }
     }

@@ -79,6 +79,8 @@ pub enum Control {
     Restored { partition: u16, server: String, cluster: [u8; 16] },
     /// For any group: its revisions continue above `revision`.
     Advance { revision: u64 },
+    /// Replaces the partition's group, if it is still `former`, by `cluster`, whose only member is `server`.
+    Recovered { partition: u16, former: Option<[u8; 16]>, cluster: [u8; 16], server: String },
 }
 
 impl Map {
@@ -129,6 +131,14 @@ impl Map {
                     (partition.servers, partition.cluster) = (vec![server], Some(cluster));
                 }
             }),
+            Control::Recovered { partition, former, cluster, server } => {
+                if self.partition(partition).is_none_or(|present| present.cluster != former) {
+                    return;
+                }
+                let new =
+                    Partition { servers: vec![server], cluster: Some(cluster), changed: next, ..Default::default() };
+                self.change(partition, |present| *present = new);
+            }
             Control::Drain { server, drains: true } => drop(self.draining.insert(server)),
             Control::Drain { server, drains: false } => drop(self.draining.remove(&server)),
             Control::Place { .. } | Control::Bootstrap(_) | Control::Users(_) | Control::Advance { .. } => return,

@@ -5,10 +5,12 @@ pub(crate) mod backup;
 mod layout;
 pub(crate) mod map;
 pub(crate) mod placement;
+pub(crate) mod recovery;
 pub(crate) mod splits;
 
 pub use layout::Layout;
 pub(crate) use layout::{EVERYWHERE, Piece, Routes, Split, end_of, hex};
+pub use recovery::{RECOVERY_WARNING, RecoverFrom, Survivor, Survivors};
 
 /// What the names of the partitions' groups begin with.
 pub(crate) const GROUP_PREFIX: &str = "partition-";

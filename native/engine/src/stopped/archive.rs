@@ -95,8 +95,8 @@ impl Opened {
 /// What a backup has.
 fn backup(file: &Path, meter: &Meter) -> Part {
     let found = open_metered(file, meter).and_then(|open| {
-        let (index, partitioned) = match backup::layout(&open)? {
-            Some(layout) => (backup::index(&open, &layout)?, format!(", {layout}")),
+        let (index, partitioned) = match backup::contents(&open)? {
+            Some(contents) => (backup::index(&open, &contents)?, contents.describe()),
             None => (open.index, String::new()),
         };
         Ok(format!("index {index}, {} bytes{partitioned}", open.file.len))
@@ -149,7 +149,10 @@ impl Session for Archive {
             Op::Recover => {
                 let opened = self.opened()?;
                 let revision = revision(body.get(1..).unwrap_or_default())?;
-                recovery::recover(&self.dir, &opened.offline, &opened.log, body.first() == Some(&1), revision)
+                match body.first() {
+                    Some(2) => recovery::recover_partly(&self.dir, &opened.offline, &opened.log, revision),
+                    mode => recovery::recover(&self.dir, &opened.offline, &opened.log, mode == Some(&1), revision),
+                }
             }
             Op::Restore => {
                 let mut fields = body.splitn(2, |byte| *byte == 0);

@@ -3,4 +3,5 @@
 pub mod archive;
 pub mod describe;
 pub mod offline;
+mod partitions;
 pub mod recovery;

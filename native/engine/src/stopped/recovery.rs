@@ -6,6 +6,7 @@
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use bytes::BufMut;
 
@@ -15,13 +16,14 @@ use crate::base::limits::PARTITIONS_MAX;
 use crate::base::meter::{Counter, Meter};
 use crate::base::revision;
 use crate::consensus::log::OfflineLog;
-use crate::datadir::{DataDir, group_dir, groups_in, order_recovery, stored_in};
-use crate::partitions::{backup, group_name};
+use crate::datadir::{DataDir, ReplicaDirs, group_dir, groups_in, order_recovery, stored_in};
+use crate::partitions::{GROUP_PREFIX, RECOVERY_WARNING, backup, group_name};
 use crate::raft_types::Payload;
 use crate::runtime::chance::{fill_random, wall_ms};
 use crate::runtime::disk::{Disk, OsDisk};
 use crate::snapshot::{OpenSnapshot, SnapshotDir, open_metered};
 use crate::stopped::offline::Offline;
+pub use crate::stopped::partitions::Holdings;
 
 const COPY_BYTES: usize = 1 << 20;
 /// A data directory is opened under some name, even before its node has one.
@@ -31,6 +33,7 @@ const NOBODY: &str = "-";
 ///
 /// ```text
 /// answer := name text · last u64 · committed u64 · time_ms u64 · count u32 · group text*
+///           · count u32 · partition u16* · count u32 · (missing u16 · count u32 · server text*)* · warning text
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Prospect {
@@ -44,6 +47,8 @@ pub struct Prospect {
     pub time_ms: u64,
     /// The named groups with data in the directory, which are also recovered.
     pub groups: Vec<String>,
+    /// The store's partitions, if it has any.
+    pub partitions: Holdings,
 }
 
 impl Prospect {
@@ -62,7 +67,10 @@ impl Prospect {
             }
         }
         let (last, committed) = (index(log.last()), index(log.committed().max(log.purged())));
-        Ok(Prospect { name: identity.name, last, committed, time_ms, groups: bootstrapped_groups(dir)? })
+        let partitions = Holdings::of(dir, &identity.name, offline, log)?;
+        let mut groups = bootstrapped_groups(dir)?;
+        groups.retain(|group| !group.starts_with(GROUP_PREFIX));
+        Ok(Prospect { name: identity.name, last, committed, time_ms, groups, partitions })
     }
 
     fn encode(&self) -> Vec<u8> {
@@ -71,6 +79,16 @@ impl Prospect {
         [self.last, self.committed, self.time_ms].into_iter().for_each(|number| out.put_u64_le(number));
         out.put_u32_le(self.groups.len() as u32);
         self.groups.iter().for_each(|group| put_bytes(&mut out, group.as_bytes()));
+        let Holdings { present, missing } = &self.partitions;
+        out.put_u32_le(present.len() as u32);
+        present.iter().for_each(|number| out.put_u16_le(*number));
+        out.put_u32_le(missing.len() as u32);
+        for (number, servers) in missing {
+            out.put_u16_le(*number);
+            out.put_u32_le(servers.len() as u32);
+            servers.iter().for_each(|server| put_bytes(&mut out, server.as_bytes()));
+        }
+        put_bytes(&mut out, RECOVERY_WARNING.as_bytes());
         out
     }
 }
@@ -95,23 +113,43 @@ pub fn recover(
     really: bool,
     revision: Option<u64>,
 ) -> Result<Vec<u8>, Failure> {
-    if offline.is_partitioned()? {
-        return Err(Failure::invalid(
-            "A store with partitions cannot be recovered from a single server: \
-             bring a majority of the servers back, or restore a backup.",
-        ));
-    }
     let prospect = Prospect::of(dir, offline, log)?;
     if really {
-        // The exact index is known only once the log is applied; the node checks again then.
-        let known = offline.snapshots()?.last().map_or(0, |newest| newest.head.index);
-        revision::check_order(known, wall_ms(), revision)?;
-        for group in &prospect.groups {
-            order_recovery(&group_dir(dir, group), fresh_cluster()?, revision)?;
-        }
-        order_recovery(dir, fresh_cluster()?, revision)?;
+        prospect.partitions.check_complete(dir)?;
+        mark(dir, offline, &prospect, revision)?;
     }
     Ok(prospect.encode())
+}
+
+/// A real [`recover`], even if partitions are missing. Each of those is unavailable until it is recovered by itself.
+pub fn recover_partly(
+    dir: &Path,
+    offline: &Offline,
+    log: &OfflineLog,
+    revision: Option<u64>,
+) -> Result<Vec<u8>, Failure> {
+    let prospect = Prospect::of(dir, offline, log)?;
+    mark(dir, offline, &prospect, revision).map(|()| prospect.encode())
+}
+
+fn mark(dir: &Path, offline: &Offline, prospect: &Prospect, revision: Option<u64>) -> Result<(), Failure> {
+    let partitions: Vec<String> = prospect.partitions.present.iter().map(|number| group_name(*number)).collect();
+    // The exact index is known only once the log is applied; the node checks again then.
+    let check = |offline: &Offline| {
+        revision::check_order(offline.snapshots()?.last().map_or(0, |newest| newest.head.index), wall_ms(), revision)
+    };
+    check(offline)?;
+    partitions.iter().try_for_each(|partition| check(&Offline::open(&group_dir(dir, partition))?))?;
+    // A replica that the map does not know would get in the way of a later split.
+    for name in groups_in(dir)?.into_iter().filter(|name| name.starts_with(GROUP_PREFIX) && !partitions.contains(name))
+    {
+        let unused = ReplicaDirs { disk: Arc::new(OsDisk), node: dir.to_owned(), name };
+        unused.set_aside(&unused.current())?;
+    }
+    for group in prospect.groups.iter().chain(&partitions) {
+        order_recovery(&group_dir(dir, group), fresh_cluster()?, revision)?;
+    }
+    order_recovery(dir, fresh_cluster()?, revision)
 }
 
 /// Prepares the directory `dir`, which may exist but not have data, for a node that bootstraps a new cluster from the
@@ -129,8 +167,8 @@ pub fn restore_metered(backup: &Path, dir: &Path, revision: Option<u64>, meter: 
         return Err(Failure::invalid(format!("{} has data already; restore into an empty directory.", dir.display())));
     }
     let open = open_metered(backup, meter)?;
-    let layout = backup::layout(&open)?;
-    let index = layout.as_ref().map_or(Ok(open.index), |layout| backup::index(&open, layout))?;
+    let contents = backup::contents(&open)?;
+    let index = contents.as_ref().map_or(Ok(open.index), |contents| backup::index(&open, contents))?;
     revision::check_order(index, wall_ms(), revision)?;
     // A group may be restored before its node, whose directory must be private too.
     let is_group = dir.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"group-"));
@@ -139,8 +177,8 @@ pub fn restore_metered(backup: &Path, dir: &Path, revision: Option<u64>, meter: 
     }
     let mut data = DataDir::open(dir, NOBODY)?;
     let counter = meter.begin("copy", open.file.len);
-    let restored = match layout {
-        Some(layout) => unpack(&open, layout.partitions(), &data, revision, &counter),
+    let restored = match contents {
+        Some(contents) => unpack(&open, contents.routes.partitions(), &data, revision, &counter),
         None => copy(backup, dir, &data, revision, &counter),
     };
     if restored.is_err()

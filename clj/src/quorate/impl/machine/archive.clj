@@ -6,6 +6,7 @@
             [quorate.impl.machine.progress :as progress]
             [quorate.impl.machine.session :as session])
   (:import (java.io File)
+           (java.nio ByteBuffer)
            (java.nio.file Files)
            (java.nio.file.attribute FileAttribute)))
 
@@ -51,14 +52,26 @@
                    (when (pos? next)
                      (recur next)))))))
 
+(defn- take-all [^ByteBuffer in take-one]
+  (vec (repeatedly (.getInt in) #(take-one in))))
+
+(defn- take-partitions [in]
+  (let [number  #(long (.getShort ^ByteBuffer %))
+        present (take-all in number)
+        missing (take-all in (fn [in] {:partition (number in), :servers (take-all in wire/take-string)}))]
+    (when (or (seq present) (seq missing))
+      {:partitions present, :missing-partitions missing, :warning (wire/take-string in)})))
+
 (defn recover!
-  "Describes what can be recovered from `dir`: `{:server :last-entry :committed-entry :time-ms :groups}`. With
-  `commit?`, the next node started there bootstraps a new cluster, at `revision` if given."
-  [dir commit? revision]
-  (let [body (cond-> (wire/u8! (wire/sink) (if commit? 1 0)) revision (wire/u64! revision))
+  "Describes what can be recovered from `dir`, as `quorate.backup/survey` does. Unless `mode` is `:dry-run`, the next
+  node started there bootstraps a new cluster, at `revision` if given. `:whole` needs all partitions; `:partial` does
+  not."
+  [dir mode revision]
+  (let [body (cond-> (wire/u8! (wire/sink) (case mode :dry-run 0, :whole 1, :partial 2)) revision (wire/u64! revision))
         in   (wire/buffer (using dir #(session/control % wire/op-recover (wire/built body))))]
-    {:server (wire/take-string in), :last-entry (.getLong in), :committed-entry (.getLong in), :time-ms (.getLong in)
-     :groups (vec (repeatedly (.getInt in) #(wire/take-string in)))}))
+    (merge {:server  (wire/take-string in), :last-entry (.getLong in), :committed-entry (.getLong in)
+            :time-ms (.getLong in), :groups (take-all in wire/take-string)}
+           (take-partitions in))))
 
 (defn restore!
   "Prepares `dir` to bootstrap a new cluster from the file `backup`. Returns the backup's index."

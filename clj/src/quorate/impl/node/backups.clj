@@ -1,10 +1,13 @@
 (ns quorate.impl.node.backups
-  "Online backups: snapshots that include every write acknowledged before the request."
-  (:require [quorate.impl.codec.errors :as errors]
+  "Online backups: snapshots that include every write acknowledged before the request. Online recovery of a
+  partition."
+  (:require [clojure.java.io :as io]
+            [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.node :as node]
             [quorate.impl.node.partitions :as partitions])
   (:import (java.io File)
+           (java.nio ByteBuffer)
            (java.nio.channels FileChannel)
            (java.nio.charset StandardCharsets)
            (java.nio.file NoSuchFileException OpenOption StandardOpenOption)
@@ -52,8 +55,61 @@
   (when (get-in rt [:config :state-machine])
     (throw (errors/error :raft/no-snapshots "A :state-machine manages its own snapshots; back those up instead.")))
   (check-agreed! rt)
-  (if (partitions/partitioned? rt)
-    (node/request! rt wire/backup :backup (byte-array 0) (node/check-timeout timeout-ms) open-written)
-    (-> ^CompletableFuture (node/barrier! rt {:timeout-ms timeout-ms})
-        (.thenCompose (reify Function (apply [_ _] (node/snapshot! rt timeout-ms))))
-        (.thenApply (reify Function (apply [_ index] {:index index, :channel (open-newest rt)}))))))
+  (let [of-partitions #(node/request! rt wire/backup :backup (byte-array 0) (node/check-timeout timeout-ms)
+                                      open-written)]
+    (if (partitions/partitioned? rt)
+      (of-partitions)
+      (-> ^CompletableFuture (node/barrier! rt {:timeout-ms timeout-ms})
+          (.thenCompose (reify Function (apply [_ _] (node/snapshot! rt timeout-ms))))
+          (.thenApply (reify Function (apply [_ index] {:index index, :channel (open-newest rt)})))
+          ;; The store may have been split meanwhile, and then it refuses snapshots.
+          (.exceptionallyCompose (reify Function
+                                   (apply [_ e]
+                                     (if (and (some #(= :raft/invalid (:error (ex-data %))) [e (ex-cause e)])
+                                              (:partitions (node/status rt)))
+                                       (of-partitions)
+                                       (CompletableFuture/failedFuture e)))))))))
+
+(def ^:private recover-partition "`Kind::RecoverPartition` in session.rs." 22)
+
+(defn- invalid! [& message]
+  (throw (errors/error :raft/invalid (apply str message))))
+
+(defn- source
+  "The engine's number for the source that `opts` choose, and its server or file."
+  [{:keys [server backup] start-empty? :empty?}]
+  (cond
+    (not (contains? #{nil true false} start-empty?))
+    (invalid! ":empty? must be true or false, not " (pr-str start-empty?) ".")
+
+    (next (filter identity [server backup start-empty?]))
+    (invalid! "A partition is recovered from one source: pass only one of :server, :backup and :empty?.")
+
+    server       [2 (if (keyword? server) (subs (str server) 1) (str server))]
+    backup       [3 (.getAbsolutePath (io/file (str backup)))]
+    start-empty? [4 ""]
+    :else        [1 ""]))
+
+(defn- take-survivor [rt ^ByteBuffer in]
+  {:server (node/server rt (wire/take-string in)), :term (.getLong in), :last-entry (.getLong in)
+   :revision (.getLong in), :keys (.getLong in), :outdated? (= 1 (.get in))})
+
+(defn- survivors [rt number payload]
+  (let [in (wire/buffer payload)]
+    {:partition   number
+     :leader      (some->> (not-empty (wire/take-string in)) (node/server rt))
+     :survivors   (vec (repeatedly (.getInt in) #(take-survivor rt in)))
+     :unreachable (vec (repeatedly (.getInt in) #(node/server rt (wire/take-string in))))
+     :warning     (wire/take-string in)}))
+
+(defn recover-partition!
+  "A CompletableFuture of the survivors of partition `number`. With `force?`, it also recovers the partition; see
+  `quorate.backup/recover-partition!`."
+  ^CompletableFuture [rt number force? {:keys [revision timeout-ms] :as opts}]
+  (node/member rt "recover a partition")
+  (when-not (and (int? number) (<= 1 (long number) 0xffff))
+    (invalid! "A partition is identified by its number in kv/partitions, not " (pr-str number) "."))
+  (let [[kind text] (source opts)
+        body        (-> (wire/sink) (wire/u16! number) (wire/u8! (if force? kind 0)) (wire/blob! (wire/utf-8 text)))]
+    (node/request! rt recover-partition :recover-partition (wire/built (cond-> body revision (wire/u64! revision)))
+                   (node/check-timeout (or timeout-ms 600000)) #(survivors rt number %))))

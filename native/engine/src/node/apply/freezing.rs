@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 use crate::base::error::Failure;
-use crate::base::meter::Counter;
+use crate::base::meter::{Counter, Meter};
 use crate::node::apply::apply_queue::{ApplyQueue, FrozenState, Work};
 use crate::node::apply::shared::Shared;
 use crate::node::apply::until_closed::UntilClosed;
@@ -30,13 +30,40 @@ pub fn begin(shared: &Shared) -> Frozen {
     Frozen { view, bytes, queue: shared.queue.clone(), pace: shared.pace.clone() }
 }
 
+impl Frozen {
+    /// Waits for the view. Fails with `StateMachine`, `Closed`.
+    pub async fn view(&mut self) -> Result<FrozenState, Failure> {
+        let mut view = (&mut self.view).await.map_err(|_| Failure::closed())??;
+        view.view.ready().await?;
+        Ok(view)
+    }
+}
+
+/// Writes exactly `view` to `directory`, even if that has a newer snapshot. Fails as [`finish`].
+pub async fn write_exactly(
+    shared: &Shared,
+    view: FrozenState,
+    directory: SnapshotDir,
+) -> Result<OpenSnapshot, Failure> {
+    let (queue, counter) = (shared.queue.clone(), Meter::default().begin("snapshot", 0));
+    shared.pace.pass(Stage::Snapshot).await;
+    blocking(move || match directory.latest()? {
+        Some(latest) if latest.meta.last_log_id == view.meta.last_log_id => Ok(latest),
+        _ => write(&directory, view, queue, &counter),
+    })
+    .await
+}
+
 /// Writes the view to `directory`. Fails with `Io`, `StateMachine`, `Closed`.
 pub async fn finish(frozen: &mut Frozen, directory: SnapshotDir) -> Result<OpenSnapshot, Failure> {
     let (queue, counter) = (frozen.queue.clone(), directory.meter().begin("snapshot", frozen.bytes));
-    let mut view = (&mut frozen.view).await.map_err(|_| Failure::closed())??;
-    view.view.ready().await?;
+    let view = frozen.view().await?;
     frozen.pace.pass(Stage::Snapshot).await;
-    blocking(move || write(&directory, view, queue, &counter)).await
+    blocking(move || match directory.latest()? {
+        Some(latest) if latest.meta.last_log_id >= view.meta.last_log_id => Ok(latest),
+        _ => write(&directory, view, queue, &counter),
+    })
+    .await
 }
 
 fn write(
@@ -45,11 +72,6 @@ fn write(
     queue: Arc<ApplyQueue>,
     counter: &Counter,
 ) -> Result<OpenSnapshot, Failure> {
-    if let Some(latest) = directory.latest()?
-        && latest.meta.last_log_id >= frozen.meta.last_log_id
-    {
-        return Ok(latest);
-    }
     let writer = directory.create(&frozen.meta, frozen.index, &frozen.notes)?;
     let mut writer = UntilClosed { stream: writer, queue };
     frozen.view.write_to(&mut counter.wrap(&mut writer))?;

@@ -5,22 +5,78 @@
 //! Installing also tells watches that they are compacted. After a crash or a failure all steps can be repeated.
 
 use std::io;
+use std::sync::Arc;
 
 use openraft::storage::{RaftLogReader, RaftLogStorage};
 
 use crate::base::error::{Code, Failure};
+use crate::base::planted::{self, Defect};
 use crate::base::revision;
 use crate::consensus::log::LogStore;
 use crate::kv;
+use crate::kv::op::KeyRange;
 use crate::node::apply::apply_queue::Work;
 use crate::node::apply::bookkeeping::Books;
 use crate::node::apply::freezing;
 use crate::node::apply::shared::Shared;
 use crate::node::apply::until_closed::UntilClosed;
+use crate::partitions::Piece;
+use crate::partitions::map::Map;
+use crate::partitions::splits::Phase;
 use crate::raft_types::{Entry, LogId, Payload, SnapshotMeta};
 use crate::runtime::chance::wall_ms;
 use crate::runtime::durable::blocking;
 use crate::snapshot::{OpenSnapshot, SnapshotDir};
+
+/// What is being recovered.
+#[derive(Clone)]
+pub enum Subject {
+    /// A state machine whose snapshots are opaque.
+    Machine,
+    /// A key-value store, or the root group of a partitioned one.
+    Store,
+    /// A partition, with the map and the cluster version of its root group.
+    Partition { number: u16, map: Arc<Map>, version: u16 },
+}
+
+impl Subject {
+    /// Removes what applied only to the former cluster.
+    fn renew(&self, books: &mut Books) -> Result<(), Failure> {
+        books.placed.forget_servers();
+        // Their epoch may be ahead of a recovered root group's log.
+        books.placed.users = Arc::default();
+        let Subject::Partition { version, .. } = self else { return Ok(()) };
+        books.raise(*version)?;
+        if books.level() >= 2 {
+            // Running clients hold incarnations that only the lost entries had issued.
+            books.clients.restart_above(books.applied.index);
+        }
+        Ok(())
+    }
+
+    fn rewrite(&self, former: &OpenSnapshot, books: &Books, out: &mut dyn io::Write) -> Result<(), Failure> {
+        match self {
+            Subject::Machine => io::copy(&mut former.payload()?, out)
+                .map(drop)
+                .map_err(|error| Failure::io("Copying a snapshot", &error)),
+            Subject::Partition { number, map, .. } if books.level() >= 2 => {
+                kv::reshape_snapshot(|| former.payload(), books.applied.index, &shape(map, *number), out)
+            }
+            _ => kv::renumber_snapshot(&mut former.payload()?, books.applied.index, out),
+        }
+    }
+}
+
+fn shape(map: &Map, number: u16) -> kv::Shape {
+    let (routes, range) = (map.routes(), |piece: &Piece| KeyRange { from: piece.from.clone(), to: piece.to.clone() });
+    let splits = routes.splits().iter().filter(|split| split.parent == number);
+    let plan = map.splits.current.as_ref().filter(|plan| plan.parent == number && plan.phase != Phase::Purging);
+    kv::Shape {
+        owned: routes.between(b"", None).iter().filter(|piece| piece.owner == number).map(range).collect(),
+        seals: splits.map(|split| (split.ranges.iter().map(range).collect(), split.sealed)).collect(),
+        attempt: plan.map(|plan| plan.id),
+    }
+}
 
 /// Returns the new index once the machine has it. `last` is the former cluster's last entry in `log`; the new
 /// membership follows it. Fails as [`revision::after_recovery`], and with `Io`, `Corrupt`, `StateMachine`, `Closed`.
@@ -30,7 +86,7 @@ pub async fn run(
     log: &mut LogStore,
     last: LogId,
     chosen: Option<u64>,
-    is_store: bool,
+    subject: &Subject,
 ) -> Result<u64, Failure> {
     let handed = shared.handed.lock().0;
     if let Some(installed) = handed.filter(|handed| *handed > last) {
@@ -44,26 +100,27 @@ pub async fn run(
         return Err(Failure::internal("The log lacks the membership of the new cluster."));
     };
     let former = state_at(shared, directory.clone(), log, last).await?;
-    let index = revision::after_recovery(former.index, wall_ms(), chosen)?;
+    let reuses = planted::is(Defect::PartitionReusesRevisions) && matches!(subject, Subject::Partition { .. });
+    let index = if reuses { former.index } else { revision::after_recovery(former.index, wall_ms(), chosen)? };
     let mut books = Books::from_notes(&former.notes)?;
     (books.applied.log_id, books.applied.index) = (Some(log_id), index);
     books.enter_membership(log_id, membership);
+    subject.renew(&mut books)?;
     let meta = SnapshotMeta { last_log_id: Some(log_id), last_membership: books.membership.clone() };
-    let (notes, queue) = (books.to_notes()?, shared.queue.clone());
+    let (notes, queue, subject) = (books.to_notes()?, shared.queue.clone(), subject.clone());
+    let (membership, placed) = (books.membership.clone(), books.placed.clone());
     let write = move || {
         let mut writer = UntilClosed { stream: directory.create(&meta, index, &notes)?, queue };
-        if is_store {
-            kv::renumber_snapshot(&mut former.payload()?, index, &mut writer)?;
-        } else {
-            io::copy(&mut former.payload()?, &mut writer).map_err(|error| Failure::io("Copying a snapshot", &error))?;
-        }
+        subject.rewrite(&former, &books, &mut writer)?;
         writer.stream.finish()
     };
     let snapshot = blocking(write).await?;
 
-    *shared.handed.lock() = (Some(log_id), books.membership);
+    *shared.handed.lock() = (Some(log_id), membership);
     shared.queue.push(Work::Install(snapshot));
     applied(shared, log_id).await?;
+    // The applying thread publishes only higher versions.
+    shared.placed.send_modify(|known| *known = placed);
     purge_durably(log, log_id).await.map_err(|error| Failure::io("Writing the log", &error))?;
     Ok(index)
 }

@@ -56,6 +56,7 @@ impl Placed {
         if let Some(map) = self.map.as_mut().map(Arc::make_mut) {
             map.partitions.fill(Partition::default());
             map.draining.clear();
+            map.epoch += 1;
         }
     }
 

@@ -1,25 +1,43 @@
-//! Writes the [`backup`] of a partitioned store, fetching a snapshot from each group's leader in turn.
+//! Writes the [`backup`] of a partitioned store.
+//!
+//! Every group's leader pauses its proposals and freezes a view. Once all have answered, each confirms that nothing
+//! newer has been committed, and resumes. If all confirm, all views were current between the two rounds; otherwise the
+//! attempt is repeated. The child of an unpublished split is left out, because its parent still has every key.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes};
+use futures_util::future::{join_all, try_join_all};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::calls;
 use crate::base::error::{Code, Failure};
 use crate::base::machine::Outcome;
 use crate::base::meter::Counter;
+use crate::base::planted::{self, Defect};
 use crate::node::apply::bookkeeping::Books;
 use crate::node::core::Core;
+use crate::node::state::exports::IDLE;
 use crate::node::state::messages::decode;
 use crate::node::tasks::partition_service::Request;
+use crate::node::tasks::snapshot_export::Step;
 use crate::partitions::EVERYWHERE;
 use crate::partitions::backup::{self, Head};
+use crate::partitions::map::Map;
+use crate::runtime::chance::random_u64;
 use crate::runtime::durable::blocking;
 
-/// How long a group may be without a leader, or a server may take for one piece, before the backup fails.
-const TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a group may be without a leader before the backup fails.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a server may take for one step or piece.
+const CALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// The longest pause of proposals in each attempt. It grows, so that slow servers succeed too.
+const PAUSES_MS: [u16; 12] = [1_000, 1_000, 2_000, 2_000, 3_000, 3_000, 4_000, 4_000, 8_000, 8_000, 8_000, 8_000];
+
+/// The index and the file of a backup.
+type Saved = (u64, PathBuf);
 
 /// Answers the open request `ticket` as [`crate::node::Node::backup`] says, unless it times out.
 pub async fn serve(core: Arc<Core>, ticket: u64) {
@@ -31,57 +49,146 @@ pub async fn serve(core: Arc<Core>, ticket: u64) {
 
 async fn save(core: &Arc<Core>, deadline: Instant) -> Outcome {
     let undivided = || Failure::invalid("This store has no partitions: its snapshot is its backup.");
-    let (links, layout) = core.links().zip(core.config.partitions.clone()).ok_or_else(undivided)?;
+    let links = core.links().ok_or_else(undivided)?;
     core.check_layout()?;
     let busy = |_| Failure::new(Code::Overloaded, "This server is taking a backup already; wait until it is done.");
     let _one_at_a_time = links.saving.try_lock().map_err(busy)?;
-    let counter = core.snapshots.backup.begin("backup", 0);
-    let (dir, mut index) = (core.snapshots.directory(), 0);
-    let mut writer = blocking(move || backup::Writer::begin(&dir, &layout)).await?;
-    // The own group comes last: a partition takes new users only from a membership that is newer than the one it knows
-    // (`Users`).
-    for number in links.all().iter().map(|link| link.number).chain([EVERYWHERE]) {
-        let export = Export::of(core, number, deadline).await.map_err(|failure| without(number, &failure))?;
-        index = backup::add_index(index, export.head.index);
-        writer = export.copy(core, writer, &counter).await.map_err(|failure| without(number, &failure))?;
-    }
-    let path = blocking(move || writer.finish()).await?;
+    let job = Job { core, deadline, counter: core.snapshots.backup.begin("backup", 0) };
+    let (index, path) = match job.one_by_one().await? {
+        Some(saved) => saved,
+        None => job.at_one_moment().await?,
+    };
     let mut answer = Vec::new();
     answer.put_u64_le(index);
     answer.put_slice(path.as_os_str().as_encoded_bytes());
     Ok(answer.into())
 }
 
-/// A snapshot that `server` keeps open.
+/// The state of group `number` that `server` keeps under `id`.
 struct Export {
+    number: u16,
     server: String,
     id: u64,
-    head: Head,
 }
 
-impl Export {
-    async fn of(core: &Arc<Core>, number: u16, deadline: Instant) -> Result<Export, Failure> {
-        let (server, exported) = open_export(core, number, deadline).await?;
-        let (id, mut head): (u64, Head) = decode(&exported)?;
-        if number == EVERYWHERE {
+struct Job<'a> {
+    core: &'a Arc<Core>,
+    deadline: Instant,
+    counter: Counter,
+}
+
+impl Job<'_> {
+    /// Servers of 0.3.0 cannot pause, but have neither splits nor transactions across partitions. `None` if the cluster
+    /// has been upgraded.
+    async fn one_by_one(&self) -> Result<Option<Saved>, Failure> {
+        let upgraded = || self.core.applier.progress.borrow().level >= 2 && !planted::is(Defect::BackupUnconfirmed);
+        let map = self.map().await?;
+        if upgraded() {
+            return Ok(None);
+        }
+        let (mut writer, mut index) = (self.begin(&map).await?, 0);
+        for number in groups(&map) {
+            let (server, exported) = self.ask_leader(number, || Request::Export(number), self.left()).await?;
+            let (id, head): (u64, Head) = decode(&exported)?;
+            index = backup::add_index(index, head.index);
+            writer = self.copy(&Export { number, server, id }, head, writer).await?;
+        }
+        self.map().await?;
+        if upgraded() {
+            return Ok(None);
+        }
+        Ok(Some((index, blocking(move || writer.finish()).await?)))
+    }
+
+    async fn at_one_moment(&self) -> Result<Saved, Failure> {
+        let mut last = Failure::not_leader();
+        for pause_ms in PAUSES_MS {
+            let map = self.map().await?;
+            // No group is paused unless all of them work.
+            let exports = try_join_all(groups(&map).map(|number| self.locate(number))).await?;
+            let saved = tokio::select! {
+                biased;
+                saved = self.attempt(&map, &exports, pause_ms) => saved,
+                never = self.keep_open(&exports) => never,
+            };
+            let Err(failure) = saved else { return saved };
+            self.notify(&exports, Step::Close).await;
+            if !calls::is_retryable(&failure) {
+                return Err(failure);
+            }
+            tracing::debug!("Starting the backup again: {failure}");
+            last = failure;
+            sleep(Duration::from_millis(pause_ms.into()) / 4).await;
+        }
+        Err(last)
+    }
+
+    async fn locate(&self, number: u16) -> Result<Export, Failure> {
+        let id = random_u64()?;
+        let (server, _) = self.ask_leader(number, || Request::Backup(number, id, Step::Check), CALL_TIMEOUT).await?;
+        Ok(Export { number, server, id })
+    }
+
+    async fn attempt(&self, map: &Arc<Map>, exports: &[Export], pause_ms: u16) -> Result<Saved, Failure> {
+        self.round(exports, Step::Freeze { pause_ms }, CALL_TIMEOUT).await?;
+        self.round(exports, Step::Confirm, CALL_TIMEOUT).await?;
+        let written = self.round(exports, Step::Write, self.left()).await?;
+        let heads = written.iter().map(|head| decode(head)).collect::<Result<Vec<Head>, _>>()?;
+        let frozen = heads.last().map(|root| Books::from_notes(&root.notes)).transpose()?;
+        if frozen.and_then(|books| books.placed.map).is_none_or(|then| then.splits.published != map.splits.published) {
+            return Err(Failure::new(Code::Unavailable, "A partition was split during the backup; take it again."));
+        }
+        let index = heads.iter().map(|head| head.index).fold(0, backup::add_index);
+        let mut writer = self.begin(map).await?;
+        for (export, head) in exports.iter().zip(heads) {
+            writer = self.copy(export, head, writer).await?;
+        }
+        Ok((index, blocking(move || writer.finish()).await?))
+    }
+
+    /// Waits for every answer even after a failure, so that no step can arrive after the next one.
+    async fn round(&self, exports: &[Export], step: Step, within: Duration) -> Result<Vec<Bytes>, Failure> {
+        let mut answers = Vec::new();
+        for Export { number, server, id } in exports {
+            answers.push(async move {
+                let answer = calls::call(self.core, server, Request::Backup(*number, *id, step), within).await;
+                answer.map_err(|failure| without(*number, &failure))
+            });
+        }
+        join_all(answers).await.into_iter().collect()
+    }
+
+    /// A server that misses `step` lets its export expire.
+    async fn notify(&self, exports: &[Export], step: Step) {
+        if let Err(failure) = self.round(exports, step, self.core.call_timeout()).await {
+            tracing::debug!("A server missed the backup step {step:?}: {failure}");
+        }
+    }
+
+    async fn keep_open<Never>(&self, exports: &[Export]) -> Never {
+        loop {
+            sleep(IDLE / 6).await;
+            self.notify(exports, Step::Renew).await;
+        }
+    }
+
+    async fn begin(&self, map: &Arc<Map>) -> Result<backup::Writer, Failure> {
+        let (dir, map) = (self.core.snapshots.directory(), map.clone());
+        blocking(move || backup::Writer::begin(&dir, &map)).await
+    }
+
+    async fn copy(&self, from: &Export, mut head: Head, mut writer: backup::Writer) -> Result<backup::Writer, Failure> {
+        if from.number == EVERYWHERE {
             let mut books = Books::from_notes(&head.notes)?;
             books.placed.forget_servers();
             head.notes = books.to_notes()?;
         }
-        Ok(Export { server, id, head })
-    }
-
-    async fn copy(
-        self,
-        core: &Arc<Core>,
-        mut writer: backup::Writer,
-        counter: &Counter,
-    ) -> Result<backup::Writer, Failure> {
-        let (Export { server, id, head }, mut offset) = (self, 0);
         writer = blocking(move || writer.head(&head).map(|()| writer)).await?;
+        let mut offset = 0;
         loop {
-            let piece = calls::call(core, &server, Request::Piece { id, offset }, TIMEOUT).await?;
-            counter.add(piece.len());
+            let piece = calls::call(self.core, &from.server, Request::Piece { id: from.id, offset }, CALL_TIMEOUT);
+            let piece = piece.await.map_err(|failure| without(from.number, &failure))?;
+            self.counter.add(piece.len());
             let len = piece.len() as u64;
             writer = blocking(move || writer.piece(&piece).map(|()| writer)).await?;
             if len == 0 {
@@ -90,25 +197,52 @@ impl Export {
             offset += len;
         }
     }
-}
 
-/// Starts a snapshot export of group `number`; returns the exporting server and its response.
-async fn open_export(core: &Arc<Core>, number: u16, deadline: Instant) -> Result<(String, Bytes), Failure> {
-    let give_up = Instant::now() + TIMEOUT;
-    loop {
-        let (request, left) = (Request::Export(number), deadline.saturating_duration_since(Instant::now()));
-        let (exported, server) = match core.link(number) {
-            None => (calls::call(core, &core.config.name, request, left).await, core.config.name.clone()),
-            Some(link) => {
-                let leader = timeout_at(give_up, calls::leader(link)).await.map_err(|_| calls::no_leader(link))?;
-                (calls::call_leader(core, link, &leader, request, left).await, leader)
+    async fn map(&self) -> Result<Arc<Map>, Failure> {
+        let give_up = Instant::now() + LEADER_TIMEOUT;
+        loop {
+            match calls::confirmed_map(self.core).await {
+                Err(failure) if calls::is_retryable(&failure) && Instant::now() < give_up => sleep(calls::RETRY).await,
+                map => return map.map_err(|failure| without(EVERYWHERE, &failure)),
             }
-        };
-        match exported {
-            Err(failure) if calls::is_retryable(&failure) && Instant::now() < give_up => sleep(calls::RETRY).await,
-            exported => return Ok((server, exported?)),
         }
     }
+
+    /// Returns the leader of group `number` and its answer.
+    async fn ask_leader(
+        &self,
+        number: u16,
+        request: impl Fn() -> Request,
+        within: Duration,
+    ) -> Result<(String, Bytes), Failure> {
+        let (core, give_up) = (self.core, Instant::now() + LEADER_TIMEOUT);
+        loop {
+            let (answer, server) = match core.link(number) {
+                None => {
+                    let leader = core.leadership.borrow().leader_name().unwrap_or(&core.config.name).to_owned();
+                    (calls::call(core, &leader, request(), within).await, leader)
+                }
+                Some(link) => {
+                    let leader = timeout_at(give_up, calls::leader(link)).await;
+                    let leader = leader.map_err(|_| without(number, &calls::no_leader(link)))?;
+                    (calls::call_leader(core, link, &leader, request(), within).await, leader)
+                }
+            };
+            match answer {
+                Err(failure) if calls::is_retryable(&failure) && Instant::now() < give_up => sleep(calls::RETRY).await,
+                answer => return Ok((server, answer.map_err(|failure| without(number, &failure))?)),
+            }
+        }
+    }
+
+    fn left(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now())
+    }
+}
+
+/// The groups of a backup, in the order of its parts.
+fn groups(map: &Map) -> impl Iterator<Item = u16> + use<> {
+    (1..=map.routes().partitions()).chain([EVERYWHERE])
 }
 
 fn without(number: u16, failure: &Failure) -> Failure {

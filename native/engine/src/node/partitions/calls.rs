@@ -16,6 +16,7 @@ use crate::node::state::links::Link;
 use crate::node::state::messages::{PARTITIONS, decode, encode};
 use crate::node::tasks::partition_service::{self, Request};
 use crate::node::tasks::reads;
+use crate::node::tasks::snapshot_export::Step;
 use crate::partitions::map::{Control, Map};
 
 /// The pause after a call that failed.
@@ -36,6 +37,7 @@ pub async fn call(core: &Arc<Core>, server: &str, request: Request, within: Dura
     }
     // Small, urgent calls must not queue behind bulk data.
     let urgent = matches!(request, Request::Reports | Request::Control(_) | Request::Leads(_));
+    let urgent = urgent || matches!(request, Request::Backup(_, _, Step::Freeze { .. } | Step::Confirm | Step::Close));
     let peers = if urgent { &core.network.peers } else { &core.network.bulk };
     peers.call(&address(core, server)?, None, PARTITIONS, encode(&request)?, within).await
 }

@@ -11,6 +11,7 @@ pub mod calls;
 pub mod reading;
 mod rebalancer;
 mod reconciler;
+pub mod recovery;
 mod replicas;
 mod scan;
 mod survey;

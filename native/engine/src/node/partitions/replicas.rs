@@ -2,7 +2,7 @@
 //!
 //! A replica is an ordinary named group, so its Raft id is tied to its directory and never reused with another log.
 //! Until the map records the group's id, its servers bootstrap one; afterwards an empty replica waits for the leader's
-//! invitation.
+//! invitation. A replica of any other group, as a `recovery` leaves them, is set aside.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
-use super::calls;
+use super::{calls, recovery};
 use crate::base::error::{Code, Failure};
 use crate::base::machine::Outcome;
 use crate::base::planted::{self, Defect};
@@ -21,11 +21,13 @@ use crate::node::core::Core;
 use crate::node::kind::Machine;
 use crate::node::launch::{self, Within};
 use crate::node::state::links::Links;
+use crate::node::state::messages::ClusterId;
 use crate::node::state::observer::{LeaderEvent, Observer};
-use crate::node::state::problems::Problem;
 use crate::node::tasks::partition_service::Request;
+use crate::node::tasks::staging::{self, damage};
 use crate::partitions::group_name;
 use crate::partitions::map::{Control, Partition};
+use crate::runtime::aligned;
 use crate::runtime::durable::blocking;
 
 /// Replicas need no observer: they issue no tickets, and their leader is polled.
@@ -43,11 +45,13 @@ struct ReplicaManager<'a> {
     name: String,
     /// False when there is certainly nothing on disk.
     may_exist: bool,
+    /// The last group for which there is certainly no staged recovery.
+    adopted: Option<ClusterId>,
 }
 
 /// Keeps this server's replica of partition `number` as the map says, until dropped.
 pub async fn run(core: &Arc<Core>, links: &Links, number: u16) {
-    let mut manager = ReplicaManager { core, number, name: group_name(number), may_exist: true };
+    let mut manager = ReplicaManager { core, number, name: group_name(number), may_exist: true, adopted: None };
     let mut placed = core.applier.placed.subscribe();
     loop {
         drop(placed.borrow_and_update());
@@ -61,14 +65,16 @@ pub async fn run(core: &Arc<Core>, links: &Links, number: u16) {
                 sleep(core.call_timeout()).await;
             }
         }
-        drop(tokio::time::timeout(core.partition_poll_interval() * 2, placed.changed()).await);
+        drop(tokio::time::timeout_at(aligned::next(core.partition_poll_interval() * 2), placed.changed()).await);
     }
 }
 
 impl ReplicaManager<'_> {
     async fn poll(&mut self) -> Result<(), Failure> {
         let core = self.core;
-        let Some(map) = core.map().filter(|_| !core.is_closing()) else { return Ok(()) };
+        // Until the node itself is recovered, its map describes the former cluster.
+        let ready = !core.is_closing() && core.data.lock().recovery().is_none();
+        let Some(map) = core.map().filter(|_| ready) else { return Ok(()) };
         let Some(partition) = map.partition(self.number) else { return Ok(()) };
         if partition.servers.is_empty() {
             return self.claim().await;
@@ -80,8 +86,9 @@ impl ReplicaManager<'_> {
             return self.delete().await;
         }
         self.may_exist = true;
+        self.adopt(partition).await?;
         let running = match core.groups.get(&self.name) {
-            Some(replica) if is_rival(&replica, partition) => return self.delete().await,
+            Some(replica) if is_rival(&replica, partition) => return self.dismiss(&replica).await,
             Some(replica) if is_late(&replica, partition) => return self.close().await,
             Some(replica) if self.has_old_addresses(&replica, partition) => return self.close().await,
             Some(replica) => damage(&replica).map_or(Ok(()), Err),
@@ -94,7 +101,7 @@ impl ReplicaManager<'_> {
                  {failure}",
                     self.number
                 );
-                self.delete().await
+                self.retire(partition).await
             }
             other => other,
         }
@@ -108,9 +115,48 @@ impl ReplicaManager<'_> {
     /// In a cluster that was bootstrapped from a backup: tells the map if the partition was restored here.
     async fn claim(&self) -> Result<(), Failure> {
         let directory = group_dir(&self.core.config.data_dir, &self.name);
-        let Some(cluster) = blocking(move || datadir::ordered_in(&directory)).await? else { return Ok(()) };
+        let Some(cluster) = blocking(move || datadir::ordered_in(&directory)).await? else {
+            return recovery::recreate_child(self.core, self.number).await;
+        };
         let restored = Control::Restored { partition: self.number, server: self.core.config.name.clone(), cluster };
         calls::control(self.core, restored).await.map(drop)
+    }
+
+    /// Puts a recovery into effect that was staged here for the map's group.
+    async fn adopt(&mut self, partition: &Partition) -> Result<(), Failure> {
+        let Some(cluster) = partition.cluster.filter(|cluster| Some(*cluster) != self.adopted) else { return Ok(()) };
+        let directories = staging::directories(self.core, self.number);
+        let staged = directories.staged(cluster);
+        if blocking(move || datadir::ordered_in(&staged)).await?.is_some() {
+            self.close().await?;
+            blocking(move || directories.adopt(cluster)).await?;
+        }
+        self.adopted = Some(cluster);
+        Ok(())
+    }
+
+    /// Retires the replica of another group, unless it is this node's map that is out of date.
+    async fn dismiss(&self, replica: &Core) -> Result<(), Failure> {
+        let map = calls::confirmed_map(self.core).await?;
+        match map.partition(self.number) {
+            Some(partition) if partition.cluster == self.adopted && is_rival(replica, partition) => {
+                self.retire(partition).await
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Deletes the replica. One of another group is set aside instead, as it may have the only copy of some writes.
+    async fn retire(&self, partition: &Partition) -> Result<(), Failure> {
+        self.close().await?;
+        let (directories, current) = (staging::directories(self.core, self.number), partition.cluster);
+        let set_aside = move || match directories.cluster() {
+            Ok(Some(cluster)) if Some(cluster) != current => directories.set_aside(&directories.current()),
+            Err(failure) if failure.code != Code::Corrupt => Err(failure),
+            _ => Ok(()),
+        };
+        blocking(set_aside).await?;
+        self.delete().await
     }
 
     async fn leave(&mut self) -> Result<(), Failure> {
@@ -119,8 +165,9 @@ impl ReplicaManager<'_> {
         }
         // After a restart this node may have an older map than it acted on before.
         let map = calls::confirmed_map(self.core).await?;
-        if map.partition(self.number).is_some_and(|partition| !partition.is_held_by(&self.core.config.name)) {
-            self.delete().await?;
+        let elsewhere = |one: &&Partition| !one.servers.is_empty() && !one.is_held_by(&self.core.config.name);
+        if let Some(partition) = map.partition(self.number).filter(elsewhere) {
+            self.retire(partition).await?;
             self.may_exist = false;
         }
         Ok(())
@@ -181,19 +228,13 @@ impl ReplicaManager<'_> {
     }
 }
 
-/// Whether it bootstrapped a group other than the map's. Such a group has never accepted a command.
+/// Whether it belongs to a group other than the map's: one that lost the bootstrap, or that a recovery replaced.
 fn is_rival(replica: &Core, partition: &Partition) -> bool {
-    let clusters = replica.identity.read().cluster.zip(partition.cluster);
-    clusters.is_some_and(|(its, right)| its != right) && replica.applier.progress.borrow().index == 0
+    let kept = planted::is(Defect::OldReplicaKept) && replica.applier.progress.borrow().index > 0;
+    !kept && replica.cluster().zip(partition.cluster).is_some_and(|(its, right)| its != right)
 }
 
 /// Whether it is still trying to bootstrap a group that already exists.
 fn is_late(replica: &Core, partition: &Partition) -> bool {
     !replica.config.join_only && partition.cluster.is_some() && replica.identity.read().cluster.is_none()
-}
-
-fn damage(replica: &Core) -> Option<Failure> {
-    let mut problems =
-        [Problem::Bootstrap, Problem::Consensus].into_iter().filter_map(|part| replica.problems.of(part));
-    problems.find(|failure| failure.code == Code::Corrupt)
 }

@@ -99,16 +99,24 @@ pub async fn run(core: &Arc<Core>, link: &Link) {
     }
     foreign::first_probes(core).await;
     let mut fastest = Duration::MAX;
+    let mut group = None;
     loop {
         // Commands that found no leader were never sent, and their callers learn that.
         let leader = calls::leader(link).await;
         if let Some(failure) = foreign::refusal(core) {
             applier::deliver(link.pending.refuse_unsent(&failure), core.observer.as_ref());
         }
+        let current = core.map().and_then(|map| map.partition(link.number)?.cluster);
+        // A recovered partition may have forgotten a command whose effect a split has carried elsewhere.
+        if std::mem::replace(&mut group, current).is_some_and(|former| Some(former) != current) {
+            let message = "The partition was recovered, so the command may or may not have taken effect. Read the data \
+                           to find out.";
+            applier::deliver(link.pending.abandon_sent(&Failure::new(Code::Timeout, message)), core.observer.as_ref());
+        }
         let next = async {
             let mut batch = BatchBuilder::default();
             match link.pending.take(BATCH_COMMANDS_MAX, BATCH_BYTES_MAX, Instant::now(), &mut batch) {
-                Some(_) => send(core, link, &leader, batch.finish(0, 0)).await.map(|()| true),
+                Some(_) => send(core, link, &leader, group, batch.finish(0, 0)).await.map(|()| true),
                 None => Ok(false),
             }
         };
@@ -124,11 +132,17 @@ pub async fn run(core: &Arc<Core>, link: &Link) {
     }
 }
 
-async fn send(core: &Arc<Core>, link: &Link, leader: &str, batch: Batch) -> Result<(), Failure> {
+async fn send(
+    core: &Arc<Core>,
+    link: &Link,
+    leader: &str,
+    group: Option<[u8; 16]>,
+    batch: Batch,
+) -> Result<(), Failure> {
     let request = if core.applier.progress.borrow().level < 2 {
         Request::Execute(link.number, batch)
     } else {
-        Request::ExecuteV2(link.number, batch)
+        Request::ExecuteV2(link.number, group, batch)
     };
     let executed: Vec<Executed> = decode(&calls::call_leader(core, link, leader, request, core.call_timeout()).await?)?;
     watching::show(link, executed.iter().map(|(_, index, _)| *index).max().unwrap_or(0)).await;

@@ -1,5 +1,5 @@
-//! Snapshots that other servers are reading for a backup. Each is an open file, so it outlives newer snapshots and its
-//! replica.
+//! The states that this server holds for backups: first as frozen views, then as open snapshot files, which outlive
+//! newer snapshots and their replica.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,44 +8,79 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::base::error::{Code, Failure};
-use crate::base::limits::LOANS_MAX;
+use crate::base::limits::{LOANS_MAX, PARTITIONS_MAX};
+use crate::base::machine::Frozen;
+use crate::node::state::gate::Pause;
+use crate::partitions::backup::Head;
 use crate::snapshot::Payload;
 
-/// An export that is idle for this long is closed to free its disk space.
-const IDLE: Duration = Duration::from_secs(60);
+/// An export that is idle for this long is closed to free its memory or disk space.
+pub const IDLE: Duration = Duration::from_secs(60);
 
-struct Export {
-    state: Payload,
-    /// Bytes given out so far.
-    offset: u64,
-    used: Instant,
+/// A group's state that has not been written yet.
+pub struct View {
+    pub head: Head,
+    pub state: Box<dyn Frozen>,
+    /// The run of the replica that it came from.
+    pub run: u64,
+    pub pause: Option<Pause>,
 }
 
-/// The open exports, by id.
+/// One group's part of a backup.
+pub enum Export {
+    View(Box<View>),
+    /// With the number of bytes read so far.
+    File(Payload, u64),
+}
+
+/// The open exports, by id, each with the time of its last use.
 #[derive(Default)]
-pub struct Exports(Mutex<BTreeMap<u64, Export>>);
+pub struct Exports(Mutex<BTreeMap<u64, (Export, Instant)>>);
 
 impl Exports {
-    /// Keeps `state`, of which `offset` bytes were given out, under `id`. Fails with `Overloaded`.
-    pub fn keep(&self, id: u64, offset: u64, state: Payload) -> Result<(), Failure> {
+    /// Keeps `export` under `id`. Fails with `Overloaded`.
+    pub fn keep(&self, id: u64, export: Export) -> Result<(), Failure> {
         let mut exports = self.0.lock();
-        if exports.len() >= LOANS_MAX {
-            let message = format!("{LOANS_MAX} backups are already reading from this server; try again in a minute.");
+        if exports.len() >= LOANS_MAX * (PARTITIONS_MAX + 1) {
+            let message = "Too many backups are reading from this server; try again in a minute.";
             return Err(Failure::new(Code::Overloaded, message));
         }
-        exports.insert(id, Export { state, offset, used: Instant::now() });
+        exports.insert(id, (export, Instant::now()));
         Ok(())
     }
 
-    /// Removes export `id` and returns its state if it is positioned at `offset`. Fails with `Unavailable`.
-    pub fn take(&self, id: u64, offset: u64) -> Result<Payload, Failure> {
-        let export = self.0.lock().remove(&id).filter(|export| export.offset == offset);
-        let lost = || Failure::new(Code::Unavailable, "The server was restarted, or waited too long for this request.");
-        export.map(|export| export.state).ok_or_else(lost)
+    /// Removes export `id`.
+    pub fn remove(&self, id: u64) -> Option<Export> {
+        self.0.lock().remove(&id).map(|(export, _)| export)
+    }
+
+    /// Removes export `id` and returns it if it is a view from the replica's `run`. Fails with `Unavailable`.
+    pub fn take_view(&self, id: u64, run: u64) -> Result<Box<View>, Failure> {
+        match self.remove(id) {
+            Some(Export::View(view)) if view.run == run => Ok(view),
+            _ => Err(lost()),
+        }
+    }
+
+    /// Removes export `id` and returns it if it is a file positioned at `offset`. Fails with `Unavailable`.
+    pub fn take_file(&self, id: u64, offset: u64) -> Result<Payload, Failure> {
+        match self.remove(id) {
+            Some(Export::File(state, position)) if position == offset => Ok(state),
+            _ => Err(lost()),
+        }
+    }
+
+    /// Postpones the expiry of export `id`.
+    pub fn renew(&self, id: u64) {
+        self.0.lock().entry(id).and_modify(|(_, used)| *used = Instant::now());
     }
 
     /// Closes idle exports.
     pub fn expire(&self) {
-        self.0.lock().retain(|_, export| export.used.elapsed() < IDLE);
+        self.0.lock().retain(|_, (_, used)| used.elapsed() < IDLE);
     }
+}
+
+fn lost() -> Failure {
+    Failure::new(Code::Unavailable, "The server was restarted, or waited too long for this request.")
 }

@@ -10,6 +10,7 @@ pub mod event_log;
 pub mod exports;
 pub mod foreign;
 pub mod forwarded;
+pub mod gate;
 pub mod groups;
 pub mod lease;
 pub mod links;

@@ -34,4 +34,5 @@ pub mod returning;
 pub mod service;
 pub mod single_voter;
 pub mod snapshot_export;
+pub mod staging;
 pub mod survivor;

@@ -19,12 +19,12 @@ use crate::kv::remote_watch::Wanted;
 use crate::node::apply::placed::other_layout;
 use crate::node::core::Core;
 use crate::node::state::links::{Links, Report};
-use crate::node::state::messages::{PARTITIONS, decode, encode};
+use crate::node::state::messages::{ClusterId, PARTITIONS, decode, encode};
 use crate::node::state::pending::Reply;
 use crate::node::state::read_queue::Then;
 use crate::node::state::requests::Effect;
 use crate::node::state::result_cache;
-use crate::node::tasks::{client_commands, reads, snapshot_export};
+use crate::node::tasks::{client_commands, reads, snapshot_export, staging};
 use crate::partitions::map::{CONTROL_NODE, Control};
 use crate::partitions::{EVERYWHERE, Layout, group_name};
 use crate::protocol::Write;
@@ -57,9 +57,16 @@ pub enum Request {
     Piece { id: u64, offset: u64 },
     /// Replaces `Execute` from cluster version 2 on. A leader that was rolled back to 0.3.0 just as the version rose
     /// cannot decode this request, and so cannot commit commands that it does not understand.
-    ExecuteV2(u16, Batch),
+    /// Only the named group executes it: after a recovery, the partition no longer recognises all duplicates.
+    ExecuteV2(u16, Option<ClusterId>, Batch),
     /// The write of the client with this id, checked by its gateway → [`Written`](crate::protocol::Written).
     Client(u16, u64, Write),
+    /// A step for the export with this id → see [`snapshot_export::step`].
+    Backup(u16, u64, snapshot_export::Step),
+    /// To any server → see [`staging::inspect`].
+    Inspect(u16, Option<ClusterId>),
+    /// To the server that recovers a partition → nothing, once it is staged.
+    Stage(staging::NewGroup, staging::Source),
 }
 
 /// Sequence number, index, and the result or the code and message of the failure.
@@ -87,7 +94,8 @@ pub async fn answer(core: &Arc<Core>, request: Request) -> Outcome {
             written.map_err(|_| Failure::not_leader())?.map(|()| Bytes::new())
         }
         Request::Leads(number) => encode(&leading(core, number)?.applier.progress.borrow().index),
-        Request::Execute(number, batch) | Request::ExecuteV2(number, batch) => {
+        Request::ExecuteV2(number, group, _) if leading(core, number)?.cluster() != group => Err(Failure::not_leader()),
+        Request::Execute(number, batch) | Request::ExecuteV2(number, _, batch) => {
             let replica = leading(core, number)?;
             encode(&while_leading(&replica, execute(&replica, batch)).await?)
         }
@@ -105,6 +113,12 @@ pub async fn answer(core: &Arc<Core>, request: Request) -> Outcome {
         }
         Request::Export(EVERYWHERE) => snapshot_export::begin(&links(core)?.exports, core.clone()).await,
         Request::Export(number) => snapshot_export::begin(&links(core)?.exports, leading(core, number)?).await,
+        Request::Backup(number, id, step) => {
+            let group = if number == EVERYWHERE { Ok(core.clone()) } else { replica(core, number) };
+            snapshot_export::step(&core.applier.links.exports, group, id, step).await
+        }
+        Request::Inspect(number, group) => encode(&staging::inspect(core, number, group).await?),
+        Request::Stage(group, source) => staging::stage(core, group, source).await.map(|()| Bytes::new()),
         Request::Piece { id, offset } => snapshot_export::piece(&links(core)?.exports, id, offset).await,
     }
 }
@@ -139,6 +153,7 @@ async fn while_leading<T>(replica: &Core, work: impl Future<Output = Result<T, F
 /// Commits `control` in the group that `core` leads. Fails with `NotLeader`, `Unavailable`.
 pub async fn write(core: &Core, control: &Control) -> Result<(), Failure> {
     core.require(1, "A store with partitions")?;
+    core.gate.opened().await;
     let id = CommandId { node: CONTROL_NODE, incarnation: 0, sequence: 0 };
     let batch = Batch::encode(wall_ms(), 0, &[Command { id, low_water: 0, body: encode(control)? }]);
     core.raft()?.client_write(batch).await.map(drop).map_err(|_| Failure::not_leader())

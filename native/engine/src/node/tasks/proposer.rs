@@ -63,6 +63,7 @@ pub async fn run(core: Arc<Core>, raft: RaftNode) {
     let mut leadership = proposer.core.leadership.subscribe();
     let mut office = (0, None);
     let mut tick = tokio::time::interval(Duration::from_millis(proposer.core.config.heartbeat_ms));
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         let known = leadership.borrow_and_update().clone();
         // A leader that loses its majority for a while continues where it was: its proposals are in its log.
@@ -74,11 +75,12 @@ pub async fn run(core: Arc<Core>, raft: RaftNode) {
             office = (known.term, known.leader_id());
         }
         proposer.send(&known).await;
+        let forwarding = matches!(known.leader, Some(Leader::Other { .. })) && proposer.core.pending.in_flight().0 > 0;
         tokio::select! {
             biased;
             changed = leadership.changed() => if changed.is_err() { return },
             // A leader's own proposals are in its log: they commit or fail, and a stale one is no reason to log it twice.
-            _ = tick.tick(), if matches!(known.leader, Some(Leader::Other { .. })) => {
+            _ = tick.tick(), if forwarding => {
                 let age = Duration::from_millis(proposer.core.config.election_timeout_ms) * STALE_ELECTIONS;
                 proposer.core.pending.rewind_stale(Instant::now(), age);
             }
@@ -122,7 +124,7 @@ impl Proposer {
     }
 
     async fn propose(&mut self) {
-        while self.pace.may_go(self.flights.len()) {
+        while self.core.gate.is_open() && self.pace.may_go(self.flights.len()) {
             let (batch, first, replies) = self.next_batch(true);
             if batch.is_empty() {
                 return;

@@ -8,10 +8,12 @@ use std::time::Duration;
 use crate::base::error::{Code, Failure};
 use crate::base::planted::{self, Defect};
 use crate::datadir::{NodeIdentity, ordered_revision};
-use crate::node::apply::jump;
+use crate::node::apply::jump::{self, Subject};
 use crate::node::core::Core;
+use crate::node::state::messages::ClusterId;
 use crate::node::state::problems::Problem;
 use crate::node::tasks::{bootstrap, survivor};
+use crate::partitions::splits::Splits;
 use crate::raft_types::LogId;
 
 /// The wait after a failed jump; grows with each attempt, up to [`ATTEMPTS`] times this.
@@ -30,8 +32,9 @@ pub async fn run(core: &Arc<Core>) -> Result<(), Failure> {
     };
     // After a crash at this point, only the marker remains to be removed.
     if known != Some(cluster) {
+        let subject = subject(core, cluster).await?;
         let last = survivor::force_single_voter(core, node, BTreeMap::new()).await?;
-        bump_revision(core, last).await?;
+        bump_revision(core, last, &subject).await?;
         tracing::warn!(
             "Bootstrapping cluster {} with the data in {}, up to entry {} of term {}.",
             bootstrap::short(&cluster),
@@ -48,8 +51,28 @@ pub async fn run(core: &Arc<Core>) -> Result<(), Failure> {
     core.data.lock().recovered()
 }
 
+/// A partition waits until the map names its new `cluster`: an older map may lack splits.
+async fn subject(core: &Core, cluster: ClusterId) -> Result<Subject, Failure> {
+    if !core.config.is_partition() {
+        return Ok(if core.reader.is_some() { Subject::Store } else { Subject::Machine });
+    }
+    let node = core.parent.upgrade().ok_or_else(Failure::closed)?.applier.clone();
+    let mut placed = node.placed.subscribe();
+    loop {
+        let map = placed.borrow_and_update().map.clone();
+        if let Some(map) = map
+            && let Some((number, _)) = map.numbered().find(|(_, partition)| partition.cluster == Some(cluster))
+        {
+            // The map is published before the progress that has it.
+            let version = node.progress.borrow().level.max(if map.splits == Splits::default() { 0 } else { 2 });
+            return Ok(Subject::Partition { number, map: map.clone(), version });
+        }
+        placed.changed().await.map_err(|_| Failure::closed())?;
+    }
+}
+
 /// Moves the index past all that the former cluster can have used. `last` is that cluster's last log entry.
-async fn bump_revision(core: &Arc<Core>, last: LogId) -> Result<(), Failure> {
+async fn bump_revision(core: &Arc<Core>, last: LogId, subject: &Subject) -> Result<(), Failure> {
     if planted::is(Defect::RestoreReusesRevisions) {
         return Ok(());
     }
@@ -62,7 +85,7 @@ async fn bump_revision(core: &Arc<Core>, last: LogId) -> Result<(), Failure> {
     let (mut refusals, mut wait) = (0, RETRY);
     // Retried here, with the same `last`: starting over would take one more snapshot, perhaps on a full disk.
     loop {
-        let failure = match try_jump(core, last, chosen).await {
+        let failure = match try_jump(core, last, chosen, subject).await {
             Ok(index) => {
                 tracing::info!("{group}Revisions continue after {index}.");
                 return Ok(());
@@ -96,12 +119,11 @@ async fn bump_revision(core: &Arc<Core>, last: LogId) -> Result<(), Failure> {
     }
 }
 
-async fn try_jump(core: &Core, last: LogId, chosen: Option<u64>) -> Result<u64, Failure> {
+async fn try_jump(core: &Core, last: LogId, chosen: Option<u64>, subject: &Subject) -> Result<u64, Failure> {
     let mut log = core.open_log().await?;
     // The applying thread reads it there, and a node that is closed meanwhile closes it.
     *core.applier.log.lock() = Some(log.clone());
-    let is_store = core.reader.is_some();
-    let jumped = jump::run(&core.applier, core.snapshots.directory(), &mut log, last, chosen, is_store).await;
+    let jumped = jump::run(&core.applier, core.snapshots.directory(), &mut log, last, chosen, subject).await;
     core.applier.log.lock().take();
     log.closed().await;
     jumped

@@ -24,6 +24,7 @@ use crate::node::core::Core;
 use crate::node::state::problems::Problem;
 use crate::node::tasks::removal_check::removed_error;
 use crate::node::tasks::{bootstrap, survivor};
+use crate::partitions::GROUP_PREFIX;
 
 /// How long a missing proof is waited for when there is a way to continue without it. Longer than the backoff of a
 /// connection, so that one failed attempt does not cost a server its id.
@@ -113,8 +114,8 @@ fn explain(core: &Arc<Core>, doubt: &Doubt) -> String {
         Doubt::Unreliable(names) => (format!("{names} cannot tell: their copies may be out of date."), &*confirm),
         Doubt::OnlyReplica => ("There is no other replica to compare it with.".into(), &*confirm),
     };
-    let last_resort = match server.config.partitions {
-        Some(_) => "`quorate restore BACKUP NEW-DIRECTORY`".to_owned(),
+    let last_resort = match core.config.group.as_ref().and_then(|group| group.strip_prefix(GROUP_PREFIX)) {
+        Some(number) => format!("`quorate recover --partition {number}`"),
         None => format!("`quorate recover {directory} --force`, on the one server that has the newest log"),
     };
     // Whatever has resumed is newer than its original, so the advice covers only what still waits.

@@ -1,19 +1,108 @@
 //! Exports a group's snapshot in chunks to the server that writes a backup.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use bytes::Bytes;
 use openraft::ReadPolicy;
+use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use crate::base::error::{Code, Failure};
 use crate::base::machine::Outcome;
+use crate::node::apply::apply_queue::FrozenState;
+use crate::node::apply::freezing;
 use crate::node::core::Core;
-use crate::node::state::exports::Exports;
+use crate::node::state::exports::{Export, Exports, View};
 use crate::node::state::messages::encode;
 use crate::node::tasks::reads;
 use crate::partitions::backup::{self, Head};
 use crate::runtime::chance::random_u64;
 use crate::runtime::durable::blocking;
+use crate::snapshot::OpenSnapshot;
+
+/// What a group's leader does for a point-in-time backup, in this order.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum Step {
+    /// Checks that it has a quorum and has applied its log.
+    Check,
+    /// Pauses proposals for at most this long, and freezes the state after those in flight.
+    Freeze { pause_ms: u16 },
+    /// Fails unless that state is still the newest, and resumes proposals.
+    Confirm,
+    /// Writes the state to a file for [`piece`], and returns its [`Head`].
+    Write,
+    /// Postpones the export's expiry.
+    Renew,
+    /// Abandons the export.
+    Close,
+}
+
+/// Takes `step` for export `id`. `group` is this server's replica, which a written export no longer needs. Fails with
+/// `Unavailable`, `NotLeader`, `Overloaded`, and as a snapshot does.
+pub async fn step(exports: &Exports, group: Result<Arc<Core>, Failure>, id: u64, step: Step) -> Outcome {
+    match step {
+        Step::Check => check_leader(&group?).await?,
+        Step::Freeze { pause_ms } => {
+            let (group, limit) = (group?, Duration::from_millis(pause_ms.into()));
+            let view = timeout(limit + group.call_timeout(), freeze(&group, limit)).await;
+            let slow = |_| Failure::new(Code::Unavailable, "Its writes in flight did not finish in time.");
+            exports.keep(id, Export::View(Box::new(view.map_err(slow)??)))?;
+        }
+        Step::Confirm => confirm(exports, &group?, id).await?,
+        Step::Write => {
+            let group = group?;
+            let view = exports.take_view(id, group.identity.read().run)?;
+            // A snapshot that was begun is finished, even if the caller gives up.
+            let snapshot = tokio::spawn(write(group, *view)).await.map_err(|_| Failure::closed())??;
+            exports.keep(id, Export::File(snapshot.payload()?, 0))?;
+            return encode(&Head::of(snapshot));
+        }
+        Step::Renew => exports.renew(id),
+        Step::Close => drop(exports.remove(id)),
+    }
+    Ok(Bytes::new())
+}
+
+async fn check_leader(group: &Arc<Core>) -> Result<(), Failure> {
+    if !group.leads() {
+        return Err(Failure::not_leader());
+    }
+    check_state(group)?;
+    reads::barrier(group, ReadPolicy::ReadIndex).await
+}
+
+async fn freeze(group: &Arc<Core>, limit: Duration) -> Result<View, Failure> {
+    let pause = Some(group.gate.pause(limit, group.pending.clone()));
+    // This request queues behind the proposals that the consensus core has yet to log.
+    let last = group.raft()?.with_raft_state(|state| state.log_ids.last().map(|last| last.index)).await;
+    let last = last.map_err(|_| Failure::closed())?;
+    drop(group.applier.progress.subscribe().wait_for(|progress| Some(progress.next_log_index) > last).await);
+    let FrozenState { meta, index, notes, view } = freezing::begin(&group.applier).view().await?;
+    Ok(View { head: Head { meta, index, notes }, state: view, run: group.identity.read().run, pause })
+}
+
+async fn confirm(exports: &Exports, group: &Arc<Core>, id: u64) -> Result<(), Failure> {
+    let mut view = exports.take_view(id, group.identity.read().run)?;
+    let committed = reads::read_index(group, ReadPolicy::ReadIndex).await?;
+    if view.head.meta.last_log_id.is_none_or(|frozen| frozen.index < committed) {
+        return Err(Failure::new(Code::Unavailable, "It changed before all other partitions had paused."));
+    }
+    view.pause = None;
+    exports.keep(id, Export::View(view))
+}
+
+/// The file also becomes the group's snapshot, so that it takes no extra disk space.
+async fn write(group: Arc<Core>, view: View) -> Result<OpenSnapshot, Failure> {
+    let Head { meta, index, notes } = view.head;
+    let frozen = FrozenState { meta, index, notes, view: view.state };
+    let snapshot = freezing::write_exactly(&group.applier, frozen, group.snapshots.directory()).await?;
+    if snapshot.meta.last_log_id > group.applier.progress.borrow().snapshot_log_id {
+        group.applier.has_snapshot(&snapshot);
+        group.raft()?.trigger().snapshot().await.map_err(|_| Failure::closed())?;
+    }
+    Ok(snapshot)
+}
 
 /// Opens a snapshot with everything that `group` has committed; returns the export id and a [`Head`], encoded. Fails
 /// with `Unavailable`, `NotLeader`, `Overloaded`, and as a snapshot does.
@@ -24,7 +113,7 @@ pub async fn begin(exports: &Exports, group: Arc<Core>) -> Outcome {
     // A snapshot that was begun is finished, even if the caller gives up.
     let taken = tokio::spawn(async move { group.snapshots.newest(&group.raft()?).await });
     let (snapshot, id) = (taken.await.map_err(|_| Failure::closed())??, random_u64()?);
-    exports.keep(id, 0, snapshot.payload()?)?;
+    exports.keep(id, Export::File(snapshot.payload()?, 0))?;
     encode(&(id, Head::of(snapshot)))
 }
 
@@ -34,18 +123,20 @@ fn check_state(group: &Core) -> Result<(), Failure> {
     if !group.applier.divergence.diverged().iter().any(|one| one.certain && one.node == me) {
         return Ok(());
     }
-    let message =
-        format!("Its state on {} differs from the majority's; first move it to other servers.", group.config.name);
+    let message = format!(
+        "Its state on {} differs from the majority's; first rebuild it, or move it to other servers.",
+        group.config.name
+    );
     Err(Failure::new(Code::Unavailable, message))
 }
 
 /// The chunk of export `id` at `offset`; an empty chunk marks the end. Fails with `Unavailable`, `Overloaded`,
 /// `Corrupt`, `Io`.
 pub async fn piece(exports: &Exports, id: u64, offset: u64) -> Outcome {
-    let mut state = exports.take(id, offset)?;
+    let mut state = exports.take_file(id, offset)?;
     let (piece, state) = blocking(move || backup::cut_piece(&mut state).map(|piece| (piece, state))).await?;
     if !piece.is_empty() {
-        exports.keep(id, offset + piece.len() as u64, state)?;
+        exports.keep(id, Export::File(state, offset + piece.len() as u64))?;
     }
     Ok(piece.into())
 }

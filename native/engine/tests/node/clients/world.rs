@@ -22,7 +22,7 @@ use crate::support::Events;
 use crate::support::inline::{Dice, NAMES, SlowSync, config};
 
 pub const TOKEN: &str = "secret";
-const RECORD: &str = r#"{:hash "2bb80d537b1da3e38bd30361aa855686bde0eacd7162fef6a25fe97bf527a25b" :admin? true}"#;
+pub const RECORD: &str = r#"{:hash "2bb80d537b1da3e38bd30361aa855686bde0eacd7162fef6a25fe97bf527a25b" :admin? true}"#;
 pub const LONG: Duration = Duration::from_secs(60);
 /// Both kinds of store.
 pub const LAYOUTS: [fn(&mut NodeConfig); 2] = [|_| {}, partitioned];

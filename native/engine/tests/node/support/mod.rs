@@ -91,7 +91,7 @@ pub fn copy(from: &Path, to: &Path) {
 }
 
 /// With QUORATE_LOG=debug (or another level) in the environment, the log of a failing test is shown.
-fn show_log() {
+pub fn show_log() {
     if let Some(level) = std::env::var("QUORATE_LOG").ok().and_then(|level| level.parse::<tracing::Level>().ok()) {
         // Only the first test of a process gets to set it.
         drop(tracing_subscriber::fmt().with_max_level(level).with_test_writer().try_init());

@@ -1,0 +1,182 @@
+//! Recovers one partition that has permanently lost its quorum, while the rest of the cluster keeps serving.
+//!
+//! One server stages the data (`tasks::staging`). A single map update then replaces the partition's group by a new one
+//! with that server as its only member. From there `replicas` bootstraps it and sets the old replicas aside, and
+//! placement restores redundancy, whatever becomes of the request.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::{calls, survey};
+use crate::base::error::{Code, Failure};
+use crate::node::core::Core;
+use crate::node::state::messages::{ClusterId, decode};
+use crate::node::tasks::partition_service::Request;
+use crate::node::tasks::staging::{self, NewGroup, Source};
+use crate::partitions::map::{Control, Map, Partition};
+use crate::partitions::placement::Health;
+use crate::partitions::recovery::Order;
+use crate::partitions::{RECOVERY_WARNING, RecoverFrom, Survivor, Survivors};
+use crate::runtime::chance::fill_random;
+
+/// See [`crate::node::Node::recover_partition`].
+pub async fn run(core: &Arc<Core>, order: Order, deadline: Instant) -> Result<Survivors, Failure> {
+    // Early, so that the caller learns more than a generic timeout says.
+    let (number, deadline) = (order.partition, deadline - calls::RETRY * 3);
+    let partition = lookup(core, number, deadline).await?;
+    let Some(from) = &order.from else { return Ok(survivors(core, number, &partition).await) };
+    let prepare = async {
+        let found = leaderless(core, number, &partition).await?;
+        let heard = core.link(number).map_or(0, |link| link.heard.load(Ordering::Acquire));
+        let reached = found.replicas.iter().map(|one| one.revision).fold(heard, u64::max);
+        let group = NewGroup { reached, revision: order.revision, ..new_group(number)? };
+        let server = stage(core, group, from, &found).await?;
+        // Staging a backup takes long enough for servers to come back.
+        check_no_leader(number, &survivors(core, number, &partition).await)?;
+        Ok::<_, Failure>((found, group, server))
+    };
+    let late = |_| Failure::new(Code::Unavailable, "Nothing was changed: the recovery needs a longer timeout.");
+    let (found, group, server) = timeout_at(deadline, prepare).await.map_err(late)??;
+    tracing::warn!("Recovering partition {number} on {server}. {RECOVERY_WARNING}");
+    let late = format!("Partition {number} has no leader yet. Its recovery on {server} may continue; see the status.");
+    let replaced = timeout_at(deadline, replace(core, group, partition.cluster, &server)).await;
+    replaced.map_err(|_| Failure::new(Code::Timeout, late))?.map(|()| found)
+}
+
+/// Gives a restored cluster an empty group for the child of an unpublished split, which backups leave out.
+pub async fn recreate_child(core: &Arc<Core>, number: u16) -> Result<(), Failure> {
+    let is_due =
+        |map: &Map| number > map.routes().partitions() && map.partition(number).is_some_and(|it| it.servers.is_empty());
+    if !core.leads() || !core.map().is_some_and(|map| is_due(&map)) || !is_due(&*calls::confirmed_map(core).await?) {
+        return Ok(());
+    }
+    let (group, server) = (new_group(number)?, core.config.name.clone());
+    // The root group's revision does not depend on a clock that the operator had to override.
+    let revision = Some(core.applier.progress.borrow().index);
+    staging::stage(core, NewGroup { revision, ..group }, Source::Empty).await?;
+    calls::control(core, Control::Restored { partition: number, server, cluster: group.cluster }).await.map(drop)
+}
+
+fn new_group(partition: u16) -> Result<NewGroup, Failure> {
+    let mut cluster = [0; 16];
+    fill_random(&mut cluster)?;
+    Ok(NewGroup { partition, cluster, reached: 0, revision: None })
+}
+
+async fn lookup(core: &Arc<Core>, number: u16, deadline: Instant) -> Result<Partition, Failure> {
+    let quorum = async {
+        while calls::catch_up(core).await.is_err() {
+            sleep(calls::RETRY).await;
+        }
+    };
+    timeout_at(deadline.min(Instant::now() + core.call_timeout() * 10), quorum).await.map_err(|_| {
+        let message = "Nothing was changed: the cluster itself has no quorum. Bring a majority of its servers back, or \
+                       stop a survivor and recover its data directory.";
+        Failure::new(Code::Unavailable, message)
+    })?;
+    core.check_layout()?;
+    let none = || Failure::invalid("This store has no partitions. Stop a survivor and recover its data directory.");
+    let map = core.map().ok_or_else(none)?;
+    core.require(2, "Recovering a partition")?;
+    let unknown = || Failure::invalid(format!("There is no partition {number}, only 1 to {}.", map.partitions.len()));
+    map.partition(number).cloned().ok_or_else(unknown)
+}
+
+async fn survivors(core: &Arc<Core>, number: u16, partition: &Partition) -> Survivors {
+    let mut servers: Vec<String> = survey::servers(core, &core.applier.links).into_keys().collect();
+    servers.extend(partition.servers.iter().chain(&partition.leaving).cloned());
+    servers.sort();
+    servers.dedup();
+    let mut answers = Vec::new();
+    for server in &servers {
+        answers.push(calls::call(core, server, Request::Inspect(number, partition.cluster), core.call_timeout() * 2));
+    }
+    let mut found = Survivors::default();
+    for (server, answer) in servers.iter().zip(join_all(answers).await) {
+        match answer.and_then(|answer| decode::<(bool, Option<Survivor>)>(&answer)) {
+            Ok((leads, survivor)) => {
+                found.leader = found.leader.or(leads.then(|| server.clone()));
+                found.replicas.extend(survivor);
+            }
+            Err(failure) => {
+                tracing::debug!("{server} did not describe its replica of partition {number}: {failure}");
+                found.unreachable.extend(partition.is_held_by(server).then(|| server.clone()));
+            }
+        }
+    }
+    found.replicas.sort_by_key(|one| (one.outdated, Reverse((one.term, one.last_entry))));
+    found
+}
+
+/// The survivors, after an election has had time to finish and a leader without a quorum to notice it.
+async fn leaderless(core: &Arc<Core>, number: u16, partition: &Partition) -> Result<Survivors, Failure> {
+    sleep(core.call_timeout()).await;
+    let found = survivors(core, number, partition).await;
+    check_no_leader(number, &found).map(|()| found)
+}
+
+fn check_no_leader(number: u16, found: &Survivors) -> Result<(), Failure> {
+    let Some(leader) = &found.leader else { return Ok(()) };
+    Err(Failure::invalid(format!(
+        "Partition {number} has a leader, {leader}, so it needs no recovery. To replace a lost replica, remove its \
+         server or move the partition."
+    )))
+}
+
+/// Returns the server that has staged `group`.
+async fn stage(core: &Arc<Core>, group: NewGroup, from: &RecoverFrom, found: &Survivors) -> Result<String, Failure> {
+    let (number, me, voters) = (group.partition, &core.config.name, survey::servers(core, &core.applier.links));
+    let survivor =
+        |one: &Survivor| (one.server.clone(), if one.outdated { Source::FormerReplica } else { Source::Replica });
+    let chosen = match from {
+        RecoverFrom::BestSurvivor => found.replicas.first().filter(|one| !one.outdated).map(survivor).ok_or(format!(
+            "No current replica of partition {number} is reachable. Start a server that has one, or recover the \
+             partition from a backup or as empty."
+        )),
+        RecoverFrom::Survivor(server) => (found.replicas.iter().find(|one| one.server == *server).map(survivor))
+            .ok_or(format!("{server:?} has no reachable replica of partition {number}; choose one of the survivors.")),
+        RecoverFrom::Empty => (voters.iter().find(|(_, health)| **health == Health::Up))
+            .map(|(server, _)| (server.clone(), Source::Empty))
+            .ok_or("No voter has answered this server yet; try again.".to_owned()),
+        RecoverFrom::Backup(_) if !voters.contains_key(me) => {
+            Err(format!("{me:?} cannot hold partitions. Recover from the backup on a voter."))
+        }
+        RecoverFrom::Backup(_) if number > core.routes().partitions() => {
+            Err(format!("Partition {number} belongs to an unfinished split and has no keys yet; recover it as empty."))
+        }
+        RecoverFrom::Backup(file) => return staging::stage_backup(core, group, file).await.map(|()| me.clone()),
+    };
+    let (server, source) = chosen.map_err(Failure::invalid)?;
+    match calls::call(core, &server, Request::Stage(group, source), core.call_timeout() * 10).await {
+        Err(failure) if calls::is_retryable(&failure) => {
+            Err(Failure::new(Code::Unavailable, format!("Nothing was changed; try again. {failure}")))
+        }
+        staged => staged.map(|_| server),
+    }
+}
+
+/// Replaces the group `former` in the map, and waits for the new one's leader.
+async fn replace(core: &Arc<Core>, group: NewGroup, former: Option<ClusterId>, server: &str) -> Result<(), Failure> {
+    let NewGroup { partition: number, cluster, .. } = group;
+    let control = Control::Recovered { partition: number, former, cluster, server: server.into() };
+    while let Err(failure) = calls::control(core, control.clone()).await {
+        tracing::debug!("Recording the recovery of partition {number} again: {failure}");
+        sleep(calls::RETRY).await;
+    }
+    loop {
+        let partition = core.map().and_then(|map| map.partition(number).cloned()).unwrap_or_default();
+        if partition.cluster != Some(cluster) {
+            return Err(Failure::invalid(format!("Another request has recovered partition {number}; see the status.")));
+        }
+        for server in &partition.servers {
+            if calls::call(core, server, Request::Leads(number), core.call_timeout()).await.is_ok() {
+                return Ok(());
+            }
+        }
+        sleep(core.partition_poll_interval()).await;
+    }
+}

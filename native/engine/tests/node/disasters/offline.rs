@@ -1,0 +1,68 @@
+//! Recovering a whole partitioned store from stopped survivors.
+
+use std::fs;
+use std::path::Path;
+
+use quorate_engine::session::Op;
+use quorate_engine::{Failure, archive};
+
+use super::site::{LONG, Site, assert_refused, forced, layout, simulate};
+use crate::clients::world::{pause, until};
+use crate::support::copy;
+
+fn recover(dir: &Path) -> Result<Vec<u8>, Failure> {
+    archive::open(dir).control(Op::Recover, vec![1].into())
+}
+
+#[test]
+fn one_survivor_recovers_all_partitions_and_finishes_their_split() {
+    simulate(async {
+        let mut site = Site::running("abc", None).await;
+        site.put("anna", "kept").await;
+        site.put("zoe", "kept").await;
+        drop(site.a().split("n".into(), forced(), LONG));
+        while site.a().split_status().is_none_or(|split| (split.partition, split.phase) != (1, "sealing")) {
+            pause(1).await;
+        }
+        site.stop("a").await;
+        site.stop("bc").await;
+        assert_refused(recover(&site.dir('a').join("group-partition-1")), "whole server");
+        recover(&site.dir('a')).unwrap();
+        "bc".chars().for_each(|name| fs::remove_dir_all(site.dir(name)).unwrap());
+        site.start("abc").await;
+        until(|| site.a().split_status().is_none() && site.a().partitions().len() == 2).await;
+        site.settle().await;
+        for key in ["anna", "zoe"] {
+            assert_eq!(site.get(key).await.as_deref(), Some("kept"));
+            assert!(site.put(key, "new").await > 1 << 40);
+        }
+    });
+}
+
+#[test]
+fn a_missing_partition_is_named_and_can_come_from_a_survivor_that_is_further_ahead() {
+    simulate(async {
+        let mut site = Site::running("abcde", layout(&["n"])).await;
+        site.pin(1, "abc").await;
+        site.pin(2, "bcd").await;
+        site.put("anna", "kept").await;
+        site.put("zoe", "kept").await;
+        until(|| !site.dir('a').join("group-partition-2").exists()).await;
+        site.stop("a").await;
+        // Partition 2 learns of a membership that is beyond the end of a's log.
+        for _ in 0..20 {
+            site.nodes[&'b'].move_partition(1, Vec::new(), LONG).await.unwrap();
+        }
+        site.nodes[&'b'].remove_member("e", LONG).await.unwrap();
+        pause(2_000).await;
+        site.stop("bcde").await;
+        assert_refused(recover(&site.dir('a')), "group-partition-2 (on b, c, d)");
+        copy(&site.dir('b').join("group-partition-2"), &site.dir('a').join("group-partition-2"));
+        recover(&site.dir('a')).unwrap();
+        site.start("a").await;
+        for key in ["anna", "zoe"] {
+            assert_eq!(site.get(key).await.as_deref(), Some("kept"));
+            site.put(key, "new").await;
+        }
+    });
+}
