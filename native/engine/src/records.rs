@@ -18,6 +18,7 @@ const WATCH: u8 = 4;
 const EVENTS_CLOSED: u8 = 5;
 const DATAGRAM: u8 = 6;
 const ASK: u8 = 7;
+const ROUTES: u8 = 8;
 const ENTRY: u8 = 1;
 const SNAPSHOT: u8 = 2;
 const INSTALL: u8 = 3;
@@ -53,6 +54,11 @@ pub fn completion(out: &mut Vec<u8>, ticket: u64, outcome: &Outcome) {
 /// Appends a LEADER event; `edn` is an EDN map.
 pub fn leader(out: &mut Vec<u8>, edn: &str) {
     record(out, LEADER, |out| out.put_slice(edn.as_bytes()));
+}
+
+/// Appends a ROUTES event; `edn` is an EDN map.
+pub fn routes(out: &mut Vec<u8>, edn: &str) {
+    record(out, ROUTES, |out| out.put_slice(edn.as_bytes()));
 }
 
 /// Appends a LOG line of `level` (1 error … 5 trace). A target too long for a `u16` length is cut at a character

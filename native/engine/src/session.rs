@@ -12,12 +12,13 @@
 //!   COMPLETION 1 := ticket u64 · status u8 (0, or a Code) · payload (the result, or the message in UTF-8)
 //!   LEADER     2 := EDN map in UTF-8
 //!   LOG        3 := level u8 (1 error … 5 trace) · target (u16 length, UTF-8) · message in UTF-8
-//!   WATCH      4 := watch u64 · event (see kv::op)
+//!   WATCH      4 := watch u64 · event (see kv::op) · partition u16 (only with progress events, and unless 0)
 //!   CLOSED     5 := nothing; the last record of the queue
 //!   DATAGRAM   6 := server (u16 length, UTF-8) · datagram: carry it to that server, where it goes into Op::Deliver.
 //!                   Only with a transport of the host's (NodeConfig::transport). May be lost, doubled, late
 //!   ASK        7 := ticket u64 · from (u16 length, UTF-8) · question: the host of the server `from` asks this one;
 //!                   answer with Op::Answered
+//!   ROUTES     8 := EDN map in UTF-8, with the routing keys of Op::Parameters: the store was split
 //!
 //! Queue::Apply
 //!   ENTRY      1 := index u64 · term u64 · time_ms u64 · seed u64 · local u8 · node u64 · incarnation u64 · sequence u64 · body
@@ -176,6 +177,7 @@ pub enum Op {
     /// Confirms that the directory is an up-to-date copy, see [`crate::datadir::confirm_copy`]. Empty body → `copy u8`.
     ConfirmCopy = 23,
     /// Empty body → an EDN map of limits, and `:routes`, from the first key of each range, in hex, to its partition.
+    /// `:routes-version` grows with each of the `:splits`, which are maps of `:parent :child :sealed`.
     Parameters = 25,
     /// The results of entries from clients, whose incarnation is at least 2^62: `(node u64 · incarnation u64 · sequence
     /// u64 · status u8 (0, or a Code) · result or message: u32 length, bytes)*`. Empty answer.
@@ -183,6 +185,8 @@ pub enum Op {
     /// Answers a local get on the calling thread, which may wait for the disk. Body and answer as for [`Kind::Read`].
     /// The answer is empty for any other read, and for one that would have to wait or would fail: submit it instead.
     TryRead = 27,
+    /// See [`crate::node::Node::catch_up`]. Empty body and answer.
+    CatchUp = 28,
 }
 
 /// The result of a poll.
@@ -281,6 +285,7 @@ from_u8!(
     Restore,
     ConfirmCopy,
     TryRead,
+    CatchUp,
     Parameters,
     Results
 );

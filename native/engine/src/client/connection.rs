@@ -7,9 +7,12 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::MutexGuard;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::reads::Reads;
 use super::state::State;
+use super::watches::Watches;
 use super::writer::{Queue, Reply, Writer};
 use crate::base::error::{Code, Failure};
 use crate::node::apply::applier::deliver;
@@ -72,11 +75,23 @@ impl Connection<'_> {
         }
     }
 
+    fn watches_and_reads(&self) -> (MutexGuard<'_, Watches>, MutexGuard<'_, Reads>) {
+        let (mut watches, mut reads) = (self.state.watches.lock(), self.state.reads.lock());
+        if watches.take_moved() {
+            reads.watches_moved();
+        }
+        (watches, reads)
+    }
+
     fn send(&mut self, outbound: &mut Outbound) -> Result<(), Failure> {
         // Watches are taken last and sent first, so that they precede whatever was submitted after them.
         let writes = mem::take(&mut *self.queue.lock());
-        let reads = self.state.reads.lock().take(&self.state.requests);
-        let mut requests = self.state.watches.lock().take_requests();
+        let (reads, mut requests, (held, writes)) = {
+            let (mut watches, mut reads) = self.watches_and_reads();
+            let writes: (Vec<_>, Vec<_>) = writes.into_iter().partition(|(to, ..)| watches.is_expected_in(*to));
+            (reads.take(&self.state.requests), watches.take_requests(), writes)
+        };
+        self.queue.lock().extend(held);
         for (partition, write, reply) in writes {
             self.writing.insert(partition, reply);
             requests.push(Request::Write(partition, write));
@@ -110,8 +125,18 @@ impl Connection<'_> {
             }
             Response::Read(id, None) => state.reads.lock().retry(id),
             Response::Read(id, Some(outcome)) => {
-                state.reads.lock().answered(id);
-                due.extend(state.requests.finish(id, outcome));
+                let (watches, mut reads) = self.watches_and_reads();
+                if reads.answered(id, |query| watches.would_overtake(query) && state.requests.deadline(id).is_some()) {
+                    due.extend(state.requests.finish(id, outcome));
+                }
+            }
+            Response::Routes(routes) => {
+                routes.validate()?;
+                if !state.watches.lock().can_follow(&routes) {
+                    return Err(Failure::invalid("The server's partition layout is inconsistent."));
+                }
+                state.watches.lock().follow(&routes);
+                state.set_routes(routes);
             }
             Response::Events(events) => self.events.extend(events),
             Response::Changes(partition, mut changes) => {

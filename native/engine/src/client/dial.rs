@@ -12,7 +12,6 @@ use super::state::State;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::FRAME_BYTES_MAX;
 use crate::config::MachineKind;
-use crate::partitions::Layout;
 use crate::protocol::{self, Hello, Inbound, Outbound, Welcome};
 use crate::runtime::chance::random_u64;
 use crate::transport::backoff::backoff;
@@ -155,11 +154,12 @@ impl<'a> Dialer<'a> {
     }
 
     fn check(&self, welcome: &Welcome) -> Result<(), Failure> {
-        welcome.layout.iter().try_for_each(Layout::validate)?;
-        let groups = 1 + usize::from(welcome.layout.as_ref().map_or(0, Layout::partitions));
-        let changed = self.state.view.borrow().welcome.as_ref().is_some_and(|before| before.layout != welcome.layout);
-        if changed || welcome.revisions.len() != groups {
+        welcome.routes.validate()?;
+        if welcome.revisions.len() != 1 + usize::from(welcome.routes.partitions()) {
             return Err(Failure::new(Code::Refused, "The server's partition layout is inconsistent."));
+        }
+        if !self.state.watches.lock().can_follow(&welcome.routes) {
+            return Err(Failure::new(Code::Unavailable, "The server does not know the newest partitions yet."));
         }
         Ok(())
     }

@@ -1,5 +1,6 @@
 //! Starting, using and closing a client from Rust.
 
+use std::iter::successors;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,9 +18,8 @@ use crate::base::codec::Reader;
 use crate::base::error::Failure;
 use crate::base::machine::Outcome;
 use crate::config::{ClientConfig, MachineKind};
-use crate::kv::WatchSink;
 use crate::kv::op::{Read, Txn, check_prefix};
-use crate::node::partitions::watching;
+use crate::kv::{Watch, WatchSink};
 use crate::node::state::links::parts_of;
 use crate::node::state::requests::Effect;
 use crate::node::{Fate, Observer, Reply};
@@ -119,8 +119,11 @@ impl Client {
     /// Callers know one constant identity, but a session belongs to a registration in one partition.
     fn with_incarnation(&self, operation: Bytes) -> Result<Bytes, Failure> {
         let Read::Session { key, node, incarnation } = Read::decode(&operation)? else { return Ok(operation) };
-        let window = self.state.window(self.state.partitioned()?.map_or(0, |routes| routes.owner(&key)));
-        let incarnation = window.registration.lock().map_or(incarnation, |(registered, _)| registered);
+        let routes = self.state.cluster().map(|_| self.state.routes())?;
+        // A new partition has adopted the registration before the client first writes there.
+        let mut lineage = successors(Some(routes.owner(&key)), |child| Some(routes.origin(*child)?.parent));
+        let registration = lineage.find_map(|partition| *self.state.window(partition).registration.lock());
+        let incarnation = registration.map_or(incarnation, |(registered, _)| registered);
         Ok(Read::Session { key, node, incarnation }.encode().into())
     }
 
@@ -130,14 +133,14 @@ impl Client {
         if self.state.config.machine != MachineKind::KeyValue {
             return Err(Failure::invalid("This client has no key-value store to watch."));
         }
-        let partitions = watching::owners(self.state.partitioned()?.as_deref(), from, exact, key, sink.as_ref())?;
+        self.state.cluster()?;
         if let Some(welcome) = &self.state.view.borrow().welcome {
             welcome.rights.check_watch(exact, key)?;
             if welcome.description.watches_full {
                 return Err(too_many_watches());
             }
         }
-        let id = self.state.watches.lock().add(&partitions, from, exact, key, &sink)?;
+        let id = self.state.watches.lock().add(Watch::new(from, exact, key, sink))?;
         self.state.outgoing.notify_one();
         Ok(id)
     }

@@ -1,11 +1,12 @@
 //! The reads that a client has yet to send, or may have to send again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use crate::base::limits::CLIENT_READS_MAX;
+use crate::kv::op::Read;
 use crate::node::state::requests::Requests;
 use crate::protocol::Query;
 
@@ -19,6 +20,10 @@ const MARGIN: Duration = Duration::from_millis(20);
 pub struct Reads {
     unsent: BTreeMap<u64, Query>,
     sent: BTreeMap<u64, Query>,
+    /// Of those, the ones that were sent before watches moved. Their answers may be ahead of these watches.
+    outdated: BTreeSet<u64>,
+    /// Queries that wait for watches to move.
+    held: BTreeMap<u64, Query>,
     /// How many may be in flight. Halved when the gateway has no room, so that large answers are not read in vain.
     window: usize,
     /// Nothing is sent before this time.
@@ -33,6 +38,7 @@ impl Reads {
     /// Starts over on a new connection.
     pub fn restart(&mut self) {
         self.unsent.append(&mut self.sent);
+        self.outdated.clear();
         (self.window, self.paused_until) = (CLIENT_READS_MAX, None);
     }
 
@@ -52,13 +58,28 @@ impl Reads {
         taken
     }
 
-    pub fn answered(&mut self, id: u64) {
-        self.sent.remove(&id);
+    /// Watches have moved to a new partition.
+    pub fn watches_moved(&mut self) {
+        // A cursor cannot repeat a page.
+        let repeatable = |query: &&Query| query.barrier || !matches!(Read::decode(&query.body), Ok(Read::Next { .. }));
+        self.outdated.extend(self.sent.values().filter(repeatable).map(|query| query.id));
+        self.unsent.append(&mut self.held);
+    }
+
+    /// Returns whether the caller may have the answer. Otherwise the query is sent again, after the watches.
+    pub fn answered(&mut self, id: u64, overtakes: impl FnOnce(&Query) -> bool) -> bool {
         self.window = (self.window + 1).min(CLIENT_READS_MAX);
+        match (self.sent.remove(&id), self.outdated.remove(&id)) {
+            (Some(query), _) if overtakes(&query) => self.held.insert(id, query),
+            (Some(query), true) => self.unsent.insert(id, query),
+            _ => return true,
+        };
+        false
     }
 
     /// The gateway wants this query again later.
     pub fn retry(&mut self, id: u64) {
+        self.outdated.remove(&id);
         self.unsent.extend(self.sent.remove_entry(&id));
         (self.window, self.paused_until) = (self.window.div_ceil(2), Some(Instant::now() + RETRY));
     }
@@ -66,5 +87,6 @@ impl Reads {
     /// The caller has timed out. A query that was sent occupies the window until the gateway answers.
     pub fn expired(&mut self, id: u64) {
         self.unsent.remove(&id);
+        self.held.remove(&id);
     }
 }

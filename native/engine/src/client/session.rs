@@ -67,7 +67,8 @@ impl Session for ClientSession {
             Op::Identity => {
                 Ok([&state.id.to_le_bytes(), &CLIENT_INCARNATIONS.to_le_bytes(), state.config.name.as_bytes()].concat())
             }
-            Op::TryRead => Ok(Vec::new()),
+            // Its local reads of a partitioned store are linearizable, so it has nothing to catch up with.
+            Op::TryRead | Op::CatchUp => Ok(Vec::new()),
             Op::Gather => self.gather(body),
             Op::SubmitAll => self.submit_all(body),
             Op::SessionLeft => {

@@ -163,6 +163,7 @@ impl State {
     /// Adopts `routes` if they are newer.
     pub fn set_routes(&self, routes: Routes) {
         if routes.partitions() > self.routes().partitions() {
+            contain("The observer", || self.observer.routes(&routes));
             self.routes.send_modify(|known| *known = Arc::new(routes));
         }
     }
@@ -219,9 +220,9 @@ impl State {
 
     /// Prepares to send everything unanswered to a new gateway.
     pub fn connected(&self, welcome: Welcome) {
-        self.watches.lock().restart(&welcome.revisions);
+        self.watches.lock().restart(&welcome.routes, &welcome.revisions);
         self.reads.lock().restart();
-        self.set_routes(welcome.layout.as_ref().map(Routes::of).unwrap_or_default());
+        self.set_routes(welcome.routes.clone());
         self.cluster.get_or_init(|| Cluster { id: welcome.cluster });
         self.announce("connected", |view| {
             *view = View { welcome: Some(welcome), connected: true, connections: view.connections + 1, problem: None };

@@ -4,18 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 use crate::base::error::{Code, Failure};
 use crate::base::limits::{CLIENT_WATCH_BYTES_MAX, WATCHES_MAX};
 use crate::base::planted::{self, Defect};
-use crate::kv::WatchSink;
-use crate::kv::op::Event;
-use crate::protocol::{Changes, Request, Subscription};
+use crate::kv::op::{Event, Read};
+use crate::kv::{self, WatchSink};
+use crate::node::state::routed_watches::{RoutedWatches, Subscriptions};
+use crate::partitions::{Routes, end_of};
+use crate::protocol::{Changes, Query, Request, Subscription};
 
 struct Watch {
-    /// Its `from` follows the watch's own events; [`Partition::advance`] adds what all watches have in common.
+    /// Its `from` follows the watch's own events.
     subscription: Subscription,
+    /// The position that it has in common with the other watches, see [`Partition::advance`].
+    upto: u64,
     sink: Arc<dyn WatchSink>,
 }
 
@@ -33,102 +35,180 @@ struct Partition {
 /// All watches of a client.
 #[derive(Default)]
 pub struct Watches {
+    routes: Routes,
+    routed: RoutedWatches,
+    subscribed: Subscribed,
+    /// See [`Watches::take_moved`].
+    moved: bool,
+}
+
+/// Their subscriptions at the gateway.
+#[derive(Default)]
+struct Subscribed {
     partitions: Vec<Partition>,
     last_id: u64,
-    /// The gateway has been sent the watches up to this id.
+    /// The gateway has been sent the subscriptions up to this id.
     sent: u64,
     /// Of those, the ones that have ended since.
     ended: Vec<Request>,
-    count: usize,
     cost: usize,
 }
 
 impl Watches {
-    /// Starts over with a gateway that has these `revisions`.
-    pub fn restart(&mut self, revisions: &[u64]) {
-        self.partitions.resize_with(revisions.len(), Partition::default);
-        for (partition, revision) in self.partitions.iter_mut().zip(revisions) {
+    /// Starts over with a gateway that has these `routes` and `revisions`.
+    pub fn restart(&mut self, routes: &Routes, revisions: &[u64]) {
+        self.follow(routes);
+        for (partition, revision) in self.subscribed.partitions.iter_mut().zip(revisions) {
             partition.upto += u64::from(planted::is(Defect::ClientWatchSkips));
             partition.advance();
             (partition.revision, partition.covered, partition.upto) = (partition.revision.max(*revision), 0, 0);
         }
-        (self.sent, self.ended) = (0, Vec::new());
+        (self.subscribed.sent, self.subscribed.ended) = (0, Vec::new());
+    }
+
+    /// Whether `routes` are the known ones, or result from splitting those.
+    pub fn can_follow(&self, routes: &Routes) -> bool {
+        let new = routes.splits().iter().skip(self.routes.version().into());
+        self.subscribed.partitions.is_empty() || new.fold(self.routes.clone(), Routes::after) == *routes
+    }
+
+    /// Adopts `routes`.
+    pub fn follow(&mut self, routes: &Routes) {
+        self.routes = routes.clone();
+        self.subscribed.partitions.resize_with(usize::from(routes.partitions()) + 1, Partition::default);
+        for (number, partition) in (0..).zip(&mut self.subscribed.partitions) {
+            partition.revision = partition.revision.max(routes.valid_from(number));
+        }
+        self.advance();
+    }
+
+    fn advance(&mut self) {
+        self.moved |= self.routed.advance(&self.routes, &mut self.subscribed);
+    }
+
+    /// Whether watches may have entered a partition, or ended on their way to one, since the last call.
+    pub fn take_moved(&mut self) -> bool {
+        mem::take(&mut self.moved)
+    }
+
+    /// Whether a watch that wants progress is still on its way to `partition`.
+    pub fn is_expected_in(&self, partition: u16) -> bool {
+        self.routed.is_expected_in(&self.routes, partition)
+    }
+
+    /// Whether the answer to `query` could be ahead of such a watch.
+    pub fn would_overtake(&self, query: &Query) -> bool {
+        if !self.routed.is_moving() {
+            return false;
+        }
+        let (from, to) = match (!query.barrier).then(|| Read::decode(&query.body)) {
+            None => (query.body.clone(), end_of(&query.body)),
+            Some(Ok(Read::Get { key } | Read::Expiry { key } | Read::Session { key, .. })) => {
+                return self.is_expected_in(self.routes.owner(&key));
+            }
+            Some(Ok(
+                Read::Scan { prefix, .. }
+                | Read::Count { prefix }
+                | Read::Total { prefix }
+                | Read::Declared { prefix, .. },
+            )) => (prefix.clone(), end_of(&prefix)),
+            Some(Ok(Read::Walk { from, to, .. })) => (from, Some(to.to_vec())),
+            Some(_) => return false,
+        };
+        self.routes.between(&from, to.as_deref()).iter().any(|piece| self.is_expected_in(piece.owner))
     }
 
     /// The newest known revision of the root group.
     pub fn revision(&self) -> u64 {
-        self.partitions.first().map_or(0, |root| root.revision)
+        self.subscribed.partitions.first().map_or(0, |root| root.revision)
     }
 
-    /// Starts a watch on `partitions`, and returns its id. Fails with `Overloaded`.
-    pub fn add(
-        &mut self,
-        partitions: &[u16],
-        from: u64,
-        exact: bool,
-        key: &[u8],
-        sink: &Arc<dyn WatchSink>,
-    ) -> Result<u64, Failure> {
-        let (id, key) = (self.last_id + 1, Bytes::copy_from_slice(key));
-        let wanted = Subscription { id, from, exact, progress: sink.wants_progress(), key };
-        let cost = self.cost + wanted.cost() * partitions.len();
-        if self.count >= WATCHES_MAX || cost > CLIENT_WATCH_BYTES_MAX {
-            let message = format!("{} watches are registered already. Close those that are not needed.", self.count);
-            return Err(Failure::new(Code::Overloaded, message));
+    /// Starts a watch, and returns its id. Fails with `Invalid`, `CrossPartition`, `Overloaded`.
+    pub fn add(&mut self, watch: kv::Watch) -> Result<u64, Failure> {
+        if self.routed.count() >= WATCHES_MAX {
+            return Err(overloaded(WATCHES_MAX));
         }
-        (self.last_id, self.count, self.cost) = (id, self.count + 1, cost);
-        for number in partitions {
-            let partition = &mut self.partitions[usize::from(*number)];
-            let from = if from == 0 { partition.revision.saturating_add(1) } else { from };
-            let subscription = Subscription { from, ..wanted.clone() };
-            partition.watches.insert(id, Watch { subscription, sink: sink.clone() });
-        }
-        Ok(id)
+        self.routed.add(&self.routes, &mut self.subscribed, watch)
     }
 
     /// Ends a watch, if it exists.
     pub fn remove(&mut self, id: u64) {
-        let before = self.cost;
-        for (number, partition) in (0..).zip(&mut self.partitions) {
-            let Some(watch) = partition.watches.remove(&id) else { continue };
-            partition.lagging.remove(&id);
-            self.cost -= watch.subscription.cost();
-            self.ended.extend((id <= self.sent).then_some(Request::Unwatch(number, id)));
-        }
-        self.count -= usize::from(self.cost < before);
+        self.moved |= self.routed.remove(&mut self.subscribed, id);
     }
 
     /// The requests that bring the gateway up to date.
     pub fn take_requests(&mut self) -> Vec<Request> {
-        let mut requests = mem::take(&mut self.ended);
-        if self.sent < self.last_id {
-            for (number, partition) in (0..).zip(&self.partitions) {
-                let new = partition.watches.range(self.sent + 1..).map(|(_, watch)| watch.subscription.clone());
-                let new: Vec<Subscription> = new.collect();
+        let Subscribed { partitions, last_id, sent, ended, .. } = &mut self.subscribed;
+        let mut requests = mem::take(ended);
+        if sent < last_id {
+            for (number, partition) in (0..).zip(partitions) {
+                let new: Vec<_> = partition.watches.range(*sent + 1..).map(|(_, watch)| watch.resumed()).collect();
                 requests.extend((!new.is_empty()).then_some(Request::Watch(number, new)));
             }
-            self.sent = self.last_id;
+            *sent = *last_id;
         }
         requests
     }
 
     /// Delivers `changes`. Fails with `Invalid` if they are malformed, and then delivers none.
     pub fn deliver(&mut self, partition: u16, changes: Changes) -> Result<(), Failure> {
-        let partition = self.partitions.get_mut(usize::from(partition));
-        partition.ok_or_else(|| Failure::invalid("The server sent changes of an unknown partition."))?.deliver(changes)
+        let partition = self.subscribed.partitions.get_mut(usize::from(partition));
+        let partition =
+            partition.ok_or_else(|| Failure::invalid("The server sent changes of an unknown partition."))?;
+        partition.deliver(changes).map(|()| self.advance())
     }
 
     /// Tells lagging watches what they have missed, if their sinks have room again.
     pub fn settle(&mut self) {
-        self.partitions.iter_mut().for_each(Partition::settle);
+        self.subscribed.partitions.iter_mut().for_each(Partition::settle);
+    }
+}
+
+fn overloaded(count: usize) -> Failure {
+    Failure::new(Code::Overloaded, format!("{count} watches are registered already. Close those that are not needed."))
+}
+
+impl Watch {
+    fn resumed(&self) -> Subscription {
+        Subscription { from: self.subscription.from.max(self.upto.saturating_add(1)), ..self.subscription.clone() }
+    }
+}
+
+impl Subscriptions for Subscribed {
+    fn start(&mut self, partition: u16, watch: kv::Watch) -> Result<u64, Failure> {
+        let kv::Watch { sink, from, exact, key, .. } = watch;
+        let (id, partition) = (self.last_id + 1, &mut self.partitions[usize::from(partition)]);
+        let from = if from == 0 { partition.revision.saturating_add(1) } else { from };
+        let subscription = Subscription { id, from, exact, progress: sink.wants_progress(), key: key.into() };
+        if self.cost + subscription.cost() > CLIENT_WATCH_BYTES_MAX {
+            return Err(overloaded(self.partitions.iter().map(|partition| partition.watches.len()).sum()));
+        }
+        (self.last_id, self.cost) = (id, self.cost + subscription.cost());
+        partition.watches.insert(id, Watch { subscription, upto: from - 1, sink });
+        Ok(id)
+    }
+
+    fn stop(&mut self, number: u16, id: u64) {
+        let partition = &mut self.partitions[usize::from(number)];
+        let Some(watch) = partition.watches.remove(&id) else { return };
+        partition.lagging.remove(&id);
+        self.cost -= watch.subscription.cost();
+        self.ended.extend((id <= self.sent).then_some(Request::Unwatch(number, id)));
+    }
+
+    /// Ignores the watch's own events, so that all watches of a partition leave it together.
+    fn position(&self, partition: u16, id: u64) -> Option<(u64, bool)> {
+        let partition = &self.partitions[usize::from(partition)];
+        let common = if id <= partition.covered { partition.upto } else { 0 };
+        Some((partition.watches.get(&id)?.upto.max(common), partition.lagging.contains(&id)))
     }
 }
 
 impl Partition {
     /// Applies the common position to each watch. This is linear, so it is done only before that position is lost.
     fn advance(&mut self) {
-        for (_, Watch { subscription, .. }) in self.watches.range_mut(..=self.covered) {
-            subscription.from = subscription.from.max(self.upto.saturating_add(1));
+        for (_, watch) in self.watches.range_mut(..=self.covered) {
+            watch.upto = watch.upto.max(self.upto);
         }
     }
 
@@ -155,7 +235,7 @@ impl Partition {
     }
 
     fn send(&mut self, id: u64, event: &Event) {
-        let Some(Watch { subscription, sink }) = self.watches.get_mut(&id) else { return };
+        let Some(Watch { subscription, sink, .. }) = self.watches.get_mut(&id) else { return };
         subscription.from = subscription.from.max(event.next_revision());
         if !self.lagging.contains(&id) && !sink.event(event.encode()) {
             self.lagging.insert(id);

@@ -2,7 +2,6 @@
 //! over from another.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -12,7 +11,7 @@ use crate::base::limits::{FRAME_BYTES_MAX, SCAN_BYTES_MAX};
 use crate::base::planted::{self, Defect};
 use crate::kv::op::Event;
 use crate::kv::reader::KvReader;
-use crate::kv::watch::hub::{Watch, WatchSink};
+use crate::kv::watch::hub::{SealedRange, Watch};
 use crate::kv::watch::interest::Interest;
 
 /// A request for changes.
@@ -34,6 +33,21 @@ pub struct Changes {
 }
 
 impl KvReader {
+    /// The ranges that have left this store, up to the revision that its watches have.
+    pub(crate) fn sealed_ranges(&self) -> Vec<SealedRange> {
+        self.watches.lock().seals().to_vec()
+    }
+
+    /// See [`crate::kv::watch::hub::Hub::position`].
+    pub(crate) fn watch_position(&self, id: u64) -> (u64, bool) {
+        self.watches.lock().position(id)
+    }
+
+    /// See [`Watch::progress_prefix`].
+    pub(crate) fn progress_prefixes(&self) -> BTreeSet<Vec<u8>> {
+        self.watches.lock().progress_prefixes()
+    }
+
     /// The first of the `wanted` changes, in whole revisions.
     pub(crate) fn changes(&self, wanted: &Wanted) -> Changes {
         let mut interest = Interest::default();
@@ -70,11 +84,11 @@ pub struct RemoteWatches {
 }
 
 impl RemoteWatches {
-    /// Starts a watch at the revision `from`, see [`KvReader::watch`], and returns its id.
-    pub fn watch(&mut self, from: u64, past: bool, exact: bool, key: &[u8], sink: Arc<dyn WatchSink>) -> u64 {
+    /// Starts a watch, see [`KvReader::watch`], and returns its id.
+    pub fn watch(&mut self, watch: Watch, past: bool) -> u64 {
         self.last_id += 1;
-        self.interest.add(self.last_id, exact, key);
-        self.watches.insert(self.last_id, Watch { sink, from, exact, key: key.to_vec() });
+        self.interest.add(self.last_id, watch.exact, &watch.key);
+        self.watches.insert(self.last_id, watch);
         self.past.extend(past.then_some(self.last_id));
         self.last_id
     }
@@ -95,9 +109,14 @@ impl RemoteWatches {
         Some(Wanted { from, keys })
     }
 
-    /// The revision up to which the watch `id` has its changes.
-    pub fn delivered(&self, id: u64) -> Option<u64> {
-        self.watches.get(&id).map(|watch| watch.from - 1)
+    /// The revision up to which the watch `id` has been served, and whether it is owed a compacted event.
+    pub fn position(&self, id: u64) -> Option<(u64, bool)> {
+        self.watches.get(&id).map(|watch| (watch.from - 1, self.owing.contains(&id)))
+    }
+
+    /// See [`Watch::progress_prefix`].
+    pub fn progress_prefixes(&self) -> impl Iterator<Item = Vec<u8>> {
+        self.watches.values().filter_map(Watch::progress_prefix)
     }
 
     /// The id of the newest watch.
@@ -112,13 +131,13 @@ impl RemoteWatches {
 
     /// Gives the watches up to `covered` their `changes`: all events first, then progress. Fails with `Invalid`, and
     /// then gives none.
-    pub fn deliver(&mut self, changes: Changes, covered: u64) -> Result<(), Failure> {
+    pub fn deliver(&mut self, changes: Changes, seals: &[SealedRange], covered: u64) -> Result<(), Failure> {
         let events: Vec<Event> = changes.events.into_iter().map(Event::decode).collect::<Result<_, _>>()?;
         for (id, watch) in self.watches.range_mut(..=covered) {
-            if self.owing.remove(id) || watch.from < changes.from {
-                watch.from = watch.from.max(changes.from);
-                let told = watch.sink.event(Event::Compacted { oldest: watch.from }.encode());
-                self.owing.extend((!told).then_some(*id));
+            watch.observe(seals);
+            let skips = watch.skip_to(changes.from);
+            if (self.owing.remove(id) || skips) && !watch.compacted(watch.from) {
+                self.owing.insert(*id);
             }
         }
         let mut concerned = BTreeSet::new();

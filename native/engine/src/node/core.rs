@@ -1,5 +1,6 @@
 //! What the parts of a running node share.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -379,6 +380,13 @@ impl Core {
             )),
             _ => Ok(()),
         }
+    }
+
+    /// The prefixes that this node and its clients watch with progress events. A split must not cut them.
+    pub fn progress_prefixes(&self) -> BTreeSet<Vec<u8>> {
+        let mut prefixes = self.reader.as_ref().map(KvReader::progress_prefixes).unwrap_or_default();
+        self.all_links().for_each(|link| prefixes.extend(link.watches.borrow().progress_prefixes()));
+        prefixes
     }
 
     /// True once the node is closing.

@@ -15,8 +15,9 @@ use crate::base::limits::{
 };
 use crate::base::machine::Outcome;
 use crate::kv::WatchSink;
-use crate::node::report::status;
+use crate::node::report::{parameters, status};
 use crate::node::state::observer::{LeaderEvent, Observer};
+use crate::partitions::Routes;
 use crate::records::{self, RecordQueue};
 use crate::session::Polled;
 
@@ -111,6 +112,13 @@ impl Observer for Events {
         self.offer_leader(encoded);
     }
 
+    /// Never dropped; the number of partitions bounds these records.
+    fn routes(&self, routes: &Routes) {
+        let mut encoded = Vec::new();
+        records::routes(&mut encoded, &parameters::routing(Some(routes)).end());
+        self.queue.push(encoded);
+    }
+
     fn datagram(&self, to: &str, datagram: &[u8]) -> bool {
         let mut encoded = Vec::with_capacity(datagram.len() + to.len() + 16);
         records::datagram(&mut encoded, to, datagram);
@@ -144,6 +152,13 @@ impl WatchSink for Watch {
             self.events.refused.store(true, Ordering::Release);
         }
         taken
+    }
+
+    fn partition_event(&self, partition: u16, mut event: Vec<u8>) -> bool {
+        if self.progress {
+            event.extend(partition.to_le_bytes());
+        }
+        self.event(event)
     }
 
     fn wants_progress(&self) -> bool {

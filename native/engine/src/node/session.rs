@@ -112,6 +112,10 @@ impl Session for NodeSession {
             Op::Unwatch => self.watches.remove(body, |watch| self.node.unwatch(watch)),
             Op::Results => self.results(body),
             Op::TryRead => Ok(self.try_read(&body).unwrap_or_default()),
+            Op::CatchUp => {
+                self.node.catch_up();
+                Ok(Vec::new())
+            }
             Op::Identity => self.identity(),
             Op::Answered => self.answered(body),
             Op::Deliver => self.node.deliver(body).map(|()| Vec::new()),

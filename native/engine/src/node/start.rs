@@ -188,6 +188,13 @@ impl Node {
         reading::begin(&self.core, &self.handle, ticket, consistency, question);
     }
 
+    /// Makes later local reads of every partition see all writes that were acknowledged before this call. Does not
+    /// wait: the next such read of each partition does. Call it after learning from the root group that it is this
+    /// node's turn, as with a lock.
+    pub fn catch_up(&self) {
+        reading::catch_up(&self.core);
+    }
+
     /// Starts a watch, see [`crate::kv::KvReader::watch`]. In a partition, past changes come after this has returned, and a watch from
     /// revision 0 begins where this node last heard of it. Also fails with `CrossPartition`: a prefix over several partitions has
     /// neither a revision to begin at nor progress.

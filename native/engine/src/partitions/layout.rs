@@ -173,6 +173,25 @@ impl Routes {
         self.splits.iter().find(|split| split.child == child)
     }
 
+    /// The revision from which `partition` has exactly the keys that these routes give it.
+    pub fn valid_from(&self, partition: u16) -> u64 {
+        let sealed = self.splits.iter().rfind(|split| split.parent == partition).map(|split| split.sealed);
+        sealed.or_else(|| self.origin(partition).map(|split| split.opened)).unwrap_or(0)
+    }
+
+    /// Fails with `Invalid` unless routes that came over the network are safe to use.
+    pub fn validate(&self) -> Result<(), Failure> {
+        let last = self.partitions();
+        let is_sound = |one: &Split| one.parent < one.child && one.child <= last && one.sealed < one.opened;
+        let valid = self.starts.len() <= PARTITIONS_MAX
+            && self.splits.len() <= self.starts.len()
+            && self.splits.iter().all(is_sound)
+            && self.pieces.first().is_some_and(|first| first.from.is_empty())
+            && self.pieces.is_sorted_by(|one, next| one.from < next.from)
+            && self.pieces.iter().all(|piece| piece.owner <= last);
+        valid.then_some(()).ok_or_else(|| Failure::invalid("The server sent malformed routes."))
+    }
+
     /// The number of partitions, without the root group.
     pub fn partitions(&self) -> u16 {
         self.starts.len() as u16

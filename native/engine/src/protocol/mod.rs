@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::access::Rights;
 use crate::base::error::{Code, Failure};
 use crate::base::machine::Outcome;
-use crate::partitions::Layout;
+use crate::partitions::Routes;
 
 pub use channel::{Inbound, Outbound, open};
 
@@ -52,8 +52,8 @@ pub struct Welcome {
     pub server: String,
     /// The cluster's id.
     pub cluster: [u8; 16],
-    /// The partitions, if there are any.
-    pub layout: Option<Layout>,
+    /// The partition of each key.
+    pub routes: Routes,
     /// What the token permits, so that the client can refuse a watch immediately.
     pub rights: Rights,
     /// The name of the state machine, if it has one.
@@ -186,6 +186,8 @@ pub enum Response {
     Changes(u16, Changes),
     /// The first events of the next [`Response::Changes`], if they do not fit into one message.
     Events(Vec<(u64, Bytes)>),
+    /// The routes after a split. They precede all that the gateway has applied or read since.
+    Routes(Routes),
 }
 
 /// Watch events in whole transactions, and the position from which to resume.

@@ -11,6 +11,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::*;
 use crate::access::Tokens;
+use crate::partitions::Layout;
 use crate::transport::wire::{Duplex, ReadHalf, WriteHalf};
 
 const LIMIT: usize = 64 << 10;
@@ -67,11 +68,12 @@ impl Random {
         let (partition, id) = (self.number() as u16, self.number());
         let events = self.list(|random| (random.number(), random.bytes()));
         let executed = self.list(|random| (random.number(), random.number(), random.outcome()));
-        match self.number() % 5 {
+        match self.number() % 6 {
             0 => Response::Heartbeat(self.flag().then(|| welcome().description)),
             1 => Response::Written(partition, self.outcome().map(|_| Written::Registered(id))),
             2 => Response::Written(partition, Ok(Written::Executed(executed))),
             3 => Response::Read(id, self.flag().then(|| self.outcome())),
+            4 => Response::Routes(welcome().routes),
             _ => Response::Changes(partition, Changes { revision: id, covered: self.number(), upto: id, events }),
         }
     }
@@ -82,7 +84,7 @@ fn welcome() -> Welcome {
     Welcome {
         server: "a".into(),
         cluster: [7; 16],
-        layout: Some(Layout { replicas: 3, borders: vec![b"m".into()], everywhere: vec![b"_".into()] }),
+        routes: Routes::of(&Layout { replicas: 3, borders: vec![b"m".into()], everywhere: vec![b"_".into()] }),
         rights: Rights::clone(&Tokens::load(None, &[]).unwrap().authenticate(None, true).unwrap()),
         machine: None,
         registration_ttl_ms: 600_000,

@@ -150,6 +150,7 @@ impl KvMachine {
     fn publish_ownership(&self) {
         if !Arc::ptr_eq(&self.shared.ownership.read(), &self.coordination.ownership) {
             *self.shared.ownership.write() = self.coordination.ownership.clone();
+            self.reader.watches.lock().set_seals(&self.coordination.ownership.seals);
         }
     }
 

@@ -3,10 +3,12 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use crate::base::error::{Code, Failure};
 use crate::base::limits::WATCHES_MAX;
 use crate::base::planted::{self, Defect};
-use crate::kv::op::Event;
+use crate::kv::op::{Event, KeyRange, Seal};
 use crate::kv::watch::history::{Change, History};
 use crate::kv::watch::interest::Interest;
 
@@ -28,6 +30,19 @@ pub trait WatchSink: Send + Sync {
     fn has_own_quota(&self) -> bool {
         false
     }
+
+    /// [`WatchSink::event`] for an event from a partition other than the root group.
+    #[doc(hidden)]
+    fn partition_event(&self, _partition: u16, event: Vec<u8>) -> bool {
+        self.event(event)
+    }
+}
+
+/// A range of keys that left the store at `revision`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SealedRange {
+    revision: u64,
+    keys: KeyRange,
 }
 
 /// One registered watch.
@@ -38,9 +53,45 @@ pub(crate) struct Watch {
     pub exact: bool,
     /// The key, or the prefix.
     pub key: Vec<u8>,
+    /// The revision at which its keys left the store. It is told no later position, because resuming there would skip
+    /// changes in their new partition.
+    sealed: u64,
 }
 
 impl Watch {
+    pub fn new(from: u64, exact: bool, key: &[u8], sink: Arc<dyn WatchSink>) -> Watch {
+        Watch { sink, from, exact, key: key.to_vec(), sealed: u64::MAX }
+    }
+
+    /// Whether all its keys are in `from..to`.
+    pub fn lies_within(&self, from: &[u8], to: Option<&[u8]>) -> bool {
+        let key = self.key.as_slice();
+        from <= key && to.is_none_or(|to| key < to && (self.exact || !to.starts_with(key)))
+    }
+
+    /// Finds the seal of its keys, if there is one.
+    pub fn observe(&mut self, seals: &[SealedRange]) {
+        let seal = seals.iter().find(|seal| self.lies_within(&seal.keys.from, seal.keys.to.as_deref()));
+        self.sealed = seal.filter(|_| !planted::is(Defect::PositionPastSeal)).map_or(u64::MAX, |seal| seal.revision);
+    }
+
+    /// Continues at `oldest` or later. Returns whether that may skip a change.
+    pub fn skip_to(&mut self, oldest: u64) -> bool {
+        let skips = self.from < oldest && self.from <= self.sealed;
+        self.from = self.from.max(oldest);
+        skips
+    }
+
+    /// Tells the watch that it has lost changes before `oldest`. False when its sink refuses.
+    pub fn compacted(&self, oldest: u64) -> bool {
+        self.sink.event(Event::Compacted { oldest: oldest.min(self.sealed.saturating_add(1)) }.encode())
+    }
+
+    /// Its prefix, if it relies on all keys with that prefix being in one partition.
+    pub fn progress_prefix(&self) -> Option<Vec<u8>> {
+        (!self.exact && self.sink.wants_progress()).then(|| self.key.clone())
+    }
+
     pub fn wants(&self, change: &Change) -> bool {
         let key = change.user_key();
         let matches = if self.exact { key == self.key } else { key.starts_with(&self.key) };
@@ -49,7 +100,7 @@ impl Watch {
 
     /// Tells the watch that it has every change up to `revision`, if it wants to know. False when its sink refuses.
     pub fn complete(&self, revision: u64) -> bool {
-        !self.sink.wants_progress() || self.sink.event(Event::Progress { revision }.encode())
+        !self.sink.wants_progress() || self.sink.event(Event::Progress { revision: revision.min(self.sealed) }.encode())
     }
 }
 
@@ -63,6 +114,7 @@ pub struct Hub {
     next_id: u64,
     /// Watches that count towards the limit.
     counted: usize,
+    seals: Vec<SealedRange>,
 }
 
 impl Hub {
@@ -74,7 +126,32 @@ impl Hub {
             owing: BTreeSet::new(),
             next_id: 0,
             counted: 0,
+            seals: Vec::new(),
         }
+    }
+
+    pub fn seals(&self) -> &[SealedRange] {
+        &self.seals
+    }
+
+    /// Call it before publishing the revision of a new seal.
+    pub fn set_seals(&mut self, seals: &[Seal]) {
+        let ranges = seals.iter().flat_map(|seal| seal.span.ranges().iter().map(|keys| (seal.revision, keys.clone())));
+        let seals: Vec<_> = ranges.map(|(revision, keys)| SealedRange { revision, keys }).collect();
+        if self.seals != seals {
+            self.watches.values_mut().for_each(|watch| watch.observe(&seals));
+            self.seals = seals;
+        }
+    }
+
+    /// The revision up to which the watch `id` has been served, and whether it is owed a compacted event.
+    pub fn position(&self, id: u64) -> (u64, bool) {
+        (self.history.current(), self.owing.contains(&id))
+    }
+
+    /// See [`Watch::progress_prefix`].
+    pub fn progress_prefixes(&self) -> BTreeSet<Vec<u8>> {
+        self.watches.values().filter_map(Watch::progress_prefix).collect()
     }
 
     /// Fails with `Overloaded` when there are [`WATCHES_MAX`] watches.
@@ -153,16 +230,16 @@ impl Hub {
         self.owing.retain(|id| {
             let Some(watch) = watches.get_mut(id) else { return false };
             watch.from = watch.from.max(next);
-            !watch.sink.event(Event::Compacted { oldest: next }.encode())
+            !watch.compacted(next)
         });
     }
 
     /// Sends watch `id` a progress event. False when there is no such watch, it missed something, or its sink
     /// refuses.
     pub fn progress(&self, id: u64) -> bool {
-        let event = Event::Progress { revision: self.history.current() };
+        let event = |watch: &Watch| Event::Progress { revision: self.history.current().min(watch.sealed) };
         match self.watches.get(&id) {
-            Some(watch) if !self.owing.contains(&id) => watch.sink.event(event.encode()),
+            Some(watch) if !self.owing.contains(&id) => watch.sink.event(event(watch).encode()),
             _ => false,
         }
     }
@@ -170,7 +247,7 @@ impl Hub {
     /// The state was replaced as of `revision`: all watches have lost everything up to it.
     pub fn reset(&mut self, revision: u64) {
         self.history.reset(revision);
-        self.owing.extend(self.watches.iter().filter(|(_, watch)| watch.from <= revision).map(|(id, _)| *id));
+        self.owing.extend(self.watches.iter_mut().filter_map(|(id, watch)| watch.skip_to(revision + 1).then_some(*id)));
         self.settle();
     }
 }

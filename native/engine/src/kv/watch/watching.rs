@@ -5,8 +5,8 @@ use std::sync::Arc;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::base::error::Failure;
-use crate::kv::op::{Event, check_key, check_prefix};
-use crate::kv::watch::history::{Change, History};
+use crate::kv::op::{check_key, check_prefix};
+use crate::kv::watch::history::Change;
 use crate::kv::watch::hub::{Hub, Watch, WatchSink};
 use crate::kv::watch::interest::Interest;
 
@@ -38,15 +38,15 @@ impl Watches {
         hub.check_room(sink.as_ref())?;
         let past = from != 0 && from <= hub.history.current();
         let from = if from == 0 { hub.history.current() + 1 } else { from };
-        let mut watch = Watch { sink, from, exact, key: key.to_vec() };
+        let mut watch = Watch::new(from, exact, key, sink);
+        watch.observe(hub.seals());
         let mut position = hub.history.position(from);
         loop {
             // Changes evicted while the lock was free count as a gap, like a start before the history.
             let chunk = position.and_then(|position| hub.history.from(position, REPLAY_CHANGES));
             let Some(chunk) = chunk else {
                 let oldest = hub.history.oldest();
-                watch.from = oldest;
-                if !watch.sink.event(Event::Compacted { oldest }.encode()) {
+                if watch.skip_to(oldest) && !watch.compacted(oldest) {
                     return hub.register(watch, true);
                 }
                 position = hub.history.position(oldest);
@@ -59,6 +59,7 @@ impl Watches {
             drop(hub);
             let taken = replay(&watch, &chunk);
             hub = self.lock();
+            watch.observe(hub.seals());
             if !taken {
                 return hub.register(watch, true);
             }
@@ -71,12 +72,12 @@ impl Watches {
     pub(crate) fn watch_all(&self, mut watches: Vec<Watch>) -> Result<Vec<u64>, Failure> {
         let mut interest = Interest::default();
         (0..).zip(&watches).for_each(|(number, watch)| interest.add(number, watch.exact, &watch.key));
-        let backlog = Backlog::of(&self.lock().history, &watches);
+        let backlog = Backlog::of(&self.lock(), &mut watches);
         let starts: Vec<u64> = watches.iter().map(|watch| watch.from).collect();
         // Most of the work is done without the lock, which applying needs.
         backlog.deliver(&mut watches, &interest);
         let mut hub = self.lock();
-        Backlog::of(&hub.history, &watches).deliver(&mut watches, &interest);
+        Backlog::of(&hub, &mut watches).deliver(&mut watches, &interest);
         let current = hub.history.current();
         let past = starts.into_iter().map(|from| from <= current);
         let register = |(watch, past): (Watch, bool)| {
@@ -95,7 +96,9 @@ struct Backlog {
 }
 
 impl Backlog {
-    fn of(history: &History, watches: &[Watch]) -> Backlog {
+    fn of(hub: &Hub, watches: &mut [Watch]) -> Backlog {
+        watches.iter_mut().for_each(|watch| watch.observe(hub.seals()));
+        let history = &hub.history;
         let from = watches.iter().map(|watch| watch.from).min().unwrap_or(u64::MAX);
         Backlog {
             oldest: history.oldest(),
@@ -106,9 +109,10 @@ impl Backlog {
 
     /// `interest` knows the watches by their positions.
     fn deliver(self, watches: &mut [Watch], interest: &Interest) {
-        for watch in watches.iter_mut().filter(|watch| watch.from < self.oldest) {
-            watch.from = self.oldest;
-            watch.sink.event(Event::Compacted { oldest: self.oldest }.encode());
+        for watch in watches.iter_mut() {
+            if watch.skip_to(self.oldest) {
+                watch.compacted(self.oldest);
+            }
         }
         for change in &self.changes {
             let concerned = interest.of(change.user_key()).map(|position| &watches[position as usize]);

@@ -58,6 +58,10 @@ pub struct Applier {
     commands: Vec<Committed>,
 }
 
+fn published_splits(books: &Books) -> usize {
+    books.placed.map.as_ref().map_or(0, |map| map.splits.published.len())
+}
+
 impl Applier {
     /// Reads the bookkeeping of `machine`. If `snapshot` is newer than the machine's state, its bookkeeping counts, and the
     /// thread installs it first. Fails with `Corrupt` or `Io`.
@@ -217,6 +221,7 @@ impl Applier {
             if Some(entry.log_id) <= self.books.applied.log_id {
                 continue;
             }
+            let splits = published_splits(&self.books);
             if let Err(failure) = self.enter(entry, &mut round) {
                 return self.stop_applying("applying a committed entry", &failure).await;
             }
@@ -226,6 +231,10 @@ impl Applier {
                 }
                 self.shared.divergence.own.reached(self.next_log_index(), self.books.applied.index);
                 self.take_digest(true);
+            }
+            // New routes must be known before any later command shows, such as the release of a lock.
+            if published_splits(&self.books) > splits && !self.finish(std::mem::take(&mut round)).await {
+                return false;
             }
         }
         self.finish(round).await
@@ -378,6 +387,7 @@ impl Applier {
             }
             let books = Books::from_notes(&snapshot.notes)?;
             let mut payload = UntilClosed { stream: snapshot.payload()?, queue: this.shared.queue.clone() };
+            this.announce_routes(&books);
             this.machine.install(snapshot.index, &mut payload, &snapshot.notes)?;
             Ok(Some(books))
         });
@@ -439,10 +449,19 @@ impl Applier {
         })
     }
 
+    fn announce_routes(&self, books: &Books) {
+        if let Some(map) = &books.placed.map
+            && published_splits(books) > self.shared.links.routes().splits().len()
+        {
+            contain("The observer", || self.shared.observer.routes(&map.routes()));
+        }
+    }
+
     fn publish_placed(&self) {
         let placed = &self.books.placed;
         if placed.version() > 0 && placed.version() > self.shared.placed.borrow().version() {
             if let Some(map) = &placed.map {
+                self.announce_routes(&self.books);
                 self.shared.links.follow(map);
             }
             self.shared.placed.send_modify(|known| *known = placed.clone());

@@ -54,6 +54,9 @@ pub async fn serve(
     let reads = Reads::new(gateway, caller, outbox.clone());
     let mut connection = Connection::new(gateway, caller, &outbox, &reads);
     let (mut heartbeat, mut leadership) = (gateway.heartbeat.subscribe(), caller.target.leadership.subscribe());
+    let mut routes = caller.target.applier.links.subscribe();
+    // A split may have been published since the handshake.
+    outbox.wake.notify_one();
     loop {
         let mut requests = Vec::new();
         tokio::select! {
@@ -64,6 +67,8 @@ pub async fn serve(
             Some(()) = connection.work.next() => {}
             request = inbound.next() => requests.push(request?),
             () = outbox.wake.notified() => {}
+            _ = routes.changed() => {}
+            () = connection.watches.advanced() => {}
         }
         // Takes what has already arrived, so that the reads share a barrier. This also keeps a stream of watch events
         // from starving the requests.
@@ -132,7 +137,7 @@ impl<'a> Connection<'a> {
     fn respond(&mut self, outbound: &mut Outbound) -> Result<(), Failure> {
         // Taken before the events and sent after them, so that a watch has a change before its writer is answered.
         let responses = self.outbox.take_responses();
-        let due = self.heartbeat_due || !responses.is_empty() || self.outbox.has_events();
+        let due = self.heartbeat_due || !responses.is_empty() || self.outbox.has_events() || self.watches.is_urgent();
         if due && (responses.is_empty() || !planted::is(Defect::ClientReplyBeforeEvents)) {
             self.watches.send(outbound)?;
         }
@@ -140,7 +145,7 @@ impl<'a> Connection<'a> {
             match response {
                 Response::Written(partition, _) => drop(self.writing.remove(&partition)),
                 Response::Read(..) => self.reading -= 1,
-                Response::Heartbeat(_) | Response::Changes(..) | Response::Events(_) => {}
+                Response::Heartbeat(_) | Response::Changes(..) | Response::Events(_) | Response::Routes(_) => {}
             }
             outbound.push(&response)?;
         }

@@ -9,7 +9,7 @@ use super::lease::{self, Lease};
 use crate::access::{Rights, Tokens, client_id};
 use crate::base::error::{Code, Failure};
 use crate::node::core::Core;
-use crate::partitions::GROUP_PREFIX;
+use crate::partitions::{GROUP_PREFIX, Routes};
 use crate::protocol::{Hello, REQUIRED_CLUSTER_VERSION, Welcome};
 
 /// A client's credentials, which are checked again whenever the tokens change.
@@ -55,11 +55,13 @@ pub async fn admit(
     let caller = Caller { id: client_id(hello.token.as_deref(), &hello.nonce), target, rights: Arc::new(rights) };
     let target = &caller.target;
     let mut revisions = vec![target.applier.progress.borrow().index];
-    revisions.extend(target.all_links().map(|link| link.heard.load(Ordering::Acquire)));
+    let routes = Routes::clone(&target.routes());
+    revisions
+        .extend(target.all_links().take(routes.partitions().into()).map(|link| link.heard.load(Ordering::Acquire)));
     let welcome = Welcome {
         server: target.config.name.clone(),
         cluster,
-        layout: target.config.partitions.clone(),
+        routes,
         rights: Rights::clone(&caller.rights),
         machine: target.config.machine_name.clone(),
         registration_ttl_ms: target.config.client_ttl_ms,

@@ -91,7 +91,7 @@ impl<'a> Reads<'a> {
     fn terms(&self, query: &Query) -> Result<Terms, Failure> {
         let consistency = match Consistency::try_from(query.consistency)? {
             // The handshake's barrier covers only the root group; a partition's replica may be behind the client.
-            Consistency::Local if self.caller.target.links().is_some() => Consistency::Linearizable,
+            Consistency::Local if self.caller.target.is_partitioned() => Consistency::Linearizable,
             consistency => consistency,
         };
         let deadline = Instant::now() + Duration::from_millis(query.timeout_ms.into()).min(TIMEOUT_MAX);

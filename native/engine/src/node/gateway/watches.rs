@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::select_all;
 
 use super::budget::Share;
 use super::context::Caller;
@@ -14,8 +16,11 @@ use crate::access::Rights;
 use crate::base::error::Failure;
 use crate::base::limits::SEND_QUEUE_BYTES;
 use crate::kv::op::{Event, check_prefix};
+use crate::kv::remote_watch::RemoteWatches;
 use crate::kv::{Watch, WatchSink};
+use crate::partitions::Routes;
 use crate::protocol::{Changes, Outbound, Response, Subscription, too_many_watches};
+use crate::runtime::watch;
 
 struct Sink {
     rights: Arc<Rights>,
@@ -51,8 +56,20 @@ struct Partition {
     /// The node's id and the cost of each watch, by the client's id.
     watches: BTreeMap<u64, (u64, usize)>,
     covered: u64,
-    /// The `revision` and `upto` that were last sent.
-    reported: (u64, u64),
+    /// The `revision`, `covered` and `upto` that were last sent.
+    reported: (u64, u64, u64),
+    /// The revision of its last seal; 0 without one.
+    sealed: u64,
+    /// Notified when the node's watches on it advance.
+    deliveries: Option<watch::Receiver<RemoteWatches>>,
+}
+
+impl Partition {
+    /// Whether the client waits for a position at the seal, to move its watches on.
+    fn is_awaited(&self) -> bool {
+        let (_, covered, upto) = self.reported;
+        self.sealed > 0 && !self.watches.is_empty() && (upto < self.sealed || covered < self.covered)
+    }
 }
 
 /// The watches of one connection. Dropping it ends them.
@@ -61,39 +78,62 @@ pub struct Watches<'a> {
     outbox: Arc<Outbox>,
     share: Share,
     partitions: Vec<Partition>,
+    /// The version of the routes that was last sent.
+    announced: u16,
 }
 
 impl<'a> Watches<'a> {
     pub fn new(caller: &'a Caller, outbox: Arc<Outbox>, share: Share) -> Watches<'a> {
-        let partitions = (0..=caller.target.all_links().count()).map(|_| Partition::default()).collect();
-        Watches { caller, outbox, share, partitions }
+        let mut watches = Watches { caller, outbox, share, partitions: Vec::new(), announced: 0 };
+        watches.follow(&caller.target.routes());
+        watches
+    }
+
+    fn follow(&mut self, routes: &Routes) {
+        for number in self.partitions.len() as u16..=routes.partitions() {
+            let deliveries = self.caller.target.link(number).map(|link| link.watches.subscribe());
+            self.partitions.push(Partition { deliveries, ..Partition::default() });
+        }
+        routes.splits().iter().for_each(|split| self.partitions[usize::from(split.parent)].sealed = split.sealed);
+    }
+
+    /// Whether a split makes [`Watches::send`] too urgent to wait for the next heartbeat.
+    pub fn is_urgent(&self) -> bool {
+        self.caller.target.routes().version() > self.announced || self.partitions.iter().any(Partition::is_awaited)
+    }
+
+    /// Waits until a position for which the client waits may have advanced.
+    pub async fn advanced(&mut self) {
+        let awaited = self.partitions.iter_mut().filter(|partition| partition.is_awaited());
+        let changes: Vec<_> = awaited.filter_map(|one| Some(one.deliveries.as_mut()?.changed().boxed())).collect();
+        if changes.is_empty() {
+            return std::future::pending().await;
+        }
+        drop(select_all(changes).await);
     }
 
     /// Starts watches. A failure ends the connection; clients check rights and their own limit beforehand.
     pub fn add(&mut self, partition: u16, subscriptions: &[Subscription]) -> Result<(), Failure> {
-        self.caller.check_partition(partition)?;
+        if usize::from(partition) >= self.partitions.len() {
+            return Err(Failure::invalid(format!("There is no partition {partition}.")));
+        }
         subscriptions.iter().try_for_each(|one| self.admit(partition, one))?;
         let (target, watches) = (&self.caller.target, &mut self.partitions[usize::from(partition)].watches);
-        let sink = |one: &Subscription| {
+        let watch = |one: &Subscription| {
             let (rights, outbox) = (self.caller.rights.clone(), self.outbox.clone());
-            Arc::new(Sink { rights, outbox, partition, id: one.id, progress: one.progress })
+            let sink = Sink { rights, outbox, partition, id: one.id, progress: one.progress };
+            Watch::new(one.from, one.exact, &one.key, Arc::new(sink))
         };
         match (target.link(partition), &target.reader) {
             // Under one lock, so that a transaction reaches all of them at once.
             (Some(link), _) => link.watches.send_modify(|remote| {
                 let heard = link.heard.load(Ordering::Acquire);
                 for one in subscriptions {
-                    let id = remote.watch(one.from, one.from <= heard, one.exact, &one.key, sink(one));
+                    let id = remote.watch(watch(one), one.from <= heard);
                     watches.insert(one.id, (id, one.cost()));
                 }
             }),
             (None, Some(reader)) => {
-                let watch = |one: &Subscription| Watch {
-                    sink: sink(one),
-                    from: one.from,
-                    exact: one.exact,
-                    key: one.key.to_vec(),
-                };
                 let ids = reader.watch_all(subscriptions.iter().map(watch).collect())?;
                 watches.extend(subscriptions.iter().zip(ids).map(|(one, id)| (one.id, (id, one.cost()))));
             }
@@ -135,27 +175,40 @@ impl<'a> Watches<'a> {
         }
     }
 
-    /// Sends the queued events, and the position of each partition that has advanced.
+    /// Sends new routes, the queued events, and the position of each partition that has advanced.
     pub fn send(&mut self, outbound: &mut Outbound) -> Result<(), Failure> {
-        let target = &self.caller.target;
+        let changes = self.take();
+        // Read after the events and sent before them, so that none is newer than the client's routes.
+        let routes = self.caller.target.routes();
+        if routes.version() > self.announced {
+            self.announced = routes.version();
+            self.follow(&routes);
+            outbound.push(&Response::Routes(Routes::clone(&routes)))?;
+        }
+        changes.into_iter().try_for_each(|(number, changes)| push_in_pieces(outbound, number, changes))
+    }
+
+    fn take(&mut self) -> Vec<(u16, Changes)> {
+        let (target, mut taken) = (&self.caller.target, Vec::new());
         for (number, partition) in (0..).zip(&mut self.partitions) {
             let covered = partition.covered;
             let take = |revision, upto| Changes { revision, covered, upto, events: self.outbox.take_events(number) };
             let changes = match (target.link(number), &target.reader) {
                 (Some(link), _) => {
                     let (remote, heard) = (link.watches.borrow(), link.heard.load(Ordering::Acquire));
-                    let delivered = partition.watches.values().filter_map(|(id, _)| remote.delivered(*id));
+                    let delivered = partition.watches.values().filter_map(|(id, _)| Some(remote.position(*id)?.0));
                     take(heard, delivered.fold(heard, u64::min))
                 }
                 (None, Some(reader)) => reader.between_transactions(|revision| take(revision, revision)),
                 (None, None) => take(target.applier.progress.borrow().index, 0),
             };
-            if !changes.events.is_empty() || partition.reported != (changes.revision, changes.upto) {
-                partition.reported = (changes.revision, changes.upto);
-                push_in_pieces(outbound, number, changes)?;
+            let position = (changes.revision, changes.covered, changes.upto);
+            if !changes.events.is_empty() || partition.reported != position {
+                partition.reported = position;
+                taken.push((number, changes));
             }
         }
-        Ok(())
+        taken
     }
 }
 

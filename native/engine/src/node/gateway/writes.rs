@@ -157,7 +157,7 @@ async fn relay(core: Arc<Core>, client: u64, to: Destination, write: Write) -> R
         let revision = executed.iter().map(|(_, index, _)| *index).max().unwrap_or(0);
         link.show(revision);
         if to.watched {
-            timeout(within, watching::show(link, revision)).await.map_err(|_| calls::no_leader(link))?;
+            timeout(within, watching::show(&core, link, revision)).await.map_err(|_| calls::no_leader(link))?;
         }
     }
     Ok(written)

@@ -56,6 +56,7 @@ async fn run(core: &Arc<Core>, links: &Links) {
     tasks.extend([survey::run(core, links).boxed(), rebalancer::run(core, links).boxed()]);
     tasks.push(writing::route(core).boxed());
     tasks.push(writing::follow_cluster_version(core, links).boxed());
+    tasks.extend([reading::reroute(core).boxed(), watching::follow_splits(core, links).boxed()]);
     for number in 1.. {
         tokio::select! {
             biased;

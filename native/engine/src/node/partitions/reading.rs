@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::try_join_all;
 use tokio::runtime::Handle;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::{calls, scan, watching};
 use crate::base::codec::Reader;
@@ -15,21 +15,23 @@ use crate::base::command::CLIENT_INCARNATIONS;
 use crate::base::error::{Code, Failure};
 use crate::base::machine::Outcome;
 use crate::base::planted::{self, Defect};
-use crate::kv::op::{CountAnswer, Read, ScanAnswer};
+use crate::kv::op::{CountAnswer, Read, ScanAnswer, revision_read, with_splits};
 use crate::node::core::Core;
 use crate::node::state::links::{Link, Links};
 use crate::node::state::messages::decode;
-use crate::node::state::read_queue::Then;
+use crate::node::state::read_queue::{Then, Waiting};
 use crate::node::tasks::partition_service::{self, Reading, Request};
 use crate::node::tasks::reads;
 use crate::partitions::map::user;
-use crate::partitions::{EVERYWHERE, end_of};
+use crate::partitions::{EVERYWHERE, Routes, end_of};
 use crate::session::Consistency;
 
 /// One request of a caller.
 pub struct Asking<'a> {
     pub core: &'a Arc<Core>,
     pub links: &'a Links,
+    /// The routes of this attempt.
+    pub routes: &'a Routes,
     pub ticket: u64,
     pub consistency: Consistency,
     pub deadline: Instant,
@@ -54,10 +56,35 @@ pub enum Question {
 /// Answers the open request `ticket` from the node's own state, or from the partitions. `handle` is the core's runtime.
 pub fn begin(core: &Arc<Core>, handle: &Handle, ticket: u64, consistency: Consistency, question: Question) {
     match question {
-        _ if core.links().is_some() => drop(handle.spawn(serve(core.clone(), ticket, consistency, question).boxed())),
-        Question::Read(operation) => reads::submit(core, ticket, consistency, Then::Read(operation)),
-        Question::Revision(_) => reads::submit(core, ticket, consistency, Then::Index),
+        _ if core.is_partitioned() => drop(handle.spawn(serve(core.clone(), ticket, consistency, question).boxed())),
+        Question::Read(operation) => reads::submit(core, ticket, consistency, Then::Unrouted(operation)),
+        Question::Revision(key) => reads::submit(core, ticket, consistency, Then::Index(key)),
     }
+}
+
+/// Routes the reads that began in an undivided store and ran into its first split. Runs until dropped.
+pub async fn reroute(core: &Arc<Core>) {
+    loop {
+        for Waiting { ticket, consistency, then } in core.reads.moved().await {
+            let question = match then {
+                Then::Index(key) => Question::Revision(key),
+                Then::Read(operation) | Then::Unrouted(operation) => Question::Read(operation),
+            };
+            tokio::spawn(serve(core.clone(), ticket, consistency, question).boxed());
+        }
+    }
+}
+
+/// See [`crate::node::Node::catch_up`].
+pub fn catch_up(core: &Core) {
+    if !planted::is(Defect::CatchUpSkipsPartitions) {
+        core.applier.links.catch_ups.fetch_add(1, Ordering::AcqRel);
+    }
+}
+
+/// The number of the latest [`catch_up`], unless the partition has passed a barrier since.
+fn due_catch_up(links: &Links, link: &Link) -> Option<u64> {
+    Some(links.catch_ups.load(Ordering::Acquire)).filter(|latest| link.caught_up.load(Ordering::Acquire) < *latest)
 }
 
 /// Answers a local get on the calling thread if this server's replica can; `None` leaves it to [`begin`].
@@ -65,7 +92,7 @@ pub fn try_local(core: &Core, operation: &[u8]) -> Option<Vec<u8>> {
     let Some(links) = core.links() else { return reads::try_local(core, operation) };
     let Ok(Read::Get { key }) = Read::decode(operation) else { return None };
     let Some(link) = links.to(links.routes().owner(&key)) else { return reads::try_local(core, operation) };
-    if core.is_closing() || !is_here(core, link.number) {
+    if core.is_closing() || !is_here(core, link.number) || due_catch_up(links, link).is_some() {
         return None;
     }
     let replica = partition_service::replica(core, link.number).ok()?;
@@ -84,25 +111,45 @@ fn is_here(core: &Core, owner: u16) -> bool {
 }
 
 async fn serve(core: Arc<Core>, ticket: u64, consistency: Consistency, question: Question) {
-    let (Some(links), Some(deadline)) = (core.links(), core.requests.deadline(ticket)) else { return };
-    let asking = Asking { core: &core, links, ticket, consistency, deadline };
+    let Some(deadline) = core.requests.deadline(ticket) else { return };
+    let links = &core.applier.links;
     let answer = async {
         core.check_layout()?;
-        match question {
-            Question::Read(operation) => asking.read(Read::decode(&operation)?).await,
-            Question::Revision(key) => asking.revision(&key).await,
+        loop {
+            let routes = &links.routes();
+            let asking = Asking { core: &core, links, routes, ticket, consistency, deadline };
+            let outcome = match &question {
+                Question::Read(operation) => asking.read(Read::decode(operation)?).await,
+                Question::Revision(key) => asking.revision(key).await,
+            };
+            match outcome {
+                Err(failure) if failure.code == Code::Moved => asking.newer_routes().await?,
+                Err(Failure { code: Code::Busy, message }) => return Err(Failure::new(Code::Unavailable, message)),
+                outcome => return outcome,
+            }
         }
     };
-    if let Ok(outcome) = tokio::time::timeout_at(deadline, answer).await {
+    if let Ok(outcome) = timeout_at(deadline, answer).await {
         core.answer(ticket, outcome);
     }
 }
 
 impl Asking<'_> {
+    async fn newer_routes(&self) -> Result<(), Failure> {
+        tracing::debug!("A read waits for routes after version {}.", self.routes.version());
+        let mut routes = self.links.subscribe();
+        let newer = routes.wait_for(|routes| routes.version() > self.routes.version());
+        timeout_at(self.deadline - calls::RETRY, newer).await.map(drop).map_err(|_| {
+            let message = "The keys are moving to a new partition, which is not available to this server yet. Try \
+                           again, or see :split in the status.";
+            Failure::new(Code::Unavailable, message)
+        })
+    }
+
     async fn read(&self, read: Read) -> Outcome {
         match &read {
-            Read::Get { key } => Ok(self.ask(self.links.routes().owner(key), &read).await?.body),
-            Read::Total { prefix } => Ok(self.ask(self.links.routes().of_prefix(prefix)?, &read).await?.body),
+            Read::Get { key } => Ok(self.ask(self.routes.owner(key), &read).await?.body),
+            Read::Total { prefix } => Ok(self.ask(self.routes.of_prefix(prefix)?, &read).await?.body),
             Read::Count { prefix } => self.count(prefix, &read).await,
             Read::Scan { prefix, after, limit, keys_only } => {
                 let page = |after| Read::Scan { prefix: prefix.clone(), after, limit: *limit, keys_only: *keys_only };
@@ -113,11 +160,11 @@ impl Asking<'_> {
                 self.scan(prefix, after, page).await.map_err(|failure| self.unsupported(failure))
             }
             Read::Expiry { key } => {
-                let answer = self.ask(self.links.routes().owner(key), &read).await;
+                let answer = self.ask(self.routes.owner(key), &read).await;
                 Ok(answer.map_err(|failure| self.unsupported(failure))?.body)
             }
             Read::Session { key, node, incarnation } => {
-                let owner = self.links.routes().owner(key);
+                let owner = self.routes.owner(key);
                 let node = if owner == EVERYWHERE || *incarnation >= CLIENT_INCARNATIONS { *node } else { user(*node) };
                 let read = Read::Session { key: key.clone(), node, incarnation: *incarnation };
                 Ok(self.ask(owner, &read).await.map_err(|failure| self.unsupported(failure))?.body)
@@ -134,22 +181,37 @@ impl Asking<'_> {
         missing.filter(|_| failure.code == Code::Invalid).unwrap_or(failure)
     }
 
-    async fn revision(&self, key: &[u8]) -> Outcome {
-        let owners: Vec<u16> = match key {
-            [] => (EVERYWHERE..=self.links.all().len() as u16).collect(),
-            key => vec![self.links.routes().owner(key)],
+    async fn revision(&self, key: &Bytes) -> Outcome {
+        let owners: Vec<u16> = match &key[..] {
+            [] => (EVERYWHERE..=self.routes.partitions()).collect(),
+            key => vec![self.routes.owner(key)],
         };
-        for link in owners.iter().filter_map(|owner| self.links.to(*owner)) {
-            watching::in_step(link).await;
+        let revisions = try_join_all(owners.into_iter().map(|owner| self.barrier(owner, key))).await?;
+        Ok(Bytes::copy_from_slice(&revisions[0].to_le_bytes()))
+    }
+
+    async fn barrier(&self, owner: u16, key: &Bytes) -> Result<u64, Failure> {
+        if let Some(link) = self.links.to(owner) {
+            watching::in_step(self.core, link).await;
+            return self.ask_encoded(owner, &self.barrier_read()).await?.revision();
         }
-        // The store knows the number of all its keys without reading any.
-        let read = Read::Count { prefix: Bytes::new() };
-        let answers = try_join_all(owners.into_iter().map(|owner| self.ask(owner, &read))).await?;
-        Reader::new(answers[0].body.clone()).take(8)
+        // The root group has no intents, and the keys that stay there need not wait for its split.
+        let revision = self.ask_encoded(owner, &revision_read(!key.is_empty(), key)).await?.revision()?;
+        // A revision is readable shortly before its events are delivered.
+        drop(self.core.applier.progress.subscribe().wait_for(|progress| progress.index >= revision).await);
+        Ok(revision)
+    }
+
+    /// A read that overlaps all keys of a partition without touching any.
+    fn barrier_read(&self) -> Vec<u8> {
+        match self.core.applier.progress.borrow().level {
+            ..2 => Read::Count { prefix: Bytes::new() }.encode(),
+            _ => revision_read(false, &[]),
+        }
     }
 
     async fn count(&self, prefix: &[u8], read: &Read) -> Outcome {
-        let owners = self.links.routes().owners(prefix);
+        let owners = self.routes.owners(prefix);
         let mut sum = CountAnswer { revision: 0, count: 0 };
         for answer in try_join_all(owners.into_iter().map(|owner| self.ask(owner, read))).await? {
             let part = CountAnswer::decode(answer.body)?;
@@ -161,8 +223,7 @@ impl Asking<'_> {
     /// The entries of the first non-empty range. A page is a consistent view, so it ends at a split key.
     async fn scan(&self, prefix: &Bytes, after: &Option<Bytes>, page_after: impl Fn(Option<Bytes>) -> Read) -> Outcome {
         let first = after.as_ref().map_or(prefix, |after| after.max(prefix));
-        let routes = self.links.routes();
-        let mut pieces = routes.between(first, end_of(prefix).as_deref()).iter();
+        let mut pieces = self.routes.between(first, end_of(prefix).as_deref()).iter();
         let (mut after, mut page) = (after.clone(), ScanAnswer { revision: 0, more: false, entries: Vec::new() });
         while page.entries.is_empty()
             && let Some(piece) = pieces.next()
@@ -179,9 +240,10 @@ impl Asking<'_> {
     }
 
     /// The wire request for `read`.
-    pub fn reading(&self, read: &Read, least: u64, run: Option<u64>) -> Reading {
+    pub fn reading(&self, owner: u16, read: &[u8], least: u64, run: Option<u64>) -> Reading {
         let within_ms = self.left().as_millis().try_into().unwrap_or(u32::MAX);
-        Reading { consistency: self.consistency as u8, operation: read.encode().into(), least, run, within_ms }
+        let operation = with_splits(self.routes.splits_of(owner), read.to_vec()).into();
+        Reading { consistency: self.consistency as u8, operation, least, run, within_ms }
     }
 
     fn left(&self) -> std::time::Duration {
@@ -199,27 +261,60 @@ impl Asking<'_> {
 
     /// Asks partition `owner` until it answers.
     pub async fn ask(&self, owner: u16, read: &Read) -> Result<Answer, Failure> {
+        self.ask_encoded(owner, &read.encode()).await
+    }
+
+    async fn ask_encoded(&self, owner: u16, read: &[u8]) -> Result<Answer, Failure> {
         let me = &self.core.config.name;
-        let Some(link) = self.links.to(owner) else { return self.ask_at(me, owner, self.reading(read, 0, None)).await };
-        let least = if planted::is(Defect::LocalReadGoesBack) { 0 } else { link.shown.load(Ordering::Acquire) };
+        let Some(link) = self.links.to(owner) else {
+            return self.ask_at(me, owner, self.reading(owner, read, 0, None)).await;
+        };
+        if self.consistency == Consistency::Local && !self.catch_up(link).await {
+            return self.linearizable().ask_and_show(link, read, 0).await;
+        }
+        // Before its last seal, a replica would also answer for the keys that have moved.
+        let least = link.shown.load(Ordering::Acquire).max(self.routes.valid_from(owner));
+        let least = if planted::is(Defect::LocalReadGoesBack) { 0 } else { least };
         if self.consistency == Consistency::Local && is_here(self.core, owner) {
-            match self.ask_at(me, owner, self.reading(read, least, None)).await {
+            match self.ask_at(me, owner, self.reading(owner, read, least, None)).await {
                 Ok(answer) => return answer.revision().map(|revision| link.show(revision)).map(|()| answer),
+                Err(failure) if failure.code == Code::Moved => return Err(failure),
                 Err(failure) => tracing::debug!("A local read of partition {owner} goes to its leader: {failure}"),
             }
         }
+        self.ask_and_show(link, read, least).await
+    }
+
+    fn linearizable(&self) -> Asking<'_> {
+        Asking { consistency: Consistency::Linearizable, ..*self }
+    }
+
+    /// Passes the barrier that [`catch_up`] has asked for, if any. False if that fails or takes long: it may be
+    /// waiting for a transaction or a split that does not concern the caller's keys.
+    async fn catch_up(&self, link: &Link) -> bool {
+        let Some(due) = due_catch_up(self.links, link) else { return true };
+        let patience = self.core.partition_poll_interval().min(self.left() / 2);
+        let passed = timeout(patience, self.linearizable().ask_and_show(link, &self.barrier_read(), 0)).await;
+        let passed = matches!(passed, Ok(Ok(_)));
+        if passed {
+            link.caught_up.fetch_max(due, Ordering::AcqRel);
+        }
+        passed
+    }
+
+    async fn ask_and_show(&self, link: &Link, read: &[u8], least: u64) -> Result<Answer, Failure> {
         let answer = self.ask_leader(link, read, least).await?;
-        watching::show(link, answer.revision()?).await;
+        watching::show(self.core, link, answer.revision()?).await;
         Ok(answer)
     }
 
-    async fn ask_leader(&self, link: &Link, read: &Read, least: u64) -> Result<Answer, Failure> {
+    async fn ask_leader(&self, link: &Link, read: &[u8], least: u64) -> Result<Answer, Failure> {
         loop {
             // Just before the request's own deadline, whose failure would not name the partition.
-            let leader = tokio::time::timeout_at(self.deadline - calls::RETRY, calls::leader(link)).await;
+            let leader = timeout_at(self.deadline - calls::RETRY, calls::leader(link)).await;
             let leader =
                 leader.map_err(|_| self.core.check_layout().err().unwrap_or_else(|| calls::no_leader(link)))?;
-            let request = Request::Read(link.number, self.reading(read, least, None));
+            let request = Request::Read(link.number, self.reading(link.number, read, least, None));
             match calls::call_leader(self.core, link, &leader, request, self.left()).await {
                 Err(failure) if calls::is_retryable(&failure) => sleep(calls::RETRY).await,
                 answer => return Answer::of(&leader, &answer?),

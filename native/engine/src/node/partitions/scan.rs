@@ -4,37 +4,45 @@ use bytes::Bytes;
 
 use super::calls;
 use super::reading::{Answer, Asking};
-use crate::base::error::Failure;
+use crate::base::error::{Code, Failure};
 use crate::base::limits::TOURS_MAX;
 use crate::base::machine::Outcome;
 use crate::kv::op::{Read, WalkAnswer};
 use crate::node::state::links::{Scan, Walking};
+use crate::node::state::requests::FIRST_TICKET;
 use crate::node::tasks::partition_service::walk_lost;
-use crate::partitions::Piece;
+use crate::partitions::{EVERYWHERE, Routes};
 use crate::session::Consistency;
 
 /// The first page of a scan of `from..to`.
 pub async fn begin(asking: &Asking<'_>, from: &[u8], to: &[u8], descending: bool) -> Outcome {
-    let within = |piece: &Piece| Piece {
-        owner: piece.owner,
-        from: from.max(&piece.from).to_vec(),
-        to: Some(piece.to.as_deref().map_or(to, |end| end.min(to)).to_vec()),
-    };
-    let mut rest: Vec<Piece> = asking.links.routes().between(from, Some(to)).iter().map(within).collect();
-    if !descending {
-        rest.reverse();
-    }
+    let rest = Some((Bytes::copy_from_slice(from), Bytes::copy_from_slice(to)));
     step(asking, asking.ticket, Scan { present: None, rest, descending, consistency: asking.consistency }).await
 }
 
 /// The next page of scan `id`. Fails with `Compacted` if it cannot continue.
 pub async fn next(asking: &Asking<'_>, id: u64) -> Outcome {
+    if began_undivided(id) {
+        return Ok(asking.ask(EVERYWHERE, &Read::Next { walk: id }).await?.body);
+    }
     let scan = asking.links.scans.lock().remove(&id).ok_or_else(walk_lost)?;
-    step(asking, id, scan).await
+    step(asking, id, scan.clone()).await.inspect_err(|failure| {
+        if failure.code == Code::Moved {
+            keep(asking, id, scan);
+        }
+    })
+}
+
+/// Such a scan is a cursor of the root group's store, whose view outlasts the split.
+fn began_undivided(id: u64) -> bool {
+    id < FIRST_TICKET
 }
 
 /// Closes scan `id`, if it is open.
 pub async fn end(asking: &Asking<'_>, id: u64) -> Outcome {
+    if began_undivided(id) {
+        return Ok(asking.ask(EVERYWHERE, &Read::End { walk: id }).await?.body);
+    }
     let present = asking.links.scans.lock().remove(&id).and_then(|scan| scan.present);
     match present {
         Some(walking) => Ok(resume(asking, &walking, Read::End { walk: walking.walk }).await?.body),
@@ -46,27 +54,48 @@ async fn step(asking: &Asking<'_>, id: u64, mut scan: Scan) -> Outcome {
     let (partition, answer) = match scan.present.take() {
         Some(walking) => (walking.partition, resume(asking, &walking, Read::Next { walk: walking.walk }).await?),
         None => {
-            let Piece { owner, from, to } = scan.rest.pop().ok_or_else(walk_lost)?;
-            let read = Read::Walk { from: from.into(), to: to.unwrap_or_default().into(), descending: scan.descending };
+            let (owner, read) = take_piece(asking.routes, &mut scan).ok_or_else(walk_lost)?;
             (owner, Asking { consistency: scan.consistency, ..*asking }.ask(owner, &read).await?)
         }
     };
     let WalkAnswer { mut part, walk } = WalkAnswer::decode(answer.body)?;
     scan.present = part.more.then_some(Walking { partition, server: answer.server, run: answer.run, walk });
-    part.more |= !scan.rest.is_empty();
+    part.more |= scan.rest.is_some();
     if part.more {
-        let mut scans = asking.links.scans.lock();
-        if scans.len() >= TOURS_MAX {
-            scans.pop_first();
-        }
-        scans.insert(id, scan);
+        keep(asking, id, scan);
     }
     Ok(WalkAnswer { part, walk: id }.encode().into())
+}
+
+/// Takes the next keys that have one owner. They are routed only now, because a split may have moved them.
+fn take_piece(routes: &Routes, scan: &mut Scan) -> Option<(u16, Read)> {
+    let ((from, to), descending) = (scan.rest.take()?, scan.descending);
+    let (owner, from, to) = match routes.between(&from, Some(&to)) {
+        [.., _, last] if descending => {
+            scan.rest = Some((from, last.from.clone().into()));
+            (last.owner, last.from.clone().into(), to)
+        }
+        [first, second, ..] => {
+            scan.rest = Some((second.from.clone().into(), to));
+            (first.owner, from, second.from.clone().into())
+        }
+        _ => (routes.owner(&from), from, to),
+    };
+    Some((owner, Read::Walk { from, to, descending }))
+}
+
+fn keep(asking: &Asking<'_>, id: u64, scan: Scan) {
+    let mut scans = asking.links.scans.lock();
+    if scans.len() >= TOURS_MAX {
+        scans.pop_first();
+    }
+    scans.insert(id, scan);
 }
 
 /// Not idempotent, so never retried: the replica may have advanced its cursor.
 async fn resume(asking: &Asking<'_>, walking: &Walking, read: Read) -> Result<Answer, Failure> {
     let asking = Asking { consistency: Consistency::Local, ..*asking };
-    let answer = asking.ask_at(&walking.server, walking.partition, asking.reading(&read, 0, Some(walking.run))).await;
+    let reading = asking.reading(walking.partition, &read.encode(), 0, Some(walking.run));
+    let answer = asking.ask_at(&walking.server, walking.partition, reading).await;
     answer.map_err(|failure| if calls::is_retryable(&failure) { walk_lost() } else { failure })
 }

@@ -6,82 +6,109 @@ use std::sync::atomic::Ordering;
 use tokio::time::sleep;
 
 use super::calls;
-use crate::base::error::Failure;
-use crate::kv::WatchSink;
-use crate::kv::op::{check_key, check_prefix};
+use crate::base::error::{Code, Failure};
 use crate::kv::remote_watch::{Changes, Wanted};
+use crate::kv::{Watch, WatchSink};
 use crate::node::core::Core;
-use crate::node::state::links::Link;
+use crate::node::state::links::{Link, Links};
 use crate::node::state::messages::decode;
+use crate::node::state::routed_watches::Subscriptions;
 use crate::node::tasks::partition_service::Request;
-use crate::partitions::{EVERYWHERE, Routes};
 
-/// A watch, for [`crate::node::Node::unwatch`]: its id in each partition.
+/// A watch, for [`crate::node::Node::unwatch`].
 #[derive(Debug)]
-pub struct Watching(Vec<(u16, u64)>);
+pub struct Watching(u64);
 
-/// See [`crate::node::Node::watch`].
-pub fn watch(core: &Core, from: u64, exact: bool, key: &[u8], sink: Arc<dyn WatchSink>) -> Result<Watching, Failure> {
-    let own = core.reader.as_ref().ok_or_else(|| Failure::invalid("This node has no key-value store to watch."))?;
-    core.check_layout()?;
-    let owners = owners(core.links().map(|links| links.routes()).as_deref(), from, exact, key, sink.as_ref())?;
-    // Only the node's own store can refuse, and it comes first.
-    let begin = |owner| match core.link(owner) {
-        None => Ok((owner, own.watch(from, exact, key, sink.clone())?)),
-        Some(link) => Ok((owner, watch_remote(link, from, exact, key, sink.clone()))),
-    };
-    owners.into_iter().map(begin).collect::<Result<_, _>>().map(Watching)
-}
+/// The node's own store, and its links.
+struct Sources<'a>(&'a Core);
 
-/// The partitions that a watch covers. Fails with `Invalid`, `CrossPartition`.
-pub fn owners(
-    routes: Option<&Routes>,
-    from: u64,
-    exact: bool,
-    key: &[u8],
-    sink: &dyn WatchSink,
-) -> Result<Vec<u16>, Failure> {
-    (if exact { check_key(key) } else { check_prefix(key) })?;
-    Ok(match routes {
-        None => vec![EVERYWHERE],
-        Some(routes) if exact => vec![routes.owner(key)],
-        // Revisions of different partitions are not comparable.
-        Some(routes) if from > 0 || sink.wants_progress() => vec![routes.of_prefix(key)?],
-        Some(routes) => routes.owners(key),
-    })
-}
+impl Subscriptions for Sources<'_> {
+    fn start(&mut self, partition: u16, mut watch: Watch) -> Result<u64, Failure> {
+        let Some(link) = self.0.link(partition) else {
+            let own = self.0.reader.as_ref();
+            let own = own.ok_or_else(|| Failure::invalid("This node has no key-value store to watch."))?;
+            return own.watch(watch.from, watch.exact, &watch.key, watch.sink);
+        };
+        let (now, mut id) = (link.heard.load(Ordering::Acquire).max(self.0.routes().valid_from(partition)), 0);
+        // What is read after this must not be older than the watch.
+        link.show(now);
+        if watch.from == 0 {
+            watch.from = now + 1;
+        }
+        let past = watch.from <= now;
+        link.watches.send_modify(|watches| id = watches.watch(watch, past));
+        Ok(id)
+    }
 
-fn watch_remote(link: &Link, from: u64, exact: bool, key: &[u8], sink: Arc<dyn WatchSink>) -> u64 {
-    let (now, mut id) = (link.heard.load(Ordering::Acquire), 0);
-    // What is read after this must not be older than the watch.
-    link.show(now);
-    let from = if from == 0 { now + 1 } else { from };
-    link.watches.send_modify(|watches| id = watches.watch(from, from <= now, exact, key, sink));
-    id
-}
-
-/// Ends `watching`.
-pub fn unwatch(core: &Core, watching: Watching) {
-    for (owner, id) in watching.0 {
-        match (core.link(owner), &core.reader) {
+    fn stop(&mut self, partition: u16, id: u64) {
+        match (self.0.link(partition), &self.0.reader) {
             (Some(link), _) => link.watches.send_modify(|watches| watches.unwatch(id)),
             (None, Some(own)) => drop(own.unwatch(id)),
             (None, None) => {}
         }
     }
+
+    fn position(&self, partition: u16, id: u64) -> Option<(u64, bool)> {
+        match self.0.link(partition) {
+            Some(link) => link.watches.borrow().position(id),
+            None => self.0.reader.as_ref().map(|own| own.watch_position(id)),
+        }
+    }
+}
+
+/// See [`crate::node::Node::watch`].
+pub fn watch(core: &Core, from: u64, exact: bool, key: &[u8], sink: Arc<dyn WatchSink>) -> Result<Watching, Failure> {
+    core.check_layout()?;
+    let (watch, mut added) = (Watch::new(from, exact, key, sink), Ok(0));
+    core.applier.links.watches.send_modify(|watches| added = watches.add(&core.routes(), &mut Sources(core), watch));
+    added.map(Watching)
+}
+
+/// Ends `watching`.
+pub fn unwatch(core: &Core, watching: Watching) {
+    core.applier.links.watches.send_if_modified(|watches| watches.remove(&mut Sources(core), watching.0));
+}
+
+/// Moves watches on after each split. Runs until dropped.
+pub async fn follow_splits(core: &Core, links: &Links) {
+    let (mut routes, mut watches) = (links.subscribe(), links.watches.subscribe());
+    loop {
+        advance(core);
+        tokio::select! {
+            biased;
+            _ = routes.changed() => {}
+            _ = watches.changed() => {}
+        }
+    }
+}
+
+/// Only for the thread of [`run`], so that one request covers all watches that enter a partition together.
+fn advance(core: &Core) {
+    core.applier.links.watches.send_if_modified(|watches| watches.advance(&core.routes(), &mut Sources(core)));
+}
+
+/// Waits for the watches that want progress and still read the partition's parent.
+async fn arrived(core: &Core, link: &Link) {
+    let routes = core.routes();
+    if routes.origin(link.number).is_some() {
+        let mut watches = core.applier.links.watches.subscribe();
+        drop(watches.wait_for(|watches| !watches.is_expected_in(&routes, link.number)).await);
+    }
 }
 
 /// Waits until a caller may see the partition at `revision`: as on a replica, watches that want progress have the
 /// changes first.
-pub async fn show(link: &Link, revision: u64) {
+pub async fn show(core: &Core, link: &Link, revision: u64) {
     link.show(revision);
+    arrived(core, link).await;
     let (mut watches, newest) = (link.watches.subscribe(), link.watches.borrow().newest());
     drop(watches.wait_for(|watches| watches.has(revision, newest)).await);
 }
 
 /// Waits until one request covers all current watches. An earlier request would deliver a transaction to only some of
 /// them.
-pub async fn in_step(link: &Link) {
+pub async fn in_step(core: &Core, link: &Link) {
+    arrived(core, link).await;
     let (mut covered, newest) = (link.covered.subscribe(), link.watches.borrow().newest());
     drop(covered.wait_for(|covered| *covered >= newest).await);
 }
@@ -112,9 +139,14 @@ pub async fn run(core: &Arc<Core>, link: &Link) {
 
 async fn fetch(core: &Arc<Core>, link: &Link, leader: &str, wanted: Wanted, covered: u64) -> Result<(), Failure> {
     let request = Request::Changes(link.number, wanted);
-    let changes: Changes = decode(&calls::call_leader(core, link, leader, request, core.call_timeout()).await?)?;
+    let answer = calls::call_leader(core, link, leader, request, core.call_timeout()).await?;
+    let (changes, rest) = postcard::take_from_bytes::<Changes>(&answer)
+        .map_err(|error| Failure::new(Code::Corrupt, format!("A partition's changes cannot be read: {error}")))?;
+    // A leader on 0.3.0 appends no seals.
+    let seals = if rest.is_empty() { Vec::new() } else { decode(rest)? };
     link.show(changes.upto);
     let mut delivered = Ok(());
-    link.watches.send_modify(|watches| delivered = watches.deliver(changes, covered));
+    link.watches.send_modify(|watches| delivered = watches.deliver(changes, &seals, covered));
+    advance(core);
     delivered
 }

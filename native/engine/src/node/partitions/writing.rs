@@ -145,7 +145,7 @@ async fn send(
         Request::ExecuteV2(link.number, group, batch)
     };
     let executed: Vec<Executed> = decode(&calls::call_leader(core, link, leader, request, core.call_timeout()).await?)?;
-    watching::show(link, executed.iter().map(|(_, index, _)| *index).max().unwrap_or(0)).await;
+    watching::show(core, link, executed.iter().map(|(_, index, _)| *index).max().unwrap_or(0)).await;
     let failure = |(code, message)| Failure::new(Code::of(code).unwrap_or(Code::Internal), message);
     let outcomes = executed.into_iter().map(|(sequence, index, result)| (sequence, index, result.map_err(failure)));
     applier::deliver(link.pending.resolve(outcomes), core.observer.as_ref());

@@ -2,14 +2,24 @@
 
 use crate::base::limits;
 use crate::node::report::status::{Edn, quote};
-use crate::partitions::{Routes, hex};
+use crate::partitions::{Routes, Split, hex};
 
-/// The response to [`crate::session::Op::Parameters`]. `routes` is `None` unless the store is partitioned.
-pub fn parameters(routes: Option<&Routes>) -> String {
+/// The routing table, which is empty while the store is undivided, and the splits behind it.
+pub fn routing(routes: Option<&Routes>) -> Edn {
+    let routes = routes.filter(|routes| routes.partitions() > 0);
     let ranges = routes.into_iter().flat_map(|routes| routes.between(&[], None));
     let ranges: Vec<String> = ranges.map(|range| format!("{} {}", quote(&hex(&range.from)), range.owner)).collect();
+    let split = |one: &Split| Edn::map().raw("parent", one.parent).raw("child", one.child).raw("sealed", one.sealed);
+    let splits: Vec<String> = routes.into_iter().flat_map(Routes::splits).map(|one| split(one).end()).collect();
     Edn::map()
         .raw("routes", format!("{{{}}}", ranges.join(" ")))
+        .raw("routes-version", splits.len())
+        .raw("splits", format!("[{}]", splits.join(" ")))
+}
+
+/// The response to [`crate::session::Op::Parameters`].
+pub fn parameters(routes: Option<&Routes>) -> String {
+    routing(routes)
         .raw("scan-entries-max", limits::SCAN_ENTRIES_MAX)
         .raw("delete-range-max", limits::DELETE_RANGE_MAX)
         .raw("session-ms", limits::SESSION_MS)

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -13,8 +14,9 @@ use crate::kv::remote_watch::RemoteWatches;
 use crate::node::state::batch_limit::BatchLimit;
 use crate::node::state::exports::Exports;
 use crate::node::state::pending::{Fate, Pending};
+use crate::node::state::routed_watches::RoutedWatches;
 use crate::partitions::map::Map;
-use crate::partitions::{Layout, Piece, Routes};
+use crate::partitions::{Layout, Routes};
 use crate::runtime::watch;
 
 /// The ticket of a command has the number of its partition from this bit on.
@@ -43,6 +45,8 @@ pub struct Link {
     pub heard: AtomicU64,
     /// The highest revision returned to a caller; keeps reads monotonic.
     pub shown: AtomicU64,
+    /// The last of [`Links::catch_ups`] that `shown` reflects.
+    pub caught_up: AtomicU64,
     /// This node's watches.
     pub watches: watch::Sender<RemoteWatches>,
     /// The newest of them that the current request for changes covers.
@@ -107,11 +111,11 @@ pub struct Walking {
 }
 
 /// A cross-partition scan.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Scan {
     pub present: Option<Walking>,
-    /// The remaining ranges, in reverse order.
-    pub rest: Vec<Piece>,
+    /// The keys that remain after `present`: `from..to`.
+    pub rest: Option<(Bytes, Bytes)>,
     pub descending: bool,
     pub consistency: crate::session::Consistency,
 }
@@ -134,6 +138,10 @@ pub struct Links {
     pub unstarted: Mutex<BTreeMap<u16, String>>,
     /// By the ticket of the request that began them.
     pub scans: Mutex<BTreeMap<u64, Scan>>,
+    /// This node's own watches, also while the store is undivided. Locked before those of a link or the store.
+    pub watches: watch::Sender<RoutedWatches>,
+    /// Counts the demands that local reads catch up.
+    pub catch_ups: AtomicU64,
     /// Snapshots being exported for backups.
     pub exports: Exports,
     /// Held while this server writes a backup, which takes as much disk as all the data.

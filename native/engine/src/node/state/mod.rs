@@ -24,4 +24,5 @@ pub mod problems;
 pub mod read_queue;
 pub mod requests;
 pub mod result_cache;
+pub mod routed_watches;
 pub mod view;

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use crate::base::error::{Code, Failure};
 use crate::base::machine::Outcome;
+use crate::partitions::Routes;
 
 /// A change of leadership or of this node's role.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,6 +65,10 @@ pub trait Observer: Send + Sync {
 
     /// The leader or this node's role changed.
     fn leader(&self, event: &LeaderEvent);
+
+    /// The store was split. Precedes the answers and watch events that depend on the new routes, and may be repeated.
+    #[doc(hidden)]
+    fn routes(&self, _routes: &Routes) {}
 
     /// The host of `from` asks this one; its answer goes to [`crate::node::Node::answer`] under `ticket`. An error rejects the
     /// question and says why. By default, all questions are rejected.

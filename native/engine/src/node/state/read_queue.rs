@@ -15,10 +15,20 @@ use crate::session::Consistency;
 /// What to do after the barrier.
 #[derive(Debug)]
 pub enum Then {
-    /// Answer with the applied index.
-    Index,
+    /// Answer with the applied index. The key, if not empty, selects the partition should the store be split meanwhile.
+    Index(Bytes),
     /// Read this operation from the key-value store.
     Read(Bytes),
+    /// The same for a caller that takes the store for undivided, and so cannot handle `Moved`.
+    Unrouted(Bytes),
+}
+
+impl Then {
+    /// The key or the operation.
+    pub fn body(&self) -> &Bytes {
+        let (Then::Index(body) | Then::Read(body) | Then::Unrouted(body)) = self;
+        body
+    }
 }
 
 /// A read in line.
@@ -40,13 +50,20 @@ pub type Asker = oneshot::Sender<Result<u64, Failure>>;
 pub struct ReadQueue {
     waiting: Mutex<Vec<Waiting>>,
     bell: Notify,
-    thread: Mutex<Option<mpsc::Sender<(u64, Bytes)>>>,
+    thread: Mutex<Option<mpsc::Sender<Waiting>>>,
+    /// Reads that ran into the first split.
+    moved: Mutex<Vec<Waiting>>,
+    has_moved: Notify,
     /// One for each barrier in progress, here and on the other nodes; the transport limits the calls of those.
     askers: Mutex<Vec<Asker>>,
     asked: Notify,
     lease: Mutex<Option<Lease>>,
     /// Set by the reading thread once it has found the store loaded.
     pub started: AtomicBool,
+}
+
+fn overloaded() -> Failure {
+    Failure::new(Code::Overloaded, "Too many reads in flight. Wait for some to finish, then retry.")
 }
 
 impl ReadQueue {
@@ -64,6 +81,23 @@ impl ReadQueue {
     /// Everything in line.
     pub fn take(&self) -> Vec<Waiting> {
         std::mem::take(&mut *self.waiting.lock())
+    }
+
+    /// Sets `one` aside to be routed. Fails with `Overloaded`.
+    pub fn push_moved(&self, one: Waiting) -> Result<(), Failure> {
+        let mut moved = self.moved.lock();
+        if moved.len() >= READS_MAX {
+            return Err(overloaded());
+        }
+        moved.push(one);
+        self.has_moved.notify_one();
+        Ok(())
+    }
+
+    /// Waits for reads that were set aside.
+    pub async fn moved(&self) -> Vec<Waiting> {
+        self.has_moved.notified().await;
+        std::mem::take(&mut *self.moved.lock())
     }
 
     /// Waits for a round that starts after this call. Fails as the round does, and with `Closed`.
@@ -104,20 +138,18 @@ impl ReadQueue {
         *self.lease.lock() = Some(lease);
     }
 
-    /// The input of the reading thread: tickets and operations, until [`ReadQueue::close`].
-    pub fn begin_reading(&self) -> mpsc::Receiver<(u64, Bytes)> {
+    /// The input of the reading thread, until [`ReadQueue::close`].
+    pub fn begin_reading(&self) -> mpsc::Receiver<Waiting> {
         let (sender, receiver) = mpsc::channel(READS_MAX);
         *self.thread.lock() = Some(sender);
         receiver
     }
 
-    /// Passes `operation` to the reading thread, which answers `ticket`. Fails with `Overloaded`, `Closed`.
-    pub fn hand_over(&self, ticket: u64, operation: Bytes) -> Result<(), Failure> {
+    /// Passes `one` to the reading thread, which answers it. Fails with `Overloaded`, `Closed`.
+    pub fn hand_over(&self, one: Waiting) -> Result<(), Failure> {
         match &*self.thread.lock() {
-            Some(thread) => thread.try_send((ticket, operation)).map_err(|error| match error {
-                TrySendError::Full(_) => {
-                    Failure::new(Code::Overloaded, "Too many reads in flight. Wait for some to finish, then retry.")
-                }
+            Some(thread) => thread.try_send(one).map_err(|error| match error {
+                TrySendError::Full(_) => overloaded(),
                 TrySendError::Closed(_) => Failure::closed(),
             }),
             None => Err(Failure::closed()),

@@ -47,7 +47,7 @@ pub enum Request {
     Leads(u16),
     /// → an [`Executed`] for each command, once they are applied.
     Execute(u16, Batch),
-    /// → [`Changes`](crate::kv::remote_watch::Changes), as soon as there are any, or after a heartbeat.
+    /// → [`Changes`](crate::kv::remote_watch::Changes) and seals, as soon as there are changes, or after a heartbeat.
     Changes(u16, Wanted),
     /// → the replica's run and the answer. A local read may go to any replica.
     Read(u16, Reading),
@@ -195,7 +195,9 @@ async fn changes(replica: Arc<Core>, wanted: Wanted) -> Outcome {
     let mut progress = replica.applier.progress.subscribe();
     let time_limit = Duration::from_millis(replica.config.heartbeat_ms);
     drop(timeout(time_limit, progress.wait_for(|progress| progress.index >= wanted.from)).await);
-    encode(&replica.reader.as_ref().ok_or_else(Failure::not_leader)?.changes(&wanted))
+    let reader = replica.reader.as_ref().ok_or_else(Failure::not_leader)?;
+    // The seals come second, so that they cover the changes. 0.3.0 ignores them.
+    encode(&(reader.changes(&wanted), reader.sealed_ranges()))
 }
 
 /// Reads the store of `replica`: its run and the answer, encoded. Fails as the read does.

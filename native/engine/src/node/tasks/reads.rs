@@ -9,13 +9,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use futures_util::FutureExt;
 use openraft::ReadPolicy;
 use tokio::time::Instant;
 
 use crate::base::error::{Code, Failure};
 use crate::base::planted::{self, Defect};
 use crate::kv::KvReader;
-use crate::kv::op::Read;
+use crate::kv::op::{Read, open_envelope};
 use crate::node::core::Core;
 use crate::node::state::messages::READ_INDEX;
 use crate::node::state::problems::Problem;
@@ -52,7 +53,8 @@ pub fn spawn_reader(core: &Arc<Core>, reader: KvReader) -> Result<Worker, Failur
     let (owner, pace) = (core.clone(), core.applier.pace.clone());
     Worker::start(&format!("quorate-read-{}", core.config.name), async move {
         let mut started = false;
-        while let Some((ticket, operation)) = receiver.recv().await {
+        while let Some(one) = receiver.recv().await {
+            let (ticket, operation) = (one.ticket, one.then.body());
             // Requests that were answered meanwhile (timed out, closed) need no disk access.
             if owner.requests.deadline(ticket).is_none() {
                 continue;
@@ -62,14 +64,17 @@ pub fn spawn_reader(core: &Arc<Core>, reader: KvReader) -> Result<Worker, Failur
             let outcome = loop {
                 started = started || has_started(&owner);
                 owner.reads.started.store(started, Ordering::Release);
-                let outcome = if started { reader.read(&operation) } else { Err(still_loading()) };
+                let outcome = if started { reader.read(operation) } else { Err(still_loading()) };
                 let has_time = || owner.requests.deadline(ticket).is_some_and(|end| Instant::now() + RETRY * 2 < end);
                 match outcome {
-                    Err(failure) if is_transient(&failure, &operation) && has_time() => pause(RETRY).await,
+                    Err(failure) if is_transient(&failure, operation) && has_time() => pause(RETRY).await,
                     outcome => break outcome,
                 }
             };
-            owner.answer(ticket, outcome.map(Bytes::from));
+            match (outcome, &one.then) {
+                (Err(Failure { code: Code::Moved, .. }), Then::Unrouted(_)) => reroute(&owner, one),
+                (outcome, _) => owner.answer(ticket, outcome.map(Bytes::from)),
+            }
         }
     })
 }
@@ -88,7 +93,7 @@ fn still_loading() -> Failure {
 
 /// A walk cannot resume once a snapshot has replaced the state that it shows.
 fn is_transient(failure: &Failure, operation: &[u8]) -> bool {
-    failure.code == Code::Unavailable && !matches!(Read::decode(operation), Ok(Read::Next { .. }))
+    failure.code == Code::Unavailable && !matches!(Read::decode(open_envelope(operation).1), Ok(Read::Next { .. }))
 }
 
 /// Serves the queue until the node closes.
@@ -130,7 +135,7 @@ async fn serve(core: &Arc<Core>, waiting: Vec<Waiting>, policy: ReadPolicy) -> V
     let limit = deadline.min(Instant::now() + patience);
     match tokio::time::timeout_at(limit, barrier(core, policy)).await {
         Ok(Ok(())) => {
-            waiting.into_iter().for_each(|one| proceed(core, one));
+            waiting.into_iter().for_each(|one| await_intents(core, one));
             Vec::new()
         }
         Ok(Err(_)) | Err(_) => waiting,
@@ -184,19 +189,48 @@ pub async fn confirm(core: &Arc<Core>, policy: ReadPolicy) -> Result<u64, Failur
     }
 }
 
+/// A prepared transaction may have committed already, and be visible in another partition. Those that are prepared
+/// later are concurrent with the read, so it cannot starve.
+fn await_intents(core: &Arc<Core>, one: Waiting) {
+    let finished = match (&core.reader, &one.then) {
+        (Some(reader), Then::Read(operation)) if !planted::is(Defect::ReadIgnoresIntents) => {
+            reader.intents_blocking(operation)
+        }
+        _ => None,
+    };
+    let Some(finished) = finished else { return proceed(core, one) };
+    let (core, Some(deadline)) = (core.clone(), core.requests.deadline(one.ticket)) else { return };
+    let waiting = async move {
+        if tokio::time::timeout_at(deadline - RETRY * 2, finished).await.is_ok() {
+            return proceed(&core, one);
+        }
+        let message = "The keys are held by a transaction that waits for another partition. Try again, or see \
+                       :problem in the status.";
+        core.answer(one.ticket, Err(Failure::new(Code::Busy, message)));
+    };
+    tokio::spawn(waiting.boxed());
+}
+
 fn proceed(core: &Arc<Core>, one: Waiting) {
-    match one.then {
-        Then::Index => {
-            let index = match &core.host {
-                Some(_) => *core.host_applied.borrow(),
-                None => core.applier.progress.borrow().index,
-            };
-            core.answer(one.ticket, Ok(Bytes::copy_from_slice(&index.to_le_bytes())));
+    let ticket = one.ticket;
+    if let Then::Index(_) = one.then {
+        let index = match &core.host {
+            Some(_) => *core.host_applied.borrow(),
+            None => core.applier.progress.borrow().index,
+        };
+        // After a seal, this index says nothing about the keys that have moved.
+        if core.links().and(core.reader.as_ref()).is_some_and(|reader| !reader.sealed_ranges().is_empty()) {
+            return reroute(core, one);
         }
-        Then::Read(operation) => {
-            if let Err(failure) = core.check_layout().and_then(|()| core.reads.hand_over(one.ticket, operation)) {
-                core.answer(one.ticket, Err(failure));
-            }
-        }
+        core.answer(ticket, Ok(Bytes::copy_from_slice(&index.to_le_bytes())));
+    } else if let Err(failure) = core.check_layout().and_then(|()| core.reads.hand_over(one)) {
+        core.answer(ticket, Err(failure));
+    }
+}
+
+fn reroute(core: &Core, one: Waiting) {
+    let ticket = one.ticket;
+    if let Err(failure) = core.reads.push_moved(one) {
+        core.answer(ticket, Err(failure));
     }
 }
