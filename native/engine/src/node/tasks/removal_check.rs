@@ -63,7 +63,7 @@ pub fn removed_error(core: &Core, members: &str) -> Failure {
         true => format!("This server was removed from the cluster when another data directory joined as {name:?}."),
         false => format!("This server was removed from the cluster, whose members are {members}."),
     };
-    let message = match (&core.config.partitions, replaced) {
+    let message = match (core.links(), replaced) {
         (Some(_), true) => format!(
             "{cause} Stop this server and use the other directory, but keep {directory}: it may hold the only \
              up-to-date replica of a partition. If partitions have been unavailable ever since, stop both servers. \

@@ -57,7 +57,7 @@ async fn check(core: &Core, raft: &RaftNode) -> Option<Failure> {
     let way_out = if membership.nodes().any(|(_, member)| member.kind == MemberKind::Learner) {
         // These stay learners even with an empty directory.
         "call raft/add-server! for each of them"
-    } else if core.config.partitions.is_some() || !core.groups.all().is_empty() {
+    } else if core.links().is_some() || !core.groups.all().is_empty() {
         // Their directories may hold the only replicas of other groups.
         "call raft/add-server! for each of them, or create a new cluster with `quorate backup` and `quorate restore`"
     } else {
