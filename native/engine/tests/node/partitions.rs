@@ -130,7 +130,7 @@ fn scans_counts_and_walks_over_borders_show_each_key_once_and_in_order() {
     for limit in [0, 1, 2] {
         assert_eq!(paged(node, |after| Read::Declared { prefix: Bytes::new(), after, limit }), prefixes);
     }
-    let both = Txn { else_writes: Txn::put("z", "").writes, ..Txn::put("a", "") };
+    let both = Txn::take("a", "z", 1);
     assert_eq!(code(write(cluster.node("a"), both)), Code::CrossPartition);
     assert_eq!(code(cluster.node("a").watch(1, false, b"", Arc::new(Seen::default()))), Code::CrossPartition);
     rest(&cluster, |all| all.iter().map(|one| one.keys).eq([2, 5, 2]));

@@ -13,6 +13,7 @@ mod rebalancer;
 mod reconciler;
 pub mod recovery;
 mod replicas;
+mod resolver;
 mod scan;
 mod survey;
 pub mod watching;
@@ -54,7 +55,7 @@ async fn run(core: &Arc<Core>, links: &Links) {
     created(core, 1).await;
     let mut tasks = FuturesUnordered::new();
     tasks.extend([survey::run(core, links).boxed(), rebalancer::run(core, links).boxed()]);
-    tasks.push(writing::route(core).boxed());
+    tasks.extend([writing::route(core).boxed(), resolver::run(core).boxed()]);
     tasks.push(writing::follow_cluster_version(core, links).boxed());
     tasks.extend([reading::reroute(core).boxed(), watching::follow_splits(core, links).boxed()]);
     for number in 1.. {

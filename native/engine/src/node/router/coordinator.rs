@@ -58,6 +58,11 @@ impl Coordinator {
         self.plan.parts[0].partition
     }
 
+    /// Its partitions as a bit set.
+    pub fn lane(&self) -> u128 {
+        self.plan.parts.iter().map(|part| 1 << part.partition).sum()
+    }
+
     pub fn is_committed(&self) -> bool {
         !self.outcomes.is_empty()
     }

@@ -229,6 +229,9 @@ impl Dispatch<'_> {
 
     pub fn answer(&mut self, request: Request, outcome: Outcome, fate: Fate) {
         let Routed { origin, reply, .. } = request.command;
+        if let Some(lane) = request.lane {
+            self.leave_lane(lane);
+        }
         self.state.queue.remove(origin.order);
         self.state.note(origin.ticket, Trail::Fate(fate));
         self.state.due.push((origin.ticket, reply, outcome));

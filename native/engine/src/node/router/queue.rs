@@ -21,6 +21,8 @@ pub enum Wait {
     Request(u64),
     /// The draining of a partition's window.
     Window(u16),
+    /// Fewer transactions in progress on this set of partitions.
+    Lane(u128),
     /// Newer routes.
     Routes,
     /// The answers to its coordinator's commands.
@@ -33,6 +35,8 @@ pub struct Request {
     pub txn: Txn,
     /// The current attempt, if it spans partitions.
     pub coordinator: Option<Box<Coordinator>>,
+    /// The set of partitions whose limit of concurrent transactions it counts towards.
+    pub lane: Option<u128>,
     /// The last reason for a retry, for the error at the deadline.
     pub setback: Option<(u16, Code)>,
 }
@@ -85,7 +89,7 @@ impl Queue {
         self.deadlines.insert((deadline, order));
         self.bytes += bytes;
         self.entries.insert(order, Entry { accesses, deadline, bytes, wait: None });
-        Request { command, txn, coordinator: None, setback: None }
+        Request { command, txn, coordinator: None, lane: None, setback: None }
     }
 
     /// Puts a taken request back. Without `wait`, it is ready.
@@ -133,10 +137,14 @@ impl Queue {
     }
 
     pub fn wake(&mut self, wait: Wait) {
-        while let Some(&(_, order)) = self.waiting.range((wait, 0)..=(wait, u64::MAX)).next() {
-            self.waiting.remove(&(wait, order));
-            self.ready.insert(order);
-        }
+        while self.wake_oldest(wait) {}
+    }
+
+    /// False if no request waits for this.
+    pub fn wake_oldest(&mut self, wait: Wait) -> bool {
+        let Some(&(_, order)) = self.waiting.range((wait, 0)..=(wait, u64::MAX)).next() else { return false };
+        self.ready.insert(order);
+        self.waiting.remove(&(wait, order))
     }
 
     /// Wakes the requests whose backoff or deadline has passed.

@@ -14,6 +14,7 @@ use super::dispatch::Dispatch;
 use super::plan::Plan;
 use super::queue::{Request, Wait};
 use crate::base::error::{Code, Failure};
+use crate::base::limits::INTENTS_MAX;
 use crate::base::machine::Outcome;
 use crate::base::planted::{self, Defect};
 use crate::kv::op::{TwoPhase, Txn, TxnId, TxnOutcome, Verdict};
@@ -25,6 +26,10 @@ const FOLLOW_UP: Duration = Duration::from_secs(10);
 /// Commit records are deleted in batches, after this long.
 const FORGET_DELAY: Duration = Duration::from_millis(200);
 
+/// Concurrent transactions per set of partitions, so that a burst waits here instead of being refused again and again,
+/// and a dead partition delays only its own.
+const LANE_WIDTH: usize = INTENTS_MAX / 4;
+
 /// The order of a request, a partition, and its answer.
 type Answer = (u64, u16, Outcome);
 
@@ -32,6 +37,8 @@ type Answer = (u64, u16, Outcome);
 #[derive(Default)]
 pub struct Transactions {
     last: TxnId,
+    /// The transactions in progress, by [`Coordinator::lane`].
+    lanes: BTreeMap<u128, usize>,
     /// The abort epoch of each decider, as last heard.
     epochs: BTreeMap<u16, u64>,
     /// At most one for each command in a window.
@@ -48,7 +55,16 @@ impl Dispatch<'_> {
             Ok(coordinator) => request.coordinator.insert(coordinator),
             Err(failure) => return self.discard(request, Err(failure)),
         };
-        let partition = coordinator.partition();
+        let (partition, lane) = (coordinator.partition(), coordinator.lane());
+        // Transactions in progress may be waiting for a request that came back from a window.
+        if request.lane.is_none() && request.setback.is_none() {
+            let running = self.state.transactions.lanes.entry(lane).or_default();
+            if *running >= LANE_WIDTH {
+                return self.state.queue.put(Request { coordinator: None, ..request }, Some(Wait::Lane(lane)));
+            }
+            *running += 1;
+            request.lane = Some(lane);
+        }
         if self.state.holds.contains_key(&partition) {
             return self.state.queue.put(request, Some(Wait::Window(partition)));
         }
@@ -61,6 +77,18 @@ impl Dispatch<'_> {
         match sent {
             Ok(_) => self.state.queue.put(request, Some(Wait::Answers)),
             Err(failure) => self.not_sent(request, partition, failure),
+        }
+    }
+
+    pub fn leave_lane(&mut self, lane: u128) {
+        let lanes = &mut self.state.transactions.lanes;
+        if let Some(running @ 2..) = lanes.get_mut(&lane) {
+            *running -= 1;
+            self.state.queue.wake_oldest(Wait::Lane(lane));
+        } else {
+            // All of them, since a woken request may have timed out or changed lanes.
+            lanes.remove(&lane);
+            self.state.queue.wake(Wait::Lane(lane));
         }
     }
 

@@ -22,7 +22,7 @@ use openraft::async_runtime::WatchReceiver;
 use crate::base::cluster_version::CLUSTER_VERSION;
 use crate::base::command::Batch;
 use crate::base::error::{Code, Failure};
-use crate::kv::op::{Txn, Upkeep};
+use crate::kv::op::{SplitOp, TwoPhase, Txn, Upkeep};
 use crate::node::apply::adapter::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::messages::ABOUT;
@@ -49,6 +49,9 @@ impl Core {
         }
         if Upkeep::decode(body).is_some() {
             return 1;
+        }
+        if TwoPhase::decode(body).is_some() || SplitOp::decode(body).is_some() {
+            return 2;
         }
         // What cannot be decoded is refused by every member.
         Txn::decode(body.clone()).map_or(0, |txn| txn.level())

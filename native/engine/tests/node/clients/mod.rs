@@ -6,5 +6,7 @@ mod limits;
 mod monitoring;
 pub mod network;
 mod raw;
+mod routing;
+mod transactions;
 mod watches;
 pub mod world;

@@ -12,10 +12,10 @@ use quorate_engine::{Code, Failure};
 use super::network::APP;
 use super::world::*;
 
-struct Raw(Inbound, Outbound);
+pub struct Raw(Inbound, Outbound);
 
 impl Raw {
-    async fn connect(world: &World, nonce: u8) -> Raw {
+    pub async fn connect(world: &World, nonce: u8) -> Raw {
         let connection = world.network.wire(APP).connect(&address("a")).await.unwrap();
         let (mut inbound, mut outbound) = protocol::open(connection, FRAME_BYTES_MAX);
         let (name, token, nonce) = (APP.into(), Some(TOKEN.into()), [nonce; 16]);
@@ -25,7 +25,7 @@ impl Raw {
         Raw(inbound, outbound)
     }
 
-    async fn write(&mut self, partition: u16, write: Write) -> Result<Written, Failure> {
+    pub async fn write(&mut self, partition: u16, write: Write) -> Result<Written, Failure> {
         self.1.push(&Request::Write(partition, write))?;
         self.1.flush().await?;
         loop {

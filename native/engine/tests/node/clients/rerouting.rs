@@ -1,0 +1,69 @@
+//! Writes and sessions follow their keys through splits.
+
+use quorate_engine::kv::op::{Life, Txn, Written};
+use quorate_engine::node::{Fate, Reply};
+use quorate_engine::partitions::SplitOptions;
+use tokio::sync::oneshot;
+
+use super::routing::{Sender, assert_like_one_log};
+use super::world::*;
+
+async fn split(world: &World, key: &str) {
+    let options = SplitOptions { force: true, everywhere: vec![b"lock".into()], ..SplitOptions::default() };
+    world.nodes["a"].split(key.into(), options, LONG).await.unwrap();
+}
+
+#[test]
+fn results_are_those_of_one_log_while_the_store_is_divided_and_split() {
+    assert_like_one_log(LAYOUTS[0], 16, async |world| {
+        split(world, "m").await;
+        split(world, "t").await;
+        pause(100).await;
+    });
+}
+
+#[test]
+fn a_client_that_missed_splits_keeps_its_order_tickets_and_exactly_once_delivery() {
+    run(LAYOUTS[0], async |world| {
+        let client = world.connect(&["b"]).await;
+        assert_eq!(number(increment(&client).await), 1);
+        let submit = || {
+            let (reply, answer) = oneshot::channel();
+            let reply = Reply::Call(Box::new(move |outcome| reply.send(outcome).unwrap()));
+            (client.submit(command(&Txn::add("n", 1)), LONG, reply).unwrap(), answer)
+        };
+        world.network.hold("b", super::network::APP);
+        // The first takes effect before the splits, but its answer is lost.
+        let mut pending = vec![submit()];
+        split(world, "m").await;
+        pending.push(submit());
+        world.network.cut_clients();
+        world.network.heal();
+        for _ in 0..1_000 {
+            pending.push(submit());
+            pause(1).await;
+        }
+        for (expected, (ticket, answer)) in (2..).zip(pending) {
+            let answer = outcome(answer.await.unwrap());
+            assert_eq!(answer.results, [Written::Number(expected)]);
+            assert_eq!(client.outcome(ticket), Fate::Applied(answer.revision));
+        }
+    });
+}
+
+#[test]
+fn sessions_are_renewed_and_ended_where_their_keys_have_moved() {
+    run(LAYOUTS[0], async |world| {
+        let (client, member) = (world.connect(&["b"]).await, &world.nodes["c"]);
+        for (sender, key) in [(Sender::Client(&client), "x/client"), (Sender::Member(member), "x/member")] {
+            sender.write(&Txn::put_for(key, "", Life::Session)).await.unwrap();
+        }
+        split(world, "m").await;
+        pause(25_000).await;
+        assert_eq!(world.count("a", "x/").await, 2);
+        client.close_inline().await;
+        assert_eq!(world.count("a", "x/").await, 1);
+        member.end_session().await.unwrap();
+        assert_eq!(world.count("a", "x/").await, 0);
+    });
+}
