@@ -84,6 +84,7 @@ const NODE_KEYS: &[&str] = &[
     "session-ms",
     "pause-ms",
     "replicas",
+    "split-bytes",
     "split-at",
     "everywhere",
     "replace-after-ms",
@@ -220,6 +221,7 @@ fn read_node(fields: &mut Fields) -> Result<NodeConfig, Failure> {
     set(&mut config.read_replica, fields.flag("read-replica")?);
     set(&mut config.read_replica_ttl_ms, fields.number("read-replica-ttl-ms")?);
     set(&mut config.client_ttl_ms, fields.number("client-ttl-ms")?);
+    config.split_bytes = fields.number("split-bytes")?;
     config.clients = fields.client_port()?;
     let (borders, everywhere) = (fields.keys("split-at")?, fields.keys("everywhere")?);
     config.partitions = match fields.number("replicas")? {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::base::cluster_version::CLUSTER_VERSION;
 use crate::base::error::{Code, Failure};
-use crate::base::limits::{GROUP_NAME_BYTES_MAX, MEMBERS_MAX, NAME_BYTES_MAX, SHARES_MAX};
+use crate::base::limits::{GROUP_NAME_BYTES_MAX, MEMBERS_MAX, NAME_BYTES_MAX};
 use crate::base::storage::Storage;
 use crate::datadir::group_dir;
 use crate::partitions::{GROUP_PREFIX, Layout, group_name};
@@ -126,6 +126,8 @@ pub struct NodeConfig {
     pub pause_ms: u64,
     /// How the key-value store is divided; `None` for one that every server has whole.
     pub partitions: Option<Layout>,
+    /// A partition that this server leads is split when its live data exceeds this size.
+    pub split_bytes: Option<u64>,
     /// After how long without an answer other servers get the partitions of one.
     pub replace_after_ms: u64,
     /// The port for clients; always `None` in groups and partitions, which the node's port serves.
@@ -158,6 +160,8 @@ pub const SNAPSHOT_TIMEOUT_MS: u64 = 60_000;
 pub const LOG_BYTES: u64 = 256 << 20;
 /// Smallest [`NodeConfig::log_bytes`] that is accepted.
 pub const LOG_BYTES_MIN: u64 = 64 << 10;
+/// Smallest [`NodeConfig::split_bytes`] that is accepted.
+pub const SPLIT_BYTES_MIN: u64 = 1 << 10;
 /// Default of [`NodeConfig::spin_us`], which has no effect.
 pub const SPIN_US: u64 = 700;
 /// Largest [`NodeConfig::spin_us`] that release 31e8860 accepted; has no effect.
@@ -215,6 +219,7 @@ impl NodeConfig {
             session_ms: SESSION_MS,
             pause_ms: PAUSE_MS,
             partitions: None,
+            split_bytes: None,
             replace_after_ms: REPLACE_AFTER_MS,
             clients: None,
             client_ttl_ms: CLIENT_TTL_MS,
@@ -264,6 +269,7 @@ impl NodeConfig {
             log_bytes: self.log_bytes,
             forward: self.forward,
             partitions: None,
+            split_bytes: None,
             clients: None,
             ..node
         })
@@ -296,19 +302,19 @@ impl NodeConfig {
         NodeConfig {
             data_dir: group_dir(&self.data_dir, &name),
             group: Some(name),
-            log_bytes: (self.log_bytes / self.shares()).max(LOG_BYTES_MIN),
-            log_keep_bytes: self.log_keep_bytes / self.shares(),
             keep_history: 0,
             partitions: None,
+            split_bytes: None,
             clients: None,
             read_replica: false,
             ..self.clone()
         }
     }
 
-    /// How many of this node's replicas of partitions have as much memory and log as one store without partitions.
-    pub(crate) fn shares(&self) -> u64 {
-        self.partitions.as_ref().map_or(1, |layout| u64::from(layout.partitions()).min(SHARES_MAX))
+    /// With one of so many `shares` of the log's disk space.
+    pub(crate) fn shared_among(self, shares: u64) -> NodeConfig {
+        let log_bytes = (self.log_bytes / shares).max(LOG_BYTES_MIN);
+        NodeConfig { log_bytes, log_keep_bytes: self.log_keep_bytes / shares, ..self }
     }
 
     /// Whether this is the configuration of a partition's replica.
@@ -450,6 +456,12 @@ impl NodeConfig {
     }
 
     fn validate_partitions(&self) -> Result<(), Failure> {
+        if self.split_bytes.is_some_and(|bytes| bytes < SPLIT_BYTES_MIN) {
+            return Err(Failure::invalid(format!(":split-bytes must be at least {SPLIT_BYTES_MIN}; try 256 MiB.")));
+        }
+        if self.split_bytes.is_some() && self.machine != MachineKind::KeyValue {
+            return Err(Failure::invalid("Only the key-value store has partitions: leave out :split-bytes."));
+        }
         let Some(layout) = &self.partitions else { return Ok(()) };
         if self.machine != MachineKind::KeyValue {
             return Err(Failure::invalid(

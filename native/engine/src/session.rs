@@ -79,6 +79,9 @@ pub enum Kind {
     /// optional revision u64`. Source 0 only lists the survivors; 1 is the best one, 2 the named one, 3 a backup, 4 no
     /// data. Completes with the encoded [`crate::partitions::Survivors`].
     RecoverPartition = 22,
+    /// `mode u8 · force u8 · replicas u8 · key bytes · (everywhere: prefix bytes)*`. Mode 0 is
+    /// [`crate::node::Node::split`], 1 [`crate::node::Node::check_split`], 2 [`crate::node::Node::cancel_split`].
+    Split = 21,
 }
 
 /// How fresh a read must be.
@@ -251,6 +254,7 @@ from_u8!(
     Backup,
     RecoverPartition,
     Compact,
+    Split,
     MemberReports
 );
 from_u8!(Consistency, "consistency", Linearizable, Lease, Local);

@@ -122,6 +122,20 @@ impl Registrations {
         self.counters.issued = self.counters.issued.max(serial);
     }
 
+    /// Registers `clients` with the incarnations that they have in the partition that this one is split from. One that
+    /// may have been used here is skipped, so a late repetition revives nothing.
+    pub fn adopt(&mut self, mut clients: Vec<(u64, u64)>) {
+        clients.sort_unstable_by_key(|(_, incarnation)| *incarnation);
+        for (client, incarnation) in clients {
+            if !self.counters.has_issued(incarnation) && !planted::is(Defect::SplitDropsRegistrations) {
+                let serial = incarnation & !CLIENT_INCARNATIONS;
+                (self.counters.issued, self.counters_changed) = (serial, true);
+                self.all.insert(client, Registration { serial, last: 0, epoch: self.counters.epoch });
+                self.changed.insert(client);
+            }
+        }
+    }
+
     fn control(&mut self, client: u64, body: &[u8]) {
         match Control::decode(body) {
             Some(Control::Register) => self.register(client),
@@ -194,6 +208,19 @@ mod tests {
         assert_eq!(write(table, 7, old, 1), Verdict::Stale);
         assert_eq!(write(table, 7, new + 1, 2), Verdict::Stale);
         assert_eq!(write(table, 7, new, 2), Verdict::New);
+    }
+
+    #[test]
+    fn an_adopted_registration_is_neither_reset_nor_revived() {
+        let (table, inherited) = (&mut Registrations::default(), CLIENT_INCARNATIONS | 5);
+        for verdict in [Verdict::New, Verdict::Repeated] {
+            table.adopt(vec![(7, inherited)]);
+            assert_eq!(register(table, 7), Some(inherited));
+            assert_eq!(write(table, 7, inherited, 1), verdict);
+        }
+        table.admit(&Control::Unregister(inherited).command(7));
+        table.adopt(vec![(7, inherited)]);
+        assert_eq!(register(table, 7), Some(inherited + 1));
     }
 
     #[test]

@@ -375,8 +375,8 @@ impl Core {
         match &self.applier.placed.borrow().map {
             Some(map) if self.config.partitions.as_ref() != map.configured() => Err(other_layout()),
             None if written => Err(Failure::invalid(
-                "This store was created without partitions and cannot be partitioned: leave out :replicas and \
-                 :split-at, or copy its keys into a new store.",
+                "This store was created without partitions: leave out :replicas and \
+                 :split-at, and use kv/split! or `quorate split` instead.",
             )),
             _ => Ok(()),
         }

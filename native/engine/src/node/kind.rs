@@ -44,6 +44,13 @@ pub fn check(data: &mut DataDir, machine: &Machine, config: &NodeConfig) -> Resu
         // A server that was rejected for its partition layout may try again.
         && !(other.starts_with(KEY_VALUE) && kind.starts_with(KEY_VALUE) && data.load_forming()?.is_some())
     {
+        if (other, kind) == (KEY_VALUE, crate::partitions::MACHINE) {
+            return Err(Failure::invalid(format!(
+                "The data directory {} holds the data of a key-value store that was created without partitions: leave \
+                 out :replicas and :split-at, also after a split. Use kv/split! or `quorate split` to partition it.",
+                data.path().display()
+            )));
+        }
         return Err(Failure::invalid(format!(
             "The data directory {} holds the data of a {other}, which a {kind} would destroy: start the node with \
              a {other}, or in another directory.",
@@ -69,7 +76,7 @@ pub fn check_restored(books: &Books, config: &NodeConfig) -> Result<(), Failure>
     }
     Err(Failure::invalid(match layout {
         Some(_) => "This backup has partitions: set :replicas and :split-at as reported when you verify it.",
-        None => "This backup has no partitions and cannot be partitioned: leave out :replicas and :split-at.",
+        None => "This backup has no partitions in its configuration: leave out :replicas and :split-at.",
     }))
 }
 

@@ -10,7 +10,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::runtime::Handle;
 
 use crate::base::error::Failure;
-use crate::base::limits::PARTITIONS_MAX;
+use crate::base::limits::{PARTITIONS_MAX, SHARES_MAX};
 use crate::base::machine::StateMachine;
 use crate::config::{NodeConfig, TransportKind};
 use crate::consensus::log::shared_wal::SharedWal;
@@ -76,7 +76,11 @@ pub enum Within {
 impl Within {
     fn shares(&self, config: &NodeConfig) -> u64 {
         match self {
-            Within::Node(node) if config.is_partition() => node.config.shares(),
+            Within::Node(node) if config.is_partition() => {
+                // Dividing a store makes two partitions.
+                let least = if node.config.partitions.is_some() { 1 } else { 2 };
+                (node.all_links().count() as u64).clamp(least, SHARES_MAX)
+            }
             _ => 1,
         }
     }
@@ -127,7 +131,8 @@ pub fn open(
         return Err(Failure::invalid("A group needs a running node. Start the node first."));
     }
     config.validate()?;
-    let config = config.normalized();
+    let shares = within.shares(&config);
+    let config = config.normalized().shared_among(shares);
     forming::check_hashes(config.servers.keys())?;
     let surroundings = within.surroundings();
     let (disk, pace): (Arc<dyn Disk>, Pace) = match &surroundings {
@@ -143,7 +148,7 @@ pub fn open(
     let identity = identify(&mut data, &config, &within)?;
     let snapshots = SnapshotDir::open_on(disk, &data.snapshots_dir(0))?.keeping(config.keep_history);
     let bounds = surroundings.as_ref().map(|around| around.host_bounds).unwrap_or_default();
-    let (machine, sides) = open_machine(machine, &data, &config, bounds, within.shares(&config))?;
+    let (machine, sides) = open_machine(machine, &data, &config, bounds, shares)?;
     let (applier, shared) =
         open_applier(machine, &snapshots, &identity, observer, pace, Links::new(config.partitions.clone()))?;
     if data.recovery().is_some() {

@@ -17,6 +17,7 @@ use crate::node::apply::history;
 use crate::node::closing;
 use crate::node::events::{Events, HostWatches};
 use crate::node::partitions::reading::{self, Question};
+use crate::node::partitions::split::requests::SplitRequest;
 use crate::node::partitions::watching::Watching;
 use crate::node::report::history::RetainedLog;
 use crate::node::report::members;
@@ -74,6 +75,7 @@ impl Session for NodeSession {
                 self.node.begin_member_reports(ticket);
                 Ok(ticket)
             }
+            Kind::Split => self.split(body, timeout),
             Kind::Compact => {
                 let ticket = self.node.open_request(timeout, Reply::Observer, Effect::Possible)?;
                 self.node.begin_compaction(ticket);
@@ -134,6 +136,9 @@ impl Session for NodeSession {
             }
             Op::Digested => self.digested(body),
             Op::SessionLeft => Ok(self.session_left()),
+            Op::SnapshotPath if self.node.core().links().is_some() && !self.node.core().is_partitioned() => {
+                Err(Failure::invalid("Once a split has begun, a snapshot is not the whole store: take a backup."))
+            }
             Op::History | Op::StateBefore | Op::SnapshotPath if self.node.core().is_partitioned() => {
                 Err(Failure::invalid(
                     "A store with partitions has no single log, and so no history: watch its keys instead.",
@@ -237,6 +242,13 @@ impl NodeSession {
         let order = Order::decode(body)?;
         let ticket = self.node.open_request(timeout, Reply::Observer, Effect::Possible)?;
         self.node.begin_recovery(ticket, order, |found| Ok(found.encode()));
+        Ok(ticket)
+    }
+
+    fn split(&self, body: Bytes, timeout: Duration) -> Result<u64, Failure> {
+        let request = SplitRequest::decode(body)?;
+        let ticket = self.node.open_request(timeout, Reply::Observer, Effect::Possible)?;
+        self.node.begin_split(ticket, request);
         Ok(ticket)
     }
 

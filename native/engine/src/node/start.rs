@@ -20,6 +20,7 @@ use crate::node::gateway;
 use crate::node::kind::Machine;
 use crate::node::launch::{self, Within};
 use crate::node::partitions::reading::{self, Question};
+use crate::node::partitions::split::requests::{self, SplitRequest};
 use crate::node::partitions::watching::{self, Watching};
 use crate::node::partitions::{self, admin, backups, recovery, writing};
 use crate::node::report::inspect::{self, Inspection, LogEntry};
@@ -39,7 +40,7 @@ use crate::node::tasks::handover;
 use crate::node::tasks::keepalive;
 use crate::node::tasks::rebuild;
 use crate::partitions::recovery::Order;
-use crate::partitions::{PartitionStatus, RecoverFrom, Survivors, group_name};
+use crate::partitions::{PartitionStatus, RecoverFrom, SplitOptions, SplitStatus, Survivors, group_name};
 use crate::runtime::chance::is_inline;
 use crate::session::{Consistency, Polled};
 use crate::surroundings::Surroundings;
@@ -225,6 +226,39 @@ impl Node {
         self.spawn(async move {
             let Some(deadline) = core.requests.deadline(ticket) else { return };
             core.answer(ticket, admin::pin(&core, number, servers, deadline).await.map(|()| Bytes::new()));
+        });
+    }
+
+    /// Gives a new partition the keys from `key` to the next split key while the store stays in use, and returns its
+    /// number as `u16`. Idempotent; waits for other splits first. Fails with `Invalid` if the key is refused or needs
+    /// [`SplitOptions::force`], with `Unavailable` if it did not begin or was cancelled, and with `Timeout`, after
+    /// which it goes on.
+    pub fn split(&self, key: Vec<u8>, options: SplitOptions, timeout: Duration) -> BoxFuture<'static, Outcome> {
+        self.request(timeout, Effect::Possible, |_, ticket| self.begin_split(ticket, SplitRequest::Split(key, options)))
+    }
+
+    /// A dry run of [`Node::split`]. Returns what needs confirmation, as lines of UTF-8; empty if nothing does.
+    pub fn check_split(&self, key: Vec<u8>, options: SplitOptions, timeout: Duration) -> BoxFuture<'static, Outcome> {
+        self.request(timeout, Effect::None, |_, ticket| self.begin_split(ticket, SplitRequest::Check(key, options)))
+    }
+
+    /// Cancels the split in progress, and returns as `u8` whether there was one. Fails with `Invalid` after its copy.
+    pub fn cancel_split(&self, timeout: Duration) -> BoxFuture<'static, Outcome> {
+        self.request(timeout, Effect::Possible, |_, ticket| self.begin_split(ticket, SplitRequest::Cancel))
+    }
+
+    /// The split in progress.
+    pub fn split_status(&self) -> Option<SplitStatus> {
+        let _clock = self.clock();
+        crate::node::report::splits::current(&self.core)
+    }
+
+    /// Carries `request` out and answers `ticket`.
+    pub(crate) fn begin_split(&self, ticket: u64, request: SplitRequest) {
+        let core = self.core.clone();
+        self.spawn(async move {
+            let Some(deadline) = core.requests.deadline(ticket) else { return };
+            core.answer(ticket, requests::serve(&core, request, deadline).await);
         });
     }
 

@@ -220,6 +220,12 @@ impl Routes {
         &self.pieces[first..end.max(first + 1)]
     }
 
+    /// The keys of `partition` from `key` on.
+    pub fn tail(&self, partition: u16, key: &[u8]) -> Vec<Piece> {
+        let pieces = self.between(key, None).iter().filter(|piece| piece.owner == partition);
+        pieces.map(|piece| Piece { from: key.max(&piece.from).to_vec(), ..piece.clone() }).collect()
+    }
+
     /// The partitions that have keys with `prefix`, ascending.
     pub fn owners(&self, prefix: &[u8]) -> Vec<u16> {
         let pieces = self.between(prefix, end_of(prefix).as_deref());

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::layout::{Layout, Routes};
-use super::splits::Splits;
+use super::splits::{Begin, Splits, Step};
 
 /// The node in the id of a control command; no node has this id.
 pub const CONTROL_NODE: u64 = 0;
@@ -77,10 +77,15 @@ pub enum Control {
     Users(Users),
     /// `server` has the partition from a backup, and bootstraps its group as `cluster`.
     Restored { partition: u16, server: String, cluster: [u8; 16] },
-    /// For any group: its revisions continue above `revision`.
-    Advance { revision: u64 },
     /// Replaces the partition's group, if it is still `former`, by `cluster`, whose only member is `server`.
     Recovered { partition: u16, former: Option<[u8; 16]>, cluster: [u8; 16], server: String },
+    /// For the group of a split's child: its revisions continue above `revision`, and these clients keep their
+    /// incarnations, which own moved keys.
+    Inherit { revision: u64, clients: Vec<(u64, u64)> },
+    /// Plans a split. The first one of an undivided store creates the map.
+    BeginSplit(Begin),
+    /// Advances the plan with this id.
+    Split(u64, Step),
 }
 
 impl Map {
@@ -138,10 +143,19 @@ impl Map {
                 let new =
                     Partition { servers: vec![server], cluster: Some(cluster), changed: next, ..Default::default() };
                 self.change(partition, |present| *present = new);
+                self.parent_recovered(partition);
             }
+            Control::BeginSplit(begin) if begin.epoch == self.epoch && self.splits.current.is_none() => {
+                self.begin_split(begin)
+            }
+            Control::Split(id, step) => self.step_split(id, step),
             Control::Drain { server, drains: true } => drop(self.draining.insert(server)),
             Control::Drain { server, drains: false } => drop(self.draining.remove(&server)),
-            Control::Place { .. } | Control::Bootstrap(_) | Control::Users(_) | Control::Advance { .. } => return,
+            Control::Place { .. }
+            | Control::Bootstrap(_)
+            | Control::Users(_)
+            | Control::Inherit { .. }
+            | Control::BeginSplit(_) => return,
         }
         self.epoch = next;
     }
@@ -169,7 +183,7 @@ impl Partition {
         self.cluster.is_some() && self.joining.is_empty() && self.leaving.is_empty()
     }
 
-    fn place(&mut self, servers: Vec<String>, epoch: u64) {
+    pub(super) fn place(&mut self, servers: Vec<String>, epoch: u64) {
         if servers.is_empty() {
             return;
         }

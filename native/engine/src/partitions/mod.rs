@@ -6,6 +6,7 @@ mod layout;
 pub(crate) mod map;
 pub(crate) mod placement;
 pub(crate) mod recovery;
+pub(crate) mod split_keys;
 pub(crate) mod splits;
 
 pub use layout::Layout;
@@ -26,7 +27,7 @@ pub fn group_name(number: u16) -> String {
 /// What a node knows about one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PartitionStatus {
-    /// From 1, in the order of the keys.
+    /// From 1, in the order of creation.
     pub number: u16,
     /// The servers that have it or are getting it; the first should lead.
     pub servers: Vec<String>,
@@ -44,4 +45,50 @@ pub struct PartitionStatus {
     pub keys: u64,
     /// What is wrong with its replicas, each with its server.
     pub problems: Vec<(String, String)>,
+}
+
+/// How to split, see [`crate::node::Node::split`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SplitOptions {
+    /// Confirms what [`crate::node::Node::check_split`] lists.
+    pub force: bool,
+    /// For the first split of an undivided store: [`Layout::replicas`], or 0 for three.
+    pub replicas: usize,
+    /// Likewise [`Layout::everywhere`], or empty for the prefixes of locks, queues, logs and access tokens.
+    pub everywhere: Vec<Vec<u8>>,
+}
+
+impl SplitOptions {
+    pub(crate) fn layout(&self) -> Layout {
+        const INTERNAL: [&[u8]; 3] = [b"\x01\x30\x21\x02quorate\0", b"\x01\x30\x21\x02quorate.", b"\x02_"];
+        Layout {
+            replicas: if self.replicas == 0 { 3 } else { self.replicas },
+            borders: Vec::new(),
+            everywhere: if self.everywhere.is_empty() {
+                INTERNAL.map(Vec::from).into()
+            } else {
+                self.everywhere.clone()
+            },
+        }
+    }
+}
+
+/// A split in progress.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SplitStatus {
+    /// The partition that is being split, or 0 while an undivided store's keys move to its first partition.
+    pub partition: u16,
+    /// The new partition.
+    pub child: u16,
+    /// The split key.
+    pub key: Vec<u8>,
+    /// `starting`, `copying`, `sealing`, `purging` or `cancelling`.
+    pub phase: &'static str,
+    /// How much had been copied a moment ago.
+    pub copied_bytes: u64,
+    /// An estimate of how much there is to copy.
+    pub total_bytes: u64,
+    /// What delays the split.
+    pub problem: Option<String>,
 }

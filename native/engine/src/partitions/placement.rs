@@ -1,7 +1,7 @@
 //! Where replicas and leaders should be: a function of the map and of which servers answer.
 //!
 //! Repairs come first, then replica balance, then leader balance. A server receives one replica at a time. Rebalancing
-//! pauses while a server is temporarily down.
+//! pauses while a server is temporarily down, and during a split.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -39,7 +39,9 @@ pub fn first(layout: &Layout, servers: &[String]) -> Map {
 /// The next change of `map`, if one is due.
 pub fn next(map: &Map, servers: &Servers) -> Option<Control> {
     let planner = Planner::new(map, servers);
-    let calm = map.draining.is_empty() && servers.values().all(|health| *health != Health::Down);
+    let calm = map.splits.current.is_none()
+        && map.draining.is_empty()
+        && servers.values().all(|health| *health != Health::Down);
     let repair = map.numbered().find_map(|(number, partition)| Some((number, planner.repair(partition)?)));
     let moves = match repair.or_else(|| planner.spread_replicas().filter(|_| calm)) {
         Some(one) => vec![one],
@@ -47,6 +49,17 @@ pub fn next(map: &Map, servers: &Servers) -> Option<Control> {
         None => return None,
     };
     Some(Control::Place { epoch: map.epoch, moves })
+}
+
+/// The servers for a new partition: those with the fewest replicas, and unreachable ones only for lack of others.
+pub fn for_child(map: &Map, servers: &Servers) -> Vec<String> {
+    let planner = Planner::new(map, servers);
+    let (is_down, led) = (|server: &str| servers[server] != Health::Up, |server| planner.led_by(server).count());
+    let mut chosen: Vec<&str> = servers.keys().map(String::as_str).collect();
+    chosen.sort_by_key(|server| (map.draining.contains(*server), is_down(server), map.held_by(server), led(*server)));
+    chosen.truncate(replicas(map, servers));
+    chosen.sort_by_key(|server| (is_down(server), led(*server)));
+    chosen.into_iter().map(String::from).collect()
 }
 
 /// How many servers should have each partition.

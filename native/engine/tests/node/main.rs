@@ -34,6 +34,7 @@ mod recovery;
 mod restore;
 mod revisions;
 mod revival;
+mod splits;
 mod storage;
 mod tls;
 mod upgrade;

@@ -197,7 +197,10 @@ impl Books {
     fn control(&mut self, body: &[u8]) {
         let before = self.placed.version();
         match decode(body) {
-            Ok(Control::Advance { revision }) => self.applied.index = self.applied.index.max(revision),
+            Ok(Control::Inherit { revision, clients }) => {
+                self.applied.index = self.applied.index.max(revision);
+                self.clients.adopt(clients);
+            }
             Ok(control) => self.placed.apply(control, self.applied.index > 0),
             Err(failure) => tracing::error!("Every member ignores a control command: {failure}"),
         }

@@ -46,6 +46,12 @@ impl Placed {
         match (control, &mut self.map) {
             (Control::Users(users), _) if users.epoch > self.users.epoch => self.users = Arc::new(users),
             (Control::Bootstrap(map), None) if !written => *self = Placed::restore((Some(map), Users::default())),
+            // This map hides nothing: the root group keeps its keys until they are copied.
+            (Control::BeginSplit(begin), None) if begin.epoch == 0 => {
+                let mut map = Map::undivided(begin.layout.clone());
+                map.apply(Control::BeginSplit(begin));
+                self.map = Some(Arc::new(map));
+            }
             (control, Some(map)) => Arc::make_mut(map).apply(control),
             (_, None) => {}
         }
@@ -71,7 +77,7 @@ impl Placed {
 pub fn other_layout() -> Failure {
     Failure::invalid(
         "This server's partition layout differs from the cluster's: start it with the :replicas and :split-at \
-         that the store was created with.",
+         that the store was created with, if any. Splits do not change them.",
     )
 }
 

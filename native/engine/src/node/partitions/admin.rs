@@ -60,7 +60,7 @@ async fn remove(core: &Arc<Core>, links: &Links, server: &str, deadline: Instant
 
 /// See [`crate::node::Node::move_partition`].
 pub async fn pin(core: &Arc<Core>, number: u16, servers: Vec<String>, deadline: Instant) -> Result<(), Failure> {
-    let none = || Failure::invalid("This store has no partitions. Create a new store with :replicas or :split-at.");
+    let none = || Failure::invalid("This store has no partitions. Split it first.");
     let links = core.links().ok_or_else(none)?;
     let count = links.all().len();
     links.to(number).ok_or_else(|| Failure::invalid(format!("There is no partition {number}, only 1 to {count}.")))?;

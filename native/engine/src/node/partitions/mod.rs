@@ -15,6 +15,7 @@ pub mod recovery;
 mod replicas;
 mod resolver;
 mod scan;
+pub mod split;
 mod survey;
 pub mod watching;
 pub mod writing;
@@ -56,6 +57,7 @@ async fn run(core: &Arc<Core>, links: &Links) {
     let mut tasks = FuturesUnordered::new();
     tasks.extend([survey::run(core, links).boxed(), rebalancer::run(core, links).boxed()]);
     tasks.extend([writing::route(core).boxed(), resolver::run(core).boxed()]);
+    tasks.push(split::run(core).boxed());
     tasks.push(writing::follow_cluster_version(core, links).boxed());
     tasks.extend([reading::reroute(core).boxed(), watching::follow_splits(core, links).boxed()]);
     for number in 1.. {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::calls;
 use crate::base::error::Failure;
@@ -19,6 +19,7 @@ use crate::node::tasks::partition_service::{self, READY_ENTRIES};
 use crate::partitions::group_name;
 use crate::partitions::map::{Control, Partition, Users, user};
 use crate::raft_types::{Member, StoredMembership};
+use crate::runtime::aligned;
 
 /// How long to wait for a membership change before rereading the map. The change itself continues.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -32,7 +33,7 @@ enum Step {
 pub async fn run(core: &Arc<Core>, links: &Links, number: u16) {
     let name = group_name(number);
     loop {
-        sleep(core.partition_poll_interval()).await;
+        aligned::tick(core.partition_poll_interval()).await;
         let Some(replica) = core.groups.get(&name).filter(|replica| replica.leads()) else { continue };
         if let Err(failure) = reconcile(core, links, number, &replica).await {
             tracing::debug!("Partition {number} does not match the partition map yet: {failure}");

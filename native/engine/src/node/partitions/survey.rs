@@ -10,12 +10,15 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::calls;
+use crate::base::error::Failure;
 use crate::node::core::Core;
 use crate::node::report::partitions::{is_fresh, leader};
 use crate::node::state::links::{Heard, Links, Report};
 use crate::node::state::messages::decode;
+use crate::node::state::split_report::SplitReport;
 use crate::node::tasks::partition_service::Request;
 use crate::partitions::placement::{Health, Servers};
+use crate::partitions::splits;
 
 /// Asks each server twice in an election timeout, unless it has yet to answer. Runs until dropped.
 pub async fn run(core: &Arc<Core>, links: &Links) {
@@ -43,17 +46,27 @@ fn members(core: &Core, links: &Links) -> BTreeSet<String> {
     let mut heard = links.heard.lock();
     heard.retain(|server, _| names.contains(server));
     for name in &names {
-        heard.entry(name.clone()).or_insert_with(|| Heard { at: Instant::now(), replicas: None });
+        heard.entry(name.clone()).or_insert_with(|| Heard {
+            at: Instant::now(),
+            replicas: None,
+            splits: SplitReport::default(),
+        });
     }
     names
 }
 
+async fn fetch(core: &Arc<Core>, server: &str) -> Result<(BTreeMap<u16, Report>, SplitReport), Failure> {
+    if core.applier.progress.borrow().level >= splits::REQUIRED_VERSION {
+        return decode(&calls::call(core, server, Request::ReportsV2, core.call_timeout()).await?);
+    }
+    Ok((decode(&calls::call(core, server, Request::Reports, core.call_timeout()).await?)?, SplitReport::default()))
+}
+
 async fn ask(core: &Arc<Core>, links: &Links, server: String) -> String {
-    let answer = calls::call(core, &server, Request::Reports, core.call_timeout()).await;
     // A failure shows in the age of the last report.
-    let Ok(replicas) = answer.and_then(|answer| decode::<BTreeMap<u16, Report>>(&answer)) else { return server };
+    let Ok((replicas, splits)) = fetch(core, &server).await else { return server };
     let led: Vec<u16> = replicas.iter().filter(|(_, report)| report.leads).map(|(number, _)| *number).collect();
-    links.heard.lock().insert(server.clone(), Heard { at: Instant::now(), replicas: Some(replicas) });
+    links.heard.lock().insert(server.clone(), Heard { at: Instant::now(), replicas: Some(replicas), splits });
     // Without a matching map, a partition number may denote different keys here.
     for link in led.into_iter().filter_map(|number| core.map().and(links.to(number))) {
         if let Some((leader, report)) = leader(core, links, link.number).filter(|(leader, _)| *leader == server) {

@@ -6,8 +6,8 @@ use openraft::async_runtime::WatchReceiver;
 
 use crate::node::core::Core;
 use crate::node::report::families::Families;
-use crate::node::report::partitions;
 use crate::node::report::usage::usage;
+use crate::node::report::{partitions, splits};
 use crate::node::state::observer::Role;
 use crate::node::tasks::{quorum, resources};
 use crate::runtime::chance::wall_ms;
@@ -140,7 +140,27 @@ fn shared(core: &Core, out: &mut String) {
         gauge(out, "quorate_partitions", "Partitions of the store.", all.len() as f64);
         gauge(out, "quorate_partitions_without_leader", "Partitions that cannot accept writes.", unled as f64);
         gauge(out, "quorate_partitions_moving", "Partitions that are moving between servers.", moving as f64);
+        out.push_str(
+            "# HELP quorate_partition_bytes Live data of a partition.\n# TYPE quorate_partition_bytes gauge\n",
+        );
+        for number in all.iter().map(|one| one.number) {
+            *out += &format!("quorate_partition_bytes{{partition=\"{number}\"}} {}\n", splits::bytes(core, number));
+        }
     }
+    if core.links().is_some() || core.config.split_bytes.is_some() {
+        splitting(core, out);
+    }
+}
+
+fn splitting(core: &Core, out: &mut String) {
+    let (split, stuck) = (splits::current(core), splits::unsplittable(core).len());
+    let done = core.routes().splits().iter().filter(|split| !split.key.is_empty()).count();
+    let (copied, total) = split.as_ref().map_or((0, 0), |split| (split.copied_bytes, split.total_bytes));
+    counter(out, "quorate_splits_total", "Splits since the store was created.", done as f64);
+    gauge(out, "quorate_split_in_progress", "1 during a split.", f64::from(split.is_some()));
+    gauge(out, "quorate_split_copied_bytes", "Data that the current split has copied.", copied as f64);
+    gauge(out, "quorate_split_size_bytes", "Data that the current split moves.", total as f64);
+    gauge(out, "quorate_partitions_unsplittable", "Oversized partitions that cannot be split.", stuck as f64);
 }
 
 fn clients(core: &Core, out: &mut String) {

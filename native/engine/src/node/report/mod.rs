@@ -7,5 +7,6 @@ pub mod members;
 pub mod metrics;
 pub mod parameters;
 pub mod partitions;
+pub mod splits;
 pub mod status;
 mod usage;

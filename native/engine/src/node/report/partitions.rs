@@ -21,10 +21,15 @@ pub fn reports(core: &Core, links: &Links, number: u16) -> BTreeMap<String, Repo
 
 /// The server that leads partition `number` in the newest term.
 pub fn leader(core: &Core, links: &Links, number: u16) -> Option<(String, Report)> {
-    reports(core, links, number).into_iter().filter(|(_, report)| report.leads).max_by_key(|(_, report)| report.term)
+    // After a forced recovery, an isolated server may still lead the former group, in a higher term.
+    let map = core.map();
+    let placed = map.as_ref().and_then(|map| map.partition(number));
+    let holds = |server: &str| placed.is_none_or(|placed| placed.is_held_by(server));
+    let leaders = reports(core, links, number).into_iter().filter(|(server, report)| report.leads && holds(server));
+    leaders.max_by_key(|(_, report)| report.term)
 }
 
-/// All partitions; none if the store is not partitioned.
+/// All partitions in key order; none if the store is not partitioned.
 pub fn all(core: &Core) -> Vec<PartitionStatus> {
     let (Some(links), map) = (core.links(), core.map()) else { return Vec::new() };
     let status = |number| {
@@ -48,7 +53,7 @@ pub fn all(core: &Core) -> Vec<PartitionStatus> {
             keys,
         }
     };
-    links.all().iter().map(|link| status(link.number)).collect()
+    links.routes().in_key_order().into_iter().map(|(number, _)| status(number)).collect()
 }
 
 /// Why this node cannot use all keys, if it cannot.

@@ -7,6 +7,7 @@ use openraft::async_runtime::WatchReceiver;
 
 use crate::node::core::Core;
 use crate::node::report::partitions;
+use crate::node::report::splits;
 use crate::node::report::usage::usage;
 use crate::node::state::observer::LeaderEvent;
 use crate::node::state::view::Leader;
@@ -202,10 +203,15 @@ fn groups(core: &Core, edn: Edn) -> Edn {
 
 /// `:partitions` and `:draining` of a store that has partitions.
 fn placement(core: &Core, edn: Edn) -> Edn {
-    let Some(layout) = &core.config.partitions else { return edn };
+    let edn = splitting(core, edn);
+    let replicas = core.map().map(|map| map.layout.replicas);
+    let Some(replicas) = replicas.or(core.config.partitions.as_ref().map(|layout| layout.replicas)) else { return edn };
     let names = |names: &[String]| vector(names.iter().map(|name| quote(name)));
-    let firsts = std::iter::once(None).chain(layout.borders.iter().map(|border| Some(hex(border))));
-    let all = partitions::all(core).into_iter().zip(firsts).map(|(one, from)| {
+    // In this order, so that the routes know every partition.
+    let (all, routes) = (partitions::all(core), core.routes());
+    let starts = routes.in_key_order();
+    let all = all.into_iter().map(|one| {
+        let from = starts.iter().skip(1).find(|(number, _)| *number == one.number).map(|(_, start)| hex(start));
         let problems = one
             .problems
             .iter()
@@ -220,11 +226,30 @@ fn placement(core: &Core, edn: Edn) -> Edn {
             .raw("pinned?", one.pinned)
             .raw("revision", one.revision)
             .raw("keys", one.keys)
+            .raw("bytes", splits::bytes(core, one.number))
             .raw("problems", vector(problems))
             .end()
     });
     let draining: Vec<String> = core.map().iter().flat_map(|map| map.draining.clone()).collect();
-    edn.raw("partitions", vector(all)).raw("draining", names(&draining))
+    edn.raw("replicas", replicas).raw("partitions", vector(all)).raw("draining", names(&draining))
+}
+
+/// `:split` during a split, and `:unsplittable` if there are such partitions.
+fn splitting(core: &Core, mut edn: Edn) -> Edn {
+    if let Some(split) = splits::current(core) {
+        let split = Edn::map()
+            .raw("partition", split.partition)
+            .raw("child", split.child)
+            .text("key", &hex(&split.key))
+            .raw("phase", format_args!(":{}", split.phase))
+            .raw("copied-bytes", split.copied_bytes)
+            .raw("total-bytes", split.total_bytes)
+            .text_or_nil("problem", split.problem.as_deref());
+        edn = edn.raw("split", split.end());
+    }
+    let stuck = splits::unsplittable(core);
+    let reasons = stuck.iter().map(|(number, reason)| Edn::map().raw("partition", number).text("reason", reason).end());
+    if stuck.is_empty() { edn } else { edn.raw("unsplittable", vector(reasons)) }
 }
 
 fn vector(items: impl Iterator<Item = String>) -> String {

@@ -32,6 +32,8 @@ pub enum Kind {
     Problem,
     /// Requests that timed out.
     Refused,
+    /// Splits of partitions.
+    Split,
 }
 
 impl Kind {
@@ -46,6 +48,7 @@ impl Kind {
             Kind::Pause => "pause",
             Kind::Problem => "problem",
             Kind::Refused => "refused",
+            Kind::Split => "split",
         }
     }
 }

@@ -15,6 +15,7 @@ use crate::node::state::batch_limit::BatchLimit;
 use crate::node::state::exports::Exports;
 use crate::node::state::pending::{Fate, Pending};
 use crate::node::state::routed_watches::RoutedWatches;
+use crate::node::state::split_report::SplitReport;
 use crate::partitions::map::Map;
 use crate::partitions::{Layout, Routes};
 use crate::runtime::watch;
@@ -98,6 +99,7 @@ pub struct Heard {
     pub at: Instant,
     /// By the number of the partition; `None` if it never answered.
     pub replicas: Option<BTreeMap<u16, Report>>,
+    pub splits: SplitReport,
 }
 
 /// The replica on which a walk is open.
@@ -134,6 +136,8 @@ pub struct Links {
     pub heard: Mutex<BTreeMap<String, Heard>>,
     /// For the commands to all partitions.
     pub batch_limit: BatchLimit,
+    /// What this server's split tasks report.
+    pub splits: Mutex<SplitReport>,
     /// Why replicas that should run here do not.
     pub unstarted: Mutex<BTreeMap<u16, String>>,
     /// By the ticket of the request that began them.

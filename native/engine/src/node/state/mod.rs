@@ -25,4 +25,5 @@ pub mod read_queue;
 pub mod requests;
 pub mod result_cache;
 pub mod routed_watches;
+pub mod split_report;
 pub mod view;

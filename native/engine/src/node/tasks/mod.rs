@@ -34,5 +34,6 @@ pub mod returning;
 pub mod service;
 pub mod single_voter;
 pub mod snapshot_export;
+pub mod split_service;
 pub mod staging;
 pub mod survivor;

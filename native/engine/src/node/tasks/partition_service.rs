@@ -24,7 +24,7 @@ use crate::node::state::pending::Reply;
 use crate::node::state::read_queue::Then;
 use crate::node::state::requests::Effect;
 use crate::node::state::result_cache;
-use crate::node::tasks::{client_commands, reads, snapshot_export, staging};
+use crate::node::tasks::{client_commands, reads, snapshot_export, split_service, staging};
 use crate::partitions::map::{CONTROL_NODE, Control};
 use crate::partitions::{EVERYWHERE, Layout, group_name};
 use crate::protocol::Write;
@@ -67,6 +67,12 @@ pub enum Request {
     Inspect(u16, Option<ClusterId>),
     /// To the server that recovers a partition → nothing, once it is staged.
     Stage(staging::NewGroup, staging::Source),
+    /// → see [`split_service::query`].
+    SplitQuery(u16, Bytes),
+    /// To any member → see [`split_service::open_around`].
+    OpenAround(Vec<u8>),
+    /// Replaces `Reports` from cluster version 2 on → its answer, and [`split_service::report`].
+    ReportsV2,
 }
 
 /// Sequence number, index, and the result or the code and message of the failure.
@@ -89,6 +95,9 @@ pub async fn answer(core: &Arc<Core>, request: Request) -> Outcome {
     match request {
         Request::Layout => encode(&core.config.partitions),
         Request::Reports => encode(&reports(core)?),
+        Request::ReportsV2 => encode(&(reports(core)?, split_service::report(core))),
+        Request::SplitQuery(number, query) => split_service::query(&leading(core, number)?, query).await,
+        Request::OpenAround(key) => encode(&split_service::open_around(core, &key)?),
         Request::Control(control) => {
             let written = timeout(core.call_timeout(), write(core, &control)).await;
             written.map_err(|_| Failure::not_leader())?.map(|()| Bytes::new())

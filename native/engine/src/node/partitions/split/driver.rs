@@ -1,0 +1,279 @@
+//! Carries out the split that the map records. It is stateless: each step is idempotent and conditional on the plan's
+//! id, so another server can take over at any point, and a deposed driver does no harm.
+
+use std::future::pending;
+use std::sync::Arc;
+
+use tokio::time::{sleep, timeout};
+
+use super::groups::{Group, span};
+use super::rules;
+use crate::base::command::CLIENT_INCARNATIONS;
+use crate::base::error::{Code, Failure};
+use crate::base::planted::{self, Defect};
+use crate::kv::op::{Export, ImportPhase, ImportState, Opening, SpanSize, SplitOp, SplitQuery};
+use crate::node::core::Core;
+use crate::node::partitions::{calls, survey};
+use crate::node::state::split_report::SplitProgress;
+use crate::node::tasks::partition_service;
+use crate::partitions::map::{Control, Map};
+use crate::partitions::splits::{Phase, Plan, Step};
+use crate::partitions::{EVERYWHERE, placement};
+
+/// If writes outpace the copy for this many pages, the seal stops them.
+const CATCH_UP_PAGES: usize = 20;
+const PAGE_BYTES_MAX: u64 = 512 << 10;
+/// The parent applies nothing else during one batch of the purge.
+const PURGE_KEYS_MAX: u64 = 1_024;
+
+/// Runs until dropped.
+pub async fn run(core: &Arc<Core>) {
+    let mut placed = core.applier.placed.subscribe();
+    let current = || core.map().and_then(|map| Some((map.splits.current.clone()?, map)));
+    loop {
+        let known = current();
+        let superseded = async {
+            let is_same = || current().as_ref().map(|(plan, _)| plan) == known.as_ref().map(|(plan, _)| plan);
+            while is_same() && placed.changed().await.is_ok() {}
+        };
+        let work = async {
+            let Some((plan, map)) = &known else { return pending().await };
+            drive_if_leading(core, map, plan).await;
+        };
+        tokio::select! {
+            biased;
+            () = superseded => {}
+            () = work => {}
+        }
+    }
+}
+
+/// The child's leader drives, so that pages cross the network once. The cluster's leader cleans up after a
+/// cancellation, because the child may be the reason for it.
+async fn drive_if_leading(core: &Arc<Core>, map: &Map, plan: &Plan) {
+    let replica = match plan.phase {
+        Phase::Clearing => Some(core.clone()),
+        _ => partition_service::replica(core, plan.child).ok(),
+    };
+    let progress = |id| {
+        let progress = &mut core.applier.links.splits.lock().progress;
+        if progress.id != id {
+            *progress = SplitProgress { id, ..SplitProgress::default() };
+        }
+    };
+    let Some(replica) = replica else {
+        progress(0);
+        return drop(timeout(core.partition_poll_interval(), core.applier.placed.subscribe().changed()).await);
+    };
+    let mut leadership = replica.leadership.subscribe();
+    if !replica.leads() {
+        progress(0);
+        drop(replica);
+        return drop(timeout(core.partition_poll_interval(), leadership.changed()).await);
+    }
+    progress(plan.id);
+    let (parent, child) = (Group { core, number: plan.parent }, Group { core, number: plan.child });
+    let driver = Driver { core, map, plan, replica: &replica, parent, child };
+    tokio::select! {
+        biased;
+        _ = leadership.changed() => {}
+        () = driver.persist() => {}
+        () = driver.measure() => {}
+    }
+}
+
+struct Driver<'a> {
+    core: &'a Arc<Core>,
+    map: &'a Map,
+    plan: &'a Plan,
+    /// The replica whose leadership makes this server the driver.
+    replica: &'a Core,
+    parent: Group<'a>,
+    child: Group<'a>,
+}
+
+impl Driver<'_> {
+    /// Retries the plan's phase until its end is recorded.
+    async fn persist(&self) {
+        let mut pause = calls::RETRY;
+        self.report(|progress| progress.problem = None);
+        while let Err(failure) = self.advance().await {
+            tracing::debug!("Retrying {:?}: {failure}", self.plan);
+            self.report(|progress| progress.problem = Some(failure.message));
+            sleep(pause).await;
+            pause = (pause + calls::RETRY).min(self.core.partition_poll_interval());
+        }
+    }
+
+    async fn advance(&self) -> Result<(), Failure> {
+        let step = match self.plan.phase {
+            Phase::Copying => self.or_abort(self.copy().await).await?,
+            Phase::Sealing => self.or_abort(self.cut_over().await).await?,
+            Phase::Purging => self.purge().await?,
+            Phase::Clearing => self.clear().await?,
+        };
+        tracing::debug!("{:?} goes on with {step:?}", self.plan);
+        calls::control(self.core, Control::Split(self.plan.id, step)).await.map(drop)
+    }
+
+    /// Gives up after a permanent failure, unless the parent is sealed.
+    async fn or_abort(&self, outcome: Result<Step, Failure>) -> Result<Step, Failure> {
+        match outcome {
+            Err(failure) if failure.code == Code::Invalid => match self.untrack().await? {
+                true => Ok(Step::Abort(failure.message)),
+                false if self.plan.phase == Phase::Copying => Ok(Step::Seal),
+                false => Err(failure),
+            },
+            outcome => outcome,
+        }
+    }
+
+    /// Makes sure that the parent is never sealed for this plan; false if it already is.
+    async fn untrack(&self) -> Result<bool, Failure> {
+        match self.parent.complete(&SplitOp::Untrack { attempt: self.plan.id }).await {
+            Err(failure) if failure.code == Code::Invalid => Ok(false),
+            outcome => outcome.map(|()| true),
+        }
+    }
+
+    async fn copy(&self) -> Result<Step, Failure> {
+        if self.opened().is_none() {
+            self.catch_up().await?;
+            // A map may have been opened during the copy.
+            rules::check_use(self.core, self.map, &self.plan.key).await?;
+        }
+        Ok(Step::Seal)
+    }
+
+    async fn catch_up(&self) -> Result<(), Failure> {
+        let attempt = self.plan.id;
+        self.child.complete(&SplitOp::Clear { attempt }).await?;
+        self.parent.execute::<()>(&SplitOp::Track { attempt, span: span(self.map.moved_by(&self.plan.key)) }).await?;
+        let mut extra_pages = 0;
+        while extra_pages < CATCH_UP_PAGES && self.opened().is_none() {
+            let page = self.copy_page().await?;
+            if page.caught_up {
+                break;
+            }
+            extra_pages += usize::from(page.copied);
+        }
+        Ok(())
+    }
+
+    async fn copy_page(&self) -> Result<Export, Failure> {
+        let cursor = self.import_state().ok_or_else(Failure::not_leader)?.cursor;
+        // Small relative to the log, so that the child's followers keep up without snapshots.
+        let max_bytes = (self.core.config.log_bytes / 64).min(PAGE_BYTES_MAX) as u32;
+        let from_root = self.plan.parent == EVERYWHERE;
+        let mut page: Export = self.parent.query(&SplitQuery::Export { cursor, max_bytes, from_root }).await?;
+        for command in std::mem::take(&mut page.commands) {
+            self.child.submit(command).await?;
+        }
+        self.report(|progress| progress.problem = None);
+        Ok(page)
+    }
+
+    /// The moved keys are unavailable from the seal until the step that this returns is committed.
+    async fn cut_over(&self) -> Result<Step, Failure> {
+        self.catch_up().await?;
+        let sealed = self.seal().await?;
+        loop {
+            if let Some(state) = self.opened() {
+                let opened = if state.sealed == sealed { state.opened } else { self.reopen(sealed).await? };
+                return Ok(Step::Publish { sealed, opened, cluster: self.replica.cluster() });
+            }
+            if let Some(opening) = self.copy_page().await?.opening {
+                self.open(opening).await?;
+            }
+        }
+    }
+
+    async fn seal(&self) -> Result<u64, Failure> {
+        loop {
+            match self.parent.execute(&SplitOp::Seal { attempt: self.plan.id }).await {
+                Err(failure) if failure.code == Code::Busy => {
+                    self.copy_page().await?;
+                    let problem = "The split is waiting for transactions across partitions to finish.";
+                    self.report(|progress| progress.problem = Some(problem.into()));
+                    sleep(calls::RETRY / 4).await;
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
+    async fn open(&self, opening: Opening) -> Result<u64, Failure> {
+        let sessions = opening.sessions.iter().map(|session| (session.node, session.incarnation));
+        let clients = sessions.filter(|(_, incarnation)| *incarnation > CLIENT_INCARNATIONS).collect();
+        let revision = if planted::is(Defect::ChildRevisionsRestart) { 0 } else { opening.sealed };
+        partition_service::write(self.replica, &Control::Inherit { revision, clients }).await?;
+        self.child.execute(&SplitOp::Open(opening)).await
+    }
+
+    /// Offline recovery can pair an open child with a parent that lost its seal, and so has a later one now.
+    async fn reopen(&self, sealed: u64) -> Result<u64, Failure> {
+        partition_service::write(self.replica, &Control::Inherit { revision: sealed, clients: Vec::new() }).await?;
+        // Changes nothing but the store's revision.
+        self.child.complete(&SplitOp::Clear { attempt: self.plan.id }).await?;
+        Ok(sealed + 1)
+    }
+
+    async fn purge(&self) -> Result<Step, Failure> {
+        self.child.execute::<()>(&SplitOp::Activate).await?;
+        if let Some(split) = self.map.splits.published.last().filter(|_| !planted::is(Defect::MovedKeysKept)) {
+            let max_keys = (self.core.config.log_bytes / 2_048).min(PURGE_KEYS_MAX) as u32;
+            self.parent.complete(&SplitOp::Purge { sealed: split.sealed, max_keys }).await?;
+        }
+        if self.plan.parent != EVERYWHERE {
+            return Ok(Step::Finish);
+        }
+        let map = calls::confirmed_map(self.core).await?;
+        let servers = placement::for_child(&map, &survey::servers(self.core, &self.core.applier.links));
+        Ok(Step::Continue { epoch: map.epoch, servers })
+    }
+
+    async fn clear(&self) -> Result<Step, Failure> {
+        // After a forced recovery, the map may not know of the seal.
+        if !self.untrack().await? {
+            return Ok(Step::Resume);
+        }
+        if !planted::is(Defect::CancelledChildKept) {
+            self.child.complete(&SplitOp::Clear { attempt: self.plan.id + 1 }).await?;
+        }
+        Ok(Step::Finish)
+    }
+
+    /// Finds the total for the status while the copy runs. Never returns.
+    async fn measure(&self) {
+        while self.plan.phase == Phase::Copying {
+            let query = SplitQuery::Size { span: span(self.map.moved_by(&self.plan.key)) };
+            match self.parent.query::<SpanSize>(&query).await {
+                Ok(size) => {
+                    self.report(|progress| progress.total_bytes = Some(size.bytes));
+                    break;
+                }
+                Err(failure) => tracing::debug!("The size of the split is not known yet: {failure}"),
+            }
+            sleep(self.core.call_timeout()).await;
+        }
+        pending().await
+    }
+
+    fn import_state(&self) -> Option<ImportState> {
+        self.replica.reader.as_ref()?.import_state().filter(|state| state.cursor.attempt == self.plan.id)
+    }
+
+    fn opened(&self) -> Option<ImportState> {
+        self.import_state().filter(|state| state.phase >= ImportPhase::Open)
+    }
+
+    fn report(&self, change: impl FnOnce(&mut SplitProgress)) {
+        let copied = self.import_state().map_or(0, |state| state.cursor.bytes);
+        let progress = &mut self.core.applier.links.splits.lock().progress;
+        progress.copied_bytes = copied;
+        if self.plan.phase != Phase::Copying {
+            progress.total_bytes = Some(copied);
+        }
+        change(progress);
+    }
+}

@@ -1,0 +1,64 @@
+//! Sizes and splits, as the map and the servers' last reports show them.
+
+use std::collections::BTreeMap;
+
+use crate::node::core::Core;
+use crate::node::report::partitions::{is_fresh, leader};
+use crate::node::state::split_report::SplitReport;
+use crate::partitions::splits::Phase;
+use crate::partitions::{EVERYWHERE, SplitStatus};
+
+/// What `pick` finds in the reports of the servers that answer.
+fn reported<T>(core: &Core, pick: impl Fn(&SplitReport) -> Option<T>) -> Vec<T> {
+    let heard = core.applier.links.heard.lock();
+    heard.values().filter(|heard| is_fresh(core, heard)).filter_map(|heard| pick(&heard.splits)).collect()
+}
+
+/// The live data of the largest replica of partition `number`; 0 before cluster version 2.
+pub fn bytes(core: &Core, number: u16) -> u64 {
+    reported(core, |report| report.bytes.get(&number).copied()).into_iter().max().unwrap_or(0)
+}
+
+/// The split in progress.
+pub fn current(core: &Core) -> Option<SplitStatus> {
+    let map = core.map()?;
+    let plan = map.splits.current.as_ref()?;
+    let child = map.partition(plan.child)?;
+    let progress = reported(core, |report| (report.progress.id == plan.id).then(|| report.progress.clone()));
+    let progress = progress.into_iter().max_by_key(|progress| progress.copied_bytes).unwrap_or_default();
+    let silent = || {
+        let heard = core.applier.links.heard.lock();
+        let is_silent = |server: &&String| heard.get(*server).is_some_and(|it| it.at.elapsed() > core.call_timeout());
+        child.servers.iter().filter(is_silent).cloned().collect::<Vec<_>>().join(", ")
+    };
+    let stalled = leader(core, core.links()?, plan.child).is_none().then(silent).filter(|names| !names.is_empty());
+    let stalled = stalled.map(|names| format!("The new partition {} has no leader: start {names}.", plan.child));
+    Some(SplitStatus {
+        partition: plan.parent,
+        child: plan.child,
+        key: plan.key.clone(),
+        phase: match plan.phase {
+            Phase::Copying if child.cluster.is_none() => "starting",
+            Phase::Copying => "copying",
+            Phase::Sealing => "sealing",
+            Phase::Purging => "purging",
+            Phase::Clearing => "cancelling",
+        },
+        copied_bytes: progress.copied_bytes,
+        total_bytes: progress.total_bytes.unwrap_or_else(|| bytes(core, plan.parent)).max(progress.copied_bytes),
+        problem: stalled.or(progress.problem),
+    })
+}
+
+/// Why partitions stay above `:split-bytes`.
+pub fn unsplittable(core: &Core) -> BTreeMap<u16, String> {
+    if let Some((limit, reader)) = core.config.split_bytes.zip(core.reader.as_ref())
+        && !core.is_partitioned()
+        && reader.usage().data_bytes > limit
+        && current(core).is_none()
+    {
+        let reason = "The first split of an unpartitioned store needs confirmation: split it once manually.";
+        return [(EVERYWHERE, reason.into())].into();
+    }
+    reported(core, |report| Some(report.unsplittable.clone())).into_iter().flatten().collect()
+}
