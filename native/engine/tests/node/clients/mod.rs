@@ -6,6 +6,7 @@ mod limits;
 mod monitoring;
 pub mod network;
 mod raw;
+mod rerouting;
 mod routing;
 mod transactions;
 mod watches;
