@@ -8,6 +8,7 @@ pub mod network;
 mod raw;
 mod rerouting;
 mod routing;
+mod split_reads;
 mod transactions;
 mod watches;
 pub mod world;
