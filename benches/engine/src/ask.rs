@@ -125,6 +125,11 @@ impl Answer {
         number(self.text(name))
     }
 
+    /// The operations per second of a load. Fails with `Invalid`.
+    pub fn rate(&self) -> Result<f64, Failure> {
+        Ok(self.number::<f64>("ops")? / self.number::<f64>("seconds")?)
+    }
+
     /// As a line, or the failure as one.
     pub fn line(answer: &Result<Answer, Failure>) -> String {
         match answer {

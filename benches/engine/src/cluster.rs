@@ -13,11 +13,12 @@ use crate::disk;
 use crate::options::{MachineName, Tuning};
 use crate::process::Process;
 use crate::threads::{self, Taken};
+use crate::usage::{self, Usage};
 
 /// Names of the three nodes in most measurements. The first leads and drives the load.
 pub const NAMES: [&str; 3] = ["a", "b", "c"];
 /// The names for clusters of any size.
-pub const ALL: [&str; 7] = ["a", "b", "c", "d", "e", "f", "g"];
+pub const ALL: [&str; 9] = ["a", "b", "c", "d", "e", "f", "g", "h", "i"];
 
 /// The system calls that a node made, by name.
 pub type Counted = (&'static str, Vec<(String, u64)>);
@@ -41,6 +42,8 @@ pub struct Plan {
     pub tuning: Tuning,
     /// The node whose state machine runs in a host that never acknowledges.
     pub stuck: Option<&'static str>,
+    /// Another build of this program, to run the nodes.
+    pub program: Option<PathBuf>,
 }
 
 impl Plan {
@@ -196,6 +199,11 @@ impl Cluster {
     /// Processor time of each process's threads so far; empty where there is no /proc.
     pub fn threads(&self) -> Vec<OfProcess> {
         self.running.iter().map(|one| (one.name, threads::of(one.pid()))).collect()
+    }
+
+    /// What each process has consumed so far. Fails with `Io`.
+    pub fn usage(&self) -> Result<Vec<Usage>, Failure> {
+        self.running.iter().map(|one| usage::of(one.pid())).collect()
     }
 
     /// Size of each process's data on the disk, in bytes.

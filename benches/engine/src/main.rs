@@ -24,6 +24,7 @@ mod report;
 mod row;
 mod strace;
 mod threads;
+mod usage;
 mod writers;
 
 use std::process::ExitCode;

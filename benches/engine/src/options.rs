@@ -271,6 +271,18 @@ pub struct CostOptions {
     /// The maximum number of partitions.
     #[arg(long, default_value_t = 64, value_parser = one_to::<u16>(PARTITIONS_MAX as u64))]
     pub partitions: u16,
+    /// The partition counts of `idle` and `puts`; 0 is an unpartitioned store.
+    #[arg(long, value_delimiter = ',', default_value = "0,1,4,16,32,64")]
+    pub counts: Vec<u16>,
+    /// Another build of this program, which takes turns with this one in `idle` and `puts`.
+    #[arg(long, value_name = "PROGRAM")]
+    pub against: Option<PathBuf>,
+    /// Requests in flight.
+    #[arg(long, default_value_t = 256, value_parser = one_to::<usize>(IN_FLIGHT_MAX as u64))]
+    pub writers: usize,
+    /// The keys in the store that `split` splits.
+    #[arg(long, default_value_t = 150_000, value_parser = one_to::<u64>(1_000_000_000))]
+    pub keys: u64,
     /// The number of rounds.
     #[arg(long, default_value_t = 3, value_parser = one_to::<usize>(ROUNDS_MAX))]
     pub rounds: usize,
@@ -355,8 +367,19 @@ mod tests {
         assert_eq!(read("floor"), Ok(Task::Floor(Floor { seconds: 3, bytes: 128, dir: temp_dir(), direct: false })));
         let trial = TrialOptions { keys: 10_000_000, partitions: 32, seconds: 10, dir: temp_dir() };
         assert_eq!(read("partitions"), Ok(Task::Partitions(trial)));
-        let only = ["idle", "puts", "quiet", "latency", "failover"].map(String::from).to_vec();
-        let costs = CostOptions { only, partitions: 64, rounds: 3, seconds: 2, bytes: 128, dir: temp_dir() };
+        let only = "idle puts quiet latency failover split transactions servers".split(' ').map(String::from).collect();
+        let costs = CostOptions {
+            only,
+            partitions: 64,
+            counts: vec![0, 1, 4, 16, 32, 64],
+            against: None,
+            writers: 256,
+            keys: 150_000,
+            rounds: 3,
+            seconds: 2,
+            bytes: 128,
+            dir: temp_dir(),
+        };
         assert_eq!(read("partition-costs"), Ok(Task::PartitionCosts(costs)));
         let explicit = read("writers --writers 256 --warm 0 --seconds 10 --bytes 128 --machine counter").unwrap();
         assert_eq!(read("writers"), Ok(explicit));

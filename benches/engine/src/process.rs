@@ -43,7 +43,7 @@ impl Process {
     /// Starts the node `name` among `servers`, with its data in a directory of its name in `dir`. Fails with `Io`.
     pub fn spawn(name: &'static str, servers: &str, plan: &Plan, dir: &Path) -> Result<Process, Failure> {
         let failed = |error: std::io::Error| Failure::io(format!("Starting the process of {name}"), &error);
-        let program = std::env::current_exe().map_err(failed)?;
+        let program = plan.program.clone().map_or_else(std::env::current_exe, Ok).map_err(failed)?;
         let table = dir.join(format!("{name}.strace"));
         let mut command = if plan.strace { strace::command(&program, &table) } else { Command::new(program) };
         command.args(["node", "--name", name, "--servers", servers, "--machine", plan.machine_of(name).text()]);

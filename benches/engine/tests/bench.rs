@@ -252,3 +252,13 @@ fn what_is_not_understood_is_said_with_status_2() {
     let output = bench("floor", Path::new("no-such-directory"));
     assert_eq!(output.status.code(), Some(1));
 }
+
+#[test]
+fn another_build_takes_turns_with_this_one() {
+    let (dir, other) = (tempfile::tempdir().unwrap(), env!("CARGO_BIN_EXE_quorate-bench"));
+    let words = "partition-costs --only puts --counts 0 --rounds 1 --seconds 1 --writers 4 --against";
+    let (figures, _) = told(&format!("{words} {other}"), dir.path());
+    assert!(figures.contains("unpartitioned: ") && figures.contains("this ÷ other "), "{figures}");
+    let missing = bench(&format!("{words} {other}-missing"), dir.path());
+    assert!(!missing.status.success() && text(&missing.stderr).contains("Starting the process"));
+}

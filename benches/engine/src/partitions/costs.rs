@@ -1,12 +1,14 @@
 //! The `partition-costs` command: prints the overhead relative to an unpartitioned store. See `docs/benchmarks.md`.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use quorate_engine::Failure;
 
-use super::mib;
+use super::figures::{figure, in_turns, ratio};
 use super::orders::Order;
 use super::store::{Store, UNPARTITIONED};
+use super::{mib, scaling};
 use crate::cluster::{ALL, NAMES};
 use crate::disk;
 use crate::latency::Latency;
@@ -16,10 +18,21 @@ use crate::report::stats::Spread;
 type Measure = fn(&CostOptions) -> Result<(), Failure>;
 
 /// The measurements by name.
-pub const PARTS: [(&str, Measure); 5] =
-    [("idle", idle), ("puts", puts), ("quiet", quiet), ("latency", latency), ("failover", failover)];
-/// Puts in flight.
-const WRITERS: usize = 256;
+pub const PARTS: [(&str, Measure); 8] = [
+    ("idle", idle),
+    ("puts", puts),
+    ("quiet", quiet),
+    ("latency", latency),
+    ("failover", failover),
+    ("split", scaling::split),
+    ("transactions", scaling::transactions),
+    ("servers", scaling::servers),
+];
+/// How long a new cluster rests before it counts as idle.
+const REST: Duration = Duration::from_secs(3);
+
+/// A partition count, and the build that runs it unless this one does.
+type Case<'a> = (u16, Option<&'a Path>);
 
 /// Runs the chosen measurements. Fails at the end if one of them did.
 pub fn run(options: &CostOptions) -> Result<(), Failure> {
@@ -32,52 +45,84 @@ pub fn run(options: &CostOptions) -> Result<(), Failure> {
 }
 
 fn start(options: &CostOptions, names: &[&'static str], partitions: u16) -> Result<Store, Failure> {
-    let mut store = Store::start(&options.dir, names, partitions)?;
-    store.patience += Duration::from_secs(options.seconds);
-    Ok(store)
+    Store::for_costs(options, None, names, partitions)
+}
+
+fn cases(options: &CostOptions) -> Vec<Case<'_>> {
+    let counts = options.counts.iter().filter(|count| **count <= options.partitions);
+    let builds = || [None].into_iter().chain(options.against.as_deref().map(Some));
+    counts.flat_map(|count| builds().map(|program| (*count, program))).collect()
+}
+
+/// Prints a line for each case, with its `text`. The other build's line compares the `figures` of both.
+fn print(cases: &[Case], figures: &[Vec<f64>], text: impl Fn(usize) -> String) {
+    for (at, case) in cases.iter().enumerate() {
+        match case {
+            (UNPARTITIONED, None) => println!("  unpartitioned: {}", text(at)),
+            (count, None) => println!("  {count:13}: {}", text(at)),
+            _ => println!("    other build: {}; this ÷ other {}", text(at), ratio(&figures[at - 1], &figures[at])),
+        }
+    }
 }
 
 fn idle(options: &CostOptions) -> Result<(), Failure> {
     println!("idle: one of three nodes, each with all partitions");
-    for partitions in [UNPARTITIONED, 1, 4, 16, 32, 64].into_iter().filter(|count| *count <= options.partitions) {
-        let mut store = start(options, &NAMES, partitions)?;
-        let ran =
-            || store.cluster.threads().iter().flat_map(|(_, all)| all.values()).map(|one| one.ran_ns).sum::<u64>();
-        // The median of several samples ignores those skewed by file preallocation or by a thread that exited.
-        let slice = |_| {
-            let (before, began) = (ran(), Instant::now());
-            std::thread::sleep(Duration::from_millis(500));
-            ran().saturating_sub(before) as f64 * 100.0 / began.elapsed().as_nanos() as f64 / NAMES.len() as f64
-        };
-        let busy = figure((0..=options.seconds * 2).map(slice), 1);
-        let mean = |all: Vec<u64>| mib(all.iter().sum()) / all.len() as f64;
-        let sizes =
-            format!("{:.1} MiB of memory, {:.1} of disk", mean(store.cluster.memory()), mean(store.cluster.disk()));
-        store.cluster.close(NAMES[2])?;
-        store.write_to_all(NAMES[0])?;
-        let open = store.reopen(NAMES[2], partitions.into())?;
-        println!("  {}: {busy} % CPU, {sizes}, open after {open:.0?}", label(partitions));
-    }
+    let cases = cases(options);
+    let mut sizes = vec![String::new(); cases.len()];
+    let busy = in_turns(options, cases.len(), |at| {
+        let (partitions, program) = cases[at];
+        let mut store = Store::for_costs(options, program, &NAMES, partitions)?;
+        std::thread::sleep(REST);
+        let busy = cpu_percent(&store, options.seconds);
+        if sizes[at].is_empty() {
+            sizes[at] = footprint(&mut store)?;
+        }
+        Ok(busy)
+    })?;
+    print(&cases, &busy, |at| format!("{} % CPU, {}", figure(busy[at].clone(), 1), sizes[at]));
     Ok(())
 }
 
+/// The median of several samples ignores those skewed by file preallocation or by a thread that exited.
+fn cpu_percent(store: &Store, seconds: u64) -> f64 {
+    let ran = || store.cluster.threads().iter().flat_map(|(_, all)| all.values()).map(|one| one.ran_ns).sum::<u64>();
+    let sample = |_| {
+        let (before, began) = (ran(), Instant::now());
+        // A whole period of the slowest timers, which fire together.
+        std::thread::sleep(Duration::from_secs(1));
+        ran().saturating_sub(before) as f64 * 100.0 / began.elapsed().as_nanos() as f64 / NAMES.len() as f64
+    };
+    Spread::of((0..=seconds).map(sample)).map_or(f64::NAN, |spread| spread.median)
+}
+
+fn footprint(store: &mut Store) -> Result<String, Failure> {
+    let mean = |all: Vec<u64>| mib(all.iter().sum()) / all.len() as f64;
+    let (memory, disk) = (mean(store.cluster.memory()), mean(store.cluster.disk()));
+    store.cluster.close(NAMES[2])?;
+    store.write_to_all(NAMES[0])?;
+    let open = store.reopen(NAMES[2], store.partitions.into())?;
+    Ok(format!("{memory:.1} MiB of memory, {disk:.1} of disk, open after {open:.0?}"))
+}
+
 fn puts(options: &CostOptions) -> Result<(), Failure> {
-    println!("puts: {WRITERS} in flight through one of three nodes, to all partitions in turn");
-    let counts: Vec<u16> =
-        [UNPARTITIONED, 1, 4, 16, 32].into_iter().filter(|count| *count <= options.partitions).collect();
-    let mut shared = vec![Vec::new(); counts.len()];
-    let rates = in_turns(options, counts.len(), |at| {
-        let mut store = start(options, &NAMES, counts[at])?;
+    println!("puts: {} in flight through one of three nodes, to all partitions in turn", options.writers);
+    let cases = cases(options);
+    let mut shared = vec![Vec::new(); cases.len()];
+    let rates = in_turns(options, cases.len(), |at| {
+        let (partitions, program) = cases[at];
+        let mut store = Store::for_costs(options, program, &NAMES, partitions)?;
         let before = syncs(&mut store)?;
-        let rate = rate(options, &mut store, counts[at].max(1))?;
+        let rate = rate(options, &mut store, partitions.max(1))?;
         let after = syncs(&mut store)?;
         shared[at].extend((after.1 > before.1).then(|| (after.0 - before.0) / (after.1 - before.1)));
         Ok(rate)
     })?;
-    for ((count, own), shared) in counts.into_iter().zip(&rates).zip(shared) {
-        let (rate, ratio, shared) = (figure(own.clone(), 0), ratio(own, &rates[0]), figure(shared, 2));
-        println!("  {}: {rate}/s, {ratio} of unpartitioned, log batches per sync {shared}", label(count));
-    }
+    print(&cases, &rates, |at| {
+        let whole = cases.iter().position(|case| *case == (UNPARTITIONED, cases[at].1));
+        let ratio = whole.map_or("-".into(), |whole| ratio(&rates[at], &rates[whole]));
+        let (rate, shared) = (figure(rates[at].clone(), 0), figure(shared[at].clone(), 2));
+        format!("{rate}/s, {ratio} of unpartitioned, log batches per sync {shared}")
+    });
     Ok(())
 }
 
@@ -94,12 +139,11 @@ fn load(options: &CostOptions, partitions: u16, writers: usize) -> Order {
 /// Puts per second to the first `loaded` partitions, through the leader of the first.
 fn rate(options: &CostOptions, store: &mut Store, loaded: u16) -> Result<f64, Failure> {
     let leader = store.rest()?.first().map_or(NAMES[0].into(), |place| place.servers[0].clone());
-    let answer = store.answer(&leader, load(options, loaded, WRITERS))?;
-    Ok(answer.number::<f64>("ops")? / answer.number::<f64>("seconds")?)
+    store.answer(&leader, load(options, loaded, options.writers))?.rate()
 }
 
 fn quiet(options: &CostOptions) -> Result<(), Failure> {
-    println!("quiet: {WRITERS} puts in flight to one partition, alone and among {}", options.partitions);
+    println!("quiet: {} puts in flight to one partition, alone and among {}", options.writers, options.partitions);
     let rates = in_turns(options, 2, |at| {
         let mut store = start(options, &NAMES, [1, options.partitions][at])?;
         let rate = rate(options, &mut store, 1)?;
@@ -169,32 +213,4 @@ fn failover(options: &CostOptions) -> Result<(), Failure> {
     })?;
     println!("  all partitions accepted writes again after {} s", figure(times.concat(), 2));
     Ok(())
-}
-
-/// The results for each of `items`, by round. The order rotates between rounds.
-fn in_turns(
-    options: &CostOptions,
-    items: usize,
-    mut measure: impl FnMut(usize) -> Result<f64, Failure>,
-) -> Result<Vec<Vec<f64>>, Failure> {
-    let mut figures = vec![Vec::new(); items];
-    for at in (0..options.rounds).flat_map(|round| (0..items).map(move |turn| (round + turn) % items)) {
-        figures[at].push(measure(at)?);
-    }
-    Ok(figures)
-}
-
-/// The median, with minimum and maximum.
-fn figure(values: impl IntoIterator<Item = f64>, digits: usize) -> String {
-    let text = |Spread { median, least, most }| format!("{median:.digits$} ({least:.digits$} to {most:.digits$})");
-    Spread::of(values).map_or("-".into(), text)
-}
-
-/// The [`figure`] of the ratios within each round.
-fn ratio(above: &[f64], below: &[f64]) -> String {
-    figure(above.iter().zip(below).map(|(above, below)| above / below), 2)
-}
-
-fn label(partitions: u16) -> String {
-    if partitions == UNPARTITIONED { "unpartitioned".into() } else { format!("{partitions:13}") }
 }

@@ -27,8 +27,13 @@ const REPETITIONS: usize = 3;
 
 /// A layout with the given number of partitions.
 pub fn layout(partitions: u64) -> Layout {
-    let split_keys = (2..=partitions).map(|partition| format!("{partition:02}/").into_bytes());
+    let split_keys = (2..=partitions).map(start);
     Layout { replicas: REPLICAS, borders: split_keys.collect(), everywhere: Vec::new() }
+}
+
+/// The split key at which `partition` starts.
+pub fn start(partition: u64) -> Vec<u8> {
+    format!("{partition:02}/").into_bytes()
 }
 
 /// A key in `partition`. Keys of one `kind` sort by number.

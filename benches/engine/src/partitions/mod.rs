@@ -4,9 +4,12 @@
 
 mod clients;
 pub mod costs;
+mod figures;
 mod history;
 mod keys;
 pub mod orders;
+mod scaling;
+mod splitting;
 mod store;
 pub mod trial;
 

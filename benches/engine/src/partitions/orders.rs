@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use quorate_engine::Failure;
 use quorate_engine::kv::op::Txn;
 use quorate_engine::node::Node;
@@ -12,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::clients::Clients;
 use super::keys::{self, LEDGER, LOADED};
+use super::splitting;
 use crate::ask::Answer;
 use crate::load;
 use crate::node::{measured, runtime};
@@ -32,6 +34,12 @@ pub enum Order {
     ReadBack(u16),
     /// Put in a closed loop, to the first partitions in turn.
     Puts { partitions: u16, writers: usize, bytes: usize, seconds: u64 },
+    /// Run transactions of two puts in a closed loop, in partition 1 or 2, or `across` both.
+    Pairs { across: bool, writers: usize, seconds: u64 },
+    /// See [`splitting::split`].
+    Split { range: u16, keys: u64 },
+    /// See [`splitting::baseline`].
+    NoSplit { seconds: u64, keys: u64 },
     /// See [`Clients::start`].
     StartClients { run: u32, partitions: u16 },
     /// See [`Clients::served`].
@@ -107,6 +115,11 @@ impl Orders {
                 let commands = puts.map(|put| put.map(Into::into)).collect::<Result<_, _>>()?;
                 measured(load::run(node.clone(), commands, writers, Duration::from_secs(seconds))?)
             }
+            Order::Pairs { across, writers, seconds } => {
+                measured(load::run(node.clone(), pairs(across)?, writers, Duration::from_secs(seconds))?)
+            }
+            Order::Split { range, keys } => splitting::split(node, range, keys).map(Answer::of),
+            Order::NoSplit { seconds, keys } => splitting::baseline(node, seconds, keys).map(Answer::of),
             Order::StartClients { run, partitions } => {
                 self.clients = Some(Clients::start(node, &self.dir, run, partitions)?);
                 Ok(Answer::of(()))
@@ -119,6 +132,15 @@ impl Orders {
             Order::Remove(name) => runtime()?.block_on(node.remove_member(&name, PATIENCE)).map(|_| Answer::of(())),
         }
     }
+}
+
+fn pairs(across: bool) -> Result<Vec<Bytes>, Failure> {
+    let pair = |(number, (one, other))| {
+        let mut txn = keys::put(keys::key(one, LOADED, number));
+        txn.writes.extend(keys::put(keys::key(if across { other } else { one }, LOADED, number + 1)).writes);
+        txn.encode().map(Bytes::from)
+    };
+    (0..load::KEYS as u64).step_by(2).zip([(1, 2), (2, 1)].into_iter().cycle()).map(pair).collect()
 }
 
 /// Processes each of `items` on its own thread.

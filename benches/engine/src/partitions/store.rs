@@ -11,7 +11,7 @@ use super::orders::{Order, Place};
 use crate::ask::{Answer, Question};
 use crate::cluster::{Cluster, Plan};
 use crate::disk;
-use crate::options::{MachineName, Tuning};
+use crate::options::{CostOptions, MachineName, Tuning};
 
 /// The partition count that denotes an unpartitioned store.
 pub const UNPARTITIONED: u16 = 0;
@@ -32,9 +32,31 @@ pub struct Store {
 impl Store {
     /// Starts the nodes `names` in a new directory under `parent` and waits until they settle. The first is the leader.
     pub fn start(parent: &Path, names: &[&'static str], partitions: u16) -> Result<Store, Failure> {
+        Store::start_with(None, parent, names, partitions)
+    }
+
+    /// [`Store::start`] for a measurement, whose nodes may run another `program`.
+    pub fn for_costs(
+        options: &CostOptions,
+        program: Option<&Path>,
+        names: &[&'static str],
+        partitions: u16,
+    ) -> Result<Store, Failure> {
+        let mut store = Store::start_with(program, &options.dir, names, partitions)?;
+        store.patience += Duration::from_secs(options.seconds);
+        Ok(store)
+    }
+
+    fn start_with(
+        program: Option<&Path>,
+        parent: &Path,
+        names: &[&'static str],
+        partitions: u16,
+    ) -> Result<Store, Failure> {
         let tuning = Tuning { partitions: (partitions != UNPARTITIONED).then_some(partitions.into()), ..Tuning::NONE };
         let dir = disk::temporary(parent)?;
-        let cluster = Cluster::start(Plan { machine: MachineName::Kv, tuning, ..Plan::default() }, dir.path(), names)?;
+        let plan = Plan { machine: MachineName::Kv, tuning, program: program.map(Into::into), ..Plan::default() };
+        let cluster = Cluster::start(plan, dir.path(), names)?;
         let mut store = Store { cluster, dir, partitions, patience: Duration::from_secs(180) };
         store.rest()?;
         store.cluster.lead()?;
