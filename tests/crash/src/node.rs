@@ -14,6 +14,8 @@
 //! | `lock key owner`: sets the key until this process ends | a token, or `-` if the key exists |
 //! | `put-while lock token key value` | `1`, or `0` if the lock is lost |
 //! | `unlock key owner` | `1`, or `0` if it is not `owner`'s |
+//! | `txn step*`: atomically; `key` reads, `key=number` adds | the value after each step, or `-` |
+//! | `split key`; `settled`: fails while a partition is splitting, moving or unhealthy | nothing |
 //! | `get key`, `lease key`, `local key` | `value`, or `-` |
 //! | `scan prefix after` (after `-`: from the start), linearizable; `peek prefix after`: this node's own state | `1` when there is more, else `0`; then `key=value` words |
 //! | `status`, `snapshot`, `compact`, `transfer name`, `remove name` | the status map; nothing |
@@ -35,15 +37,16 @@ use bytes::Bytes;
 use clap::Parser;
 use quorate_engine::client::Client;
 use quorate_engine::config::{ClientConfig, ClientPort};
-use quorate_engine::kv::op::{Condition, GetAnswer, Guard, Life, Read, ScanAnswer, Txn, TxnOutcome};
+use quorate_engine::kv::op::{self, Condition, GetAnswer, Guard, Life, Read, ScanAnswer, Txn, TxnOutcome, Written};
 use quorate_engine::kv::{KvMachine, StoreOptions};
 use quorate_engine::machine::{Applied, Committed, Frozen, Note, Notes, Outcome, StateMachine};
 use quorate_engine::node::{LeaderEvent, Machine, Node, Observer, Reply};
-use quorate_engine::partitions::Layout;
+use quorate_engine::partitions::{Layout, SplitOptions};
 use quorate_engine::session::Consistency;
-use quorate_engine::{Failure, NodeConfig, Storage};
+use quorate_engine::{Code, Failure, NodeConfig, Storage};
 
 use crate::handle::Handle;
+use crate::torture::locked::LOCK;
 
 /// Timeout of an operation.
 pub const PATIENCE: Duration = Duration::from_secs(4);
@@ -234,12 +237,37 @@ fn begin(node: &Arc<Handle>, runtime: &tokio::runtime::Handle, id: String, words
             let txn = Txn { guards: vec![held], ..Txn::delete(key.to_string()) };
             write(node, txn, say, id, |outcome| u8::from(outcome.succeeded()).to_string());
         }
+        ["txn", ref steps @ ..] => match transaction(steps) {
+            Ok(txn) => write(node, txn, say, id, values),
+            Err(failure) => answer(&say, &id, Err(failure)),
+        },
         ["status"] => answer(&say, &id, Ok(node.status())),
         _ => {
             let work = slow(node.clone(), words.iter().map(|word| word.to_string()).collect());
             runtime.spawn(async move { answer(&say, &id, work.await) });
         }
     }
+}
+
+fn transaction(steps: &[&str]) -> Result<Txn, Failure> {
+    let write = |step: &&str| match step.split_once('=') {
+        None => Ok(op::Write::Get { key: step.to_string().into() }),
+        Some((key, number)) => {
+            let number = number.parse().map_err(|_| Failure::invalid(format!("{number:?} is not a number.")))?;
+            Ok(op::Write::Add { key: key.to_string().into(), number })
+        }
+    };
+    let writes = steps.iter().map(write).collect::<Result<_, Failure>>()?;
+    Ok(Txn { guards: Vec::new(), writes, else_writes: Vec::new() })
+}
+
+fn values(outcome: TxnOutcome) -> String {
+    let value = |result| match result {
+        Written::Number(number) => number.to_string(),
+        Written::Found(found) => found.map_or("-".into(), |entry| text(&entry.value)),
+        other => format!("{other:?}"),
+    };
+    outcome.results.into_iter().map(value).collect::<Vec<_>>().join(" ")
 }
 
 fn write(node: &Handle, txn: Txn, say: SyncSender<String>, id: String, result: fn(TxnOutcome) -> String) {
@@ -261,11 +289,29 @@ async fn slow(node: Arc<Handle>, words: Vec<String>) -> Result<String, Failure> 
         ["local", key] => get(&node, Consistency::Local, key).await,
         ["scan", prefix, after] => scan(&node, Consistency::Linearizable, prefix, after).await,
         ["peek", prefix, after] => scan(&node, Consistency::Local, prefix, after).await,
+        ["split", key] => split(node.member()?, key).await,
+        ["settled"] => settled(node.member()?),
         ["snapshot"] => node.member()?.snapshot(PATIENCE).await.map(|_| String::new()),
         ["compact"] => node.member()?.compact(PATIENCE).await.map(|_| String::new()),
         ["remove", name] => node.member()?.remove_member(name, PATIENCE).await.map(|_| String::new()),
         ["transfer", name] => node.member()?.transfer_leader(name, PATIENCE).await.map(|_| String::new()),
         other => Err(Failure::invalid(format!("Unknown operation {other:?}."))),
+    }
+}
+
+async fn split(node: &Node, key: &str) -> Result<String, Failure> {
+    // As in the JVM, locks stay in the root group of a store that began undivided.
+    let options = SplitOptions { force: true, everywhere: vec![LOCK.into()], ..SplitOptions::default() };
+    node.split(key.into(), options, PATIENCE).await.map(|_| String::new())
+}
+
+fn settled(node: &Node) -> Result<String, Failure> {
+    let unsettled = node.partitions().into_iter().find(|one| {
+        one.leader.is_none() || !(one.joining.is_empty() && one.leaving.is_empty() && one.problems.is_empty())
+    });
+    match (unsettled, node.split_status()) {
+        (None, None) => Ok(String::new()),
+        found => Err(Failure::new(Code::Unavailable, format!("The partitions have not settled: {found:?}"))),
     }
 }
 

@@ -118,20 +118,32 @@ fn damaged_nodes_heal_or_refuse() {
 
 #[test]
 fn what_clients_see_among_kills_pauses_and_partitions_is_linearizable() {
-    let (base, stop) = (base("torture"), Arc::new(AtomicBool::new(false)));
+    tortured("torture", torture::CLIENTS, 0);
+}
+
+#[test]
+fn transactions_stay_serializable_while_the_store_splits_under_faults() {
+    let report = tortured("torture-splits", 2, 100);
+    assert!(report.splits > 0, "{report}");
+}
+
+fn tortured(name: &str, clients: u64, splits_percent: u64) -> torture::Report {
+    let (base, stop) = (base(name), Arc::new(AtomicBool::new(false)));
     let tally = base.join("tally.jsonl");
     let (time, round) = (Duration::from_secs(1), Duration::from_secs(8));
-    let (clients, keys, kills_percent) = (torture::CLIENTS, torture::KEYS, 0);
+    let (keys, kills_percent) = (torture::KEYS, 0);
     let (program, seed) = (program(), seed());
-    let plan = torture::Plan { program, base, tally, time, round, clients, keys, kills_percent, seed, stop };
+    let plan =
+        torture::Plan { program, base, tally, time, round, clients, keys, kills_percent, splits_percent, seed, stop };
     let report = torture::run(&plan, &|line| println!("{line}")).unwrap();
     assert_eq!(report.wrong, Vec::<String>::new());
     assert!(report.operations > report.unknown + report.failed, "{report}");
     assert!(report.connections > 0 && !report.faults.is_empty() && report.under_lock > 0, "{report}");
-    assert!(report.client_writes > 0, "{report}");
+    assert!(report.client_writes > 0 && report.transactions > 0, "{report}");
     if !report.skipped.is_empty() {
         writeln!(std::io::stderr(), "skipped: {:?}", report.skipped).unwrap();
     }
+    report
 }
 
 fn is_converting(state: &Path) -> bool {

@@ -68,6 +68,9 @@ enum Test {
         /// Force this percentage of the faults to be kills.
         #[arg(long = "kills", default_value_t = 0)]
         kills_percent: u64,
+        /// The percentage of rounds that split the store.
+        #[arg(long = "splits", default_value_t = 60)]
+        splits_percent: u64,
     },
     /// Corrupt the files of a stopped node, then restart it.
     Damage {
@@ -136,10 +139,22 @@ fn run(Options { test, dir: base, seed }: Options) -> Result<bool, Failure> {
             println!("{report}");
             Ok(report.wrong.is_empty())
         }
-        Test::Torture { minutes, clients, keys, kills_percent } => {
+        Test::Torture { minutes, clients, keys, kills_percent, splits_percent } => {
             let time = Duration::from_secs(60 * minutes);
             let round = torture::ROUND;
-            let plan = torture::Plan { program, base, tally, time, round, clients, keys, kills_percent, seed, stop };
+            let plan = torture::Plan {
+                program,
+                base,
+                tally,
+                time,
+                round,
+                clients,
+                keys,
+                kills_percent,
+                splits_percent,
+                seed,
+                stop,
+            };
             let report = torture::run(&plan, &|line| println!("{line}"))?;
             println!("{report}");
             Ok(report.wrong.is_empty())

@@ -149,7 +149,7 @@ impl Shared {
 
     fn next(&self, rng: &mut Rng, client: u64, number: usize) -> Line {
         let set = self.now_ns() / 1_000_000 / KEYS_MS;
-        let key = format!("t/{set:05}/{}", rng.below(self.keys));
+        let key = format!("t/{}/{set:05}", rng.below(self.keys));
         let value = Some(format!("{client}.{number}"));
         let line = Line { key, ..empty() };
         match rng.below(100) {

@@ -36,6 +36,9 @@ pub struct Victim {
     pub clocks: BTreeMap<usize, Clock>,
     /// Percentage of faults that are kills, in addition to the kills among the other faults.
     pub kills_percent: u64,
+    /// How many splits have completed; `None` in a round without splits.
+    pub splits: Option<usize>,
+    wiped: bool,
     paused: Vec<usize>,
 }
 
@@ -52,6 +55,8 @@ impl Victim {
             disks: Vec::new(),
             clocks: BTreeMap::new(),
             kills_percent: 0,
+            splits: None,
+            wiped: false,
             paused: Vec::new(),
         }
     }
@@ -100,6 +105,9 @@ impl Victim {
 
     /// Causes a random fault, waits, and in most cases repairs it. Fails if a node does not recover.
     pub fn torment(&mut self, rng: &mut Rng) -> Result<(), Failure> {
+        if self.splits.is_some() && rng.chance(50) {
+            self.begin_split(rng);
+        }
         let some = rng.below(self.cluster.members.len() as u64) as usize;
         let one = self.cluster.leader().filter(|_| rng.chance(50)).unwrap_or(some);
         if rng.chance(40) {
@@ -113,6 +121,8 @@ impl Victim {
             return Ok(());
         }
         match rng.below(112) {
+            // The status does not show when a wiped node votes in its partitions again, so a second wipe is unsafe.
+            85..89 | 109..112 if self.wiped && self.splits.is_some() => self.kill(&[one]),
             0..22 => self.kill(&[one]),
             100..104 => self.fill(one)?,
             104..109 => self.jump(one, rng)?,
@@ -161,6 +171,7 @@ impl Victim {
     fn replace(&mut self, at: usize) -> Result<(), Failure> {
         self.repair(false)?;
         self.wait_for_progress()?;
+        self.wait_for_partitions()?;
         let name = self.cluster.members[at].name.clone();
         let other = self.cluster.process((at + 1) % self.cluster.members.len())?;
         // The removal may have an unknown outcome. The node joins again in any case.
@@ -255,11 +266,13 @@ impl Victim {
     fn wipe(&mut self, at: usize, rng: &mut Rng) -> Result<(), Failure> {
         self.repair(rng.chance(50))?;
         self.wait_for_progress()?;
+        self.wait_for_partitions()?;
         self.count("wiped");
         self.come_back_empty(at)
     }
 
     fn come_back_empty(&mut self, at: usize) -> Result<(), Failure> {
+        self.wiped = true;
         self.kill_quietly(at);
         let dir = &self.cluster.members[at].dir;
         std::fs::remove_dir_all(dir).map_err(|error| Failure::io("Wiping a node", &error))?;

@@ -51,7 +51,7 @@ pub struct Line {
 }
 
 /// Writes `lines` to `path`. Fails with `Io`.
-pub fn save(path: &Path, lines: &[Line]) -> Result<(), Failure> {
+pub fn save(path: &Path, lines: &[impl Serialize]) -> Result<(), Failure> {
     let failed = |error: std::io::Error| Failure::io(format!("Writing {}", path.display()), &error);
     let mut file = BufWriter::new(File::create(path).map_err(failed)?);
     for line in lines {

@@ -13,7 +13,8 @@ use super::clients::Processes;
 use crate::process::{Answer, PATIENCE, Process};
 use crate::rng::Rng;
 
-const LOCK: &str = "locked/lock";
+/// The key of the lock.
+pub const LOCK: &str = "locked/lock";
 const SET: &str = "locked/set";
 /// The longest time between reading and writing, in milliseconds.
 const KEPT_MS: u64 = 200;

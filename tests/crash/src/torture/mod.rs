@@ -3,9 +3,11 @@
 //! A run consists of rounds. Each round has a new cluster of three or five processes, with clients on all of them. It causes
 //! faults for a while. When they have ended, every node must acknowledge a write within a time limit, and all must read the
 //! same. Then the round's history is checked key by key.
-//! Part of the load goes through client processes (`applications`).
+//! Part of the load goes through client processes (`applications`). Transactions over several keys (`bank`) have their
+//! own history and check (`serializable`). Some rounds also split the store (`splits`).
 
 mod applications;
+mod bank;
 pub mod clients;
 pub mod clock;
 pub mod faults;
@@ -13,6 +15,8 @@ pub mod history;
 pub mod locked;
 mod porcupine;
 pub mod proxy;
+mod serializable;
+mod splits;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -29,6 +33,7 @@ use crate::disk::{self, Disk};
 use crate::rng::Rng;
 use crate::tally::Tally;
 use crate::workdir::WorkDir;
+use bank::Bank;
 use clients::Clients;
 use clock::Clock;
 use faults::Victim;
@@ -44,6 +49,8 @@ pub const CLIENTS: u64 = 12;
 pub const KEYS: u64 = 30;
 /// Size of a node's own disk, in bytes: several times the node's data.
 const DISK_BYTES: u64 = 64 << 20;
+/// How many multi-key transactions must succeed after the faults.
+const FINAL_TRANSACTIONS: u64 = 20;
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 
 /// Settings of a run.
@@ -64,6 +71,8 @@ pub struct Plan {
     pub keys: u64,
     /// Percentage of faults that are kills, in addition to the kills among the other faults.
     pub kills_percent: u64,
+    /// Percentage of rounds that split the store.
+    pub splits_percent: u64,
     /// The seed of all random numbers.
     pub seed: u64,
     /// Ends the run early.
@@ -85,6 +94,10 @@ pub struct Report {
     pub under_lock: u64,
     /// Acknowledged writes in the history that went through client processes.
     pub client_writes: u64,
+    /// Acknowledged transactions with several keys.
+    pub transactions: u64,
+    /// Completed splits.
+    pub splits: u64,
     /// Faults by kind.
     pub faults: BTreeMap<String, u64>,
     /// Terms that began.
@@ -108,6 +121,7 @@ impl fmt::Display for Report {
             self.rounds, self.operations, self.unknown, self.failed, self.under_lock
         )?;
         write!(f, "{} writes through client processes, ", self.client_writes)?;
+        write!(f, "{} multi-key transactions, {} splits, ", self.transactions, self.splits)?;
         write!(f, "{} elections, longest outage {} ms, ", self.elections, self.longest_unavailability_ms)?;
         write!(f, "faults: {}; {} errors", faults.join(", "), self.wrong.len())?;
         self.skipped.iter().try_for_each(|why| write!(f, "; skipped: {why}"))
@@ -164,6 +178,8 @@ impl Report {
         self.failed += one.failed;
         self.under_lock += one.under_lock;
         self.client_writes += one.client_writes;
+        self.transactions += one.transactions;
+        self.splits += one.splits;
         self.elections += one.elections;
         self.connections += one.connections;
         self.longest_unavailability_ms = self.longest_unavailability_ms.max(one.longest_unavailability_ms);
@@ -180,30 +196,17 @@ impl Report {
 }
 
 fn round(plan: &Plan, dir: &Path, nodes: usize, rng: &mut Rng) -> Result<Report, Failure> {
-    let names = &NAMES[..nodes];
     let mut report = Report::default();
-    let disks = own_disks(dir, names, rng, &mut report)?;
-    let dirs: Vec<PathBuf> = match disks.is_empty() {
-        true => names.iter().map(|name| dir.join(name)).collect(),
-        false => disks.iter().map(|disk| disk.point().join("data")).collect(),
-    };
-    // In a quarter of the rounds the clients use a group beside the nodes.
-    let tuning = Tuning { group: rng.chance(25), ..Tuning::default() };
-    let mut victim = behind_proxies(Cluster::new(&plan.program, names, &dirs, dir, tuning)?)?;
-    victim.disks = disks;
-    victim.kills_percent = plan.kills_percent;
-    match clock::library() {
-        Ok(library) => own_clocks(&mut victim, dir, &library)?,
-        Err(why) => drop(report.skipped.insert(why)),
-    }
-    victim.repair(false)?;
-    victim.wait_for_progress()?;
+    let mut victim = start(plan, dir, &NAMES[..nodes], rng, &mut report)?;
+    let mut bank = Bank::start(&victim.processes, rng)?;
     let mut clients = Clients::start(&victim.processes, plan.clients as usize, plan.keys, rng)?;
     let mut locked = Locked::start(&victim.processes, rng)?;
     if !eventually(faults::PROGRESS, || clients.written_from(nodes) > 0) {
         report.wrong.push("No client process had a write acknowledged before the faults began.".into());
     }
     let outcome = torment(plan, &mut victim, rng);
+    close_bank(&mut bank, dir, &mut report)?;
+    report.splits = victim.splits.unwrap_or(0) as u64;
     let end_ns = clients.now_ns();
     let mut lines = clients.stop()?;
     let written = locked.stop()?;
@@ -229,6 +232,47 @@ fn round(plan: &Plan, dir: &Path, nodes: usize, rng: &mut Rng) -> Result<Report,
     report.longest_unavailability_ms = history::longest_gap(&lines, end_ns).as_millis() as u64;
     report.connections = victim.network.carried();
     Ok(report)
+}
+
+fn start(plan: &Plan, dir: &Path, names: &[&str], rng: &mut Rng, report: &mut Report) -> Result<Victim, Failure> {
+    let splits = rng.chance(plan.splits_percent);
+    // The small disks have no room for the files of eight partitions.
+    let disks = if splits { Vec::new() } else { own_disks(dir, names, rng, report)? };
+    let dirs: Vec<PathBuf> = match disks.is_empty() {
+        true => names.iter().map(|name| dir.join(name)).collect(),
+        false => disks.iter().map(|disk| disk.point().join("data")).collect(),
+    };
+    // In a quarter of the rounds the clients use a group beside the nodes, or a store created with a partition.
+    let variant = rng.chance(25);
+    let tuning = Tuning { group: variant && !splits, partitions: (variant && splits).into(), ..Tuning::default() };
+    let mut victim = behind_proxies(Cluster::new(&plan.program, names, &dirs, dir, tuning)?)?;
+    victim.splits = splits.then_some(0);
+    victim.disks = disks;
+    victim.kills_percent = plan.kills_percent;
+    match clock::library() {
+        Ok(library) => own_clocks(&mut victim, dir, &library)?,
+        Err(why) => drop(report.skipped.insert(why)),
+    }
+    victim.repair(false)?;
+    victim.wait_for_progress()?;
+    Ok(victim)
+}
+
+/// Without faults, transactions must succeed again. Then their history ends with an audit, and is checked.
+fn close_bank(bank: &mut Bank, dir: &Path, report: &mut Report) -> Result<(), Failure> {
+    let wanted = bank.acknowledged() + FINAL_TRANSACTIONS;
+    let progresses = eventually(faults::PROGRESS * 2, || bank.acknowledged() >= wanted);
+    let mut history = bank.stop()?;
+    let audited = eventually(faults::PROGRESS, || {
+        history.push(bank.audit(0));
+        history.last().is_some_and(|audit| audit.status == Status::Ok)
+    });
+    if !(progresses && audited) {
+        report.wrong.push("Transactions still fail after all faults have ended; see bank.jsonl.".into());
+    }
+    report.transactions = bank.acknowledged();
+    report.wrong.extend(serializable::check(&history).err());
+    history::save(&dir.join("bank.jsonl"), &history)
 }
 
 /// Gives each node a client port, and routes all connections through proxies.
@@ -268,13 +312,14 @@ fn own_clocks(victim: &mut Victim, dir: &Path, library: &Path) -> Result<(), Fai
 
 /// Causes faults and ends them. Then every node must make progress.
 fn torment(plan: &Plan, victim: &mut Victim, rng: &mut Rng) -> Result<(), Failure> {
+    // Otherwise the first split, which takes longest, might leave no time for faults among partitions.
+    let mut outcome = if rng.chance(50) { victim.finish_split() } else { Ok(()) };
     let begin = Instant::now();
-    let mut outcome = Ok(());
     while outcome.is_ok() && begin.elapsed() < plan.round && !plan.stop.load(Ordering::Relaxed) {
         outcome = victim.torment(rng);
     }
     // Also after a failure, no process may stay paused.
-    outcome.and(victim.repair(true)).and_then(|()| victim.wait_for_progress())
+    outcome.and(victim.repair(true)).and_then(|()| victim.wait_for_progress()).and_then(|()| victim.finish_split())
 }
 
 /// Reads every key on every process: the reads are part of the history.
