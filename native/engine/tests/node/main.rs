@@ -11,6 +11,7 @@ mod client_tls;
 mod clients;
 mod cluster;
 mod copies;
+mod disasters;
 mod divergence;
 mod exactly_once;
 mod expiry;

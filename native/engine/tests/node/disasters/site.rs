@@ -154,7 +154,7 @@ impl Site {
 
     pub async fn get(&self, key: &'static str) -> Option<String> {
         let answer = self.a().read(Consistency::Linearizable, Read::Get { key: key.into() }.encode().into(), LONG);
-        let entry = GetAnswer::decode(answer.await.unwrap()).unwrap().entry?;
+        let entry = GetAnswer::decode(answer.await.unwrap()).unwrap().found?;
         Some(String::from_utf8(entry.value.into()).unwrap())
     }
 
