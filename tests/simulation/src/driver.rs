@@ -57,6 +57,8 @@ pub struct Report {
     pub queue_cases: BTreeMap<&'static str, u64>,
     /// How often each case occurred for remote clients.
     pub client_cases: BTreeMap<&'static str, u64>,
+    /// How often each case occurred for the bank.
+    pub bank_cases: BTreeMap<String, u64>,
     /// Panics, all of them caught.
     pub panics: u64,
     /// Histories that were too hard to decide.
@@ -136,6 +138,10 @@ impl<'a> Run<'a> {
     }
 
     fn go(mut self) -> std::io::Result<Report> {
+        if self.plan.bank.is_some() {
+            self.run_bank()?;
+            return self.finish();
+        }
         while (self.now < self.plan.duration_ms + self.agenda.delay || self.agenda.has_procedures()) && self.holds() {
             self.tick(true)?;
             self.operate()?;
@@ -179,7 +185,10 @@ impl<'a> Run<'a> {
                 self.power_went(index)?;
             }
         }
-        self.step_applications(ms, busy);
+        self.step_applications(ms, busy && self.plan.bank.is_none());
+        if self.plan.bank.is_some() {
+            self.start_tellers();
+        }
         self.operator.strays.iter_mut().for_each(|stray| stray.step(self.now, ms));
         if busy {
             self.revision_tracker();
@@ -195,7 +204,9 @@ impl<'a> Run<'a> {
         }
         self.look(deep);
         self.look_at_damaged();
-        self.check_replicas();
+        if deep || self.plan.bank.is_none() {
+            self.check_replicas();
+        }
         if deep {
             self.check_replica_refusals();
             self.check_deleted_replicas();
@@ -320,6 +331,7 @@ impl<'a> Run<'a> {
             report.applied = world.applied;
             (report.turns, report.ended) = (self.owners.turns, world.judge.expiry.ended);
             report.client_cases = std::mem::take(&mut world.remote.cases);
+            report.bank_cases = std::mem::take(&mut world.bank.cases);
             report.queue_cases = world.judge.queues.take().map(|model| model.cases).unwrap_or_default();
             if let Some(violation) = &report.violation {
                 world.note("VIOLATION", violation);

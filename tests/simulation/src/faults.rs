@@ -8,6 +8,7 @@ use quorate_engine::machine::Outcome;
 use quorate_linear::rng::Rng;
 
 use crate::agenda::Act;
+use crate::bank::Target;
 use crate::damage;
 use crate::disk::Full;
 use crate::driver::Run;
@@ -278,6 +279,8 @@ impl Run<'_> {
             Kind::Damage { who, down_ms, place } => return self.damage(self.who(who), down_ms, place),
             Kind::Move { via, choice } => return Ok(self.move_some(self.who(via), choice)),
             Kind::Client { application, fault, ms } => return self.disturb(application, fault, ms),
+            Kind::Split(split) => self.operator.elastic.splits.push_back(split),
+            Kind::Coordinator { disruption, ms } => return self.disrupt(Target::Coordinator, disruption, ms),
             Kind::Ambush { ms } => self.agenda.ambush = Some(ms),
             Kind::Grow { host } => {
                 self.start(host)?;

@@ -38,7 +38,7 @@ pub struct Life {
     /// The number of this start of the host, called its life.
     pub number: u64,
     /// The node.
-    pub node: Node,
+    pub node: Arc<Node>,
     /// How slow it is.
     pub delays: Arc<NodeDelays>,
     /// The state of its machine.
@@ -211,7 +211,7 @@ impl Host {
         self.life = Some(Life {
             number: self.lives,
             servers: self.config.servers.clone(),
-            node,
+            node: Arc::new(node),
             groups,
             delays,
             state,
@@ -433,6 +433,9 @@ fn config(plan: &Plan, index: usize, directory: &Path) -> NodeConfig {
     if let Some(partitioning) = &plan.partitioning {
         config.partitions = Some(partitioning.layout());
         config.replace_after_ms = partitioning.replace_after_ms;
+    }
+    if let Some(bank) = plan.bank {
+        (config.partitions, config.split_bytes) = (crate::bank::keys::layout(bank), bank.split_bytes);
     }
     if let Some(fleet) = &plan.fleet {
         (config.clients, config.client_ttl_ms) = (Some(crate::remote::port(index)), fleet.ttl_ms);

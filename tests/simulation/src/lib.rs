@@ -6,6 +6,7 @@
 #![forbid(unsafe_code)]
 
 mod agenda;
+pub mod bank;
 pub mod chance;
 pub mod clients;
 pub mod command;

@@ -6,7 +6,7 @@ use std::{fs, io};
 
 use clap::{Args, Parser};
 use quorate_simulation::mutants::Mutant;
-use quorate_simulation::plan::{CONNECTED, Focus, OPERATED, PARTITIONED, Plan, QUEUED};
+use quorate_simulation::plan::{CONNECTED, ELASTIC, Focus, OPERATED, PARTITIONED, Plan, QUEUED};
 use quorate_simulation::runner::{self, Order};
 use quorate_simulation::{mutants, shrink, tally};
 
@@ -58,6 +58,9 @@ struct RunOptions {
     /// Use the range of seeds with remote clients.
     #[arg(long)]
     clients: bool,
+    /// Use the range of seeds with splits and transactions across partitions.
+    #[arg(long)]
+    splits: bool,
     /// Do not mix in seeds with operator actions or queues.
     #[arg(long)]
     no_operator: bool,
@@ -118,6 +121,8 @@ fn main() -> ExitCode {
 fn run(options: RunOptions) -> io::Result<bool> {
     let before = if options.clients {
         CONNECTED.start - 1
+    } else if options.splits {
+        ELASTIC.start - 1
     } else if options.partitions {
         PARTITIONED.start - 1
     } else if options.queues {

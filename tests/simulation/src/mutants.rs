@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::plan::{CONNECTED, Focus, OPERATED, PARTITIONED, Plan, QUEUED};
+use crate::plan::{CONNECTED, ELASTIC, Focus, OPERATED, PARTITIONED, Plan, QUEUED};
 #[cfg(feature = "planted")]
 use crate::runner;
 
@@ -101,6 +101,9 @@ pub fn plan(mutant: &Mutant, seed: u64) -> Plan {
     }
     if mutant.focus == Focus::Clients {
         return Plan::new(CONNECTED.start - 1 + seed);
+    }
+    if mutant.focus == Focus::Splits {
+        return Plan::new(ELASTIC.start - 1 + seed);
     }
     if seed.is_multiple_of(2) { Plan::new(seed) } else { Plan::focused(seed, mutant.focus) }
 }

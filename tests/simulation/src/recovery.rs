@@ -59,7 +59,7 @@ impl Run<'_> {
         out.collect::<Vec<_>>().into_iter().for_each(|host| self.readmit(host));
     }
 
-    fn mend(&mut self) -> std::io::Result<()> {
+    pub(crate) fn mend(&mut self) -> std::io::Result<()> {
         self.shared.lock().note("all", "faults stop");
         self.agenda.stop();
         self.mend_applications();

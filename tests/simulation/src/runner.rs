@@ -64,6 +64,8 @@ pub struct Sum {
     pub queue_cases: BTreeMap<&'static str, u64>,
     /// How often each case occurred for remote clients.
     pub client_cases: BTreeMap<&'static str, u64>,
+    /// How often each case occurred for the bank.
+    pub bank_cases: BTreeMap<String, u64>,
     /// Panics that were caught.
     pub panics: u64,
     /// Histories that were too hard to decide.
@@ -91,6 +93,7 @@ impl Sum {
         self.ended += report.ended;
         report.queue_cases.iter().for_each(|(case, count)| *self.queue_cases.entry(case).or_default() += count);
         report.client_cases.iter().for_each(|(case, count)| *self.client_cases.entry(case).or_default() += count);
+        report.bank_cases.iter().for_each(|(case, count)| *self.bank_cases.entry(case.clone()).or_default() += count);
         self.panics += report.panics;
         self.too_hard += report.too_hard;
         self.virtual_ms += report.virtual_ms;
@@ -123,6 +126,9 @@ impl Sum {
         }
         if !self.client_cases.is_empty() {
             println!("remote clients: {:?}", self.client_cases);
+        }
+        if !self.bank_cases.is_empty() {
+            println!("bank: {:?}", self.bank_cases);
         }
         let Harm { sectors_lost, torn, names_lost, cuts, no_space, write_errors, sync_errors, short_writes } =
             self.harm;

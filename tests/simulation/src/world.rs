@@ -10,6 +10,7 @@ use quorate_engine::kv::op::ScanAnswer;
 use quorate_engine::machine::Outcome;
 use quorate_engine::node::{LeaderEvent, Observer};
 
+use crate::bank::Ledger;
 use crate::disk::Power;
 use crate::invariants::revisions::Revisions;
 use crate::invariants::same_everywhere::{SameEverywhere, Step};
@@ -56,6 +57,8 @@ pub struct World {
     pub revisions: Revisions,
     /// What remote clients were told.
     pub remote: Records,
+    /// What the bank was told.
+    pub bank: Ledger,
     /// New events for the driver.
     pub happened: Vec<Happening>,
     /// Snapshots that were installed.

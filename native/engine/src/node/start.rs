@@ -574,6 +574,16 @@ impl Node {
         self.core.groups.get(&group_name(number)).map(|replica| inspect::inspect(&replica))
     }
 
+    /// The store of this node's replica of partition `number`, if one runs; 0 is the root group. Only for tests: its
+    /// reads bypass routing and barriers.
+    #[doc(hidden)]
+    pub fn inspect_store(&self, number: u16) -> Option<crate::kv::KvReader> {
+        match number {
+            0 => self.core.reader.clone(),
+            _ => self.core.groups.get(&group_name(number))?.reader.clone(),
+        }
+    }
+
     /// The entries of the log from index `first` to `last`, as far as it holds them, whether committed or not. Blocks for as
     /// long as reading the disk takes. Fails with `Unavailable` while the log is not open, `Corrupt`, `Io`.
     pub fn log_entries(&self, first: u64, last: u64) -> Result<Vec<LogEntry>, Failure> {

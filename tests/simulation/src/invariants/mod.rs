@@ -20,6 +20,7 @@ pub mod progress;
 pub mod readers;
 pub mod revisions;
 pub mod same_everywhere;
+pub mod serializable;
 pub mod takes_effect_once;
 pub mod voters;
 
@@ -70,6 +71,11 @@ impl fmt::Display for Violation {
 
 /// The result of a check.
 pub type Holds = Result<(), Violation>;
+
+/// Violates `invariant` unless the `condition` is true.
+pub fn ensure(condition: bool, invariant: &'static str, what: impl FnOnce() -> String) -> Holds {
+    if condition { Ok(()) } else { Err(Violation::new(invariant, what())) }
+}
 
 /// A command that a key-value store has applied.
 #[derive(Debug)]
@@ -137,6 +143,8 @@ pub struct Judge {
     pub atomic_watch: AtomicWatch,
     /// The last command that any key-value store has applied.
     stored: u64,
+    /// The bank checks the effects of commands itself: keys leave the root group, and bodies repeat.
+    bank: bool,
     first: Option<Violation>,
 }
 
@@ -145,7 +153,7 @@ impl Judge {
     pub fn new(plan: &Plan) -> Judge {
         let fastest = plan.hosts.iter().map(|host| host.drift).max().unwrap_or(1_000);
         let queues = plan.queues.map(|_| Model::default());
-        Judge { expiry: Expiry::new(fastest, plan.tick_ms), queues, ..Judge::default() }
+        Judge { expiry: Expiry::new(fastest, plan.tick_ms), queues, bank: plan.bank.is_some(), ..Judge::default() }
     }
 
     /// Records a violation, if it is the first.
@@ -164,14 +172,14 @@ impl Judge {
     pub fn applied(&mut self, node: usize, index: u64, step: Step) {
         let (id, body) = (step.id, step.body);
         let same = self.same.applied(node, index, step);
-        let once = self.once.applied(index, id, body);
+        let once = self.once.applied(index, id, if self.bank { index } else { body });
         let kept = self.acknowledged.applied(node, index, body);
         [kept, once, same].into_iter().for_each(|holds| self.note(holds));
     }
 
     /// Checks what a key-value store has applied. Only the first store that applies a command counts.
     pub fn stored(&mut self, stored: &Stored, command: &Committed, outcome: &Outcome) {
-        if stored.index <= self.stored {
+        if self.bank || stored.index <= self.stored {
             return;
         }
         self.stored = stored.index;

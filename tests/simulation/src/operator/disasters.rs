@@ -99,7 +99,7 @@ impl Run<'_> {
     }
 
     /// Runs the final checks of the lost cluster. The next one starts from `first` and must have `marks`.
-    fn next_era(&mut self, first: usize, marks: Marks) {
+    pub(super) fn next_era(&mut self, first: usize, marks: Marks) {
         self.say(format_args!("bootstraps a new cluster from n{first}"));
         self.collect_marks();
         self.operator.revision_tracker.marks = marks;

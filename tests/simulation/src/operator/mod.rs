@@ -6,6 +6,7 @@
 
 mod copies;
 mod disasters;
+mod elastic;
 mod members;
 pub(crate) mod read_replicas;
 mod revision_tracker;
@@ -58,6 +59,7 @@ pub(crate) struct Operator {
     pub held: BTreeSet<usize>,
     /// Servers of other clusters, each at the address of a held host.
     pub strays: Vec<Host>,
+    pub elastic: elastic::Elastic,
     revision_tracker: revision_tracker::RevisionTracker,
     copies: BTreeMap<usize, copies::Copied>,
     backup: Option<disasters::Backup>,
@@ -72,6 +74,7 @@ impl Operator {
             busy: false,
             held: BTreeSet::new(),
             strays: Vec::new(),
+            elastic: Default::default(),
             revision_tracker: revision_tracker::RevisionTracker::new(plan),
             copies: BTreeMap::new(),
             backup: None,

@@ -20,6 +20,8 @@ type Noted = (u64, Role, u64, Option<u64>);
 /// What was seen of the replicas.
 #[derive(Default)]
 pub struct Replicas {
+    /// The partitions that an operator has recovered, which replaces their voters.
+    recovered: Vec<u16>,
     /// By the id of the group.
     leaders: BTreeMap<Option<[u8; 16]>, OneLeader>,
     /// For each partition that has taken commands, the replica that had the newest members.
@@ -31,6 +33,12 @@ pub struct Replicas {
 }
 
 impl Replicas {
+    /// Stops checking the membership of `partition`.
+    pub fn recover(&mut self, partition: u16) {
+        self.recovered.push(partition);
+        self.places.retain(|(number, _), _| *number != partition);
+    }
+
     fn remember(&mut self, partition: u16, place: (usize, u64), seen: Inspection) {
         self.places.insert((partition, seen.node), place);
         if self.newest.get(&partition).is_none_or(|newest| newest.membership < seen.membership) {
@@ -54,6 +62,15 @@ impl Run<'_> {
         }
     }
 
+    /// The numbers of the partitions, including those that splits have added.
+    pub(crate) fn partitions(&self) -> std::ops::RangeInclusive<u16> {
+        if self.plan.bank.is_none() {
+            return self.plan.partitions();
+        }
+        let known = self.hosts.iter().filter_map(|host| host.with(|life| life.node.partitions().len()));
+        1..=known.max().unwrap_or(0) as u16
+    }
+
     /// The running replicas of `partition`, by host.
     pub(crate) fn replicas_of(&self, partition: u16) -> BTreeMap<usize, Inspection> {
         let seen = self.hosts.iter().map(|host| host.with(|life| life.node.inspect_partition(partition)).flatten());
@@ -62,9 +79,11 @@ impl Run<'_> {
 
     /// Checks the leaders, and notes what has changed.
     pub(crate) fn check_replicas(&mut self) {
-        for partition in self.plan.partitions() {
+        for partition in self.partitions() {
             for (host, seen) in self.replicas_of(partition) {
-                self.users.ledgers[&partition].lock().may_forget |= seen.snapshot.is_some() || seen.incarnation > 1;
+                if let Some(ledger) = self.users.ledgers.get(&partition) {
+                    ledger.lock().may_forget |= seen.snapshot.is_some() || seen.incarnation > 1;
+                }
                 let mut world = self.shared.lock();
                 if seen.role == Role::Leader && seen.voted_for == Some(seen.node) {
                     world
@@ -78,11 +97,10 @@ impl Run<'_> {
                     let what = format!("p{partition} as {id:x} is {role} in term {term} of {members:?}");
                     world.note(format_args!("n{host}"), what);
                 }
-                if seen.index > 0 {
+                if seen.index > 0 && !self.replicas.recovered.contains(&partition) {
                     world.revisions.reached(partition, seen.index);
                     if let Some(membership) = voters::applied(&seen) {
-                        let replicas = self.plan.partitioning.map(|partitioning| partitioning.replicas);
-                        let holds = world.judge.voters.saw(partition, replicas, membership);
+                        let holds = world.judge.voters.saw(partition, self.plan.replicas(), membership);
                         world.judge.note(holds);
                     }
 
@@ -105,8 +123,12 @@ impl Run<'_> {
 
     /// The leader that a fault hits now: that of each partition in turn, and `None` for that of the root group.
     pub(crate) fn partition_leader(&self) -> Option<usize> {
-        let partition = self.now % (u64::from(self.plan.partitioning?.partitions) + 1);
-        let leading = self.replicas_of(partition as u16).into_iter().filter(|(_, seen)| seen.role == Role::Leader);
+        self.leader_of((self.now % (u64::from(*self.partitions().end()) + 1)) as u16)
+    }
+
+    /// The leader of `partition` with the highest term.
+    pub(crate) fn leader_of(&self, partition: u16) -> Option<usize> {
+        let leading = self.replicas_of(partition).into_iter().filter(|(_, seen)| seen.role == Role::Leader);
         leading.max_by_key(|(_, seen)| seen.term).map(|(host, _)| host)
     }
 
@@ -119,7 +141,7 @@ impl Run<'_> {
 
     /// Whether all voters of every partition run.
     pub(crate) fn all_replicas_vote(&self) -> Result<(), String> {
-        let lacking = self.plan.partitions().find(|partition| self.running_voters(*partition) < Some(1));
+        let lacking = self.partitions().find(|partition| self.running_voters(*partition) < Some(1));
         lacking.map_or(Ok(()), |partition| Err(format!("partition {partition} lacks a voter")))
     }
 
@@ -134,11 +156,11 @@ impl Run<'_> {
 
     /// Asks `via` for the move that `choice` stands for. False if it is down.
     pub(crate) fn move_some(&self, via: usize, choice: u64) -> bool {
-        let (Some(partitioning), mut rng) = (self.plan.partitioning, Rng::new(choice)) else { return false };
+        let (Some(replicas), mut rng) = (self.plan.replicas(), Rng::new(choice)) else { return false };
         let mut servers: Vec<String> = self.agenda.present.iter().map(|host| self.plan.name(*host)).collect();
         servers.sort_by_cached_key(|_| rng.next_u64());
-        servers.truncate(if rng.chance(15) { 0 } else { partitioning.replicas });
-        self.move_to(via, 1 + rng.below(partitioning.partitions.into()) as u16, servers)
+        servers.truncate(if rng.chance(15) { 0 } else { replicas });
+        self.move_to(via, 1 + rng.below(self.partitions().len() as u64) as u16, servers)
     }
 
     pub(super) fn move_to(&self, via: usize, partition: u16, servers: Vec<String>) -> bool {

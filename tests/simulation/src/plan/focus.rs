@@ -35,6 +35,8 @@ pub enum Focus {
     Queues,
     /// Remote clients, under their own faults and those of any other focus.
     Clients,
+    /// Splits and transactions across partitions.
+    Splits,
 }
 
 impl Focus {
@@ -59,6 +61,7 @@ impl Focus {
             Focus::Operator,
             Focus::Queues,
             Focus::Clients,
+            Focus::Splits,
         ])
     }
 
@@ -76,7 +79,7 @@ impl Focus {
             Focus::Damage => &[1, 2, 24, 24, 23],
             Focus::Expiry => &[0, 5, 6, 18, 18, 19, 23, 30, 30, 30, 30],
             Focus::Partitions => &[2, 21],
-            Focus::Operator | Focus::Clients => &[],
+            Focus::Operator | Focus::Clients | Focus::Splits => &[],
             Focus::Queues => &[0, 0, 5, 17, 23],
         }
     }
@@ -108,7 +111,7 @@ impl Focus {
                 plan.weather.jitter_ms = rng.below(4);
                 plan.leased = *rng.pick(&[0, 10, 30]).unwrap_or(&10);
             }
-            Focus::Partitions | Focus::Operator | Focus::Queues | Focus::Clients => {}
+            Focus::Partitions | Focus::Operator | Focus::Queues | Focus::Clients | Focus::Splits => {}
             Focus::Disks => plan.padding = 2_000,
             Focus::Expiry => {
                 plan.duration_ms += 4_000;

@@ -1,6 +1,7 @@
 //! The kinds of faults and administrative requests in a plan.
 
 use super::Procedure;
+use crate::bank::{Disruption, Split};
 use crate::chance::Slow;
 use crate::network::Weather;
 use crate::remote::ClientFault;
@@ -100,6 +101,10 @@ pub enum Kind {
     Damage { who: Who, down_ms: u64, place: u64 },
     /// A fault of the remote client of `application`.
     Client { application: usize, fault: ClientFault, ms: u64 },
+    /// The bank's store is split, once the earlier splits have ended.
+    Split(Split),
+    /// A fault of a process that coordinates a transfer of the bank.
+    Coordinator { disruption: Disruption, ms: u64 },
     /// The operator acts. Later faults are postponed by the time that it takes to prepare.
     Operate(Procedure),
 }
@@ -157,6 +162,8 @@ impl Kind {
             Kind::Ambush { .. } => "power cut of all voters",
             Kind::Damage { .. } => "log damaged",
             Kind::Client { fault, .. } => fault.name(),
+            Kind::Split(_) => "split requested",
+            Kind::Coordinator { .. } => "coordinator fails",
             Kind::Operate(procedure) => procedure.name(),
         }
     }

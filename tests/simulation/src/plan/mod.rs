@@ -3,6 +3,7 @@
 
 mod connected;
 mod draw;
+mod elastic;
 mod focus;
 mod kinds;
 mod operated;
@@ -15,6 +16,7 @@ use std::fmt;
 
 use quorate_linear::rng::Rng;
 
+use crate::bank::Bank;
 use crate::chance::Slow;
 use crate::network::Weather;
 use crate::partitioned::Partitioning;
@@ -24,6 +26,7 @@ use crate::remote::Fleet;
 use crate::store;
 
 pub use connected::CONNECTED;
+pub use elastic::ELASTIC;
 pub use focus::Focus;
 pub use kinds::{Fault, Kind, Shape, Who};
 pub use operated::OPERATED;
@@ -63,6 +66,8 @@ pub struct Plan {
     pub queues: Option<Workload>,
     /// The remote clients, if any.
     pub fleet: Option<Fleet>,
+    /// The bank, if it replaces all other workloads.
+    pub bank: Option<Bank>,
     /// Named groups beside the nodes.
     pub groups: usize,
     /// Interval of heartbeats, in ms.
@@ -118,8 +123,16 @@ impl Plan {
         1..=self.partitioning.map_or(0, |partitioning| partitioning.partitions)
     }
 
+    /// The replication factor of the partitions.
+    pub fn replicas(&self) -> Option<usize> {
+        self.partitioning.map(|partitioning| partitioning.replicas).or(self.bank.map(|bank| bank.replicas))
+    }
+
     /// The plan of a seed.
     pub fn new(seed: u64) -> Plan {
+        if ELASTIC.contains(&seed) {
+            return elastic::plan(seed);
+        }
         if CONNECTED.contains(&seed) {
             return connected::plan(seed);
         }
@@ -141,6 +154,9 @@ impl Plan {
 
     /// The plan of a seed with a focus.
     pub fn focused(seed: u64, focus: Focus) -> Plan {
+        if focus == Focus::Splits {
+            return elastic::plan(seed);
+        }
         if focus == Focus::Clients {
             return connected::plan(seed);
         }
@@ -168,6 +184,7 @@ impl Plan {
             partitioning: None,
             queues: None,
             fleet: None,
+            bank: None,
             groups: 0,
             heartbeat_ms: 50,
             election_ms: 300,
@@ -214,6 +231,7 @@ impl Plan {
             partitioning: None,
             queues: None,
             fleet: None,
+            bank: None,
             groups: draw::groups(&mut Rng::new(seed).split(14)),
             heartbeat_ms,
             election_ms: heartbeat_ms * rng.range(3, 8),
@@ -276,6 +294,9 @@ impl fmt::Display for Plan {
         }
         if let Some(fleet) = &self.fleet {
             writeln!(f, "  remote clients: {fleet:?}")?;
+        }
+        if let Some(bank) = &self.bank {
+            writeln!(f, "  {bank:?}, timeout {} ms", self.patience_ms)?;
         }
         if self.groups > 0 {
             writeln!(f, "  {} groups beside the nodes", self.groups)?;

@@ -16,6 +16,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::records::Recorder;
+use crate::bank::Teller;
 use crate::chance::NodeChance;
 use crate::disk::Power;
 use crate::driver::Run;
@@ -98,6 +99,17 @@ impl Application {
         let (started, watches) = ((shared.lock().now, begun), BTreeMap::new());
         self.process = Some(Process { client, recorder, watches, closing: None, chance, started, runtime });
         Ok(())
+    }
+
+    /// A new teller for its process, if that runs.
+    pub fn teller(&self, plan: &Plan) -> Option<Teller> {
+        let Process { client, recorder, .. } = self.process.as_ref()?;
+        Teller::new(plan, self.endpoint, client, recorder.shared.clone(), recorder.power.clone())
+    }
+
+    /// Starts `work` in its process, if that runs.
+    pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) -> Option<JoinHandle<()>> {
+        Some(self.process.as_ref()?.runtime.spawn(work))
     }
 
     /// Ends the process. After a `power_cut` the servers are slow to notice.

@@ -7,11 +7,13 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use crate::partitioned::{self, PARTITIONS_MAX};
+use quorate_engine::limits::PARTITIONS_MAX;
+
+use crate::partitioned;
 
 /// Where the node's own store is, and those of its replicas may be.
 fn directories(data: &Path) -> impl Iterator<Item = PathBuf> {
-    let replicas = (1..=PARTITIONS_MAX).map(|number| partitioned::directory(data, number));
+    let replicas = (1..=PARTITIONS_MAX as u16).map(|number| partitioned::directory(data, number));
     replicas.chain([data.to_owned()]).map(|data| data.join("group-0/state"))
 }
 

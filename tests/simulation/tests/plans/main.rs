@@ -9,3 +9,4 @@ mod operator_regressions;
 mod partitions;
 mod queues;
 mod regressions;
+mod splits;

@@ -1,0 +1,59 @@
+//! The bank's keys and values.
+//!
+//! ```text
+//! $N/account := version * VERSION + balance      account 0 and the lock stay in the root group, without the `$`
+//! $N/receipt/ID := how often transfer ID took effect there
+//! $N/ttl/ID, $N/alive/PROCESS                    these expire
+//! ```
+
+use std::fmt::Display;
+
+use bytes::Bytes;
+use quorate_engine::kv::layout::Queue;
+use quorate_engine::partitions::Layout;
+
+use super::Bank;
+use crate::partitioned::operations::number;
+use crate::store::operations::text;
+
+pub const ACCOUNTS: usize = 9;
+/// The lock is versioned like an account, so that fenced writes are ordered against changes of its holder.
+pub const LOCK: usize = ACCOUNTS;
+/// Every write adds this to an account. Balances begin at 0 and stay far below it.
+pub const VERSION: i64 = 1_000_000;
+/// The prefix of all keys that can move.
+pub const MOVABLE: &[u8] = b"$";
+pub const QUEUE: Queue = Queue(b"\x20payments\0");
+
+pub fn key(account: usize, name: impl Display) -> Bytes {
+    let prefix = if account == 0 || account == LOCK { "root" } else { "$" };
+    text(format_args!("{prefix}{account}/{name}"))
+}
+
+pub fn account(account: usize) -> Bytes {
+    key(account, "account")
+}
+
+pub fn receipt(account: usize, transfer: u64) -> Bytes {
+    key(account, format_args!("receipt/{transfer}"))
+}
+
+/// The account whose balance is stored under `key`.
+pub fn account_of(key: &[u8]) -> Option<usize> {
+    key.strip_suffix(b"/account").map(|rest| number(rest) as usize)
+}
+
+pub fn version(value: i64) -> i64 {
+    (value + VERSION / 2) / VERSION
+}
+
+/// The prefixes that stay in the root group. Queues use typed keys, which begin with 1.
+pub fn everywhere() -> Vec<Vec<u8>> {
+    vec![vec![1], b"root".into()]
+}
+
+/// The initial layout, unless the store begins undivided.
+pub fn layout(bank: Bank) -> Option<Layout> {
+    let borders = (1..bank.partitions).map(|place| key(place * ACCOUNTS / bank.partitions, "").into()).collect();
+    (bank.partitions > 0).then(|| Layout { replicas: bank.replicas, borders, everywhere: everywhere() })
+}
