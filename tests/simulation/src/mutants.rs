@@ -18,7 +18,7 @@ pub struct Mutant {
 }
 
 /// All defects. Two in five ordinary seeds have a focus, too, so they would find the same defects.
-pub const ALL: [Mutant; 52] = [
+pub const ALL: [Mutant; 85] = [
     Mutant { number: 1, name: "write acknowledged before it is synced", focus: Focus::PowerCuts },
     Mutant { number: 2, name: "vote not durable", focus: Focus::Elections },
     Mutant { number: 3, name: "vote and append are reordered", focus: Focus::Elections },
@@ -75,6 +75,39 @@ pub const ALL: [Mutant; 52] = [
     Mutant { number: 50, name: "a client's watch resumes one revision late", focus: Focus::Clients },
     Mutant { number: 51, name: "a gateway accepts a client before it has caught up", focus: Focus::Clients },
     Mutant { number: 52, name: "a write's response overtakes its watch events", focus: Focus::Clients },
+    Mutant { number: 53, name: "a sealed range is written", focus: Focus::Splits },
+    Mutant { number: 54, name: "a sealed range is read", focus: Focus::Splits },
+    Mutant { number: 55, name: "scans include keys that have moved", focus: Focus::Splits },
+    Mutant { number: 56, name: "a split misses changes to copied keys", focus: Focus::Splits },
+    Mutant { number: 57, name: "moved keys lose their expiry", focus: Focus::Splits },
+    Mutant { number: 58, name: "a new partition restarts the clock", focus: Focus::Splits },
+    Mutant { number: 59, name: "watches see a purge as deletions", focus: Focus::Splits },
+    Mutant { number: 60, name: "a seal ignores intents", focus: Focus::Splits },
+    Mutant { number: 61, name: "an intent locks nothing", focus: Focus::Splits },
+    Mutant { number: 62, name: "a late decision commits", focus: Focus::Splits },
+    Mutant { number: 63, name: "a snapshot lacks the intents", focus: Focus::Splits },
+    Mutant { number: 64, name: "a new partition restarts its revisions", focus: Focus::Splits },
+    Mutant { number: 65, name: "a new partition lacks the last changes", focus: Focus::Splits },
+    Mutant { number: 66, name: "a cancelled split keeps its copy", focus: Focus::Splits },
+    Mutant { number: 67, name: "moved keys are never purged", focus: Focus::Splits },
+    Mutant { number: 68, name: "a command overtakes a queued one", focus: Focus::Splits },
+    Mutant { number: 69, name: "a moved session is not renewed", focus: Focus::Splits },
+    Mutant { number: 70, name: "a participant's guard is ignored", focus: Focus::Splits },
+    Mutant { number: 71, name: "a commit record is deleted early", focus: Focus::Splits },
+    Mutant { number: 72, name: "abandoned intents are never resolved", focus: Focus::Splits },
+    Mutant { number: 73, name: "a read does not wait for intents", focus: Focus::Splits },
+    Mutant { number: 74, name: "a watch leaves the parent before the seal", focus: Focus::Splits },
+    Mutant { number: 75, name: "a watch joins a new partition late", focus: Focus::Splits },
+    Mutant { number: 76, name: "a lock's new holder reads stale partitions", focus: Focus::Splits },
+    Mutant { number: 77, name: "a backup is not of one moment", focus: Focus::Splits },
+    Mutant { number: 78, name: "a recovered partition reuses revisions", focus: Focus::Splits },
+    Mutant { number: 79, name: "a replica from before a recovery stays in use", focus: Focus::Splits },
+    Mutant { number: 80, name: "a command overtakes one still at the parent", focus: Focus::Splits },
+    Mutant { number: 81, name: "an unknown decision counts as an abort", focus: Focus::Splits },
+    Mutant { number: 82, name: "a split is cancelled after its seal", focus: Focus::Splits },
+    Mutant { number: 83, name: "a split drops client registrations", focus: Focus::Splits },
+    Mutant { number: 84, name: "a new partition answers before watches arrive", focus: Focus::Splits },
+    Mutant { number: 85, name: "a watch reports a position past the seal", focus: Focus::Splits },
 ];
 
 /// How a defect was found.
@@ -172,7 +205,7 @@ mod tests {
 
     #[test]
     fn every_number_is_there_once() {
-        assert!(ALL.iter().map(|mutant| mutant.number).eq(1..=52));
+        assert!(ALL.iter().map(|mutant| mutant.number).eq(1..=85));
         assert_eq!(plan(&ALL[0], 2), Plan::new(2));
         assert_ne!(plan(&ALL[0], 3), Plan::new(3));
     }

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use futures_util::future::join_all;
-use quorate_engine::kv::op::{GetAnswer, Read, Txn, Write, Written};
+use quorate_engine::kv::op::{GetAnswer, Life, Read, Txn, Write, Written};
 use quorate_engine::session::Consistency::Local;
 use quorate_engine::{Code, Failure};
 
 use super::keys::{self, ACCOUNTS, VERSION};
+use super::ledger::Expiring;
 use super::teller::{Teller, access, value};
 use super::workload::unexpected;
 use crate::invariants::ensure;
@@ -86,8 +87,8 @@ impl Teller {
     /// Succeeds once all keys that expire are gone, except the ephemeral keys of the `running` processes.
     pub async fn find_overdue(self, running: Vec<usize>) -> Result<(), Failure> {
         let mut left: Vec<_> = self.scan(b"", 0).await?.into_iter().map(|one| one.key).collect();
-        let is_due = |owner: Option<usize>| owner.is_none_or(|owner| !running.contains(&owner));
-        self.ledger(|ledger| left.retain(|key| ledger.expiring.get(key).is_some_and(|one| is_due(one.owner))));
+        let is_due = |one: &Expiring| one.life != Life::Session || !running.contains(&one.process);
+        self.ledger(|ledger| left.retain(|key| ledger.expiring.get(key).is_some_and(is_due)));
         if left.is_empty() { Ok(()) } else { Err(unsettled(format!("{left:?} do not expire"))) }
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use quorate_engine::kv::op::Life;
 
 use super::keys::{self, LOCK, VERSION};
 use super::watches::Watch;
@@ -47,8 +48,8 @@ pub(super) struct Transfer {
 pub(super) struct Expiring {
     /// It must last until this time, in ms.
     pub earliest: u64,
-    /// The process whose session it belongs to.
-    pub owner: Option<usize>,
+    pub life: Life,
+    pub process: usize,
     pub fate: Fate,
 }
 
@@ -74,6 +75,11 @@ pub struct Ledger {
 impl Ledger {
     pub(crate) fn count(&mut self, case: impl Into<String>) {
         *self.cases.entry(case.into()).or_default() += 1;
+    }
+
+    /// From now on sessions may end, because their processes do.
+    pub(crate) fn allow_expiry(&mut self) {
+        self.expiring.values_mut().for_each(|one| one.earliest = 0);
     }
 
     /// The processes with a transfer between accounts in flight, oldest first.

@@ -23,6 +23,8 @@ pub(super) struct Watch {
     /// It must get changes before its process gets responses that show them.
     progress: bool,
     compacted: bool,
+    /// The revision from which it would be resumed, if it is within one partition.
+    position: u64,
     /// The last version of each account since the last gap.
     versions: BTreeMap<usize, i64>,
 }
@@ -38,6 +40,13 @@ impl Watch {
     pub fn awaits(&self, account: usize, version: i64) -> bool {
         keys::account(account).starts_with(&self.prefix)
             && self.versions.get(&account).map_or(!self.compacted, |last| *last != version)
+    }
+
+    fn advance(&mut self, event: &Event) -> Holds {
+        let missed = matches!(event, Event::Put { revision, .. } if *revision < self.position);
+        ensure(!missed || self.prefix == keys::MOVABLE, NAME, || format!("{self:?} went back to {event:?}"))?;
+        self.position = event.next_revision();
+        Ok(())
     }
 
     fn changed(&mut self, account: usize, version: i64) -> Holds {
@@ -58,6 +67,7 @@ impl Sink {
         let world = &mut *self.teller.shared.lock();
         let watch = &mut world.bank.watches[self.place];
         let id = watch.id;
+        watch.advance(&event)?;
         let holds = match &event {
             Event::Put { key, value, .. } if let Some(account) = keys::account_of(key) => {
                 watch.changed(account, keys::version(number(value) as i64))

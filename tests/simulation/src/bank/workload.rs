@@ -23,9 +23,6 @@ use crate::invariants::serializable::Access;
 use crate::partitioned::operations::number;
 use crate::store::operations::text;
 
-/// No session is shorter, in ms.
-const SESSION_MS_MIN: u64 = 1_000;
-
 type Done<T = ()> = Result<T, Failure>;
 
 /// A guard and further writes for a transfer.
@@ -293,13 +290,13 @@ impl Teller {
 
     async fn put_expiring(&self, key: Bytes, life: Life) -> Done {
         let id = self.begin(format_args!("put {key:?} for {life:?}"));
-        // Clocks run at up to 110 %.
-        let after = |ms: u64| self.now() + ms * 10 / 11;
-        let (earliest, owner) = match life {
-            Life::Ttl(ms) => (after(ms), None),
-            _ => (if self.bank.calm { u64::MAX } else { after(SESSION_MS_MIN) }, Some(self.process)),
+        let earliest = match life {
+            // Clocks run at less than 110 %.
+            Life::Ttl(ms) => self.now() + ms * 10 / 11,
+            _ if self.bank.calm => u64::MAX,
+            _ => 0,
         };
-        let pending = Expiring { earliest, owner, fate: Fate::Pending };
+        let pending = Expiring { earliest, life, process: self.process, fate: Fate::Pending };
         let first = self.ledger(|ledger| *ledger.expiring.entry(key.clone()).or_insert(pending));
         self.write(Txn::put_for(key.clone(), "", life)).await?;
         let fate = Fate::Applied(self.end(id, true, Vec::new()));
@@ -315,6 +312,18 @@ impl Teller {
         let what = || format!("{id} lacks {:?} and should not have {:?}", &must - &found, &found - &may);
         self.check(ensure(must.is_subset(&found) && found.is_subset(&may), "scans", what));
         self.count("scan");
+        join_all(found.into_iter().map(|key| self.check_ttl(key))).await.into_iter().collect()
+    }
+
+    /// A split must neither drop nor extend a TTL.
+    async fn check_ttl(&self, key: Bytes) -> Done {
+        let life = self.ledger(|ledger| ledger.expiring.get(&key).map(|one| one.life));
+        let Some(Life::Ttl(ms)) = life else { return Ok(()) };
+        let answer = GetAnswer::decode(self.read(Local, Read::Expiry { key: key.clone() }).await?)?;
+        let Some(expiry) = answer.found.map(|entry| entry.value) else { return Ok(()) };
+        let left = expiry.strip_prefix(b"\x01{:ttl-ms ").and_then(|rest| rest.strip_suffix(b"}")).map(number);
+        let what = || format!("{key:?} was written for {ms} ms, and now has {expiry:?}");
+        self.check(ensure(left.is_some_and(|left| left <= ms), "expiry", what));
         Ok(())
     }
 

@@ -59,6 +59,11 @@ impl Run<'_> {
         });
     }
 
+    /// The task of each running backup shares the list.
+    pub(super) fn is_backing_up(&self) -> bool {
+        Arc::strong_count(&self.operator.elastic.backups) > 1
+    }
+
     /// Restores each backup on one server, which must complete or abandon the splits and transactions in it.
     pub(super) fn restore_backups(&mut self) -> Step {
         let backups = std::mem::take(&mut *self.operator.elastic.backups.lock());

@@ -19,9 +19,12 @@ use super::{Halt, Step};
 use crate::bank::{Split, Teller};
 use crate::driver::Run;
 use crate::partitioned::settling::require;
+use crate::plan::Kind;
 
 /// The interval between two scans for keys that should expire, in ms.
 const EXPIRY_POLL_MS: u64 = 500;
+/// A session that is not renewed in a new partition expires within this time, in ms.
+const OUTLAST_MS: u64 = quorate_engine::limits::SESSION_MS + 2_000;
 
 /// The operator's state in a run with the bank.
 #[derive(Default)]
@@ -55,15 +58,18 @@ impl Run<'_> {
         self.outlast_faults()?;
         self.mend()?;
         self.until("progress", |run| {
-            let idle = run.operator.elastic.tellers.iter().all(|(_, task)| task.is_finished());
+            let idle = run.operator.elastic.tellers.iter().all(|(_, task)| task.is_finished()) && !run.is_backing_up();
             Ok(require(idle, || "an operation of the bank does not end".into()).and_then(|()| run.all_vote()))
         })?;
+        if self.plan.bank.is_some_and(|bank| bank.calm) && self.rng.chance(50) {
+            self.pass(OUTLAST_MS)?;
+        }
         self.await_expiry()?;
         self.on_any_teller(|teller| teller.audit(None))?;
         self.probe_everywhere()?;
         self.await_cleanup()?;
-        let partitions = self.partition_statuses().len();
-        self.count_case(format!("ended with {partitions} partitions"));
+        self.count_partitions();
+        self.shared.lock().bank.allow_expiry();
         if self.plan.bank.is_some_and(|bank| bank.disaster) {
             self.lose_quorum()?;
         }
@@ -105,6 +111,13 @@ impl Run<'_> {
 
     fn count_case(&self, case: impl Into<String>) {
         self.shared.lock().bank.count(case);
+    }
+
+    fn count_partitions(&self) {
+        let manual = self.plan.faults.iter().filter(|fault| matches!(fault.kind, Kind::Split(_))).count();
+        let (initial, partitions) = (self.plan.bank.map_or(0, |bank| bank.partitions), self.partitions().len());
+        (initial.max(1) + manual..partitions).for_each(|_| self.count_case("split by size"));
+        self.count_case(format!("ended with {partitions} partitions"));
     }
 
     /// Runs `work` in the process of `teller`.
