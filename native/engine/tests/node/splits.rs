@@ -120,6 +120,7 @@ fn an_undivided_store_is_split_under_load_and_needs_no_new_configuration() {
         println!("The longest waits in virtual time: {waits:?}");
         assert!(waits.0.max(waits.1).max(waits.2) < Duration::from_millis(200));
         pass(25).await;
+        assert!(c.explain().contains("Partition 3 took over from partition 1 at #x67."));
         await_keys(c, &[10, 12, 23]).await;
         assert_eq!(Vec::from_iter(c.partitions().iter().map(|one| one.number)), [1, 3, 2]);
         assert_eq!(split(c, "m").await.unwrap(), [2, 0][..]);
@@ -182,6 +183,8 @@ fn a_cancelled_split_leaves_nothing_behind_and_its_child_is_reused() {
             assert_eq!(b.cancel_split(LONG).await.unwrap(), [1][..]);
             fails(cancelled.await, Code::Unavailable, "was cancelled");
             assert_eq!(count(a).await, 601);
+            pass(30).await;
+            until(a, |node| node.metrics().contains("quorate_store_keys 601\n")).await;
             write(a, txn([Write::DeleteRange { from: "n".into(), to: "n 590".into(), limit: 0 }])).await;
             let second = split(a, "l");
             await_phase(b, "sealing").await;
