@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 use super::routing::{Sender, assert_like_one_log};
 use super::world::*;
 
-async fn split(world: &World, key: &str) {
+pub async fn split(world: &World, key: &str) {
     let options = SplitOptions { force: true, everywhere: vec![b"lock".into()], ..SplitOptions::default() };
     world.nodes["a"].split(key.into(), options, LONG).await.unwrap();
 }

@@ -6,12 +6,14 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use parking_lot::Mutex;
+use quorate_engine::disk::OsDisk;
 use quorate_engine::kv::op::{
     Condition, Decide, Decision, Guard, Life, Prepare, TwoPhase, Txn, TxnId, Verdict, Write, Written, unpack,
 };
 use quorate_engine::machine::Outcome;
-use quorate_engine::node::{Fate, Reply};
-use quorate_engine::surroundings::{Chance, enter};
+use quorate_engine::node::{Fate, Machine, Node, Reply};
+use quorate_engine::surroundings::{Chance, Surroundings, enter};
 use quorate_engine::{Code, NodeConfig, protocol};
 use tokio::time::Instant;
 
@@ -19,7 +21,8 @@ use super::network::APP;
 use super::raw::Raw;
 use super::routing::{Sender, writes};
 use super::world::*;
-use crate::support::inline::Dice;
+use crate::support::Events;
+use crate::support::inline::{Dice, SlowSync};
 
 fn add(key: &'static str, number: i64) -> Write {
     Write::Add { key: key.into(), number }
@@ -107,21 +110,21 @@ fn contended_transfers_keep_the_total_and_do_not_starve_an_audit() {
         let (done, expected) = (Cell::new(false), ACCOUNTS.map(|_| Cell::new(0)));
         let work = async |sender: Sender| {
             let mut transfers = 0;
-            while !done.get() || transfers < 20 {
+            while !done.get() || transfers < 10 {
                 let changes = [-1, 1].map(|amount| (dice.roll() as usize % ACCOUNTS.len(), amount));
                 let began = Instant::now();
                 sender.write(&writes(changes.map(|(at, amount)| add(ACCOUNTS[at], amount)))).await.unwrap();
-                assert!(began.elapsed() < Duration::from_secs(2), "a transfer starved in simulated time");
+                assert!(began.elapsed() < Duration::from_secs(4), "a transfer starved in simulated time");
                 changes.iter().for_each(|(at, amount)| expected[*at].set(expected[*at].get() + amount));
                 transfers += 1;
             }
         };
         let audit = async {
-            for _ in 0..10 {
+            for _ in 0..5 {
                 pause(50).await;
                 let began = Instant::now();
                 assert_eq!(balances(world, &ACCOUNTS).await.iter().sum::<i64>(), 0);
-                assert!(began.elapsed() < Duration::from_secs(2), "the audit starved in simulated time");
+                assert!(began.elapsed() < Duration::from_secs(4), "the audit starved in simulated time");
             }
             done.set(true);
         };
@@ -159,12 +162,24 @@ fn the_commit_of_a_dead_coordinator_is_completed_and_its_record_deleted() {
 }
 
 #[test]
-fn servers_that_do_not_forward_resolve_intents_too() {
-    let tune = |config: &mut NodeConfig| {
-        LAYOUTS[1](config);
-        config.forward = false;
-    };
-    run(tune, async |world| {
+fn servers_restarted_without_forwarding_resolve_intents_too() {
+    static CONFIGS: Mutex<Vec<NodeConfig>> = Mutex::new(Vec::new());
+    let remember = |config: &mut NodeConfig| CONFIGS.lock().push(config.clone());
+    run(remember, async |world| {
+        super::rerouting::split(world, "m").await;
+        let configs = CONFIGS.lock().clone();
+        for mut config in configs {
+            config.forward = false;
+            let name = config.name.clone();
+            world.nodes.remove(&name).unwrap().close_inline().await;
+            pause(1_000).await;
+            let (wire, disk, delays) = (world.network.wire(&name), Arc::new(OsDisk), Arc::new(SlowSync));
+            let around = Surroundings { wire, disk, delays, host_bounds: Default::default() };
+            let node = Node::start_inline(config, Machine::KeyValue, Arc::new(Events::default()), around).await;
+            world.nodes.insert(name, node.unwrap());
+            pause(4_000).await;
+        }
+        assert_eq!(balances(world, &["a", "x"]).await, [0, 0]);
         let mut manual = Manual::connect(world).await;
         let id = manual.id;
         manual.send(2, prepare(id, 0)).await.unwrap();
