@@ -33,7 +33,7 @@ fn all_that_wait_share_one_sync_and_get_their_bytes_back_after_a_power_cut() {
             std::thread::yield_now();
         }
         shared_wal.queue.lock().writing = false;
-        shared_wal.turn_over.notify_all();
+        shared_wal.queue.lock().block.wake.notify_one();
     });
     assert_eq!(shared_wal.syncs(), 1);
 
