@@ -8,6 +8,7 @@ use quorate_engine::config::ClientConfig;
 use quorate_engine::kv::WatchSink;
 use quorate_engine::kv::op::{Event, Life, Txn};
 use quorate_engine::partitions::{RecoverFrom, Survivors};
+use quorate_engine::session::Consistency;
 use quorate_engine::{Code, Failure};
 
 use super::site::{LONG, Site, assert_refused, forced, layout, simulate};
@@ -86,6 +87,7 @@ fn a_client_whose_registration_was_lost_registers_again() {
         site.stop("c").await;
         let config = ClientConfig { token: Some(TOKEN.into()), ..ClientConfig::new(APP, vec![address("a")]) };
         let client = Client::start_inline(config, Arc::new(Events::default()), site.network.wire(APP)).unwrap();
+        client.barrier(Consistency::Linearizable, LONG).await.unwrap();
         assert_eq!(number(increment(&client).await), 1);
         site.stop("de").await;
         site.start("c").await;
