@@ -5,7 +5,8 @@ use std::fmt::Write;
 use crate::base::command::Command;
 use crate::base::error::Failure;
 use crate::kv::op::{
-    Append, Condition, Due, Guard, JobRef, Life, LogOp, QueueOp, Settlement, Txn, Upkeep, Write as Change,
+    Append, Condition, Due, Guard, JobRef, Life, LogOp, QueueOp, Settlement, SplitOp, TwoPhase, Txn, Upkeep,
+    Write as Change,
 };
 use crate::raft_types::{Entry, Membership, Payload};
 
@@ -63,6 +64,17 @@ fn body(command: &Command, store: bool) -> String {
     }
     if store && let Ok(txn) = Txn::decode(command.body.clone()) {
         return transaction(&txn);
+    }
+    if store && let Some(step) = TwoPhase::decode(&command.body) {
+        return match step {
+            TwoPhase::Prepare(prepare) => format!("Prepare {:?}: {}", prepare.id, transaction(&prepare.part)),
+            TwoPhase::Decide(decide) => format!("Decide {:?}: {}", decide.id, transaction(&decide.part)),
+            TwoPhase::Forget { ids } => format!("Forget {} transactions", ids.len()),
+            other => format!("{other:?}"),
+        };
+    }
+    if store && let Some(step) = SplitOp::decode(&command.body) {
+        return format!("split: {step:?}").chars().take(SHOWN_CHARACTERS).collect();
     }
     text(&command.body)
 }
