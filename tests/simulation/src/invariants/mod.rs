@@ -144,7 +144,7 @@ pub struct Judge {
     /// The last command that any key-value store has applied.
     stored: u64,
     /// The bank checks the effects of commands itself: keys leave the root group, and bodies repeat.
-    bank: bool,
+    pub bank: bool,
     first: Option<Violation>,
 }
 

@@ -78,7 +78,9 @@ struct Observed {
 pub fn observe(place: Place) -> Around {
     Box::new(move |machine, reader| {
         let watch = Arc::new(Watch::default());
-        if let Err(failure) = reader.watch(0, false, b"", watch.clone()) {
+        // A progress watch of all keys would prevent every split.
+        let splits = place.shared.lock().judge.bank;
+        if !splits && let Err(failure) = reader.watch(0, false, b"", watch.clone()) {
             place.violated(format!("the store takes no watch: {failure}"));
         }
         let mut inner: Box<dyn StateMachine> = Box::new(machine);
