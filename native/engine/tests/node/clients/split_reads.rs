@@ -233,19 +233,63 @@ fn a_member_and_a_client_that_were_cut_off_catch_up_across_several_splits() {
         written.push(writer.put("x").await);
         world.network.latency.send_replace(Duration::from_millis(5));
         world.network.heal();
-        let checks = users.iter().zip(&seen).map(async |(user, seen)| {
-            let reading = async {
-                user.get(Linearizable, "x").await;
-                assert_eq!(seen.changes("x"), written);
-            };
-            let writing = async {
-                let revision = user.put("xx").await;
-                assert!(seen.changes("xx").contains(&revision));
-            };
-            tokio::join!(reading, writing);
-            seen.assert_resumable();
-        });
-        join_all(checks).await;
+        assert_watches_come_first(&users, &seen, &written).await;
+    });
+}
+
+/// Asserts that each user's watch of "x" is up to date when a read or a write there is answered.
+async fn assert_watches_come_first(users: &[User<'_>], seen: &[Arc<Seen>], written: &[u64]) {
+    let checks = users.iter().zip(seen).map(async |(user, seen)| {
+        let reading = async {
+            user.get(Linearizable, "x").await;
+            assert_eq!(seen.changes("x"), written);
+        };
+        let writing = async {
+            let revision = user.put("xx").await;
+            assert!(seen.changes("xx").contains(&revision));
+        };
+        tokio::join!(reading, writing);
+        seen.assert_resumable();
+    });
+    join_all(checks).await;
+}
+
+async fn heal_soon(world: &World) {
+    pause(1_000).await;
+    world.network.heal();
+}
+
+#[test]
+fn the_child_answers_only_after_a_watch_has_read_an_unreachable_parent() {
+    run(LAYOUTS[0], async |world| {
+        let [leader, _, absent] = world.roles();
+        let (client, node) = (world.connect(&[leader]).await, &world.nodes[leader]);
+        let users = [User::Member(node), User::Client(&client)];
+        node.split("f".into(), SplitOptions { replicas: 1, ..forced() }, LONG).await.unwrap();
+        node.move_partition(2, vec![absent.into()], LONG).await.unwrap();
+        let before = users[0].put("x").await;
+        node.split("m".into(), SplitOptions::default(), LONG).await.unwrap();
+        node.move_partition(3, vec![leader.into()], LONG).await.unwrap();
+        let written = [before, users[1].put("x").await];
+        world.network.separate(absent, &NAMES);
+        let seen = users.map(|user| user.watch(before, "x", true).unwrap());
+        tokio::join!(assert_watches_come_first(&users, &seen, &written), heal_soon(world));
+    });
+}
+
+#[test]
+fn a_replica_that_has_missed_the_seal_does_not_count_the_moved_keys() {
+    run(LAYOUTS[1], async |world| {
+        let [leader, other, lagging] = world.roles();
+        let (node, reader) = (&world.nodes[leader], User::Member(&world.nodes[lagging]));
+        node.move_partition(2, [other, leader, lagging].map(String::from).into(), LONG).await.unwrap();
+        reader.set(&["n", "x"], 0).await.unwrap();
+        pause(1_000).await;
+        world.network.hold(other, lagging);
+        split(node, "t").await;
+        reader.get(Linearizable, "lock").await;
+        let (count, ()) = tokio::join!(reader.read(Local, Read::Count { prefix: "".into() }), heal_soon(world));
+        assert_eq!(CountAnswer::decode(count).unwrap().count, 2);
     });
 }
 
@@ -255,11 +299,11 @@ fn a_watch_that_lost_events_in_the_parent_is_told_so_in_the_child() {
         run(layout, async |world| {
             let client = world.connect(&NAMES).await;
             let users = users(world, &client);
-            let seen: Vec<_> = users.iter().map(|user| user.watch(0, "x", true).unwrap()).collect();
+            let seen: Vec<_> = users.iter().map(|user| user.watch(0, "x", false).unwrap()).collect();
             seen.iter().for_each(|seen| seen.full.store(true, Ordering::Relaxed));
             users[0].put("x").await;
             split(&world.nodes["a"], "t").await;
-            join_all(users.iter().map(|user| user.barrier())).await;
+            pause(1_000).await;
             seen.iter().for_each(|seen| seen.full.store(false, Ordering::Relaxed));
             until(|| seen.iter().all(|seen| seen.changes("x") == [0])).await;
             let revision = users[0].put("x").await;
@@ -324,11 +368,7 @@ fn a_local_read_after_catching_up_is_never_stale_and_the_next_one_needs_no_leade
         User::Member(&world.nodes[&leader]).set(&["x"], 1).await.unwrap();
         assert_eq!(reader.get(Local, "x").await, 0);
         world.nodes[lagging].catch_up();
-        let healing = async {
-            pause(1_000).await;
-            world.network.heal();
-        };
-        assert_eq!(tokio::join!(reader.get(Local, "x"), healing).0, 1);
+        assert_eq!(tokio::join!(reader.get(Local, "x"), heal_soon(world)).0, 1);
         pause(3_000).await;
         assert_eq!(reader.get(Local, "x").await, 1);
         world.network.separate(lagging, &NAMES);
