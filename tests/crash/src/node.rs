@@ -307,7 +307,9 @@ async fn split(node: &Node, key: &str) -> Result<String, Failure> {
 
 fn settled(node: &Node) -> Result<String, Failure> {
     let unsettled = node.partitions().into_iter().find(|one| {
-        one.leader.is_none() || !(one.joining.is_empty() && one.leaving.is_empty() && one.problems.is_empty())
+        // A busy machine causes warnings about round trips, which say nothing about the replica.
+        let healthy = one.problems.iter().all(|(_, problem)| problem.starts_with("The round trip to"));
+        one.leader.is_none() || !(one.joining.is_empty() && one.leaving.is_empty() && healthy)
     });
     match (unsettled, node.split_status()) {
         (None, None) => Ok(String::new()),

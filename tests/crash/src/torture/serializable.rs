@@ -71,7 +71,9 @@ pub fn check(history: &[Transaction]) -> Result<(), String> {
 }
 
 fn parse(one: &Transaction) -> Result<Acknowledged<'_>, String> {
-    let numbers = one.out.split(' ').map(|word| if word == "-" { Some(0) } else { word.parse().ok() });
+    // Reads return a stored number with its type tag.
+    let words = one.out.split(' ').map(|word| word.trim_start_matches('\u{1}'));
+    let numbers = words.map(|word| if word == "-" { Some(0) } else { word.parse().ok() });
     let numbers = numbers.collect::<Option<Vec<i64>>>().filter(|numbers| numbers.len() == one.steps.len());
     let numbers = numbers.ok_or_else(|| format!("The response is malformed: {one:?}"))?;
     let seen = one.steps.iter().zip(numbers).map(|(step, number)| {
