@@ -133,8 +133,20 @@ fn tortured(name: &str, clients: u64, splits_percent: u64) -> torture::Report {
     let (time, round) = (Duration::from_secs(1), Duration::from_secs(8));
     let (keys, kills_percent) = (torture::KEYS, 0);
     let (program, seed) = (program(), seed());
-    let plan =
-        torture::Plan { program, base, tally, time, round, clients, keys, kills_percent, splits_percent, seed, stop };
+    let plan = torture::Plan {
+        program,
+        base,
+        tally,
+        time,
+        round,
+        three_nodes_percent: if splits_percent > 0 { 100 } else { 50 },
+        clients,
+        keys,
+        kills_percent,
+        splits_percent,
+        seed,
+        stop,
+    };
     let report = torture::run(&plan, &|line| println!("{line}")).unwrap();
     assert_eq!(report.wrong, Vec::<String>::new());
     assert!(report.operations > report.unknown + report.failed, "{report}");

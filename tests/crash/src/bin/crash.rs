@@ -148,6 +148,7 @@ fn run(Options { test, dir: base, seed }: Options) -> Result<bool, Failure> {
                 tally,
                 time,
                 round,
+                three_nodes_percent: 50,
                 clients,
                 keys,
                 kills_percent,

@@ -65,6 +65,8 @@ pub struct Plan {
     pub time: Duration,
     /// How long each round causes faults.
     pub round: Duration,
+    /// Percentage of rounds with three nodes instead of five.
+    pub three_nodes_percent: u64,
     /// Clients of each node.
     pub clients: u64,
     /// Keys in use at a time.
@@ -148,7 +150,7 @@ pub fn run(plan: &Plan, say: &dyn Fn(String)) -> Result<Report, Failure> {
     while begin.elapsed() < plan.time && total.wrong.is_empty() && !plan.stop.load(Ordering::Relaxed) {
         let work = WorkDir::new(&plan.base)?;
         let mut rng = Rng::new(plan.seed).split(total.rounds);
-        let nodes = if rng.chance(50) { 3 } else { 5 };
+        let nodes = if rng.chance(plan.three_nodes_percent) { 3 } else { 5 };
         let one = round(plan, work.path(), nodes, &mut rng)?;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         tally.add(&TallyLine {
@@ -244,7 +246,11 @@ fn start(plan: &Plan, dir: &Path, names: &[&str], rng: &mut Rng, report: &mut Re
     };
     // In a quarter of the rounds the clients use a group beside the nodes, or a store created with a partition.
     let variant = rng.chance(25);
-    let tuning = Tuning { group: variant && !splits, partitions: (variant && splits).into(), ..Tuning::default() };
+    let tuning = match splits {
+        // The heartbeats of nine groups pass through the proxies, so they keep the product's default interval.
+        true => Tuning { partitions: variant.into(), times_ms: (100, 500), ..Tuning::default() },
+        false => Tuning { group: variant, ..Tuning::default() },
+    };
     let mut victim = behind_proxies(Cluster::new(&plan.program, names, &dirs, dir, tuning)?)?;
     victim.splits = splits.then_some(0);
     victim.disks = disks;
