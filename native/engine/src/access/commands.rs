@@ -10,7 +10,7 @@ use crate::base::codec::Reader;
 use crate::base::error::Failure;
 use crate::kv::dead_letter_queue;
 use crate::kv::layout::{Log, Queue};
-use crate::kv::op::{Append, Condition, Enqueue, Guard, Life, LogOp, QueueOp, Schedule, TwoPhase, Txn, Write};
+use crate::kv::op::{Append, Condition, Enqueue, Guard, Life, LogOp, QueueOp, Schedule, Txn, Write};
 
 // A value under these prefixes can name another queue, to which jobs then move.
 const JOBS: &[u8] = b"\x01\x30\x21\x02quorate.queues\0queue\0";
@@ -33,18 +33,6 @@ impl Rights {
         guards.iter().try_for_each(|guard| self.check_guard(guard))?;
         let mut writes = writes.iter().chain(else_writes).filter(|write| !self.takes_turn(write));
         writes.try_for_each(|write| self.check_write(write))
-    }
-
-    /// Checks a step of a transaction across partitions. The caller checks that the client owns the transaction.
-    pub fn check_two_phase(&self, step: &TwoPhase) -> Result<(), Failure> {
-        match step {
-            TwoPhase::Prepare(prepare) => self.check_command(&prepare.part),
-            TwoPhase::Decide(decide) => self.check_command(&decide.part),
-            TwoPhase::Finish { keep: false, .. } | TwoPhase::Forget { .. } | TwoPhase::Resume => Ok(()),
-            TwoPhase::Finish { keep: true, .. } | TwoPhase::Resolve { .. } => {
-                Err(self.denied("resolve transactions. Only servers do that"))
-            }
-        }
     }
 
     fn check_guard(&self, Guard { key, condition }: &Guard) -> Result<(), Failure> {

@@ -126,7 +126,7 @@ pub use {
     envelope::{open_envelope, revision_read, with_splits},
     packed::unpack,
     span::{Footprint, KeyRange, Span},
-    split::{Cursor, Export, Import, ImportPhase, ImportState, MovedSession, Opening, ParentState, Seal},
+    split::{Cursor, Export, Import, ImportPhase, ImportState, MovedSession, Opening, Seal},
     split::{SpanSize, SplitOp, SplitQuery},
     two_phase::{Decide, Decision, Prepare, TwoPhase, TxnId, Verdict, Vote},
 };

@@ -158,17 +158,6 @@ pub struct Seal {
     pub(in crate::kv) next_purged: Vec<u8>,
 }
 
-/// The state of a parent.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ParentState {
-    /// Its latest split, or 0.
-    pub attempt: u64,
-    /// Whether that split is neither sealed nor cancelled.
-    pub tracking: bool,
-    /// Its seals, oldest first.
-    pub seals: Vec<Seal>,
-}
-
 /// The answer to [`SplitQuery::Size`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpanSize {
@@ -193,8 +182,6 @@ pub enum SplitQuery {
         /// The parent is the root group, where servers' sessions have other ids than in partitions.
         from_root: bool,
     },
-    /// The [`ParentState`].
-    State,
     /// The shortest declared prefix that a split would cut, as an `Option<Vec<u8>>`.
     DeclaredAround {
         /// The split key.

@@ -3,7 +3,7 @@
 use super::{KvReader, export};
 use crate::base::error::Failure;
 use crate::kv::commands::split::obstacles;
-use crate::kv::op::{ImportState, ParentState, Seal, Span, SpanSize, SplitQuery, pack};
+use crate::kv::op::{ImportState, Seal, Span, SpanSize, SplitQuery, pack};
 use crate::kv::record::coordination::{Bounds, bounds};
 use crate::kv::record::mark::{AT, MARK_BYTES, PRESENT, UNTIL, WITH};
 use crate::kv::record::{DATA, EXPIRY, SharedBytes, TOTAL, key_in};
@@ -18,18 +18,6 @@ impl KvReader {
     /// The keys that this partition has given up, oldest first. Never waits for the disk or for watches.
     pub fn seals(&self) -> Vec<Seal> {
         self.shared.ownership().seals.clone()
-    }
-
-    /// Whether [`KvReader::seals`] has any.
-    pub fn has_seals(&self) -> bool {
-        !self.shared.ownership.read().seals.is_empty()
-    }
-
-    /// The splits of this partition.
-    pub fn parent_state(&self) -> ParentState {
-        let ownership = self.shared.ownership();
-        let tracking = &ownership.tracking;
-        ParentState { attempt: tracking.attempt, tracking: tracking.span.is_some(), seals: ownership.seals.clone() }
     }
 
     /// The split that created this partition, if one did.
@@ -48,7 +36,6 @@ impl KvReader {
                 }
                 pack(&[], &export::export(&self.shared, cursor, *max_bytes as usize, *from_root)?)
             }
-            SplitQuery::State => pack(&[], &self.parent_state()),
             SplitQuery::DeclaredAround { key } => {
                 let before = self.stored_keys(&[TOTAL], &key_in(TOTAL, key), usize::MAX)?;
                 pack(&[], &before.iter().map(|total| &total[1..]).find(|prefix| key.starts_with(prefix)))

@@ -21,11 +21,6 @@ impl KvReader {
         unsettled.commits.values().map(|commit| (commit.id, commit.verdict, commit.participants.clone())).collect()
     }
 
-    /// Completes when there is an intent or a commit record.
-    pub fn await_transactions(&self) -> BoxFuture<'static, ()> {
-        self.await_unsettled(|unsettled| !unsettled.intents.is_empty() || !unsettled.commits.is_empty())
-    }
-
     /// Completes when the present intents that may write what `operation` reads are finished, and their changes are
     /// visible; `None` if there are none. Later intents do not delay it. A revision read counts as reading every key.
     pub fn intents_blocking(&self, operation: &[u8]) -> Option<BoxFuture<'static, ()>> {
