@@ -224,6 +224,7 @@ fn split_keys_that_would_break_something_are_refused_or_need_confirmation() {
             for (key, text) in [("", "1 to"), ("own/1", "every server"), ("d/1", "declared"), ("map/1", "on \"b\"")] {
                 fails(split(a, key).await, Code::Invalid, text);
             }
+            fails(split(a, "\x02_tokens/m").await, Code::Invalid, "every server");
             split(a, key).await.unwrap();
         }
         assert_eq!(check(vector(&["users"])).await.unwrap(), "");

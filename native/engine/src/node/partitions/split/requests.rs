@@ -6,6 +6,7 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::rules;
+use crate::access::TOKENS_PREFIX;
 use crate::base::codec::Reader;
 use crate::base::error::{Code, Failure};
 use crate::base::machine::Outcome;
@@ -113,7 +114,11 @@ impl Call<'_> {
     /// The map, with the layout of `options` if this is the store's first split.
     fn map(&self, options: &SplitOptions) -> Result<Map, Failure> {
         self.core.require(REQUIRED_VERSION, "A split")?;
-        let layout = options.layout();
+        let mut layout = options.layout();
+        // The client port reads the access tokens from the root group.
+        if !layout.everywhere.iter().any(|prefix| TOKENS_PREFIX.starts_with(prefix)) {
+            layout.everywhere.push(TOKENS_PREFIX.to_vec());
+        }
         layout.validate()?;
         match self.core.map().map(Arc::unwrap_or_clone) {
             Some(map) if map.routes().partitions() > 0 => Ok(map),
