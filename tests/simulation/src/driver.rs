@@ -187,7 +187,7 @@ impl<'a> Run<'a> {
         }
         self.step_applications(ms, busy && self.plan.bank.is_none());
         if self.plan.bank.is_some() {
-            self.start_tellers();
+            self.step_bank();
         }
         self.operator.strays.iter_mut().for_each(|stray| stray.step(self.now, ms));
         if busy {

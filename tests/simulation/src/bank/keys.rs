@@ -47,9 +47,9 @@ pub fn version(value: i64) -> i64 {
     (value + VERSION / 2) / VERSION
 }
 
-/// The prefixes that stay in the root group. Queues use typed keys, which begin with 1.
+/// The prefixes that stay in the root group. The keys of queues begin with 1, and those of tokens with 2.
 pub fn everywhere() -> Vec<Vec<u8>> {
-    vec![vec![1], b"root".into()]
+    vec![vec![1], vec![2], b"root".into()]
 }
 
 /// The initial layout, unless the store begins undivided.

@@ -60,6 +60,8 @@ pub struct Ledger {
     pub cases: BTreeMap<String, u64>,
     /// The tellers begin no more operations.
     pub(crate) closed: bool,
+    /// They work at their full rate until this time, in ms.
+    pub(crate) busy_until: u64,
     /// The highest revision at which each account was seen to change.
     pub(super) revisions: [u64; LOCK + 1],
     pub(super) transfers: BTreeMap<u64, Transfer>,

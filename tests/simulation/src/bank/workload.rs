@@ -23,6 +23,9 @@ use crate::invariants::serializable::Access;
 use crate::partitioned::operations::number;
 use crate::store::operations::text;
 
+/// The size of values that expire, so that a split has several pages to copy.
+const PADDING: usize = 400;
+
 type Done<T = ()> = Result<T, Failure>;
 
 /// A guard and further writes for a transfer.
@@ -114,8 +117,8 @@ impl Teller {
                 16..26 => self.compare_and_transfer(account, rng).await,
                 26..34 => self.work_under_lock(account, rng).await,
                 34..42 => self.complete_job(account, rng).await,
-                42..45 => self.read_accounts().await,
-                45..53 => self.touch(account).await.map(drop),
+                42..44 => self.read_accounts().await,
+                44..53 => self.touch(account).await.map(drop),
                 53..58 => {
                     let key = keys::key(account, format_args!("ttl/{}", self.begin("put with a TTL")));
                     self.put_expiring(key, Life::Ttl(rng.range(200, 3_000))).await
@@ -127,7 +130,17 @@ impl Teller {
                 80..84 => self.get(account, Lease).await.map(drop),
                 _ => self.read_in_turn().await,
             });
+            self.think(rng).await;
+        }
+    }
+
+    /// The workload is most of a seed's cost, so it runs at its full rate only around splits and faults.
+    async fn think(&self, rng: &mut Rng) {
+        loop {
             sleep(Duration::from_millis(1 + rng.below(self.bank.think_ms))).await;
+            if !self.is_open() || self.now() < self.ledger(|ledger| ledger.busy_until) || rng.chance(8) {
+                return;
+            }
         }
     }
 
@@ -203,7 +216,7 @@ impl Teller {
         let [Written::Number(turn)] = outcome.results[..] else { return Err(unexpected(&outcome)) };
         self.end(id, true, vec![access(LOCK, turn, true)]);
         self.catch_up(before)?;
-        let reads = join_all((0..ACCOUNTS).map(|account| self.get(account, Local))).await;
+        let reads = join_all((account % 3..ACCOUNTS).step_by(3).map(|account| self.get(account, Local))).await;
         reads.into_iter().try_for_each(|answer| answer.map(drop))?;
         let guard = Guard { key: keys::account(LOCK), condition: Condition::ModRevision(outcome.revision) };
         let terms = Terms { guard: Some(guard), expects: Some(access(LOCK, turn, false)), ..Terms::default() };
@@ -298,7 +311,7 @@ impl Teller {
         };
         let pending = Expiring { earliest, life, process: self.process, fate: Fate::Pending };
         let first = self.ledger(|ledger| *ledger.expiring.entry(key.clone()).or_insert(pending));
-        self.write(Txn::put_for(key.clone(), "", life)).await?;
+        self.write(Txn::put_for(key.clone(), vec![b'.'; PADDING], life)).await?;
         let fate = Fate::Applied(self.end(id, true, Vec::new()));
         self.ledger(|ledger| ledger.expiring.insert(key, Expiring { fate, ..first }));
         Ok(())

@@ -12,11 +12,11 @@ use crate::network::Weather;
 use crate::remote::{ClientFault, Fleet};
 use crate::store;
 
-/// The seeds with splits. Of every eight, the first has no faults and the second ends with a partition's recovery.
+/// The seeds with splits. One in eight has no faults, and one in sixteen ends with a partition's recovery.
 pub const ELASTIC: Range<u64> = 500_000_001..600_000_000;
 
 /// The bank has some data by this time, in ms.
-const WARM_MS: u64 = 2_000;
+const WARM_MS: u64 = 1_500;
 /// The numbers in [`draw::kind`] of the faults that hit at random times.
 const KINDS: [u64; 14] = [0, 1, 2, 4, 5, 6, 7, 9, 11, 13, 15, 15, 18, 23];
 
@@ -26,16 +26,16 @@ fn one_of<T: Copy, const N: usize>(rng: &mut Rng, all: [T; N]) -> T {
 
 pub(super) fn plan(seed: u64) -> Plan {
     let rng = &mut Rng::new(seed).split(50);
-    let (calm, disaster) = (seed % 8 == 1, seed % 8 == 2);
+    let (calm, disaster) = (seed % 8 == 1, seed % 16 == 2);
     // In a disaster, the root group must keep its quorum.
     let (hosts, replicas) = match disaster {
         true => one_of(rng, [(3, 2), (5, 3)]),
-        false => (if calm { 3 } else { one_of(rng, [3, 3, 3, 3, 4, 4, 5]) }, one_of(rng, [1, 2, 3, 3, 3])),
+        false => (if calm { 3 } else { one_of(rng, [3, 3, 3, 3, 3, 3, 4, 5]) }, one_of(rng, [1, 1, 2, 3, 3])),
     };
     let bank = Bank {
-        partitions: one_of(rng, [0, 0, 0, 1, 2, 3]),
+        partitions: one_of(rng, [0, 0, 0, 1, 1, 2, 2, 3]),
         replicas,
-        split_bytes: (!disaster && rng.chance(25)).then(|| rng.range(2_048, 4_096)),
+        split_bytes: (!disaster && rng.chance(20)).then(|| rng.range(2_500, 5_000)),
         think_ms: one_of(rng, [40, 80, 120]) * hosts,
         calm,
         disaster,
@@ -48,25 +48,25 @@ pub(super) fn plan(seed: u64) -> Plan {
         clients: 0,
         heartbeat_ms: 150,
         election_ms: rng.range(450, 600),
-        tick_ms: rng.range(6, 16),
+        tick_ms: rng.range(10, 22),
         snapshot_commands: one_of(rng, [30, 100, 1_000]),
         keep_entries: if calm { 1_000 } else { one_of(rng, [0, 4, 100]) },
         // This also sets the size of a split's pages.
         log_bytes: one_of(rng, [64 << 10, 64 << 10, 256 << 10]),
-        duration_ms: rng.range(5_000, 6_500),
+        duration_ms: rng.range(3_500, 4_500),
         patience_ms: if calm { 8_000 } else { one_of(rng, [700, 2_000, 4_000, 6_000]) },
         weather: Weather { delay_ms: 0, jitter_ms: one_of(rng, [0, 2, 10]), lost: 0, doubled: 0 },
         ..Plan::calm(seed)
     };
     let mut kinds: Vec<Kind> = (plan.founders..plan.hosts.len()).map(|host| Kind::Grow { host }).collect();
     if !calm {
-        kinds.extend((0..rng.range(1, 4)).map(|_| fault(&plan, rng)));
+        kinds.extend((0..rng.range(1, 3)).map(|_| fault(&plan, rng)));
     }
     plan.faults = kinds.into_iter().map(|kind| Fault { at: rng.range(WARM_MS, plan.duration_ms), kind }).collect();
     let mut accounts: Vec<usize> = (2..ACCOUNTS).collect();
     accounts.sort_by_cached_key(|_| rng.next_u64());
-    for account in accounts.into_iter().take(one_of(rng, [1, 2, 2, 2, 3])) {
-        plan.faults.push(Fault { at: WARM_MS + rng.below(1_500), kind: Kind::Split(split(account, calm, rng)) });
+    for account in accounts.into_iter().take(one_of(rng, [1, 1, 1, 2])) {
+        plan.faults.push(Fault { at: WARM_MS + rng.below(500), kind: Kind::Split(split(account, calm, rng)) });
     }
     plan.faults.sort_by_key(|fault| fault.at);
     plan

@@ -19,10 +19,12 @@ use super::{Halt, Step};
 use crate::bank::{Split, Teller};
 use crate::driver::Run;
 use crate::partitioned::settling::require;
-use crate::plan::Kind;
+use crate::plan::{Fault, Kind};
 
+/// The length of a burst of work, in ms.
+const BUSY_MS: u64 = 250;
 /// The interval between two scans for keys that should expire, in ms.
-const EXPIRY_POLL_MS: u64 = 500;
+const EXPIRY_POLL_MS: u64 = 700;
 /// A session that is not renewed in a new partition expires within this time, in ms.
 const OUTLAST_MS: u64 = quorate_engine::limits::SESSION_MS + 2_000;
 
@@ -33,6 +35,8 @@ pub(crate) struct Elastic {
     pub splits: VecDeque<Split>,
     /// The running processes, each with the task of its workload.
     tellers: Vec<(Teller, JoinHandle<()>)>,
+    /// The phases that the servers reported in the last step.
+    phases: Vec<&'static str>,
     backups: disasters::Backups,
 }
 
@@ -61,7 +65,7 @@ impl Run<'_> {
             let idle = run.operator.elastic.tellers.iter().all(|(_, task)| task.is_finished()) && !run.is_backing_up();
             Ok(require(idle, || "an operation of the bank does not end".into()).and_then(|()| run.all_vote()))
         })?;
-        if self.plan.bank.is_some_and(|bank| bank.calm) && self.rng.chance(50) {
+        if self.plan.bank.is_some_and(|bank| bank.calm) && self.rng.chance(30) {
             self.pass(OUTLAST_MS)?;
         }
         self.await_expiry()?;
@@ -76,8 +80,23 @@ impl Run<'_> {
         self.restore_backups()
     }
 
+    /// Keeps the bank busy before each fault, and whenever a split enters a phase that moves keys.
+    pub(crate) fn step_bank(&mut self) {
+        self.start_tellers();
+        let moving = self.split_statuses().filter(|status| status.phase != "starting");
+        let phases: Vec<_> = moving.map(|status| status.phase).collect();
+        let soon = |fault: &Fault| fault.at < self.now + BUSY_MS && !matches!(fault.kind, Kind::Split(_));
+        if phases != self.operator.elastic.phases {
+            self.shared.lock().bank.busy_until = self.now + BUSY_MS;
+        } else if let Some(fault) = self.agenda.faults.iter().find(|fault| soon(fault)) {
+            let until = &mut self.shared.lock().bank.busy_until;
+            *until = fault.at.max(*until);
+        }
+        self.operator.elastic.phases = phases;
+    }
+
     /// Starts the workload in every process that has none yet.
-    pub(crate) fn start_tellers(&mut self) {
+    fn start_tellers(&mut self) {
         self.operator.elastic.tellers.retain(|(teller, _)| teller.is_running());
         for endpoint in 0..self.hosts.len() + self.applications.len() {
             if self.operator.elastic.tellers.iter().any(|(teller, _)| teller.endpoint == endpoint) {
