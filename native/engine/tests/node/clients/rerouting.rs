@@ -1,6 +1,5 @@
 //! Writes and sessions follow their keys through splits.
 
-use quorate_engine::access::TOKENS_PREFIX;
 use quorate_engine::kv::op::{Life, Txn, Written};
 use quorate_engine::node::{Fate, Reply};
 use quorate_engine::partitions::SplitOptions;
@@ -10,8 +9,7 @@ use super::routing::{Sender, assert_like_one_log};
 use super::world::*;
 
 pub async fn split(world: &World, key: &str) {
-    let options =
-        SplitOptions { force: true, everywhere: vec![b"lock".into(), TOKENS_PREFIX.into()], ..SplitOptions::default() };
+    let options = SplitOptions { force: true, everywhere: vec![b"lock".into()], ..SplitOptions::default() };
     world.nodes["a"].split(key.into(), options, LONG).await.unwrap();
 }
 
