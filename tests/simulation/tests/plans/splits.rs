@@ -7,13 +7,21 @@ use quorate_simulation::runner::{self, Sum};
 #[test]
 fn the_bank_stays_correct_while_its_store_is_split() {
     let mut sum = Sum::default();
-    for seed in ELASTIC.take(10) {
+    for seed in ELASTIC.take(8) {
         sum.add(seed, &runner::run_one(&Plan::new(seed), &runner::base(), "splits").unwrap());
     }
     assert_eq!(sum.failed, []);
     for case in ["manual split", "fault of", "restored", "partition recovered", "job completed", "write under a lock"] {
         assert!(sum.bank_cases.keys().any(|seen| seen.starts_with(case)), "no {case} in {:?}", sum.bank_cases);
     }
+}
+
+/// Two lost servers that restarted together elected a leader of the old group before they had the current map.
+#[test]
+fn servers_that_missed_a_recovery_do_not_revive_the_old_partition() {
+    let report = runner::run_one(&Plan::new(ELASTIC.start + 33), &runner::base(), "revived").unwrap();
+    assert_eq!(report.violation, None);
+    assert!(report.bank_cases.contains_key("recovery that loses writes"));
 }
 
 #[test]

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio::time::sleep;
@@ -30,6 +31,9 @@ use crate::partitions::map::{Control, Partition};
 use crate::runtime::aligned;
 use crate::runtime::durable::blocking;
 
+/// The longest that a stored replica waits for the root group after a restart.
+const MAP_WAIT_MAX: Duration = Duration::from_secs(4);
+
 /// Replicas need no observer: they issue no tickets, and their leader is polled.
 struct Unobserved;
 
@@ -53,6 +57,7 @@ struct ReplicaManager<'a> {
 pub async fn run(core: &Arc<Core>, links: &Links, number: u16) {
     let mut manager = ReplicaManager { core, number, name: group_name(number), may_exist: true, adopted: None };
     let mut placed = core.applier.placed.subscribe();
+    manager.await_current_map().await;
     loop {
         drop(placed.borrow_and_update());
         match manager.poll().await {
@@ -70,6 +75,23 @@ pub async fn run(core: &Arc<Core>, links: &Links, number: u16) {
 }
 
 impl ReplicaManager<'_> {
+    /// Servers that missed a recovery would revive the old group with their stored map, and acknowledge writes that are
+    /// then discarded. The wait is bounded, because partitions must also start while the root group has no quorum.
+    async fn await_current_map(&self) {
+        let directory = group_dir(&self.core.config.data_dir, &self.name);
+        if matches!(blocking(move || Ok(directory.exists())).await, Ok(false)) {
+            return;
+        }
+        let confirmed = async {
+            while !self.core.is_closing() && calls::catch_up(self.core).await.is_err() {
+                sleep(calls::RETRY).await;
+            }
+        };
+        if tokio::time::timeout(self.core.call_timeout().min(MAP_WAIT_MAX), confirmed).await.is_err() {
+            tracing::debug!("Partition {} starts with a map that no quorum has confirmed.", self.number);
+        }
+    }
+
     async fn poll(&mut self) -> Result<(), Failure> {
         let core = self.core;
         // Until the node itself is recovered, its map describes the former cluster.
