@@ -22,7 +22,7 @@
 (def ^:private soon {:timeout-ms 60000})
 
 (use-fixtures :once
-  (qt/cluster-fixture 4 {:split-at [[:wide 50] "key/m" [:n]], :raw-split-at ["k"]})
+  (qt/cluster-fixture 4 {:split-at [[:wide 50] "key/m" [:n]], :raw-split-at ["k"], :timeout-ms 1000, :heartbeat-ms 100})
   (fn [tests]
     (run! deref [(kv/move! (on "d") 2 ["a" "b" "c"] soon) (kv/move! (on "d") 3 ["b" "c" "a"] soon)])
     (tests)))
