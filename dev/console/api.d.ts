@@ -14,13 +14,16 @@ interface Status {
 interface Connection { id: string; name?: string; address: string; token?: string; group?: string; since_ms: number }
 interface Member { name: string; url: string | null; reachable: boolean; version?: string; status?: Status }
 interface Partition {
-  partition: number; from: unknown; to: unknown; leader: string | null; keys: number; pinned: boolean;
+  partition: number; from: unknown; to: unknown; leader: string | null; keys: number; bytes?: number; pinned: boolean;
   servers: string[]; joining: string[]; leaving: string[]; problems: { server: string; problem: string }[];
+}
+interface Split {
+  partition: number; key: unknown; phase: string; copied_bytes: number; total_bytes: number; problem: string | null;
 }
 interface Cluster {
   name: string; leader: string | null; version: string; members: Member[]; operations_only?: boolean;
   foreign?: { name: string; cluster_id: string }[]; join_flags?: string[];
-  partitions?: Partition[]; draining?: string[];
+  partitions?: Partition[]; draining?: string[]; split?: Split; unsplittable?: { partition: number; reason: string }[];
 }
 interface ServerEvent { time_ms: number; text: string }
 type Measure = 'applied' | 'reads' | 'writes' | 'read_ms' | 'write_ms' | 'sync_ms' | 'term';

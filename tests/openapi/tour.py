@@ -13,8 +13,8 @@ SCHEMA = schemathesis.openapi.from_url(f"{URL}/_openapi.json", timeout=120)
 OPERATIONS = {op.ok().definition.raw["operationId"]: op.ok() for op in SCHEMA.get_all_operations()}
 CHECKS = [checks.status_code_conformance, checks.content_type_conformance, checks.response_headers_conformance,
           checks.response_schema_conformance]
-# The first two need another server, and the health check fails if the machine stalls. None returns JSON.
-unvisited = set(OPERATIONS) - {"removeMember", "replaceMember", "checkHealth"}
+# The first three need another server, and the health check fails if the machine stalls.
+unvisited = set(OPERATIONS) - {"removeMember", "replaceMember", "recoverPartition", "checkHealth"}
 
 
 def call(operation_id: str, body: Any = None, **given: Any) -> Any:
@@ -95,6 +95,10 @@ def cluster() -> None:
     call("transferLeadership", server="a")
     call("movePartition", number=1, to="a")
     call("unpinPartition", number=1)
+    call("listSurvivors", number=1)
+    call("previewSplit", at="g")
+    call("splitPartition", at="m")
+    call("cancelSplit")
     for operation_id in ["listTokens", "listClients", "downloadBackup", "getCluster", "listEvents", "getTrends",
                          "getMetrics", "checkAlive", "getNode", "getDescription", "startCompaction", "getCompaction",
                          "getProgress"]:

@@ -17,6 +17,17 @@
   [function]
   (fn [& arguments] (apply (requiring-resolve function) arguments)))
 
+(defn- recover [{:keys [options] :as context} [directory :as arguments]]
+  (cond (and directory (not-any? options ["--partition" "--survivor" "--from" "--empty"]))
+        ((late 'quorate.cli.directories/recover) context arguments)
+
+        (and (options "--partition") (nil? directory) (not (options "--partial")))
+        ((late 'quorate.cli.partitions/recover) context)
+
+        :else
+        (stop 2 "Usage: quorate recover DIR [--partial], or quorate recover --partition N "
+              "[--survivor SERVER|--from FILE|--empty]")))
+
 (declare help help-of)
 
 (def ^:private commands
@@ -88,6 +99,8 @@
    "lead"    ["SERVER" "transfer leadership to a member" [1 1] servers/lead]
    "move"    ["PARTITION SERVER..." "move and pin a partition; list its leader first" [2 65] servers/move]
    "unpin"   ["PARTITION" "return a partition to automatic placement" [1 1] servers/unpin]
+   "split"   ["KEY|--cancel [--keys text|edn] [--force] [--dry-run] [--replicas N]"
+              "start a new partition at KEY, online" [0 1] (late 'quorate.cli.partitions/split)]
    "tokens"  ["" "list access tokens" [0 0] tokens/list-all]
    "token"   [(str "NAME [--admin] [--read PREFIX] [--write PREFIX] [--read-edn PREFIX] [--write-edn PREFIX] "
                    "[--data NAME] [--lock NAME] [--queue NAME] [--log NAME] [--group NAME]")
@@ -98,8 +111,8 @@
    "backup"  ["FILE" "back up the cluster" [1 1] (late 'quorate.cli.directories/backup)]
    "restore" ["FILE DIR [--revision N]" "restore a backup into an empty directory, to bootstrap a new cluster" [2 2]
               (late 'quorate.cli.directories/restore)]
-   "recover" ["DIR [--force] [--revision N]" "bootstrap a new cluster from a survivor; a dry run without --force" [1 1]
-              (late 'quorate.cli.directories/recover)]
+   "recover" ["DIR|--partition N [--force] [--revision N] [--partial] [--survivor SERVER] [--from FILE] [--empty]"
+              "recover a cluster or a partition after losing its quorum; a dry run without --force" [0 1] recover]
    "confirm-copy" ["DIR [--force]" "confirm that a copied directory is up to date; a dry run without --force" [1 1]
                    (late 'quorate.cli.directories/confirm-copy)]
    "verify"  ["DIR" "check a stopped server's files, or a backup" [1 1] (late 'quorate.cli.directories/verify)]
@@ -143,7 +156,7 @@
 (def ^:private only-text "Commands that cannot print JSON." #{"serve" "log" "lock" "replay" "load" "help"})
 
 (def ^:private offline
-  "Commands that ignore the connection options."
+  "Commands that ignore the connection options, unless they are given a --partition."
   #{"restore" "recover" "confirm-copy" "verify" "log" "replay" "version" "help"})
 
 (defn- subcommands [group]

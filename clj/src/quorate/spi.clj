@@ -55,8 +55,8 @@
   (boolean (partitions/partitioned? (runtime node))))
 
 (defn settings
-  "How `node` was started: `:name :address :data-dir :kv? :join? :timeout-ms`, and `:layout` if it is partitioned.
-  Throws `:raft/invalid` if it is not a node."
+  "How `node` was started: `:name :address :data-dir :kv? :join? :timeout-ms`, and `:layout` if it was configured
+  with partitions. Throws `:raft/invalid` if it is not a node."
   [node]
   (let [{:keys [this-server] :as config} (:config (runtime node))]
     {:name       (config/server-text this-server)
@@ -65,14 +65,17 @@
      :kv?        (= :kv (:machine config))
      :join?      (:join? config)
      :timeout-ms (:default-command-timeout config)
-     :layout     (when (partitioned? node)
+     :layout     (when (some config [:replicas :split-at :raw-split-at])
                    {:replicas     (or (:replicas config) 3)
                     :raw-split-at (distinct (map (comp split-keys/readable split-keys/raw) (:raw-split-at config)))})}))
+
+(defn- with-text-names [node]
+  (update (runtime node) :servers #(zipmap (keys %) (keys %))))
 
 (defn status
   "`quorate.raft/status` without `:last-error`, which may contain application data."
   [node]
-  (-> (update (runtime node) :servers #(zipmap (keys %) (keys %)))
+  (-> (with-text-names node)
       node/status
       (dissoc :last-error)))
 
@@ -134,6 +137,11 @@
   ^CompletableFuture [node timeout-ms]
   (backups/open! (runtime node) timeout-ms))
 
+(defn recover-partition!
+  "A future of `quorate.backup/recover-partition!` if `force?`, otherwise of `quorate.backup/survey-partition`."
+  ^CompletableFuture [node number force? opts]
+  (backups/recover-partition! (with-text-names node) number force? opts))
+
 (defn backup-layout
   "The `:replicas`, `:split-at` and `:raw-split-at` of the store in a backup file; nil if it is not partitioned."
   [file]
@@ -155,6 +163,17 @@
   [store typed?]
   (let [coder (if typed? kv-op/encoded kv-op/raw)]
     (assoc store :quorate.kv/coder coder, ::coder coder)))
+
+(defn typed-view
+  "`store` with Clojure values as keys, even if it was raw. For operations that involve no values."
+  [store]
+  (assoc store :quorate.kv/coder kv-op/typed))
+
+(defn split-key?
+  "Whether a partition starts at `k`, a key of the raw store or [[typed-view]] `store`."
+  [store k]
+  (let [encode (if (identical? kv-op/typed (:quorate.kv/coder store)) split-keys/typed split-keys/raw)]
+    (contains? (partitions/routes (runtime store)) (encode k))))
 
 (defn- coder [node]
   (::coder node kv-op/raw))

@@ -10,7 +10,7 @@
 (def ^:private common "Options of every command that connects." #{"--server" "--ca" "--token-file" "--timeout"})
 (def ^:private switches
   "Options without a value."
-  #{"--json" "--force" "--admin" "--all" "--follow" "--dry-run" "--edn" "--long"})
+  #{"--json" "--force" "--admin" "--all" "--follow" "--dry-run" "--edn" "--long" "--cancel" "--partial" "--empty"})
 (def ^:private repeatable
   #{"--read" "--write" "--read-edn" "--write-edn" "--data" "--lock" "--queue" "--log" "--group"})
 
@@ -76,7 +76,8 @@
   [command usage offline? words]
   (run! check-decoded words)
   (let [[options arguments] (split command (into common (re-seq #"--[a-z-]+" usage)) words)
-        servers             (when-not offline? (connection/servers (options "--server")))]
+        servers             (when (or (not offline?) (options "--partition"))
+                              (connection/servers (options "--server")))]
     (check-separator usage words arguments)
     [{:servers     servers
       :current     (atom nil)

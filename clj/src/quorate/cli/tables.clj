@@ -120,7 +120,7 @@
 (defn- partition-row [{:keys [from to servers leader] :as one}]
   [(str (:partition one)) (if from (json/write from) "-") (if to (json/write to) "-") (str/join "," servers)
    (or leader "none")
-   (if leader (str (:keys one)) "-") (str/join ", " (moves one))])
+   (if leader (str (:keys one)) "-") (if (and leader (:bytes one)) (size (:bytes one)) "-") (str/join ", " (moves one))])
 
 (defn- share-row [{:keys [partitions draining]} server]
   [server
@@ -137,15 +137,21 @@
                                     (sort-by key))]
     (str "\n" server ", partition " (str/join ", " (map :partition all)) ": " problem)))
 
+(defn- split-line [{:keys [phase copied-bytes total-bytes problem] k :key}]
+  (str "\nSplitting at " (json/write k) ": " (name phase) ", " (size copied-bytes) " of about " (size total-bytes) "."
+       (some->> problem (str " "))))
+
 (defn cluster
   "[[members]], and the partitions if there are any."
-  [{:keys [partitions] :as content}]
+  [{:keys [partitions split unsplittable] :as content}]
   (cond-> (members content)
     partitions (concat [""] (table (into [["SERVER" "REPLICAS" "LEADS" "DRAINING"]] (map #(share-row content (:name %)))
                                          (:members content)))
-                       [""] (table (into [["PARTITION" "FROM" "BEFORE" "SERVERS" "LEADER" "KEYS" "MOVES"]]
+                       [""] (table (into [["PARTITION" "FROM" "BEFORE" "SERVERS" "LEADER" "KEYS" "SIZE" "MOVES"]]
                                          (map partition-row) partitions))
-                       (partition-problems partitions))))
+                       (partition-problems partitions))
+    split        (concat [(split-line split)])
+    unsplittable (concat (map #(str "\nPartition " (:partition %) " exceeds SPLIT_BYTES. " (:reason %)) unsplittable))))
 
 (defn events
   "The content of `/_explain` as lines."

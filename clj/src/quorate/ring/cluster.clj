@@ -79,7 +79,7 @@
 (defn- public
   "`status` without split keys, clients' identities and certificate paths."
   [status]
-  (cond-> (dissoc status :partitions :draining)
+  (cond-> (dissoc status :partitions :draining :split :unsplittable)
     (:clients status)      (update :clients dissoc :connections)
     (:certificates status) (update :certificates (partial mapv #(dissoc % :file)))))
 
@@ -137,9 +137,12 @@
 
 (defn- placement
   "What `/_cluster` says about partitions, if there are any."
-  [{:keys [layout]} {:keys [partitions draining]}]
-  (when partitions
-    {:replicas (:replicas layout), :split-at (split-keys/text (filter (set (:raw-split-at layout)) (keep :from partitions))), :partitions partitions, :draining draining}))
+  [{:keys [layout]} {:keys [partitions] :as status}]
+  (cond-> (select-keys status [:partitions :draining :split :unsplittable])
+    ;; The settings that a new server needs. Splits do not change them.
+    (and partitions layout)
+    (assoc :replicas (:replicas layout)
+           :split-at (split-keys/text (distinct (filter (set (:raw-split-at layout)) (keep :from partitions)))))))
 
 (defn- overview [config status others reports]
   (let [own     (own-report config status)

@@ -44,7 +44,7 @@
   "The variable as a whole number from `low` to `high`; `default` when it is not set."
   [env variable default low high]
   (if-let [text (setting env variable)]
-    (let [number (when (re-matches #"[0-9]{1,9}" text) (parse-long text))]
+    (let [number (when (re-matches #"[0-9]{1,12}" text) (parse-long text))]
       (if (and number (<= (long low) (long number) (long high)))
         number
         (refuse variable " is \"" text "\"; it must be an integer from " low " to " high ".")))
@@ -205,14 +205,16 @@
         (map (fn [[limit variable low high]] [limit (whole-number env variable (limit limits/defaults) low high)]))
         http-limits))
 
+(defn- replace-after-ms [env]
+  (whole-number env "REPLACE_AFTER_MS" nil 1000 999999999))
+
 (defn- layout
   "The partitions, as `quorate.kv/open` takes them; nil without any."
   [env]
   (let [split-at (some-> (setting env "SPLIT_AT") split-keys/parse)
-        replicas (whole-number env "REPLICAS" (when split-at 3) 1 64)
-        after-ms (whole-number env "REPLACE_AFTER_MS" nil 1000 999999999)]
-    (cond replicas {:replicas replicas, :raw-split-at split-at, :replace-after-ms after-ms}
-          after-ms (refuse "REPLACE_AFTER_MS applies only to partitions; set REPLICAS or SPLIT_AT, or remove it."))))
+        replicas (whole-number env "REPLICAS" (when split-at 3) 1 64)]
+    (when replicas
+      {:replicas replicas, :raw-split-at split-at, :replace-after-ms (replace-after-ms env)})))
 
 (defn- client-address
   "The `host:port` to bind for clients; nil without CLIENT_PORT. `taken` maps the server's other ports to their uses."
@@ -254,7 +256,9 @@
     (when (< (long (or timeout 500)) (* 2 (long (or heartbeat 100))))
       (refuse "ELECTION_TIMEOUT_MS (" (or timeout 500) ") must be at least twice HEARTBEAT_MS (" (or heartbeat 100)
               "), or one lost heartbeat triggers an election."))
-    (into {} (filter val) {:timeout-ms timeout, :heartbeat-ms heartbeat, :storage (storage env)})))
+    (into {} (filter val) {:timeout-ms timeout, :heartbeat-ms heartbeat, :storage (storage env)
+                           :replace-after-ms (replace-after-ms env)
+                           :split-bytes (whole-number env "SPLIT_BYTES" nil 1048576 999999999999)})))
 
 (defn- former-name
   "The name under which older releases stored the data of this address: they treated all loopback addresses as localhost. nil if it is
@@ -268,7 +272,7 @@
 
     :name :former-name :url :scheme :host :listen :port :raft-port :data-dir :join? :insecure? :command-timeout-ms
     :shutdown-delay-ms
-    :tuning {:timeout-ms :heartbeat-ms :storage}, those that are set, as `quorate.kv/open` takes them
+    :tuning {:timeout-ms :heartbeat-ms :storage :replace-after-ms :split-bytes}, those that are set
     :tls    {:cert :key :ca}, files, or nil
     :read-replica? :read-replica-ttl-ms  as `quorate.kv/open` takes them
     :client-address  host:port, or nil

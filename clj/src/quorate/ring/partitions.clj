@@ -1,9 +1,11 @@
 (ns quorate.ring.partitions
-  "Partition moves, under `/_partitions/`."
+  "Partition moves, and the other routes under `/_partitions/`."
   (:require [clojure.string :as str]
+            [quorate.ring.partition-recovery :as recovery]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
             [quorate.ring.routes :as routes]
+            [quorate.ring.splits :as splits]
             [quorate.ring.store :as store]))
 
 (set! *warn-on-reflection* true)
@@ -15,7 +17,7 @@
     (or (first (filter #(= number (str (:partition %))) all))
         (request/refuse 404 (if all
                               (str "There is no partition \"" number "\", only 1 to " (count all) ".")
-                              "This cluster has no partitions; set REPLICAS and SPLIT_AT when creating one.")))))
+                              "This cluster has no partitions; create some with quorate split.")))))
 
 (defn- place! [store number wanted]
   (response/of-change (store/move store (:partition (described store number)) wanted)
@@ -40,7 +42,12 @@
 
 (defn route
   "The route for a request; see `quorate.ring.queues/route`."
-  [{:keys [store]} {:keys [uri request-method query-string]}]
+  [{:keys [store] :as context} {:keys [uri request-method query-string] :as request}]
   (let [[_ number & what] (request/segments uri)]
-    (when-let [f (case what ["move"] move, ["unpin"] unpin, nil)]
-      (routes/by-method {:post {:answer #(f store number query-string)}} request-method))))
+    (some-> (case what
+              ["move"]    {:post {:answer #(move store number query-string)}}
+              ["unpin"]   {:post {:answer #(unpin store number query-string)}}
+              ["recover"] (recovery/handlers store (:partition (described store number)) query-string)
+              nil         (when (= "split" number) (splits/handlers context request))
+              nil)
+            (routes/by-method request-method))))

@@ -21,6 +21,7 @@
     ["READ_REPLICA" nil "join as a non-voting member that leaves when it stops"]
     ["READ_REPLICA_TTL_MS" "MS" "time until an unreachable read replica is removed (60000)"]
     ["SPLIT_AT" "KEY,..." "partition a new store at these keys"]
+    ["SPLIT_BYTES" "BYTES" "split partitions that grow beyond this size (never)"]
     ["REPLICAS" "N" "replicas per partition (3)"]
     ["REPLACE_AFTER_MS" "MS" "time until an unreachable server's replicas move (1800000)"]]
    ["Timing"

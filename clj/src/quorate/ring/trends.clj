@@ -19,7 +19,7 @@
   (let [{:keys [index fsync term partitions]} (some-> store store/status)]
     (merge (metrics/work registry)
            {:at (System/nanoTime), :index index, :term term, :last-sync-us (:last-us fsync 0)
-            :revisions (mapv #(when (:leader %) (:revision %)) partitions)
+            :revisions (mapv #(when (:leader %) (:revision %)) (sort-by :partition partitions))
             :syncs (:count fsync 0), :sync-us (* (long (:count fsync 0)) (long (:mean-us fsync 0)))})))
 
 (defn- mean-ms [total n per-ms]

@@ -81,6 +81,21 @@
       (sees #"No quorum. No leader for (\d) of \1 partitions: their keys are unavailable")
       (run! #(sees-disabled % "no leader") ["Lead a" "Remove b" "Replace b" "Move partition 1" "Download backup"]))))
 
+(deftest a-store-is-split-after-a-confirmation
+  (with-server [store server :admin-token api/admin]
+    (open! server "cluster")
+    (press! "Split")
+    (fill! :at "<b>m")
+    (press! "Split")
+    (sees "What will differ")
+    (is (not (spi/partitioned? store)))
+    (press! "Split anyway")
+    (sees "<b>m the end")
+    (is (= [0.25 true]
+           (value "[(await import('./_page/cluster/splits.js')).splitProgress(args[0])]
+                     .flatMap(e => [e.querySelector('progress').position, e.textContent.includes('partition 2')])"
+                  {:partition 2, :key "m", :phase "copying", :copied-bytes 1, :total-bytes 4})))))
+
 (deftest a-reducer-under-a-prefix-without-uplot
   (with-redefs [console/uplot (constantly nil)]
     (with-open [cluster (qt/cluster 1 (assoc user/patient :reducer (fn [state _ _] [state nil])))]

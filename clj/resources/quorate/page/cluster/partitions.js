@@ -1,16 +1,16 @@
 // The partitions and their placement.
 
 import { h } from '../core/dom.js';
-import { count, none } from '../core/format.js';
+import { count, none, size } from '../core/format.js';
 import { needAdmin, needQuorum } from '../core/state.js';
 import { button, guardedButton, perform } from '../ui/actions.js';
 import { dialog } from '../ui/dialog.js';
-import { badge, card, code, field, input, muted, row, table } from '../ui/widgets.js';
+import { badge, card, field, input, muted, notice, row, table } from '../ui/widgets.js';
 import { change } from './changes.js';
+import { splitButton, splitKey, splitProgress } from './splits.js';
 
 /** @param {unknown} key @param {string} open */
-const bound = (key, open) => key === null || key === undefined ? muted(open)
-  : code(typeof key === 'string' ? key : JSON.stringify(key));
+const bound = (key, open) => key === null || key === undefined ? muted(open) : splitKey(key);
 
 /** @param {Partition} partition */
 async function move({ partition, servers }) {
@@ -34,8 +34,11 @@ function actions(one) {
 }
 
 /** @param {Cluster} cluster */
-export const partitions = cluster => cluster.partitions && card('Partitions',
-  table(cluster.partitions, p => p.partition, 'No partitions yet.', [
+export const partitions = cluster => !cluster.operations_only && card('Partitions', [
+  cluster.split && splitProgress(cluster.split),
+  cluster.unsplittable?.map(({ partition, reason }) =>
+    h('div', {}, notice(`${partition ? `Partition ${partition}` : 'The store'} is too large. ${reason}`, 'warn'))),
+  table(cluster.partitions ?? [], p => p.partition, 'No partitions yet.', [
     ['Partition', p => p.partition],
     ['From', p => bound(p.from, 'the start')],
     ['Before', p => bound(p.to, 'the end')],
@@ -44,5 +47,6 @@ export const partitions = cluster => cluster.partitions && card('Partitions',
       p.joining.map(name => badge(`${name} joining`, 'warn')),
       p.leaving.map(name => badge(`${name} leaving`, 'warn')))],
     ['Keys', p => p.leader ? count(p.keys) : none, 'number'],
+    ['Size', p => p.leader ? size(p.bytes) : none, 'number'],
     ['Actions', actions, 'actions'],
-  ]));
+  ])], splitButton(cluster));

@@ -116,6 +116,15 @@
       (assoc change :takes [:by :force])]
      [:post "/_partitions/{number}/move" "movePartition" "Move a partition and pin it" (assoc change :takes [:to])]
      [:post "/_partitions/{number}/unpin" "unpinPartition" "Return a partition to automatic placement" {:errors [409]}]
+     [:get "/_partitions/split" "previewSplit" "Check a split key, and list what would differ"
+      {:takes [:split/at :split/edn], :returns (ok :SplitPreview)}]
+     [:post "/_partitions/split" "splitPartition" "Start a new partition at a key"
+      (assoc change :takes [:split/at :split/edn :split/force :replicas])]
+     [:delete "/_partitions/split" "cancelSplit" "Cancel the running split" {:returns (ok :Cancelled)}]
+     [:get "/_partitions/{number}/recover" "listSurvivors" "List a partition's surviving replicas"
+      {:returns (ok :Survivors)}]
+     [:post "/_partitions/{number}/recover" "recoverPartition" "Recover a partition that has lost its quorum"
+      {:takes [:recovery/force :survivor :backup :empty :revision], :returns (ok :Survivors), :errors [409]}]
      [:get "/_tokens" "listTokens" "List tokens" {:returns (ok :Tokens)}]
      [:post "/_tokens" "createToken" "Create a token"
       {:body :TokenRequest, :returns {201 ["Created" :NewToken]}, :errors [409]}]

@@ -75,10 +75,22 @@
    :by               [nonempty "The name of the replacement." :required]
    :to               [(matching "[^,]+(,[^,]+)*") "Member names, comma-separated, leader first." :required]})
 
+(defn- about-partitions []
+  {:split/at       [nonempty "The first key of the new partition." :required]
+   :split/edn      [flag "at is a typed key, written as EDN."]
+   :split/force    [flag "Accept what will differ."]
+   :replicas       [(integer 1 64) "Replicas per partition, for the first split; 3 by default."]
+   :recovery/force [flag "Accept that acknowledged writes may be lost."]
+   :survivor       [nonempty "The member whose replica to use; by default the most recent."]
+   :backup         [nonempty "Use the backup with this file name in the server's data directory."]
+   :empty          [flag "Start without data."]
+   :revision       [positive "The revision at which to continue; by default derived from the clock."]})
+
 (defn all
   "The Parameter Objects by keyword."
   []
-  (into {} (for [[in table] {"path" (in-path), "header" (in-headers), "query" (merge (about-keys) (about-objects))}
+  (into {} (for [[in table] {"path" (in-path), "header" (in-headers)
+                             "query" (merge (about-keys) (about-objects) (about-partitions))}
                  [k [schema description required]] table]
              [k {:name (name k), :in in, :description description, :schema schema
                  :required (or (= "path" in) (some? required))}])))

@@ -162,11 +162,20 @@
      :Member     (object {:name string, :url text, :reachable flag}
                          {:raft_port (nullable natural), :version text, :status (nullable (named :Status))})
      :Foreigner  (object {:name string, :url text, :cluster_id {}})
-     :Partition  (partial-object {:partition positive} {:servers strings, :leader text, :pinned flag})
+     :Partition  (partial-object {:partition positive} {:servers strings, :leader text, :pinned flag, :bytes natural})
      :Cluster    (object {:name string, :leader text, :version string, :members (arrays-of :Member)
                           :foreign (arrays-of :Foreigner)}
                          {:partitions (arrays-of :Partition), :draining strings, :replicas positive, :split_at string
-                          :operations_only flag, :join_flags strings})
+                          :operations_only flag, :join_flags strings, :split (named :Split)
+                          :unsplittable (arrays-of :Oversized)})
+     :Split      (partial-object {:partition natural, :phase string, :copied_bytes natural, :total_bytes natural})
+     :Oversized  (object {:partition natural, :reason string})
+     :SplitPreview (object {:differences strings, :exists (doc flag "A partition already starts at this key.")})
+     :Cancelled  (object {:cancelled flag})
+     :Survivor   (object (merge {:server string, :outdated flag}
+                                (zipmap [:term :last_entry :revision :keys] (repeat natural))))
+     :Survivors  (object {:partition positive, :leader text, :survivors (arrays-of :Survivor), :unreachable strings
+                          :warning string})
      :Event      (partial-object {:time_ms natural, :term natural, :event string, :text string})
      :Events     (object {:events (arrays-of :Event)})
      :Trends     (partial-object {:every_ms positive}
