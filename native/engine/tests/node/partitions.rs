@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -34,7 +34,7 @@ fn partitioned(names: &[&str]) -> Cluster {
 
 /// Waits until nothing moves, each partition has the leader that it should have, and `holds`.
 pub fn rest(cluster: &Cluster, holds: impl Fn(&[PartitionStatus]) -> bool) -> Vec<PartitionStatus> {
-    let mut all = Vec::new();
+    let (mut all, mut printed) = (Vec::new(), Instant::now());
     let rests = |one: &PartitionStatus| {
         one.joining.len() + one.leaving.len() + one.problems.len() == 0
             && one.leader.is_some()
@@ -42,6 +42,10 @@ pub fn rest(cluster: &Cluster, holds: impl Fn(&[PartitionStatus]) -> bool) -> Ve
     };
     eventually("partitions at rest", || {
         all = cluster.nodes.values().next().unwrap().partitions();
+        if printed.elapsed() > LONG / 10 {
+            eprintln!("Not at rest yet: {all:?}");
+            printed = Instant::now();
+        }
         all.iter().all(rests) && holds(&all)
     });
     all
