@@ -165,7 +165,9 @@ impl Dispatch<'_> {
         };
         self.abort(&mut request);
         request.setback = Some((partition, code));
-        self.state.queue.put(request, outdated.then_some(Wait::Routes));
+        // The deadline wakes a request only once, and may have done so while its command was in the window.
+        let waits = outdated && Instant::now() < request.command.deadline;
+        self.state.queue.put(request, waits.then_some(Wait::Routes));
     }
 
     pub fn back_off(&mut self, mut request: Request, partition: u16, code: Code) {

@@ -1,11 +1,15 @@
 //! Writes and sessions follow their keys through splits.
 
-use quorate_engine::kv::op::{Life, Txn, Written};
+use std::cell::Cell;
+use std::time::Duration;
+
+use quorate_engine::kv::op::{Life, Txn, Write, Written};
 use quorate_engine::node::{Fate, Reply};
 use quorate_engine::partitions::SplitOptions;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
-use super::routing::{Sender, assert_like_one_log};
+use super::routing::{Sender, assert_like_one_log, writes};
 use super::world::*;
 
 pub async fn split(world: &World, key: &str) {
@@ -65,5 +69,26 @@ fn sessions_are_renewed_and_ended_where_their_keys_have_moved() {
         assert_eq!(world.count("a", "x/").await, 1);
         member.end_session().await.unwrap();
         assert_eq!(world.count("a", "x/").await, 0);
+    });
+}
+
+#[test]
+fn a_transaction_refused_after_its_deadline_does_not_wait_for_the_split() {
+    run(LAYOUTS[1], async |world| {
+        let (client, done) = (world.connect(&["b"]).await, Cell::new(false));
+        let txn = command(&writes(["a", "x"].map(|key| Write::Add { key: key.into(), number: 1 })));
+        client.write(txn.clone(), LONG).await.unwrap();
+        let submitting = async {
+            while !done.get() {
+                let began = Instant::now();
+                client.write(txn.clone(), Duration::from_millis(1)).await.unwrap_err();
+                assert!(began.elapsed() < Duration::from_millis(20), "took {:?} of simulated time", began.elapsed());
+                pause(7).await;
+            }
+        };
+        tokio::join!(submitting, async {
+            split(world, "t").await;
+            done.set(true);
+        });
     });
 }
