@@ -23,6 +23,9 @@ use crate::partitions::recovery::Order;
 use crate::partitions::{RECOVERY_WARNING, RecoverFrom, Survivor, Survivors};
 use crate::runtime::chance::fill_random;
 
+/// Exceeds the commands that an unpublished child can still get while it is being replaced.
+const REVISION_MARGIN: u64 = 10_000;
+
 /// See [`crate::node::Node::recover_partition`].
 pub async fn run(core: &Arc<Core>, order: Order, deadline: Instant) -> Result<Survivors, Failure> {
     // Early, so that the caller learns more than a generic timeout says.
@@ -35,12 +38,16 @@ pub async fn run(core: &Arc<Core>, order: Order, deadline: Instant) -> Result<Su
         let reached = found.replicas.iter().map(|one| one.revision).fold(heard, u64::max);
         let group = NewGroup { reached, revision: order.revision, ..new_group(number)? };
         let server = stage(core, group, from, &found).await?;
-        // Staging a backup takes long enough for servers to come back.
-        check_no_leader(number, &survivors(core, number, &partition).await)?;
         Ok::<_, Failure>((found, group, server))
     };
     let late = |_| Failure::new(Code::Unavailable, "Nothing was changed: the recovery needs a longer timeout.");
     let (found, group, server) = timeout_at(deadline, prepare).await.map_err(late)??;
+    // Staging a backup takes long enough for servers to come back.
+    let again = timeout_at(deadline, survivors(core, number, &partition)).await.map_err(late);
+    if let Err(failure) = again.and_then(|again| check_no_leader(number, &again)) {
+        tokio::spawn(withdraw(core.clone(), group, server));
+        return Err(failure);
+    }
     tracing::warn!("Recovering partition {number} on {server}. {RECOVERY_WARNING}");
     let late = format!("Partition {number} has no leader yet. Its recovery on {server} may continue; see the status.");
     let replaced = timeout_at(deadline, replace(core, group, partition.cluster, &server)).await;
@@ -54,11 +61,32 @@ pub async fn recreate_child(core: &Arc<Core>, number: u16) -> Result<(), Failure
     if !core.leads() || !core.map().is_some_and(|map| is_due(&map)) || !is_due(&*calls::confirmed_map(core).await?) {
         return Ok(());
     }
-    let (group, server) = (new_group(number)?, core.config.name.clone());
+    let (cluster, server) = (stage_empty(core, number, 0).await?, core.config.name.clone());
+    calls::control(core, Control::Restored { partition: number, server, cluster }).await.map(drop)
+}
+
+/// Replaces the group `former` of a cancelled split's child by an empty one. Its replicas are set aside.
+pub async fn replace_child(core: &Arc<Core>, number: u16, former: Option<ClusterId>) -> Result<(), Failure> {
+    tracing::warn!("A recovery lost the split that created partition {number}, so its data is being set aside.");
+    // Reads wait for the revisions that their server has seen of the former group.
+    let heard = core.link(number).map_or(0, |link| link.heard.load(Ordering::Acquire));
+    let (cluster, server) = (stage_empty(core, number, heard + REVISION_MARGIN).await?, core.config.name.clone());
+    calls::control(core, Control::Recovered { partition: number, former, cluster, server }).await.map(drop)
+}
+
+async fn stage_empty(core: &Core, number: u16, min_revision: u64) -> Result<ClusterId, Failure> {
+    let group = new_group(number)?;
     // The root group's revision does not depend on a clock that the operator had to override.
-    let revision = Some(core.applier.progress.borrow().index);
-    staging::stage(core, NewGroup { revision, ..group }, Source::Empty).await?;
-    calls::control(core, Control::Restored { partition: number, server, cluster: group.cluster }).await.map(drop)
+    let revision = Some(core.applier.progress.borrow().index.max(min_revision));
+    staging::stage(core, NewGroup { revision, ..group }, Source::Empty).await.map(|()| group.cluster)
+}
+
+/// Only for a `group` that was never proposed: a proposal can take effect at any later time.
+async fn withdraw(core: Arc<Core>, group: NewGroup, server: String) {
+    let request = Request::Stage(group, Source::Withdrawn);
+    if let Err(failure) = calls::call(&core, &server, request, core.call_timeout() * 10).await {
+        tracing::warn!("Cannot remove the files of an abandoned recovery on {server}: {failure}");
+    }
 }
 
 fn new_group(partition: u16) -> Result<NewGroup, Failure> {

@@ -5,6 +5,7 @@ use std::io::Read;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
 
 use crate::base::error::{Code, Failure};
 use crate::base::revision;
@@ -38,6 +39,8 @@ pub enum Source {
     Replica,
     FormerReplica,
     Empty,
+    /// None after all: what was staged is discarded.
+    Withdrawn,
 }
 
 /// The directories of partition `number` on this server.
@@ -87,8 +90,12 @@ fn last_entry(replica: &Core) -> Option<LogId> {
 
 /// Stages `group` from `source`. Fails with `Invalid`, `Io`.
 pub async fn stage(core: &Core, group: NewGroup, source: Source) -> Result<(), Failure> {
+    if matches!(source, Source::Withdrawn) {
+        let directories = directories(core, group.partition);
+        return blocking(move || directories.discard(&directories.staged(group.cluster))).await;
+    }
     stage_with(core, group, move |directories| match source {
-        Source::Replica => Ok(()),
+        Source::Replica | Source::Withdrawn => Ok(()),
         Source::FormerReplica => {
             let gone = || Failure::invalid("The outdated replica is gone; list the survivors again.");
             directories.rename(&directories.former()?.ok_or_else(gone)?.1, &directories.staged(group.cluster))
@@ -134,9 +141,11 @@ async fn stage_with(
 ) -> Result<(), Failure> {
     revision::check_order(group.reached, wall_ms(), group.revision)?;
     let directories = directories(core, group.partition);
+    // A caller that has stopped waiting never proposes the group.
+    let (caller, _waiting) = oneshot::channel::<()>();
     blocking(move || {
         let staged = fill(&directories).and_then(|()| directories.stage(group.cluster, group.revision));
-        if staged.is_err()
+        if (staged.is_err() || caller.is_closed())
             && let Err(failure) = directories.discard(&directories.staged(group.cluster))
         {
             tracing::warn!("Cannot remove the files of a failed recovery: {failure}");

@@ -66,3 +66,33 @@ fn a_missing_partition_is_named_and_can_come_from_a_survivor_that_is_further_ahe
         }
     });
 }
+
+#[test]
+fn a_parent_that_missed_its_cutover_keeps_new_writes_and_can_be_split_again() {
+    for (layout, child) in [(None, "partition-1"), (layout(&[]), "partition-2")] {
+        simulate(async {
+            let (mut site, mut lagging) = (Site::running("a", layout.clone()).await, Site::new("a", layout));
+            site.put("hugo", "kept").await;
+            site.put("yves", "kept").await;
+            drop(site.a().split("n".into(), forced(), LONG));
+            while site.a().split_status().is_none_or(|split| split.phase != "copying") {
+                pause(1).await;
+            }
+            site.stop("a").await;
+            copy(&site.dir('a'), &lagging.dir('a'));
+            site.start("a").await;
+            site.split("n").await;
+            site.stop("a").await;
+            let group = format!("group-{child}");
+            fs::remove_dir_all(lagging.dir('a').join(&group)).unwrap();
+            copy(&site.dir('a').join(&group), &lagging.dir('a').join(&group));
+            recover(&lagging.dir('a')).unwrap();
+            lagging.start("a").await;
+            lagging.put("zoe", "new").await;
+            until(|| lagging.a().split_status().is_none()).await;
+            lagging.split("n").await;
+            assert_eq!((lagging.get("zoe").await.as_deref(), lagging.count().await), (Some("new"), 3));
+            assert!(lagging.dir('a').join(format!("former-{child}-1")).exists());
+        });
+    }
+}

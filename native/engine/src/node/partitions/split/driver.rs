@@ -13,7 +13,7 @@ use crate::base::error::{Code, Failure};
 use crate::base::planted::{self, Defect};
 use crate::kv::op::{Export, ImportPhase, ImportState, Opening, SpanSize, SplitOp, SplitQuery};
 use crate::node::core::Core;
-use crate::node::partitions::{calls, survey};
+use crate::node::partitions::{calls, recovery, survey};
 use crate::node::state::split_report::SplitProgress;
 use crate::node::tasks::partition_service;
 use crate::partitions::map::{Control, Map};
@@ -148,6 +148,7 @@ impl Driver<'_> {
     async fn catch_up(&self) -> Result<(), Failure> {
         let attempt = self.plan.id;
         self.child.complete(&SplitOp::Clear { attempt }).await?;
+        self.check_child_unused().await?;
         self.parent.execute::<()>(&SplitOp::Track { attempt, span: span(self.map.moved_by(&self.plan.key)) }).await?;
         let mut extra_pages = 0;
         while extra_pages < CATCH_UP_PAGES && self.opened().is_none() {
@@ -156,6 +157,18 @@ impl Driver<'_> {
                 break;
             }
             extra_pages += usize::from(page.copied);
+        }
+        Ok(())
+    }
+
+    /// Offline recovery can pair a child that has served with a parent that lost its seal. That parent accepts writes
+    /// again, which publishing the child would discard.
+    async fn check_child_unused(&self) -> Result<(), Failure> {
+        let state = self.replica.reader.as_ref().and_then(|reader| reader.import_state());
+        if state.is_some_and(|state| state.phase == ImportPhase::Active) && self.untrack().await? {
+            return Err(Failure::invalid(
+                "A recovery lost its cutover, so the keys stay in their former partition. Repeat the split.",
+            ));
         }
         Ok(())
     }
@@ -210,7 +223,7 @@ impl Driver<'_> {
         self.child.execute(&SplitOp::Open(opening)).await
     }
 
-    /// Offline recovery can pair an open child with a parent that lost its seal, and so has a later one now.
+    /// Offline recovery can keep an uncommitted seal in the parent, at another revision than the child knows.
     async fn reopen(&self, sealed: u64) -> Result<u64, Failure> {
         partition_service::write(self.replica, &Control::Inherit { revision: sealed, clients: Vec::new() }).await?;
         // Changes nothing but the store's revision.
@@ -238,9 +251,21 @@ impl Driver<'_> {
             return Ok(Step::Resume);
         }
         if !planted::is(Defect::CancelledChildKept) {
-            self.child.complete(&SplitOp::Clear { attempt: self.plan.id + 1 }).await?;
+            self.clear_child().await?;
         }
         Ok(Step::Finish)
+    }
+
+    /// A child that served before a recovery refuses for good, so the next attempt gets an empty group instead.
+    async fn clear_child(&self) -> Result<(), Failure> {
+        let former = self.core.map().and_then(|map| map.partition(self.plan.child)?.cluster);
+        let cleared = self.child.complete(&SplitOp::Clear { attempt: self.plan.id + 1 }).await;
+        if cleared.as_ref().is_err_and(|failure| failure.code == Code::Invalid)
+            && calls::confirmed_map(self.core).await?.splits.current.as_ref() == Some(self.plan)
+        {
+            recovery::replace_child(self.core, self.plan.child, former).await?;
+        }
+        cleared
     }
 
     /// Finds the total for the status while the copy runs. Never returns.
