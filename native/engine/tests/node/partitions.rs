@@ -36,7 +36,9 @@ fn partitioned(names: &[&str]) -> Cluster {
 pub fn rest(cluster: &Cluster, holds: impl Fn(&[PartitionStatus]) -> bool) -> Vec<PartitionStatus> {
     let (mut all, mut printed) = (Vec::new(), Instant::now());
     let rests = |one: &PartitionStatus| {
-        one.joining.len() + one.leaving.len() + one.problems.len() == 0
+        one.joining.len() + one.leaving.len() == 0
+            // That advice depends on the load of the machine.
+            && one.problems.iter().all(|(_, problem)| is_round_trip_advice(problem))
             && one.leader.is_some()
             && one.leader.as_ref() == one.servers.first()
     };
@@ -49,6 +51,10 @@ pub fn rest(cluster: &Cluster, holds: impl Fn(&[PartitionStatus]) -> bool) -> Ve
         all.iter().all(rests) && holds(&all)
     });
     all
+}
+
+fn is_round_trip_advice(problem: &str) -> bool {
+    problem.starts_with("The round trip to") && problem.ends_with(":timeout-ms in a program).")
 }
 
 pub fn read(node: &Node, read: Read) -> Bytes {

@@ -21,6 +21,7 @@ use crate::node::core::Core;
 use crate::node::state::links::{Links, Report};
 use crate::node::state::messages::{ClusterId, PARTITIONS, decode, encode};
 use crate::node::state::pending::Reply;
+use crate::node::state::problems::Problem;
 use crate::node::state::read_queue::Then;
 use crate::node::state::requests::Effect;
 use crate::node::state::result_cache;
@@ -250,11 +251,13 @@ fn report(replica: &Core, leads: bool) -> Report {
     let committed = replica.raft().ok().and_then(|raft| raft.data_metrics().borrow_watched().cluster_committed);
     let applied = committed.is_some_and(|committed| committed.index < progress.next_log_index + READY_ENTRIES);
     let problems = replica.problems.present();
+    // Slow round trips are only advice. They must not keep a partition from moving off an overloaded server.
+    let healthy = problems.len() <= usize::from(replica.problems.has(Problem::RoundTrip));
     Report {
         id: replica.identity.read().node,
         term: view.term,
         leads,
-        ready: view.leader.is_some() && applied && progress.next_log_index > 0 && problems.is_empty(),
+        ready: view.leader.is_some() && applied && progress.next_log_index > 0 && healthy,
         revision: progress.index,
         keys: replica.reader.as_ref().map_or(0, |reader| reader.entries()),
         problem: (!problems.is_empty()).then(|| problems.join(" ")),
