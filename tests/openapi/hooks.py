@@ -16,8 +16,7 @@ PROSE_RULES = re.compile("|".join([
     r"body is not UTF-8", r"Line \d+: (Invalid JSON|Expected|Unexpected)", r"dead must be a queue's name",
     # Reserved keys and paths, and bounds on times and on sizes in bytes.
     r"reserved", r"path cannot be decoded", r"climb above", r"between 1970 and 9999", r"at most 512 bytes",
-    # Recovery needs a partition without a leader, and one source.
-    r"Copy the backup", r"has a leader", r"at most one of",
+    r"split key", r"never partitioned",
 ]))
 
 
@@ -47,9 +46,9 @@ def before_call(_context: Any, case: Any, _kwargs: Any) -> None:
     # Replacing a real member waits a minute for the new one.
     if case.path.endswith("/replace") and case.path_parameters.get("server") == "a":
         case.path_parameters["server"] = "nobody"
-    # Splitting at every generated key would soon reach the limit on partitions.
-    if case.path == "/_partitions/split" and isinstance(case.query.get("at"), str) and case.query["at"]:
-        case.query["at"] = '"m"' if str(case.query.get("edn")).lower() == "true" else "m"
+    # The store stays unpartitioned, so that the other operations do not depend on the order of the requests.
+    if case.path == "/_partitions/split" and str(case.query.get("force")).lower() == "true":
+        case.query["force"] = False
 
 
 def valid_requests_are_accepted(_context: Any, response: Any, case: Any) -> None:

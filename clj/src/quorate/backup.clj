@@ -146,7 +146,7 @@
 
   Other `opts`: `:revision`, as for [[restore!]], and `:timeout-ms` (600000). Throws like [[survey-partition]], and
   ex-info `:raft/invalid` if the partition has a leader or no such survivor, `:raft/corrupt` for a damaged backup, and
-  `:raft/timeout`, after which the recovery may continue."
+  `:raft/command-timeout`, after which the recovery may continue."
   ([store number] (recover-partition! store number nil))
   ([store number opts]
    (let [opts (options/check! `recover-partition! #{:server :backup :empty? :revision :timeout-ms} opts)]

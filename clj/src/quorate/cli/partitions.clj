@@ -66,7 +66,7 @@
 (defn- advice [{:keys [leader survivors]}]
   (cond leader                        (str leader " leads this partition, so it needs no recovery.")
         (every? :outdated? survivors) "If its servers are lost for good, rerun with --force and --from FILE or --empty."
-        :else                         "If its majority is lost for good, rerun with --force to use the first survivor."))
+        :else                         "If its quorum is lost for good, rerun with --force to use the first survivor."))
 
 (defn recover
   "Lists the survivors of `--partition`, and recovers it with `--force`."

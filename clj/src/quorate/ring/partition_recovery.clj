@@ -32,9 +32,9 @@
       revision (assoc :revision (request/whole "revision" revision 1 Long/MAX_VALUE nil)))))
 
 (defn handlers
-  "The route's handlers by method."
+  "The route's handlers by method. `(number)` returns the partition's number, or rejects the request."
   [store number query]
   (let [node    (view-store/node store)
-        respond (fn [force? opts] (then (spi/recover-partition! node number force? opts) #(response/json 200 %)))]
-    {:get  {:answer #(do (request/no-query query) (respond false {:timeout-ms survey-ms}))}
-     :post {:answer #(respond true (options node query))}}))
+        respond (fn [n force? opts] (then (spi/recover-partition! node n force? opts) #(response/json 200 %)))]
+    {:get  {:answer #(do (request/no-query query) (respond (number) false {:timeout-ms survey-ms}))}
+     :post {:answer #(respond (number) true (options node query))}}))

@@ -44,10 +44,11 @@
   "The route for a request; see `quorate.ring.queues/route`."
   [{:keys [store] :as context} {:keys [uri request-method query-string] :as request}]
   (let [[_ number & what] (request/segments uri)]
-    (some-> (case what
-              ["move"]    {:post {:answer #(move store number query-string)}}
-              ["unpin"]   {:post {:answer #(unpin store number query-string)}}
-              ["recover"] (recovery/handlers store (:partition (described store number)) query-string)
-              nil         (when (= "split" number) (splits/handlers context request))
-              nil)
+    (some-> (if (= "split" number)
+              (when-not what (splits/handlers context request))
+              (case what
+                ["move"]    {:post {:answer #(move store number query-string)}}
+                ["unpin"]   {:post {:answer #(unpin store number query-string)}}
+                ["recover"] (recovery/handlers store #(:partition (described store number)) query-string)
+                nil))
             (routes/by-method request-method))))

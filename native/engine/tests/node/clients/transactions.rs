@@ -129,7 +129,7 @@ fn contended_transfers_keep_the_total_and_do_not_starve_an_audit() {
             done.set(true);
         };
         let senders = clients.iter().map(Sender::Client).chain(world.nodes.values().map(Sender::Member));
-        tokio::join!(join_all(senders.clone().chain(senders).map(|sender| work(sender))), audit);
+        tokio::join!(join_all(senders.clone().chain(senders).map(work)), audit);
         assert_eq!(balances(world, &ACCOUNTS).await, expected.map(Cell::into_inner));
     });
 }

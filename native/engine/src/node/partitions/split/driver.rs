@@ -270,7 +270,10 @@ impl Driver<'_> {
 
     /// Finds the total for the status while the copy runs. Never returns.
     async fn measure(&self) {
-        while self.plan.phase == Phase::Copying {
+        if self.plan.phase != Phase::Copying {
+            return pending().await;
+        }
+        loop {
             let query = SplitQuery::Size { span: span(self.map.moved_by(&self.plan.key)) };
             match self.parent.query::<SpanSize>(&query).await {
                 Ok(size) => {
