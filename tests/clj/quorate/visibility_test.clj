@@ -4,6 +4,7 @@
             [quorate.clusters :refer [eventually]]
             [quorate.connect.support :as support :refer [awaited failure]]
             [quorate.data :as d]
+            [quorate.impl.data.cut :as cut]
             [quorate.impl.data.visibility :as visibility]
             [quorate.impl.testing.network :as network]
             [quorate.kv :as kv]
@@ -120,3 +121,18 @@
       (is (= 0 (d/dosync client
                  @(future (kv/txn!! writer {:then [[:add [:busy 1] 1] [:add [:z :busy] -1]]}))
                  (reduce + @right (vals @left))))))))
+
+(deftest a-retry-does-not-mix-its-cut-with-newer-data-of-the-same-partition
+  (with-open [^Closeable left  (d/atom (on "a") [:a :mixed] 0)
+              ^Closeable right (d/atom (on "a") [:b :mixed] 0)
+              ^Closeable far   (d/atom (on "a") [:z :mixed] 0)]
+    (let [store     (on "a")
+          take!     cut/take!
+          runs      (atom 0)
+          transfer! #(do (kv/txn!! store {:then [[:add [:a :mixed] 1] [:add [:b :mixed] -1]]})
+                         (deref right support/wait-ms nil))]
+      (with-redefs [cut/take! (fn [& args] (let [states (apply take! args)] (transfer!) states))]
+        (is (= 0 (d/dosync store
+                   (if (= 1 (swap! runs inc))
+                     (do @(future (transfer!)) [@left @far])
+                     (+ @left @right)))))))))

@@ -238,7 +238,8 @@
   [^Transaction t {:keys [cut timeout-ms]}]
   (let [^Cache cache (.-cache t)
         sources      (when (partitions/partitioned? (.-rt cache)) (read-sources t))]
-    (when (and (next sources) (cut/spanning? cache sources) (not-every? #(contains? cut %) sources))
+    ;; A cut is older than the rest of the snapshot, even within one partition.
+    (when (and (next sources) (or cut (cut/spanning? cache sources)) (not-every? #(contains? cut %) sources))
       (let [unchanged? (fn [] (every? #(reads-unchanged? t %) sources))]
         (not (and (unchanged?)
                   (do (cut/sync! cache sources timeout-ms)
