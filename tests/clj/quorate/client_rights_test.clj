@@ -184,6 +184,16 @@
           (is (= 2 (kv/count-keys!! store prefix) (:count (kv/delete-range!! store prefix))))
           (is (denied? #(kv/put!! store [:l 1] 1))))))))
 
+(deftest a-read-grant-suffices-for-a-snapshot-across-partitions
+  (with-open [cluster (qt/cluster 1 (assoc config :replicas 1, :split-at [[:prices :new]]))
+              store   (qt/client cluster {:token "viewer"})]
+    (let [maps     (mapv #(d/map store [:prices %]) [:former :new])
+          transfer {:then [[:add [:prices :former 1] 1] [:add [:prices :new 1] -1]]}]
+      (is (= 0 (d/dosync store
+                 ;; Overtakes every attempt, which makes the reader take a cut.
+                 @(future (kv/txn!! (qt/node cluster "a") transfer))
+                 (transduce (mapcat (comp vals deref)) + maps)))))))
+
 (deftest a-read-grant-suffices-to-follow-a-map
   (kv/put!! (member) [:prices :tea] 3)
   (with-client "viewer"

@@ -60,14 +60,16 @@
           (is (= 2 (kv/count-keys!! store nil))))))))
 
 (deftest a-partition-is-recovered-from-its-survivor
-  (with-open [^Closeable cluster (qt/cluster 3 {:replicas 2, :default-command-timeout 60000})]
+  (with-open [^Closeable cluster (qt/cluster 3 {:replicas 2, :default-command-timeout 60000, :timeout-ms 1000})]
     (let [store (qt/node cluster "a")]
       (kv/put!! store "a" 1)
       (kv/move!! store 1 ["b" "c"])
       (kv/put!! store "h" 2)
       (qt/kill! cluster "c")
-      (is (= ["b"] (map #(.server ^Backup$Survivor %) (remove #(.outdated ^Backup$Survivor %)
-                                                              (Backup/survivors (in-java store) 1)))))
+      ;; "b" has to notice the loss of its quorum, and "a" may still be deleting its former replica.
+      (is (clusters/eventually #(let [{:keys [leader survivors]} (backup/survey-partition store 1)]
+                                  (and (nil? leader) (= ["b"] (map :server (remove :outdated? survivors)))))))
+      (is (= "b" (.server ^Backup$Survivor (first (Backup/survivors (in-java store) 1)))))
       (let [{:keys [leader survivors unreachable warning]} (backup/recover-partition! store 1 {:server "b"})]
         (is (= [nil "b" ["c"]] [leader (:server (first survivors)) unreachable]))
         (is (re-find #"atomicity" warning)))

@@ -119,8 +119,8 @@
 
 (defn- partition-row [{:keys [from to servers leader] :as one}]
   [(str (:partition one)) (if from (json/write from) "-") (if to (json/write to) "-") (str/join "," servers)
-   (or leader "none")
-   (if leader (str (:keys one)) "-") (if (and leader (:bytes one)) (size (:bytes one)) "-") (str/join ", " (moves one))])
+   (or leader "none") (if leader (str (:keys one)) "-")
+   (if (and leader (:bytes one)) (size (:bytes one)) "-") (str/join ", " (moves one))])
 
 (defn- share-row [{:keys [partitions draining]} server]
   [server

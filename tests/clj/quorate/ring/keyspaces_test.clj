@@ -248,7 +248,7 @@
         (kv/put!! store k 2)
         (is (= ["2"] (map :edn (:changes (data http (str changes "&wait=20&after=" after)))))))
       (is (str/includes? (text http "GET /_changes?keys=edn&prefix=[:users]") "split key [:users 5]"))
-      (is (= 400 (status http "POST /_txn?keys=text" :body {:then [{:add "a"} {:add "z"}]})))
+      (is (= [{:sum 3} {:sum 3}] (:results (data http "POST /_txn?keys=text" :body {:then [{:add "a"} {:add "z"}]}))))
       (let [fenced (str "?keys=edn&while=" (:ticket (data http "POST /_locks/l?ttl=600")))]
         (is (nil? (l/acquire!! store "l" {:timeout-ms 0})))
-        (is (= [400 201] (map #(status http (str "PUT /" % fenced) :edn "3") [[:users 1] [:quorate/everywhere 1]])))))))
+        (is (= [201 201] (map #(status http (str "PUT /" % fenced) :edn "3") [[:users 1] [:quorate/everywhere 1]])))))))

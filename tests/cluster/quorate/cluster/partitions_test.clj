@@ -49,8 +49,10 @@
   (is (re-find #"^200 .*\"revision\":\d" (said (post a "/_keys" {:key "g", :value "1"} {:key "h", :value "1"}))))
   (is (re-find #"^200 \{\"succeeded\":true"
                (said (post a "/_txn" {:if [{:key "g", :value "1"}], :then [{:delete "h"}]}))))
-  (is (re-find #"^400 .*\"f\" and \"h\".* split key \"g\""
+  (is (re-find #"^200 \{\"succeeded\":true"
                (said (post a "/_txn" {:then [{:put "f", :value "1"} {:put "h", :value "1"}]}))))
+  (is (= "200 1" (said (http/fetch b "/f")) (said (http/fetch b "/h"))))
+  (is (= 200 (:status (post b "/_txn" {:if [{:key "h", :value "1"}], :then [{:delete "f"} {:delete "h"}]}))))
   (is (= 404 (:status (http/fetch b "/f")) (:status (http/fetch b "/h")))))
 
 (defn- changes [[a b :as servers]]
@@ -94,11 +96,11 @@
     (prints (str "Partition " number " is pinned to " to ".\n") (run "move" number to)))
   (are [status path] (= status (:status (post server (str "/_partitions/" path))))
     404 "5/move?to=a", 400 "1/move", 400 "1/move?to=a,b", 409 "1/move?to=nobody")
-  (is (process/eventually 30 #(re-find #"(?s)\nc +2 +2 +no\n.*\n2 +\"g\" +\"n/5\" +c +c +\d+ +pinned\n"
+  (is (process/eventually 30 #(re-find #"(?s)\nc +2 +2 +no\n.*\n2 +\"g\" +\"n/5\" +c +c +\d+ +[\d.]+ \w*B +pinned\n"
                                        (second (run "status")))))
   (is (= {"partition" 4, "from" "t,u", "to" nil, "servers" ["c"], "leader" "c", "joining" [], "leaving" []
           "pinned" true, "problems" []}
-         (dissoc (get-in (data server "/_cluster") ["partitions" 3]) "keys" "revision")))
+         (dissoc (get-in (data server "/_cluster") ["partitions" 3]) "keys" "bytes" "revision")))
   (is (str/includes? (second (run "add" "d")) " --replicas 1 --split-at g,n/5,t%2Cu"))
   (is (not (str/includes? (:text (http/fetch server "/_node")) "n/5")) "split keys need a token")
   (is (= 0 (first (run "unpin" "1")))))
