@@ -62,6 +62,7 @@ interface LockState { name: string; holders: Contender[]; waiters: Contender[]; 
 
 /** By path. Those without an underscore follow the path of a queue or log. */
 interface Responses {
+  '_partitions/split': { differences: string[]; exists: boolean };
   _cluster: Cluster;
   _whoami: Identity;
   _explain: { events: ServerEvent[] };
