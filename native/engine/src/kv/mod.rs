@@ -18,6 +18,7 @@ mod reader;
 mod record;
 pub(crate) mod remote_watch;
 mod reshape;
+pub(crate) mod split_history;
 mod snapshot;
 mod state;
 mod storage;

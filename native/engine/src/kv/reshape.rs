@@ -70,7 +70,7 @@ pub fn reshape_snapshot<R: Read>(
     out.write_all(&buffer).map_err(writing)
 }
 
-fn each_record(
+pub(super) fn each_record(
     input: &mut dyn Read,
     mut visit: impl FnMut(Vec<u8>, SharedBytes) -> Result<(), Failure>,
 ) -> Result<(), Failure> {

@@ -5,3 +5,4 @@ pub mod describe;
 pub mod offline;
 mod partitions;
 pub mod recovery;
+mod splits;

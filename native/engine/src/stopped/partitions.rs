@@ -69,7 +69,7 @@ impl Holdings {
 }
 
 /// The map after the last log entry, committed or not, since recovery keeps them all.
-fn last_map(offline: &Offline, log: &OfflineLog) -> Result<Option<Arc<Map>>, Failure> {
+pub(super) fn last_map(offline: &Offline, log: &OfflineLog) -> Result<Option<Arc<Map>>, Failure> {
     let newest = offline.snapshots()?.pop().map(|newest| newest.head);
     let mut books = newest.as_ref().map_or_else(|| Ok(Books::default()), |head| Books::from_notes(&head.notes))?;
     let (first, end) = log.range();

@@ -24,6 +24,7 @@ use crate::runtime::disk::{Disk, OsDisk};
 use crate::snapshot::{OpenSnapshot, SnapshotDir, open_metered};
 use crate::stopped::offline::Offline;
 pub use crate::stopped::partitions::Holdings;
+use crate::stopped::splits;
 
 const COPY_BYTES: usize = 1 << 20;
 /// A data directory is opened under some name, even before its node has one.
@@ -116,12 +117,14 @@ pub fn recover(
     let prospect = Prospect::of(dir, offline, log)?;
     if really {
         prospect.partitions.check_complete(dir)?;
+        splits::check(dir, offline, log, &prospect.partitions.present)?;
         mark(dir, offline, &prospect, revision)?;
     }
     Ok(prospect.encode())
 }
 
 /// A real [`recover`], even if partitions are missing. Each of those is unavailable until it is recovered by itself.
+/// Also accepts the loss of keys that a split has moved.
 pub fn recover_partly(
     dir: &Path,
     offline: &Offline,

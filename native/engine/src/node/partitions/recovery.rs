@@ -160,7 +160,14 @@ async fn stage(core: &Arc<Core>, group: NewGroup, from: &RecoverFrom, found: &Su
     let (number, me, voters) = (group.partition, &core.config.name, survey::servers(core, &core.applier.links));
     let survivor =
         |one: &Survivor| (one.server.clone(), if one.outdated { Source::FormerReplica } else { Source::Replica });
+    let opened = core.routes().origin(number).map_or(0, |split| split.opened);
+    let is_incomplete = |one: &Survivor| !one.outdated && one.revision < opened;
     let chosen = match from {
+        RecoverFrom::BestSurvivor if found.replicas.first().is_some_and(is_incomplete) => Err(format!(
+            "The best survivor of partition {number} was still copying during the split that created it, so it may \
+             lack keys of any age. Start a server with a newer replica, recover the partition from a backup, or \
+             accept the loss by naming the survivor with --survivor (:server in Clojure)."
+        )),
         RecoverFrom::BestSurvivor => found.replicas.first().filter(|one| !one.outdated).map(survivor).ok_or(format!(
             "No current replica of partition {number} is reachable. Start a server that has one, or recover the \
              partition from a backup or as empty."

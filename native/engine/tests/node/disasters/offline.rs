@@ -96,3 +96,38 @@ fn a_parent_that_missed_its_cutover_keeps_new_writes_and_can_be_split_again() {
         });
     }
 }
+
+#[test]
+fn a_parent_that_has_purged_is_refused_unless_its_child_can_take_over() {
+    for (planned, cause) in [(false, "missed a split of partition 1"), (true, "partition 2 missed the end")] {
+        simulate(async {
+            let (mut site, mut lagging) = (Site::running("a", layout(&[])).await, Site::new("a", layout(&[])));
+            site.put("zoe", "kept").await;
+            if planned {
+                drop(site.a().split("n".into(), forced(), LONG));
+                while site.a().split_status().is_none_or(|split| split.phase != "sealing") {
+                    pause(1).await;
+                }
+            }
+            site.stop("a").await;
+            let dir = lagging.dir('a');
+            copy(&site.dir('a'), &dir);
+            site.start("a").await;
+            site.split("n").await;
+            until(|| site.a().split_status().is_none()).await;
+            site.stop("a").await;
+            let update = |group: &str| {
+                fs::remove_dir_all(dir.join(group)).unwrap();
+                copy(&site.dir('a').join(group), &dir.join(group));
+            };
+            update("group-partition-1");
+            assert_refused(recover(&dir), cause);
+            if planned {
+                update("group-partition-2");
+                recover(&dir).unwrap();
+                lagging.start("a").await;
+                assert_eq!(lagging.get("zoe").await.as_deref(), Some("kept"));
+            }
+        });
+    }
+}

@@ -175,3 +175,25 @@ fn a_split_completes_when_its_parent_or_its_child_is_recovered_in_any_phase() {
         });
     }
 }
+
+#[test]
+fn a_survivor_that_was_still_importing_is_used_only_if_named() {
+    simulate(async {
+        let mut site = Site::running("abc", layout(&[])).await;
+        site.put("zoe", "moved").await;
+        drop(site.a().split("n".into(), forced(), LONG));
+        while site.a().split_status().is_none_or(|split| split.phase != "sealing") {
+            pause(1).await;
+        }
+        site.stop("c").await;
+        until(|| site.a().split_status().is_none()).await;
+        site.stop("ab").await;
+        for name in ['a', 'b'] {
+            std::fs::remove_dir_all(site.dir(name).join("group-partition-2")).unwrap();
+        }
+        site.start("abc").await;
+        assert_refused(recover(&site, 2, RecoverFrom::BestSurvivor).await, "still copying");
+        recover(&site, 2, RecoverFrom::Survivor("c".into())).await.unwrap();
+        site.put("zoe", "new").await;
+    });
+}
