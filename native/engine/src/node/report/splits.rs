@@ -32,7 +32,9 @@ pub fn current(core: &Core) -> Option<SplitStatus> {
         child.servers.iter().filter(is_silent).cloned().collect::<Vec<_>>().join(", ")
     };
     let stalled = leader(core, core.links()?, plan.child).is_none().then(silent).filter(|names| !names.is_empty());
-    let stalled = stalled.map(|names| format!("The new partition {} has no leader: start {names}.", plan.child));
+    let stalled = stalled.map(|names| {
+        format!("The new partition {} has no leader: start {names}, or recover it if they are lost.", plan.child)
+    });
     Some(SplitStatus {
         partition: plan.parent,
         child: plan.child,
