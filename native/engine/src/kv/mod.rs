@@ -18,8 +18,8 @@ mod reader;
 mod record;
 pub(crate) mod remote_watch;
 mod reshape;
-pub(crate) mod split_history;
 mod snapshot;
+pub(crate) mod split_history;
 mod state;
 mod storage;
 #[cfg(test)]

@@ -86,6 +86,10 @@ fn a_parent_that_missed_its_cutover_keeps_new_writes_and_can_be_split_again() {
             let group = format!("group-{child}");
             fs::remove_dir_all(lagging.dir('a').join(&group)).unwrap();
             copy(&site.dir('a').join(&group), &lagging.dir('a').join(&group));
+            if child == "partition-1" {
+                // The second pass of a first split has already moved keys out of this child.
+                return assert_refused(recover(&lagging.dir('a')), "missed a split of partition 1");
+            }
             recover(&lagging.dir('a')).unwrap();
             lagging.start("a").await;
             lagging.put("zoe", "new").await;
