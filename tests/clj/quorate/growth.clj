@@ -137,6 +137,8 @@
                     (deliver over true)
                     (run! deref load)
                     (check-end opened history)
+                    ;; The status is local, and this server may have just restarted.
+                    (raft/sync (qt/node @cluster "a") {:timeout-ms support/wait-ms})
                     (is (eventually 120 #(= (set (qt/servers @cluster)) (set (mapcat :servers (layout))))))
                     (assoc (update-vals @history count) :partitions (count (layout))))
                   (finally
