@@ -38,7 +38,7 @@ build() { # target, Cargo's arguments...
     # Other targets gain nothing by these options, and Cargo would build them again once there is a profile.
     [ "${1%%.*}/$profile" != "$host/release" ] || [ ! -f "$profdata" ] || options=("${alike[@]}" "${by_profile[@]}")
     cargo-zigbuild rustc --locked --profile "$profile" "${options[@]}" \
-        -p quorate-bridge --target "$@" -- -Clink-arg=-s "-Lframework=$PWD/dev/platforms/frameworks"
+        -p quorate-bridge --target "$@" -- -Cstrip=none -Clink-arg=-s "-Lframework=$PWD/dev/platforms/frameworks"
 }
 
 # One file serves glibc (from 2.17 on) and musl, which takes glibc's libc.so.6 and others for itself, but has no dynamic loader of that name.
