@@ -220,6 +220,8 @@ pub const INTENTS_MAX: usize = 1_024;
 pub const INTENT_BYTES_MAX: usize = 64 << 20;
 /// Commit records in one partition; further decisions wait. Members must agree on it.
 pub const COMMIT_RECORDS_MAX: usize = 65_536;
+/// Abort records in one partition; then a new abort epoch replaces them. Members must agree on it.
+pub const ABORT_RECORDS_MAX: usize = 256;
 /// Outcomes that a partition keeps for slow coordinators; then the oldest is dropped. Members must agree on it.
 pub const RECEIPTS_MAX: usize = 1_024;
 /// Commands that queue for the locked keys of one partition; others only retry. Members must agree on it.
