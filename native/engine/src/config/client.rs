@@ -3,7 +3,8 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use super::{MachineKind, NodeConfig, PAUSE_MS, SESSION_MS, check_address, check_group, check_session, is_loopback};
+use super::validation::{check_address, check_group, check_session, is_loopback};
+use super::{MachineKind, NodeConfig, PAUSE_MS, SESSION_MS};
 use crate::base::error::Failure;
 use crate::base::limits::{MEMBERS_MAX, NAME_BYTES_MAX};
 use crate::partitions::GROUP_PREFIX;

@@ -204,7 +204,7 @@ fn duties<'a>(core: &'a Arc<Core>, raft: &'a RaftNode) -> FuturesUnordered<BoxFu
         ends(digest_exchange::run(core.clone(), raft.clone()).boxed(), "Comparing states ended."),
         ends(core.snapshots.run(raft.clone(), &core.config).boxed(), "Snapshots ended."),
         settle_in(core, raft.clone()).boxed(),
-        ends(membership::finish_changes(core.clone(), raft.clone()).boxed(), "Membership work ended."),
+        ends(membership::completion::finish_changes(core.clone(), raft.clone()).boxed(), "Membership work ended."),
         ends(replica_registry::expire(core, raft).boxed(), "Read replica expiry ended."),
         ends(cluster_version::run(core, raft.clone()).boxed(), "The cluster version monitor ended."),
         ends(addresses::route(core, raft).boxed(), "Member discovery stopped unexpectedly."),

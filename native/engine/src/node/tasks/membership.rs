@@ -3,12 +3,12 @@
 //! A newcomer is a learner until it has caught up, then it gets its vote. A node that lost its disk comes back under a new
 //! raft id and takes the place of its former self in one change, so a vote is never cast twice under one id.
 
+pub mod completion;
 pub mod departure;
 pub mod read_replica;
 pub mod replica_registry;
 mod waits;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,19 +24,15 @@ use crate::base::limits::MEMBERS_MAX;
 use crate::node::apply::adapter::RaftNode;
 use crate::node::core::Core;
 use crate::node::state::messages::{ABOUT, AS_LEARNER, About, Change, INVITE, Invite, LEAVE, Stage, decode, encode};
-use crate::node::state::view::Leader;
 use crate::node::tasks::change_requests::{late, majority_lost, unfinished};
 use crate::node::tasks::keepalive;
 use crate::node::tasks::partition_service;
 use crate::raft_types::{Member, MemberKind, Membership, TypeConfig};
-use crate::runtime::aligned;
 
 pub use crate::node::tasks::change_requests::change;
 
 /// How long a member is given to introduce itself.
 const ABOUT_TIMEOUT: Duration = Duration::from_millis(500);
-/// How often a leader looks for a change that was left half-way.
-const HALF_WAY_LOOK: Duration = Duration::from_secs(1);
 /// How often, and for how long, a change is retried while the leader has no lease.
 const LEASE_RETRY: Duration = Duration::from_millis(10);
 const LEASE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -124,97 +120,8 @@ fn kind_for(core: &Core, voter: bool) -> MemberKind {
     if recordable && !voter { MemberKind::Learner } else { MemberKind::Regular }
 }
 
-/// Records the kind of learners that were added before the cluster version allowed it.
-async fn record_learners(core: &Core, raft: &RaftNode) {
-    let (present, kind) = (membership(raft), kind_for(core, false));
-    for id in present.learner_ids().filter(|_| kind == MemberKind::Learner) {
-        let Some(member) = present.get_node(&id).filter(|member| member.kind == MemberKind::Regular) else { continue };
-        if as_learner(core, member, false).await == Ok(true)
-            && let Ok(_one_at_a_time) = core.changing.try_lock()
-            && membership(raft) == present
-            && let Err(failure) = continue_change(raft, set_kind(id, member, kind), false).await
-        {
-            tracing::debug!("Cannot record {} as a learner yet: {failure}", member.name);
-        }
-    }
-}
-
 fn set_kind(id: u64, member: &Member, kind: MemberKind) -> ChangeMembers<u64, Member> {
     ChangeMembers::SetNodes([(id, Member { kind, ..member.clone() })].into())
-}
-
-/// Completes changes that a former leader left half-way, whenever this node leads. Runs until dropped.
-pub async fn finish_changes(core: Arc<Core>, raft: RaftNode) {
-    let mut told = false;
-    loop {
-        aligned::tick(HALF_WAY_LOOK).await;
-        if core.leadership.borrow().leader != Some(Leader::Me) {
-            told = false;
-            continue;
-        }
-        if !is_half_way(&raft) {
-            told = false;
-            if check_settled(&raft).is_ok()
-                && let Err(failure) = step_down_if_demoted(&raft).await
-            {
-                tracing::warn!("Cannot transfer the leadership: {failure}");
-            }
-            finish_replacement(&core, &raft).await;
-            record_learners(&core, &raft).await;
-            continue;
-        }
-        let Ok(_one_at_a_time) = core.changing.clone().try_lock_owned() else { continue };
-        if !is_half_way(&raft) {
-            continue;
-        }
-        if !told {
-            tracing::warn!("A membership change was left unfinished; completing it.");
-        }
-        let nothing_new = ChangeMembers::AddVoterIds(BTreeSet::new());
-        if let Err(failure) = continue_change(&raft, nothing_new, is_demotion(&membership(&raft))).await
-            && !told
-        {
-            tracing::warn!("Cannot complete the membership change yet: {failure}");
-        }
-        told = true;
-    }
-}
-
-/// Finishes the replacement of a server by one of the same name, which a former leader began: the one that does not run leaves, the other
-/// gets its vote. Until then both are members. openraft also keeps a former voter when a change is finished by the addition of a learner.
-async fn finish_replacement(core: &Arc<Core>, raft: &RaftNode) {
-    let Some((voter, learner, member)) = namesakes(&membership(raft)) else { return };
-    let runs = if voter == *raft.node_id() {
-        Ok(voter)
-    } else {
-        about(core, core.config.reach(&member.name, &member.address)).await.map(|about| about.node)
-    };
-    let Ok(_one_at_a_time) = core.changing.clone().try_lock_owned() else { return };
-    let finished = match runs {
-        Ok(id) if id == voter => {
-            let leaves = ChangeMembers::RemoveNodes([learner].into());
-            continue_change(raft, leaves, false).await
-        }
-        Ok(id) if id == learner => match as_learner(core, &member, false).await {
-            Ok(stays) => join(core, raft, learner, member.clone(), !stays && member.kind == MemberKind::Regular).await,
-            Err(failure) => Err(failure),
-        },
-        // Neither answers. The next look may know more.
-        _ => return,
-    };
-    match finished {
-        Ok(()) => tracing::info!("Finished the replacement of {}, which a former leader had begun.", member.name),
-        Err(failure) => tracing::debug!("The replacement of {} is not finished yet: {failure}", member.name),
-    }
-}
-
-/// A voter and a learner of the same name, and the learner.
-fn namesakes(present: &Membership) -> Option<(u64, u64, Member)> {
-    let votes = |id: &u64| present.voter_ids().any(|voter| voter == *id);
-    present.nodes().filter(|(id, _)| !votes(id)).find_map(|(learner, member)| {
-        let (voter, _) = present.nodes().find(|(other, known)| known.name == member.name && votes(other))?;
-        Some((*voter, *learner, member.clone()))
-    })
 }
 
 /// Fails with `Unavailable` until the last change is committed in full.
@@ -224,12 +131,6 @@ fn check_settled(raft: &RaftNode) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::new(Code::Unavailable, "Another membership change is in progress. Try again later."))
-}
-
-/// Whether the voter that `joint` takes out is to stay as a learner.
-fn is_demotion(joint: &Membership) -> bool {
-    let [old, new] = joint.get_joint_config().as_slice() else { return false };
-    old.difference(new).any(|id| joint.get_node(id).is_some_and(|member| member.kind == MemberKind::Learner))
 }
 
 fn is_half_way(raft: &RaftNode) -> bool {
@@ -554,6 +455,7 @@ mod tests {
     use super::*;
     use crate::NodeConfig;
     use crate::base::machine::Outcome;
+    use crate::node::state::view::Leader;
     use crate::node::{LeaderEvent, Node, Observer};
 
     struct Silent;
