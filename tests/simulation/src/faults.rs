@@ -280,6 +280,7 @@ impl Run<'_> {
             Kind::Move { via, choice } => return Ok(self.move_some(self.who(via), choice)),
             Kind::Client { application, fault, ms } => return self.disturb(application, fault, ms),
             Kind::Split(split) => self.operator.elastic.splits.push_back(split),
+            Kind::Races(commit, split) => self.operator.elastic.races = Some((commit, split)),
             Kind::Coordinator { disruption, ms } => return self.disrupt(Target::Coordinator, disruption, ms),
             Kind::Ambush { ms } => self.agenda.ambush = Some(ms),
             Kind::Grow { host } => {

@@ -12,8 +12,6 @@ use quorate_simulation::{mutants, shrink, tally};
 
 /// How many shorter plans are tried after a failure.
 const TRIES: u64 = 150;
-/// Seeds of each focus that must hold without a planted defect.
-const CONTROL: u64 = 20;
 /// Lines shown from the end of the event log.
 const TAIL: usize = 60;
 
@@ -76,13 +74,20 @@ struct SeedOptions {
     /// Search for the shortest plan that still fails.
     #[arg(long)]
     shrink: bool,
+    /// Inject the defect with this number.
+    #[cfg(feature = "planted")]
+    #[arg(long, default_value_t = 0)]
+    defect: u8,
 }
 
 #[derive(Args)]
 struct MutantOptions {
-    /// Inject only the defect with this number.
-    #[arg(long)]
-    only: Option<u64>,
+    /// Inject only the defects with these numbers, separated by commas.
+    #[arg(long, value_delimiter = ',')]
+    only: Vec<u64>,
+    /// The number of seeds of each focus that must first hold without a defect.
+    #[arg(long, default_value_t = 20)]
+    control: u64,
     /// The number of the first defect.
     #[arg(long, default_value_t = 1)]
     from: u64,
@@ -175,6 +180,8 @@ fn print_tail(log: &str, lines: usize) {
 }
 
 fn seed(options: SeedOptions) -> io::Result<bool> {
+    #[cfg(feature = "planted")]
+    quorate_engine::planted::plant(options.defect);
     let seed = options.seed;
     let (plan, base) = (Plan::new(seed), runner::base());
     print!("{plan}");
@@ -197,15 +204,15 @@ fn seed(options: SeedOptions) -> io::Result<bool> {
 
 /// Runs the planted defects and prints a table. True if all were caught.
 fn hunt(options: MutantOptions) -> io::Result<bool> {
-    let MutantOptions { only, from, seeds: budget, threads, seconds } = options;
-    let is_chosen = |number: u64| number >= from && only.is_none_or(|only| only == number);
+    let MutantOptions { only, control, from, seeds: budget, threads, seconds } = options;
+    let is_chosen = |number: u64| number >= from && (only.is_empty() || only.contains(&number));
     let chosen: Vec<&Mutant> = mutants::ALL.iter().filter(|mutant| is_chosen(mutant.number.into())).collect();
     let limit = Duration::from_secs(seconds);
     let mut all = true;
     // First checks that nothing fails without a defect.
     for focus in Focus::all().filter(|focus| chosen.iter().any(|mutant| mutant.focus == *focus)) {
         let none = Mutant { number: 0, name: "nothing", focus };
-        if let Some(caught) = mutants::hunt(&none, CONTROL, threads, limit)? {
+        if let Some(caught) = mutants::hunt(&none, control, threads, limit)? {
             println!("Seed {} of {focus:?} fails without a planted defect: {}", caught.seed, caught.violation);
             return Ok(false);
         }

@@ -3,6 +3,7 @@
 //! ```text
 //! $N/account := version * VERSION + balance      account 0 and the lock stay in the root group, without the `$`
 //! $N/receipt/ID := how often transfer ID took effect there
+//! $N/draft/ID/PART                               written by transfer ID; a later one deletes them as a range
 //! $N/ttl/ID, $N/alive/PROCESS                    these expire
 //! ```
 
@@ -21,6 +22,8 @@ pub const ACCOUNTS: usize = 9;
 pub const LOCK: usize = ACCOUNTS;
 /// Every write adds this to an account. Balances begin at 0 and stay far below it.
 pub const VERSION: i64 = 1_000_000;
+/// How many drafts a transfer writes, if any.
+pub const DRAFTS: usize = 2;
 /// The prefix of all keys that can move.
 pub const MOVABLE: &[u8] = b"$";
 pub const QUEUE: Queue = Queue(b"\x20payments\0");
@@ -36,6 +39,14 @@ pub fn account(account: usize) -> Bytes {
 
 pub fn receipt(account: usize, transfer: u64) -> Bytes {
     key(account, format_args!("receipt/{transfer}"))
+}
+
+pub fn draft(account: usize, transfer: u64, part: usize) -> Bytes {
+    key(account, format_args!("draft/{transfer}/{part}"))
+}
+
+pub fn drafts(account: usize, transfer: u64) -> impl Iterator<Item = Bytes> {
+    (0..DRAFTS).map(move |part| draft(account, transfer, part))
 }
 
 /// The account whose balance is stored under `key`.

@@ -40,7 +40,21 @@ pub(super) struct Transfer {
     pub enqueues: bool,
     /// The job that it also completes.
     pub completes: Option<u64>,
+    /// Whether it also writes drafts under its first account.
+    pub has_drafts: bool,
+    /// The first account and the id of an acknowledged transfer whose drafts it also deletes.
+    pub discards: Option<(usize, u64)>,
     pub fate: Fate,
+}
+
+impl Transfer {
+    pub fn drafts(&self, id: u64) -> impl Iterator<Item = Bytes> {
+        self.has_drafts.then(|| keys::drafts(self.legs[0].0, id)).into_iter().flatten()
+    }
+
+    fn discarded(&self) -> impl Iterator<Item = Bytes> {
+        self.discards.into_iter().flat_map(|(account, author)| keys::drafts(account, author))
+    }
 }
 
 /// A key with a TTL, or an ephemeral one.
@@ -60,6 +74,10 @@ pub struct Ledger {
     pub cases: BTreeMap<String, u64>,
     /// The tellers begin no more operations.
     pub(crate) closed: bool,
+    /// They begin none for now.
+    pub(crate) resting: bool,
+    /// The operations in progress, by process.
+    pub(super) working: BTreeMap<usize, usize>,
     /// They work at their full rate until this time, in ms.
     pub(crate) busy_until: u64,
     /// The highest revision at which each account was seen to change.
@@ -90,6 +108,19 @@ impl Ledger {
         open.map(|one| one.process).collect()
     }
 
+    /// The next value for [`Transfer::discards`].
+    pub(super) fn oldest_drafts(&self) -> Option<(usize, u64)> {
+        let written = self.transfers.iter().filter(|(_, one)| one.has_drafts && matches!(one.fate, Fate::Applied(_)));
+        let is_left = |drafts: &(usize, u64)| self.transfers.values().all(|one| one.discards != Some(*drafts));
+        written.map(|(id, one)| (one.legs[0].0, *id)).find(is_left)
+    }
+
+    /// The drafts that may have been deleted, each with the fate of its deletion.
+    pub(super) fn discarded(&self) -> impl Iterator<Item = (Bytes, Fate)> {
+        let possible = self.transfers.values().filter(|one| one.fate != Fate::Refused);
+        possible.flat_map(|one| one.discarded().map(|key| (key, one.fate)))
+    }
+
     pub(super) fn record(&mut self, process: usize, transaction: Transaction) -> Holds {
         for access in &transaction.accesses {
             for versions in [&mut self.newest, &mut self.floors[process]] {
@@ -110,7 +141,7 @@ impl Ledger {
     pub(super) fn expected_keys(&self, call: u64, now: u64) -> (BTreeSet<Bytes>, BTreeSet<Bytes>) {
         let written = self.transfers.iter().flat_map(|(id, one)| {
             let keys = one.legs.iter().flat_map(|(account, _)| [keys::account(*account), keys::receipt(*account, *id)]);
-            keys.map(|key| (key, one.fate, u64::MAX))
+            keys.chain(one.drafts(*id)).map(|key| (key, one.fate, u64::MAX))
         });
         let expiring = self.expiring.iter().map(|(key, one)| (key.clone(), one.fate, one.earliest));
         let (mut must, mut may) = (BTreeSet::new(), BTreeSet::new());
@@ -122,6 +153,12 @@ impl Ledger {
                 may.insert(key);
             }
         }
+        for (key, fate) in self.discarded() {
+            must.remove(&key);
+            if fate.is_applied_before(call) {
+                may.remove(&key);
+            }
+        }
         (must, may)
     }
 
@@ -129,6 +166,7 @@ impl Ledger {
     pub(super) fn check_store(&self, store: &BTreeMap<Bytes, Bytes>, since: u64) -> Holds {
         let stored = |key: Bytes| store.get(&key).map_or(0, |value| number(value) as i64);
         let (mut values, mut jobs) = ([0; keys::ACCOUNTS], BTreeMap::<u64, i64>::new());
+        let mut drafts = BTreeMap::new();
         for (id, transfer) in &self.transfers {
             let receipts: Vec<i64> = transfer.legs.iter().map(|leg| stored(keys::receipt(leg.0, *id))).collect();
             let (times, what) = (receipts[0], || format!("{id} took effect {receipts:?} times: {transfer:?}"));
@@ -137,12 +175,16 @@ impl Ledger {
             ensure(allowed.contains(&times), "counted", what)?;
             transfer.legs.iter().for_each(|(account, amount)| values[*account] += times * (VERSION + amount));
             *jobs.entry(*id).or_default() += times * i64::from(transfer.enqueues);
+            drafts.extend(transfer.drafts(*id).map(|key| (key, times)));
+            drafts.extend(transfer.discarded().filter(|_| times > 0).map(|key| (key, 0)));
             if let Some(job) = transfer.completes {
                 *jobs.entry(job).or_default() -= times;
             }
         }
         let found: Vec<i64> = (0..keys::ACCOUNTS).map(|account| stored(keys::account(account))).collect();
         ensure(found == values, "counted", || format!("the accounts are {found:?}, but the receipts give {values:?}"))?;
+        drafts.retain(|key, expected| stored(key.clone()) != *expected);
+        ensure(drafts.is_empty(), "atomic", || format!("drafts were lost (1) or should be absent (0): {drafts:?}"))?;
         let queue = keys::QUEUE.prefix();
         for (_, job) in store.iter().filter(|(key, _)| key.starts_with(&queue)) {
             *jobs.entry(number(job)).or_default() -= 1;

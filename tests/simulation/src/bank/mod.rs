@@ -52,6 +52,42 @@ pub enum Incident {
     Fault(Target, Disruption, u64),
 }
 
+/// A fault at one step of a transaction between partition 1, which decides, and partition 2.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CommitRace {
+    /// The decision arrives after the participant has aborted.
+    LateDecision,
+    /// The coordinator times out before it learns of the commit.
+    LostDecision,
+    /// The participant has to learn of the commit from the decider.
+    LostFinish,
+    /// The participant's leader restarts with the intent in its store.
+    ParticipantRestarts,
+    /// The coordinator is killed after the prepare.
+    CoordinatorDies,
+    /// A backup reaches the participant long after the decider.
+    SlowBackup,
+    /// A server takes the lock while its replica of the participant lacks the transaction.
+    StaleReplica,
+}
+
+/// A fault at one step of a split of partition 2.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SplitRace {
+    /// A server gets the new routes while its commands are still on their way to the parent.
+    LateCommands,
+    /// A server gets the new routes before its watch has read the parent up to the seal.
+    LateWatch,
+    /// A server keeps using the parent, because it does not get the new routes.
+    LateRoutes,
+    /// A moving key has an intent when the seal is due.
+    IntentAtSeal,
+    /// The operator cancels once some keys are copied.
+    CancelAfterCopy,
+    /// The operator tries to cancel between the seal and its publication.
+    CancelAfterSeal,
+}
+
 /// The role that a fault is aimed at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {

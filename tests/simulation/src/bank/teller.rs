@@ -77,7 +77,7 @@ pub struct Teller {
     pub(super) power: Arc<Power>,
     /// Weak, because the process owns the teller's tasks.
     store: Weak<dyn Store>,
-    timeout: Duration,
+    pub(super) timeout: Duration,
 }
 
 /// The number in `entry`; an absent key counts as 0.

@@ -75,6 +75,7 @@ impl Sink {
             Event::Put { .. } | Event::Progress { .. } => return Ok(()),
             Event::Delete { key, .. } => match world.bank.expiring.get(key) {
                 Some(one) => ensure(one.earliest <= world.now, "expiry", || format!("{key:?} expired early: {one:?}")),
+                None if world.bank.discarded().any(|(draft, _)| draft == key) => Ok(()),
                 None => Err(Violation::new(NAME, format!("watch {id} saw {key:?} deleted"))),
             },
             Event::Compacted { .. } => {
@@ -110,9 +111,15 @@ impl Teller {
     }
 
     /// Watches `account`, which had `version` in an answer at `revision`, as a local cache does.
-    pub(super) fn watch_after(&self, account: usize, version: i64, revision: u64) -> Result<(), Failure> {
+    pub(super) fn watch_after(
+        &self,
+        account: usize,
+        version: i64,
+        revision: u64,
+        progress: bool,
+    ) -> Result<(), Failure> {
         let (prefix, versions) = (keys::account(account), [(account, version)].into());
-        self.watch(revision + 1, Watch { prefix, versions, progress: revision % 2 == 1, ..Watch::default() })
+        self.watch(revision + 1, Watch { prefix, versions, progress, ..Watch::default() })
     }
 
     fn watch(&self, from: u64, watch: Watch) -> Result<(), Failure> {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use quorate_engine::kv::layout::State;
 use quorate_engine::kv::op::{
     Condition, CountAnswer, Due, Enqueue, GetAnswer, Guard, Life, QueueOp, Read, Settlement, Txn, TxnOutcome, Write,
@@ -15,7 +15,7 @@ use quorate_engine::{Code, Failure};
 use quorate_linear::rng::Rng;
 use tokio::time::sleep;
 
-use super::keys::{self, ACCOUNTS, LOCK, QUEUE, VERSION};
+use super::keys::{self, ACCOUNTS, DRAFTS, LOCK, QUEUE, VERSION};
 use super::ledger::{Expiring, Fate, Transfer, Versions};
 use super::teller::{Teller, access, value};
 use crate::invariants::ensure;
@@ -25,6 +25,7 @@ use crate::store::operations::text;
 
 /// The size of values that expire, so that a split has several pages to copy.
 const PADDING: usize = 400;
+const USE_INTERVAL_MS: usize = 80;
 
 type Done<T = ()> = Result<T, Failure>;
 
@@ -69,6 +70,11 @@ fn command(id: u64, transfer: &Transfer, terms: Terms) -> Txn {
         let job = Enqueue { options, id: Bytes::new(), replace: false, due: Due::Now, value };
         writes.push(on_queue(QueueOp::Enqueue(job)));
     }
+    writes.extend(transfer.drafts(id).map(|key| Write::Add { key, number: 1 }));
+    if let Some((account, author)) = transfer.discards {
+        let (from, to) = (keys::draft(account, author, 0), keys::draft(account, author, DRAFTS));
+        writes.push(Write::DeleteRange { from, to, limit: 0 });
+    }
     let else_writes = legs.map(get).chain(terms.else_writes).collect();
     Txn { guards: terms.guard.into_iter().collect(), writes, else_writes }
 }
@@ -94,7 +100,9 @@ impl Teller {
     /// Works until the bank closes.
     pub async fn run(self, mut rng: Rng) {
         // The only ephemeral write of the process, so that no later one starts its keepalives in a new partition.
-        let alive = keys::key(1 + rng.below(ACCOUNTS as u64 - 1) as usize, format_args!("alive/{}", self.process));
+        // It favours the last account, which nearly always moves.
+        let account = (rng.range(1, 2 * ACCOUNTS as u64) as usize).min(ACCOUNTS - 1);
+        let alive = keys::key(account, format_args!("alive/{}", self.process));
         while self.is_open() && self.put_expiring(alive.clone(), Life::Session).await.is_err() {
             sleep(Duration::from_millis(100)).await;
         }
@@ -102,6 +110,37 @@ impl Teller {
             self.report(self.watch_all());
         }
         join_all([self.work(rng.split(1), 0..50), self.work(rng.split(2), 45..100)]).await;
+    }
+
+    /// Makes one transfer with a timeout of its own.
+    pub async fn pay(mut self, from: usize, to: usize, timeout_ms: u64) {
+        self.timeout = Duration::from_millis(timeout_ms);
+        let transfer = Transfer { legs: vec![(from, -1), (to, 1)], ..Transfer::default() };
+        self.report(self.transfer(transfer, Terms::default()).await.map(drop));
+    }
+
+    /// Writes and reads `account` throughout `ms`, without waiting for outcomes.
+    pub async fn keep_using(self, account: usize, ms: u64) {
+        let teller = &self;
+        let once = |delay| async move {
+            sleep(Duration::from_millis(delay)).await;
+            let (written, read) = join(teller.touch(account), teller.get(account, Linearizable)).await;
+            teller.report(written.and(read).map(drop));
+        };
+        join_all((0..ms).step_by(USE_INTERVAL_MS).map(once)).await;
+    }
+
+    /// Reads `account` and, `after_ms` later, watches it from there with progress events, as an open structure does.
+    pub async fn cache(self, account: usize, after_ms: u64) {
+        let answer = self.get(account, Local).await;
+        sleep(Duration::from_millis(after_ms)).await;
+        self.report(answer.and_then(|GetAnswer { revision, found }| {
+            self.watch_after(account, keys::version(value(found.as_ref())), revision, true)
+        }));
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.ledger(|ledger| ledger.working.get(&self.process) == Some(&0))
     }
 
     fn is_open(&self) -> bool {
@@ -112,6 +151,7 @@ impl Teller {
         let mut bookmark = None;
         while self.is_open() {
             let (account, rng) = (any_account(&mut rng), &mut rng);
+            self.ledger(|ledger| *ledger.working.entry(self.process).or_default() += 1);
             self.report(match rng.range(operations.start, operations.end) {
                 0..16 => self.pipeline(account, rng).await,
                 16..26 => self.compare_and_transfer(account, rng).await,
@@ -130,6 +170,7 @@ impl Teller {
                 80..84 => self.get(account, Lease).await.map(drop),
                 _ => self.read_in_turn().await,
             });
+            self.ledger(|ledger| *ledger.working.entry(self.process).or_default() -= 1);
             self.think(rng).await;
         }
     }
@@ -138,13 +179,14 @@ impl Teller {
     async fn think(&self, rng: &mut Rng) {
         loop {
             sleep(Duration::from_millis(1 + rng.below(self.bank.think_ms))).await;
-            if !self.is_open() || self.now() < self.ledger(|ledger| ledger.busy_until) || rng.chance(8) {
+            let (resting, busy_until) = self.ledger(|ledger| (ledger.resting, ledger.busy_until));
+            if !self.is_open() || (!resting && (self.now() < busy_until || rng.chance(8))) {
                 return;
             }
         }
     }
 
-    fn report(&self, outcome: Done) {
+    pub fn report(&self, outcome: Done) {
         let Err(failure) = outcome else { return };
         self.note(format_args!("fails: {failure:?}"));
         self.count("failed request");
@@ -171,6 +213,9 @@ impl Teller {
         let done = self.end(id, true, accesses);
         set(if first.wrote { Fate::Applied(done) } else { Fate::Refused });
         self.count(if first.wrote { "transfer" } else { "guard failed" });
+        if first.wrote && transfer.discards.is_some() {
+            self.count("range deleted");
+        }
         Ok(first.wrote)
     }
 
@@ -182,7 +227,13 @@ impl Teller {
     /// Submits transfers from one account without waiting for their outcomes.
     async fn pipeline(&self, account: usize, rng: &mut Rng) -> Done {
         let transfers = (0..rng.range(1, 6)).map(|_| {
-            let transfer = Transfer { enqueues: rng.chance(20), ..draw_transfer(account, rng) };
+            let discards = rng.chance(20).then(|| self.ledger(|ledger| ledger.oldest_drafts())).flatten();
+            let transfer = Transfer {
+                enqueues: rng.chance(20),
+                has_drafts: rng.chance(30),
+                discards,
+                ..draw_transfer(account, rng)
+            };
             let delay = Duration::from_millis(rng.below(4) * rng.below(60));
             async move {
                 sleep(delay).await;
@@ -210,7 +261,7 @@ impl Teller {
     }
 
     /// Takes the lock from its holder, as if that one's session had expired, and writes with the fencing token.
-    async fn work_under_lock(&self, account: usize, rng: &mut Rng) -> Done {
+    pub async fn work_under_lock(&self, account: usize, rng: &mut Rng) -> Done {
         let (id, before) = (self.begin("lock"), self.ledger(|ledger| ledger.newest));
         let outcome = self.write(Txn::add(keys::account(LOCK), VERSION)).await?;
         let [Written::Number(turn)] = outcome.results[..] else { return Err(unexpected(&outcome)) };
@@ -256,14 +307,14 @@ impl Teller {
         Ok(())
     }
 
-    async fn read_accounts(&self) -> Done {
+    pub async fn read_accounts(&self) -> Done {
         let id = self.begin("read all accounts");
         self.end(id, true, self.total().await?);
         Ok(())
     }
 
     /// Reads the accounts of a transfer in flight one after the other, to catch it half applied.
-    async fn read_in_turn(&self) -> Done {
+    pub async fn read_in_turn(&self) -> Done {
         let legs = self.ledger(|ledger| {
             let recent = ledger.transfers.values().rev().take(10);
             recent.max_by_key(|one| (one.fate == Fate::Pending, one.legs.len() > 1)).map(|one| one.legs.clone())
@@ -295,7 +346,7 @@ impl Teller {
     /// Starts a watch from the position that the previous call has read, which may be several splits ago.
     async fn resume_watch(&self, account: usize, bookmark: &mut Option<(usize, GetAnswer)>) -> Done {
         if let Some((account, GetAnswer { revision, found })) = bookmark.take() {
-            self.watch_after(account, keys::version(value(found.as_ref())), revision)?;
+            self.watch_after(account, keys::version(value(found.as_ref())), revision, revision % 2 == 1)?;
         }
         *bookmark = Some((account, self.get(account, Local).await?));
         Ok(())
@@ -340,7 +391,7 @@ impl Teller {
         Ok(())
     }
 
-    async fn count_keys(&self) -> Done {
+    pub async fn count_keys(&self) -> Done {
         let id = self.begin("count");
         let answer = self.read(Linearizable, Read::Count { prefix: keys::MOVABLE.into() }).await?;
         let (count, now) = (CountAnswer::decode(answer)?.count as usize, self.now());

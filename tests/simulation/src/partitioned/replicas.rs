@@ -135,8 +135,11 @@ impl Run<'_> {
     /// Whether every partition survives the loss of a disk: it has three voters or more, who all run and agree that
     /// they are.
     pub(crate) fn partitions_are_whole(&self) -> bool {
-        self.plan.partitioning.is_none_or(|partitioning| partitioning.replicas >= 3)
-            && self.plan.partitions().all(|partition| self.running_voters(partition) >= Some(3))
+        // The child of a split is not listed until it is published.
+        let child =
+            self.plan.bank.map(|_| self.partitions().end() + 1).filter(|child| !self.replicas_of(*child).is_empty());
+        self.plan.replicas().is_none_or(|replicas| replicas >= 3)
+            && self.partitions().chain(child).all(|partition| self.running_voters(partition) >= Some(3))
     }
 
     /// Whether all voters of every partition run.

@@ -6,13 +6,13 @@ use quorate_linear::rng::Rng;
 
 use super::{Fault, HostShape, Kind, Plan, Who, draw};
 use crate::bank::keys::ACCOUNTS;
-use crate::bank::{Bank, Disruption, Incident, Split, Target};
+use crate::bank::{Bank, CommitRace, Disruption, Incident, Split, SplitRace, Target};
 use crate::chance::Slow;
 use crate::network::Weather;
 use crate::remote::{ClientFault, Fleet};
 use crate::store;
 
-/// The seeds with splits. One in eight has no faults, and one in sixteen ends with a partition's recovery.
+/// The seeds with splits. One in four stages races, one in eight has no faults, and one in sixteen has a recovery.
 pub const ELASTIC: Range<u64> = 500_000_001..600_000_000;
 
 /// The bank has some data by this time, in ms.
@@ -58,6 +58,9 @@ pub(super) fn plan(seed: u64) -> Plan {
         weather: Weather { delay_ms: 0, jitter_ms: one_of(rng, [0, 2, 10]), lost: 0, doubled: 0 },
         ..Plan::calm(seed)
     };
+    if seed.is_multiple_of(4) {
+        return stage(plan, bank, rng);
+    }
     let mut kinds: Vec<Kind> = (plan.founders..plan.hosts.len()).map(|host| Kind::Grow { host }).collect();
     if !calm {
         kinds.extend((0..rng.range(1, 3)).map(|_| fault(&plan, rng)));
@@ -65,10 +68,47 @@ pub(super) fn plan(seed: u64) -> Plan {
     plan.faults = kinds.into_iter().map(|kind| Fault { at: rng.range(WARM_MS, plan.duration_ms), kind }).collect();
     let mut accounts: Vec<usize> = (2..ACCOUNTS).collect();
     accounts.sort_by_cached_key(|_| rng.next_u64());
-    for account in accounts.into_iter().take(one_of(rng, [1, 1, 1, 2])) {
+    let splits = if seed % 32 == 31 { 5 } else { one_of(rng, [1, 1, 1, 2]) };
+    for account in accounts.into_iter().take(splits) {
         plan.faults.push(Fault { at: WARM_MS + rng.below(500), kind: Kind::Split(split(account, calm, rng)) });
     }
+    if calm {
+        // Few clients would get their former incarnations in a new partition by chance.
+        plan.fleet = plan.fleet.map(|fleet| Fleet { applications: 3, ..fleet });
+    } else if replicas == 3 && !disaster && rng.chance(40) {
+        let kind = Kind::Wipe { who: Who::Any(rng.below(100)), down_ms: rng.range(1, 1_000) };
+        plan.faults.push(Fault { at: rng.range(WARM_MS, plan.duration_ms), kind });
+    }
     plan.faults.sort_by_key(|fault| fault.at);
+    plan
+}
+
+/// Any seven such plans in a row have all races, and 42 have all pairs.
+fn stage(mut plan: Plan, bank: Bank, rng: &mut Rng) -> Plan {
+    use CommitRace::{
+        CoordinatorDies, LateDecision, LostDecision, LostFinish, ParticipantRestarts, SlowBackup, StaleReplica,
+    };
+    use SplitRace::{CancelAfterCopy, CancelAfterSeal, IntentAtSeal, LateCommands, LateRoutes, LateWatch};
+    let commits =
+        [LostDecision, ParticipantRestarts, LateDecision, LostFinish, SlowBackup, CoordinatorDies, StaleReplica];
+    let splits = [LateCommands, LateWatch, LateRoutes, IntentAtSeal, CancelAfterCopy, CancelAfterSeal];
+    let number = (plan.seed - ELASTIC.start) as usize / 4;
+    let commit = commits[number % commits.len()];
+    let kind = Kind::Races(commit, splits[number % splits.len()]);
+    plan.faults = vec![Fault { at: WARM_MS, kind }];
+    // Elections and further faults vary a race, but can also prevent it.
+    let exact = (number / commits.len()) % 5 < 2;
+    let replicas = match commit {
+        StaleReplica => 3,
+        _ if exact => 1,
+        _ => bank.replicas,
+    };
+    plan.hosts.truncate(plan.founders);
+    plan.bank = Some(Bank { partitions: 2, replicas, split_bytes: None, ..bank });
+    plan.patience_ms = plan.patience_ms.max(4_000);
+    if !exact {
+        plan.faults.push(Fault { at: rng.range(WARM_MS, 2 * plan.duration_ms), kind: fault(&plan, rng) });
+    }
     plan
 }
 

@@ -1,7 +1,7 @@
 //! The kinds of faults and administrative requests in a plan.
 
 use super::Procedure;
-use crate::bank::{Disruption, Split};
+use crate::bank::{CommitRace, Disruption, Split, SplitRace};
 use crate::chance::Slow;
 use crate::network::Weather;
 use crate::remote::ClientFault;
@@ -103,6 +103,8 @@ pub enum Kind {
     Client { application: usize, fault: ClientFault, ms: u64 },
     /// The bank's store is split, once the earlier splits have ended.
     Split(Split),
+    /// The operator stages these races in turn. The bank must have two partitions.
+    Races(CommitRace, SplitRace),
     /// A fault of a process that coordinates a transfer of the bank.
     Coordinator { disruption: Disruption, ms: u64 },
     /// The operator acts. Later faults are postponed by the time that it takes to prepare.
@@ -163,6 +165,7 @@ impl Kind {
             Kind::Damage { .. } => "log damaged",
             Kind::Client { fault, .. } => fault.name(),
             Kind::Split(_) => "split requested",
+            Kind::Races(..) => "races staged",
             Kind::Coordinator { .. } => "coordinator fails",
             Kind::Operate(procedure) => procedure.name(),
         }

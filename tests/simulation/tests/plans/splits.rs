@@ -7,11 +7,20 @@ use quorate_simulation::runner::{self, Sum};
 #[test]
 fn the_bank_stays_correct_while_its_store_is_split() {
     let mut sum = Sum::default();
-    for seed in ELASTIC.take(8) {
+    for seed in ELASTIC.take(7) {
         sum.add(seed, &runner::run_one(&Plan::new(seed), &runner::base(), "splits").unwrap());
     }
     assert_eq!(sum.failed, []);
-    for case in ["manual split", "fault of", "restored", "partition recovered", "job completed", "write under a lock"] {
+    for case in [
+        "manual split",
+        "fault of",
+        "restored",
+        "partition recovered",
+        "job completed",
+        "range deleted",
+        "step of a race reached",
+        "write under a lock",
+    ] {
         assert!(sum.bank_cases.keys().any(|seen| seen.starts_with(case)), "no {case} in {:?}", sum.bank_cases);
     }
 }

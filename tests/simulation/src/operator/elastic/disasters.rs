@@ -32,13 +32,19 @@ pub(super) type Backups = Arc<Mutex<Vec<Backup>>>;
 impl Run<'_> {
     /// Takes a backup in the background. It may fail while there are faults.
     pub(super) fn begin_backup(&mut self, phase: &'static str) {
-        let (file, call) = (self.operator.fresh_path("backup"), self.shared.lock().stamp());
         // Until a server knows of the first split, its snapshot is its backup.
         let knows = |host: &&crate::host::Host| {
             host.with(|life| life.node.split_status().is_some() || !life.node.partitions().is_empty()) == Some(true)
         };
         let hosts: Vec<_> = self.hosts.iter().filter(knows).collect();
-        let Some(host) = self.rng.pick(&hosts) else { return };
+        if let Some(via) = self.rng.pick(&hosts).map(|host| host.index) {
+            self.begin_backup_on(via, phase);
+        }
+    }
+
+    pub(super) fn begin_backup_on(&mut self, via: usize, phase: &'static str) {
+        let (file, call) = (self.operator.fresh_path("backup"), self.shared.lock().stamp());
+        let host = &self.hosts[via];
         let answer = send(host, |node| node.backup(TIMEOUT));
         let (shared, backups) = (self.shared.clone(), self.operator.elastic.backups.clone());
         let calm = self.plan.bank.is_some_and(|bank| bank.calm);
@@ -128,6 +134,10 @@ impl Run<'_> {
 
     fn recover_partition(&mut self, number: u16) -> Step {
         self.replicas.recover(number);
+        // A recovery is refused while there is a leader. Any refusal after that is a defect.
+        self.until("progress", |run| {
+            Ok(require(run.leader_of(number).is_none(), || format!("p{number} keeps a leader without a quorum")))
+        })?;
         self.until("progress", |run| {
             let (via, from) = (run.any_server(), RecoverFrom::BestSurvivor);
             let answer = send(&run.hosts[via], |node| node.recover_partition(number, from, None, 4 * TIMEOUT));
@@ -135,8 +145,7 @@ impl Run<'_> {
             run.say(format_args!("recovers p{number} through n{via}: {outcome:?}"));
             match outcome {
                 Ok(_) => Ok(Ok(())),
-                // It is refused until the old leader has stepped down.
-                Err(failure) if matches!(failure.code, Code::Invalid | Code::Unavailable) => Ok(Err(failure.message)),
+                Err(failure) if failure.code == Code::Unavailable => Ok(Err(failure.message)),
                 Err(failure) => Err(failure.into()),
             }
         })?;

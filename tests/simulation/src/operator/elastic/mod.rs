@@ -1,6 +1,7 @@
-//! The course of a run with the bank: `splits` under load and faults, the final checks, and then the `disasters`.
+//! The course of a run with the bank: `splits` and `races` under load, the final checks, and then the `disasters`.
 
 mod disasters;
+mod races;
 mod splits;
 
 use std::collections::VecDeque;
@@ -16,8 +17,9 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use super::{Halt, Step};
-use crate::bank::{Split, Teller};
+use crate::bank::{CommitRace, Split, SplitRace, Teller};
 use crate::driver::Run;
+use crate::host::Host;
 use crate::partitioned::settling::require;
 use crate::plan::{Fault, Kind};
 
@@ -33,8 +35,12 @@ const OUTLAST_MS: u64 = quorate_engine::limits::SESSION_MS + 2_000;
 pub(crate) struct Elastic {
     /// The splits that are due.
     pub splits: VecDeque<Split>,
+    /// The races that are due.
+    pub races: Option<(CommitRace, SplitRace)>,
     /// The running processes, each with the task of its workload.
     tellers: Vec<(Teller, JoinHandle<()>)>,
+    /// The operations that the operator has added to the workload.
+    staged: Vec<JoinHandle<()>>,
     /// The phases that the servers reported in the last step.
     phases: Vec<&'static str>,
     backups: disasters::Backups,
@@ -57,15 +63,21 @@ impl Run<'_> {
                 Some(split) => self.split(split)?,
                 None => self.pass(1)?,
             }
+            if let Some((commit, split)) = self.operator.elastic.races.take() {
+                self.race_commit(commit)?;
+                self.race_split(split)?;
+            }
         }
         self.shared.lock().bank.closed = true;
         self.outlast_faults()?;
         self.mend()?;
         self.until("progress", |run| {
-            let idle = run.operator.elastic.tellers.iter().all(|(_, task)| task.is_finished()) && !run.is_backing_up();
+            let Elastic { tellers, staged, .. } = &run.operator.elastic;
+            let idle =
+                tellers.iter().map(|(_, task)| task).chain(staged).all(JoinHandle::is_finished) && !run.is_backing_up();
             Ok(require(idle, || "an operation of the bank does not end".into()).and_then(|()| run.all_vote()))
         })?;
-        if self.plan.bank.is_some_and(|bank| bank.calm) && self.rng.chance(30) {
+        if self.plan.bank.is_some_and(|bank| bank.calm) {
             self.pass(OUTLAST_MS)?;
         }
         self.await_expiry()?;
@@ -88,11 +100,23 @@ impl Run<'_> {
         let soon = |fault: &Fault| fault.at < self.now + BUSY_MS && !matches!(fault.kind, Kind::Split(_));
         if phases != self.operator.elastic.phases {
             self.shared.lock().bank.busy_until = self.now + BUSY_MS;
+            self.count_before_purge();
         } else if let Some(fault) = self.agenda.faults.iter().find(|fault| soon(fault)) {
             let until = &mut self.shared.lock().bank.busy_until;
             *until = fault.at.max(*until);
         }
         self.operator.elastic.phases = phases;
+    }
+
+    /// Two partitions store the moved keys only for a moment, which the workload would hardly ever hit.
+    fn count_before_purge(&mut self) {
+        if self.operator.elastic.phases.contains(&"purging") || self.shared.lock().bank.closed {
+            return;
+        }
+        let phase = |host: &Host| Some(host.with(|life| life.node.split_status())??.phase);
+        if let Some(host) = self.hosts.iter().position(|host| phase(host) == Some("purging")) {
+            self.start_work(host, |teller| async move { teller.report(teller.count_keys().await) });
+        }
     }
 
     /// Starts the workload in every process that has none yet.
@@ -123,6 +147,13 @@ impl Run<'_> {
         }
     }
 
+    /// Starts `work` on `host`, if that runs. The audit waits for it.
+    fn start_work<F: Future<Output = ()> + Send + 'static>(&mut self, host: usize, work: impl FnOnce(Teller) -> F) {
+        let teller = self.tellers().into_iter().find(|teller| teller.endpoint == host);
+        let task = teller.and_then(|teller| self.spawn_at(host, work(teller)));
+        self.operator.elastic.staged.extend(task);
+    }
+
     fn tellers(&mut self) -> Vec<Teller> {
         self.start_tellers();
         self.operator.elastic.tellers.iter().map(|(teller, _)| teller.clone()).collect()
@@ -133,7 +164,8 @@ impl Run<'_> {
     }
 
     fn count_partitions(&self) {
-        let manual = self.plan.faults.iter().filter(|fault| matches!(fault.kind, Kind::Split(_))).count();
+        let manual =
+            self.plan.faults.iter().filter(|fault| matches!(fault.kind, Kind::Split(_) | Kind::Races(..))).count();
         let (initial, partitions) = (self.plan.bank.map_or(0, |bank| bank.partitions), self.partitions().len());
         (initial.max(1) + manual..partitions).for_each(|_| self.count_case("split by size"));
         self.count_case(format!("ended with {partitions} partitions"));

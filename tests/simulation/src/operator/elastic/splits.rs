@@ -18,15 +18,26 @@ use crate::remote::ClientFault;
 const AFTERWARDS_MS: u64 = 300;
 
 impl Run<'_> {
-    /// Repeats the request, which is idempotent, until the split has ended or was cancelled.
     pub(super) fn split(&mut self, split: Split) -> Step {
+        self.split_with(split.account, split.phase, |run, status| {
+            run.pass(split.after_ms)?;
+            run.cause(split.incident, status)
+        })
+    }
+
+    /// Repeats the request, which is idempotent, until the split has ended or the `incident` in `phase` cancels it.
+    pub(super) fn split_with(
+        &mut self,
+        account: usize,
+        phase: &str,
+        incident: impl Fn(&mut Self, &SplitStatus) -> Step<bool>,
+    ) -> Step {
         let mut pending = true;
         self.until("splits_finish", |run| {
-            let answer = run.request_split(split.account);
-            if pending && let Some(status) = run.await_phase(split.phase, &answer)? {
+            let answer = run.request_split(account);
+            if pending && let Some(status) = run.await_phase(phase, &answer)? {
                 pending = false;
-                run.pass(split.after_ms)?;
-                if run.cause(split.incident, &status)? {
+                if incident(run, &status)? {
                     return Ok(Ok(()));
                 }
             }
@@ -74,11 +85,7 @@ impl Run<'_> {
         match incident {
             Incident::Cancel => {
                 let via = self.any_server();
-                let outcome = self.answer(send(&self.hosts[via], |node| node.cancel_split(TIMEOUT)))?;
-                self.say(format_args!("is told {outcome:?}"));
-                let cancelled = outcome.is_ok_and(|answer| answer[..] == [1]);
-                self.count_case(if cancelled { "split cancelled" } else { "split not cancelled" });
-                return Ok(cancelled);
+                return self.cancel_split(via);
             }
             Incident::Backup => self.begin_backup(status.phase),
             Incident::Fault(target, disruption, ms) => {
@@ -88,6 +95,15 @@ impl Run<'_> {
             }
         }
         Ok(false)
+    }
+
+    /// Returns whether it was in time.
+    pub(super) fn cancel_split(&mut self, via: usize) -> Step<bool> {
+        let outcome = self.answer(send(&self.hosts[via], |node| node.cancel_split(TIMEOUT)))?;
+        self.say(format_args!("is told {outcome:?}"));
+        let cancelled = outcome.is_ok_and(|answer| answer[..] == [1]);
+        self.count_case(if cancelled { "split cancelled" } else { "split not cancelled" });
+        Ok(cancelled)
     }
 
     /// The endpoint that has this role now.
