@@ -99,20 +99,20 @@
       :missing-partitions   `{:partition :servers}` for each of the others
       :warning              what a recovery risks"
   [dir]
-  (archive/recover! dir :dry-run nil))
+  (archive/recover! dir false nil))
 
 (defn recover!
   "Recovers from permanent loss of quorum: the next node started in `dir` replaces its log with a snapshot and
   bootstraps a new cluster. Returns the same as [[survey]]. Choose the server with the highest `:last-entry`. Do not
-  restart the old cluster; its servers reject those of the new one. `opts`: `:revision`, as for [[restore!]].
+  restart the old cluster; its servers can still form a quorum. `opts`: `:revision`, as for [[restore!]].
 
   Throws ex-info `:raft/invalid` if `dir` lacks partitions: first copy their `group-partition-N` directories into it
-  from other stopped survivors. With `:partial? true` they stay unavailable until [[recover-partition!]] instead. A
+  from other stopped survivors. With `:partial? true` they stay unavailable until [[recover-partition!]] instead. Also
+  throws if `dir` missed part of a split and would lose the keys that it moved, unless `:lose-moved-keys?` is true. A
   transaction across partitions may remain applied in only some of them."
   ([dir] (recover! dir nil))
   ([dir opts]
-   (let [{:keys [revision partial?]} (options/check! `recover! #{:revision :partial?} opts)]
-     (archive/recover! dir (if (true? partial?) :partial :whole) revision))))
+   (archive/recover! dir true (options/check! `recover! #{:revision :partial? :lose-moved-keys?} opts))))
 
 (defn survey-partition
   "A dry run of [[recover-partition!]]. Describes what is left of partition `number`:
@@ -136,7 +136,8 @@
   has a leader, and returns what [[survey-partition]] found before. Its revisions jump ahead, its watches get
   `:compacted`, and the ephemeral keys of clients expire.
 
-  Acknowledged writes can be lost, and a transaction across partitions may remain applied in only some of them.
+  Acknowledged writes can be lost, and a transaction across partitions may remain applied in only some of them. The
+  lost servers must stay off: until they reach the cluster, they can form a quorum of the old partition.
 
   The data comes from the best survivor, unless `opts` has one of:
 

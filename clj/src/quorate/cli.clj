@@ -21,11 +21,11 @@
   (cond (and directory (not-any? options ["--partition" "--survivor" "--from" "--empty"]))
         ((late 'quorate.cli.directories/recover) context arguments)
 
-        (and (options "--partition") (nil? directory) (not (options "--partial")))
+        (and (options "--partition") (nil? directory) (not-any? options ["--partial" "--lose-moved-keys"]))
         ((late 'quorate.cli.partitions/recover) context)
 
         :else
-        (stop 2 "Usage: quorate recover DIR [--partial], or quorate recover --partition N "
+        (stop 2 "Usage: quorate recover DIR [--partial] [--lose-moved-keys], or quorate recover --partition N "
               "[--survivor SERVER|--from FILE|--empty]")))
 
 (declare help help-of)
@@ -111,7 +111,8 @@
    "backup"  ["FILE" "back up the cluster" [1 1] (late 'quorate.cli.directories/backup)]
    "restore" ["FILE DIR [--revision N]" "restore a backup into an empty directory, to bootstrap a new cluster" [2 2]
               (late 'quorate.cli.directories/restore)]
-   "recover" ["DIR|--partition N [--force] [--revision N] [--partial] [--survivor SERVER] [--from FILE] [--empty]"
+   "recover" [(str "DIR|--partition N [--force] [--revision N] [--partial] [--lose-moved-keys] [--survivor SERVER] "
+                   "[--from FILE] [--empty]")
               "recover a cluster or a partition after losing its quorum; a dry run without --force" [0 1] recover]
    "confirm-copy" ["DIR [--force]" "confirm that a copied directory is up to date; a dry run without --force" [1 1]
                    (late 'quorate.cli.directories/confirm-copy)]

@@ -170,9 +170,9 @@ pub enum Op {
     Verify = 17,
     /// A page of log entries as text: `from u64 · to u64` → `next u64 · text`; `next` is 0 at the end.
     Describe = 18,
-    /// What founding a new cluster from the directory would keep, and with `1 u8` also the order to do it at the node's next start:
-    /// `really u8 · optional revision u64` → see [`crate::stopped::recovery::Prospect`]. With `2 u8`, partitions may
-    /// be missing.
+    /// What a recovery from the directory keeps: `flags u8 · optional revision u64` → see
+    /// [`crate::stopped::recovery::Prospect`]. Flags: 1 orders it for the node's next start, 2 accepts missing
+    /// partitions, 4 accepts the loss of keys that a split moved.
     Recover = 19,
     /// Makes the directory, which must be empty, one from which a new cluster is founded: the path of a backup,
     /// optionally `0 u8 · revision u64` → `index u64`.

@@ -1,14 +1,16 @@
 (ns quorate.partition-recovery-test
-  "Recovering a partitioned store, or one of its partitions, from Clojure and Java."
+  "Recovering a partitioned store, or one of its partitions, from Clojure, Java and the command line."
   (:require [clojure.java.io :as io]
+            [clojure.java.shell :as shell]
             [clojure.test :refer [deftest is testing]]
             [quorate.backup :as backup]
+            [quorate.cli.support :refer [failure output]]
             [quorate.clusters :as clusters]
             [quorate.kv :as kv]
             [quorate.test :as qt])
   (:import (clojure.lang ExceptionInfo)
            (java.io Closeable)
-           (quorate.java Backup Backup$Survivor KvStore)))
+           (quorate.java Backup Backup$Loss Backup$Survivor KvStore)))
 
 (set! *warn-on-reflection* true)
 
@@ -45,7 +47,7 @@
           (is (= [[1] [2 3] []] [partitions (map :partition missing-partitions) groups]))
           (is (re-find #"atomicity" warning)))
         (is (thrown-with-msg? ExceptionInfo #"group-partition-2, group-partition-3" (backup/recover! dir)))
-        (Backup/recoverPartially (.toPath (io/file dir)))
+        (Backup/recover (.toPath (io/file dir)) #{Backup$Loss/MISSING_PARTITIONS})
         (with-open [store (open dir)]
           (is (= :new (:value (kv/get!! store "a"))))
           (doseq [[number opts message] [[2 nil #"No current replica"]
@@ -58,6 +60,28 @@
           (Backup/resetPartition (in-java store) 3)
           (is (= [:new :old nil] (values store)))
           (is (= 2 (kv/count-keys!! store nil))))))))
+
+(deftest each-loss-needs-its-own-flag
+  (clusters/with-directory
+    (fn [root]
+      (let [[dir lagging] (map #(str root "/" %) ["data" "lagging"])
+            split!        #(with-open [store (open dir)]
+                             (kv/put!! store "h" :kept)
+                             (kv/split!! store % {:force? true})
+                             (is (clusters/eventually (fn [] (nil? (kv/split-progress store))))))
+            recover       (fn [run & flags] (apply run "unused.invalid" "recover" lagging "--force" flags))]
+        (split! "g")
+        (is (= 0 (:exit (shell/sh "cp" "-R" dir lagging))))
+        (split! "n")
+        ;; The survivor lacks partition 1, and its map lacks the split of partition 2.
+        (doseq [group ["group-partition-1" "group-partition-2"]]
+          (is (.renameTo (io/file lagging group) (io/file root group))))
+        (is (.renameTo (io/file dir "group-partition-2") (io/file lagging "group-partition-2")))
+        (is (re-find #"^1 .*group-partition-1.*--partial" (recover failure "--lose-moved-keys")))
+        (is (re-find #"^1 .*missed a split.*--lose-moved-keys" (recover failure "--partial")))
+        (is (re-find #"(?s)Partition 1 is missing.*must stay off" (recover output "--partial" "--lose-moved-keys")))
+        (with-open [store (open lagging)]
+          (is (= :kept (:value (kv/get!! store "h")))))))))
 
 (deftest a-partition-is-recovered-from-its-survivor
   (with-open [^Closeable cluster (qt/cluster 3 {:replicas 2, :default-command-timeout 60000, :timeout-ms 1000})]

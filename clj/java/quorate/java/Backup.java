@@ -3,6 +3,7 @@ package quorate.java;
 import clojure.lang.IFn;
 import java.nio.file.Path;
 import java.util.List;
+import java.util.Set;
 
 /**
  * A completed {@link Cluster#backup(Path) backup}. The static methods restore and recover; those without a
@@ -29,6 +30,17 @@ public record Backup(long index, long bytes) {
      */
     public record Survivor(String server, long term, long lastEntry, long keys, boolean outdated) {}
 
+    /** A loss that a recovery refuses unless it is accepted. */
+    public enum Loss {
+        /**
+         * The partitions that the survivor lacks. Each is unavailable until {@link Backup#recoverPartitionFrom} or
+         * {@link Backup#resetPartition}.
+         */
+        MISSING_PARTITIONS,
+        /** The keys moved by a split that the survivor partly missed. */
+        MOVED_KEYS
+    }
+
     /**
      * Restores a backup. The next server opened in the directory bootstraps a new cluster, which the others
      * {@link ServerOptions#join join} with empty directories.
@@ -49,7 +61,7 @@ public record Backup(long index, long bytes) {
      * may remain applied in only some of them.
      *
      * @param directory the data directory of a stopped survivor
-     * @throws QuorateException if it lacks partitions; the message names the directories to copy into it
+     * @throws QuorateException if that would cause a {@link Loss}; the message says how to avoid it
      */
     public static void recover(Path directory) {
         Args.given(directory, "directory");
@@ -57,14 +69,17 @@ public record Backup(long index, long bytes) {
     }
 
     /**
-     * Like {@link #recover}, even if partitions are missing. Each of those is unavailable until
-     * {@link #recoverPartitionFrom} or {@link #resetPartition}.
+     * Like {@link #recover(Path)}, but accepts the given losses.
      *
      * @param directory the data directory of a stopped survivor
+     * @param accepted the losses to accept
      */
-    public static void recoverPartially(Path directory) {
+    public static void recover(Path directory, Set<Loss> accepted) {
         Args.given(directory, "directory");
-        Clj.call(() -> RECOVER.invoke(directory.toFile(), Clj.map("partial?", true)));
+        Args.given(accepted, "accepted");
+        Clj.call(() -> RECOVER.invoke(directory.toFile(), Clj.map(
+                "partial?", accepted.contains(Loss.MISSING_PARTITIONS),
+                "lose-moved-keys?", accepted.contains(Loss.MOVED_KEYS))));
     }
 
     /**

@@ -10,7 +10,8 @@
 (def ^:private common "Options of every command that connects." #{"--server" "--ca" "--token-file" "--timeout"})
 (def ^:private switches
   "Options without a value."
-  #{"--json" "--force" "--admin" "--all" "--follow" "--dry-run" "--edn" "--long" "--cancel" "--partial" "--empty"})
+  #{"--json" "--force" "--admin" "--all" "--follow" "--dry-run" "--edn" "--long" "--cancel" "--partial" "--empty"
+    "--lose-moved-keys"})
 (def ^:private repeatable
   #{"--read" "--write" "--read-edn" "--write-edn" "--data" "--lock" "--queue" "--log" "--group"})
 

@@ -132,15 +132,20 @@
     (seq missing-partitions)
     (into (map missing-advice) missing-partitions)))
 
+(def ^:private old-quorum-warning
+  "The lost servers must stay off until their data is erased: together they can still form a quorum.")
+
 (defn recover [{:keys [force? options] :as context} [directory]]
-  (let [opts  (assoc (chosen-revision context) :partial? (contains? options "--partial"))
+  (let [opts  (assoc (chosen-revision context)
+                     :partial? (contains? options "--partial")
+                     :lose-moved-keys? (contains? options "--lose-moved-keys"))
         found (refusing (if force? (backup/recover! directory opts) (backup/survey directory)))
         notes [(token-warning "this server's last entry")
                (if force?
                  bootstrap-advice
                  "If the majority is lost for good and no other survivor has a later entry, rerun with --force.")]]
     (apply say context (assoc found :recovered (boolean force?), :notes notes)
-           (concat (findings directory found) (some-> (:warning found) vector) notes))))
+           (concat (findings directory found) [(:warning found old-quorum-warning)] notes))))
 
 (defn confirm-copy [{:keys [force?] :as context} [directory]]
   (cond

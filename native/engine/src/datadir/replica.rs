@@ -59,7 +59,13 @@ impl ReplicaDirs {
         } else {
             order_recovery_on(self.disk.as_ref(), &current, cluster, ordered_revision(&staged)?)?;
         }
-        self.list("staged")?.iter().try_for_each(|(_, dir)| self.discard(dir))
+        self.discard(&staged)
+    }
+
+    /// The clusters that have staged files, including those whose removal was interrupted.
+    pub fn all_staged(&self) -> Result<Vec<[u8; 16]>, Failure> {
+        let dirs = self.list("staged")?.into_iter().chain(self.list("deleted-staged")?);
+        Ok(dirs.filter_map(|(cluster, _)| u128::from_str_radix(&cluster, 16).ok()).map(u128::to_be_bytes).collect())
     }
 
     /// Removes a `staged` directory, but keeps a former replica.

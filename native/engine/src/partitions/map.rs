@@ -36,7 +36,7 @@ pub struct Partition {
     pub joining: BTreeSet<String>,
     /// Others that may still be members, and so must keep their replica.
     pub leaving: BTreeSet<String>,
-    /// The epoch at which the set of `servers` changed last.
+    /// The epoch at which the set of `servers` changed last, or of the last [`Control::CancelRecoveries`].
     pub changed: u64,
     /// The id of its group, set once at bootstrap, so that servers that lost their disks cannot bootstrap another.
     pub cluster: Option<[u8; 16]>,
@@ -77,8 +77,11 @@ pub enum Control {
     Users(Users),
     /// `server` has the partition from a backup, and bootstraps its group as `cluster`.
     Restored { partition: u16, server: String, cluster: [u8; 16] },
-    /// Replaces the partition's group, if it is still `former`, by `cluster`, whose only member is `server`.
-    Recovered { partition: u16, former: Option<[u8; 16]>, cluster: [u8; 16], server: String },
+    /// Replaces the partition's group by `cluster`, whose only member is `server`, if the group is still `former` and
+    /// [`Partition::changed`] is still `changed`.
+    Recovered { partition: u16, former: Option<[u8; 16]>, changed: u64, cluster: [u8; 16], server: String },
+    /// No recovery of the partition that has already begun can take effect after this.
+    CancelRecoveries { partition: u16 },
     /// For the group of a split's child: its revisions continue above `revision`, and these clients keep their
     /// incarnations, which own moved keys.
     Inherit { revision: u64, clients: Vec<(u64, u64)> },
@@ -136,8 +139,12 @@ impl Map {
                     (partition.servers, partition.cluster) = (vec![server], Some(cluster));
                 }
             }),
-            Control::Recovered { partition, former, cluster, server } => {
-                if self.partition(partition).is_none_or(|present| present.cluster != former) {
+            Control::CancelRecoveries { partition } => self.change(partition, |partition| partition.changed = next),
+            Control::Recovered { partition, former, changed, cluster, server } => {
+                if self
+                    .partition(partition)
+                    .is_none_or(|present| (present.cluster, present.changed) != (former, changed))
+                {
                     return;
                 }
                 let new =

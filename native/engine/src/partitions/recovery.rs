@@ -11,7 +11,9 @@ use crate::base::error::Failure;
 /// What every forced recovery of partitions risks.
 pub const RECOVERY_WARNING: &str = "Recovery can lose acknowledged writes and break atomicity: a transaction across \
                                     partitions may remain applied in only some of them. Check your data's invariants \
-                                    afterwards, and do not restart the lost servers with their old data.";
+                                    afterwards. The lost servers must stay off until their data is erased: together \
+                                    they can still form a quorum and acknowledge writes that the recovered store never \
+                                    gets.";
 
 /// The data that a partition continues with.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -149,9 +149,11 @@ impl Session for Archive {
             Op::Recover => {
                 let opened = self.opened()?;
                 let revision = revision(body.get(1..).unwrap_or_default())?;
-                match body.first() {
-                    Some(2) => recovery::recover_partly(&self.dir, &opened.offline, &opened.log, revision),
-                    mode => recovery::recover(&self.dir, &opened.offline, &opened.log, mode == Some(&1), revision),
+                let flag = |bit: u8| body.first().is_some_and(|flags| flags & bit != 0);
+                let accepted = recovery::Losses { missing_partitions: flag(2), moved_keys: flag(4) };
+                match flag(1) {
+                    true => recovery::recover_accepting(&self.dir, &opened.offline, &opened.log, accepted, revision),
+                    false => recovery::recover(&self.dir, &opened.offline, &opened.log, false, revision),
                 }
             }
             Op::Restore => {

@@ -15,8 +15,8 @@ use crate::base::error::Failure;
 use crate::base::limits::PARTITIONS_MAX;
 use crate::base::meter::{Counter, Meter};
 use crate::base::revision;
-use crate::consensus::log::OfflineLog;
-use crate::datadir::{DataDir, ReplicaDirs, group_dir, groups_in, order_recovery, stored_in};
+use crate::consensus::log::{OfflineLog, shared_wal};
+use crate::datadir::{DataDir, ReplicaDirs, group_dir, groups_in, order_recovery, ordered_in, stored_in};
 use crate::partitions::{GROUP_PREFIX, RECOVERY_WARNING, backup, group_name};
 use crate::raft_types::Payload;
 use crate::runtime::chance::{fill_random, wall_ms};
@@ -29,6 +29,15 @@ use crate::stopped::splits;
 const COPY_BYTES: usize = 1 << 20;
 /// A data directory is opened under some name, even before its node has one.
 const NOBODY: &str = "-";
+
+/// The losses that a recovery refuses unless the operator accepts them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Losses {
+    /// The partitions that the directory lacks. Each is unavailable until it is recovered by itself.
+    pub missing_partitions: bool,
+    /// The keys moved by a split of which the directory has only some steps.
+    pub moved_keys: bool,
+}
 
 /// A preview of the data that a recovery would keep.
 ///
@@ -114,25 +123,44 @@ pub fn recover(
     really: bool,
     revision: Option<u64>,
 ) -> Result<Vec<u8>, Failure> {
-    let prospect = Prospect::of(dir, offline, log)?;
-    if really {
-        prospect.partitions.check_complete(dir)?;
-        splits::check(dir, offline, log, &prospect.partitions.present)?;
-        mark(dir, offline, &prospect, revision)?;
+    match really {
+        true => recover_accepting(dir, offline, log, Losses::default(), revision),
+        false => Ok(Prospect::of(dir, offline, log)?.encode()),
     }
-    Ok(prospect.encode())
 }
 
-/// A real [`recover`], even if partitions are missing. Each of those is unavailable until it is recovered by itself.
-/// Also accepts the loss of keys that a split has moved.
-pub fn recover_partly(
+/// A real [`recover`] that goes ahead despite the `accepted` losses.
+pub fn recover_accepting(
     dir: &Path,
     offline: &Offline,
     log: &OfflineLog,
+    accepted: Losses,
     revision: Option<u64>,
 ) -> Result<Vec<u8>, Failure> {
+    complete_logs(dir, offline)?;
     let prospect = Prospect::of(dir, offline, log)?;
+    if !accepted.missing_partitions {
+        prospect.partitions.check_complete(dir)?;
+    }
+    if !accepted.moved_keys {
+        splits::check(dir, offline, log, &prospect.partitions.present)?;
+    }
     mark(dir, offline, &prospect, revision).map(|()| prospect.encode())
+}
+
+/// After a crash, the last entries of partitions may be only in the shared WAL. The checks must see them, and they must
+/// never be written into a replica that was copied from another survivor.
+fn complete_logs(dir: &Path, offline: &Offline) -> Result<(), Failure> {
+    let (groups, mut copies) = (groups_in(dir)?, Vec::new());
+    let partitioned = groups.iter().any(|name| name.starts_with(GROUP_PREFIX));
+    let Some(server) = offline.identity()?.filter(|_| partitioned) else { return Ok(()) };
+    for group in groups.iter().map(|name| group_dir(dir, name)) {
+        // This server may have written to a copy that an earlier recovery has marked.
+        if stored_in(&group)?.is_some_and(|(owner, _)| owner.name != server.name) && ordered_in(&group)?.is_none() {
+            copies.push(group);
+        }
+    }
+    shared_wal::drain(dir, &copies)
 }
 
 fn mark(dir: &Path, offline: &Offline, prospect: &Prospect, revision: Option<u64>) -> Result<(), Failure> {

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use crate::base::error::{Code, Failure};
+use crate::base::error::Failure;
 use crate::consensus::log::OfflineLog;
 use crate::datadir::group_dir;
 use crate::kv::op::ImportPhase;
@@ -21,7 +21,7 @@ pub(super) fn check(dir: &Path, offline: &Offline, log: &OfflineLog, present: &[
     let refuse = |cause: String| {
         Failure::invalid(format!(
             "Recovering {} could lose the keys that a split moved. {cause} Recover another survivor, restore a backup, \
-             or accept the loss with --partial (:partial? in Clojure).",
+             or accept the loss with --lose-moved-keys (:lose-moved-keys? in Clojure).",
             dir.display()
         ))
     };
@@ -29,7 +29,7 @@ pub(super) fn check(dir: &Path, offline: &Offline, log: &OfflineLog, present: &[
     let splitting = map.splits.current.is_some() || unknown_child.exists();
     let mut histories = BTreeMap::new();
     for &number in present {
-        match history(&group_dir(dir, &group_name(number)), splitting) {
+        match history(&group_dir(dir, &group_name(number))) {
             Ok(history) => drop(histories.insert(number, history)),
             Err(failure) if splitting => return Err(refuse(format!("Partition {number} is unreadable: {failure}"))),
             // The node may repair it at startup, and nothing suggests a split.
@@ -42,7 +42,8 @@ pub(super) fn check(dir: &Path, offline: &Offline, log: &OfflineLog, present: &[
 fn find_loss(map: &Map, histories: &BTreeMap<u16, SplitHistory>) -> Option<String> {
     let routes = map.routes();
     let behind = |child: u16| {
-        format!("Its replica of partition {child} missed the end of the split; a newer copy of it would also do.")
+        let state = if histories.contains_key(&child) { "missed the end of the split" } else { "is missing" };
+        format!("Its replica of partition {child} {state}; an up-to-date copy of it would also do.")
     };
     for (&number, history) in histories {
         if routes.origin(number).is_some() && history.phase < Some(ImportPhase::Open) {
@@ -64,21 +65,16 @@ fn find_loss(map: &Map, histories: &BTreeMap<u16, SplitHistory>) -> Option<Strin
     None
 }
 
-/// With `complete`, fails if the end of the log is only in the shared WAL.
-fn history(replica: &Path, complete: bool) -> Result<SplitHistory, Failure> {
+fn history(replica: &Path) -> Result<SplitHistory, Failure> {
     let (offline, mut history) = (Offline::open(replica)?, SplitHistory::default());
     let newest = offline.snapshots()?.into_iter().rfind(|snapshot| snapshot.whole);
     if let Some(snapshot) = &newest {
         history.read_snapshot(&mut snapshot.head.payload()?)?;
     }
-    let log_dir = replica.join("group-0/log");
-    if !log_dir.exists() {
+    if !replica.join("group-0/log").exists() {
         return Ok(history);
     }
-    let log = match offline.log() {
-        Err(failure) if failure.code == Code::Unavailable && !complete => OfflineLog::read(&log_dir, 0)?,
-        log => log?,
-    };
+    let log = offline.log()?;
     let (first, end) = log.range();
     for index in newest.map_or(0, |snapshot| snapshot.head.next_log_index()).max(first)..end {
         if let Payload::Normal(batch) = log.entry(index)?.0.payload {

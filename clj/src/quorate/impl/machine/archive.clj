@@ -63,11 +63,11 @@
       {:partitions present, :missing-partitions missing, :warning (wire/take-string in)})))
 
 (defn recover!
-  "Describes what can be recovered from `dir`, as `quorate.backup/survey` does. Unless `mode` is `:dry-run`, the next
-  node started there bootstraps a new cluster, at `revision` if given. `:whole` needs all partitions; `:partial` does
-  not."
-  [dir mode revision]
-  (let [body (cond-> (wire/u8! (wire/sink) (case mode :dry-run 0, :whole 1, :partial 2)) revision (wire/u64! revision))
+  "Describes what can be recovered from `dir`, as `quorate.backup/survey` does. With `force?`, the next node started
+  there bootstraps a new cluster. The options are those of `quorate.backup/recover!`."
+  [dir force? {:keys [revision partial? lose-moved-keys?]}]
+  (let [bits (bit-or (if force? 1 0) (if (true? partial?) 2 0) (if (true? lose-moved-keys?) 4 0))
+        body (cond-> (wire/u8! (wire/sink) bits) revision (wire/u64! revision))
         in   (wire/buffer (using dir #(session/control % wire/op-recover (wire/built body))))]
     (merge {:server  (wire/take-string in), :last-entry (.getLong in), :committed-entry (.getLong in)
             :time-ms (.getLong in), :groups (take-all in wire/take-string)}

@@ -19,6 +19,7 @@ use crate::kv::op::{CountAnswer, Read, ScanAnswer, revision_read, with_splits};
 use crate::node::core::Core;
 use crate::node::state::links::{Link, Links};
 use crate::node::state::messages::decode;
+use crate::node::state::problems::Problem;
 use crate::node::state::read_queue::{Then, Waiting};
 use crate::node::tasks::partition_service::{self, Reading, Request};
 use crate::node::tasks::reads;
@@ -115,6 +116,7 @@ async fn serve(core: Arc<Core>, ticket: u64, consistency: Consistency, question:
     let links = &core.applier.links;
     let answer = async {
         core.check_layout()?;
+        core.problems.of(Problem::TakenOut).filter(|_| consistency != Consistency::Local).map_or(Ok(()), Err)?;
         loop {
             let routes = &links.routes();
             let asking = Asking { core: &core, links, routes, ticket, consistency, deadline };

@@ -22,6 +22,7 @@ use crate::partitions::placement::Health;
 use crate::partitions::recovery::Order;
 use crate::partitions::{RECOVERY_WARNING, RecoverFrom, Survivor, Survivors};
 use crate::runtime::chance::fill_random;
+use crate::runtime::durable::blocking;
 
 /// Exceeds the commands that an unpublished child can still get while it is being replaced.
 const REVISION_MARGIN: u64 = 10_000;
@@ -30,10 +31,29 @@ const REVISION_MARGIN: u64 = 10_000;
 pub async fn run(core: &Arc<Core>, order: Order, deadline: Instant) -> Result<Survivors, Failure> {
     // Early, so that the caller learns more than a generic timeout says.
     let (number, deadline) = (order.partition, deadline - calls::RETRY * 3);
-    let partition = lookup(core, number, deadline).await?;
+    let mut partition = lookup(core, number, deadline).await?;
     let Some(from) = &order.from else { return Ok(survivors(core, number, &partition).await) };
+    let former = partition.cluster;
+    while partition.cluster == former {
+        if let Some(found) = attempt(core, &order, from, &partition, deadline).await? {
+            return Ok(found);
+        }
+        partition = lookup(core, number, deadline).await?;
+    }
+    Err(Failure::invalid(format!("Another request has recovered partition {number}; see the status.")))
+}
+
+/// `None` if the map's entry is no longer `partition`.
+async fn attempt(
+    core: &Arc<Core>,
+    order: &Order,
+    from: &RecoverFrom,
+    partition: &Partition,
+    deadline: Instant,
+) -> Result<Option<Survivors>, Failure> {
+    let number = order.partition;
     let prepare = async {
-        let found = leaderless(core, number, &partition).await?;
+        let found = leaderless(core, number, partition).await?;
         let heard = core.link(number).map_or(0, |link| link.heard.load(Ordering::Acquire));
         let reached = found.replicas.iter().map(|one| one.revision).fold(heard, u64::max);
         let group = NewGroup { reached, revision: order.revision, ..new_group(number)? };
@@ -43,15 +63,31 @@ pub async fn run(core: &Arc<Core>, order: Order, deadline: Instant) -> Result<Su
     let late = |_| Failure::new(Code::Unavailable, "Nothing was changed: the recovery needs a longer timeout.");
     let (found, group, server) = timeout_at(deadline, prepare).await.map_err(late)??;
     // Staging a backup takes long enough for servers to come back.
-    let again = timeout_at(deadline, survivors(core, number, &partition)).await.map_err(late);
+    let again = timeout_at(deadline, survivors(core, number, partition)).await.map_err(late);
     if let Err(failure) = again.and_then(|again| check_no_leader(number, &again)) {
         tokio::spawn(withdraw(core.clone(), group, server));
         return Err(failure);
     }
     tracing::warn!("Recovering partition {number} on {server}. {RECOVERY_WARNING}");
     let late = format!("Partition {number} has no leader yet. Its recovery on {server} may continue; see the status.");
-    let replaced = timeout_at(deadline, replace(core, group, partition.cluster, &server)).await;
-    replaced.map_err(|_| Failure::new(Code::Timeout, late))?.map(|()| found)
+    let replaced = timeout_at(deadline, replace(core, group, partition, &server)).await;
+    Ok(replaced.map_err(|_| Failure::new(Code::Timeout, late))?.then_some(found))
+}
+
+/// Removes what interrupted recoveries have staged on this server, once partition `number` has a leader. The files
+/// of the map's group stay until it is `adopted`.
+pub async fn sweep(core: &Arc<Core>, number: u16, adopted: Option<ClusterId>) -> Result<(), Failure> {
+    let Some(partition) = core.map().and_then(|map| map.partition(number).cloned()) else { return Ok(()) };
+    let directories = staging::directories(core, number);
+    let (mut staged, directories) = blocking(move || Ok((directories.all_staged()?, directories))).await?;
+    if staged.is_empty() || !has_leader(core, number, &partition).await {
+        return Ok(());
+    }
+    // Their proposals may still be in flight, and would replace the group by one whose data is gone.
+    let map = calls::control(core, Control::CancelRecoveries { partition: number }).await?;
+    let current = map.partition(number).and_then(|partition| partition.cluster);
+    staged.retain(|cluster| Some(*cluster) != current || current == adopted);
+    blocking(move || staged.into_iter().try_for_each(|cluster| directories.discard(&directories.staged(cluster)))).await
 }
 
 /// Gives a restored cluster an empty group for the child of an unpublished split, which backups leave out.
@@ -68,10 +104,11 @@ pub async fn recreate_child(core: &Arc<Core>, number: u16) -> Result<(), Failure
 /// Replaces the group `former` of a cancelled split's child by an empty one. Its replicas are set aside.
 pub async fn replace_child(core: &Arc<Core>, number: u16, former: Option<ClusterId>) -> Result<(), Failure> {
     tracing::warn!("A recovery lost the split that created partition {number}, so its data is being set aside.");
+    let changed = core.map().and_then(|map| Some(map.partition(number)?.changed)).unwrap_or_default();
     // Reads wait for the revisions that their server has seen of the former group.
     let heard = core.link(number).map_or(0, |link| link.heard.load(Ordering::Acquire));
     let (cluster, server) = (stage_empty(core, number, heard + REVISION_MARGIN).await?, core.config.name.clone());
-    calls::control(core, Control::Recovered { partition: number, former, cluster, server }).await.map(drop)
+    calls::control(core, Control::Recovered { partition: number, former, changed, cluster, server }).await.map(drop)
 }
 
 async fn stage_empty(core: &Core, number: u16, min_revision: u64) -> Result<ClusterId, Failure> {
@@ -81,7 +118,7 @@ async fn stage_empty(core: &Core, number: u16, min_revision: u64) -> Result<Clus
     staging::stage(core, NewGroup { revision, ..group }, Source::Empty).await.map(|()| group.cluster)
 }
 
-/// Only for a `group` that was never proposed: a proposal can take effect at any later time.
+/// Only for a `group` that was never proposed or was refused: a proposal can take effect at any later time.
 async fn withdraw(core: Arc<Core>, group: NewGroup, server: String) {
     let request = Request::Stage(group, Source::Withdrawn);
     if let Err(failure) = calls::call(&core, &server, request, core.call_timeout() * 10).await {
@@ -194,10 +231,11 @@ async fn stage(core: &Arc<Core>, group: NewGroup, from: &RecoverFrom, found: &Su
     }
 }
 
-/// Replaces the group `former` in the map, and waits for the new one's leader.
-async fn replace(core: &Arc<Core>, group: NewGroup, former: Option<ClusterId>, server: &str) -> Result<(), Failure> {
+/// Replaces the map's entry, and waits for the leader of `group`. False if the entry is no longer `expected`.
+async fn replace(core: &Arc<Core>, group: NewGroup, expected: &Partition, server: &str) -> bool {
     let NewGroup { partition: number, cluster, .. } = group;
-    let control = Control::Recovered { partition: number, former, cluster, server: server.into() };
+    let Partition { cluster: former, changed, .. } = *expected;
+    let control = Control::Recovered { partition: number, former, changed, cluster, server: server.into() };
     while let Err(failure) = calls::control(core, control.clone()).await {
         tracing::debug!("Recording the recovery of partition {number} again: {failure}");
         sleep(calls::RETRY).await;
@@ -205,13 +243,21 @@ async fn replace(core: &Arc<Core>, group: NewGroup, former: Option<ClusterId>, s
     loop {
         let partition = core.map().and_then(|map| map.partition(number).cloned()).unwrap_or_default();
         if partition.cluster != Some(cluster) {
-            return Err(Failure::invalid(format!("Another request has recovered partition {number}; see the status.")));
+            withdraw(core.clone(), group, server.into()).await;
+            return false;
         }
-        for server in &partition.servers {
-            if calls::call(core, server, Request::Leads(number), core.call_timeout()).await.is_ok() {
-                return Ok(());
-            }
+        if has_leader(core, number, &partition).await {
+            return true;
         }
         sleep(core.partition_poll_interval()).await;
     }
+}
+
+async fn has_leader(core: &Arc<Core>, number: u16, partition: &Partition) -> bool {
+    for server in &partition.servers {
+        if calls::call(core, server, Request::Leads(number), core.call_timeout()).await.is_ok() {
+            return true;
+        }
+    }
+    false
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::runtime::Handle;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{calls, recovery};
 use crate::base::error::{Code, Failure};
@@ -33,6 +33,8 @@ use crate::runtime::durable::blocking;
 
 /// The longest that a stored replica waits for the root group after a restart.
 const MAP_WAIT_MAX: Duration = Duration::from_secs(4);
+/// How often to look for the files of interrupted recoveries.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Replicas need no observer: they issue no tickets, and their leader is polled.
 struct Unobserved;
@@ -58,6 +60,7 @@ pub async fn run(core: &Arc<Core>, links: &Links, number: u16) {
     let mut manager = ReplicaManager { core, number, name: group_name(number), may_exist: true, adopted: None };
     let mut placed = core.applier.placed.subscribe();
     manager.await_current_map().await;
+    let mut swept = Instant::now();
     loop {
         drop(placed.borrow_and_update());
         match manager.poll().await {
@@ -69,6 +72,13 @@ pub async fn run(core: &Arc<Core>, links: &Links, number: u16) {
                 }
                 sleep(core.call_timeout()).await;
             }
+        }
+        // In this task, so that it cannot overlap with an adoption.
+        if swept.elapsed() >= SWEEP_INTERVAL && !core.is_closing() {
+            if let Err(failure) = recovery::sweep(core, number, manager.adopted).await {
+                tracing::warn!("Cannot remove the staged files of partition {number} yet: {failure}");
+            }
+            swept = Instant::now();
         }
         drop(tokio::time::timeout_at(aligned::next(core.partition_poll_interval() * 2), placed.changed()).await);
     }

@@ -148,7 +148,9 @@ pub fn replica(core: &Core, number: u16) -> Result<Arc<Core>, Failure> {
 }
 
 fn leading(core: &Core, number: u16) -> Result<Arc<Core>, Failure> {
-    Some(replica(core, number)?).filter(|replica| replica.leads()).ok_or_else(Failure::not_leader)
+    // The map of a removed server is frozen, so it may name a group that a recovery has replaced.
+    let removed = core.problems.has(Problem::TakenOut);
+    Some(replica(core, number)?).filter(|replica| replica.leads() && !removed).ok_or_else(Failure::not_leader)
 }
 
 async fn while_leading<T>(replica: &Core, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {

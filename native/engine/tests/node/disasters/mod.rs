@@ -1,6 +1,8 @@
 //! Backups and recoveries of partitioned stores, in one runtime with paused time.
 
 mod backups;
+mod intents;
 mod offline;
 mod online;
+mod races;
 mod site;

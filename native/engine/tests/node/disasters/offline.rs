@@ -3,15 +3,32 @@
 use std::fs;
 use std::path::Path;
 
+use quorate_engine::kv::op::Txn;
 use quorate_engine::session::Op;
 use quorate_engine::{Failure, archive};
 
 use super::site::{LONG, Site, assert_refused, forced, layout, simulate};
-use crate::clients::world::{pause, until};
+use crate::clients::world::{command, pause, until};
 use crate::support::copy;
 
-fn recover(dir: &Path) -> Result<Vec<u8>, Failure> {
-    archive::open(dir).control(Op::Recover, vec![1].into())
+const PARTIAL: u8 = 2;
+const LOSE_MOVED_KEYS: u8 = 4;
+
+pub fn recover(dir: &Path) -> Result<Vec<u8>, Failure> {
+    recover_with(dir, 0)
+}
+
+fn recover_with(dir: &Path, flags: u8) -> Result<Vec<u8>, Failure> {
+    archive::open(dir).control(Op::Recover, vec![1 | flags].into())
+}
+
+/// Servers whose shared WAL does not fill up during a test.
+async fn with_large_wal(names: &'static str) -> Site {
+    let mut site = Site::new(names, layout(&[]));
+    site.tune = |config| config.log_bytes = 16 << 20;
+    site.start(names).await;
+    site.settle().await;
+    site
 }
 
 #[test]
@@ -57,6 +74,7 @@ fn a_missing_partition_is_named_and_can_come_from_a_survivor_that_is_further_ahe
         pause(2_000).await;
         site.stop("bcde").await;
         assert_refused(recover(&site.dir('a')), "group-partition-2 (on b, c, d)");
+        assert_refused(recover_with(&site.dir('a'), LOSE_MOVED_KEYS), "--partial");
         copy(&site.dir('b').join("group-partition-2"), &site.dir('a').join("group-partition-2"));
         recover(&site.dir('a')).unwrap();
         site.start("a").await;
@@ -126,12 +144,76 @@ fn a_parent_that_has_purged_is_refused_unless_its_child_can_take_over() {
             };
             update("group-partition-1");
             assert_refused(recover(&dir), cause);
+            assert_refused(recover_with(&dir, PARTIAL), cause);
             if planned {
                 update("group-partition-2");
                 recover(&dir).unwrap();
                 lagging.start("a").await;
                 assert_eq!(lagging.get("zoe").await.as_deref(), Some("kept"));
+            } else {
+                recover_with(&dir, LOSE_MOVED_KEYS).unwrap();
+                lagging.start("a").await;
+                assert_eq!(lagging.get("zoe").await, None);
+                lagging.put("zoe", "new").await;
             }
         });
     }
+}
+
+#[test]
+fn a_child_that_is_behind_its_published_split_is_refused() {
+    simulate(async {
+        let mut site = Site::running("a", layout(&[])).await;
+        let (child, early) = (site.dir('a').join("group-partition-2"), site.dir('x'));
+        drop(site.a().split("n".into(), forced(), LONG));
+        while site.a().split_status().is_none_or(|split| split.phase != "sealing") {
+            pause(1).await;
+        }
+        site.stop("a").await;
+        copy(&child, &early);
+        site.start("a").await;
+        site.split("n").await;
+        site.stop("a").await;
+        fs::remove_dir_all(&child).unwrap();
+        copy(&early, &child);
+        assert_refused(recover(&site.dir('a')), "partition 2 missed the end");
+    });
+}
+
+#[test]
+fn a_split_that_is_only_in_the_shared_wal_is_found() {
+    simulate(async {
+        let site = with_large_wal("a").await;
+        site.put("zoe", "moved").await;
+        let crashed = site.dir('x');
+        copy(&site.dir('a'), &crashed);
+        site.split("n").await;
+        until(|| site.a().split_status().is_none()).await;
+        fs::copy(site.dir('a').join("groups-journal"), crashed.join("groups-journal")).unwrap();
+        assert_refused(recover(&crashed), "missed a split of partition 1");
+    });
+}
+
+/// The log files of all replicas have the same names, so the survivor's WAL used to overwrite parts of the copy.
+#[test]
+fn the_shared_wal_of_a_crashed_survivor_spares_a_replica_copied_from_another() {
+    simulate(async {
+        let (mut site, mut crashed) = (with_large_wal("abc").await, Site::new("a", layout(&[])));
+        site.stop("b").await;
+        site.put("zoe", "old").await;
+        site.put("zoe", "old").await;
+        site.start("b").await;
+        let wal = fs::read(site.dir('a').join("groups-journal")).unwrap();
+        site.stop("a").await;
+        site.nodes[&'b'].write(command(&Txn::put("zoe", "new")), LONG).await.unwrap();
+        site.stop("bc").await;
+        let (dir, group) = (crashed.dir('a'), "group-partition-1");
+        copy(&site.dir('a'), &dir);
+        fs::write(dir.join("groups-journal"), wal).unwrap();
+        fs::remove_dir_all(dir.join(group)).unwrap();
+        copy(&site.dir('b').join(group), &dir.join(group));
+        recover(&dir).unwrap();
+        crashed.start("a").await;
+        assert_eq!(crashed.get("zoe").await.as_deref(), Some("new"));
+    });
 }

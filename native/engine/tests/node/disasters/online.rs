@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use quorate_engine::client::Client;
 use quorate_engine::config::ClientConfig;
 use quorate_engine::kv::WatchSink;
-use quorate_engine::kv::op::{Event, Life, Txn};
+use quorate_engine::kv::op::{Event, Life, Read, Txn};
 use quorate_engine::partitions::{RecoverFrom, Survivors};
 use quorate_engine::session::Consistency;
 use quorate_engine::{Code, Failure};
@@ -27,15 +27,6 @@ async fn five_servers() -> Site {
 
 async fn recover(site: &Site, partition: u16, from: RecoverFrom) -> Result<Survivors, Failure> {
     site.a().recover_partition(partition, from, None, LONG).await
-}
-
-/// Deletes the only replica of `partitions`.
-async fn lose(site: &mut Site, partitions: &[u16]) {
-    site.stop("a").await;
-    for number in partitions {
-        std::fs::remove_dir_all(site.dir('a').join(format!("group-partition-{number}"))).unwrap();
-    }
-    site.start("a").await;
 }
 
 #[derive(Default)]
@@ -133,7 +124,7 @@ fn a_backup_that_is_older_than_a_split_recovers_its_parent_and_its_child() {
         site.split("n").await;
         site.put("anna", "later").await;
         site.put("zoe", "later").await;
-        lose(&mut site, &[2, 3]).await;
+        site.lose(&[2, 3]).await;
         assert_refused(recover(&site, 2, RecoverFrom::BestSurvivor).await, "No current replica");
         let no_backup = RecoverFrom::Backup(site.dir('a').join("node"));
         assert_eq!(recover(&site, 2, no_backup).await.unwrap_err().code, Code::Corrupt);
@@ -144,7 +135,7 @@ fn a_backup_that_is_older_than_a_split_recovers_its_parent_and_its_child() {
             assert_eq!(site.get(key).await.as_deref(), Some(value));
         }
         until(|| site.a().partitions().iter().map(|one| one.keys).eq([1, 1, 1])).await;
-        lose(&mut site, &[3]).await;
+        site.lose(&[3]).await;
         recover(&site, 3, RecoverFrom::Empty).await.unwrap();
         site.put("yves", "new").await;
         assert_eq!((site.get("zoe").await, site.count().await), (None, 3));
@@ -164,7 +155,7 @@ fn a_split_completes_when_its_parent_or_its_child_is_recovered_in_any_phase() {
             while site.a().split_status().is_none_or(|split| split.phase != phase) {
                 pause(1).await;
             }
-            lose(&mut site, &[lost]).await;
+            site.lose(&[lost]).await;
             let had_zoe = (lost == 2) == (phase == "purging");
             let from = if lost == 2 && !had_zoe { RecoverFrom::Empty } else { RecoverFrom::Backup(file) };
             recover(&site, lost, from).await.unwrap();
@@ -196,4 +187,41 @@ fn a_survivor_that_was_still_importing_is_used_only_if_named() {
         recover(&site, 2, RecoverFrom::Survivor("c".into())).await.unwrap();
         site.put("zoe", "new").await;
     });
+}
+
+/// Removed servers never get the new map, and used to keep answering linearizable reads from the old group.
+#[test]
+fn a_quorum_of_the_old_group_stops_serving_when_it_reaches_the_cluster() {
+    for removed in [false, true] {
+        simulate(async {
+            let mut site = five_servers().await;
+            site.stop("de").await;
+            recover(&site, 1, RecoverFrom::BestSurvivor).await.unwrap();
+            for name in ["d", "e"] {
+                if removed {
+                    site.a().remove_member(name, LONG).await.unwrap();
+                }
+                site.network.separate(name, &["a", "b", "c"]);
+            }
+            site.start("de").await;
+            let put = |name, value| site.nodes[&name].write(command(&Txn::put("k", value)), LONG / 12);
+            put('d', "discarded").await.unwrap();
+            let known_leader = || site.nodes[&'d'].partitions().remove(0).leader;
+            until(|| known_leader().is_some()).await;
+            let (leader, follower) = if known_leader().as_deref() == Some("d") { ('d', 'e') } else { ('e', 'd') };
+
+            site.network.heal();
+            site.network.separate(&follower.to_string(), &["a", "b", "c"]);
+            if removed {
+                until(|| site.nodes[&leader].status().contains("was removed")).await;
+                let get = Read::Get { key: "k".into() }.encode().into();
+                assert_refused(site.nodes[&leader].read(Consistency::Linearizable, get, LONG).await, "was removed");
+                assert_refused(put(leader, "refused").await, "was removed");
+            } else {
+                until(|| site.dir(leader).join("former-partition-1-1").exists()).await;
+            }
+            put(follower, "refused").await.unwrap_err();
+            assert_eq!(site.get("k").await, None);
+        });
+    }
 }

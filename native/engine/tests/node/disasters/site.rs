@@ -117,12 +117,21 @@ impl Site {
         join_all(nodes.iter().map(Node::close_inline)).await;
     }
 
+    /// Restarts "a" without its replicas of `partitions`.
+    pub async fn lose(&mut self, partitions: &[u16]) {
+        self.stop("a").await;
+        for number in partitions {
+            std::fs::remove_dir_all(self.dir('a').join(format!("group-partition-{number}"))).unwrap();
+        }
+        self.start("a").await;
+    }
+
     /// Waits until every partition has a leader and all its replicas.
     pub async fn settle(&self) {
         self.a().barrier(Consistency::Linearizable, LONG).await.unwrap();
         let settled = |one: &PartitionStatus| {
             one.joining.len() + one.leaving.len() + one.problems.len() == 0
-                && one.servers.len() == self.nodes.len().min(3)
+                && one.servers.len() == self.nodes.len().min(self.layout.as_ref().map_or(3, |it| it.replicas))
                 && one.leader.as_ref() == one.servers.first()
         };
         until(|| self.a().partitions().iter().all(settled)).await;

@@ -28,7 +28,7 @@ use crate::base::error::Failure;
 use crate::base::planted::{self, Defect};
 use crate::datadir;
 use crate::runtime::chance::random_u64;
-use crate::runtime::disk::{Disk, DiskFile, Open, write_all_at};
+use crate::runtime::disk::{Disk, DiskFile, Open, OsDisk, write_all_at};
 
 /// The shared WAL's name in the node's data directory.
 const NAME: &str = "groups-journal";
@@ -224,6 +224,18 @@ fn read(dir: &Path) -> Result<Option<Contents>, Failure> {
         }
     }
     Ok(None)
+}
+
+/// Completes the log files of the stopped node at `dir` from its WAL, and empties the WAL. Skips the `replaced`
+/// directories, whose files only share their names with those that the node wrote. Fails with `Corrupt`, `Io`.
+pub fn drain(dir: &Path, replaced: &[PathBuf]) -> Result<(), Failure> {
+    let Some(mut contents) = read(dir)?.filter(|contents| !contents.is_empty()) else { return Ok(()) };
+    contents.retain(|name, _| !replaced.iter().any(|group| dir.join(name).starts_with(group)));
+    // The node resizes it when it starts.
+    let (wal, path) = (SharedWal::new(Arc::new(OsDisk), dir, FILL_BYTES), dir.join(NAME));
+    let failed = |error| Failure::io(format!("Replaying {}", path.display()), &error);
+    wal.replay(&contents).map_err(failed)?;
+    wal.create(&path, random_u64()?).map(drop).map_err(failed)
 }
 
 /// Checks, read-only, that the log files below `within` contain everything in the WAL of `dir`. Fails with

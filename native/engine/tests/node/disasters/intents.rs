@@ -1,0 +1,64 @@
+//! What recoveries make of an unfinished transaction that partition 1 decides and partition 2 has prepared.
+
+use quorate_engine::kv::op::Txn;
+use quorate_engine::partitions::RecoverFrom;
+
+use super::offline::recover;
+use super::site::{LONG, Site, layout, simulate};
+use crate::clients::world::{command, pause, until};
+use crate::support::copy;
+
+/// Returns when the decision is on its way to the disk.
+async fn begin_transfer(site: &Site) {
+    assert_eq!(settled_balances(site).await, [0, 0]);
+    let writes = [Txn::add("anna", -5).writes, Txn::add("zoe", 5).writes].concat();
+    drop(site.a().write(command(&Txn { writes, ..Txn::default() }), LONG));
+    while site.a().inspect_store(2).unwrap().intents().is_empty() {
+        pause(1).await;
+    }
+    pause(1).await;
+}
+
+async fn settled_balances(site: &Site) -> [i64; 2] {
+    let balances = [site.balance("anna").await, site.balance("zoe").await];
+    for store in [1, 2].map(|number| site.a().inspect_store(number).unwrap()) {
+        until(|| store.intents().is_empty() && store.commits().is_empty()).await;
+    }
+    balances
+}
+
+#[test]
+fn an_offline_recovery_commits_it_if_the_decision_survived_and_aborts_it_otherwise() {
+    for (decided, expected) in [(true, [-5, 5]), (false, [0, 0])] {
+        simulate(async {
+            let mut site = Site::running("a", layout(&["n"])).await;
+            let (decider, earlier) = (site.dir('a').join("group-partition-1"), site.dir('x'));
+            site.stop("a").await;
+            copy(&decider, &earlier);
+            site.start("a").await;
+            begin_transfer(&site).await;
+            site.stop("a").await;
+            if !decided {
+                std::fs::remove_dir_all(&decider).unwrap();
+                copy(&earlier, &decider);
+            }
+            recover(&site.dir('a')).unwrap();
+            site.start("a").await;
+            assert_eq!(settled_balances(&site).await, expected);
+        });
+    }
+}
+
+#[test]
+fn an_online_recovery_aborts_it_without_its_decision_and_leaves_half_of_it_without_its_intent() {
+    for (lost, expected) in [(1, [0, 0]), (2, [-5, 0])] {
+        simulate(async {
+            let mut site = Site::running("a", layout(&["n"])).await;
+            let before = site.backup().await;
+            begin_transfer(&site).await;
+            site.lose(&[lost]).await;
+            site.a().recover_partition(lost, RecoverFrom::Backup(before), None, LONG).await.unwrap();
+            assert_eq!(settled_balances(&site).await, expected);
+        });
+    }
+}
