@@ -26,7 +26,7 @@ fn own(core: &Core) -> String {
     let mut out = String::new();
     let view = core.leadership.borrow().clone();
     let progress = *core.applier.progress.borrow();
-    let (in_flight, in_flight_bytes) = core.pending.in_flight();
+    let (in_flight, in_flight_bytes) = super::status::in_flight(core);
     gauge(&mut out, "quorate_leader", "1 if this node is the leader.", u64::from(view.role == Role::Leader) as f64);
     let led = u64::from(view.leader.is_some()) as f64;
     gauge(&mut out, "quorate_quorum", "1 if this node knows a leader with a majority.", led);

@@ -91,12 +91,18 @@ pub fn quote(text: &str) -> String {
     quoted
 }
 
+/// The unanswered commands in all windows and in the router's queue, and their bytes.
+pub(super) fn in_flight(core: &Core) -> (usize, usize) {
+    let sizes = core.windows().map(|window| window.in_flight());
+    sizes.fold(core.router.in_flight(), |sum, (count, bytes)| (sum.0 + count, sum.1 + bytes))
+}
+
 /// The status of a node.
 pub fn status(core: &Core) -> String {
     let identity = core.identity.read().clone();
     let view = core.leadership.borrow().clone();
     let progress = *core.applier.progress.borrow();
-    let (in_flight, in_flight_bytes) = core.pending.in_flight();
+    let (in_flight, in_flight_bytes) = in_flight(core);
     let leader_address = match &view.leader {
         Some(Leader::Me) => Some(core.config.address()),
         Some(Leader::Other { address, .. }) => Some(address.as_str()),
