@@ -55,6 +55,8 @@ impl Sender for Core {
     fn admit(&self, partition: u16, body: &Bytes) -> Result<u16, Failure> {
         let version = self.version_for(body);
         if partition != EVERYWHERE {
+            // Partitions imply version 1. A command that waited for this node to learn that could be overtaken.
+            let version = if version > 1 { version } else { 0 };
             return self.problems.of(Problem::TakenOut).map_or(Ok(version), Err);
         }
         // A command before the map would make this a store without partitions.

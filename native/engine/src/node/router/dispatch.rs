@@ -218,6 +218,12 @@ impl Dispatch<'_> {
     /// A window did not accept a command of `request`.
     pub fn not_sent(&mut self, request: Request, partition: u16, failure: Failure) {
         match failure.code {
+            // Later requests would overtake one that backs off.
+            Code::Overloaded if !self.sender.window(partition).is_drained() => {
+                self.state.holds.entry(partition).or_default();
+                let setback = Some((partition, failure.code));
+                self.state.queue.put(Request { setback, ..request }, Some(Wait::Window(partition)));
+            }
             Code::Overloaded => self.back_off(request, partition, failure.code),
             _ => self.discard(request, Err(failure)),
         }
@@ -243,7 +249,7 @@ impl Dispatch<'_> {
 fn overdue(setback: Option<(u16, Code)>) -> Failure {
     let cause = match setback {
         Some((_, Code::Moved)) => "A split of its keys did not complete in time".into(),
-        Some((partition, Code::Busy)) => format!("Other transactions kept its keys in partition {partition} locked"),
+        Some((partition, Code::Busy)) => format!("Unfinished transactions in partition {partition} blocked it"),
         Some((partition, _)) => format!("Partition {partition} did not process it in time"),
         None => "It ran out of time behind earlier requests".into(),
     };

@@ -8,12 +8,18 @@
 //! - Those that were in the window behind a refused one are refused too, by the partition's fence. The router lets the
 //!   window drain, lifts the fence, and resubmits in order.
 //! - After a split, the child gets nothing until the parent's window has drained.
+//!
+//! Requests for one partition keep their order too, unless one of them backs off after `Busy` or waits for a
+//! coordinator. Others then overtake it, or one locked key would stop all of the sender's writes to that partition.
 
 mod conflicts;
 mod coordinator;
 mod dispatch;
 mod plan;
 mod queue;
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests;
 mod transactions;
 
 use std::collections::BTreeMap;
