@@ -35,6 +35,19 @@ impl Rights {
         writes.try_for_each(|write| self.check_write(write))
     }
 
+    /// Whether the holder may also write the keys that `txn` guards or gets.
+    pub fn may_write_read_set(&self, txn: &Txn) -> bool {
+        let guards = txn.guards.iter().map(|Guard { key, condition }| match condition {
+            Condition::Unchanged(_) | Condition::AtMost(..) => self.check_range(Right::Write, &Range::under(key)),
+            _ => self.check_key(Right::Write, key),
+        });
+        let gets = txn.writes.iter().chain(&txn.else_writes).map(|write| match write {
+            Write::Get { key } => self.check_key(Right::Write, key),
+            _ => Ok(()),
+        });
+        guards.chain(gets).all(|checked| checked.is_ok())
+    }
+
     fn check_guard(&self, Guard { key, condition }: &Guard) -> Result<(), Failure> {
         match condition {
             Condition::Exists

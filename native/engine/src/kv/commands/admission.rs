@@ -3,9 +3,9 @@
 use super::overlay::Overlay;
 use super::split::child;
 use super::step::Abort;
-use super::waiters;
+use super::{quotas, waiters};
 use crate::base::error::{Code, Failure};
-use crate::base::limits::{COMMIT_RECORDS_MAX, FENCES_MAX, INTENT_BYTES_MAX, INTENTS_MAX};
+use crate::base::limits::FENCES_MAX;
 use crate::base::machine::Committed;
 use crate::base::planted::{self, Defect};
 use crate::kv::op::{Span, Txn};
@@ -14,11 +14,11 @@ use crate::kv::record::coordination::{Fence, Waiting, fence_key};
 use crate::kv::state::coordination::Unsettled;
 
 /// What a command does with its transaction.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy)]
 pub enum Role {
     Apply,
-    Prepare,
-    Decide,
+    Prepare { owner: u64, decider: u16 },
+    Decide { owner: u64 },
 }
 
 pub fn busy() -> Abort {
@@ -51,19 +51,19 @@ fn check(overlay: &mut Overlay, command: &Committed, txn: &Txn, role: Role) -> R
     let (who, footprint) = (Waiting::Sender(command.id.node), txn.footprint());
     let locked = state.unsettled.conflicts(&footprint) && !planted::is(Defect::IntentDoesNotLock);
     // The other roles hold no locks, so they cannot starve a waiter.
-    if locked || (role == Role::Prepare && waiters::must_yield(&state.waiters, who, &footprint, command.time_ms)) {
+    let prepares = matches!(role, Role::Prepare { .. });
+    if locked || (prepares && waiters::must_yield(&state.waiters, who, &footprint, command.time_ms)) {
         waiters::join(overlay, who, footprint, command.time_ms)?;
         return Err(busy());
     }
     Ok(waiters::leave(overlay, who, footprint, command.time_ms)?)
 }
 
-fn is_full(Unsettled { intents, commits }: &Unsettled, role: Role) -> bool {
-    let bytes = || intents.values().map(|intent| intent.bytes).sum::<usize>();
+fn is_full(unsettled: &Unsettled, role: Role) -> bool {
     match role {
         Role::Apply => false,
-        Role::Prepare => intents.len() >= INTENTS_MAX || bytes() >= INTENT_BYTES_MAX,
-        Role::Decide => commits.len() >= COMMIT_RECORDS_MAX,
+        Role::Prepare { owner, decider } => !quotas::admits_intent(unsettled, owner, decider),
+        Role::Decide { owner } => !quotas::admits_commit(unsettled, owner),
     }
 }
 
@@ -74,7 +74,9 @@ fn fence<'a>(overlay: &'a Overlay, command: &Committed) -> Option<&'a Span> {
 
 fn extend_fence(overlay: &mut Overlay, command: &Committed, txn: &Txn) -> Result<(), Failure> {
     let before = fence(overlay, command);
-    let ranges = before.into_iter().flat_map(Span::ranges).cloned().chain(txn.keys().map(|(keys, _)| keys.range()));
+    // Moved keys are refused anyway. A fence widened over them would reorder the writes to keys that stay.
+    let owned = txn.keys().flat_map(|(keys, _)| overlay.coordination.ownership.moved.remove_from(keys.range()));
+    let ranges = before.into_iter().flat_map(Span::ranges).cloned().chain(owned);
     let span = ranges.collect::<Span>().bounded();
     if before == Some(&span) {
         return Ok(());

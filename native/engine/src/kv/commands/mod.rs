@@ -7,6 +7,7 @@ mod number;
 pub mod overlay;
 pub mod queue_heads;
 pub mod queues;
+mod quotas;
 pub mod split;
 mod step;
 mod two_phase;

@@ -12,12 +12,13 @@ use super::execute::{first_failed, run_writes};
 use super::overlay::Overlay;
 use super::step::{Abort, answer, invalid};
 use crate::base::error::{Code, Failure};
-use crate::base::limits::{ENTRY_BYTES_MAX, PARTITIONS_MAX, RECEIPTS_MAX};
+use crate::base::limits::{ABORT_RECORDS_MAX, ENTRY_BYTES_MAX, PARTITIONS_MAX, RECEIPTS_MAX};
 use crate::base::machine::Committed;
 use crate::base::planted::{self, Defect};
 use crate::kv::op::{Decide, Decision, Keys, Prepare, QUEUES, TwoPhase, TxnId, TxnOutcome, Verdict, Vote, Write};
 use crate::kv::record::coordination::{
-    ABORT_EPOCH, COMMIT, Commit, INTENT, KEPT_OUTCOME, RECEIPTS, Receipt, StoredIntent, store, txn_key,
+    ABORT, ABORT_EPOCH, ABORTED_IDS, COMMIT, Commit, INTENT, KEPT_OUTCOME, RECEIPTS, Receipt, StoredIntent, store,
+    txn_key,
 };
 use crate::kv::record::{EXPIRY, REVISION_MAX};
 use crate::kv::state::coordination::Intent;
@@ -38,7 +39,7 @@ fn prepare(overlay: &mut Overlay, command: &Committed, prepare: Prepare) -> Resu
     let stored = StoredIntent { sender: command.id, prepare };
     let record = store(&stored)?;
     let intent = Intent::new(stored, record.len());
-    let Prepare { id, part, .. } = &intent.stored.prepare;
+    let Prepare { id, decider, part, .. } = &intent.stored.prepare;
     if overlay.coordination.unsettled.intents.contains_key(id) {
         return Err(invalid("This transaction is already prepared. Give each attempt a new id."));
     }
@@ -48,7 +49,7 @@ fn prepare(overlay: &mut Overlay, command: &Committed, prepare: Prepare) -> Resu
                        nothing was done: use one transaction for each partition.";
         return Err(Abort::Refused(Failure::new(Code::CrossPartition, message)));
     }
-    admission::admit(overlay, command, part, Role::Prepare)?;
+    admission::admit(overlay, command, part, Role::Prepare { owner: id.owner, decider: *decider })?;
     let vote = Vote {
         failed: first_failed(overlay, &part.guards)?,
         then: dry_run(overlay, command, &part.writes)?,
@@ -75,11 +76,10 @@ fn decide(overlay: &mut Overlay, command: &Committed, decide: Decide) -> Result<
     if participants.len() > PARTITIONS_MAX {
         return Err(invalid("This transaction names more partitions than a store can have."));
     }
-    let epoch = overlay.load(&[ABORT_EPOCH])?;
-    if decide.epoch != epoch && !planted::is(Defect::LateDecisionCommits) {
-        return Ok(Decision::Stale { epoch });
+    if is_aborted(overlay, id, decide.epoch)? && !planted::is(Defect::LateDecisionCommits) {
+        return Ok(Decision::Stale { epoch: overlay.load(&[ABORT_EPOCH])? });
     }
-    admission::admit(overlay, command, &part, Role::Decide)?;
+    admission::admit(overlay, command, &part, Role::Decide { owner: id.owner })?;
     let failed = first_failed(overlay, &part.guards)?;
     let (verdict, allowed, writes) = match failed.is_none() && !decide.failed_elsewhere {
         true => (Verdict::Then, decide.allow_then, &part.writes),
@@ -144,12 +144,29 @@ fn resolve(overlay: &mut Overlay, command: &Committed, id: TxnId, epoch: u64) ->
     if let Some(commit) = overlay.coordination.unsettled.commits.get(&id) {
         return Ok(commit.verdict);
     }
-    // Revisions are never reused, even after a recovery, so any other epoch is over for good.
-    if epoch == overlay.load::<u64>(&[ABORT_EPOCH])? {
+    if !is_aborted(overlay, id, epoch)? {
         tracing::debug!("Aborting the undecided transaction {id:?} at revision {}.", command.index);
-        overlay.save(&[ABORT_EPOCH], &command.index)?;
+        record_abort(overlay, command, id)?;
     }
     Ok(Verdict::Abort)
+}
+
+fn is_aborted(overlay: &mut Overlay, id: TxnId, epoch: u64) -> Result<bool, Failure> {
+    // Revisions are never reused, even after a recovery, so any other epoch is over for good.
+    Ok(epoch != overlay.load::<u64>(&[ABORT_EPOCH])? || overlay.load::<bool>(&txn_key(ABORT, id))?)
+}
+
+/// A new epoch aborts every undecided transaction, so it serves only to bound the records.
+fn record_abort(overlay: &mut Overlay, command: &Committed, id: TxnId) -> Result<(), Failure> {
+    let mut ids: Vec<TxnId> = overlay.load(&[ABORTED_IDS])?;
+    if ids.len() < ABORT_RECORDS_MAX {
+        ids.push(id);
+        overlay.save(&txn_key(ABORT, id), &true)?;
+    } else {
+        ids.drain(..).try_for_each(|id| overlay.set(EXPIRY, &txn_key(ABORT, id), None))?;
+        overlay.save(&[ABORT_EPOCH], &command.index)?;
+    }
+    overlay.save(&[ABORTED_IDS], &ids)
 }
 
 fn forget(overlay: &mut Overlay, id: TxnId) -> Result<(), Failure> {

@@ -52,10 +52,18 @@ pub fn join(overlay: &mut Overlay, who: Waiting, footprint: Footprint, now_ms: u
     waiters.retain(|waiter| waiter.is_present(now_ms) || waiter.is(who, &new.footprint));
     if let Some(waiter) = waiters.iter_mut().find(|waiter| waiter.is(who, &new.footprint)) {
         *waiter = Waiter { first_ms: waiter.first_ms, ..new };
-    } else if waiters.len() < LOCK_WAITERS_MAX || !new.is_command() {
+    } else if has_room(waiters, &new) || !new.is_command() {
         waiters.push(new);
     }
     save(overlay)
+}
+
+/// One sender gets half of the places that others leave, and so do all readers together: a writer without a place could
+/// wait forever behind overlapping shared locks.
+fn has_room(waiters: &[Waiter], new: &Waiter) -> bool {
+    let alike =
+        |waiter: &&Waiter| waiter.who == new.who || (waiter.footprint.is_read_only() && new.footprint.is_read_only());
+    waiters.len() + waiters.iter().filter(alike).count() < LOCK_WAITERS_MAX
 }
 
 /// Gives up the place, if there is one.

@@ -158,6 +158,11 @@ impl Footprint {
         self.written.overlaps(&other.all) || other.written.overlaps(&self.all)
     }
 
+    /// Whether the transaction can write nothing.
+    pub fn is_read_only(&self) -> bool {
+        self.written.0.is_empty()
+    }
+
     pub(in crate::kv) fn exclusive(span: Span) -> Footprint {
         Footprint { all: span.clone(), written: span }
     }

@@ -40,6 +40,8 @@ pub struct Prepare {
     pub decider: u16,
     /// The decider's abort epoch, as far as the coordinator knows.
     pub epoch: u64,
+    /// How much longer than usual the resolver should wait for the decision.
+    pub extension_ms: u16,
     /// The guards and writes of this partition.
     pub part: Txn,
 }
@@ -77,7 +79,7 @@ pub struct Decide {
 /// The outcome of [`TwoPhase::Decide`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Decision {
-    /// The transaction is aborted, because the abort epoch has changed.
+    /// A resolver has aborted the transaction, or the abort epoch has changed.
     Stale {
         /// The epoch for the next attempt.
         epoch: u64,

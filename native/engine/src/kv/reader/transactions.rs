@@ -8,11 +8,11 @@ use crate::kv::state::coordination::Unsettled;
 
 #[doc(hidden)]
 impl KvReader {
-    /// The prepared transactions, each with its decider and abort epoch.
-    pub fn intents(&self) -> Vec<(TxnId, u16, u64)> {
+    /// The prepared transactions, each with its decider, abort epoch and extension in milliseconds.
+    pub fn intents(&self) -> Vec<(TxnId, u16, u64, u16)> {
         let unsettled = self.unsettled.borrow();
         let prepared = unsettled.intents.values().map(|intent| &intent.stored.prepare);
-        prepared.map(|prepare| (prepare.id, prepare.decider, prepare.epoch)).collect()
+        prepared.map(|prepare| (prepare.id, prepare.decider, prepare.epoch, prepare.extension_ms)).collect()
     }
 
     /// The commit records, each with its verdict and participants.

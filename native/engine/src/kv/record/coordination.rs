@@ -28,7 +28,7 @@ pub const FRAGMENT: u8 = 15;
 pub const INTENT: u8 = 16;
 /// A [`Commit`], by [`txn_key`].
 pub const COMMIT: u8 = 17;
-/// The abort epoch: the revision at which a transaction was last aborted by a participant.
+/// The abort epoch: the revision at which all undecided transactions were last aborted.
 pub const ABORT_EPOCH: u8 = 18;
 /// All [`Receipt`]s, oldest first.
 pub const RECEIPTS: u8 = 19;
@@ -38,6 +38,10 @@ pub const KEPT_OUTCOME: u8 = 20;
 pub const FENCE: u8 = 21;
 /// All [`Waiter`]s, oldest first.
 pub const WAITERS: u8 = 22;
+/// An abort record (`true`), by [`txn_key`].
+pub const ABORT: u8 = 23;
+/// The [`TxnId`]s of all abort records.
+pub const ABORTED_IDS: u8 = 24;
 
 /// A parent's latest split.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -39,7 +39,7 @@ fn fuzz_splits_and_two_phase_commit() {
     let record = Copied { key: "dkey".into(), stored: Some(vec![0; 40].into()), requeue_key: Bytes::new() };
     let page = Page { records: vec![record], ..Page::default() };
     let samples = [
-        TwoPhase::Prepare(Prepare { id: id(1), decider: 1, epoch: 2, part }).encode().unwrap().into(),
+        TwoPhase::Prepare(Prepare { id: id(1), decider: 1, epoch: 2, extension_ms: 3, part }).encode().unwrap().into(),
         TwoPhase::Forget { ids: vec![id(1), id(2)] }.encode().unwrap().into(),
         SplitOp::Track { attempt: 1, span: span.clone() }.encode().unwrap().into(),
         page.commands(&Cursor::default()).unwrap()[0].to_vec(),

@@ -86,7 +86,7 @@ impl Partition {
     }
 
     pub fn prepare(&mut self, number: u64, part: Txn) -> Result<Vote, Code> {
-        self.step(TwoPhase::Prepare(Prepare { id: id(number), decider: 0, epoch: 0, part }))
+        self.step(TwoPhase::Prepare(Prepare { id: id(number), decider: 0, epoch: 0, extension_ms: 0, part }))
     }
 
     pub fn finish(&mut self, number: u64, verdict: Verdict) -> Option<TxnOutcome> {

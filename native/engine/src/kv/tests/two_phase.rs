@@ -1,14 +1,13 @@
 //! Intents, decisions, and the commands that have to wait for them.
 
-use bytes::Bytes;
 use futures_util::FutureExt;
 
 use super::partition::*;
 use super::support::{Model, Rng, assert_holds, random_txn};
 use crate::base::error::Code;
-use crate::base::limits::{DECLARED_MAX, INTENTS_MAX, KEY_BYTES_MAX};
+use crate::base::limits::{ABORT_RECORDS_MAX, DECLARED_MAX, INTENTS_MAX, KEY_BYTES_MAX, LOCK_WAITERS_MAX};
 use crate::kv::op::*;
-use crate::kv::record::coordination::{COMMIT, FENCE, INTENT};
+use crate::kv::record::coordination::{ABORT, COMMIT, FENCE, INTENT};
 
 /// What `part` would yield now: its failed guard and the results of both branches.
 fn forecast(model: &Model, part: &Txn) -> (Option<FailedGuard>, [Result<Vec<Written>, Code>; 2]) {
@@ -184,8 +183,68 @@ fn limits_apply_when_preparing_and_never_when_finishing() {
     assert!(partition.prepare(2, append).unwrap().then.is_err(), "a later revision makes the key too long");
     let claim = writing([Write::Queue { name: "q".into(), op: QueueOp::Claim(1) }]);
     assert_eq!(partition.prepare(3, claim), Err(Code::CrossPartition));
-    let empty = |number| TwoPhase::Prepare(Prepare { id: id(number), decider: 0, epoch: 0, part: Txn::default() });
-    let bodies: Vec<Bytes> = (3..).take(INTENTS_MAX).map(|number| empty(number).encode().unwrap()).collect();
-    assert_eq!(partition.apply_all(bodies).pop(), Some(Err(Code::Busy)));
-    assert_eq!(partition.reader().intents().len(), INTENTS_MAX);
+}
+
+#[test]
+fn an_abort_spares_other_transactions_until_a_new_epoch_replaces_the_records() {
+    let (decider, last) = (&mut Partition::new(), ABORT_RECORDS_MAX as u64);
+    let resolve = |number| TwoPhase::Resolve { id: id(number), epoch: 0 }.encode().unwrap();
+    decider.apply_all((0..last).chain([0]).map(resolve).collect());
+    assert_eq!(decide(decider, request(last + 1, 0, Txn::put("a", ""))), Ok(Verdict::Then));
+    decider.apply(resolve(last)).unwrap();
+    let epoch = decider.revision;
+    assert_eq!(decider.count_records(ABORT), 0);
+    assert_eq!([0, last].map(|number| decide(decider, request(number, 0, Txn::default()))), [Err(epoch); 2]);
+}
+
+#[test]
+fn no_owner_or_decider_takes_all_intents() {
+    let prepare = |(owner, decider): (u64, u16), number| {
+        let id = TxnId { owner, run: decider.into(), number };
+        TwoPhase::Prepare(Prepare { id, decider, epoch: 0, extension_ms: 0, part: Txn::default() }).encode().unwrap()
+    };
+    for (second, refused, unrelated) in [((2, 1), (3, 1), (1, 2)), ((1, 2), (1, 3), (2, 1))] {
+        let mut partition = Partition::new();
+        for (pair, quota) in [((1, 1), INTENTS_MAX / 2), (second, INTENTS_MAX / 4), (refused, 0)] {
+            let answers = partition.apply_all((0..=quota as u64).map(|number| prepare(pair, number)).collect());
+            assert_eq!(answers.iter().position(|answer| *answer == Err(Code::Busy)), Some(quota));
+        }
+        partition.apply(prepare(unrelated, 0)).unwrap();
+    }
+}
+
+#[test]
+fn neither_readers_nor_one_sender_keep_a_writer_out_of_the_queue() {
+    let get = |key: String| writing([Write::Get { key: key.into() }]);
+    for readers in [true, false] {
+        let mut partition = Partition::new();
+        partition.prepare(1, get("x".into())).unwrap();
+        partition.prepare(2, writing([Write::DeleteRange { from: "a".into(), to: "b".into(), limit: 0 }])).unwrap();
+        for number in 0..LOCK_WAITERS_MAX as u64 {
+            let key = format!("a{number}");
+            let (sender, txn) = if readers { (10 + number, get(key)) } else { (10, Txn::put(key, "")) };
+            partition.sender = (sender, 1);
+            assert_eq!(partition.txn(&txn), Err(Code::Busy));
+        }
+        partition.sender = (2, 1);
+        for _ in 0..2 {
+            assert_eq!(partition.txn(&Txn::put("x", "")), Err(Code::Busy));
+            partition.time_ms += 100;
+        }
+        partition.sender = (1, 1);
+        assert_eq!(partition.prepare(3, get("x".into())), Err(Code::Busy), "the shared lock was renewed");
+    }
+}
+
+#[test]
+fn writes_to_moved_keys_do_not_fence_the_keys_between_them() {
+    let mut partition = Partition::new();
+    let track = SplitOp::Track { attempt: 1, span: span(&[("a", Some("l")), ("m", None)]) };
+    for step in [track, SplitOp::Seal { attempt: 1 }] {
+        partition.apply(step.encode().unwrap()).unwrap();
+    }
+    let keys = (0..200).flat_map(|number| [format!("a{number}"), format!("x{number}")]).chain(["lock".into()]);
+    let mut answers = partition.apply_all(keys.map(|key| Txn::put(key, "").encode().unwrap().into()).collect());
+    answers.pop().unwrap().unwrap();
+    assert!(answers.iter().all(|answer| *answer == Err(Code::Moved)));
 }

@@ -58,8 +58,8 @@ async fn execute(
         return Err(Failure::invalid("The batch has too many commands, or invalid sequence numbers."));
     }
     let mut refused: Vec<Executed> = Vec::new();
-    batch.bodies.retain(|(sequence, body)| {
-        check(caller, to.partition, body).map_err(|failure| refused.push((*sequence, 0, Err(failure)))).is_ok()
+    batch.bodies.retain_mut(|(sequence, body)| {
+        admit(caller, to.partition, body).map_err(|failure| refused.push((*sequence, 0, Err(failure)))).is_ok()
     });
     if batch.bodies.is_empty() {
         return Ok(Written::Executed(refused));
@@ -74,7 +74,7 @@ async fn execute(
     Ok(written)
 }
 
-fn check(caller: &Caller, partition: u16, body: &Bytes) -> Result<(), Failure> {
+fn admit(caller: &Caller, partition: u16, body: &mut Bytes) -> Result<(), Failure> {
     check_size(body)?;
     if caller.target.reader.is_none() {
         return Ok(());
@@ -88,7 +88,15 @@ fn check(caller: &Caller, partition: u16, body: &Bytes) -> Result<(), Failure> {
         None => {}
     }
     if let Some(step) = TwoPhase::decode(body) {
-        return check_step(caller, partition, &step);
+        check_step(caller, partition, &step)?;
+        // The right to read a key must not keep its writers waiting beyond the usual grace period.
+        if let TwoPhase::Prepare(prepare) = step
+            && prepare.extension_ms > 0
+            && !caller.rights.may_write_read_set(&prepare.part)
+        {
+            *body = TwoPhase::Prepare(Prepare { extension_ms: 0, ..prepare }).encode()?;
+        }
+        return Ok(());
     }
     check_txn(caller, partition, &Txn::decode(body.clone())?)
 }

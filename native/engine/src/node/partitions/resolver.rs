@@ -29,8 +29,17 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const GRACE: Duration = Duration::from_secs(2);
 
 enum Leftover {
-    Intent { decider: u16, epoch: u64 },
+    Intent { decider: u16, epoch: u64, extension_ms: u16 },
     Commit { verdict: Verdict, participants: Vec<u16> },
+}
+
+impl Leftover {
+    fn extension(&self) -> Duration {
+        match self {
+            Leftover::Intent { extension_ms, .. } => Duration::from_millis((*extension_ms).into()),
+            Leftover::Commit { .. } => Duration::ZERO,
+        }
+    }
 }
 
 /// Runs until dropped.
@@ -40,12 +49,14 @@ pub async fn run(core: &Arc<Core>) {
         let (now, before) = (Instant::now(), std::mem::take(&mut due));
         for group in std::iter::once(EVERYWHERE).chain(core.all_links().map(|link| link.number)) {
             for (id, leftover) in leftovers(core, group) {
-                let mut at = before.get(&(group, id)).copied().unwrap_or(now + grace(core));
+                // An intent that reuses an id must not inherit an extension.
+                let key = (group, id, leftover.extension());
+                let mut at = before.get(&key).copied().unwrap_or(now + grace(core) + leftover.extension());
                 if at <= now && !planted::is(Defect::IntentsNeverResolved) {
                     settling.push(settle(core, group, id, leftover));
                     at = now + grace(core);
                 }
-                due.insert((group, id), at);
+                due.insert(key, at);
             }
         }
         let next = aligned::next(POLL_INTERVAL);
@@ -71,7 +82,7 @@ fn leftovers(core: &Arc<Core>, group: u16) -> Vec<(TxnId, Leftover)> {
     let Some(reader) = replica.as_ref().filter(|replica| replica.leads()).and_then(|led| led.reader.as_ref()) else {
         return Vec::new();
     };
-    let intent = |(id, decider, epoch)| (id, Leftover::Intent { decider, epoch });
+    let intent = |(id, decider, epoch, extension_ms)| (id, Leftover::Intent { decider, epoch, extension_ms });
     let commit = |(id, verdict, participants)| (id, Leftover::Commit { verdict, participants });
     reader.intents().into_iter().map(intent).chain(reader.commits().into_iter().map(commit)).collect()
 }
@@ -79,7 +90,7 @@ fn leftovers(core: &Arc<Core>, group: u16) -> Vec<(TxnId, Leftover)> {
 async fn settle(core: &Arc<Core>, group: u16, id: TxnId, leftover: Leftover) -> Outcome {
     let finish = |partition, verdict| call(core, partition, TwoPhase::Finish { id, verdict, keep: true });
     match leftover {
-        Leftover::Intent { decider, epoch } => {
+        Leftover::Intent { decider, epoch, .. } => {
             let verdict: Verdict = unpack(&call(core, decider, TwoPhase::Resolve { id, epoch }).await?)?;
             tracing::debug!("Resolving {id:?} in partition {group}: {verdict:?}.");
             finish(group, verdict).await

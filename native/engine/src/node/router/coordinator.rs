@@ -4,8 +4,10 @@
 //! partitions below those that it has locked, which rules out deadlock; and the root group never holds intents.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::time::Instant;
 
 use super::plan::{ELSE, Plan, THEN};
 use crate::base::error::{Code, Failure};
@@ -13,13 +15,16 @@ use crate::base::machine::Outcome;
 use crate::base::planted::{self, Defect};
 use crate::kv::op::{Decide, Decision, FailedGuard, Prepare, TwoPhase, TxnId, TxnOutcome, Verdict, Vote, unpack};
 
+/// The time that an intent gets for each `Prepare` that follows it.
+const EXTENSION_PER_PREPARE: Duration = Duration::from_millis(100);
+
 /// What to do after an answer.
 pub enum Next {
     /// Send [`Coordinator::command`], unless answers are outstanding.
     Proceed,
     /// Send this verdict to the participants.
     Finish(Verdict),
-    /// Discard the intents and start over, with the decider's new abort epoch if that was the cause.
+    /// Discard the intents and start over, with the decider's abort epoch if it refused the `Decide`.
     Restart(Option<u64>),
     /// Discard the intents and give this answer. Nothing was written.
     Abort(Outcome),
@@ -35,6 +40,7 @@ pub struct Coordinator {
     pub version: u16,
     /// Whether [`Coordinator::command`] is in a window.
     pub sent: bool,
+    pub began: Instant,
     epoch: u64,
     plan: Plan,
     /// The part to prepare next; 0 once only the decider is left.
@@ -49,9 +55,9 @@ pub struct Coordinator {
 
 impl Coordinator {
     /// `plan` has at least two parts.
-    pub fn new(id: TxnId, plan: Plan, epoch: u64, version: u16) -> Coordinator {
+    pub fn new(id: TxnId, plan: Plan, epoch: u64, version: u16, began: Instant) -> Coordinator {
         let (current, (failed, vetoes, outcomes)) = (plan.parts.len() - 1, Default::default());
-        Coordinator { id, version, sent: false, epoch, plan, current, failed, vetoes, outcomes }
+        Coordinator { id, version, sent: false, began, epoch, plan, current, failed, vetoes, outcomes }
     }
 
     pub fn decider(&self) -> u16 {
@@ -67,6 +73,10 @@ impl Coordinator {
         !self.outcomes.is_empty()
     }
 
+    fn is_read_only(&self) -> bool {
+        self.plan.parts.iter().all(|part| part.txn.footprint().is_read_only())
+    }
+
     /// The partitions that may hold an intent, with whether their part needs a session.
     pub fn participants(&self) -> impl Iterator<Item = (u16, bool)> {
         self.plan.parts[self.current.max(1)..].iter().map(|part| (part.partition, super::needs_session(&part.txn)))
@@ -77,11 +87,14 @@ impl Coordinator {
         self.plan.parts[self.current].partition
     }
 
-    /// The next `Prepare`, or the `Decide`.
-    pub fn command(&self) -> TwoPhase {
+    /// The next `Prepare`, or the `Decide`. A `Prepare` asks for twice the time of the last aborted attempt, so that a
+    /// slow transaction is not aborted again and again, but not for more than is `left` until the deadline.
+    pub fn command(&self, last_attempt: Duration, left: Duration) -> TwoPhase {
         let (id, epoch, part) = (self.id, self.epoch, self.plan.parts[self.current].txn.clone());
         if self.current > 0 {
-            return TwoPhase::Prepare(Prepare { id, decider: self.decider(), epoch, part });
+            let extension = (EXTENSION_PER_PREPARE * (self.current as u32 - 1)).max(last_attempt * 2).min(left);
+            let extension_ms = extension.as_millis().try_into().unwrap_or(u16::MAX);
+            return TwoPhase::Prepare(Prepare { id, decider: self.decider(), epoch, extension_ms, part });
         }
         TwoPhase::Decide(Decide {
             id,
@@ -103,6 +116,8 @@ impl Coordinator {
         match answer {
             Err(failure) if self.current > 0 && failure.code == Code::Timeout => Next::Restart(None),
             Err(failure) if self.current > 0 || had_no_effect(&failure) => Next::Abort(Err(failure)),
+            // Whatever the verdict, there is nothing to apply, so the locks need not wait for the decider.
+            Err(failure) if self.is_read_only() => Next::Abort(Err(failure)),
             Err(failure) if planted::is(Defect::UnknownDecisionAborts) => Next::Abort(Err(failure)),
             Err(failure) => Next::Abandon(failure),
             Ok(vote) if self.current > 0 => self.voted(&vote).unwrap_or_else(|failure| Next::Abort(Err(failure))),

@@ -1,6 +1,7 @@
 //! The requests that are not simply in a window, and what each of them waits for.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use tokio::time::Instant;
 
@@ -35,6 +36,8 @@ pub struct Request {
     pub txn: Txn,
     /// The current attempt, if it spans partitions.
     pub coordinator: Option<Box<Coordinator>>,
+    /// How long the last aborted attempt took.
+    pub last_attempt: Duration,
     /// The set of partitions whose limit of concurrent transactions it counts towards.
     pub lane: Option<u128>,
     /// The last reason for a retry, for the error at the deadline.
@@ -89,7 +92,7 @@ impl Queue {
         self.deadlines.insert((deadline, order));
         self.bytes += bytes;
         self.entries.insert(order, Entry { accesses, deadline, bytes, wait: None });
-        Request { command, txn, coordinator: None, lane: None, setback: None }
+        Request { command, txn, coordinator: None, last_attempt: Duration::ZERO, lane: None, setback: None }
     }
 
     /// Puts a taken request back. Without `wait`, it is ready.

@@ -68,7 +68,8 @@ impl Dispatch<'_> {
         if self.state.holds.contains_key(&partition) {
             return self.state.queue.put(request, Some(Wait::Window(partition)));
         }
-        let (step, origin, deadline) = (coordinator.command(), request.command.origin, request.command.deadline);
+        let (origin, deadline) = (request.command.origin, request.command.deadline);
+        let step = coordinator.command(request.last_attempt, deadline.saturating_duration_since(Instant::now()));
         let sent = step.encode().and_then(|body| {
             let command = Routed { origin, body, deadline, reply: self.reply_to(origin.order, partition) };
             self.send(partition, command, step.part()).map_err(|(failure, _)| failure)
@@ -99,7 +100,7 @@ impl Dispatch<'_> {
         let run = if last.number == 0 { random_u64()? } else { last.run };
         *last = TxnId { owner: self.sender.id(), run, number: last.number + 1 };
         let epoch = epochs.get(&plan.parts[0].partition).copied().unwrap_or(0);
-        Ok(Box::new(Coordinator::new(*last, plan, epoch, version)))
+        Ok(Box::new(Coordinator::new(*last, plan, epoch, version, Instant::now())))
     }
 
     fn reply_to(&self, order: u64, partition: u16) -> Reply {
@@ -130,6 +131,7 @@ impl Dispatch<'_> {
             Next::Restart(epoch) => {
                 tracing::debug!("Restarting {:?} because of partition {partition}; epoch {epoch:?}.", coordinator.id);
                 self.state.transactions.epochs.extend(epoch.map(|epoch| (partition, epoch)));
+                request.last_attempt = coordinator.began.elapsed();
                 self.abort(&mut request);
                 self.back_off(request, partition, Code::Timeout);
             }

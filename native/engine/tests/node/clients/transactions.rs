@@ -28,7 +28,7 @@ fn add(key: &'static str, number: i64) -> Write {
     Write::Add { key: key.into(), number }
 }
 
-fn transfer() -> Txn {
+pub fn transfer() -> Txn {
     writes([add("a", -1), add("x", 1)])
 }
 
@@ -46,19 +46,19 @@ async fn balances(world: &World, keys: &[&'static str]) -> Vec<i64> {
 }
 
 /// A coordinator that the test moves step by step.
-struct Manual {
+pub struct Manual {
     raw: Raw,
-    id: TxnId,
+    pub id: TxnId,
     sequence: u64,
 }
 
 impl Manual {
-    async fn connect(world: &World) -> Manual {
+    pub async fn connect(world: &World) -> Manual {
         let id = TxnId { owner: quorate_engine::access::client_id(Some(TOKEN), &[1; 16]), run: 1, number: 1 };
         Manual { raw: Raw::connect(world, 1).await, id, sequence: 0 }
     }
 
-    async fn send(&mut self, partition: u16, step: TwoPhase) -> Outcome {
+    pub async fn send(&mut self, partition: u16, step: TwoPhase) -> Outcome {
         let registered = self.raw.write(partition, protocol::Write::Register).await;
         let Ok(protocol::Written::Registered(incarnation)) = registered else { panic!("{registered:?}") };
         self.sequence += 1;
@@ -70,11 +70,11 @@ impl Manual {
     }
 }
 
-fn prepare(id: TxnId, decider: u16) -> TwoPhase {
-    TwoPhase::Prepare(Prepare { id, decider, epoch: 0, part: Txn::add("x", 1) })
+pub fn prepare(id: TxnId, decider: u16) -> TwoPhase {
+    TwoPhase::Prepare(Prepare { id, decider, epoch: 0, extension_ms: 0, part: Txn::add("x", 1) })
 }
 
-fn decide(id: TxnId, participants: Vec<u16>) -> TwoPhase {
+pub fn decide(id: TxnId, participants: Vec<u16>) -> TwoPhase {
     let part = Txn::add("a", -1);
     TwoPhase::Decide(Decide {
         id,
@@ -183,7 +183,10 @@ fn servers_restarted_without_forwarding_resolve_intents_too() {
         let mut manual = Manual::connect(world).await;
         let id = manual.id;
         manual.send(2, prepare(id, 0)).await.unwrap();
-        manual.send(1, TwoPhase::Prepare(Prepare { id, decider: 0, epoch: 0, part: Txn::add("a", 1) })).await.unwrap();
+        manual
+            .send(1, TwoPhase::Prepare(Prepare { id, decider: 0, epoch: 0, extension_ms: 0, part: Txn::add("a", 1) }))
+            .await
+            .unwrap();
         assert_eq!(balances(world, &["a", "x"]).await, [0, 0]);
     });
 }
@@ -350,5 +353,65 @@ fn each_part_needs_the_rights_to_its_keys() {
         }
         Sender::Client(&client).write(&writes([add(a, -1), add(x, 1)])).await.unwrap();
         assert_eq!(balances(world, &[a, b, x, y]).await, [-1, 0, 1, 0]);
+    });
+}
+
+#[test]
+fn a_transaction_that_is_slower_than_the_grace_period_commits() {
+    const KEYS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
+    let tune = |config: &mut NodeConfig| {
+        LAYOUTS[1](config);
+        config.partitions.as_mut().unwrap().borders = KEYS[1..].iter().map(|key| key.as_bytes().into()).collect();
+    };
+    run(tune, async |world| {
+        let (client, txn) = (world.connect(&["a"]).await, writes(KEYS.map(|key| add(key, 1))));
+        Sender::Client(&client).write(&txn).await.unwrap();
+        let throttle = async {
+            loop {
+                world.network.hold(APP, "a");
+                pause(900).await;
+                world.network.heal();
+                pause(1).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            answer = Sender::Client(&client).write(&txn) => assert_eq!(numbers(answer), [2; 6]),
+            _ = throttle => {}
+        }
+    });
+}
+
+#[test]
+fn only_the_right_to_write_a_key_extends_a_lock_on_it() {
+    let tune = |config: &mut NodeConfig| {
+        LAYOUTS[1](config);
+        let record = &mut config.clients.as_mut().unwrap().tokens[0];
+        *record = record.replace(":admin? true", r#":read-hex ["0161" "0162"], :write-hex ["0161"]"#);
+    };
+    run(tune, async |world| {
+        let mut manual = Manual::connect(world).await;
+        for (number, key) in [(1, "\x01a"), (2, "\x01b")] {
+            let (id, part) = (TxnId { number, ..manual.id }, writes([Write::Get { key: key.into() }]));
+            let prepare = Prepare { id, decider: 0, epoch: 0, extension_ms: 20_000, part };
+            manual.send(1, TwoPhase::Prepare(prepare)).await.unwrap();
+        }
+        world.put("a", "\x01b").await;
+        let TwoPhase::Decide(request) = decide(manual.id, vec![1]) else { unreachable!() };
+        let decision = manual.send(0, TwoPhase::Decide(Decide { part: Txn::default(), ..request })).await.unwrap();
+        assert!(matches!(unpack(&decision), Ok(Decision::Decided { verdict: Verdict::Then, .. })));
+    });
+}
+
+#[test]
+fn a_member_counts_the_writes_in_flight_to_all_partitions() {
+    run(LAYOUTS[1], async |world| {
+        let member = &world.nodes["b"];
+        until(|| member.status().contains(":in-flight 0")).await;
+        let txns = [Txn::put("lock", ""), Txn::put("b", ""), Txn::put("y", ""), transfer()];
+        let pending = txns.map(|txn| Sender::Member(member).write(&txn));
+        assert!(member.status().contains(":in-flight 4"), "{}", member.status());
+        assert!(join_all(pending).await.iter().all(Result::is_ok));
+        until(|| member.status().contains(":in-flight 0")).await;
     });
 }

@@ -6,3 +6,4 @@ mod offline;
 mod online;
 mod races;
 mod site;
+mod transactions;
