@@ -19,7 +19,7 @@ use crate::partitions::{Routes, hex, split_keys};
 /// Every server and client holds all split keys.
 pub const KEY_BYTES_MAX: usize = 256;
 
-const DIVIDING: [&str; 7] = [
+const DIVIDING: [&str; 8] = [
     "A split cannot be undone.",
     "History, replay and raft/snapshot! stop working. Backups keep working.",
     "Each partition counts its own revisions, so revisions of keys in different partitions cannot be compared.",
@@ -27,6 +27,8 @@ const DIVIDING: [&str; 7] = [
      cannot start from a revision, and a prefix across partitions cannot be declared or guarded.",
     "Transactions across partitions, including writes with :while, stay atomic but take three commits instead of \
      one. Watches and local reads see each partition's part separately.",
+    "A process's pipelined writes keep their order only within a partition. While transactions across partitions \
+     use that partition, only writes that share a key do.",
     "A process has a session in each partition, so it can lose its ephemeral keys in one and keep them in another.",
     "raft/outcome returns :unknown for a write that timed out.",
 ];
