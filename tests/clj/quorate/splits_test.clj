@@ -59,6 +59,39 @@
       (is (= [true true] (mapv awaited users)))
       (is (= (kv/count-keys!! member [:items]) (:count (kv/delete-range!! member [:items])))))))
 
+(deftest a-map-that-is-split-while-its-client-is-disconnected-fails
+  (with-open [cluster (qt/cluster 1 (assoc support/config :replicas 1))]
+    (let [reports (atom [])
+          client  (qt/client cluster {:error-fn #(swap! reports conj %)})
+          users   (doto (d/map client :users) (swap! assoc 1 :old 9 :old))
+          doomed  (d/map client :doomed)
+          intact  (d/map client :visits)
+          feed    (d/changes users)
+          seen    (atom [])
+          uses    {:fresh    #(deref users support/wait-ms nil)
+                   :swap     #(swap! users update 9 vector)
+                   :count    #(d/dosync client (swap! intact assoc :users (count @users)))
+                   :delete   #(deref (d/delete! doomed))
+                   :await    #(d/await users)
+                   :wait-for #(d/wait-for users empty? support/wait-ms nil)
+                   :feed     #(first feed)}
+          error   (fn [f] (future (:error (failure (f)))))]
+      (add-watch users :seen (fn [_ _ _ new] (swap! seen conj new)))
+      (qt/partition! cluster client)
+      ;; The server forgets what the client has open.
+      (let [store   (qt/restart! cluster "a")
+            pending (update-vals uses error)]
+        (run! #(kv/split!! store [% 5] {:force? true}) [:users :doomed])
+        (kv/txn!! store {:then [[:put [:users 1] :new] [:put [:users 9] :new] [:put [:visits 1] :new]]})
+        (qt/heal! cluster)
+        (doseq [[k outcome] pending]
+          (is (= :raft/cross-partition (awaited outcome)) (str k " during the split"))))
+      (doseq [[k f] (assoc uses :deref #(deref users), :open #(d/map client :users)
+                           :read #(d/dosync client (get @users 9)))]
+        (is (= :raft/cross-partition (awaited (error f))) (str k " after the split")))
+      (is (eventually #(some (comp #{[:structure-split :users]} (juxt :where :key)) @reports)))
+      (is (= [[] {1 :new} :new] [@seen (awaited intact) (:value (kv/get!! client [:users 9]))])))))
+
 (deftest outages-and-lost-keys-are-reported-for-the-new-partition
   (let [reports (atom [])
         config  (assoc support/config :session-ms 3000, :error-fn #(swap! reports conj %))]

@@ -49,6 +49,7 @@
         cells    #(.-cells (cache/state source))
         fail!    (fn [e] (handle/unpin! pin) (.completeExceptionally out e))
         finish!  (fn finish! [revision]
+                   (handle/check-intact (:cache pin) source)
                    (if-let [missed (seq (filter #(< (.revision ^Cell (val %)) (long revision)) (cells)))]
                      (after-all! source (submit! rt view missed true nil timeout-ms) #(finish! revision) fail!)
                      (do (handle/unpin! pin)

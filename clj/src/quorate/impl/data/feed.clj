@@ -22,25 +22,26 @@
 
 (defn- next-change!
   "Blocks for the next change and returns `[[old new]]`, or nil once the feed or the store is closed."
-  [^Cache cache o ^AtomicBoolean closed]
+  [^Cache cache source o ^AtomicBoolean closed]
   (loop []
     (when-not (or (.get closed) (node/closed? (.-rt cache)))
       (if-let [[old new] (observer/take! o poll-ms)]
         [[(cache/value old) (cache/value new)]]
-        (recur)))))
+        (do (handle/check-intact cache source)
+            (recur))))))
 
 (deftype-once Feed [cache pin observer ^AtomicBoolean closed]
   IReduceInit
   (reduce [_ f init]
-    (blocking/reduce-source #(next-change! cache observer closed) f init (fn [])))
+    (blocking/reduce-source #(next-change! cache (:source pin) observer closed) f init (fn [])))
 
   Iterable
   (iterator [_]
-    (blocking/iterator #(next-change! cache observer closed)))
+    (blocking/iterator #(next-change! cache (:source pin) observer closed)))
 
   Seqable
   (seq [_]
-    (blocking/unchunked-seq #(next-change! cache observer closed)))
+    (blocking/unchunked-seq #(next-change! cache (:source pin) observer closed)))
 
   Closeable
   (close [_]
@@ -71,13 +72,14 @@
 
 (defn- next-state!
   "Blocks for the observer's next state, or returns nil at the deadline. Throws ex-info `:raft/shutdown`."
-  [^Cache cache o ^long deadline-ns]
+  [^Cache cache source o ^long deadline-ns]
   (loop []
     (let [left-ms (quot (- deadline-ns (System/nanoTime)) 1000000)]
       (cond
         (node/closed? (.-rt cache)) (throw (node/closed-error (.-rt cache)))
         (pos? left-ms)              (or (second (observer/take! o (min left-ms (long poll-ms))))
-                                        (recur))))))
+                                        (do (handle/check-intact cache source)
+                                            (recur)))))))
 
 (defn- changed?
   "Waits for a permit of `changed` until the deadline. A reference that belongs to a store, such as a leader, has a
@@ -116,14 +118,14 @@
   ex-info `:raft/shutdown`."
   [h load-ms pred timeout-ms default]
   (let [deadline-ns (+ (System/nanoTime) (.toNanos TimeUnit/MILLISECONDS (long timeout-ms)))
-        {:keys [cache], o :observer, :as pin} (handle/pin! h (Thread/currentThread) (fn [_]) load-ms)]
+        {:keys [cache source], o :observer, :as pin} (handle/pin! h (Thread/currentThread) (fn [_]) load-ms)]
     (try
       (loop [state (observer/seen o)]
         (if state
           (let [value (cache/value state)]
             (if (pred value)
               value
-              (recur (next-state! cache o deadline-ns))))
+              (recur (next-state! cache source o deadline-ns))))
           default))
       (finally
         (handle/release! pin)))))

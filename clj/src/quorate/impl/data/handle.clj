@@ -16,7 +16,8 @@
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.background :as background]
-            [quorate.impl.threads.in-transaction :as in-transaction])
+            [quorate.impl.threads.in-transaction :as in-transaction]
+            [quorate.impl.threads.report :as report])
   (:import (java.lang.ref WeakReference)
            (java.nio ByteBuffer)
            (java.util LinkedHashSet)
@@ -58,17 +59,25 @@
   ^LinkedHashSet [cache]
   (cache/part cache ::lingering (fn [_] (LinkedHashSet.))))
 
-(defn- evict! [^Cache cache source]
+(defn- uncache! [cache source]
   (locking cache
-    (when (cache/evict! cache source)
-      (.remove (lingering cache) source)
-      (subscription/unwatch! (.-rt cache) (:watch @(usage source)))
-      (subscription/end-loading! source)
-      (when (empty? (cache/sources cache))
-        (let [{:keys [timer watch]} @(upkeep cache)]
-          (vreset! (upkeep cache) nil)
-          (some-> ^Future timer (.cancel false))
-          (subscription/unwatch! (.-rt cache) watch))))))
+    (.remove (lingering cache) source)
+    (cache/evict! cache source)))
+
+(defn- unsubscribe! [^Cache cache source]
+  (locking cache
+    (subscription/unwatch! (.-rt cache) (:watch @(usage source)))
+    (subscription/end-loading! source)
+    (when (empty? (cache/sources cache))
+      (let [{:keys [timer watch]} @(upkeep cache)]
+        (vreset! (upkeep cache) nil)
+        (some-> ^Future timer (.cancel false))
+        (subscription/unwatch! (.-rt cache) watch)))))
+
+(defn- evict! [cache source]
+  (locking cache
+    (when (uncache! cache source)
+      (unsubscribe! cache source))))
 
 (defn- remove-pin! [cache source weak]
   (locking cache
@@ -135,13 +144,24 @@
       (evict! cache source))
     (cache/evicted? source)))
 
+(defn check-intact
+  "Throws ex-info `:raft/cross-partition` if a split has cut through `source`, whose state is then out of date."
+  [^Cache cache ^Source source]
+  (when (and (cache/evicted? source) (view/prefix? (.-view source)))
+    (partitions/check-single-partition (.-rt cache) (view/location (.-view source)))))
+
 (defn- follow-split!
   "A split avoids open maps, but not those of a disconnected process. Using one must then fail, as opening it would."
   [^Cache cache]
   (doseq [^Source source (vals (cache/sources cache))
           :let  [view (.-view source)]
           :when (and (view/prefix? view) (partitions/split-key-within (.-rt cache) (view/location view)))]
-    (background/later! (.-rt cache) 0 #(evict! cache source))))
+    ;; At once, because the next event could be half of a transaction. The events thread must not end a watch itself.
+    (when (uncache! cache source)
+      (background/later! (.-rt cache) 0 #(unsubscribe! cache source))
+      (when (seq (:pins @(usage source)))
+        (report/reported [(.-rt cache) :structure-split {:key (:name @(usage source))}]
+          (check-intact cache source))))))
 
 (defn- futile-gc [cache]
   (cache/part cache ::futile-gc (fn [_] (volatile! false))))
@@ -223,6 +243,7 @@
       (if new?
         (subscribe! h source timeout-ms)
         (subscription/await! source timeout-ms))
+      (check-intact cache source)
       ;; Closing the node ends the wait without a state.
       (when-not (cache/state source)
         (throw (node/closed-error (.-rt ^Cache cache))))

@@ -55,7 +55,9 @@
           {:keys [cache source] :as pin} (handle/pin! h (Thread/currentThread) nil timeout-ms)]
       (try
         (deref (cache/then source (subscription/barrier! cache source timeout-ms)
-                           (fn [_] (cache/value (cache/state source))))
+                           (fn [_]
+                             (handle/check-intact cache source)
+                             (cache/value (cache/state source))))
                ms default)
         (finally
           (handle/release! pin))))
@@ -142,7 +144,8 @@
     (transaction/check-outside "d/await")
     (let [source (handle/last-source h)]
       @(subscription/barrier! cache source timeout-ms)
-      (.join (cache/ready source)))
+      (.join (cache/ready source))
+      (handle/check-intact cache source))
     (doseq [[_ w] (vals @watched)]
       (watches/await! cache w)))
   (delete! [_]
