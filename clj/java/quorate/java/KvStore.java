@@ -108,11 +108,11 @@ public final class KvStore implements AutoCloseable {
         /**
          * Splits partitions automatically by size. An undivided store needs one {@link KvStore#split} first.
          *
-         * @param bytes the size above which a partition is split; by default none is
+         * @param bytes the size above which a partition is split, at least 1024; by default none is
          * @return this object
          */
         public Builder splitBytes(long bytes) {
-            return set("split-bytes", Args.atLeast(1, bytes, "bytes"));
+            return set("split-bytes", Args.atLeast(1024, bytes, "bytes"));
         }
 
         /**

@@ -258,7 +258,7 @@
               "), or one lost heartbeat triggers an election."))
     (into {} (filter val) {:timeout-ms timeout, :heartbeat-ms heartbeat, :storage (storage env)
                            :replace-after-ms (replace-after-ms env)
-                           :split-bytes (whole-number env "SPLIT_BYTES" nil 1048576 999999999999)})))
+                           :split-bytes (whole-number env "SPLIT_BYTES" nil 1024 999999999999)})))
 
 (defn- former-name
   "The name under which older releases stored the data of this address: they treated all loopback addresses as localhost. nil if it is

@@ -67,7 +67,7 @@
   (are [env pattern] (re-find pattern (str (refusal env)))
     {"PORT" "seventy"}                                    #"PORT is \"seventy\"; it must be an integer from 1 to 65535\."
     {"REPLICAS" "0"}                                      #"REPLICAS"
-    {"SPLIT_BYTES" "5000"}                                #"SPLIT_BYTES"
+    {"SPLIT_BYTES" "1023"}                                #"SPLIT_BYTES.*1024"
     {"SPLIT_AT" "a,"}                                     #"empty entry"
     {"SPLIT_AT" "100%"}                                   #"%25"
     {"SPLIT_AT" "gr\uFFFDn"}                              #"cannot be decoded"
