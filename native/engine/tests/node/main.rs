@@ -28,6 +28,7 @@ mod lost_entries;
 mod member_reports;
 mod membership_changes;
 mod migration;
+mod moves;
 mod partitions;
 mod public;
 mod read_replicas;

@@ -1,7 +1,7 @@
 //! Runs on a partition's leader and reconciles its membership with the map. It is stateless, so a new leader can take
 //! over at any point.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,21 +29,38 @@ enum Step {
     Change(Change),
 }
 
+/// Where the leader's log ended during the last election timeout. Under load, a distant follower is always a round
+/// trip's worth of entries behind, so its lag must be measured in time.
+#[derive(Default)]
+struct RecentEnds(VecDeque<(Instant, u64)>);
+
+impl RecentEnds {
+    /// Records the current end, and returns the oldest.
+    fn sample(&mut self, replica: &Core) -> Option<u64> {
+        let end = replica.raft().ok()?.data_metrics().borrow_watched().last_log?.index;
+        // Two polls, with slack for late timers.
+        self.0.retain(|(at, _)| at.elapsed() < replica.partition_poll_interval() * 5 / 2);
+        self.0.push_back((Instant::now(), end));
+        self.0.front().map(|(_, end)| *end)
+    }
+}
+
 /// Reconciles partition `number` whenever this server leads it, until dropped.
 pub async fn run(core: &Arc<Core>, links: &Links, number: u16) {
-    let name = group_name(number);
+    let (name, mut ends) = (group_name(number), RecentEnds::default());
     loop {
         aligned::tick(core.partition_poll_interval()).await;
         let Some(replica) = core.groups.get(&name).filter(|replica| replica.leads()) else { continue };
-        if let Err(failure) = reconcile(core, links, number, &replica).await {
+        let Some(end) = ends.sample(&replica) else { continue };
+        if let Err(failure) = reconcile(core, links, number, &replica, end).await {
             tracing::debug!("Partition {number} does not match the partition map yet: {failure}");
         }
     }
 }
 
-async fn reconcile(core: &Arc<Core>, links: &Links, number: u16, replica: &Arc<Core>) -> Result<(), Failure> {
+async fn reconcile(core: &Arc<Core>, links: &Links, number: u16, replica: &Arc<Core>, end: u64) -> Result<(), Failure> {
     admit_users(core, replica).await?;
-    let due = || Group::of(core, links, number, replica)?.next(number);
+    let due = || Group::of(core, links, number, replica, end)?.next(number);
     if due().is_none() {
         return Ok(());
     }
@@ -83,8 +100,8 @@ struct Group<'a> {
 }
 
 impl<'a> Group<'a> {
-    /// `None` while its members change.
-    fn of(core: &'a Core, links: &Links, number: u16, replica: &Core) -> Option<Group<'a>> {
+    /// `None` while its members change. Members have caught up if they are near the log index `end`.
+    fn of(core: &'a Core, links: &Links, number: u16, replica: &Core, end: u64) -> Option<Group<'a>> {
         let raft = replica.raft().ok()?;
         let members = replica.applier.handed.lock().1.clone();
         let committed = raft.server_metrics().borrow_watched().membership_config.log_id() == members.log_id();
@@ -92,9 +109,8 @@ impl<'a> Group<'a> {
             return None;
         }
         let data = raft.data_metrics().borrow_watched().clone();
-        let last = data.last_log?.index;
         let near =
-            data.replication?.into_iter().filter(|(_, has)| has.is_some_and(|has| has.index + READY_ENTRIES >= last));
+            data.replication?.into_iter().filter(|(_, has)| has.is_some_and(|has| has.index + READY_ENTRIES >= end));
         let (wanted, cluster) = (core.map()?.partition(number)?.clone(), replica.identity.read().cluster?);
         let caught_up = near.map(|(id, _)| id).collect();
         Some(Group { core, cluster, wanted, members, reports: reports(core, links, number), caught_up })

@@ -161,7 +161,7 @@ fn probe_timeout(core: &Core) -> Duration {
 /// Whether `member` was added without a vote by this or a former leader; `added`: it is told that it was.
 async fn as_learner(core: &Core, member: &Member, added: bool) -> Result<bool, Failure> {
     let address = core.config.reach(&member.name, &member.address);
-    match core.network.peers.call(address, None, AS_LEARNER, encode(&added)?, ABOUT_TIMEOUT).await {
+    match core.network.peers.call(address, None, AS_LEARNER, encode(&added)?, probe_timeout(core)).await {
         Ok(answer) => decode(&answer),
         // An older release: it gets a vote for asking.
         Err(failure) if failure.code == Code::Invalid => Ok(false),
@@ -171,7 +171,7 @@ async fn as_learner(core: &Core, member: &Member, added: bool) -> Result<bool, F
 
 /// The raft id of a server that is to be added; an empty one is invited first.
 async fn identify(core: &Arc<Core>, member: &Member) -> Result<u64, Failure> {
-    let present = about(core, &member.address).await.map_err(|failure| {
+    let present = about_within(core, &member.address, probe_timeout(core)).await.map_err(|failure| {
         // A refusal is an answer; asking again would not change it.
         let code = if failure.code == Code::Refused { Code::Refused } else { Code::Unavailable };
         let message = format!("The server {:?} does not answer at {}: {failure}", member.name, member.address);
@@ -185,7 +185,7 @@ async fn identify(core: &Arc<Core>, member: &Member) -> Result<u64, Failure> {
     match present.stage {
         Stage::Empty => {
             let invite = encode(&Invite { cluster, name: member.name.clone() })?;
-            let answer = core.network.peers.call(&member.address, None, INVITE, invite, ABOUT_TIMEOUT).await?;
+            let answer = core.network.peers.call(&member.address, None, INVITE, invite, probe_timeout(core)).await?;
             decode::<u64>(&answer)
         }
         _ if present.cluster == Some(cluster) => Ok(present.node),

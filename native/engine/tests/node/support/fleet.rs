@@ -16,9 +16,9 @@ use quorate_engine::node::{Machine, Node};
 use quorate_engine::surroundings::{Surroundings, enter};
 use quorate_engine::transport::wire::{Duplex, Listener, Wire};
 use tempfile::TempDir;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Events;
 use super::inline::{self, Dice, Memory, NAMES, SlowSync, TIMEOUT};
@@ -35,6 +35,30 @@ struct Port {
     killed: Arc<AtomicBool>,
     resets: Resets,
     bulk_delay: Duration,
+    latency: fn(&str) -> Duration,
+}
+
+/// Delays what `from` yields, without limiting its throughput.
+fn delayed(mut from: DuplexStream, latency: Duration) -> DuplexStream {
+    if latency.is_zero() {
+        return from;
+    }
+    let ((mut to, reader), (sent, mut in_flight)) = (tokio::io::duplex(64 << 10), mpsc::channel(4_096));
+    tokio::spawn(async move {
+        let mut buffer = vec![0; 16 << 10];
+        while let Ok(read @ 1..) = from.read(&mut buffer).await
+            && sent.send((Instant::now() + latency, buffer[..read].to_vec())).await.is_ok()
+        {}
+    });
+    tokio::spawn(async move {
+        while let Some((due, bytes)) = in_flight.recv().await {
+            sleep_until(due).await;
+            if to.write_all(&bytes).await.is_err() {
+                break;
+            }
+        }
+    });
+    reader
 }
 
 impl Port {
@@ -60,6 +84,8 @@ impl Wire for Port {
         Box::pin(async move {
             let far = port.network.connect(&remote).await?;
             let ((writer, outgoing), (incoming, reader)) = (tokio::io::duplex(64 << 10), tokio::io::duplex(64 << 10));
+            let latency = (port.latency)(&remote).max((port.latency)(&port.address));
+            let (outgoing, reader) = (delayed(outgoing, latency), delayed(reader, latency));
             tokio::spawn(port.clone().relay(outgoing, far.writer, remote.clone()));
             tokio::spawn(port.clone().relay(far.reader, incoming, port.address));
             Ok(Duplex { reader: Box::new(reader), writer: Box::new(writer), remote })
@@ -80,6 +106,8 @@ pub struct Fleet {
     pub tune: fn(&mut NodeConfig),
     /// How long each 16 KiB of a large message takes, for nodes that start from now on.
     pub bulk_delay: Duration,
+    /// The one-way latency to and from an address, for nodes that start from now on.
+    pub latency: fn(&str) -> Duration,
 }
 
 /// Runs `test` with no node started yet.
@@ -97,6 +125,7 @@ pub fn run(test: impl AsyncFnOnce(&mut Fleet)) {
             nodes: BTreeMap::new(),
             tune: |_| {},
             bulk_delay: Duration::ZERO,
+            latency: |_| Duration::ZERO,
         };
         test(&mut fleet).await;
         for (node, _) in fleet.nodes.values() {
@@ -162,6 +191,7 @@ impl Fleet {
             killed: Arc::default(),
             resets: self.resets.clone(),
             bulk_delay: self.bulk_delay,
+            latency: self.latency,
         };
         let (wire, disk, delays) = (Arc::new(port.clone()), Arc::new(OsDisk), Arc::new(SlowSync));
         let around = Surroundings { wire, disk, delays, host_bounds: Bounds::default() };

@@ -1,0 +1,70 @@
+//! Moves of a partition to a distant server, in virtual time.
+
+use std::time::Duration;
+
+use quorate_engine::NodeConfig;
+use quorate_engine::partitions::Layout;
+
+use crate::support::fleet::{Fleet, address, pass, put, run, until};
+use crate::support::inline::TIMEOUT;
+
+/// Starts one partition on a, b and c, and adds the distant server d.
+async fn start<const ROUND_TRIP_MS: u64, const ELECTION_TIMEOUT_MS: u64>(fleet: &mut Fleet) {
+    fleet.latency = |to| Duration::from_millis(if to == address("d") { ROUND_TRIP_MS / 2 } else { 0 });
+    fleet.tune = |config| {
+        let defaults = NodeConfig::new(&config.name, config.servers.clone(), &config.data_dir);
+        let partitions = Some(Layout { replicas: 3, borders: Vec::new(), everywhere: Vec::new() });
+        *config = NodeConfig { partitions, join_only: config.join_only, insecure: true, ..defaults };
+        (config.election_timeout_ms, config.log_bytes) = (ELECTION_TIMEOUT_MS, 8 << 20);
+    };
+    fleet.start_voters().await;
+    fleet.start(fleet.config("d")).await;
+    fleet.await_members("a b c d").await;
+    pass(5).await;
+}
+
+async fn move_to(fleet: &Fleet, servers: [&str; 3]) {
+    let moved = fleet.node("a").move_partition(1, servers.map(String::from).into(), TIMEOUT).await;
+    assert!(moved.is_ok(), "{moved:?} {:?}", fleet.node("a").partitions());
+}
+
+/// The advice made a replica count as not ready.
+#[test]
+fn a_partition_moves_despite_advice_on_the_election_timeout() {
+    run(async |fleet| {
+        start::<300, 500>(fleet).await;
+        move_to(fleet, ["a", "b", "d"]).await;
+        let advised = |(_, problem): &&(String, String)| problem.starts_with("The round trip");
+        until(fleet.node("a"), |node| node.partitions()[0].problems.iter().filter(advised).count() >= 2).await;
+        move_to(fleet, ["a", "c", "d"]).await;
+    });
+}
+
+/// A new replica had 500 ms to respond, whatever the election timeout.
+#[test]
+fn a_partition_moves_to_a_server_that_is_slow_to_respond() {
+    run(async |fleet| {
+        start::<600, 2_000>(fleet).await;
+        move_to(fleet, ["a", "b", "d"]).await;
+    });
+}
+
+/// A new replica had to be within 64 entries of the leader, but more than that were always in flight.
+#[test]
+fn a_partition_moves_to_a_distant_server_under_constant_writes() {
+    run(async |fleet| {
+        start::<400, 1_000>(fleet).await;
+        let writes = async {
+            // Earlier writes would only slow the test down.
+            until(fleet.node("a"), |node| node.inspect_partition(1).unwrap().members.len() == 4).await;
+            loop {
+                put(fleet.node("a")).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = move_to(fleet, ["a", "b", "d"]) => {}
+            () = writes => {}
+        }
+    });
+}
