@@ -6,7 +6,7 @@ use crate::node::core::Core;
 use crate::node::report::partitions::{is_fresh, leader};
 use crate::node::state::split_report::SplitReport;
 use crate::partitions::splits::Phase;
-use crate::partitions::{EVERYWHERE, SplitStatus};
+use crate::partitions::{EVERYWHERE, SplitStatus, group_name};
 
 /// What `pick` finds in the reports of the servers that answer.
 fn reported<T>(core: &Core, pick: impl Fn(&SplitReport) -> Option<T>) -> Vec<T> {
@@ -26,6 +26,11 @@ pub fn current(core: &Core) -> Option<SplitStatus> {
     let child = map.partition(plan.child)?;
     let progress = reported(core, |report| (report.progress.id == plan.id).then(|| report.progress.clone()));
     let progress = progress.into_iter().max_by_key(|progress| progress.copied_bytes).unwrap_or_default();
+    // Reports are up to half an election timeout old, but the phase and this server's own replica are current.
+    let imported = core.groups.get(&group_name(plan.child)).and_then(|child| child.reader.as_ref()?.import_state());
+    let imported = imported.filter(|state| state.cursor.attempt == plan.id).map_or(0, |state| state.cursor.bytes);
+    let copied = progress.copied_bytes.max(imported);
+    let total_bytes = progress.total_bytes.unwrap_or_else(|| bytes(core, plan.parent)).max(copied);
     let silent = || {
         let heard = core.applier.links.heard.lock();
         let is_silent = |server: &&String| heard.get(*server).is_some_and(|it| it.at.elapsed() > core.call_timeout());
@@ -46,8 +51,8 @@ pub fn current(core: &Core) -> Option<SplitStatus> {
             Phase::Purging => "purging",
             Phase::Clearing => "cancelling",
         },
-        copied_bytes: progress.copied_bytes,
-        total_bytes: progress.total_bytes.unwrap_or_else(|| bytes(core, plan.parent)).max(progress.copied_bytes),
+        copied_bytes: if matches!(plan.phase, Phase::Sealing | Phase::Purging) { total_bytes } else { copied },
+        total_bytes,
         problem: stalled.or(progress.problem),
     })
 }
