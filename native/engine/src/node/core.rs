@@ -16,6 +16,7 @@ use crate::node::apply::placed::other_layout;
 use crate::node::state::links::{Link, Links};
 
 use crate::base::error::Failure;
+use crate::base::limits::SHARES_MAX;
 use crate::base::machine::Outcome;
 use crate::config::NodeConfig;
 use crate::consensus::network::RaftInbound;
@@ -183,8 +184,6 @@ pub struct Core {
     pub groups: Arc<Groups<Core>>,
     /// Syncs the logs of those groups.
     pub shared_wal: Arc<SharedWal>,
-    /// For a partition's replica: among how many the memory of a store is divided. Otherwise 1.
-    pub shares: u64,
     /// What runs; none before the start and after the end.
     pub workers: Mutex<Option<Workers>>,
     /// The locked data directory.
@@ -301,9 +300,10 @@ impl Core {
         let (directory, pace) = (self.data.lock().log_dir(0), self.applier.pace.clone());
         let options = LogOptions::sized(&self.config.name, 0, self.config.log_bytes);
         if self.config.group.is_some() {
+            let shares = self.reader.as_ref().map_or(1, KvReader::shares);
             // Its files are seldom synced, so it does not matter that they grow.
             let options =
-                LogOptions { prefill_bytes: 0, cache_bytes: options.cache_bytes / self.shares as usize, ..options };
+                LogOptions { prefill_bytes: 0, cache_bytes: options.cache_bytes / shares as usize, ..options };
             let shared_wal = self.shared_wal.clone();
             return blocking(move || LogStore::open_on(&directory, options, shared_wal.for_log()?, pace)).await;
         }
@@ -351,6 +351,13 @@ impl Core {
     /// The links to all partitions.
     pub fn all_links(&self) -> impl Iterator<Item = &Link> {
         self.applier.links.created().iter()
+    }
+
+    /// Each replica gets one in so many parts of a store's memory. A power of two, so that splits seldom change it.
+    pub fn memory_shares(&self) -> u64 {
+        // Dividing a store makes two partitions.
+        let least = if self.config.partitions.is_some() { 1 } else { 2 };
+        (self.all_links().count() as u64).next_power_of_two().clamp(least, SHARES_MAX)
     }
 
     /// The submission windows of the root group and of all partitions.

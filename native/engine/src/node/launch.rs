@@ -10,7 +10,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::runtime::Handle;
 
 use crate::base::error::Failure;
-use crate::base::limits::{PARTITIONS_MAX, SHARES_MAX};
+use crate::base::limits::PARTITIONS_MAX;
 use crate::base::machine::StateMachine;
 use crate::config::{NodeConfig, TransportKind};
 use crate::consensus::log::shared_wal::SharedWal;
@@ -76,11 +76,7 @@ pub enum Within {
 impl Within {
     fn shares(&self, config: &NodeConfig) -> u64 {
         match self {
-            Within::Node(node) if config.is_partition() => {
-                // Dividing a store makes two partitions.
-                let least = if node.config.partitions.is_some() { 1 } else { 2 };
-                (node.all_links().count() as u64).clamp(least, SHARES_MAX)
-            }
+            Within::Node(node) if config.is_partition() => node.memory_shares(),
             _ => 1,
         }
     }
@@ -132,7 +128,7 @@ pub fn open(
     }
     config.validate()?;
     let shares = within.shares(&config);
-    let config = config.normalized().shared_among(shares);
+    let config = config.normalized();
     forming::check_hashes(config.servers.keys())?;
     let surroundings = within.surroundings();
     let (disk, pace): (Arc<dyn Disk>, Pace) = match &surroundings {
@@ -272,7 +268,6 @@ fn assemble(
             Within::Process | Within::Runtime(_) => Arc::default(),
         },
         shared_wal: within.shared_wal(&config),
-        shares: within.shares(&config),
         workers: Mutex::new(None),
         config,
         data: Mutex::new(data),

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use quorate_engine::kv::WatchSink;
-use quorate_engine::kv::op::{CountAnswer, Entry, GetAnswer, Life, Read, Txn, TxnOutcome, Write};
+use quorate_engine::kv::op::{CountAnswer, Entry, Event, GetAnswer, Life, Read, Txn, TxnOutcome, Write};
 use quorate_engine::machine::Outcome;
 use quorate_engine::node::Node;
 use quorate_engine::partitions::{Layout, SplitOptions};
@@ -302,5 +303,104 @@ fn partitions_are_split_by_size_but_never_inside_what_may_be_a_map() {
         split(a, &vector(&["big", "001"])).await.unwrap();
         until(a, |node| node.partitions().len() == 6 && !node.status().contains(":unsplittable")).await;
         assert_eq!(count(a).await, 141);
+    });
+}
+
+#[test]
+fn a_split_changes_nothing_until_the_last_member_is_upgraded() {
+    run(async |fleet| {
+        fleet.tune = |config| {
+            partitioned(config);
+            config.split_bytes = Some(8 << 10);
+        };
+        for name in NAMES {
+            fleet.start(NodeConfig { level: 1, ..fleet.config(name) }).await;
+        }
+        fill(fleet.node("a"), "z", 50).await;
+        for (upgraded, old) in [("a", "b"), ("b", "c")] {
+            restart(fleet, fleet.config(upgraded)).await;
+            let node = fleet.node(upgraded);
+            node.transfer_leader(upgraded, TIMEOUT).await.unwrap();
+            fails(split(node, "m").await, Code::Unavailable, "needs cluster version 2");
+            fails(node.check_split("m".into(), forced(), LONG).await, Code::Unavailable, "not yet");
+            fails(fleet.node(old).split("m".into(), forced(), TIMEOUT).await, Code::Unavailable, "cluster version 2");
+            assert!(node.split_status().is_none() && node.partitions().len() == 1);
+        }
+        restart(fleet, fleet.config("c")).await;
+        let a = fleet.node("a");
+        until(a, |node| node.partitions().len() == 2).await;
+        assert_eq!(split(a, "m").await.unwrap(), [3, 0][..]);
+        assert_eq!(count(a).await, 50);
+    });
+}
+
+/// A single server whose store starts with so many `partitions`. Printable keys are in the last.
+fn alone(fleet: &Fleet, partitions: u8) -> NodeConfig {
+    let (mut config, borders) = (fleet.config("a"), (1..partitions).map(|at| vec![3, at]).collect());
+    config.servers.retain(|name, _| name == "a");
+    NodeConfig { partitions: Some(Layout { replicas: 1, borders, everywhere: Vec::new() }), ..config }
+}
+
+#[test]
+fn splits_stop_at_64_partitions() {
+    run(async |fleet| {
+        let a = fleet.start(NodeConfig { split_bytes: Some(8 << 10), ..alone(fleet, 63) }).await;
+        let (x, y) = tokio::join!(split(a, "x"), split(a, "y"));
+        let (key, last, refused) = if x.is_ok() { ("x", x, y) } else { ("y", y, x) };
+        assert_eq!(last.unwrap(), [64, 0][..]);
+        fails(refused, Code::Invalid, "64 partitions, which is the limit");
+        fails(a.check_split("m".into(), forced(), LONG).await, Code::Invalid, "which is the limit");
+        assert_eq!(split(a, key).await.unwrap(), [64, 0][..]);
+        fill(a, "z", 60).await;
+        until(a, |node| node.status().contains(":partition 64 :reason \"The store has 64 partitions")).await;
+        assert_eq!((a.partitions().len(), count(a).await), (64, 60));
+    });
+}
+
+#[test]
+fn the_progress_keeps_up_with_the_copy() {
+    run(async |fleet| {
+        let a = fleet.start(alone(fleet, 1)).await;
+        fill(a, "z", 100).await;
+        drop(split(a, "m"));
+        await_phase(a, "copying").await;
+        while let Some(status) = a.split_status() {
+            let keys = a.inspect_store(2).unwrap().entries();
+            assert!(status.copied_bytes >= keys * 200, "{keys} keys: {status:?}");
+            assert!(status.phase == "copying" || status.copied_bytes == status.total_bytes, "{status:?}");
+            sleep(Duration::from_millis(1)).await;
+        }
+    });
+}
+
+#[derive(Default)]
+struct Recorded(Mutex<Vec<Event>>);
+
+impl WatchSink for Recorded {
+    fn event(&self, event: Vec<u8>) -> bool {
+        self.0.lock().push(Event::decode(Bytes::from(event)).unwrap());
+        true
+    }
+}
+
+#[test]
+fn running_replicas_give_up_memory_to_new_partitions() {
+    run(async |fleet| {
+        let a = fleet.start(alone(fleet, 1)).await;
+        let first = write(a, Txn::put("a", "")).await;
+        // More than an eighth of the watch history.
+        for _ in 0..9 {
+            write(a, Txn::put("b", vec![7; 1 << 20])).await;
+        }
+        let store = a.inspect_store(1).unwrap();
+        for (key, shares, compactions) in [("w", 2, 1), ("x", 4, 2), ("y", 4, 2), ("z", 8, 3)] {
+            let last = split(a, key).await.unwrap()[0].into();
+            until(a, |node| (1..=last).all(|number| node.inspect_store(number).unwrap().shares() == shares)).await;
+            until(a, |_| store.usage().compactions == compactions).await;
+            let events = Arc::new(Recorded::default());
+            store.watch(first, true, b"a", events.clone()).unwrap();
+            assert_eq!(matches!(events.0.lock()[0], Event::Compacted { .. }), shares == 8);
+        }
+        assert_eq!(count(a).await, 2);
     });
 }

@@ -154,6 +154,11 @@ impl State {
         }
     }
 
+    pub fn limit_cache(&mut self, bytes: usize) {
+        self.cache_bytes_max = bytes;
+        self.finished(0);
+    }
+
     /// Records that `operations` more are in the files: their entries may leave memory.
     pub fn finished(&mut self, operations: u64) {
         self.finished += operations;

@@ -130,6 +130,11 @@ impl LogStore {
         self.inner.shared.state.lock().failure.clone()
     }
 
+    /// Changes [`LogOptions::cache_bytes`].
+    pub(crate) fn limit_cache(&self, bytes: usize) {
+        self.inner.shared.state.lock().limit_cache(bytes);
+    }
+
     /// The longest sync since the last call, in microseconds.
     pub fn take_longest_sync_us(&self) -> u64 {
         self.inner.seen.take_longest()

@@ -138,7 +138,7 @@ pub struct KvReviver {
 impl Reviver for KvReviver {
     fn revive(&mut self) -> Result<Box<dyn StateMachine>, Failure> {
         self.reader.shared.visible.write().mode = Mode::Broken("it is being reopened.".into());
-        let options = StoreOptions { storage: Some(self.reader.usage().storage), shares: self.reader.shared.shares };
+        let options = StoreOptions { storage: Some(self.reader.usage().storage), shares: self.reader.shares() };
         // The failure may have been damage that a quick check overlooks.
         let recovered = recover::open(&self.dir, options, Check::Full, Caches::load)?;
         Ok(Box::new(KvMachine::over(recovered, &self.dir, self.reader.clone(), drive())?))

@@ -84,6 +84,17 @@ impl KvReader {
         }
     }
 
+    /// See [`crate::kv::StoreOptions::shares`].
+    pub fn shares(&self) -> u64 {
+        self.shared.shares()
+    }
+
+    /// Resizes the watch history now, and the storage engine's caches at the next compaction.
+    pub(crate) fn set_shares(&self, shares: u64) {
+        self.shared.shares.store(shares, Ordering::Relaxed);
+        self.watches.lock().history.set_shares(shares as usize);
+    }
+
     fn writer(&self) -> Option<Arc<Behind>> {
         self.behind.lock().upgrade()
     }

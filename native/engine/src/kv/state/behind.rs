@@ -219,6 +219,7 @@ impl Behind {
             let waiting = self.state.lock().requests.drain(..requested).collect();
             open.compactor.begin(&open.store, &self.shared, waiting);
         }
+        open.store.set_shares(self.shared.shares());
         open.compactor.step(&mut open.store, &self.shared)?;
         self.schedule(&open.compactor);
         Ok(())
@@ -288,7 +289,7 @@ impl Behind {
 
     /// Stores that share a node take longer, so that together they sync about as often as one.
     fn gathering(&self) -> Duration {
-        (self.shared.visible.read().layers.gathering() * self.shared.shares as u32).min(GATHERING_MAX)
+        (self.shared.visible.read().layers.gathering() * self.shared.shares() as u32).min(GATHERING_MAX)
     }
 
     fn run(&self) {

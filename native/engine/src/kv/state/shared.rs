@@ -1,5 +1,6 @@
 //! State shared by the machine and its readers.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use parking_lot::{Mutex, RwLock};
@@ -128,7 +129,7 @@ pub struct Shared {
     /// Has its own lock, because `visible` may be held while reading the disk.
     pub usage: Mutex<Usage>,
     /// See [`crate::kv::StoreOptions::shares`].
-    pub shares: u64,
+    pub shares: AtomicU64,
 }
 
 impl Shared {
@@ -136,7 +137,11 @@ impl Shared {
     pub fn new(shares: u64) -> Shared {
         let visible = Visible { db: None, layers: Layers::default(), mode: Mode::Closed, revision: 0, entries: 0 };
         let (ownership, undo, pins, usage) = Default::default();
-        Shared { visible: RwLock::new(visible), ownership, undo, pins, usage, shares }
+        Shared { visible: RwLock::new(visible), ownership, undo, pins, usage, shares: shares.into() }
+    }
+
+    pub fn shares(&self) -> u64 {
+        self.shares.load(Ordering::Relaxed)
     }
 
     pub fn ownership(&self) -> Arc<Ownership> {

@@ -73,6 +73,11 @@ impl Store {
         self.current.location().storage
     }
 
+    /// Sizes the caches of later generations.
+    pub fn set_shares(&mut self, shares: u64) {
+        self.shares = shares;
+    }
+
     /// The size of all generations.
     pub fn disk_bytes(&self) -> Result<u64, Failure> {
         crate::datadir::bytes_in(&self.current.location().root)

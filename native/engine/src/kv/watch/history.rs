@@ -60,6 +60,13 @@ impl History {
         History { changes, bytes: 0, first: 0, oldest: current + 1, current, changes_max, bytes_max }
     }
 
+    /// Changes the limits to one of so many `shares`.
+    pub fn set_shares(&mut self, shares: usize) {
+        (self.changes_max, self.bytes_max) = (WATCH_HISTORY_CHANGES / shares, WATCH_HISTORY_BYTES / shares);
+        self.evict();
+        self.changes.shrink_to_fit();
+    }
+
     /// The oldest revision from which on all changes are kept.
     pub fn oldest(&self) -> u64 {
         self.oldest

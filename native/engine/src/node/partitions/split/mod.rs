@@ -7,6 +7,7 @@ mod driver;
 mod groups;
 pub mod requests;
 mod rules;
+mod shares;
 
 use std::sync::Arc;
 
@@ -14,5 +15,5 @@ use crate::node::core::Core;
 
 /// Runs until dropped.
 pub async fn run(core: &Arc<Core>) {
-    tokio::join!(announce::run(core), driver::run(core), by_size::run(core));
+    tokio::join!(announce::run(core), driver::run(core), by_size::run(core), shares::run(core));
 }
