@@ -36,7 +36,9 @@ fn a_partition_moves_despite_advice_on_the_election_timeout() {
         move_to(fleet, ["a", "b", "d"]).await;
         let advised = |(_, problem): &&(String, String)| problem.starts_with("The round trip");
         until(fleet.node("a"), |node| node.partitions()[0].problems.iter().filter(advised).count() >= 2).await;
-        move_to(fleet, ["a", "c", "d"]).await;
+        // Only the leadership moves, because new members would interrupt the advice.
+        move_to(fleet, ["b", "a", "d"]).await;
+        until(fleet.node("a"), |node| node.partitions()[0].leader.as_deref() == Some("b")).await;
     });
 }
 
