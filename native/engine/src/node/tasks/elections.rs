@@ -247,8 +247,8 @@ fn too_slow(name: &str, advice: Duration, timeout: Duration) -> Failure {
     let (advice, timeout) = (advice.as_millis(), timeout.as_millis());
     let message = format!(
         "The round trip to {name} takes more than half of the election timeout of {timeout} ms: healthy leaders may be \
-         replaced, and elections may fail. Set the election timeout to at least {advice} ms on all servers \
-         (ELECTION_TIMEOUT_MS for quorate serve, :timeout-ms in a program)."
+         replaced, and elections and writes may fail. Set the election timeout to at least {advice} ms on all \
+         servers (ELECTION_TIMEOUT_MS for quorate serve, :timeout-ms in a program)."
     );
     Failure::new(Code::Unavailable, message)
 }
