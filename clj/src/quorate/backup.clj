@@ -97,7 +97,7 @@
 
       :partitions           the numbers of those in `dir`
       :missing-partitions   `{:partition :servers}` for each of the others
-      :warning              what a recovery risks"
+      :warning              what a recovery risks, including the loss of keys that a split moved"
   [dir]
   (archive/recover! dir false nil))
 
