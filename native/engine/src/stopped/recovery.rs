@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::BufMut;
 
 use crate::base::codec::put_bytes;
-use crate::base::error::Failure;
+use crate::base::error::{Code, Failure};
 use crate::base::limits::PARTITIONS_MAX;
 use crate::base::meter::{Counter, Meter};
 use crate::base::revision;
@@ -29,6 +29,8 @@ use crate::stopped::splits;
 const COPY_BYTES: usize = 1 << 20;
 /// A data directory is opened under some name, even before its node has one.
 const NOBODY: &str = "-";
+const UNCHECKED_SPLITS: &str = "The server did not stop cleanly, so a dry run cannot tell whether it missed part of a \
+                                split. The recovery itself checks that.";
 
 /// The losses that a recovery refuses unless the operator accepts them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -83,7 +85,7 @@ impl Prospect {
         Ok(Prospect { name: identity.name, last, committed, time_ms, groups, partitions })
     }
 
-    fn encode(&self) -> Vec<u8> {
+    fn encode(&self, warning: &str) -> Vec<u8> {
         let mut out = Vec::new();
         put_bytes(&mut out, self.name.as_bytes());
         [self.last, self.committed, self.time_ms].into_iter().for_each(|number| out.put_u64_le(number));
@@ -98,7 +100,7 @@ impl Prospect {
             out.put_u32_le(servers.len() as u32);
             servers.iter().for_each(|server| put_bytes(&mut out, server.as_bytes()));
         }
-        put_bytes(&mut out, RECOVERY_WARNING.as_bytes());
+        put_bytes(&mut out, warning.as_bytes());
         out
     }
 }
@@ -125,8 +127,23 @@ pub fn recover(
 ) -> Result<Vec<u8>, Failure> {
     match really {
         true => recover_accepting(dir, offline, log, Losses::default(), revision),
-        false => Ok(Prospect::of(dir, offline, log)?.encode()),
+        false => dry_run(dir, offline, log),
     }
+}
+
+/// Changes no file, so it cannot check logs that the shared WAL has yet to complete.
+fn dry_run(dir: &Path, offline: &Offline, log: &OfflineLog) -> Result<Vec<u8>, Failure> {
+    let prospect = Prospect::of(dir, offline, log)?;
+    let present = &prospect.partitions.present;
+    if present.is_empty() {
+        return Ok(prospect.encode(RECOVERY_WARNING));
+    }
+    let finding = match shared_wal::check_complete(dir, dir).and_then(|()| splits::check(dir, offline, log, present)) {
+        Ok(()) => return Ok(prospect.encode(RECOVERY_WARNING)),
+        Err(failure) if failure.code == Code::Unavailable => UNCHECKED_SPLITS.to_owned(),
+        Err(failure) => failure.message,
+    };
+    Ok(prospect.encode(&format!("{finding} {RECOVERY_WARNING}")))
 }
 
 /// A real [`recover`] that goes ahead despite the `accepted` losses.
@@ -145,7 +162,7 @@ pub fn recover_accepting(
     if !accepted.moved_keys {
         splits::check(dir, offline, log, &prospect.partitions.present)?;
     }
-    mark(dir, offline, &prospect, revision).map(|()| prospect.encode())
+    mark(dir, offline, &prospect, revision).map(|()| prospect.encode(RECOVERY_WARNING))
 }
 
 /// After a crash, the last entries of partitions may be only in the shared WAL. The checks must see them, and they must

@@ -12,14 +12,18 @@ use crate::clients::world::{command, pause, until};
 use crate::support::copy;
 
 const PARTIAL: u8 = 2;
-const LOSE_MOVED_KEYS: u8 = 4;
+pub const LOSE_MOVED_KEYS: u8 = 4;
 
 pub fn recover(dir: &Path) -> Result<Vec<u8>, Failure> {
     recover_with(dir, 0)
 }
 
-fn recover_with(dir: &Path, flags: u8) -> Result<Vec<u8>, Failure> {
+pub fn recover_with(dir: &Path, flags: u8) -> Result<Vec<u8>, Failure> {
     archive::open(dir).control(Op::Recover, vec![1 | flags].into())
+}
+
+fn dry_run(dir: &Path) -> String {
+    String::from_utf8_lossy(&archive::open(dir).control(Op::Recover, vec![0].into()).unwrap()).into()
 }
 
 /// Servers whose shared WAL does not fill up during a test.
@@ -143,10 +147,12 @@ fn a_parent_that_has_purged_is_refused_unless_its_child_can_take_over() {
                 copy(&site.dir('a').join(group), &dir.join(group));
             };
             update("group-partition-1");
+            assert!(dry_run(&dir).contains(cause));
             assert_refused(recover(&dir), cause);
             assert_refused(recover_with(&dir, PARTIAL), cause);
             if planned {
                 update("group-partition-2");
+                assert!(!dry_run(&dir).contains("split"));
                 recover(&dir).unwrap();
                 lagging.start("a").await;
                 assert_eq!(lagging.get("zoe").await.as_deref(), Some("kept"));
@@ -190,6 +196,7 @@ fn a_split_that_is_only_in_the_shared_wal_is_found() {
         site.split("n").await;
         until(|| site.a().split_status().is_none()).await;
         fs::copy(site.dir('a').join("groups-journal"), crashed.join("groups-journal")).unwrap();
+        assert!(dry_run(&crashed).contains("a dry run cannot tell"));
         assert_refused(recover(&crashed), "missed a split of partition 1");
     });
 }
