@@ -12,6 +12,7 @@ use futures_util::future::try_join_all;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep_until};
 
+use super::calls;
 use crate::base::error::{Code, Failure};
 use crate::base::machine::Outcome;
 use crate::base::planted::{self, Defect};
@@ -95,7 +96,12 @@ async fn settle(core: &Arc<Core>, group: u16, id: TxnId, leftover: Leftover) -> 
             tracing::debug!("Resolving {id:?} in partition {group}: {verdict:?}.");
             finish(group, verdict).await
         }
-        Leftover::Commit { verdict, participants } => {
+        Leftover::Commit { verdict, mut participants } => {
+            // A recovery may have lost the split that created a participant, and its intent with it.
+            if participants.iter().any(|number| *number != EVERYWHERE && core.link(*number).is_none()) {
+                let map = calls::confirmed_map(core).await?;
+                participants.retain(|number| *number == EVERYWHERE || map.partition(*number).is_some());
+            }
             if !planted::is(Defect::CommitRecordDroppedEarly) {
                 try_join_all(participants.into_iter().map(|partition| finish(partition, verdict))).await?;
             }

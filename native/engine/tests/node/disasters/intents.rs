@@ -3,7 +3,7 @@
 use quorate_engine::kv::op::Txn;
 use quorate_engine::partitions::RecoverFrom;
 
-use super::offline::recover;
+use super::offline::{LOSE_MOVED_KEYS, recover, recover_with};
 use super::site::{LONG, Site, layout, simulate};
 use crate::clients::world::{command, pause, until};
 use crate::support::copy;
@@ -47,6 +47,26 @@ fn an_offline_recovery_commits_it_if_the_decision_survived_and_aborts_it_otherwi
             assert_eq!(settled_balances(&site).await, expected);
         });
     }
+}
+
+#[test]
+fn its_commit_record_is_dropped_if_the_recovered_map_lacks_the_participant() {
+    simulate(async {
+        let (mut site, mut lagging) = (Site::running("a", layout(&[])).await, Site::new("a", layout(&[])));
+        let (dir, decider) = (lagging.dir('a'), "group-partition-1");
+        site.stop("a").await;
+        copy(&site.dir('a'), &dir);
+        site.start("a").await;
+        site.split("n").await;
+        begin_transfer(&site).await;
+        site.stop("a").await;
+        std::fs::remove_dir_all(dir.join(decider)).unwrap();
+        copy(&site.dir('a').join(decider), &dir.join(decider));
+        recover_with(&dir, LOSE_MOVED_KEYS).unwrap();
+        lagging.start("a").await;
+        assert_eq!(lagging.balance("anna").await, -5);
+        until(|| lagging.a().inspect_store(1).unwrap().commits().is_empty()).await;
+    });
 }
 
 #[test]
