@@ -61,7 +61,7 @@ pub enum CommitRace {
     LostDecision,
     /// The participant has to learn of the commit from the decider.
     LostFinish,
-    /// The participant's leader restarts with the intent in its store.
+    /// A backup takes a snapshot with a committed intent, and the participant's leader restarts from it.
     ParticipantRestarts,
     /// The coordinator is killed after the prepare.
     CoordinatorDies,

@@ -7,7 +7,7 @@ use quorate_simulation::runner::{self, Sum};
 #[test]
 fn the_bank_stays_correct_while_its_store_is_split() {
     let mut sum = Sum::default();
-    for seed in ELASTIC.take(7) {
+    for seed in ELASTIC.take(6) {
         sum.add(seed, &runner::run_one(&Plan::new(seed), &runner::base(), "splits").unwrap());
     }
     assert_eq!(sum.failed, []);

@@ -51,7 +51,7 @@ impl Run<'_> {
         }
         let timeout_ms = if race == CommitRace::LostDecision { SHORT_MS } else { 2 * LONG_MS };
         let prepared = self.prepare_transfer(coordinator, participant, timeout_ms)?;
-        if matches!(race, CommitRace::LostDecision | CommitRace::LostFinish) {
+        if matches!(race, CommitRace::LostDecision | CommitRace::LostFinish | CommitRace::ParticipantRestarts) {
             self.await_store(decider, 1, |store| store.commits().iter().any(|commit| Some(commit.0) == prepared))?;
             self.start_work(decider, |teller| async move { teller.report(teller.read_in_turn().await) });
         }
@@ -60,6 +60,9 @@ impl Run<'_> {
             CommitRace::LostDecision => self.block_for(vec![(decider, coordinator)], SHORT_MS + 200),
             CommitRace::LostFinish => self.block_for(vec![(coordinator, participant)], LONG_MS),
             CommitRace::ParticipantRestarts => {
+                self.block_for(vec![(coordinator, participant)], SHORT_MS);
+                self.begin_backup_on(decider, "a commit was half applied");
+                self.pass(SHORT_MS * 3 / 4)?;
                 self.close(participant);
                 self.start(participant)?;
             }
