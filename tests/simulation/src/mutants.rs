@@ -18,7 +18,7 @@ pub struct Mutant {
 }
 
 /// All defects. Two in five ordinary seeds have a focus, too, so they would find the same defects.
-pub const ALL: [Mutant; 85] = [
+pub const ALL: [Mutant; 86] = [
     Mutant { number: 1, name: "write acknowledged before it is synced", focus: Focus::PowerCuts },
     Mutant { number: 2, name: "vote not durable", focus: Focus::Elections },
     Mutant { number: 3, name: "vote and append are reordered", focus: Focus::Elections },
@@ -108,6 +108,7 @@ pub const ALL: [Mutant; 85] = [
     Mutant { number: 83, name: "a split drops client registrations", focus: Focus::Splits },
     Mutant { number: 84, name: "a new partition answers before watches arrive", focus: Focus::Splits },
     Mutant { number: 85, name: "a watch reports a position past the seal", focus: Focus::Splits },
+    Mutant { number: 86, name: "a backup confirms a stale view", focus: Focus::Splits },
 ];
 
 /// How a defect was found.
@@ -205,7 +206,7 @@ mod tests {
 
     #[test]
     fn every_number_is_there_once() {
-        assert!(ALL.iter().map(|mutant| mutant.number).eq(1..=85));
+        assert!(ALL.iter().map(|mutant| mutant.number).eq(1..=86));
         assert_eq!(plan(&ALL[0], 2), Plan::new(2));
         assert_ne!(plan(&ALL[0], 3), Plan::new(3));
     }

@@ -175,6 +175,8 @@ pub enum Defect {
     ChildAnswersBeforeWatch = 84,
     /// A watch of moved keys reports a revision of the parent from after the seal.
     PositionPastSeal = 85,
+    /// A backup keeps a view although its partition changed before all others had paused.
+    StaleViewConfirmed = 86,
 }
 
 #[cfg(feature = "planted")]

@@ -10,6 +10,7 @@ use tokio::time::timeout;
 
 use crate::base::error::{Code, Failure};
 use crate::base::machine::Outcome;
+use crate::base::planted::{self, Defect};
 use crate::node::apply::apply_queue::FrozenState;
 use crate::node::apply::freezing;
 use crate::node::core::Core;
@@ -85,7 +86,8 @@ async fn freeze(group: &Arc<Core>, limit: Duration) -> Result<View, Failure> {
 async fn confirm(exports: &Exports, group: &Arc<Core>, id: u64) -> Result<(), Failure> {
     let mut view = exports.take_view(id, group.identity.read().run)?;
     let committed = reads::read_index(group, ReadPolicy::ReadIndex).await?;
-    if view.head.meta.last_log_id.is_none_or(|frozen| frozen.index < committed) {
+    let stale = view.head.meta.last_log_id.is_none_or(|frozen| frozen.index < committed);
+    if stale && !planted::is(Defect::StaleViewConfirmed) {
         return Err(Failure::new(Code::Unavailable, "It changed before all other partitions had paused."));
     }
     view.pause = None;
