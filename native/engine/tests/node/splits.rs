@@ -373,6 +373,18 @@ fn the_progress_keeps_up_with_the_copy() {
     });
 }
 
+#[test]
+fn the_first_split_has_an_estimated_total_from_its_start() {
+    run(async |fleet| {
+        let a = fleet.start(NodeConfig { partitions: None, ..alone(fleet, 1) }).await;
+        fill(a, "z", 100).await;
+        drop(split(a, "m"));
+        await_phase(a, "starting").await;
+        let status = a.split_status().unwrap();
+        assert!(status.partition == 0 && status.total_bytes >= 100 * 200, "{status:?}");
+    });
+}
+
 #[derive(Default)]
 struct Recorded(Mutex<Vec<Event>>);
 

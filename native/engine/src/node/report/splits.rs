@@ -30,7 +30,10 @@ pub fn current(core: &Core) -> Option<SplitStatus> {
     let imported = core.groups.get(&group_name(plan.child)).and_then(|child| child.reader.as_ref()?.import_state());
     let imported = imported.filter(|state| state.cursor.attempt == plan.id).map_or(0, |state| state.cursor.bytes);
     let copied = progress.copied_bytes.max(imported);
-    let total_bytes = progress.total_bytes.unwrap_or_else(|| bytes(core, plan.parent)).max(copied);
+    // Nobody reports the size of the root group, but every server has it.
+    let root = core.reader.as_ref().filter(|_| plan.parent == EVERYWHERE);
+    let parent_bytes = || root.map_or_else(|| bytes(core, plan.parent), |root| root.usage().data_bytes);
+    let total_bytes = progress.total_bytes.unwrap_or_else(parent_bytes).max(copied);
     let silent = || {
         let heard = core.applier.links.heard.lock();
         let is_silent = |server: &&String| heard.get(*server).is_some_and(|it| it.at.elapsed() > core.call_timeout());
