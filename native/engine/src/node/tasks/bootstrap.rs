@@ -174,7 +174,7 @@ fn names(core: &Core) -> String {
 
 /// This node is a founding member of `cluster`: its raft id is the hash of its name.
 fn found(core: &Core, cluster: ClusterId) -> Result<(), Failure> {
-    tracing::info!("Bootstrapping cluster {} with {}.", short(&cluster), names(core));
+    tracing::info!("{}Bootstrapping cluster {} with {}.", core.config.of_group(), short(&cluster), names(core));
     settle(core, cluster, forming::hash(&core.config.name))
 }
 

@@ -166,7 +166,10 @@ async fn raise(core: &Core, raft: &RaftNode, version: u16) {
         // After a failure, the next check tries again.
         if raft.client_write(Batch::raise(wall_ms(), version)).await.is_ok() {
             drop(progress.wait_for(|progress| progress.level >= version).await);
-            tracing::info!("All members support cluster version {version}; it is now active.");
+            tracing::info!(
+                "{}All members support cluster version {version}; it is now active.",
+                core.config.of_group()
+            );
         }
     };
     if tokio::time::timeout(RAISE, raised).await.is_err() {
