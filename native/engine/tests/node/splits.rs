@@ -385,6 +385,39 @@ fn the_first_split_has_an_estimated_total_from_its_start() {
     });
 }
 
+#[test]
+fn recovery_is_not_advised_while_the_new_partition_has_a_quorum() {
+    run(async |fleet| {
+        fleet.tune = partitioned;
+        fleet.start_voters().await;
+        fill(fleet.node("a"), "z", 10).await;
+        fleet.kill("c").await;
+        sleep(Duration::from_secs(5)).await;
+        let a = fleet.node("a");
+        let done = split(a, "m");
+        await_phase(a, "starting").await;
+        while let Some(status) = a.split_status() {
+            assert!(status.problem.as_ref().is_none_or(|problem| !problem.contains("recover")), "{status:?}");
+            sleep(Duration::from_millis(1)).await;
+        }
+        done.await.unwrap();
+    });
+}
+
+#[test]
+fn recovery_is_advised_once_the_new_partition_has_lost_its_quorum() {
+    run(async |fleet| {
+        fleet.tune = partitioned;
+        fleet.start_voters().await;
+        fill(fleet.node("a"), "z", 600).await;
+        drop(split(fleet.node("a"), "m"));
+        await_phase(fleet.node("a"), "copying").await;
+        fleet.kill("b").await;
+        fleet.kill("c").await;
+        fleet.await_status("a", "The new partition 2 has no leader: start").await;
+    });
+}
+
 #[derive(Default)]
 struct Recorded(Mutex<Vec<Event>>);
 

@@ -37,9 +37,12 @@ pub fn current(core: &Core) -> Option<SplitStatus> {
     let silent = || {
         let heard = core.applier.links.heard.lock();
         let is_silent = |server: &&String| heard.get(*server).is_some_and(|it| it.at.elapsed() > core.call_timeout());
-        child.servers.iter().filter(is_silent).cloned().collect::<Vec<_>>().join(", ")
+        let voters = || child.servers.iter().filter(|server| !child.joining.contains(*server)).chain(&child.leaving);
+        let silent: Vec<_> = voters().filter(is_silent).cloned().collect();
+        // With a quorum, the election is merely under way.
+        (!silent.is_empty() && silent.len() * 2 >= voters().count()).then(|| silent.join(", "))
     };
-    let stalled = leader(core, core.links()?, plan.child).is_none().then(silent).filter(|names| !names.is_empty());
+    let stalled = leader(core, core.links()?, plan.child).is_none().then(silent).flatten();
     let stalled = stalled.map(|names| {
         format!("The new partition {} has no leader: start {names}, or recover it if they are lost.", plan.child)
     });
