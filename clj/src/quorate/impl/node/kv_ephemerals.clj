@@ -42,7 +42,7 @@
 
 (defn- report-loss! [rt number lost]
   (let [lost    (mapv #(kv-op/key-of (if (str/starts-with? % "02") kv-op/raw kv-op/typed) (split-keys/stored %)) lost)
-        message (str "This server's session" (when (pos? (long number)) (str " in partition " number))
+        message (str "This process's session" (when (pos? (long number)) (str " in partition " number))
                      " expired, so its ephemeral keys were deleted: " (errors/brief lost)
                      ". Write them again; to survive longer outages or pauses, raise :session-ms or :pause-ms.")]
     (report/report! rt :ephemeral-keys-lost (errors/error :kv/session-expired message) {:keys lost})))
