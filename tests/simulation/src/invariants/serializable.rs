@@ -36,16 +36,21 @@ impl Transaction {
         })
     }
 
+    fn conflicts_with(&self, other: &Transaction) -> bool {
+        let conflict = |mine: &Access, theirs: &Access| mine.key == theirs.key && (mine.wrote || theirs.wrote);
+        self.accesses.iter().any(|mine| other.accesses.iter().any(|theirs| conflict(mine, theirs)))
+    }
+
     fn precedes(&self, other: &Transaction) -> bool {
         self.call != other.call && (self.done < other.call || self.took_effect_before(other))
     }
 }
 
-/// Checks `history`, and that a sender's commands on a key took effect in submission order.
+/// Checks `history`, and that a sender's conflicting commands took effect in submission order.
 pub fn check(history: &[Transaction]) -> Holds {
     for one in history.iter().filter(|one| one.sender.is_some()) {
         let mut earlier = history.iter().filter(|other| other.sender == one.sender && other.call < one.call);
-        if let Some(other) = earlier.find(|other| one.took_effect_before(other)) {
+        if let Some(other) = earlier.find(|other| one.conflicts_with(other) && one.took_effect_before(other)) {
             return Err(Violation::new("submission_order", format!("{one:?} overtook {other:?}")));
         }
     }
@@ -62,4 +67,25 @@ pub fn check(history: &[Transaction]) -> Holds {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_concurrent_readers_may_overtake_each_other() {
+        let holds = |first_wrote, second_wrote, first_done| {
+            let command = |call, done, version, wrote| Transaction {
+                call,
+                done,
+                sender: Some(0),
+                accesses: vec![Access { key: 0, version, wrote }],
+            };
+            check(&[command(1, first_done, 2, first_wrote), command(3, 4, 1, second_wrote)]).is_ok()
+        };
+        assert!(holds(false, false, 5));
+        assert!(!holds(false, false, 2), "the first had already ended");
+        assert!(!holds(true, false, 5) && !holds(false, true, 5) && !holds(true, true, 5));
+    }
 }
