@@ -10,7 +10,6 @@ use std::time::Duration;
 use self::validation::check_group;
 use crate::base::cluster_version::CLUSTER_VERSION;
 use crate::base::error::Failure;
-use crate::base::limits::SHARES_MAX;
 use crate::base::storage::Storage;
 use crate::datadir::group_dir;
 use crate::partitions::{GROUP_PREFIX, Layout, group_name};
@@ -304,9 +303,6 @@ impl NodeConfig {
         NodeConfig {
             data_dir: group_dir(&self.data_dir, &name),
             group: Some(name),
-            // An open log cannot be resized, so it starts with the share that any number of splits would leave it.
-            log_bytes: (self.log_bytes / SHARES_MAX).max(LOG_BYTES_MIN),
-            log_keep_bytes: self.log_keep_bytes / SHARES_MAX,
             keep_history: 0,
             partitions: None,
             split_bytes: None,
@@ -314,6 +310,12 @@ impl NodeConfig {
             read_replica: false,
             ..self.clone()
         }
+    }
+
+    /// With one of so many `shares` of the log's disk space.
+    pub(crate) fn shared_among(self, shares: u64) -> NodeConfig {
+        let log_bytes = (self.log_bytes / shares).max(LOG_BYTES_MIN);
+        NodeConfig { log_bytes, log_keep_bytes: self.log_keep_bytes / shares, ..self }
     }
 
     /// Whether this is the configuration of a partition's replica.

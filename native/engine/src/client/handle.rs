@@ -68,7 +68,7 @@ impl Client {
         self.inline.as_ref().map(Handle::enter)
     }
 
-    /// As [`crate::node::Node::submit`]. Commands that share a key take effect in the order of their submission, each
+    /// As [`crate::node::Node::submit`]. Conflicting commands take effect in the order of their submission, each
     /// at most once. Also fails with `Unavailable` before the first connection, and with [`Client::failure`].
     pub fn submit(&self, body: Bytes, timeout: Duration, reply: Reply) -> Result<u64, Failure> {
         let (_clock, state) = (self.clock(), self.state.as_ref());

@@ -128,7 +128,7 @@ pub fn open(
     }
     config.validate()?;
     let shares = within.shares(&config);
-    let config = config.normalized();
+    let config = config.normalized().shared_among(shares);
     forming::check_hashes(config.servers.keys())?;
     let surroundings = within.surroundings();
     let (disk, pace): (Arc<dyn Disk>, Pace) = match &surroundings {

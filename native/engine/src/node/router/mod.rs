@@ -3,7 +3,7 @@
 //! A request normally goes straight into one window. It is queued here if it spans partitions (`coordinator`), was
 //! refused with `Moved` or `Busy`, or must not overtake such a request. It keeps its ticket and deadline throughout.
 //!
-//! Requests that share a key take effect in submission order:
+//! Requests take effect in submission order if one writes a key that the other uses:
 //! - A request waits for earlier queued ones that it conflicts with (`conflicts`).
 //! - Those that were in the window behind a refused one are refused too, by the partition's fence. The router lets the
 //!   window drain, lifts the fence, and resubmits in order.
