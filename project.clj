@@ -22,7 +22,7 @@
 ;; Only the standalone server chooses where Jetty logs. Applications bring their own SLF4J provider.
 (def standalone '[[org.slf4j/slf4j-jdk14 "2.0.17"]])
 
-(defproject quorate "0.4.0"
+(defproject quorate "0.5.0"
   :description "Replicated, durable state inside a JVM: Raft in Rust, driven from Clojure."
   :license {:name "Eclipse Public License 2.0" :url "https://www.eclipse.org/legal/epl-2.0/"}
 

@@ -73,7 +73,7 @@ spec:
                 matchLabels: {app.kubernetes.io/name: quorate}
       containers:
         - name: quorate
-          image: registry.example/quorate:0.4.0
+          image: registry.example/quorate:0.5.0
           args: [serve]
           env:
             - name: NAME

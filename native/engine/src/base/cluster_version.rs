@@ -5,4 +5,5 @@
 ///
 /// Version 1 adds cluster versions themselves, control commands and the partition map.
 /// Version 2 adds the commands on queues and logs, wall-clock expiry, writes that keep a TTL, and undeclaring.
-pub const CLUSTER_VERSION: u16 = 2;
+/// Version 3 adds snapshots of a host's state machine that use the application's own types.
+pub const CLUSTER_VERSION: u16 = 3;

@@ -57,7 +57,7 @@ fn upgrade_the_last_server(tune: fn(&mut NodeConfig)) {
         cluster.put("a", key, "not held up").unwrap();
     }
     for name in ["a", "b"] {
-        assert!(!formats(&cluster, name).contains(&"quorate-node 4".into()), "{name} can no longer be rolled back");
+        assert!(!formats(&cluster, name).contains(&"quorate-node 5".into()), "{name} can no longer be rolled back");
     }
 
     cluster.stop("c");
@@ -68,7 +68,7 @@ fn upgrade_the_last_server(tune: fn(&mut NodeConfig)) {
         assert_eq!(expiry.found.unwrap().value, format!("\u{1}{{:expires-at {YEAR_2100}}}"));
     }
     eventually("the new format in every directory", || {
-        cluster.nodes.keys().flat_map(|name| formats(&cluster, name)).all(|format| format == "quorate-node 4")
+        cluster.nodes.keys().flat_map(|name| formats(&cluster, name)).all(|format| format == "quorate-node 5")
     });
 }
 

@@ -51,7 +51,7 @@
        (map (comp keys/decode :key))))
 
 (defn- declared-paths [rt parent]
-  (when (cluster-version/await-known! rt (node/timeout-of rt nil))
+  (when (cluster-version/await-known! rt 2 (node/timeout-of rt nil))
     (->> (iteration #(read! rt (read/declared-request linearizable (prefix-of parent) % 0) read/declared-answer)
                     :kf :next)
          (mapcat :entries)

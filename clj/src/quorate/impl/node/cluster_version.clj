@@ -7,9 +7,7 @@
 
 (set! *warn-on-reflection* true)
 
-(def ^:const latest "The highest cluster version that this release supports." 2)
-
-(def ^:private releases {1 "0.3.0", 2 "0.4.0"})
+(def ^:private releases {1 "0.3.0", 2 "0.4.0", 3 "0.5.0"})
 
 (def ^:private ^:const poll-ms 5)
 
@@ -70,13 +68,13 @@
                              {:cluster-version (:version state), :required-version version, :behind (vec behind)}))))))
 
 (defn await-known!
-  "Waits until the cluster has the [[latest]] version or members hold it back, for at most `timeout-ms`. Returns true
-  if it has that version."
-  [rt timeout-ms]
+  "Waits until the cluster has reached `version` or members hold it back, for at most `timeout-ms`. Returns true if it
+  has reached that version."
+  [rt version timeout-ms]
   (let [start (System/nanoTime)]
     (loop []
       (cond
-        (reached-now? rt latest)
+        (reached-now? rt version)
         true
 
         (or (held-back? @(:cluster-version rt))
@@ -93,7 +91,7 @@
   fail to scan such a key, and its reducer would diverge. The engine does not look into keys and values, so it cannot
   hold them back: this blocks while a starting node does not know the version yet."
   [rt x]
-  (when-not (or (at-least? rt 2) (await-known! rt (node/timeout-of rt nil)))
+  (when-not (or (at-least? rt 2) (await-known! rt 2 (node/timeout-of rt nil)))
     (let [what (str "Built-in support for " (.getName (class x)))]
       (when (node/closed? rt)
         (throw (node/closed-error rt (errors/from-code 1 "The node is closed."))))

@@ -89,7 +89,7 @@
   [{:keys [rt timeout-ms] :as log}]
   (try
     (catalog/exists? log)
-    (cluster-version/await-known! rt timeout-ms)
+    (cluster-version/await-known! rt 2 timeout-ms)
     (catch clojure.lang.ExceptionInfo e
       (when (or (:client? rt) (not (entries/outage? e)))
         (throw e)))))

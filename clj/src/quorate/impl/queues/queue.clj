@@ -48,7 +48,7 @@
   (let [queue (layout/target rt queue-name timeout-ms opts)]
     ;; Only a warning, because 0.3.0 accepted it.
     (some-> (dead-letter-loop queue opts) log/warn)
-    (cluster-version/await-known! rt timeout-ms)
+    (cluster-version/await-known! rt 2 timeout-ms)
     (catalog/open!! queue opts nil)
     (handle (cond-> queue (compat/needed? queue) (assoc :known-options (atom (inspection/local-options queue)))))))
 

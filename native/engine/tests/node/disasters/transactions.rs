@@ -55,7 +55,7 @@ fn transactions_span_partitions_only_once_every_server_is_upgraded() {
         site.stop("c").await;
         site.tune = |_| {};
         site.start("c").await;
-        until(|| site.a().status().contains(":level 2")).await;
+        until(|| site.a().status().contains(":level 3")).await;
         site.write(transfer()).await;
         assert_eq!((site.balance("a").await, site.balance("x").await), (-1, 1));
     });

@@ -95,7 +95,7 @@ fn a_cluster_uses_a_level_when_its_last_member_knows_it_and_keeps_it() {
         cluster.eventually(&listed, |nodes| says(&nodes[name], &listed));
         let refused = cluster.nodes[name].core().require(CLUSTER_VERSION, "Counting backwards").unwrap_err();
         assert_eq!(refused.code, Code::Unavailable);
-        assert!(refused.message.starts_with("Counting backwards needs cluster version 2"), "{refused}");
+        assert!(refused.message.starts_with("Counting backwards needs cluster version 3"), "{refused}");
         assert!(refused.message.contains(&format!("(not yet {behind})")), "{refused}");
         // Members of the old release would refuse it, and end with another state.
         cluster.eventually("the refusal to count", |_| {
@@ -105,8 +105,8 @@ fn a_cluster_uses_a_level_when_its_last_member_knows_it_and_keeps_it() {
         cluster.add(name, name);
     }
     cluster.run("c", CLUSTER_VERSION);
-    cluster.eventually("level 2", |nodes| {
-        nodes.values().all(|node| says(node, ":level 2 ") && !says(node, ":level-behind"))
+    cluster.eventually("level 3", |nodes| {
+        nodes.values().all(|node| says(node, ":level 3 ") && !says(node, ":level-behind"))
     });
     assert_eq!(cluster.nodes["c"].core().require(CLUSTER_VERSION, "Counting backwards"), Ok(()));
     assert!(cluster.has("c", "a") && cluster.has("c", "b") && !cluster.has("c", "n"));
@@ -114,7 +114,7 @@ fn a_cluster_uses_a_level_when_its_last_member_knows_it_and_keeps_it() {
     assert!(cluster.has("a", "n"));
     let marked = |name: &str| fs::read_to_string(cluster.root.path().join(name).join("node")).unwrap();
     cluster.eventually("the mark that earlier releases refuse", |_| {
-        ["a", "b", "c"].iter().all(|name| marked(name).starts_with("quorate-node 4\n"))
+        ["a", "b", "c"].iter().all(|name| marked(name).starts_with("quorate-node 5\n"))
     });
 
     // An isolated node can learn the version only from its disk: first from its state, then from a snapshot.
@@ -123,7 +123,7 @@ fn a_cluster_uses_a_level_when_its_last_member_knows_it_and_keeps_it() {
     for lost in ["nothing", "group-0/state"] {
         let _absent = fs::remove_dir_all(cluster.root.path().join("a").join(lost));
         cluster.run("a", CLUSTER_VERSION);
-        cluster.eventually("level 2 of a node that is alone", |nodes| says(&nodes["a"], ":level 2 "));
+        cluster.eventually("level 3 of a node that is alone", |nodes| says(&nodes["a"], ":level 3 "));
         cluster.nodes.clear();
     }
 }
@@ -131,7 +131,7 @@ fn a_cluster_uses_a_level_when_its_last_member_knows_it_and_keeps_it() {
 #[test]
 fn an_older_release_is_refused_by_name_as_newcomer_and_as_member() {
     let mut cluster = Cluster::start(&["a", "b", "c"], CLUSTER_VERSION);
-    cluster.eventually("level 2", |nodes| nodes.values().all(|node| says(node, ":level 2 ")));
+    cluster.eventually("level 3", |nodes| nodes.values().all(|node| says(node, ":level 3 ")));
     let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     cluster.servers.insert("d".into(), address.clone());
     cluster.run("d", 0);
