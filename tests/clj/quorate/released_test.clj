@@ -7,7 +7,7 @@
             [quorate.clusters :as clusters]
             [quorate.kv :as kv]
             [quorate.raft :as raft]
-            [quorate.released.fixtures :refer [releases unpack]]))
+            [quorate.released.fixtures :refer [releases unpack with-data]]))
 
 (set! *warn-on-reflection* true)
 
@@ -55,9 +55,9 @@
   (is (seq (releases)))
   (doseq [release (releases), storage [nil :fjall]]
     (testing (str release " " storage)
-      (clusters/with-directory
+      (with-data
+       release
        (fn [directory]
-         (unpack release directory)
          (with-store (io/file directory "kv-closed") storage check-closed-store)
          (with-store (io/file directory "kv-killed") storage
            (fn [store]
@@ -73,9 +73,9 @@
 (deftest what-a-release-stored-can-be-split
   (doseq [release (releases)]
     (testing (str release)
-      (clusters/with-directory
+      (with-data
+       release
        (fn [directory]
-         (unpack release directory)
          (with-store (io/file directory "kv-closed") nil
            (fn [store]
              (let [users  #(into [] (kv/entries store [:user]))

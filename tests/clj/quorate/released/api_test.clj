@@ -3,12 +3,14 @@
   (:require [clojure.string :as str]
             [clojure.test :refer [deftest is]]
             [quorate.clusters :as clusters]
+            [quorate.impl.config.client :as client-config]
             [quorate.kv :as kv]
             [quorate.load.options :as load-options]
             [quorate.raft :as raft]
             [quorate.raft.configuration :as configuration]
-            [quorate.released.fixtures :refer [for-each-release]]
-            [quorate.ring.config :as ring-config]))
+            [quorate.released.fixtures :as fixtures :refer [for-each-release]]
+            [quorate.ring.config :as ring-config]
+            [quorate.test :as qt]))
 
 (set! *warn-on-reflection* true)
 
@@ -56,6 +58,33 @@
                                                            {:this-server "a", :servers ["a"], :strict-config true})))]
          (is (not (str/includes? (str sentence) "unknown")) sentence))))))
 
+(deftest keys-of-a-clients-configuration-are-known
+  (let [refused #(said (fn [] (client-config/checked (merge {:servers ["127.0.0.1:1"]} %))))]
+    (is (some? (refused {:misspelled 1})))
+    (for-each-release
+     :client-configuration
+     (fn [examples]
+       (doseq [[k example] examples]
+         (is (nil? (refused {k (if (= :function example) identity example)})) (str k)))))))
+
+(deftest the-client-port-takes-its-released-settings
+  (for-each-release
+   :client-port
+   (fn [settings]
+     (clusters/with-directory
+      (fn [directory]
+        (let [[address] (clusters/free-addresses 1)
+              config    (fixtures/config directory "a" {:clients (assoc settings :listen address)})]
+          (with-open [_      (kv/open config)
+                      client (kv/connect {:servers [address], :token (-> settings :tokens first :token)
+                                          :connect-timeout-ms 60000, :default-command-timeout 30000})]
+            (is (:succeeded? (kv/put!! client "k" 1))))))))))
+
+(deftest a-clients-status-tells-what-it-told
+  (with-open [cluster (qt/cluster 1 {:default-command-timeout 30000})]
+    (let [status (raft/status (qt/client cluster))]
+      (for-each-release :client-status #(is (= [] (remove (partial contains? status) %)))))))
+
 (deftest the-status-tells-what-it-told
   (clusters/with-directory
    (fn [directory]
@@ -79,6 +108,9 @@
        (doseq [variable variables]
          (is (not= (configured {}) (configured {variable "neither number, nor host"}))
              (str variable " is not read")))))))
+
+(deftest other-variables-keep-their-names
+  (for-each-release :other-variables #(is (= [] (fixtures/missing-from-sources %)))))
 
 (deftest flags-of-the-loader-are-known
   (for-each-release

@@ -2,6 +2,7 @@
   "Reads tests/released, and starts the servers on which its lists are checked."
   (:require [clojure.edn :as edn]
             [clojure.java.io :as io]
+            [clojure.java.shell :as shell]
             [clojure.string :as str]
             [clojure.test :refer [is testing]]
             [quorate.clusters :as clusters]
@@ -23,8 +24,14 @@
   (doto (remove #(= "31e8860" (.getName ^File %)) (releases))
     (-> seq is)))
 
-(defn for-each-release
-  "Calls `f` with the list `k` of each release that has it. At least one must."
+(defn releases-since-0-4
+  "The folders of the releases that have splits, schedules and fjall."
+  []
+  (doto (remove #(= "117fcc5" (.getName ^File %)) (releases-since-0-3))
+    (-> seq is)))
+
+(defn for-each-list
+  "Calls `f` with the folder and the list `k` of each release that has it. At least one must."
   [k f]
   (let [lists (for [release (releases)
                     :let  [entries (k (edn/read-string (slurp (io/file release "api.edn"))))]
@@ -33,7 +40,33 @@
     (is (seq lists) (str "no release lists " k))
     (doseq [[release entries] lists]
       (testing (str release)
-        (f entries)))))
+        (f release entries)))))
+
+(defn for-each-release
+  "Calls `f` with the list `k` of each release that has it. At least one must."
+  [k f]
+  (for-each-list k (fn [_ entries] (f entries))))
+
+(defn missing-from-sources
+  "Those of `names` that no shipped source file mentions. This notices a renaming, but not a change of behaviour."
+  [names]
+  (let [folders ["bin" "clj/src" "native/bridge/src"]
+        words   (into #{}
+                      (comp (mapcat (comp file-seq io/file))
+                            (filter #(.isFile ^File %))
+                            (mapcat #(re-seq #":[a-z]+/[a-z-]+|QUORATE_\w+" (slurp %))))
+                      folders)]
+    (remove words names)))
+
+(defn certificate!
+  "Writes a self-signed certificate for this machine to `directory`, and returns it as `:tls`."
+  [directory]
+  (let [[cert key]         (map #(str (io/file directory %)) ["a.pem" "a.key"])
+        {:keys [exit err]} (shell/sh "openssl" "req" "-x509" "-newkey" "ec" "-pkeyopt" "ec_paramgen_curve:prime256v1"
+                                     "-nodes" "-subj" "/CN=a" "-addext" "subjectAltName=DNS:localhost,IP:127.0.0.1"
+                                     "-addext" "basicConstraints=critical,CA:FALSE" "-keyout" key "-out" cert)]
+    (is (zero? exit) err)
+    {:cert cert, :key key, :ca cert}))
 
 (defn unpack
   "Writes the data directories of `release` to `directory`."
@@ -41,11 +74,22 @@
   ([release archive-name directory]
    (with-open [archive (ZipFile. (io/file release archive-name))]
      (doseq [^ZipEntry entry (enumeration-seq (.entries archive))
-             :when (not (.isDirectory entry))
-             :let  [file (io/file directory (.getName entry))]]
+             :let [file (io/file directory (.getName entry))]]
        (io/make-parents file)
-       (with-open [in (.getInputStream archive entry)]
-         (io/copy in file))))))
+       (if (.isDirectory entry)
+         (.mkdir file)
+         (with-open [in (.getInputStream archive entry)]
+           (io/copy in file)))))))
+
+(defn with-data
+  "Calls `f` with a temporary copy of the data of `release`. No store may be set aside as damaged: the node would
+  rebuild it from the log, and so hide that it cannot read the release's files."
+  [release f]
+  (clusters/with-directory
+   (fn [directory]
+     (unpack release directory)
+     (f directory)
+     (is (= [] (filter #(str/includes? % ".corrupt") (map str (file-seq directory))))))))
 
 (defn config
   "The configuration of the single server \"a\" in the folder `child` of `directory`."

@@ -1,26 +1,84 @@
 (ns quorate.released.java-test
-  "The members of quorate.java listed in tests/released/*/java.txt keep their signatures."
-  (:require [clojure.java.io :as io]
+  "The types of quorate.java listed in tests/released are frozen: they keep their members, and gain nothing that an
+  exhaustive switch, a record pattern or an implementation would have to know."
+  (:require [clojure.edn :as edn]
+            [clojure.java.io :as io]
             [clojure.string :as str]
             [clojure.test :refer [deftest is]]
-            [quorate.released.fixtures :as fixtures])
+            [quorate.clusters :as clusters]
+            [quorate.released.fixtures :as fixtures]
+            [quorate.released.java-api :as java-api])
   (:import (java.io PrintWriter StringWriter)
+           (java.net URLClassLoader)
            (java.util.spi ToolProvider)))
 
 (set! *warn-on-reflection* true)
 
-(defn- members
-  "The lines of java.txt for the current version of a class; nil if the class is gone."
-  [class-name]
-  (when-let [file (io/resource (str (str/replace class-name "." "/") ".class"))]
-    (let [^ToolProvider javap (.orElseThrow (ToolProvider/findFirst "javap"))
-          text                (StringWriter.)
-          out                 (PrintWriter. text)]
-      (is (zero? (.run javap out out ^"[Ljava.lang.String;" (into-array ["-protected" (str file)]))) (str text))
-      (map #(str class-name ":" %) (str/split-lines (str text))))))
+(deftest released-java-types-are-frozen
+  (doseq [^java.io.File release (fixtures/releases-since-0-3)
+          :let [lines (str/split-lines (slurp (io/file release "java.txt")))
+                ;; 0.4.0 added enum constants to the types of 0.3.0.
+                types (when-not (= "117fcc5" (.getName release))
+                        (edn/read-string (slurp (io/file release "java-types.edn"))))]]
+    (is (= [] (java-api/breaking-changes lines types (clojure.lang.RT/baseLoader))) (str release))))
 
-(deftest java-members-keep-their-signatures
-  (doseq [release (fixtures/releases-since-0-3)
-          :let [lines (str/split-lines (slurp (io/file release "java.txt")))]
-          [class-name released] (group-by #(first (str/split % #":")) lines)]
-    (is (= [] (remove (set (members class-name)) released)) (str release))))
+;; --- the check itself
+
+(def ^:private changes
+  "A type T as released, its next version, and the problems that the check must report."
+  [["enum T { A, B }" "enum T { A, B, C }" #{:constants}]
+   ["enum T { A, B }" "enum T { B, A }" #{:constants}]
+   ["sealed interface T { record A() implements T {} }"
+    "sealed interface T { record A() implements T {} record B() implements T {} }" #{:permits}]
+   ["interface T {}" "sealed interface T { record A() implements T {} }" #{:permits}]
+   ["record T(int a) {}" "record T(int a, int b) { public T(int a) { this(a, 0); } }" #{:components}]
+   ["interface T { int f(); }" "interface T { long f(); }" #{:return-type :lost-member}]
+   ["interface T { java.util.List<String> f(); }" "interface T { java.util.List<Long> f(); }" #{:lost-member}]
+   ["class T { public Object get() { return 1; } }"
+    "class T implements java.util.function.Supplier<String> { public String get() { return \"\"; } }" #{:return-type}]
+   ["interface T { void f(); }" "interface T { void f(); void f(int x); }" #{:new-abstract-method}]
+   ["interface T { void f(); }" "interface T extends Runnable { void f(); }" #{:new-abstract-method}]
+   ["interface T { default void f() {} }" "interface T { void f(); }" #{:new-abstract-method :lost-member}]
+   ["abstract class T {}" "abstract class T { protected abstract void f(); }" #{:new-abstract-method}]
+   ["abstract class T {}" "abstract class T implements Runnable {}" #{:new-abstract-method}]
+   ["class T {}" "final class T {}" #{:kind}]
+   ["class T implements Cloneable {}" "class T {}" #{:lost-supertype}]
+   ["class T { public void f() {} }" "class T { void f() {} }" #{:lost-member}]
+   ["class T {}" "class U {}" #{:lost-type}]
+   ;; Allowed:
+   ["interface T { void f(); }"
+    "interface T { void f(); default int f(int x) { return x; } static void g() {} enum New { A } }" #{}]
+   ["interface T { void f(); }" "interface T extends Runnable { void f(); default void run() {} }" #{}]
+   ["enum T { A }" "enum T { A { int f() { return 1; } }; abstract int f(); public static final T ALIAS = A; }" #{}]
+   ["record T(int a) {}" "record T(int a) { public T() { this(0); } public int b() { return a; } }" #{}]
+   ["abstract class T {}" "abstract class T implements Runnable { public void run() {} }" #{}]
+   ["class T { public String get() { return \"\"; } }"
+    "class T implements java.util.function.Supplier<String> { public String get() { return \"\"; } }" #{}]])
+
+(defn- compiled
+  "Compiles each of `sources` in a package of its own: p0, p1 and so on."
+  ^URLClassLoader [directory sources]
+  (let [^ToolProvider javac (.orElseThrow (ToolProvider/findFirst "javac"))
+        text                (StringWriter.)
+        out                 (PrintWriter. text)
+        files               (for [[i source] (map-indexed vector sources)
+                                  :let [type-name (re-find #"\b[TU]\b" source)
+                                        file      (io/file directory (str "p" i) (str type-name ".java"))]]
+                              (do (io/make-parents file)
+                                  (spit file (str "package p" i "; public " source))
+                                  (str file)))]
+    (is (zero? (.run javac out out ^"[Ljava.lang.String;" (into-array (cons "-proc:none" files)))) (str text))
+    (URLClassLoader. (into-array [(io/as-url directory)]))))
+
+(deftest the-check-rejects-breaking-changes-and-allows-additions
+  (clusters/with-directory
+   (fn [directory]
+     (with-open [released (compiled (io/file directory "released") (map first changes))
+                 changed  (compiled (io/file directory "changed") (map second changes))]
+       (doseq [[i [before after expected]] (map-indexed vector changes)
+               :let [c        (java-api/load-class (str "p" i ".T") released)
+                     problems #(->> (java-api/breaking-changes (java-api/members c)
+                                                               {(.getName c) (java-api/description c)} %)
+                                    (into #{} (map second)))]]
+         (is (= #{} (problems released)) before)
+         (is (= expected (problems changed)) (str before " to " after)))))))

@@ -20,13 +20,35 @@
 
 (defn- fresh [] (str (gensym "k")))
 
+(defn- blocking-or-not
+  "`queues/put` for `quorate.queues/put!` and `quorate.queues/put!!`."
+  [f]
+  (symbol (str/replace (str f) #"^quorate\.|!+$" "")))
+
+(defn- cursor [store]
+  (-> (doto (queues/queue store (fresh)) (queues/put!! 1)) queues/jobs :jobs first :cursor))
+
+(def ^:private tomorrow (java.util.Date. (+ (System/currentTimeMillis) 86400000)))
+
 (defn- options
   "Valid options for `f` that include `k`."
-  [{:keys [grant]} f k]
-  (case [f k]
-    [quorate.queues/queue :limit] {:limit {:count 9, :bytes 9999}}
-    [quorate.queues/log :limit]   {:limit {:count 9, :bytes 9999, :heft 9}, :heft count}
-    [quorate.queues/reader :from] {:from :now}
+  [{:keys [store grant directory tls]} f k]
+  (case [(blocking-or-not f) k]
+    ([queues/queue :limit] [queues/configure :limit])     {:limit {:count 9, :bytes 9999}}
+    [queues/log :limit]                                   {:limit {:count 9, :bytes 9999, :heft 9}, :heft count}
+    [queues/reader :from]                                 {:from :now}
+    ([queues/retry-dead :from] [queues/purge-dead :from]) {:from (queues/queue store (fresh))}
+    ([queues/put :replace?] [queues/offer :replace?])     {:replace? true, :id 1}
+    ([queues/reschedule :while] [queues/reschedule :timeout-ms])
+    {:delay-ms 1, :while grant, :timeout-ms 30000}
+    ([queues/schedule :every-ms] [queues/schedule :start-at] [queues/schedule :while] [queues/schedule :timeout-ms])
+    {:every-ms 86400000, :start-at tomorrow, :while grant, :timeout-ms 30000}
+    ([queues/schedule :cron] [queues/schedule :zone])     {:cron "@yearly", :zone "Europe/Paris"}
+    [queues/jobs :after]                                  {:after (cursor store)}
+    [ring/handler :limits]                                {:limits {:body-bytes-max 1024, :body-ms 1000}}
+    [ring/serve :limits]                                  {:limits {:body-bytes-max   1024, :body-ms 1000
+                                                                    :header-bytes-max 1024, :header-ms 1000
+                                                                    :connections-max  8, :idle-ms 1000, :send-ms 1000}}
     {k (case k
          (:timeout-ms :ttl-ms :within-ms :retry-ms :delay-ms)                              30000
          (:limit :from-revision :from :to :permits :attempts :threads :seed :seeds)        1
@@ -39,8 +61,23 @@
          :entries     [1]
          :heft        count
          :keep        {:ms 1000, :count 9, :bytes 9999}
-         :learner?    false
-         :on-lost     ignore
+         (:keep-ttl? :auto-commit? :strict? :offsets? :unverified? :empty? :partial?
+          :lose-moved-keys? :allow-local? :insecure? :assume-no-tokens?)                   true
+         (:grace-ms :replicas)                                                             1
+         (:learner? :force?)                                                               false
+         (:on-lost :progress-fn)                                                           ignore
+         (:at :expires-at)                                                                 tomorrow
+         (:host :listen)                                                                   "127.0.0.1"
+         :allowed-hosts                                                                    ["localhost"]
+         :admin-token "sixteen-characters"
+         :backup      (str directory "/data.backup")
+         :port        0
+         :prefix      "/quorate"
+         :revision    (bit-shift-left 1 52)
+         :server      "a"
+         :state       :ready
+         :tls         tls
+         :url         "http://localhost/quorate"
          :reducer     fixtures/sum
          :validator   any?
          :while       grant
@@ -53,16 +90,25 @@
         file      (str directory "/" (fresh))
         stopped   (str directory "/groups")
         queue     #(doto (queues/queue store (fresh)) (queues/put!! 1))
+        job       #(queues/take!! (queue) {:timeout-ms 30000})
         recording #(do (replay/record! node file) file)]
-    (case (symbol (str/replace (str f) #"^quorate\.|!+$" ""))
+    (case (blocking-or-not f)
       (raft/sync raft/state raft/snapshot raft/rebuild)              [node opts]
       (raft/remove-server raft/transfer-leader)                      [node "a" opts]
       (kv/put kv/add data/atom)                                      [store (fresh) 1 opts]
       (kv/txn kv/raw-txn)                                            [store {} opts]
-      (kv/raw-delete kv/raw-get kv/raw-scan)                         [store octets opts]
+      (kv/raw-delete kv/raw-get kv/raw-scan kv/raw-ttl kv/raw-split) [store octets opts]
       (kv/scan kv/entries kv/count-keys)                             [store nil opts]
       (kv/delete kv/delete-range kv/get data/map data/set
-       locks/acquire queues/queue queues/log)                        [store (fresh) opts]
+       kv/ttl kv/split kv/check-split
+       locks/acquire locks/info queues/queue queues/log)             [store (fresh) opts]
+      (kv/declared kv/cancel-split kv/compact locks/locks
+       ring/handler)                                                 [store opts]
+      (backup/survey-partition backup/recover-partition)             [store 1 opts]
+      (queues/put queues/offer queues/cancel queues/reschedule)      [(queue) 1 opts]
+      (queues/take queues/jobs queues/purge queues/retry-dead
+       queues/purge-dead)                                            [(queue) opts]
+      (queues/done queues/retry queues/release)                      [(job) opts]
       raft/submit        [node 1 opts]
       raft/history       [stopped opts]
       raft/state-at      [stopped 1 (merge machine opts)]
@@ -74,9 +120,13 @@
       kv/move            [store 1 ["a"] opts]
       data/transact      [store opts ignore]
       locks/lead         [store (fresh) ignore opts]
-      queues/put         [(queue) 1 opts]
-      queues/take        [(queue) opts]
-      queues/retry       [(queues/take!! (queue) {:timeout-ms 30000}) opts]
+      queues/dead        [(job) "reason" opts]
+      queues/schedule    [(queue) 1 1 opts]
+      queues/configure   [(if (:keep opts) (queues/log store (fresh)) (queue)) opts]
+      ring/serve         [store (assoc opts :port 0)]
+      backup/restore     [(str directory "/data.backup") file opts]
+      backup/recover     [(do (fixtures/unpack "tests/released/117fcc5" file) (str file "/data-killed")) opts]
+      backup/verify      [(str directory "/data.backup") opts]
       queues/work        [(queue) ignore opts]
       queues/append      [(queues/log store (fresh)) 1 opts]
       queues/reader      [(queues/log store (fresh)) :reader opts]
@@ -96,15 +146,16 @@
          (catch Exception e e))))
 
 (def ^:private need-more-servers
-  "These fail on a single server, after they have accepted their options."
-  '#{quorate.raft/add-server! quorate.raft/remove-server! quorate.raft/rebuild! quorate.kv/move! quorate.kv/move!!})
+  "These fail on a single server without partitions, after they have accepted their options."
+  '#{raft/add-server raft/remove-server raft/rebuild kv/move kv/split kv/raw-split backup/survey-partition
+     backup/recover-partition})
 
 (defn- check-options [context functions]
   (doseq [[f ks] functions]
     (is (= :misspelled (:key (ex-data (failure context f :misspelled)))) (str f " checks its options"))
     (doseq [k ks
             :let [e (failure context f k)]]
-      (is (nil? (if (need-more-servers f) (#{k} (:key (ex-data e))) (some-> e str))) (str f " " k)))))
+      (is (nil? (if (need-more-servers (blocking-or-not f)) (#{k} (:key (ex-data e))) (some-> e str))) (str f " " k)))))
 
 (deftest functions-accept-released-options
   (clusters/with-directory
@@ -114,6 +165,6 @@
                  ^AutoCloseable node  (raft/start (fixtures/config directory "node" machine))
                  ^AutoCloseable grant (locks/acquire!! store :lock)]
        (raft/submit!! node 1)
-       (fixtures/for-each-release
-        :options
-        #(check-options {:store store, :node node, :grant grant, :directory directory} %))))))
+       (let [context {:store store, :node node, :grant grant, :directory directory
+                      :tls   (fixtures/certificate! directory)}]
+         (fixtures/for-each-release :options #(check-options context %)))))))

@@ -8,6 +8,8 @@
             [quorate.queues :as queues]
             [quorate.raft :as raft]
             [quorate.released.fixtures :as fixtures :refer [for-each-release with-server]]
+            [quorate.ring :as ring]
+            [quorate.ring.certificates :as certificates]
             [quorate.ring.flags :as flags]
             [quorate.ring.json :as json])
   (:import (java.io StringWriter)
@@ -58,7 +60,12 @@
        (with-server variables #(reduce (partial exchange! (HttpClient/newHttpClient) %) {} exchanges))))))
 
 (deftest openapi-lists-the-released-routes
-  (let [paths (with-server nil #(get (json/read (slurp (str % "/_openapi.json"))) "paths"))]
+  (let [{:strs [paths components]} (with-server nil #(json/read (slurp (str % "/_openapi.json"))))]
+    (for-each-release
+     :schemas
+     (fn [schemas]
+       (doseq [[schema fields] schemas]
+         (is (= [] (remove (get-in components ["schemas" schema "properties"] {}) fields)) schema))))
     (for-each-release
      :routes
      (fn [routes]
@@ -77,18 +84,27 @@
       [(deref (future (cli/run words)) 60000 :timeout) (str out)])))
 
 (deftest command-lines-exit-as-released
-  (for-each-release
+  (fixtures/for-each-list
    :commands
-   (fn [commands]
+   (fn [release commands]
      (clusters/with-directory
       (fn [directory]
-        (fixtures/unpack "tests/released/117fcc5" directory)
+        (fixtures/unpack release directory)
         (with-server one-partition
           (fn [url]
             (doseq [[line expected] commands
                     :let [words           (map #(expand {"dir" directory} %) (str/split line #" "))
-                          [status output] (run-cli (concat words ["--server" url]))]]
+                          [status output] (run-cli (concat ["--server" url] words))]]
               (is (= expected status) (str line ": " output))))))))))
+
+(deftest commands-take-their-released-flags
+  (for-each-release
+   :command-flags
+   (fn [commands]
+     (doseq [[command flags] commands, flag flags
+             ;; The unknown flag keeps the command from running, and is reported only if it is the first.
+             :let [[status output] (run-cli (concat (str/split command #" ") [flag "1" "--no-such-flag"]))]]
+       (is (and (= 2 status) (str/includes? output "--no-such-flag")) (str command " " flag ": " output))))))
 
 (deftest serve-takes-variables-as-flags-and-from-a-file
   (doseq [command ["serve" "load"]]
@@ -133,8 +149,48 @@
          (raft/submit!! node 1)
          (raft/metrics node))))))
 
+(defn- tls-and-client-metrics []
+  (clusters/with-directory
+   (fn [directory]
+     (let [tls                (fixtures/certificate! directory)
+           [address for-raft] (clusters/free-addresses 2)]
+       (with-open [store  (kv/open (fixtures/config directory "a" {:servers {"a" for-raft}, :tls tls
+                                                                   :clients {:listen address}}))
+                   client (kv/connect {:servers [address], :tls (select-keys tls [:ca]), :connect-timeout-ms 60000})
+                   server (ring/serve store {:port 0, :tls tls})]
+         (queues/put!! (queues/queue store :mail) 1)
+         (queues/append!! (queues/log store :events) 1)
+         (let [https  (-> (HttpClient/newBuilder) (.sslContext (certificates/trusting (:ca tls))) .build)
+               scrape #(.body (send! https "GET" (str (:url server) "/metrics") {} nil))]
+           ;; A slow scrape leaves out queues and logs, and the disk is sampled in the background.
+           (str (raft/metrics client)
+                (clusters/eventually #(let [text (scrape)]
+                                        (when (every? (partial str/includes? text)
+                                                      ["quorate_queue_jobs" "quorate_log_entries" "quorate_disk_"])
+                                          text))))))))))
+
+(defn- compaction-metrics
+  "One metric exists only during a compaction."
+  []
+  (clusters/with-directory
+   (fn [directory]
+     (with-open [store (kv/open (fixtures/config directory "a" nil))]
+       (kv/txn!! store {:then (vec (for [i (range 20000)] [:put i i]))})
+       (clusters/eventually (fn []
+                              (let [compaction (kv/compact! store)
+                                    samples    (repeatedly #(when-not (future-done? compaction) (raft/metrics store)))
+                                    found      (some #(when (str/includes? % "compaction_progress") %)
+                                                     (take-while some? samples))]
+                                @compaction
+                                found)))))))
+
+(defn- metric-types
+  "The names and types of all metrics."
+  []
+  (let [text (str (with-server nil #(slurp (str % "/metrics"))) (cluster-metrics) (shared-sync-metrics)
+                  (user-transport-metrics) (tls-and-client-metrics) (compaction-metrics))]
+    (set (map rest (re-seq #"(?m)^# TYPE (\S+) (\S+)$" text)))))
+
 (deftest metrics-keep-their-names-and-types
-  (let [text  (str (with-server nil #(slurp (str % "/metrics")))
-                   (cluster-metrics) (shared-sync-metrics) (user-transport-metrics))
-        types (set (map rest (re-seq #"(?m)^# TYPE (\S+) (\S+)$" text)))]
+  (let [types (metric-types)]
     (for-each-release :metrics #(is (= [] (remove types %))))))

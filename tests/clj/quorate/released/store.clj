@@ -1,6 +1,6 @@
 (ns quorate.released.store
   "Writes data directories with this version, for the tests of later ones: `lein run -m quorate.released.store DIR`.
-  `quorate.released-test` and `quorate.released.structures-test` check their contents."
+  `quorate.released-test`, `quorate.released.structures-test` and `quorate.released.splits-test` check their contents."
   (:require [clojure.java.io :as io]
             [quorate.backup :as backup]
             [quorate.data :as data]
@@ -10,7 +10,8 @@
             [quorate.raft :as raft]
             [quorate.released.fixtures :as fixtures]
             [quorate.replay :as replay])
-  (:import (java.lang AutoCloseable)))
+  (:import (java.lang AutoCloseable)
+           (java.time LocalDate)))
 
 (set! *warn-on-reflection* true)
 
@@ -104,6 +105,26 @@
     (replay/record! node (str root "/sum.rec"))
     (raft/close node)))
 
+(defn- fill-and-split! [store split?]
+  (swap! (data/map store :users) into (for [i (range 200)] [i {:born (LocalDate/ofEpochDay i)}]))
+  (kv/put!! store [:orders 1] :open {:expires-at #inst "2080-01-01"})
+  (when split?
+    (kv/split!! store [:orders] {:force? true, :replicas 1})
+    (kv/split!! store [:users]))
+  (kv/txn!! store {:then [[:put [:accounts 1] 70] [:put [:wallets 1] 30]]})
+  (let [reports (queues/queue store :reports {:attempts 3, :limit {:count 50}})]
+    (queues/schedule!! reports :leap {:report :leap} {:cron "0 3 29 feb *", :zone "Europe/Berlin"})
+    (queues/put!! reports :broken {:id "broken"})
+    (queues/dead!! (queues/take!! reports) "no data")
+    (queues/put!! reports :later {:id "later", :at #inst "2080-01-01"})))
+
+(defn- splits [root]
+  (with-open [store (kv/open (config root "fjall-closed" {:storage :fjall}))]
+    (fill-and-split! store false))
+  (with-open [store (kv/open (config root "split-closed" {:storage :sled}))]
+    (fill-and-split! store true)
+    (backup/save! store (str root "/split.backup"))))
+
 (defn- killed-store
   "Does not return."
   [root]
@@ -113,7 +134,7 @@
 
 (defn -main
   "Writes fixtures to `root`: a cleanly closed store, a reducer, a state machine with user snapshots, structures and
-  their backups, groups, and two stores left open when this process is killed."
+  their backups, groups, split stores, and three stores left open when this process is killed."
   [root]
   (closed-store root)
   (reducer root)
@@ -121,5 +142,7 @@
   (structures root "data-closed" "data.backup" {})
   (structures root "partitions" "partitions.backup" {:replicas 1, :split-at [[:orders] [:users]]})
   (groups root)
+  (splits root)
+  (fill-and-split! (kv/open (config root "split-fjall-killed" {:storage :fjall})) true)
   (fill! (kv/open (config root "data-killed" {})))
   (killed-store root))

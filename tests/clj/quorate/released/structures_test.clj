@@ -2,7 +2,6 @@
   "Structures, queues, groups, partitions, backups and recordings written by releases since 0.3.0 are intact."
   (:require [clojure.test :refer [deftest is testing]]
             [quorate.backup :as backup]
-            [quorate.clusters :as clusters]
             [quorate.data :as data]
             [quorate.kv :as kv]
             [quorate.locks :as locks]
@@ -21,7 +20,7 @@
 (defn- with-data [f]
   (doseq [release (fixtures/releases-since-0-3)]
     (testing (str release)
-      (clusters/with-directory (fn [directory] (fixtures/unpack release directory) (f directory))))))
+      (fixtures/with-data release f))))
 
 (defn- finish-job! [queue timeout-ms]
   (when-let [job (queues/take!! queue {:timeout-ms timeout-ms})]

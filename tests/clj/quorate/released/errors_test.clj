@@ -1,0 +1,29 @@
+(ns quorate.released.errors-test
+  "Errors keep the numbers, keywords and Java reasons by which programs and old clients recognize them."
+  (:require [clojure.test :refer [deftest is]]
+            [quorate.impl.codec.errors :as errors]
+            [quorate.released.fixtures :as fixtures :refer [for-each-release]])
+  (:import (quorate.java QuorateException)
+           (quorate.jni Code)))
+
+(set! *warn-on-reflection* true)
+
+(deftest the-engines-codes-keep-their-meaning
+  (for-each-release
+   :error-codes
+   (fn [codes]
+     (doseq [[number expected] codes]
+       (is (= expected [(str (Code/of number)) (:error (ex-data (errors/from-code number "")))]))))))
+
+(defn- in-java ^QuorateException [e]
+  (let [of (doto (.getDeclaredMethod QuorateException "of" (into-array [Throwable])) (.setAccessible true))]
+    (.invoke of nil (object-array [e]))))
+
+(deftest errors-keep-their-java-reasons
+  (for-each-release
+   :errors
+   (fn [reasons]
+     (is (= [] (fixtures/missing-from-sources (map str (keys reasons)))))
+     (doseq [[error reason] reasons
+             :let [e (in-java (errors/error error ""))]]
+       (is (= [(str error) reason] [(.code e) (str (.reason e))]))))))
