@@ -33,9 +33,10 @@
   (clusters/with-directory
    (fn [directory]
      (let [path  (io/file directory "m")
-           error #(try (files/read-marker path) nil (catch ExceptionInfo e (ex-message e)))]
+           error #(try (files/read-marker (codec/types nil) path) nil (catch ExceptionInfo e (ex-message e)))]
        (files/write-marker! {:kind :readme, :index 7, :term 2, :server "s", :state {:a [1]}} path)
-       (is (= {:kind :readme, :index 7, :term 2, :server "s", :state {:a [1]}} (dissoc (files/read-marker path) :quorate/snapshot)))
+       (is (= {:kind :readme, :index 7, :term 2, :server "s", :state {:a [1]}}
+              (dissoc (files/read-marker (codec/types nil) path) :quorate/snapshot)))
        (codec/write-file! {:a 1} path)
        (is (re-find #":reducer" (error)))
        (codec/write-file! {:quorate/snapshot 99} path)

@@ -19,6 +19,7 @@ import clojure.lang.Sequential;
 import clojure.lang.Sorted;
 import clojure.lang.Symbol;
 import clojure.lang.TaggedLiteral;
+import clojure.lang.Util;
 import java.math.BigDecimal;
 import java.math.BigInteger;
 import java.time.Instant;
@@ -103,7 +104,13 @@ public final class StateHash {
      * returns a value to use instead, or throws.
      */
     public static long of(Object value, IFn others) {
-        return new StateHash(others).any(value);
+        try {
+            return new StateHash(others).any(value);
+        } catch (Refusal refusal) {
+            throw refusal;
+        } catch (RuntimeException | StackOverflowError failure) {
+            throw Util.sneakyThrow(Failures.explained(failure));
+        }
     }
 
     private static long mix(long a, long b) {

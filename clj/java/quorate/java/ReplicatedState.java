@@ -68,9 +68,8 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
      * The state in a snapshot and in comparisons between the servers.
      *
      * @param value the state itself
-     * @param codec writes it
      */
-    private record Held<S>(S value, Codec<S> codec) {}
+    private record Held<S>(S value) {}
 
     /**
      * Configures a replicated state machine.
@@ -143,13 +142,13 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
             return Clj.with(
                     settings(),
                     "initial-state",
-                    new Held<>(initial, states),
+                    new Held<>(initial),
                     "reducer",
-                    reducer(codec.commands(), states, results),
+                    reducer(codec.commands(), results),
                     "readers",
-                    Map.of(TAG, Clj.fn(bytes -> new Held<>(Bytes.read(states, bytes), states))),
+                    Map.of(TAG, Clj.fn(bytes -> new Held<>(Bytes.read(states, bytes)))),
                     "writers",
-                    Map.of(Held.class, Clj.fn(held -> RT.vector(TAG, encoded((Held<?>) held)))));
+                    Map.of(Held.class, Clj.fn(held -> RT.vector(TAG, encoded(states, held)))));
         }
 
         @Override
@@ -192,7 +191,7 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
             }
         }
 
-        private IFn reducer(Codec<C> commands, Codec<S> states, Codec<R> results) {
+        private IFn reducer(Codec<C> commands, Codec<R> results) {
             return new AFn() {
                 @Override
                 @SuppressWarnings("unchecked")
@@ -202,13 +201,14 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
                             step,
                             "The transition function returned null; return a Step, with the same state if nothing"
                                     + " changes.");
-                    return RT.vector(new Held<>(step.state(), states), Commands.encoded(results, step.result()));
+                    return RT.vector(new Held<>(step.state()), Commands.encoded(results, step.result()));
                 }
             };
         }
 
-        private static <T> Object encoded(Held<T> held) {
-            return Bytes.write(held.codec(), held.value());
+        @SuppressWarnings("unchecked")
+        private static <T> Object encoded(Codec<T> states, Object held) {
+            return Bytes.write(states, ((Held<T>) held).value());
         }
     }
 

@@ -21,7 +21,9 @@
   (:import (java.io BufferedInputStream BufferedOutputStream ByteArrayInputStream ByteArrayOutputStream File FileInputStream
                     FileOutputStream InputStream InputStreamReader OutputStream)
            (java.nio ByteBuffer ByteOrder)
+           (java.nio.channels FileChannel)
            (java.nio.charset StandardCharsets)
+           (java.nio.file OpenOption StandardOpenOption)
            (quorate.impl Span)))
 
 (set! *warn-on-reflection* true)
@@ -222,21 +224,23 @@
   (.write out (int format-edn))
   (writer/stream! types value out))
 
+(defn begin-file!
+  "Streams `value`, of any size, to `file`. Returns a function that forces the file to the disk and checks that it is
+  readable, without using `value` again. Both throw ex-info `:raft/unreadable`, or IOException."
+  [types value file]
+  (let [^File file (io/file file)
+        doubtful?  (with-open [out (BufferedOutputStream. (FileOutputStream. file) 65536)]
+                     (write-value! types value out))]
+    (fn []
+      (with-open [channel (FileChannel/open (.toPath file) (into-array OpenOption [StandardOpenOption/WRITE]))]
+        (.force channel true))
+      (when doubtful?
+        (reader/check-readable #(read-file types file))))))
+
 (defn write-file!
   "Streams `value`, of any size, to `file` and forces it to the disk. Throws ex-info `:raft/unreadable`, or IOException."
   ([value file] (write-file! writer/plain value file))
-  ([types value file]
-   (let [^File file (io/file file)
-         doubtful?
-         (with-open [out (FileOutputStream. file)]
-           (let [buffered (BufferedOutputStream. out 65536)
-                 doubtful (write-value! types value buffered)]
-             (.flush buffered)
-             (.force (.getChannel out) true)
-             doubtful))]
-     (when doubtful?
-       (reader/check-readable #(read-file types file)))
-     nil)))
+  ([types value file] ((begin-file! types value file))))
 
 (defn- memory
   "A stream to `buffer`. Throws ex-info `:raft/too-large` instead of writing more than `limit` bytes."

@@ -2,7 +2,8 @@
   "The two kinds of state machines of a node.
 
   A *reducer* `(fn [state entry ctx] [state' result])` is pure: the node keeps its state, an immutable value, and can write it to a snapshot
-  while it applies the next entries. fluree's kind, `(fn [entry raft-state] result)`, keeps its own state; its snapshots are made by the
+  while it applies the next entries (`quorate.impl.machine.capture` handles states that are mutable nevertheless).
+  fluree's kind, `(fn [entry raft-state] result)`, keeps its own state; its snapshots are made by the
   user's functions, see `quorate.impl.machine.user-snapshots`.
 
   Errors do not stop the node: an exception, or a reducer's result that is not a pair, becomes the result of its entry, the same on every
@@ -14,6 +15,8 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.reader :as reader]
             [quorate.impl.codec.records]
+            [quorate.impl.machine.capture :as capture]
+            [quorate.impl.machine.snapshot-files :as files]
             [quorate.impl.reloadable :refer [defprotocol-once deftype-once]]
             [quorate.impl.threads.runner :as runner])
   (:import (clojure.lang IPersistentVector)
@@ -25,7 +28,7 @@
 (set! *unchecked-math* :warn-on-boxed)
 
 (defprotocol-once Machine
-  "Called from the apply thread only, except [[current]] and [[pending-index]]."
+  "Called from the apply thread only, except [[current]], [[pending-index]] and [[digest-failed!]]."
   (step! [_ entry]
     "Applies `entry`; returns its result, or [[result-unknown]]. Only throws ex-info `:raft/class-missing`, if this node cannot apply the
     entry like the others; then no later entry may be applied.")
@@ -33,6 +36,7 @@
     "Starts to write the current state to `path`, on another thread. Calls `finish!` once, with nil or with the exception. Never throws.")
   (replace! [_ path] "Replaces the state by that in the file `path`. Throws on failure; then it is called again.")
   (current [_] "The state after the last applied entry; throws ex-info if the node does not keep it.")
+  (digest-failed! [_ t] "Reports that hashing the state threw `t`, which may have damaged a lazy sequence in it.")
   (pending-index [_] "The index of the snapshot that the user's functions are writing, or nil."))
 
 (def result-unknown
@@ -146,7 +150,7 @@
   (try (f) nil
        (catch Throwable t t)))
 
-(deftype-once ReducerMachine [node-name types report! reducer ^AtomicReference state]
+(deftype-once ReducerMachine [node-name types report! reducer ^AtomicReference state overflowed]
   Machine
   (step! [_ entry]
     (let [^IPersistentVector pair (reduced-by types report! reducer (.get state) entry)]
@@ -154,10 +158,15 @@
       (.setRelease state (.nth pair 0))
       (.nth pair 1)))
   (begin-snapshot! [_ path finish!]
-    (let [value (.get state)]
-      (apart! node-name (fn [] (finish! (failure-of #(codec/write-file! types value path)))))))
+    (let [captured (volatile! nil)
+          encode!  #(codec/begin-file! types % path)]
+      (if-let [t (failure-of (fn [] (vreset! captured (capture/capture! overflowed #(.get state) encode!))))]
+        (finish! t)
+        (apart! node-name (fn [] (finish! (failure-of (:finish! @captured))))))))
   (replace! [_ path]
-    (.set state (codec/read-file types path)))
+    (.set state (files/read-state types path))
+    (reset! overflowed nil))
+  (digest-failed! [_ t] (capture/note-failure! overflowed t))
   (current [_] (.get state))
   (pending-index [_] nil))
 
@@ -168,7 +177,7 @@
   ([node-name reducer initial-state]
    (reducer-machine node-name reducer initial-state (codec/machine-types nil) (fn [_ _])))
   ([node-name reducer initial-state types report!]
-   (ReducerMachine. node-name types report! reducer (AtomicReference. initial-state))))
+   (ReducerMachine. node-name types report! reducer (AtomicReference. initial-state) (atom nil))))
 
 ;; ------------------------------------------------------------------------------------------ fluree's state machine
 
@@ -187,6 +196,7 @@
         {:error (str "State machine error: " (said t))})))
   (begin-snapshot! [_ _ finish!] (finish! (no-snapshots)))
   (replace! [_ _] (throw (no-snapshots)))
+  (digest-failed! [_ _] nil)
   (current [_]
     (throw (errors/error :raft/invalid "This node has a :state-machine, which keeps its own state; only the state of a :reducer can be read.")))
   (pending-index [_] nil))

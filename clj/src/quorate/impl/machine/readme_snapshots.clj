@@ -6,8 +6,10 @@
   therefore only a notice that `server` has installed that state. The newest few files are kept for the user."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.machine :as machine]
+            [quorate.impl.machine.capture :as capture]
             [quorate.impl.machine.snapshot-files :as files]
             [quorate.impl.machine.snapshot-tasks :as tasks]
+            [quorate.impl.machine.snapshot-types :as types]
             [quorate.impl.machine.transfer :as transfer])
   (:import (java.util.concurrent CompletableFuture)
            (java.util.concurrent.atomic AtomicBoolean)))
@@ -43,20 +45,31 @@
              (< 1 (count (:members ((:status-of @runtime))))))
     (reset! given {:index index, :value value})))
 
+(defn- begin-marker!
+  "Encodes `marker`; returns a function that completes its file."
+  [context marker path]
+  (types/encode context (fn [types custom?] (files/begin-marker! types custom? marker path))))
+
 (defn begin!
-  "Takes the state as a value on this thread, calls the user's function to write it on another one, then writes the marker with the state to
-  `path`; `finish!` as in [[tasks/begin!]]."
-  [{:keys [server] :as context} path finish!]
-  (let [index (tasks/index-of context)
-        term  (tasks/term-of context)
-        value (volatile! nil)]
+  "Captures the state on this thread, calls the user's function to write it on another one, then writes the marker with
+  the state to `path`; `finish!` as in [[tasks/begin!]]. If the state cannot be copied, this encodes it first, and waits
+  for the user's function until the timeout."
+  [{:keys [server overflowed] :as context} path finish!]
+  (let [index    (tasks/index-of context)
+        marker   {:kind :readme, :index index, :term (tasks/term-of context), :server server}
+        captured (volatile! nil)]
     (tasks/begin! context
-                  (fn [outcome]
-                    (vreset! value (tasks/call context :snapshot-reify))
-                    (start! context index @value outcome))
+                  (fn [^CompletableFuture outcome]
+                    (vreset! captured (capture/capture! overflowed
+                                                        #(tasks/call context :snapshot-reify)
+                                                        #(begin-marker! context (assoc marker :state %) path)))
+                    (start! context index (:value @captured) outcome)
+                    (when (:live? @captured)
+                      ;; `tasks/begin!` reports a failed outcome.
+                      (machine/failure-of #(.join outcome))))
                   (fn []
-                    (files/write-marker! {:kind :readme, :index index, :term term, :server server, :state @value} path)
-                    (keep-value! context index @value))
+                    ((:finish! @captured))
+                    (keep-value! context index (:value @captured)))
                   finish!)))
 
 (defn restore!
@@ -65,6 +78,7 @@
   (let [at-start? (not (realized? restored))]
     (tasks/call context :snapshot-install state index)
     (tasks/restored! context index term)
+    (reset! (:overflowed context) nil)
     (when-not (or at-start? (= server (:server marker)))
       (keep-value! context index state)
       (when-let [t (machine/failure-of #(transfer/ask! @runtime (:server marker) {:ask :installed, :index index} notice-ms))]

@@ -9,15 +9,18 @@
   (:require [clojure.java.io :as io]
             [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
-            [quorate.impl.codec.errors :as errors])
-  (:import (java.io File)
+            [quorate.impl.codec.errors :as errors]
+            [quorate.impl.machine.capture :as capture])
+  (:import (clojure.lang PersistentArrayMap PersistentHashMap)
+           (java.io File)
            (java.nio.channels FileChannel)
            (java.nio.file CopyOption Files OpenOption StandardCopyOption StandardOpenOption)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-(def ^:const marker-version 1)
+(def ^:private ^:const plain-format "A marker with the built-in types only." 1)
+(def ^:private ^:const custom-format "A marker that needs `:readers`; releases before 0.5.0 refuse it." 2)
 (def ^:const recorded-max "How many of the newest indexes the record keeps." 8)
 (def ^:const files-kept "How many of the newest files of the README's convention are kept." 3)
 
@@ -34,22 +37,52 @@
 
 ;; ------------------------------------------------------------------------------------------------------- markers
 
+(defn begin-marker!
+  "Writes `marker`, `{:kind :index :term :server}` with an optional `:state`, to `path`, like [[codec/begin-file!]].
+  `custom?` says whether `types` go beyond the built-in ones."
+  [types custom? marker path]
+  (codec/begin-file! types (assoc marker :quorate/snapshot (if custom? custom-format plain-format)) path))
+
 (defn write-marker!
-  "Writes `marker`, `{:kind :index :term :server}` with an optional `:state`, durably to `path`. Throws ex-info `:raft/unreadable` if a
-  part of the state could not be read back, or IOException."
+  "Writes `marker` durably to `path`, with the built-in types. Throws like [[codec/write-file!]]."
   [marker path]
-  (codec/write-file! (assoc marker :quorate/snapshot marker-version) path))
+  ((begin-marker! (codec/types nil) false marker path)))
+
+(defn- read-value [types path]
+  (try
+    (codec/read-file types path)
+    (catch Throwable t
+      (throw (capture/explained t)))))
+
+(defn- plain-map?
+  "Looking up a keyword in other maps can throw: in a sorted one, or a record without its class."
+  [x]
+  (or (instance? PersistentArrayMap x) (instance? PersistentHashMap x)))
+
+(defn- other-kind [found own]
+  (errors/error :raft/corrupt
+                (str "This is the snapshot of a " found ", but this node has a " own ". All nodes need the same kind."
+                     " To change the kind, start a new cluster and submit the old state to it"
+                     " (see docs/changing-a-reducer.md).")))
 
 (defn read-marker
-  "The marker at `path`. Throws ex-info `:raft/corrupt` if the file is not a marker, or IOException."
-  [path]
-  (let [found (codec/read-file path)]
-    (when-not (and (map? found) (contains? found :quorate/snapshot))
-      (throw (errors/error :raft/corrupt "This is the snapshot of a :reducer, but this node has a :state-machine. All nodes need the same kind.")))
-    (when-not (= marker-version (:quorate/snapshot found))
+  "The marker at `path`, read with `types`. Throws ex-info `:raft/corrupt` if the file is not a marker, or IOException."
+  [types path]
+  (let [found (read-value types path)]
+    (when-not (and (plain-map? found) (contains? found :quorate/snapshot))
+      (throw (other-kind :reducer :state-machine)))
+    (when-not (contains? #{plain-format custom-format} (:quorate/snapshot found))
       (throw (errors/error :raft/corrupt
                            (str "The snapshot has format " (:quorate/snapshot found)
                                 ", which this version of Quorate cannot read; use a newer one."))))
+    found))
+
+(defn read-state
+  "The state of a reducer at `path`. Throws ex-info `:raft/corrupt` if the file is a marker, or IOException."
+  [types path]
+  (let [found (read-value types path)]
+    (when (and (plain-map? found) (every? #(contains? found %) [:quorate/snapshot :kind :index]))
+      (throw (other-kind :state-machine :reducer)))
     found))
 
 ;; -------------------------------------------------------------------------------------------------------- record

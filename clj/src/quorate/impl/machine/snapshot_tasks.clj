@@ -5,10 +5,12 @@
   A *context* is a map: the user's functions by their keys, `:server` (this node's name as the engine has it), `:directory`,
   `:timeout-ms`, `:runtime` (an atom: a configuration, later the node's runtime), `:position` (a long array, written by the
   apply thread only: index and term of the last entry, index up to which entries are in the state already), `:pending` (an
-  atom: the index that is being written), `:restored` (a promise), `:reported` (an atom)."
+  atom: the index that is being written), `:restored` (a promise), `:reported` (an atom), `:types` (the node's),
+  `:custom-types?` (whether it has `:readers` or `:writers`), `:overflowed` (see `quorate.impl.machine.capture`)."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.machine :as machine]
+            [quorate.impl.machine.capture :as capture]
             [quorate.impl.threads.report :as report]
             [quorate.impl.threads.runner :as runner])
   (:import (java.util.concurrent CompletableFuture TimeoutException)
@@ -52,7 +54,8 @@
   (try
     (apply (get context k) args)
     (catch Throwable t
-      (throw (failure k (str k " threw: " (machine/said t)) t)))))
+      (let [t (capture/explained t)]
+        (throw (failure k (str k " threw: " (machine/said t)) t))))))
 
 (defn- with-news
   "`reported`, `{message time}`, with `message` at `now`; the identical map if the message was reported recently."
@@ -90,7 +93,7 @@
 
 (defn- ended! [{:keys [pending] :as context} index ^Throwable t conclude! finish!]
   (let [failure (cond
-                  (nil? t)                       (machine/failure-of conclude!)
+                  (nil? t)                       (capture/explained (machine/failure-of conclude!))
                   (instance? TimeoutException t) (too-late context index)
                   :else                          t)]
     (when failure

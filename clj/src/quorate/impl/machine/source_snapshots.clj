@@ -5,10 +5,12 @@
 
   If a node gets the marker of a snapshot that is not complete on its own disk, it fetches the parts, first from the leader, then from others.
   If no node has that snapshot any more, it takes a newer one and skips the entries up to its index."
-  (:require [quorate.impl.config :as config]
+  (:require [quorate.impl.codec :as codec]
+            [quorate.impl.config :as config]
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.snapshot-files :as files]
             [quorate.impl.machine.snapshot-tasks :as tasks]
+            [quorate.impl.machine.snapshot-types :as types]
             [quorate.impl.machine.transfer :as transfer])
   (:import (java.util.concurrent CompletableFuture)))
 
@@ -78,7 +80,8 @@
   "The handlers for the parts that `from` sends for `marker`. `:begin!` removes the local candidates from the record: they could not be read,
   and after an interrupted transfer the next start would try them first."
   [{:keys [directory runtime] :as context} {:keys [term role]} marker from]
-  {:begin! (fn [index]
+  {:types  (:types context)
+   :begin! (fn [index]
              (let [unread (filter #(>= (long %) (long (:index marker))) (map :index (files/complete directory)))]
                (run! #(files/forget-complete! directory %) (distinct (cons index unread)))))
    :take!  (fn [part]
@@ -135,9 +138,12 @@
 
 ;; ------------------------------------------------------------------------------------------------------ sending
 
+(defn- encode-data [context data]
+  (types/encode context (fn [types _custom?] (codec/encode types data))))
+
 (defn- own-part [context index part from]
   (try
-    (transfer/part-answer index (tasks/call context :snapshot-xfer index part))
+    (transfer/part-answer index (tasks/call context :snapshot-xfer index part) #(encode-data context %))
     (catch clojure.lang.ExceptionInfo e
       (tasks/report! context
                      (if (:where (ex-data e)) e (tasks/failure :snapshot-xfer (machine/said e)))

@@ -13,6 +13,7 @@
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.machine.capture :as capture]
             [quorate.impl.machine.session :as session]
             [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.pending :as pending]
@@ -67,22 +68,22 @@
       (instance? Throwable got) (throw got)
       :else                     got)))
 
-(defn- parsed [^bytes answer]
+(defn- parsed [types ^bytes answer]
   (when (< (alength answer) answer-head)
     (throw (failure "The snapshot response is too short.")))
   (let [^ByteBuffer in (wire/buffer answer)
         kind    (long (.get in))
         head    {:parts (.getInt in), :index (.getLong in), :term (.getLong in), :instant (.getLong in)}]
     (case kind
-      1 (assoc head :data (codec/decode (wire/take-bytes in (.remaining in))))
+      1 (assoc head :data (codec/decode types (wire/take-bytes in (.remaining in))))
       2 (assoc head :data (wire/take-bytes in (.remaining in)))
       3 (assoc head :newer? true)
       (throw (failure (str "The response has kind " kind ", which this version of Quorate does not know."))))))
 
 (defn part!
   "Requests a part from `server`. Returns `{:parts :index :term :instant :data}`, or with `:newer? true` instead of `:data`. Throws ex-info."
-  [rt server index part timeout-ms]
-  (parsed (awaited (ask! rt server {:ask :part, :index index, :part part} timeout-ms) timeout-ms)))
+  [rt types server index part timeout-ms]
+  (parsed types (awaited (ask! rt server {:ask :part, :index index, :part part} timeout-ms) timeout-ms)))
 
 (defn- checked-part [{:keys [parts] :as answer} expected]
   (when-not (<= 1 (long parts) (long parts-max))
@@ -94,12 +95,13 @@
 (defn receive!
   "Fetches the snapshot of `index` and `term` from `server`, or a newer one if the server only has that. Calls `(begin! index)`, then
   `(take! part-map)` for each part, in order, with fluree's keys `:snapshot-index :snapshot-term :snapshot-part :snapshot-parts :snapshot-data
-  :instant`. Returns `{:index :term}` of the received snapshot. Throws on failure; then the transfer must start again with part 1."
-  [rt server {:keys [index term]} timeout-ms {:keys [begin! take!]}]
-  (let [{:keys [newer?] :as first-answer} (part! rt server index 1 timeout-ms)
+  :instant`. Returns `{:index :term}` of the received snapshot. Throws on failure; then the transfer must start again with part 1.
+  Data other than bytes is decoded with `types`."
+  [rt server {:keys [index term]} timeout-ms {:keys [types begin! take!]}]
+  (let [{:keys [newer?] :as first-answer} (part! rt types server index 1 timeout-ms)
         index  (if newer? (:index first-answer) index)
         term   (if newer? (:term first-answer) term)
-        answer (if newer? (part! rt server index 1 timeout-ms) first-answer)]
+        answer (if newer? (part! rt types server index 1 timeout-ms) first-answer)]
     (when (:newer? answer)
       (throw (failure (str "The snapshot of index " index " was replaced during the transfer."))))
     (begin! index)
@@ -108,7 +110,7 @@
         (take! {:snapshot-index index, :snapshot-term term, :snapshot-part part, :snapshot-parts parts, :snapshot-data data
                 :instant instant})
         (when (< part (long parts))
-          (recur (inc part) (checked-part (part! rt server index (inc part) timeout-ms) parts)))))
+          (recur (inc part) (checked-part (part! rt types server index (inc part) timeout-ms) parts)))))
     {:index index, :term term}))
 
 ;; ---------------------------------------------------------------------------------------------------- answering
@@ -119,10 +121,10 @@
                          " are allowed. Return more, smaller parts.")))))
 
 (defn- encoded
-  "`data` encoded like an entry. If it is too large, throws the error for parts."
-  ^bytes [data]
+  "`(encode data)`. If it is too large, throws the error for parts."
+  ^bytes [encode data]
   (try
-    (codec/encode data)
+    (encode data)
     (catch clojure.lang.ExceptionInfo e
       (when (= :raft/too-large (:error (ex-data e)))
         (check-size (:bytes (ex-data e)) (:limit (ex-data e))))
@@ -145,15 +147,16 @@
   (built kind-newer 1 index term (byte-array 0)))
 
 (defn part-answer
-  "Encodes the value that the user's `:snapshot-xfer` returned for a part. Throws ex-info if it is invalid or too large."
-  ^bytes [index returned]
+  "Encodes the value that the user's `:snapshot-xfer` returned for a part. Throws ex-info if it is invalid or too large.
+  `encode` converts data other than bytes."
+  ^bytes [index returned encode]
   (let [{:keys [parts data]} (when (map? returned) returned)]
     (when-not (and (pos-int? parts) (<= (long parts) (long parts-max)))
       (throw (failure (str ":snapshot-xfer must return {:parts n :data bytes}, but returned "
                            (if (map? returned) (str "a map with :parts " (pr-str parts)) (pr-str (class returned))) "."))))
     (if (bytes? data)
       (built kind-bytes parts index 0 data)
-      (built kind-edn parts index 0 (encoded data)))))
+      (built kind-edn parts index 0 (encoded encode data)))))
 
 (defn- answer! [{:keys [handle closed?]} ticket ok? ^bytes payload]
   (try
@@ -166,14 +169,11 @@
 (defn- refuse! [rt ticket message]
   (answer! rt ticket false (wire/utf-8 message)))
 
-(defn- sentence [^Throwable t]
-  (or (ex-message t) (.getName (class t))))
-
 (defn- answered! [rt answer-to ticket from ^bytes question]
   (try
     (answer! rt ticket true (answer-to from (codec/decode question)))
     (catch Throwable t
-      (refuse! rt ticket (sentence t)))))
+      (refuse! rt ticket (ex-message (capture/explained t))))))
 
 (defn asked!
   "Answers the request `ticket` of `from` with `(answer-to from question)`, bytes or an exception, on the transfer thread of `rt`. Refuses at

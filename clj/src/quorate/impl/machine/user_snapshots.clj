@@ -8,11 +8,13 @@
   delays applying while there is no state yet, but never stops the node."
   (:require [clojure.string :as str]
             [clojure.tools.logging :as log]
+            [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.records]
             [quorate.impl.config :as config]
             [quorate.impl.config.conventions :as conventions]
             [quorate.impl.machine :as machine]
+            [quorate.impl.machine.capture :as capture]
             [quorate.impl.machine.readme-snapshots :as readme]
             [quorate.impl.machine.snapshot-files :as files]
             [quorate.impl.machine.snapshot-tasks :as tasks]
@@ -102,10 +104,12 @@
       :readme (readme/begin! context path finish!)))
   (replace! [_ path]
     (try
-      (restore-marker! context kind (files/read-marker path))
+      (restore-marker! context kind (files/read-marker (:types context) path))
       (catch Throwable t
         (tasks/report! context t nil)
         (throw t))))
+  (digest-failed! [_ t]
+    (capture/note-failure! (:overflowed context) t))
   (current [_]
     (machine/current step))
   (pending-index [_]
@@ -121,6 +125,9 @@
                         :directory  (files/directory config)
                         :timeout-ms (:snapshot-timeout-ms config config/snapshot-timeout-ms-default)
                         :runtime    (atom {:config config})
+                        :types      (codec/machine-types config)
+                        :custom-types? (boolean (or (seq (:readers config)) (seq (:writers config))))
+                        :overflowed (atom nil)
                         :position   (long-array 3)
                         :pending    (atom nil)
                         :restored   (promise)
@@ -134,7 +141,7 @@
 
 (defn attach!
   "Gives the machine `m`, if it is a UserMachine, the runtime `rt`, of which it uses `:handle :pending :servers :config :closed?` and
-  `:status-of`, a function that returns the status."
+  `:status-of`, a function that returns the status, and the cluster version."
   [m rt]
   (when-let [{:keys [runtime]} (context-of m)]
     (reset! runtime rt)))

@@ -1,0 +1,255 @@
+package quorate.impl;
+
+import clojure.lang.AFn;
+import clojure.lang.BigInt;
+import clojure.lang.IObj;
+import clojure.lang.IPersistentCollection;
+import clojure.lang.IPersistentMap;
+import clojure.lang.IPersistentSet;
+import clojure.lang.IPersistentVector;
+import clojure.lang.ISeq;
+import clojure.lang.Keyword;
+import clojure.lang.LongRange;
+import clojure.lang.PersistentArrayMap;
+import clojure.lang.PersistentHashMap;
+import clojure.lang.PersistentList;
+import clojure.lang.PersistentQueue;
+import clojure.lang.PersistentVector;
+import clojure.lang.RT;
+import clojure.lang.Ratio;
+import clojure.lang.Symbol;
+import clojure.lang.TaggedLiteral;
+import java.lang.reflect.Field;
+import java.lang.reflect.Modifier;
+import java.math.BigDecimal;
+import java.math.BigInteger;
+import java.net.URI;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.Collection;
+import java.util.Date;
+import java.util.HashMap;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.Set;
+import java.util.UUID;
+import java.util.concurrent.ConcurrentHashMap;
+
+/**
+ * Copies a state, so that another thread can encode it while the state machine continues. Immutable parts are shared,
+ * lazy sequences are realized, and the common mutable types are copied to their own class.
+ */
+public final class StateCopy {
+    /** The result for a value that may change and cannot be copied. */
+    public static final Object IMPOSSIBLE = new Object();
+
+    private static final Set<Class<?>> SCALARS = Set.of(
+            Character.class, Byte.class, Short.class, Integer.class, Float.class, BigInt.class, BigInteger.class,
+            BigDecimal.class, Ratio.class, Symbol.class, UUID.class, URI.class, LongRange.class, UnknownRecord.class);
+
+    /** The fields of a Java record; null if its module hides them. Accessors would not do: they may return copies. */
+    private static final ClassValue<Field[]> FIELDS = new ClassValue<>() {
+        @Override
+        protected Field[] computeValue(Class<?> type) {
+            Field[] fields = Arrays.stream(type.getDeclaredFields())
+                    .filter(field -> !Modifier.isStatic(field.getModifiers()))
+                    .toArray(Field[]::new);
+            return Arrays.stream(fields).allMatch(Field::trySetAccessible) ? fields : null;
+        }
+    };
+
+    /** Ends the walk. */
+    private static final class Impossible extends RuntimeException {
+        private static final long serialVersionUID = 1L;
+
+        Impossible() {
+            super(null, null, false, false);
+        }
+    }
+
+    private final AFn entry = new AFn() {
+        @Override
+        public Object invoke(Object map, Object key, Object value) {
+            requireImmutable(key);
+            Object copy = copy(value);
+            return copy == value ? map : ((IPersistentMap) map).assoc(key, copy);
+        }
+    };
+
+    private int depth;
+
+    private StateCopy() {}
+
+    /** A value that stays as {@code state} is now, or {@link #IMPOSSIBLE}. An immutable state is returned itself. */
+    public static Object of(Object state) {
+        try {
+            return new StateCopy().copy(state);
+        } catch (Impossible impossible) {
+            return IMPOSSIBLE;
+        }
+    }
+
+    private Object copy(Object x) {
+        boolean common = x instanceof Keyword || x instanceof String || x instanceof Long || x instanceof Double;
+        return common || x == null || x instanceof Boolean ? x : nested(x);
+    }
+
+    private Object nested(Object x) {
+        // This also ends cycles. The writer explains the limit.
+        if (++depth > EdnWriter.DEPTH_MAX) {
+            throw new Impossible();
+        }
+        Object copy;
+        // Applying waits for this, and tests for classes are much faster than tests for interfaces.
+        if (x instanceof PersistentArrayMap map) {
+            copy = map.kvreduce(entry, map);
+        } else if (x instanceof PersistentHashMap map) {
+            copy = map.kvreduce(entry, map);
+        } else if (x instanceof PersistentVector vector) {
+            copy = vector(vector);
+        } else if (SCALARS.contains(x.getClass())) {
+            copy = x;
+        } else {
+            copy = x instanceof IPersistentCollection items ? persistent(items) : other(x);
+        }
+        depth--;
+        return copy;
+    }
+
+    /** For keys, whose replacement could change the order of their collection, and parts that cannot be replaced. */
+    private void requireImmutable(Object x) {
+        if (copy(x) != x) {
+            throw new Impossible();
+        }
+    }
+
+    private Object persistent(IPersistentCollection x) {
+        if (x instanceof IPersistentMap map) {
+            return map(map);
+        } else if (x instanceof IPersistentVector vector) {
+            return vector(vector);
+        } else if (x instanceof IPersistentSet && x instanceof Iterable<?> elements) {
+            elements.forEach(this::requireImmutable);
+            return x;
+        } else if (x instanceof ISeq || x instanceof PersistentQueue) {
+            return sequence(x);
+        }
+        throw new Impossible();
+    }
+
+    private Object map(IPersistentMap map) {
+        Object copy = map;
+        for (Object item : map) {
+            Map.Entry<?, ?> pair = (Map.Entry<?, ?>) item;
+            copy = entry.invoke(copy, pair.getKey(), pair.getValue());
+        }
+        return copy;
+    }
+
+    private Object vector(IPersistentVector vector) {
+        IPersistentVector copy = vector;
+        for (int i = 0, n = vector.count(); i < n; i++) {
+            Object item = vector.nth(i);
+            Object itemCopy = copy(item);
+            if (itemCopy != item) {
+                copy = copy.assocN(i, itemCopy);
+            }
+        }
+        return copy;
+    }
+
+    /** Sequences other than lists are always copied: even a realized one may be a view of an array or a Java map. */
+    private Object sequence(IPersistentCollection x) {
+        boolean same = x instanceof PersistentList || x instanceof PersistentQueue;
+        List<Object> items = new ArrayList<>();
+        for (ISeq rest = x.seq(); rest != null; rest = rest.next()) {
+            Object item = rest.first();
+            Object copy = copy(item);
+            same &= copy == item;
+            items.add(copy);
+        }
+        if (same || items.isEmpty()) {
+            return x;
+        }
+        if (x instanceof PersistentQueue) {
+            IPersistentCollection queue = x.empty();
+            for (Object item : items) {
+                queue = queue.cons(item);
+            }
+            return queue;
+        }
+        return ((IObj) PersistentList.create(items)).withMeta(RT.meta(x));
+    }
+
+    private Object other(Object x) {
+        Class<?> type = x.getClass();
+        if (x instanceof byte[] bytes) {
+            return bytes.clone();
+        } else if (type == Date.class) {
+            return ((Date) x).clone();
+        } else if (type == HashMap.class) {
+            return filled(new HashMap<>(), (Map<?, ?>) x);
+        } else if (type == ConcurrentHashMap.class) {
+            return filled(new ConcurrentHashMap<>(), (Map<?, ?>) x);
+        } else if (type == ArrayList.class) {
+            List<Object> copy = new ArrayList<>((List<?>) x);
+            copy.replaceAll(this::copy);
+            return copy;
+        } else if (type == HashSet.class) {
+            ((Set<?>) x).forEach(this::requireImmutable);
+            return new HashSet<>((Set<?>) x);
+        }
+        parts(x).forEach(this::requireImmutable);
+        return x;
+    }
+
+    private Object filled(Map<Object, Object> copy, Map<?, ?> map) {
+        map.forEach((key, value) -> {
+            requireImmutable(key);
+            copy.put(key, copy(value));
+        });
+        return copy;
+    }
+
+    /** The parts of {@code x}, if its class is known to be immutable. */
+    private static Collection<?> parts(Object x) {
+        Class<?> type = x.getClass();
+        if (x instanceof Record) {
+            return fields(x);
+        } else if (x instanceof Enum || type.getPackageName().equals("java.time") && !type.isArray()) {
+            return List.of();
+        } else if (x instanceof TaggedLiteral literal) {
+            return Arrays.asList(literal.tag, literal.form);
+        } else if (x instanceof Optional<?> optional) {
+            return optional.stream().toList();
+        } else if (type.getName().startsWith("java.util.ImmutableCollections$")) {
+            // From List.of, Map.copyOf and so on, unlike the unmodifiable views of Collections.
+            if (x instanceof Map<?, ?> map) {
+                List<Object> parts = new ArrayList<>(map.keySet());
+                parts.addAll(map.values());
+                return parts;
+            } else if (x instanceof Collection<?> items) {
+                return items;
+            }
+        }
+        throw new Impossible();
+    }
+
+    private static List<Object> fields(Object record) {
+        Field[] fields = FIELDS.get(record.getClass());
+        if (fields == null) {
+            throw new Impossible();
+        }
+        List<Object> values = new ArrayList<>(fields.length);
+        try {
+            for (Field field : fields) {
+                values.add(field.get(record));
+            }
+        } catch (IllegalAccessException hidden) {
+            throw new Impossible();
+        }
+        return values;
+    }
+}
