@@ -8,6 +8,7 @@
 //!  :name "a"  :servers {"a" "127.0.0.1:7001" ...}  :listen nil  :data-dir "..."
 //!  :heartbeat-ms 100  :election-timeout-ms 500
 //!  :machine :kv                ; or :hosted, then  :machine-name "reducer"  says what it is
+//!  :snapshot-format nil        ; or a text, if machines of one name can differ in that
 //!  :storage nil                ; or :sled, :fjall
 //!  :snapshot-commands 100000  :log-keep-entries 20000  :log-keep-bytes 33554432  :log-bytes 268435456  :keep-history 0
 //!  :retry-ms 250  :join-only false  :forward true
@@ -56,6 +57,7 @@ const ARCHIVE_KEYS: &[&str] = &["data-dir"];
 const MACHINE_KEYS: &[&str] = &[
     "machine",
     "machine-name",
+    "snapshot-format",
     "storage",
     "snapshot-commands",
     "log-keep-entries",
@@ -263,6 +265,7 @@ fn read_group(fields: &mut Fields) -> Result<NodeConfig, Failure> {
 fn read_machine(fields: &mut Fields, config: &mut NodeConfig) -> Result<(), Failure> {
     set(&mut config.machine, fields.choice("machine", MACHINES)?);
     config.machine_name = fields.string("machine-name")?;
+    config.snapshot_format = fields.string("snapshot-format")?;
     config.storage = fields.choice("storage", &[("sled", Storage::Sled), ("fjall", Storage::Fjall)])?;
     if let Some(commands) = fields.number("snapshot-commands")? {
         (config.snapshot_commands, config.snapshot_commands_fixed) = (commands, true);

@@ -79,6 +79,9 @@ pub struct NodeConfig {
     pub storage: Option<Storage>,
     /// Name of a hosted machine, a noun. The data directory records it, and a machine with another name is refused.
     pub machine_name: Option<String>,
+    /// The format of a hosted machine's snapshots, an adjective, if machines of its name can differ in that. A server
+    /// cannot join members that have another one.
+    pub snapshot_format: Option<String>,
     /// Interval of the leader's heartbeats.
     pub heartbeat_ms: u64,
     /// A follower that hears nothing for 1.2 to 1.8 times this long starts an election. Should be at least twice the
@@ -201,6 +204,7 @@ impl NodeConfig {
             machine: MachineKind::KeyValue,
             storage: None,
             machine_name: None,
+            snapshot_format: None,
             heartbeat_ms: HEARTBEAT_MS,
             election_timeout_ms: ELECTION_TIMEOUT_MS,
             snapshot_commands: SNAPSHOT_COMMANDS,
@@ -259,6 +263,7 @@ impl NodeConfig {
             group: self.group,
             machine: self.machine,
             machine_name: self.machine_name,
+            snapshot_format: self.snapshot_format,
             storage: self.storage.or(node.storage.filter(|_| self.machine == MachineKind::KeyValue)),
             snapshot_commands: self.snapshot_commands,
             snapshot_commands_fixed: self.snapshot_commands_fixed,

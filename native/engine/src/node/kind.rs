@@ -7,6 +7,7 @@ use crate::config::NodeConfig;
 use crate::datadir::DataDir;
 use crate::kv::{KvMachine, KvReader};
 use crate::node::apply::bookkeeping::Books;
+use crate::node::tasks::machine_check::{HOSTED, HOW_TO_SWITCH, KEY_VALUE};
 
 /// Wraps the key-value store that the node has just opened.
 pub type Around = Box<dyn FnOnce(KvMachine, KvReader) -> Box<dyn StateMachine> + Send>;
@@ -22,9 +23,6 @@ pub enum Machine {
     /// The caller's own.
     Own(Box<dyn StateMachine>),
 }
-
-const KEY_VALUE: &str = "key-value store";
-const HOSTED: &str = "hosted state machine";
 
 /// Records the kind of `machine` in `data`. Fails with `Invalid` when the directory belongs to another kind.
 pub fn check(data: &mut DataDir, machine: &Machine, config: &NodeConfig) -> Result<(), Failure> {
@@ -53,7 +51,7 @@ pub fn check(data: &mut DataDir, machine: &Machine, config: &NodeConfig) -> Resu
         }
         return Err(Failure::invalid(format!(
             "The data directory {} holds the data of a {other}, which a {kind} would destroy: start the node with \
-             a {other}, or in another directory.",
+             a {other}. An unrelated node needs its own directory. {HOW_TO_SWITCH}",
             data.path().display()
         )));
     }

@@ -5,14 +5,16 @@
 //! problem.
 //!
 //! ```text
-//! HELLO   := "QRTP" · min u16 · max u16 · cluster · node u64 · name text · address text · to · purpose u8 · life · group
-//! WELCOME := version u16 · cluster · node u64 · name text · life
+//! HELLO   := "QRTP" · min u16 · max u16 · cluster · node u64 · name text · address text · to · purpose u8 · life
+//!            · group · machine
+//! WELCOME := version u16 · cluster · node u64 · name text · life · machine
 //! REFUSED := code u8 · sentence in UTF-8
 //! cluster := 0 u8 | 1 u8 · 16 bytes
 //! to      := 0 u8 | 1 u8 · node u64            the node that the client means to talk to
 //! text    := length u32 · UTF-8
 //! life    := level u16 · incarnation u64 · run u64    releases of level 0 end before it
 //! group   := text                            only in a frame of `frame::NAMED`: the name of the group that is meant
+//! machine := name text · snapshot format text · has snapshot u8    absent if unknown; releases before 0.5.0 ignore it
 //! ```
 
 use std::fmt::Write;
@@ -50,6 +52,17 @@ pub struct Life {
     pub run: u64,
 }
 
+/// A node's kind of state machine. The transport only carries it; the node decides whom it admits.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MachineType {
+    /// A noun, such as "reducer".
+    pub name: String,
+    /// The format of its snapshots, if machines of this name can differ in that.
+    pub snapshot_format: Option<String>,
+    /// Whether the node has a snapshot, and so may no longer have the whole log.
+    pub has_snapshot: bool,
+}
+
 /// How a node identifies itself to others. Determined at every handshake, because a node may join a cluster while it
 /// runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,6 +79,8 @@ pub struct Identity {
     pub address: String,
     /// Its current life.
     pub life: Life,
+    /// Its state machine, if that has a name.
+    pub machine: Option<MachineType>,
     /// Not sent: the minimum level that the other side must have.
     pub least: u16,
 }
@@ -77,8 +92,8 @@ impl Identity {
     }
 
     fn seen_by(self, me: &Identity) -> Peer {
-        let Identity { cluster, node, name, address, life, .. } = self;
-        Peer { node, name, address, cluster, stranger: strangers(me.cluster, cluster), life }
+        let Identity { cluster, node, name, address, life, machine, .. } = self;
+        Peer { node, name, address, cluster, stranger: strangers(me.cluster, cluster), life, machine }
     }
 }
 
@@ -110,6 +125,8 @@ pub struct Peer {
     pub stranger: bool,
     /// Its current life.
     pub life: Life,
+    /// Its state machine; releases before 0.5.0 do not name it.
+    pub machine: Option<MachineType>,
 }
 
 /// The server's identity in WELCOME.
@@ -119,6 +136,7 @@ pub(super) struct Host {
     pub node: u64,
     pub name: String,
     pub life: Life,
+    pub machine: Option<MachineType>,
 }
 
 struct Hello {
@@ -131,8 +149,16 @@ struct Hello {
 impl Host {
     /// The same as a [`Peer`], reached by `me` at `address`.
     pub(super) fn peer(&self, me: &Identity, address: &str) -> Peer {
-        let Host { cluster, node, name, life } = self.clone();
-        Peer { node, name, address: address.to_owned(), cluster, stranger: strangers(me.cluster, cluster), life }
+        let Host { cluster, node, name, life, machine } = self.clone();
+        Peer {
+            node,
+            name,
+            address: address.to_owned(),
+            cluster,
+            stranger: strangers(me.cluster, cluster),
+            life,
+            machine,
+        }
     }
 }
 
@@ -407,6 +433,7 @@ fn hello(me: &Identity, to: Option<u64>, purpose: Purpose) -> Bytes {
     out.put_u8(purpose as u8);
     put_life(&mut out, &me.life);
     me.group.iter().for_each(|group| put_bytes(&mut out, group.as_bytes()));
+    me.machine.iter().for_each(|machine| put_machine(&mut out, machine));
     Bytes::from(out)
 }
 
@@ -422,6 +449,20 @@ fn get_life(reader: &mut Reader) -> Result<Life, Failure> {
         return Ok(Life::default());
     }
     Ok(Life { level: reader.u16()?, incarnation: reader.u64()?, run: reader.u64()? })
+}
+
+fn put_machine(out: &mut Vec<u8>, machine: &MachineType) {
+    put_bytes(out, machine.name.as_bytes());
+    put_bytes(out, machine.snapshot_format.as_deref().unwrap_or_default().as_bytes());
+    out.put_u8(machine.has_snapshot.into());
+}
+
+fn get_machine(reader: &mut Reader) -> Result<Option<MachineType>, Failure> {
+    if reader.remaining() == 0 {
+        return Ok(None);
+    }
+    let (name, format, has_snapshot) = (reader.text()?, reader.text()?, get_flag(reader)?);
+    Ok(Some(MachineType { name, snapshot_format: Some(format).filter(|format| !format.is_empty()), has_snapshot }))
 }
 
 fn read_hello(body: Bytes, number: u16, me: &Identity, remote: &str) -> Result<Hello, Failure> {
@@ -457,8 +498,9 @@ fn read_hello_rest(reader: &mut Reader, number: u16, max: u16) -> Result<Hello, 
     };
     let life = get_life(reader)?;
     let group = if number == NAMED { Some(reader.text()?) } else { None };
+    let machine = get_machine(reader)?;
     // A later release of the same protocol may append fields.
-    Ok(Hello { max, from: Identity { cluster, group, node, name, address, life, least: 0 }, to, purpose })
+    Ok(Hello { max, from: Identity { cluster, group, node, name, address, life, machine, least: 0 }, to, purpose })
 }
 
 fn welcome(me: &Identity, version: u16) -> Bytes {
@@ -468,6 +510,7 @@ fn welcome(me: &Identity, version: u16) -> Bytes {
     out.put_u64_le(me.node);
     put_bytes(&mut out, me.name.as_bytes());
     put_life(&mut out, &me.life);
+    me.machine.iter().for_each(|machine| put_machine(&mut out, machine));
     Bytes::from(out)
 }
 
@@ -478,7 +521,7 @@ fn read_welcome(body: Bytes) -> Result<Host, Failure> {
         return Err(Failure::new(Code::Refused, format!("The peer chose version {version} of the protocol.")));
     }
     let (cluster, node, name) = (get_cluster(&mut reader)?, reader.u64()?, reader.text()?);
-    Ok(Host { cluster, node, name, life: get_life(&mut reader)? })
+    Ok(Host { cluster, node, name, life: get_life(&mut reader)?, machine: get_machine(&mut reader)? })
 }
 
 fn read_refusal(body: &Bytes, me: &Identity) -> Failure {
@@ -503,7 +546,7 @@ mod tests {
     fn a_release_that_does_not_say_which_life_it_is_has_level_0() {
         let life = Life { level: 1, incarnation: 7, run: 9 };
         let (name, address) = ("a".to_string(), "b:1".to_string());
-        let me = Identity { cluster: None, group: None, node: 1, name, address, life, least: 0 };
+        let me = Identity { cluster: None, group: None, node: 1, name, address, life, machine: None, least: 0 };
         let heard = |body: Bytes| read_hello(body, OWN, &me, "x").unwrap().from.life;
         let whole = hello(&me, Some(2), Purpose::Calls);
         assert_eq!(heard(whole.clone()), life);
@@ -512,5 +555,22 @@ mod tests {
         let whole = welcome(&me, PROTOCOL_MAX);
         assert_eq!(read_welcome(whole.clone()).unwrap().life, life);
         assert_eq!(read_welcome(whole.slice(..whole.len() - LIFE_BYTES)).unwrap().life, Life::default());
+    }
+
+    #[test]
+    fn the_state_machine_follows_all_that_earlier_releases_read() {
+        for (group, snapshot_format) in [(None, None), (Some("orders".to_string()), Some("plain".to_string()))] {
+            let (name, address, life) = ("a".to_string(), "b:1".to_string(), Life::default());
+            let old = Identity { cluster: None, group, node: 1, name, address, life, machine: None, least: 0 };
+            let machine = Some(MachineType { name: "reducer".into(), snapshot_format, has_snapshot: true });
+            let new = Identity { machine, ..old.clone() };
+            for me in [&old, &new] {
+                let (hello_now, welcome_now) = (hello(me, None, Purpose::Calls), welcome(me, PROTOCOL_MAX));
+                assert!(hello_now.starts_with(&hello(&old, None, Purpose::Calls)));
+                assert!(welcome_now.starts_with(&welcome(&old, PROTOCOL_MAX)));
+                assert_eq!(read_hello(hello_now, me.frames(), me, "x").unwrap().from, *me);
+                assert_eq!(read_welcome(welcome_now).unwrap().machine, me.machine);
+            }
+        }
     }
 }

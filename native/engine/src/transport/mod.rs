@@ -32,7 +32,7 @@ pub mod wire;
 
 pub use crate::base::cluster_version::CLUSTER_VERSION;
 pub use append::{AppendReceiver, AppendSender};
-pub use handshake::{Identity, Life, PROTOCOL_MAX, PROTOCOL_MIN, Peer, Purpose};
+pub use handshake::{Identity, Life, MachineType, PROTOCOL_MAX, PROTOCOL_MIN, Peer, Purpose};
 pub use peer_validator::{AcceptAll, PeerValidator};
 pub use peers::Peers;
 pub use server::{Transport, TransportOptions};

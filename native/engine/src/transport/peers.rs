@@ -11,7 +11,7 @@ use crate::base::error::{Code, Failure};
 use crate::base::limits::PEERS_MAX;
 
 use super::dialer::{Dialer, no_answer};
-use super::handshake::{Identity, strangers, wrong_node};
+use super::handshake::{Identity, MachineType, strangers, wrong_node};
 use super::peer_validator::{AcceptAll, PeerValidator};
 use super::slot::{PeerStats, Slot};
 use super::wire::{Tcp, Wire};
@@ -107,6 +107,12 @@ impl Peers {
     pub fn reaches_member(&self, address: &str) -> bool {
         let slot = self.shared.slots.lock().as_ref().and_then(|slots| slots.get(address).cloned());
         slot.is_some_and(|slot| slot.stats().connected && !strangers(self.identity().cluster, slot.cluster()))
+    }
+
+    /// The state machine of the last node that answered at `address`, if it named one.
+    pub fn machine_at(&self, address: &str) -> Option<MachineType> {
+        let slot = self.shared.slots.lock().as_ref()?.get(address)?.clone();
+        slot.machine()
     }
 
     /// Statistics of every address that was ever called, ordered by address.

@@ -13,7 +13,7 @@ use crate::base::error::{Code, Failure};
 use super::MEMBER_CALLS_FROM;
 use super::backoff::backoff;
 use super::dialer::Dialer;
-use super::handshake::{Host, Life, Purpose};
+use super::handshake::{Host, Life, MachineType, Purpose};
 use super::link::Link;
 
 /// Timeout for a connection attempt for calls, including the handshake.
@@ -193,6 +193,11 @@ impl Slot {
     /// The cluster of the last node that answered at this address.
     pub(super) fn cluster(&self) -> Option<[u8; 16]> {
         self.state.lock().host.as_ref()?.cluster
+    }
+
+    /// The state machine of the last node that answered at this address.
+    pub(super) fn machine(&self) -> Option<MachineType> {
+        self.state.lock().host.as_ref()?.machine.clone()
     }
 
     /// Records an error of this address.

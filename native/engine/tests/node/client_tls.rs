@@ -92,7 +92,16 @@ fn certificates_rotate_on_both_sides_without_a_restart() {
 
 fn newcomer() -> Identity {
     let life = Life { level: CLUSTER_VERSION, incarnation: 1, run: 1 };
-    Identity { cluster: None, group: None, node: 7, name: "b".into(), address: "127.0.0.1:0".into(), life, least: 0 }
+    Identity {
+        cluster: None,
+        group: None,
+        node: 7,
+        name: "b".into(),
+        address: "127.0.0.1:0".into(),
+        life,
+        machine: None,
+        least: 0,
+    }
 }
 
 #[test]

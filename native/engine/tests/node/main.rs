@@ -25,6 +25,7 @@ mod joining;
 mod layers;
 mod learners;
 mod lost_entries;
+mod machine_kinds;
 mod member_reports;
 mod membership_changes;
 mod migration;

@@ -16,6 +16,8 @@ use crate::runtime::repetitions::Repetitions;
 pub enum Problem {
     /// Finding or joining a cluster.
     Bootstrap,
+    /// This server declined an invitation, because the cluster has another kind of state machine.
+    Invitation,
     /// The other members removed this server: it refuses everything.
     TakenOut,
     /// The cluster refuses this server as a read replica.

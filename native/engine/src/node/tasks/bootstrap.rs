@@ -15,6 +15,7 @@ use crate::node::core::{Core, Identity};
 use crate::node::state::messages::{ABOUT, About, ClusterId, Stage, decode};
 use crate::node::state::problems::Problem;
 use crate::node::tasks::forming;
+use crate::node::tasks::machine_check;
 use crate::node::tasks::membership::replica_registry;
 use crate::node::tasks::recovery;
 use crate::node::tasks::returning;
@@ -32,6 +33,8 @@ const GRACE_RETRIES: u32 = 10;
 struct Survey {
     found: Vec<About>,
     silent: Vec<String>,
+    /// The servers whose state machine this node cannot share a cluster with. They are not among `found`.
+    incompatible: Vec<(About, Failure)>,
 }
 
 /// Returns when the node has its cluster and identity on disk. Fails only if the disk does, and waits for everything else.
@@ -42,6 +45,7 @@ pub async fn run(core: &Arc<Core>) -> Result<(), Failure> {
     loop {
         if core.identity.read().cluster.is_some() {
             core.problems.clear(Problem::Bootstrap);
+            core.problems.clear(Problem::Invitation);
             *core.diagnostics.waiting_for.lock() = None;
             return Ok(());
         }
@@ -68,6 +72,11 @@ async fn attempt(core: &Arc<Core>, grace: Instant) -> Result<(), Failure> {
         return found(core, cluster);
     }
     let survey = survey(core).await;
+    // Even if other members match: the one that differs may send the snapshot. And empty servers that ignored it could
+    // bootstrap a second cluster beside it.
+    if let Some((_, refusal)) = survey.incompatible.iter().find(|(about, _)| about.cluster.is_some()) {
+        return Err(machine_check::refused(core, refusal.clone()));
+    }
     if let Some(cluster) = existing(&survey)? {
         return match forming::accepted(core)? {
             Some(accepted) if accepted == cluster => found(core, cluster),
@@ -88,12 +97,15 @@ async fn attempt(core: &Arc<Core>, grace: Instant) -> Result<(), Failure> {
 async fn survey(core: &Arc<Core>) -> Survey {
     let calls = core.config.peers().map(|(name, address)| async move {
         let answer = core.network.peers.call(address, None, ABOUT, Bytes::new(), ABOUT_TIMEOUT).await;
-        (name.clone(), answer.and_then(|answer| decode::<About>(&answer)))
+        (name.clone(), address, answer.and_then(|answer| decode::<About>(&answer)))
     });
-    let mut survey = Survey { found: Vec::new(), silent: Vec::new() };
-    for (name, answer) in join_all(calls).await {
+    let mut survey = Survey { found: Vec::new(), silent: Vec::new(), incompatible: Vec::new() };
+    for (name, address, answer) in join_all(calls).await {
         match answer {
-            Ok(about) => survey.found.push(about),
+            Ok(about) => match machine_check::join(core, &name, core.network.peers.machine_at(address).as_ref()) {
+                Ok(()) => survey.found.push(about),
+                Err(refusal) => survey.incompatible.push((about, refusal)),
+            },
             Err(_) => survey.silent.push(name),
         }
     }
@@ -135,6 +147,9 @@ async fn consider_founding(core: &Arc<Core>, survey: Survey, grace: Instant) -> 
         core.wait_for(format!("Waiting: {who} must have the same list of servers as this node: {}.", names(core)));
     }
     if agreeing.len() < core.config.servers.len() / 2 {
+        if let Some((_, refusal)) = survey.incompatible.first() {
+            return Err(machine_check::refused(core, refusal.clone()));
+        }
         if differing.is_empty() {
             core.wait_for(format!(
                 "Waiting for a majority of {}: no answer from {}.",
@@ -147,6 +162,9 @@ async fn consider_founding(core: &Arc<Core>, survey: Survey, grace: Instant) -> 
     let missing = agreeing.len() + 1 < core.config.servers.len();
     if missing && Instant::now() < grace {
         return Ok(());
+    }
+    for (about, refusal) in &survey.incompatible {
+        machine_check::warn(core, format!("Bootstrapping without {}. {refusal}", about.name));
     }
     match forming::propose(core).await? {
         Some(cluster) => found(core, cluster),
@@ -258,7 +276,7 @@ mod tests {
             },
             About { name: "a".into(), node: 2, cluster, stage, servers: Vec::new(), members: Vec::new() },
         ];
-        Survey { found, silent: Vec::new() }
+        Survey { found, silent: Vec::new(), incompatible: Vec::new() }
     }
 
     /// Right after its start, before its core runs, a node with data says that it is joining its cluster: the empty ones took

@@ -19,6 +19,7 @@ pub mod heartbeats;
 pub mod keepalive;
 pub mod leadership;
 pub mod leaving;
+pub mod machine_check;
 pub mod membership;
 pub mod pace;
 pub mod partition_service;

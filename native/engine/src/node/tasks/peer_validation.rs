@@ -11,6 +11,7 @@ use crate::base::error::{Code, Failure};
 use crate::datadir::{self, Comparison, Incarnation};
 use crate::node::core::Core;
 use crate::node::state::problems::Problem;
+use crate::node::tasks::machine_check;
 use crate::runtime::disk::{Disk, OsDisk};
 use crate::runtime::durable::blocking;
 use crate::transport::{Peer, PeerValidator};
@@ -35,6 +36,7 @@ impl PeerValidator for IncarnationValidator {
 }
 
 async fn validate(core: Arc<Core>, peer: Peer) -> Result<(), Failure> {
+    machine_check::warn_if_different(&core, &peer);
     let life = Incarnation {
         incarnation: peer.life.incarnation,
         run: peer.life.run,

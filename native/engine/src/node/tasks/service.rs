@@ -32,6 +32,7 @@ use crate::node::tasks::digest_exchange;
 use crate::node::tasks::forming;
 use crate::node::tasks::handover;
 use crate::node::tasks::keepalive;
+use crate::node::tasks::machine_check;
 use crate::node::tasks::membership;
 use crate::node::tasks::peer_validation::IncarnationValidator;
 use crate::node::tasks::reads;
@@ -145,6 +146,7 @@ pub fn identity(core: &Core) -> Identity {
         name: core.config.name.clone(),
         address: core.config.address().to_string(),
         life: Life { level: core.config.level, incarnation: known.incarnation, run: known.run },
+        machine: machine_check::own(core),
         least: core.applier.progress.borrow().level,
     }
 }
@@ -152,10 +154,15 @@ pub fn identity(core: &Core) -> Identity {
 /// The introduction of a node that is gone: no cluster, so nothing but introductions is served.
 pub fn nobody() -> Identity {
     let (name, address, life) = (String::new(), String::new(), Life::default());
-    Identity { cluster: None, group: None, node: 0, name, address, life, least: 0 }
+    Identity { cluster: None, group: None, node: 0, name, address, life, machine: None, least: 0 }
 }
 
 async fn answer(core: Arc<Core>, from: &Peer, kind: u8, body: Bytes) -> Result<Bytes, Failure> {
+    match kind {
+        PREPARE | ACCEPT | JOIN => machine_check::admit(&core, from)?,
+        INVITE => machine_check::follow(&core, from)?,
+        _ => {}
+    }
     match kind {
         // An older leader asks this before it adds a server, and would give it a vote.
         ABOUT if core.config.read_replica && from.life.level < MemberKind::VERSION => {

@@ -110,6 +110,7 @@ async fn a_newer_snapshot_takes_the_place_of_one_that_is_stuck() {
         cluster: None,
         stranger: false,
         life: Default::default(),
+        machine: None,
     };
     let head = encode(&(vote(9, true), meta(900))).unwrap();
     let first_chunk = stream::iter([Ok(Bytes::from_static(b"first"))]);

@@ -25,6 +25,7 @@ fn identity(node: u64) -> Identity {
         name: format!("server{node}"),
         address: String::new(),
         life: Default::default(),
+        machine: None,
         least: 0,
     }
 }
