@@ -1,5 +1,6 @@
 package quorate.http;
 
+import java.net.SocketTimeoutException;
 import java.util.Comparator;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
@@ -8,9 +9,11 @@ import java.util.concurrent.RejectedExecutionException;
 import java.util.concurrent.TimeUnit;
 import org.eclipse.jetty.io.Connection;
 import org.eclipse.jetty.io.EndPoint;
+import org.eclipse.jetty.io.IdleTimeout;
 
 /**
- * Enforces deadlines and the connection limit. Jetty's idle timeout lets a client trickle bytes forever, and its
+ * Enforces deadlines and the connection limit. Jetty's idle timeout lets a client trickle bytes forever, yet cuts off
+ * one that reads steadily, because a write makes no progress until much of the kernel's send buffer is empty. Jetty's
  * connection limit stops accepting, which lets idle clients lock everyone else out.
  *
  * <p>At the limit, the connections that have waited longest for a request are evicted. At twice the limit, new
@@ -40,7 +43,8 @@ final class Connections implements Connection.Listener {
         /** Run by every sweep during a long poll. */
         volatile Runnable probe;
         /** The body that the current request has asked for. */
-        volatile CompletableFuture<byte[]> upload;
+        private volatile CompletableFuture<byte[]> upload;
+        private volatile long uploadSince;
 
         private Client(Connection connection) {
             this.connection = connection;
@@ -68,13 +72,36 @@ final class Connections implements Connection.Listener {
             if (phase == Phase.IDLE && connection.getBytesIn() != bytesWhenIdle) {
                 enter(Phase.HEADERS);
             }
-            return TimeUnit.NANOSECONDS.toMillis(System.nanoTime() - since) > switch (phase) {
-                case IDLE -> limits.idleMs();
-                case HEADERS -> limits.headerMs();
-                case HANDLING -> Long.MAX_VALUE; // the handler times out bodies and commands
-                case SENDING -> limits.sendMs();
-                case DRAINING -> DRAIN_MS;
+            long elapsed = msSince(since);
+            return switch (phase) {
+                case IDLE -> elapsed > limits.idleMs();
+                case HEADERS -> elapsed > limits.headerMs() || stalled(since);
+                case HANDLING -> false; // the handler times out bodies and commands
+                case SENDING -> elapsed > limits.sendMs();
+                case DRAINING -> elapsed > DRAIN_MS;
             };
+        }
+
+        /** Whether the socket has had no traffic for the idle timeout, not counting the time before {@code start}. */
+        private boolean stalled(long start) {
+            return Math.min(msSince(start), ((IdleTimeout) socket()).getIdleFor()) > limits.idleMs();
+        }
+
+        /** Fails {@code body} if the client stalls or the server stops. Null ends that. */
+        void awaitUpload(CompletableFuture<byte[]> body) {
+            if (body != null) {
+                uploadSince = System.nanoTime();
+            }
+            upload = body;
+        }
+
+        private void failStalledUpload() {
+            CompletableFuture<byte[]> pending = upload;
+            if (pending != null && !pending.isDone() && stalled(uploadSince)) {
+                pending.completeExceptionally(new SocketTimeoutException(
+                    "The upload stalled for " + limits.idleMs() / 1000.0 + " seconds. Send the body without pauses, "
+                    + "or raise the server's HTTP_IDLE_MS (:idle-ms)."));
+            }
         }
 
         boolean serverIsStopping() {
@@ -89,7 +116,7 @@ final class Connections implements Connection.Listener {
 
         private void closeIfIdle(long forMs) {
             synchronized (this) {
-                if (!awaitsRequest() || TimeUnit.NANOSECONDS.toMillis(System.nanoTime() - since) < forMs) {
+                if (!awaitsRequest() || msSince(since) < forMs) {
                     return;
                 }
                 open.remove(connection);
@@ -107,10 +134,18 @@ final class Connections implements Connection.Listener {
 
         private void close() {
             open.remove(connection);
-            EndPoint end = connection.getEndPoint();
             // A TLS shutdown would wait for the client.
-            (end instanceof EndPoint.Wrapper tls ? tls.unwrap() : end).close();
+            socket().close();
         }
+
+        private EndPoint socket() {
+            EndPoint end = connection.getEndPoint();
+            return end instanceof EndPoint.Wrapper tls ? tls.unwrap() : end;
+        }
+    }
+
+    private static long msSince(long nanoTime) {
+        return TimeUnit.NANOSECONDS.toMillis(System.nanoTime() - nanoTime);
     }
 
     /** Null if the connection has been closed. */
@@ -148,6 +183,8 @@ final class Connections implements Connection.Listener {
                 client.close();
             } else if (probe != null) {
                 probe.run();
+            } else {
+                client.failStalledUpload();
             }
         }
         evict();

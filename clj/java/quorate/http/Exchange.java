@@ -41,8 +41,6 @@ final class Exchange {
         this.client = client;
         body = new RequestBody(request);
         awaitsContinue = request.getHeaders().contains(HttpHeader.EXPECT);
-        // A client that waits for the cluster is not idle.
-        request.addIdleTimeoutListener(timeout -> false);
     }
 
     byte[] smallBody() {
@@ -52,7 +50,7 @@ final class Exchange {
     CompletableFuture<byte[]> readBody(IntPredicate budget) {
         awaitsContinue = false;
         CompletableFuture<byte[]> upload = body.read(budget);
-        client.upload = upload;
+        client.awaitUpload(upload);
         return upload;
     }
 
@@ -97,7 +95,7 @@ final class Exchange {
             responded = true;
         }
         client.probe = null;
-        client.upload = null;
+        client.awaitUpload(null);
         client.enter(Phase.SENDING);
         try {
             send(status, headers, payload);

@@ -46,7 +46,8 @@ public final class JettyServer {
         HttpConnectionFactory http = new HttpConnectionFactory(configuration(limits));
         http.addEventListener(connections);
         connector = context == null ? new SupervisedConnector(http) : new SupervisedConnector(secure(context), http);
-        connector.setIdleTimeout(limits.idleMs());
+        // Connections enforces it, and knows when the server is waiting for the client.
+        connector.setIdleTimeout(0);
         connector.setAcceptQueueSize(BACKLOG);
         server.addConnector(connector);
         server.setHandler(new RingAdapter(handler, connections));
@@ -57,8 +58,8 @@ public final class JettyServer {
         HttpConfiguration http = new HttpConfiguration();
         http.setSendServerVersion(false);
         http.setRequestHeaderSize(limits.headerBytes());
-        // Location repeats a part of the request's path.
-        http.setMaxResponseHeaderSize(limits.headerBytes() + 65536);
+        // Location and Content-Location repeat a part of the request's path, which escaping can triple.
+        http.setMaxResponseHeaderSize(6 * limits.headerBytes() + 65536);
         // The cache is large, per connection, and ignores the case of tokens.
         http.setHeaderCacheSize(0);
         http.setHttpCompliance(HttpCompliance.RFC9110);

@@ -5,7 +5,7 @@ package quorate.http;
  *
  * @param connections open connections
  * @param headerBytes size of the request line and headers
- * @param idleMs      time without traffic while the server waits for the client
+ * @param idleMs      time without traffic while the server waits for a request or its body
  * @param headerMs    time from the first byte of a request to the end of its headers
  * @param sendMs      time to receive each 8 MiB of a response
  */

@@ -120,6 +120,21 @@ final class RequestBody {
             } finally {
                 chunk.release();
             }
+            if (ended && failure == null) {
+                confirmEnd();
+            }
+        }
+    }
+
+    /**
+     * If the input ends between a chunk's data and its LF, Jetty 12.1 returns an ordinary last chunk and keeps the
+     * failure for the next read ({@code HttpParser.parseNext}, state {@code CHUNK_END}).
+     */
+    private void confirmEnd() {
+        Content.Chunk next = request.read();
+        if (next != null) {
+            failure = next.getFailure();
+            next.release();
         }
     }
 

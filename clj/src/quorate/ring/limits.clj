@@ -9,7 +9,7 @@
     :connections-max   open connections
     :header-bytes-max  size of the request line and headers, and therefore of a key
     :body-bytes-max    size of a request body; the default is the engine's largest command
-    :idle-ms           time without traffic before a connection is closed
+    :idle-ms           time without traffic while the server waits for a request or its body
     :header-ms         time from the first byte of a request to the end of its headers
     :body-ms           time to send the request body
     :send-ms           time to receive each 8 MiB of the response"

@@ -6,6 +6,7 @@
             [quorate.ring.futures :refer [fail-after]]
             [quorate.ring.text :refer [lower]])
   (:import (java.io ByteArrayOutputStream InputStream IOException)
+           (java.net SocketTimeoutException)
            (java.nio ByteBuffer)
            (java.nio.charset CharacterCodingException CodingErrorAction StandardCharsets)
            (java.util.concurrent CompletableFuture CompletionException RejectedExecutionException TimeoutException)
@@ -274,8 +275,10 @@
   [thrown body-ms]
   (let [cause (if (instance? CompletionException thrown) (ex-cause thrown) thrown)]
     (condp instance? cause
-      TimeoutException (refuse 408 "The body took longer than " (/ (long body-ms) 1000.0) " seconds.")
-      Error            (throw cause)
+      TimeoutException       (refuse 408 "The body took longer than " (/ (long body-ms) 1000.0) " seconds. "
+                                     "Send it faster, or raise the server's HTTP_BODY_MS (:body-ms).")
+      SocketTimeoutException (refuse 408 (ex-message cause))
+      Error                  (throw cause)
       RejectedExecutionException
       (throw (ex-info "This server is stopping, so nothing was written; use another server." {:error :raft/shutdown}))
       (broken-off))))

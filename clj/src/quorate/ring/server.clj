@@ -76,7 +76,8 @@
   have `:request-method :uri :query-string :headers :remote-addr`, and instead of `:body`:
 
     :small-body  the body, if it is small and arrived with the headers
-    :read-body   `(read-body room?)` returns a future of the body, and gives up once `(room? byte-count)` is false
+    :read-body   `(read-body room?)` returns a future of the body, and gives up once `(room? byte-count)` is false;
+                 it fails with a SocketTimeoutException, whose message is for the client, if the upload stalls
     :gone?       `(gone?)` tells whether the client has disconnected
     :when-gone   `(when-gone f)` calls `f`, possibly repeatedly, soon after it does"
   [handler {:keys [port scheme tls http] address :listen}]
