@@ -9,6 +9,7 @@
             [quorate.cli.tables :as tables]
             [quorate.cli.terminal :as terminal]
             [quorate.cli.values :as values]
+            [quorate.load.chunks :as chunks]
             [quorate.load.entries :as entries]
             [quorate.load.formats :as formats]
             [quorate.load.input :as input]
@@ -96,6 +97,7 @@
 
 (def ^:private ^:const batch-entries 1000)
 (def ^:private ^:const batch-bytes 1000000)
+(def ^:private ^:const linger-ms "How long a partial batch waits for a slow pipe." 200)
 
 (defn- format-options [{:keys [options keyspace] :as context}]
   {:format       (arguments/choice context "--format" ["jsonl" "csv"])
@@ -107,20 +109,22 @@
    :keyspace     keyspace
    :structured?  true})
 
-(defn- reduce-records
-  "Reduces the records of `file`, or of standard input, with `f`. An invalid one ends the command."
-  [context ^String file label f initial]
+(defn- each-record!
+  "Calls `f` with each record of `file`, or of standard input, and `on-pause` while a pipe keeps it waiting. An invalid
+  record ends the command."
+  [context ^String file label f & [on-pause]]
   (with-open [^InputStream stream (if file (FileInputStream. file) System/in)]
-    (let [[counted bytes-read] (input/counting stream)
+    (let [[counted bytes-read] (input/counting (cond-> stream on-pause (chunks/on-pause linger-ms on-pause)))
           total                (when file (.length (io/file file)))
           {:keys [next-record]} (formats/open @(input/text counted) (format-options context))]
       (progress/showing label (fn [report!]
-                                (loop [result initial, n 1]
-                                  (let [{:keys [number problem] :as record} (next-record)]
-                                    (cond (nil? record) result
-                                          problem       (stop 1 "Line " number " " problem ".")
-                                          :else         (do (report! {:done (bytes-read), :total total, :keys n})
-                                                            (recur (f result record) (inc n)))))))))))
+                                (loop [n 1]
+                                  (when-let [{:keys [number problem] :as record} (next-record)]
+                                    (when problem
+                                      (stop 1 "Line " number " " problem "."))
+                                    (report! {:done (bytes-read), :total total, :keys n})
+                                    (f record)
+                                    (recur (inc n)))))))))
 
 (defn- post [context records]
   (let [body (ByteArrayOutputStream.)]
@@ -165,19 +169,23 @@
           (update :size + (alength octets))))))
 
 (defn- import! [context file]
-  (let [counts  (atom {:imported 0, :skipped 0})
-        summary #(str "Imported " (tables/amount (:imported @counts) "key"))]
-    (when (some-> file io/file .isFile)
+  (let [counts   (atom {:imported 0, :skipped 0})
+        summary  #(str "Imported " (tables/amount (:imported @counts) "key"))
+        regular? (some-> file io/file .isFile)
+        batch    (volatile! empty-batch)
+        add!     #(vreset! batch (add-record! context counts @batch %))
+        flush!   #(vreset! batch (flush-batch! context counts @batch))]
+    (when regular?
       (answers/explaining (constantly "Nothing was imported.")
-                          #(reduce-records context file "Checking" (constantly nil) nil)))
+                          #(each-record! context file "Checking" (constantly nil))))
     (answers/explaining #(str (summary) " before that.")
-                        #(->> (reduce-records context file "Importing" (partial add-record! context counts) empty-batch)
-                              (flush-batch! context counts)))
+                        #(do (each-record! context file "Importing" add! (when-not regular? flush!))
+                             (flush!)))
     (warn-of-skipped @counts)
     (say context @counts (str (summary) "."))))
 
 (defn import-keys [{:keys [options] :as context} [file]]
   (let [file (when-not (= "-" file) file)]
     (if (options "--dry-run")
-      (reduce-records context file nil (fn [_ {:keys [entry]}] (print (line entry)) (answers/flush!)) nil)
+      (each-record! context file nil (fn [{:keys [entry]}] (print (line entry)) (answers/flush!)))
       (import! context file))))

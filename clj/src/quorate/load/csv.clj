@@ -5,7 +5,7 @@
             [quorate.load.input :as input]
             [quorate.ring.json :as json]
             [quorate.ring.text :refer [lower]])
-  (:import (java.io InputStream InputStreamReader UncheckedIOException)
+  (:import (java.io InputStream Reader UncheckedIOException)
            (java.nio.charset StandardCharsets)
            (org.apache.commons.csv CSVException CSVFormat CSVRecord)))
 
@@ -14,6 +14,29 @@
 ;; The parser reads Latin-1, that is, bytes, so that invalid UTF-8 is reported with its line number.
 (defn- octets ^bytes [^String cell]
   (.getBytes cell StandardCharsets/ISO_8859_1))
+
+(defn- reader
+  "Reads `stream` as Latin-1, and ends its last line.
+
+  Commons CSV 1.14 looks ahead for the rest of a separator, but stops early if the reader is not ready or has ended,
+  and then compares stale characters. This reader lets it stop only after a line break, which no separator contains."
+  ^Reader [^InputStream stream]
+  (let [buffer   (byte-array 8192)
+        in-line? (volatile! false)
+        ended?   (volatile! false)]
+    (proxy [Reader] []
+      (ready [] @in-line?)
+      (close [] (.close stream))
+      (read [^chars out offset length]
+        (let [got          (if @ended? -1 (.read stream buffer 0 (min (long length) (alength buffer))))
+              ^String text (cond (pos? got) (String. buffer 0 (int got) StandardCharsets/ISO_8859_1)
+                                 @in-line?  "\n")]
+          (vreset! ended? (neg? got))
+          (if text
+            (do (.getChars text 0 (.length text) out (int offset))
+                (vreset! in-line? (not (#{\return \newline} (.charAt text (dec (.length text))))))
+                (.length text))
+            -1))))))
 
 (defn- rows
   "A function that returns the next nonblank row as `{:number :cells}`, or nil. A `:problem` is the last result, because
@@ -25,7 +48,7 @@
         parser               (-> (.builder CSVFormat/RFC4180)
                                  (.setDelimiter (String. ^bytes (:octets separator) StandardCharsets/ISO_8859_1))
                                  .get
-                                 (.parse (InputStreamReader. ^InputStream counted StandardCharsets/ISO_8859_1)))
+                                 (.parse (reader counted)))
         remaining            (.iterator parser)]
     (fn []
       (vreset! limit (+ (long (bytes-read)) (long entries/record-bytes-max)))

@@ -4,33 +4,20 @@
             [quorate.load.csv :as csv]
             [quorate.load.entries :as entries]
             [quorate.load.line-reader :as line-reader]
+            [quorate.load.sample :as sample]
             [quorate.load.separator :as separator]
             [quorate.ring.json :as json])
-  (:import (java.io ByteArrayInputStream InputStream SequenceInputStream)
-           (java.nio.charset StandardCharsets)
+  (:import (java.io InputStream)
            (java.util.regex Pattern)))
 
 (set! *warn-on-reflection* true)
 
-(def ^:private ^:const sample-bytes 8192)
 (def ^:private ^:const sample-lines 20)
 
 (defn- skip-lines! [^InputStream stream n]
   (loop [left (long n)]
     (when (pos? left)
       (case (.read stream), -1 nil, 10 (recur (dec left)), (recur left)))))
-
-(defn- sample
-  "Returns the beginning of `stream` as text, and the whole stream. Waits only for the first nonblank line."
-  [^InputStream stream]
-  (let [buffer (byte-array sample-bytes)]
-    (loop [size 0]
-      (let [text (String. buffer 0 size StandardCharsets/UTF_8)
-            head (ByteArrayInputStream. buffer 0 size)]
-        (if (or (= sample-bytes size) (str/includes? (str/triml text) "\n"))
-          [text (SequenceInputStream. head stream)]
-          (let [got (.read stream buffer size (- sample-bytes size))]
-            (if (neg? got) [text head] (recur (+ size got)))))))))
 
 (defn- header-separator
   "The separator with which `line` is a CSV header, or nil."
@@ -57,7 +44,8 @@
         "begins a JSON document; convert it to one object per line, for example with jq -c"))
 
 (defn- detect
-  "Returns the `:format`, or a `:problem`, with the `:number` of the line that shows it."
+  "Returns the `:format`, or a `:problem`, with the `:number` of the line that shows it. The result is `:certain?` if no
+  further line can change it."
   [text {:keys [format separator skip key-column value-column structured?] :as options}]
   (let [lines   (->> (map vector (iterate inc (inc (long skip))) (str/split text #"\r\n?|\n"))
                      (remove #(re-matches #"[\s,;]*" (second %)))
@@ -65,8 +53,13 @@
         [number line] (first lines)
         [start] (first (filter (fn [[n line]] (or (json-line? line) (header? options (= n number) line))) lines))
         format  (or format (when (or key-column value-column) "csv"))
-        problem (when line (wrong-container text line))]
-    (merge {:number number, :line line}
+        problem (when line (wrong-container text line))
+        lf?     (str/includes? (str/trim text) "\n")]
+    (merge {:number   number
+            :line     line
+            :certain? (or (= "lines" format)
+                          (and line (or problem format start))
+                          (and lf? (= sample-lines (count lines))))}
            (cond (or (= "lines" format) (nil? line)) {:format (or format (if structured? "jsonl" "lines"))}
                  problem                             {:problem problem}
                  format                              {:format format}
@@ -76,7 +69,7 @@
                                             (dec (long start)) (when-not structured? ", or --format lines"))}
                  structured? {:format (if (re-find #"^\s*\{" line) "jsonl" "csv")}
 
-                 (and (re-find #"\r." text) (not (str/includes? (str/trim text) "\n")))
+                 (and (re-find #"\r." text) (not lf?))
                  {:problem "contains a carriage return; convert line ends with tr '\\r' '\\n', or give --format lines"}
 
                  (or (#{"," ";" "\t"} (:text separator)) (and (next lines) (re-matches #"(?i)key\W+value" line)))
@@ -112,14 +105,13 @@
   `options`: `:format`, `:separator`, `:key-column`, `:value-column`, lines to `:skip`, the default `:keyspace`, and
   `:structured?` to rule out plain lines."
   [stream options]
-  (let [options       (update options :skip #(or % 0))
-        [text stream] (sample (doto stream (skip-lines! (:skip options))))
-        detected      (detect text options)
-        opened        (case (:format detected)
-                        "lines" {:lines stream, :notice (:notice detected)}
-                        "jsonl" {:next-record (json-records stream options)}
-                        "csv"   (open-csv stream (:line detected) options)
-                        nil     detected)]
+  (let [options           (update options :skip #(or % 0))
+        [detected stream] (sample/examine (doto stream (skip-lines! (:skip options))) #(detect % options))
+        opened            (case (:format detected)
+                            "lines" {:lines stream, :notice (:notice detected)}
+                            "jsonl" {:next-record (json-records stream options)}
+                            "csv"   (open-csv stream (:line detected) options)
+                            nil     detected)]
     (if (:problem opened)
       (let [pending (atom (select-keys opened [:number :problem]))]
         {:next-record #(first (reset-vals! pending nil))})

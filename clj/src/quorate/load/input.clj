@@ -1,9 +1,11 @@
 (ns quorate.load.input
   "Converts input to UTF-8. Editors and spreadsheets may save files with a byte-order mark, or in UTF-16."
-  (:import (java.io InputStream InputStreamReader PushbackInputStream)
-           (java.nio.charset Charset CodingErrorAction StandardCharsets)
+  (:require [quorate.load.chunks :as chunks])
+  (:import (java.io IOException InputStream PushbackInputStream)
+           (java.nio ByteBuffer CharBuffer)
+           (java.nio.charset Charset StandardCharsets)
            (java.util.concurrent.atomic AtomicLong)
-           (org.apache.commons.io.input ProxyInputStream ReaderInputStream)))
+           (org.apache.commons.io.input ProxyInputStream)))
 
 (set! *warn-on-reflection* true)
 
@@ -26,13 +28,29 @@
         (and one two (= 0 two) (not= 0 one))      [StandardCharsets/UTF_16LE 0]
         (and one two (= 0 one) (not= 0 two))      [StandardCharsets/UTF_16BE 0]))
 
+(defn- refill!
+  "Adds the result of one read to the unread bytes of `buffer`. Returns false at the end."
+  [^ByteBuffer buffer ^InputStream from]
+  (.compact buffer)
+  (let [got (.read from (.array buffer) (.position buffer) (.remaining buffer))]
+    (.flip (.position buffer (int (+ (.position buffer) (max 0 got)))))
+    (not (neg? got))))
+
 (defn- recoded
-  "The text of the stream in UTF-8. Malformed text causes an IOException instead of question marks."
-  ^InputStream [^InputStream from ^Charset charset]
-  (let [decoder (-> (.newDecoder charset)
-                    (.onMalformedInput CodingErrorAction/REPORT)
-                    (.onUnmappableCharacter CodingErrorAction/REPORT))]
-    (ReaderInputStream. (InputStreamReader. from decoder) StandardCharsets/UTF_8 (int buffer-bytes))))
+  "The text of the stream in UTF-8, as soon as it arrives; ReaderInputStream would wait until its caller's buffer is
+  full. Malformed text causes an IOException, after the text that precedes it."
+  ^InputStream [from ^Charset charset]
+  (let [decoder   (.newDecoder charset)
+        encoded   (.flip (ByteBuffer/allocate buffer-bytes))
+        decoded   (CharBuffer/allocate buffer-bytes)
+        malformed #(throw (IOException. (str "the input begins as " charset ", but has an invalid or incomplete "
+                                             "character; save it again, preferably in UTF-8")))]
+    (chunks/stream (fn []
+                     (let [result (.decode decoder encoded (.clear decoded) false)]
+                       (cond (pos? (.position decoded)) (.getBytes (str (.flip decoded)) StandardCharsets/UTF_8)
+                             (.isError result)          (malformed)
+                             (refill! encoded from)     (recur)
+                             (.hasRemaining encoded)    (malformed)))))))
 
 (defn- give-back [^PushbackInputStream from octets]
   (doseq [octet (reverse (remove nil? octets))]
