@@ -4,6 +4,7 @@
             [quorate.cli.answers :refer [stop]]
             [quorate.ring.address :as address]
             [quorate.ring.certificates :as certificates]
+            [quorate.ring.header-text :as header-text]
             [quorate.ring.peers :as peers]
             [quorate.ring.text :refer [lower]])
   (:import (clojure.lang ExceptionInfo)
@@ -40,9 +41,13 @@
                        (stop 2 (pr-str text) " is not a server URL; write it like http://localhost:3000."))))))
 
 (defn- checked-token [source token]
-  (if (re-matches #"[!-~\u00a1-\u00ff]+" token)
-    token
-    (stop 2 source " must contain only the token, as printed by quorate token.")))
+  (cond (not (re-matches #"[^\x00-\x20\x7f]+" token))
+        (stop 2 source " must contain only the token, as printed by quorate token.")
+
+        (str/includes? token "\uFFFD")
+        (stop 2 source " cannot be decoded; write the token in UTF-8, and for a variable also set LC_ALL=C.UTF-8.")
+
+        :else token))
 
 (defn- file-token [^String file]
   (try
@@ -61,6 +66,7 @@
   {:authorization (some->> (or (some-> token-file file-token)
                                (some->> (variable "QUORATE_TOKEN") (checked-token "QUORATE_TOKEN"))
                                (some-> (variable "QUORATE_TOKEN_FILE") file-token))
+                           header-text/encode
                            (str "Bearer "))
    :trust         (when (some #(str/starts-with? % "https:") urls)
                     (trust (or ca (variable "QUORATE_CA"))))})

@@ -3,13 +3,14 @@
   by itself, and java.net.http starts slowly and rejects host names with underscores."
   (:require [clojure.string :as str]
             [quorate.cli.connection :as connection]
-            [quorate.ring.certificates :as certificates])
+            [quorate.cli.wire :as wire]
+            [quorate.ring.certificates :as certificates]
+            [quorate.ring.header-text :as header-text])
   (:import (java.io ByteArrayInputStream IOException InputStream)
            (java.net InetSocketAddress Proxy Proxy$Type ProxySelector Socket URI URISyntaxException URLEncoder)
            (java.nio.charset StandardCharsets)
-           (org.apache.hc.core5.http ClassicHttpRequest ClassicHttpResponse HttpException)
+           (org.apache.hc.core5.http ClassicHttpResponse HttpException)
            (org.apache.hc.core5.http.config Http1Config)
-           (org.apache.hc.core5.http.impl.io DefaultBHttpClientConnection)
            (org.apache.hc.core5.http.io.entity ByteArrayEntity)
            (org.apache.hc.core5.http.message BasicClassicHttpRequest)))
 
@@ -43,21 +44,12 @@
       (.setEntity request (ByteArrayEntity. body nil)))
     request))
 
-(defn- exchange ^ClassicHttpResponse [^Socket socket ^ClassicHttpRequest request]
-  (let [wire (DefaultBHttpClientConnection.
-              (-> (Http1Config/custom) (.setMaxLineLength 65536) (.setMaxHeaderCount 200) .build))]
-    (.bind wire socket)
-    (try (doto wire (.sendRequestHeader request) (.sendRequestEntity request) .flush)
-         ;; A server may reject a large body without reading it. If it left no response, reading fails too.
-         (catch IOException _ nil))
-    (loop []
-      (let [response (.receiveResponseHeader wire)]
-        (cond (< (.getCode response) 200) (recur)
-              (= 204 (.getCode response)) response
-              :else                       (do (.receiveResponseEntity wire response) response))))))
+(defn- exchange ^ClassicHttpResponse [socket request]
+  (-> (wire/open socket (-> (Http1Config/custom) (.setMaxLineLength 65536) (.setMaxHeaderCount 200) .build))
+      (wire/exchange request)))
 
 (defn- answer [^ClassicHttpResponse response read-body]
-  (let [header #(some-> (.getFirstHeader response %) .getValue)
+  (let [header #(some-> (.getFirstHeader response %) .getValue header-text/decode)
         entity (.getEntity response)
         stream (if entity (.getContent entity) (InputStream/nullInputStream))]
     {:status   (.getCode response)
@@ -117,7 +109,7 @@
                                                  "DELETE" #{301 302 307 308}
                                                  #{307 308})
                                                status)
-                                (header "Location"))]
+                                (some-> (header "Location") (str/replace #"[^\x00-\x7f]+" header-text/escape-url)))]
     (when-let [^URI uri (try (.resolve (URI. (str url path)) (URI. location)) (catch URISyntaxException _ nil))]
       (let [endpoint (connection/endpoint (str (.getScheme uri) "://" (.getRawAuthority uri)))]
         (when (= tls? (:tls? endpoint))

@@ -3,14 +3,15 @@
   machine with the servers that it measures, so processor time matters. Against a trivial server, with 64 connections on two cores,
   java.net.http's client took 101 µs for each request (41 µs in a single thread), HttpCore 9 µs, plain sockets 6 µs."
   (:require [clojure.string :as str]
-            [quorate.cli.connection :as connection])
+            [quorate.cli.connection :as connection]
+            [quorate.cli.wire :as wire])
   (:import (java.io Closeable IOException)
            (java.net Socket SocketTimeoutException)
            (java.nio.charset StandardCharsets)
            (org.apache.hc.core5.http ClassicHttpRequest ClassicHttpResponse ContentType HttpException)
-           (org.apache.hc.core5.http.config CharCodingConfig Http1Config)
+           (org.apache.hc.core5.http.config Http1Config)
            (org.apache.hc.core5.http.impl DefaultConnectionReuseStrategy)
-           (org.apache.hc.core5.http.impl.io DefaultBHttpClientConnection DefaultBHttpClientConnectionFactory HttpRequestExecutor)
+           (org.apache.hc.core5.http.impl.io DefaultBHttpClientConnection)
            (org.apache.hc.core5.http.io.entity ByteArrayEntity EntityUtils)
            (org.apache.hc.core5.http.message BasicClassicHttpRequest)
            (org.apache.hc.core5.http.protocol HttpCoreContext)
@@ -27,14 +28,13 @@
 
 (def ^:private buffer-bytes "Buffer of each connection. A request that fits is sent in one piece, so the server wakes up once for it." 16384)
 
-(def ^:private ^DefaultBHttpClientConnectionFactory factory
-  (DefaultBHttpClientConnectionFactory. (-> (Http1Config/custom)
-                                            (.setBufferSize (int buffer-bytes))
-                                            ;; Shorter bodies are buffered, even those that are not chunked.
-                                            (.setChunkSizeHint (int buffer-bytes))
-                                            (.build))
-                                        CharCodingConfig/DEFAULT))
-(def ^:private ^HttpRequestExecutor executor (HttpRequestExecutor.))
+(def ^:private config
+  (-> (Http1Config/custom)
+      (.setBufferSize (int buffer-bytes))
+      ;; Shorter bodies are buffered, even those that are not chunked.
+      (.setChunkSizeHint (int buffer-bytes))
+      (.build)))
+
 (def ^:private ^DefaultConnectionReuseStrategy reuse DefaultConnectionReuseStrategy/INSTANCE)
 
 ;; `texts` holds the text of the last error response. For use by one thread.
@@ -48,7 +48,7 @@
   ^Connection [{:keys [host port authority prefix credentials] :as node} timeout-ms]
   (let [socket (Socket.)]
     (try
-      (Connection. (.createConnection factory (connection/connect! socket node credentials timeout-ms timeout-ms))
+      (Connection. (wire/open (connection/connect! socket node credentials timeout-ms timeout-ms) config)
                    (or authority (str host ":" port)) (not-empty prefix) (:authorization credentials) socket (object-array 1))
       (catch Throwable thrown
         (.close socket)
@@ -84,7 +84,7 @@
       (.setPath request (str prefix (.getPath request))))
     (.setSocketTimeout wire (Timeout/ofMilliseconds timeout-ms))
     (try
-      (with-open [response (.execute executor request wire context)]
+      (with-open [response (wire/exchange wire request)]
         (take-body connection response)
         (when-not (.keepAlive reuse request response context)
           (.close connection))

@@ -7,6 +7,7 @@
             [clojure.string :as str]
             [quorate.ring.address :as address]
             [quorate.ring.console :as console]
+            [quorate.ring.header-text :as header-text]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
             [quorate.ring.sites :as sites]
@@ -38,6 +39,19 @@
   "The [[grants]] with one for the token that only this server knows, if there is one."
   [token]
   (if token {(hashed token) {:name "ADMIN_TOKEN", :admin? true}} {}))
+
+(defn token-warning
+  "A warning if some clients cannot send the admin `token`, otherwise nil. It never quotes the token."
+  [token]
+  (cond (nil? token) nil
+
+        (str/includes? token "\uFFFD")
+        (str "The admin token has bytes that are invalid in the charset of its file or of this process's locale, so "
+             "HTTP clients cannot use it; choose an ASCII token, or use UTF-8 and set LC_ALL=C.UTF-8.")
+
+        (re-find #"[^!-~]" token)
+        (str "The admin token has characters other than printable ASCII, which some HTTP clients and proxies cannot "
+             "send; prefer an ASCII token. This server accepts it in UTF-8 and Latin-1.")))
 
 (defn- unrestricted? [grant]
   (or (nil? grant) (boolean (:admin? grant))))
@@ -126,6 +140,12 @@
 (defn- bearer [headers]
   (second (re-matches #"(?i)bearer +(\S+) *" (get headers "authorization" ""))))
 
+(defn- grant-of
+  "The grant for a `token` in Latin-1 or UTF-8. Only hashes are compared, so timing reveals nothing about a secret."
+  [grants token]
+  (or (get grants (hashed token))
+      (get grants (hashed (header-text/decode token)))))
+
 (defn- unauthorized [sentence]
   (response/header (response/sentence 401 sentence) "WWW-Authenticate" "Bearer realm=\"quorate\""))
 
@@ -183,7 +203,7 @@
           (or (nil? tokens) (public? k))  {}
           (= {} tokens)                       {:refusal (without-token context request)}
           :else (let [token (bearer headers)
-                      grant (when token (get (if unknown? own-tokens tokens) (hashed token)))]
+                      grant (when token (grant-of (if unknown? own-tokens tokens) token))]
                   (cond grant    (with-token grant k request)
                         unknown? {:wait? true}
                         :else    {:refusal (if token token-unknown token-missing)})))))

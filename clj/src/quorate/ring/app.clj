@@ -1,6 +1,8 @@
 (ns quorate.ring.app
   "Assembles the handler with its threads, metrics and access control, for standalone and embedded servers alike."
-  (:require [quorate.ring.cluster :as cluster]
+  (:require [clojure.tools.logging :as log]
+            [quorate.ring.access :as access]
+            [quorate.ring.cluster :as cluster]
             [quorate.ring.futures :refer [daemon-threads]]
             [quorate.ring.handler :as handler]
             [quorate.ring.kv-store :as kv-store]
@@ -41,6 +43,8 @@
   `config` is like that of `quorate.ring.config/from-env`, plus the handler's `:anybody?`, `:operations-only?` and
   `:waiting-for`. `(store-now)` is nil until the store opens."
   [{:keys [http data-dir] :as config} client store-now]
+  (when-let [warning (access/token-warning (:admin-token config))]
+    (log/warn warning))
   (let [registry (metrics/registry)
         polls    (long-polls/registry)
         samples  (trends/start registry store-now)

@@ -2,6 +2,7 @@
   "Adapts the API to an application's surroundings: a path prefix, proxies and other middleware."
   (:require [clojure.string :as str]
             [quorate.ring.access :as access]
+            [quorate.ring.header-text :refer [escape-url]]
             [quorate.ring.response :as response])
   (:import (java.io InputStream)))
 
@@ -34,7 +35,8 @@
 
             ;; The page's relative links need the trailing slash.
             (= prefix uri)
-            (respond (response/header (response/empty-body 308) "Location" (str "./" (re-find #"[^/]*$" uri) "/")))
+            (respond (response/header (response/empty-body 308) "Location"
+                                      (str "./" (escape-url (re-find #"[^/]*$" uri)) "/")))
 
             :else
             (respond (response/as-asked (response/sentence 404 "There is no such path.") headers))))))

@@ -6,7 +6,7 @@
             [clojure.test :refer [are deftest is testing]]
             [quorate.cli.connection :as connection]
             [quorate.cli.http :as http]
-            [quorate.cli.support :refer [failure objects output run]]
+            [quorate.cli.support :refer [certificate! failure objects output run]]
             [quorate.cli.terminal :as terminal]
             [quorate.clusters :as clusters :refer [eventually]]
             [quorate.load-stub :as stub]
@@ -83,13 +83,6 @@
         words  (repeatedly 300 (fn [] (str/join (repeatedly (.nextInt chance 6)
                                                             #(nth "q '\"\\$*?[]~#=!{},\n" (.nextInt chance 18))))))]
     (is (= words (shell-words (terminal/shell-command words))))))
-
-(defn- certificate! [directory]
-  (let [[cert key] (map #(str (io/file directory %)) ["it's a.pem" "a.key"])]
-    (is (= 0 (:exit (shell/sh "openssl" "req" "-x509" "-newkey" "ec" "-pkeyopt" "ec_paramgen_curve:prime256v1" "-nodes"
-                              "-subj" "/CN=a" "-addext" "subjectAltName=DNS:quorate_a_1,IP:127.0.0.1"
-                              "-keyout" key "-out" cert))))
-    {:cert cert, :key key, :ca cert}))
 
 (deftest commands-and-the-loader-reach-a-protected-server
   (clusters/with-directory

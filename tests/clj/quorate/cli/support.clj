@@ -1,6 +1,8 @@
 (ns quorate.cli.support
   "Runs the `quorate` command inside the test's JVM."
-  (:require [clojure.string :as str]
+  (:require [clojure.java.io :as io]
+            [clojure.java.shell :as shell]
+            [clojure.string :as str]
             [clojure.test :refer [is]]
             [clojure.walk :as walk]
             [quorate.cli :as cli]
@@ -32,3 +34,12 @@
   [servers & words]
   (let [[status _ err] (apply run servers words)]
     (str status " " (str/trim err))))
+
+(defn certificate!
+  "The `:tls` option for a self-signed certificate in `directory`."
+  [directory]
+  (let [[cert key] (map #(str (io/file directory %)) ["it's a.pem" "a.key"])]
+    (is (= 0 (:exit (shell/sh "openssl" "req" "-x509" "-newkey" "ec" "-pkeyopt" "ec_paramgen_curve:prime256v1" "-nodes"
+                              "-subj" "/CN=a" "-addext" "subjectAltName=DNS:quorate_a_1,IP:127.0.0.1"
+                              "-keyout" key "-out" cert))))
+    {:cert cert, :key key, :ca cert}))

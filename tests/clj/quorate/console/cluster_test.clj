@@ -81,6 +81,11 @@
       (sees #"No quorum. No leader for (\d) of \1 partitions: their keys are unavailable")
       (run! #(sees-disabled % "no leader") ["Lead a" "Remove b" "Replace b" "Move partition 1" "Download backup"]))))
 
+(deftest an-admin-token-need-not-be-ascii
+  (with-server [_ server :admin-token "пароль-администратора"]
+    (open! server "cluster")
+    (sees "ADMIN_TOKEN")))
+
 (deftest a-store-is-split-after-a-confirmation
   (with-server [store server :admin-token api/admin]
     (open! server "cluster")

@@ -116,7 +116,7 @@
       (go! "data?key=secret/a")
       (sees "classified")
       (press! "Sign out")
-      (doseq [[token message] {"wrong…" "copy it again", "wrong" "has been revoked"}]
+      (doseq [[token message] {"wr ong" "copy it again", "wrong" "has been revoked"}]
         (fill! :token token)
         (press! "Sign in")
         (sees message))

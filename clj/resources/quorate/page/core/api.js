@@ -12,9 +12,12 @@ export const token = () => sessionStorage.getItem(tokenKey) ?? '';
 
 /** @param {string} secret empty to sign out */
 export function setToken(secret) {
-  if (/[^!-~]/.test(secret)) throw new Error('This token contains a space or an invalid character; copy it again.');
+  if (/[ \p{Cc}]/u.test(secret)) throw new Error('This token contains a space or an invalid character; copy it again.');
   sessionStorage.setItem(tokenKey, secret);
 }
+
+/** fetch takes a header as a string of bytes. */
+const authorization = () => `Bearer ${String.fromCharCode(...new TextEncoder().encode(token()))}`;
 
 /** @param {unknown} thrown @returns {Failure} */
 export const failure = thrown => thrown instanceof Error ? thrown : new Error(String(thrown));
@@ -46,7 +49,7 @@ export async function request(method, path, query = {}, { headers, body, signal,
   const response = await fetch(`./${path}${queryString(query)}`, {
     method, body, cache: 'no-store',
     signal: signal ? AbortSignal.any([signal, timeout]) : timeout,
-    headers: { Accept: 'application/json', ...token() ? { Authorization: `Bearer ${token()}` } : {}, ...headers },
+    headers: { Accept: 'application/json', ...token() ? { Authorization: authorization() } : {}, ...headers },
   }).catch(() => {
     throw new Error(noAnswer(method, timeout.aborted ? 'The request timed out.' : 'The connection failed.'));
   });
