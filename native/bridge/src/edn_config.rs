@@ -37,7 +37,6 @@
 //! value of the wrong type it states the right type.
 
 use std::collections::BTreeMap;
-use std::panic::catch_unwind;
 use std::path::PathBuf;
 
 use edn_rs::Edn;
@@ -303,10 +302,13 @@ impl Fields {
     }
 
     fn parse(text: &str) -> Result<Fields, Failure> {
-        let unreadable = |why: String| Failure::invalid(format!("The configuration cannot be read: {why}"));
-        let parsed = catch_unwind(|| text.parse::<Edn>())
-            .map_err(|_| unreadable("the EDN parser failed.".into()))?
-            .map_err(|error| unreadable(format!("{error:?}.")))?;
+        // The parser's errors quote the text, which may hold tokens.
+        let parsed =
+            quorate_engine::panics::catch(|| text.parse::<Edn>()).ok().and_then(Result::ok).ok_or_else(|| {
+                Failure::invalid(
+                    "The configuration cannot be read: it is not valid EDN. Check its numbers and escapes.",
+                )
+            })?;
         let Edn::Map(map) = parsed else {
             return Err(Failure::invalid("The configuration must be one EDN map."));
         };

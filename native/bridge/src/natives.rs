@@ -34,6 +34,8 @@ pub extern "system" fn Java_quorate_jni_Native_open<'local>(
     config: JByteArray<'local>,
 ) -> jlong {
     env.with_env(|env| -> Result<jlong, Fault> {
+        // This library has its own copy of Rust's runtime, so no other code in the JVM is affected.
+        quorate_engine::panics::withhold_all();
         let config = copy(env, &config, "The configuration", limits::ENTRY_BYTES_MAX)?;
         Ok(SESSIONS.insert(start::start(&config, |node| SESSIONS.open_session(node))?))
     })

@@ -6,6 +6,7 @@ use jni::errors::{Error, ErrorPolicy};
 use jni::objects::{JString, JThrowable};
 use jni::strings::JNIString;
 use jni::{Env, JValue, jni_sig, jni_str};
+use quorate_engine::panics::Panic;
 use quorate_engine::{Code, Failure};
 
 /// What a native can fail with.
@@ -49,21 +50,11 @@ impl<T: Default> ErrorPolicy<T, Fault> for Throw {
         _: &mut (),
         payload: Box<dyn Any + Send + 'static>,
     ) -> jni::errors::Result<T> {
-        throw(
-            env,
-            &Failure::internal(format!("A bug in Quorate: the native code panicked: {}", panic_text(&*payload))),
-        );
+        let panic = Panic::caught(&*payload);
+        throw(env, &Failure::internal(format!("A bug in Quorate: the native code {panic}.")));
         // Dropping a panic payload may panic, so it is leaked.
         std::mem::forget(payload);
         Ok(T::default())
-    }
-}
-
-fn panic_text(payload: &(dyn Any + Send)) -> &str {
-    match (payload.downcast_ref::<&str>(), payload.downcast_ref::<String>()) {
-        (Some(text), _) => text,
-        (_, Some(text)) => text,
-        _ => "(no message)",
     }
 }
 

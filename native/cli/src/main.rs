@@ -44,8 +44,7 @@ enum Task {
 }
 
 fn main() -> ExitCode {
-    // sled reports damage by panicking, which is caught and reported as damage.
-    std::panic::set_hook(Box::new(|panic| eprintln!("While reading: {panic}")));
+    quorate_engine::panics::withhold_all();
     let task = Task::parse();
     let mut out = BufWriter::new(io::stdout().lock());
     let done = match task {

@@ -63,6 +63,6 @@ pub mod transport;
 #[doc(hidden)]
 pub use base::{cluster_version, codec, dedup, planted};
 #[doc(hidden)]
-pub use runtime::repetitions;
+pub use runtime::{panics, repetitions};
 #[doc(hidden)]
 pub use stopped::{archive, describe, offline, recovery};

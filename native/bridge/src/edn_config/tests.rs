@@ -20,6 +20,14 @@ fn with(more: &str) -> String {
 }
 
 #[test]
+fn a_syntax_error_does_not_quote_the_configuration() {
+    for text in ["{:engine :client :token 1hunter2}", "{:engine :client :token \"\\uhunter2\"}"] {
+        let message = read(text.as_bytes()).err().map(|failure| failure.message).unwrap_or_default();
+        assert!(message.contains("cannot be read") && !message.contains("hunt"), "{message}");
+    }
+}
+
+#[test]
 fn a_full_configuration_is_read_field_by_field() {
     let config = node(
         "{:engine :node, :name \"a\", :servers {\"a\" \"127.0.0.1:7001\", \"b\" \"127.0.0.1:7002\"}, \

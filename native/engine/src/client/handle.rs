@@ -24,6 +24,7 @@ use crate::node::state::links::parts_of;
 use crate::node::state::requests::Effect;
 use crate::node::{Fate, Observer, Reply};
 use crate::protocol::{Query, too_many_watches};
+use crate::runtime::panics::task_failure;
 use crate::runtime::worker::Worker;
 use crate::session::Consistency;
 use crate::transport::tls::ClientTls;
@@ -206,7 +207,7 @@ impl Client {
         if let Some(Worker::Task(task)) = worker
             && let Err(error) = task.await
         {
-            tracing::error!("The client did not close cleanly: {error}.");
+            tracing::error!("The client did not close cleanly: {}.", task_failure(error));
         }
     }
 

@@ -19,10 +19,9 @@ use crate::base::limits::{KEY_BYTES_MAX, STORED_BYTES_MAX};
 use crate::base::machine::Frozen;
 use crate::kv::record::mark::MARK_BYTES;
 use crate::kv::record::{DATA, Digest, EXPIRY, HEADER_BYTES, Meta, Record, TOTAL, key_in};
-use crate::kv::state::behind::Behind;
+use crate::kv::state::behind::{Behind, guarded_read};
 use crate::kv::state::frozen::FrozenState;
 use crate::kv::storage::Stored;
-use crate::kv::storage::panics::guarded_read;
 
 pub const MAGIC: &[u8; 4] = b"QKV1";
 
@@ -37,8 +36,7 @@ pub struct KvFrozen {
 impl Frozen for KvFrozen {
     fn write_to(self: Box<Self>, out: &mut dyn io::Write) -> Result<(), Failure> {
         let KvFrozen { state, meta, behind } = *self;
-        guarded_read(|| write(state, &meta, out))
-            .inspect_err(|failure| behind.upgrade().iter().for_each(|behind| behind.read_failed(failure)))
+        guarded_read(|| write(state, &meta, out), || behind.upgrade())
     }
 }
 

@@ -49,6 +49,7 @@ use crate::node::tasks::service::{self, NodeService};
 use crate::runtime::chance::random_u64;
 use crate::runtime::delays::Pace;
 use crate::runtime::disk::{Disk, OsDisk};
+use crate::runtime::panics::task_failure;
 use crate::runtime::watch;
 use crate::runtime::worker::Worker;
 use crate::snapshot::SnapshotDir;
@@ -371,7 +372,7 @@ pub fn launch(core: &Arc<Core>, applier: Applier, snapshots: SnapshotDir) -> Res
         // `block_on` is polled only after a check of the sockets.
         let live = async move { tokio::spawn(live(owner, parts)).await };
         if let Err(error) = runtime.block_on(live) {
-            tracing::error!("The node's main task failed: {error}.");
+            tracing::error!("The node's main task failed: {}.", task_failure(error));
         }
         runtime.shutdown_timeout(RUNTIME_PATIENCE);
     });

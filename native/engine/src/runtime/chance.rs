@@ -37,7 +37,8 @@ pub fn enter(chance: Arc<dyn Chance>) -> Entered {
 /// True when this thread was [`enter`]ed. A node on such a thread has no threads of its own: its workers are tasks,
 /// and disk access blocks in place.
 pub fn is_inline() -> bool {
-    CHANCE.with_borrow(Option::is_some)
+    // The panic hook calls this, perhaps while the thread is ending, and must not panic itself.
+    CHANCE.try_with(|chance| chance.borrow().is_some()).unwrap_or(false)
 }
 
 impl Drop for Entered {

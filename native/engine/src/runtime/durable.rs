@@ -13,6 +13,7 @@ use tokio::sync::oneshot;
 use crate::base::error::Failure;
 use crate::runtime::chance::is_inline;
 use crate::runtime::disk::Disk;
+use crate::runtime::panics::task_failure;
 
 /// Creates `dir` and its missing parents, and makes their names durable up to two levels above `dir`, even if they
 /// existed: a log is lost if its directory is gone after a power cut. Fails with the operating system's error.
@@ -60,7 +61,9 @@ pub fn blocking<T: Send + 'static>(
     let work: Box<dyn FnOnce() + Send> = Box::new(move || drop(done.send(work())));
     let working = tokio::task::spawn_blocking(work);
     async move {
-        working.await.map_err(|error| Failure::internal(format!("A disk operation was aborted: {error}")))?;
+        working
+            .await
+            .map_err(|error| Failure::internal(format!("A disk operation failed: {}.", task_failure(error))))?;
         result.try_recv().map_err(|_| Failure::internal("A disk operation ended without a result."))?
     }
     .boxed()

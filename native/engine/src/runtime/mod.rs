@@ -1,4 +1,4 @@
-//! What the other modules run on: worker threads, clocks, random numbers, a watch channel, the disk, durable files.
+//! What the other modules run on: threads, panics, clocks, random numbers, a watch channel, the disk, durable files.
 
 pub mod aligned;
 pub mod chance;
@@ -7,6 +7,7 @@ pub mod delays;
 pub mod disk;
 pub mod durable;
 pub mod histogram;
+pub mod panics;
 pub mod repetitions;
 pub mod watch;
 pub mod worker;

@@ -19,6 +19,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::base::error::Failure;
 use crate::runtime::chance::is_inline;
+use crate::runtime::panics::task_failure;
 
 /// A running worker.
 #[derive(Debug)]
@@ -53,7 +54,7 @@ impl Worker {
         let thread = thread::Builder::new().name(name.to_string()).spawn(move || {
             // As a task: tokio polls the sockets each time it wakes the future that a runtime blocks on.
             if let Err(error) = runtime.block_on(runtime.spawn(work)) {
-                tracing::error!("A worker failed: {error}.");
+                tracing::error!("A worker failed: {}.", task_failure(error));
             }
             // A name lookup may hang.
             runtime.shutdown_background();

@@ -18,6 +18,7 @@ use super::frame::{Frame, FrameReader, FrameSink, encode_outcome, kind};
 use super::handshake::{Identity, Peer};
 use super::service::Service;
 use super::warnings::Warnings;
+use crate::runtime::panics::task_failure;
 
 /// A snapshot is abandoned when no chunk arrives for this long.
 const SNAPSHOT_SILENCE: Duration = Duration::from_secs(30);
@@ -99,7 +100,7 @@ fn start_call(
 }
 
 fn answer(sink: &mut FrameSink, done: Result<Answered, JoinError>) -> Result<(), Failure> {
-    let (id, outcome) = done.map_err(|error| Failure::internal(format!("A call failed: {error}.")))?;
+    let (id, outcome) = done.map_err(|error| Failure::internal(format!("A call failed: {}.", task_failure(error))))?;
     let id = Bytes::copy_from_slice(&id.to_le_bytes());
     let [status, body] = encode_outcome(outcome);
     match sink.push(kind::ANSWER, &[id.clone(), status, body]) {

@@ -17,6 +17,7 @@ use super::serve::{Context, serve_append, serve_calls, serve_snapshot};
 use super::service::Service;
 use super::warnings::Warnings;
 use super::wire::{Duplex, Listener, Tcp, Wire};
+use crate::runtime::panics::task_failure;
 
 /// Timeout for the handshake of a new connection.
 const HANDSHAKE: Duration = Duration::from_secs(3);
@@ -108,7 +109,7 @@ async fn accept(mut listener: Box<dyn Listener>, context: Arc<Context>, options:
             // Ended connections are limited by the accepted ones, so this cannot starve accepting.
             Some(ended) = connections.join_next(), if !connections.is_empty() => {
                 if let Err(error) = ended {
-                    tracing::error!("A connection's task failed: {error}.");
+                    tracing::error!("A connection's task failed: {}.", task_failure(error));
                 }
             }
             accepted = listener.accept() => match accepted {

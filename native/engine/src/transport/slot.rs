@@ -15,6 +15,7 @@ use super::backoff::backoff;
 use super::dialer::Dialer;
 use super::handshake::{Host, Life, MachineType, Purpose};
 use super::link::Link;
+use crate::runtime::panics::task_failure;
 
 /// Timeout for a connection attempt for calls, including the handshake.
 const DIAL: Duration = Duration::from_secs(2);
@@ -146,7 +147,7 @@ impl Slot {
             slot.dialled(&link);
             link
         });
-        let lost = |error| Failure::internal(format!("A connection attempt failed: {error}."));
+        let lost = |error| Failure::internal(format!("A connection attempt failed: {}.", task_failure(error)));
         async move { task.await.unwrap_or_else(|error| Err(lost(error))) }.boxed().shared()
     }
 

@@ -1,7 +1,6 @@
 //! raft-engine's file system over a [`Disk`], real or simulated. Its own one would sync with fsync(2) on macOS, which leaves data in
 //! the disk's cache (its env/log_fd/unix.rs); the standard library uses F_FULLFSYNC.
 
-use std::any::Any;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -208,17 +207,11 @@ fn is_full(error: &io::Error) -> bool {
 }
 
 /// The system's error behind one of raft-engine, if there is one. It asks to try again only after a full disk (`SinglePipe::append`).
+/// Its other errors may be shown: in the pinned version they hold paths, offsets and checksums, but no entries.
 pub(super) fn system_error(error: raft_engine::Error) -> Result<io::Error, raft_engine::Error> {
     match error {
         raft_engine::Error::Io(error) if !is_full(&error) => Ok(error),
         raft_engine::Error::Io(_) | raft_engine::Error::TryAgain(_) => Ok(rustix::io::Errno::NOSPC.into()),
         other => Err(other),
     }
-}
-
-/// The system's error, if raft-engine has panicked for one. It syncs its directory past the file system that it is given, and unwraps the
-/// result (`SinglePipe::sync_dir`), so there is only the text of `io::Error`'s `Debug`.
-pub(super) fn system_error_in(panic: &(dyn Any + Send)) -> Option<io::Error> {
-    let (_, rest) = panic.downcast_ref::<String>()?.split_once("Os { code: ")?;
-    Some(io::Error::from_raw_os_error(rest.split_once(',')?.0.parse().ok()?))
 }

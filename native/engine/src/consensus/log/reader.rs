@@ -1,6 +1,5 @@
 //! The worker that reads old entries from the files; the parent module explains why it has its own thread.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use raft_engine::Error;
@@ -13,6 +12,7 @@ use crate::base::error::Failure;
 use crate::raft_types::Entry;
 use crate::runtime::chance::is_inline;
 use crate::runtime::delays::{Pace, Stage};
+use crate::runtime::panics;
 use crate::runtime::worker::apart;
 
 /// Request for the entries `first..end`: as many as fit into `bytes`, at least one.
@@ -46,9 +46,7 @@ pub(super) fn read(
     bytes: usize,
 ) -> Result<Option<Vec<Entry>>, Failure> {
     let mut records = Vec::new();
-    let fetched = catch_unwind(AssertUnwindSafe(|| {
-        engine.fetch_entries_to::<Record>(group, first, end, Some(bytes), &mut records)
-    }));
+    let fetched = panics::catch(|| engine.fetch_entries_to::<Record>(group, first, end, Some(bytes), &mut records));
     match fetched {
         Ok(Ok(_)) => {
             let entries: Result<Vec<Entry>, Failure> = records.into_iter().map(record::decode).collect();

@@ -1,7 +1,6 @@
 //! Opening and closing a log store.
 
 use std::fs;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
@@ -27,6 +26,7 @@ use crate::runtime::delays::Pace;
 use crate::runtime::disk::{Disk, OsDisk};
 use crate::runtime::durable::{blocking, make_dir};
 use crate::runtime::histogram::Histogram;
+use crate::runtime::panics;
 use crate::runtime::worker::{Worker, apart};
 
 /// Threads that read the log's files at open.
@@ -324,7 +324,7 @@ fn open_engine(dir: &Path, options: &LogOptions, files: OnDisk, threads: usize) 
         prefill_limit: (options.prefill_bytes > 0).then_some(ReadableSize(options.prefill_bytes * 2 / 3)),
         ..Config::default()
     };
-    let opened = catch_unwind(AssertUnwindSafe(|| Engine::open_with_file_system(config, Arc::new(files))));
+    let opened = panics::catch(|| Engine::open_with_file_system(config, Arc::new(files)));
     let opened =
         opened.map_err(|_| corrupt(format!("The log in {path} is damaged: entries are missing in the middle.")))?;
     opened.map(Arc::new).map_err(|error| match system_error(error) {

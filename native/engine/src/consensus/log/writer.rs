@@ -1,6 +1,5 @@
 //! The worker that does all writing.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +7,7 @@ use raft_engine::{Command, LogBatch};
 
 use super::files::Ledger;
 use super::marks::{self, Marks};
-use super::on_disk::{system_error, system_error_in};
+use super::on_disk::system_error;
 use super::plants::{self, Plants};
 use super::reader::Engine;
 use super::record::Record;
@@ -21,6 +20,7 @@ use crate::base::planted::{self, Defect};
 use crate::runtime::chance::is_inline;
 use crate::runtime::delays::{Pace, Stage};
 use crate::runtime::disk::Disk;
+use crate::runtime::panics;
 use crate::runtime::worker::apart;
 
 /// How long the writer waits for an operation before it writes the committed position alone.
@@ -135,12 +135,10 @@ impl Writer {
     }
 
     fn write_caught(&mut self, operations: &[Operation], sync: bool) -> Result<(), Failure> {
-        catch_unwind(AssertUnwindSafe(|| self.write(operations, sync))).unwrap_or_else(|panic| {
-            if let Some(error) = system_error_in(panic.as_ref()) {
-                return Err(self.failed(error.into()));
-            }
-            let why = panic.downcast_ref::<String>().cloned().unwrap_or_default();
-            Err(Failure::new(Code::Io, format!("Writing the log in {} failed: {why}", self.engine.path())))
+        // raft-engine syncs its directory past the file system that it is given, and unwraps the result.
+        panics::catch(|| self.write(operations, sync)).unwrap_or_else(|panic| match panic.os_error {
+            Some(error) => Err(self.failed(error.into())),
+            None => Err(Failure::new(Code::Io, format!("Writing the log in {} {panic}.", self.engine.path()))),
         })
     }
 

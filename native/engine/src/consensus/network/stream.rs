@@ -13,6 +13,7 @@ use crate::base::limits::{APPENDS_IN_FLIGHT_MAX, SEND_QUEUE_BYTES};
 use crate::transport::{AppendReceiver, AppendSender, Peers};
 
 use super::codec::{Answer, Request, decode_answer, encode_request};
+use crate::runtime::panics::task_failure;
 
 /// Slower connections count as stalled: the timeout for large requests grows with their size.
 const SLOWEST_BYTES_PER_SECOND: usize = 512 << 10;
@@ -33,7 +34,7 @@ impl Opening {
 
     /// Waits for the stream. May be dropped and called again until it has returned.
     pub(super) async fn done(&mut self) -> Result<Stream, Failure> {
-        let lost = |error| Failure::internal(format!("A connection attempt failed: {error}."));
+        let lost = |error| Failure::internal(format!("A connection attempt failed: {}.", task_failure(error)));
         let (sender, receiver) = (&mut self.0).await.map_err(lost)??;
         let (sent, scratch) = (VecDeque::new(), BytesMut::new());
         Ok(Stream {

@@ -5,7 +5,6 @@ mod opening;
 
 use std::collections::{BTreeSet, HashMap};
 use std::io;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +25,7 @@ use crate::kv::state::frozen::FrozenState;
 use crate::kv::state::layers::Layers;
 use crate::kv::state::shared::{Mode, Shared};
 use crate::kv::storage::Change;
-use crate::kv::storage::panics::panic_message;
+use crate::runtime::panics;
 
 /// The key-value store. One thread drives it; [`KvReader`]s read concurrently.
 ///
@@ -62,10 +61,8 @@ impl KvMachine {
         if let Some(broken) = &self.broken {
             return Err(broken.clone());
         }
-        let result = catch_unwind(AssertUnwindSafe(|| self.behind.check().and_then(|()| step(self))));
-        let result = result.unwrap_or_else(|panic| {
-            Err(Failure::internal(format!("The key-value store panicked: {}", panic_message(panic.as_ref()))))
-        });
+        let result = panics::catch(|| self.behind.check().and_then(|()| step(self)));
+        let result = result.unwrap_or_else(|panic| Err(Failure::internal(format!("The key-value store {panic}."))));
         result.inspect_err(|failure| {
             self.broken = Some(failure.clone());
             self.shared.visible.write().mode = Mode::Broken(failure.message.clone());

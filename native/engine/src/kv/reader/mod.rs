@@ -24,11 +24,10 @@ use crate::kv::record::coordination::{Bounds, bounds};
 use crate::kv::record::mark::SessionId;
 use crate::kv::record::totals::{self, Total};
 use crate::kv::record::{DATA, Record, TOTAL, just_after, key_in};
-use crate::kv::state::behind::Behind;
+use crate::kv::state::behind::{Behind, guarded_read};
 use crate::kv::state::coordination::Unsettled;
 use crate::kv::state::shared::{Shared, Usage, Visible};
 use crate::kv::state::walk::ChainedWalk;
-use crate::kv::storage::panics::guarded_read;
 use crate::kv::storage::{Order, Stored};
 use crate::kv::watch::watching::Watches;
 use crate::runtime::watch;
@@ -100,7 +99,7 @@ impl KvReader {
     }
 
     fn guarded(&self, read: impl FnOnce() -> Result<Vec<u8>, Failure>) -> Result<Vec<u8>, Failure> {
-        guarded_read(read).inspect_err(|failure| self.writer().iter().for_each(|behind| behind.read_failed(failure)))
+        guarded_read(read, || self.writer())
     }
 
     /// The revision up to which this node has applied.
@@ -124,7 +123,8 @@ impl KvReader {
     ///
     /// Fails with `Invalid` when the operation is malformed, `Overloaded` when [`COUNTS_MAX`] counts are running or
     /// [`WALKS_MAX`](crate::base::limits::WALKS_MAX) walks are open, `Compacted` when a walk has ended,
-    /// `Unavailable` while a snapshot is being installed, `Corrupt` or `Io` when the storage fails, `StateMachine` when the
+    /// `Unavailable` while a snapshot is being installed, `Corrupt`, `Io` or `Internal` when the storage fails,
+    /// `StateMachine` when the
     /// machine is broken, `Closed` after it was dropped, `Moved` when a split has taken the keys.
     pub fn read(&self, operation: &[u8]) -> Result<Vec<u8>, Failure> {
         let (known, routed) = Routed::decode(operation)?;

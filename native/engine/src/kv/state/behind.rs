@@ -5,21 +5,21 @@
 //! the storage atomically ([`Store::write`]), with the machine's metadata as of the layer's last call. So after a crash the
 //! store has the state between two calls, and the log brings it up to date.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, MappedMutexGuard, Mutex, MutexGuard};
 
+use super::checks::{self, Checks};
 use super::compaction::{self, Compacted, Compactor};
 use super::layers::{Fill, GATHERING_MAX, Layer};
 use super::shared::{Mode, Shared};
 use crate::base::error::{Code, Failure};
 use crate::base::limits::COMPACTION_REQUESTS_MAX;
 use crate::base::machine::Alarm;
-use crate::kv::storage::panics::panic_message;
 use crate::kv::storage::{Closing, Store};
+use crate::runtime::panics::{self, Panic};
 
 /// After each part of a layer the writer pauses this many times as long as the write took: applying has priority.
 const PAUSE_SHARE: u32 = 4;
@@ -62,6 +62,7 @@ pub struct Open {
 struct Work {
     layer: bool,
     compaction: bool,
+    check: bool,
 }
 
 #[derive(Default)]
@@ -74,6 +75,7 @@ struct State {
     /// Copied from the [`Compactor`]: when its next step is due, and whether it is at work.
     next_step: Option<Instant>,
     compacting: bool,
+    checks: Checks,
     ended: bool,
     /// How many callers wait for the store.
     awaited: usize,
@@ -81,6 +83,20 @@ struct State {
     gathering: Option<tokio::time::Instant>,
     alarm: Option<Alarm>,
     thread: Option<JoinHandle<()>>,
+}
+
+/// Runs `read`, turns a panic into `Internal`, and tells the store's `writer` about a failure.
+pub fn guarded_read<T>(
+    read: impl FnOnce() -> Result<T, Failure>,
+    writer: impl FnOnce() -> Option<Arc<Behind>>,
+) -> Result<T, Failure> {
+    let result = panics::catch(read).unwrap_or_else(|panic| {
+        Err(Failure::internal(format!(
+            "A read of the key-value store {panic}. The server verifies its store, and rebuilds it if it is damaged. \
+             Try again or use another server; if this persists, report it as a bug."
+        )))
+    });
+    result.inspect_err(|failure| writer().iter().for_each(|behind| behind.read_failed(failure)))
 }
 
 impl Behind {
@@ -267,7 +283,7 @@ impl Behind {
         let thread = state.thread.take();
         drop(state);
         if let Some(Err(panic)) = thread.map(JoinHandle::join) {
-            tracing::error!("The writer's thread panicked: {}", panic_message(panic.as_ref()));
+            tracing::error!("The writer's thread {}.", Panic::joined(panic.as_ref()));
         }
         self.close();
     }
@@ -295,13 +311,16 @@ impl Behind {
     fn run(&self) {
         let write = || self.guarded(|| self.write_layer(&mut *self.lock()?).map(drop));
         let mut since = None;
-        while let Some(Work { layer, compaction }) = self.await_work(&mut since) {
+        while let Some(Work { layer, compaction, check }) = self.await_work(&mut since) {
             if layer {
                 since = None;
                 write();
             }
             if compaction {
                 self.guarded(|| self.continue_compaction());
+            }
+            if check {
+                self.guarded(|| self.continue_check());
             }
         }
         write();
@@ -322,10 +341,13 @@ impl Behind {
                 Fill::Half | Fill::Full => Some(now),
             };
             let compaction = if state.compacting || state.requests.is_empty() { state.next_step } else { Some(now) };
+            let check = state.checks.next_step(now);
             let due = |at: Option<Instant>| at.is_some_and(|at| at <= now);
             // A failed store stays open, and so locked, until the machine has stopped reading it.
-            match layer.into_iter().chain(compaction).min().filter(|_| self.failed.get().is_none()) {
-                Some(at) if at <= now => return Some(Work { layer: due(layer), compaction: due(compaction) }),
+            match layer.into_iter().chain(compaction).chain(check).min().filter(|_| self.failed.get().is_none()) {
+                Some(at) if at <= now => {
+                    return Some(Work { layer: due(layer), compaction: due(compaction), check: due(check) });
+                }
                 Some(at) => drop(self.work.wait_until(&mut state, at)),
                 None => self.work.wait(&mut state),
             }
@@ -338,20 +360,42 @@ impl Behind {
         if self.failed.get().is_some() {
             return;
         }
-        let result = catch_unwind(AssertUnwindSafe(step)).unwrap_or_else(|panic| {
-            let reason = panic_message(panic.as_ref());
-            Err(Failure::internal(format!("Writing the key-value store panicked: {reason}")))
-        });
+        let result = panics::catch(step)
+            .unwrap_or_else(|panic| Err(Failure::internal(format!("The writer of the key-value store {panic}."))));
         if let Err(failure) = result {
             self.fail(failure);
         }
     }
 
-    /// Breaks the machine if a read has found damage, so that the store is checked and rebuilt.
-    pub fn read_failed(&self, failure: &Failure) {
-        if failure.code == Code::Corrupt {
-            self.fail(failure.clone());
+    /// Breaks the machine if a read has found damage, so that the store is rebuilt. Verifies the store if the read has
+    /// failed for an unknown reason.
+    fn read_failed(&self, failure: &Failure) {
+        match failure.code {
+            Code::Corrupt => self.fail(failure.clone()),
+            Code::Internal => {
+                tracing::error!("{failure}");
+                self.state.lock().checks.request();
+                self.work.notify_one();
+                while self.drive != Drive::Thread && self.failed.get().is_none() && self.is_check_due() {
+                    self.guarded(|| self.continue_check());
+                }
+            }
+            _ => {}
         }
+    }
+
+    fn is_check_due(&self) -> bool {
+        let now = Instant::now();
+        self.state.lock().checks.next_step(now).is_some_and(|at| at <= now)
+    }
+
+    fn continue_check(&self) -> Result<(), Failure> {
+        let open = &mut *self.lock()?;
+        self.state.lock().checks.stepping(Instant::now());
+        if checks::step(&mut open.store)? {
+            self.state.lock().checks.finished(Instant::now());
+        }
+        Ok(())
     }
 
     fn fail(&self, failure: Failure) {

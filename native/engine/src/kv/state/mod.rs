@@ -4,6 +4,7 @@
 //! revision while commands are applied.
 
 pub mod behind;
+mod checks;
 pub mod compaction;
 pub mod coordination;
 pub mod frozen;

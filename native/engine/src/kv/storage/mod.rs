@@ -6,7 +6,6 @@ mod directory;
 mod fjall;
 mod generation;
 pub mod interface;
-pub mod panics;
 pub mod recover;
 mod rewrite;
 pub mod sled;

@@ -11,12 +11,12 @@ use std::time::{Duration, Instant};
 
 use super::directory::{Closing, storage_of, sync_dir};
 use super::interface::{Check, Reader};
-use super::panics::guarded_read;
 use super::store::{Step, Store};
 use crate::base::error::{Code, Failure};
 use crate::base::limits::SET_ASIDE_MAX;
 use crate::base::storage::Storage;
 use crate::runtime::chance::wall_ms;
+use crate::runtime::panics;
 
 /// How long to wait for the locks of a store that was just closed: its last reader or background thread releases them.
 const UNLOCK_WAIT: Duration = Duration::from_secs(5);
@@ -59,12 +59,14 @@ pub fn open<T>(
     let found = storage_of(dir).map_err(|error| Failure::io(format!("Listing {}", dir.display()), &error))?;
     let storage = options.storage.or(found).unwrap_or_default();
     let attempt = || {
-        guarded_read(|| {
+        let opened = panics::catch(|| {
             let mut store = when_unlocked(|| Store::open(dir, storage, options.shares.max(1), check))?;
             convert(&mut store, storage, dir)?;
             let loaded = load(&store.reader())?;
             Ok(Recovered { store, loaded, reset: None })
-        })
+        });
+        // Both engines report some damage by panicking (sled#1533).
+        opened.unwrap_or_else(|panic| Err(Failure::new(Code::Corrupt, format!("Opening the store {panic}."))))
     };
     match attempt() {
         Err(damage) if matches!(damage.code, Code::Corrupt | Code::Internal) => {

@@ -6,12 +6,12 @@
 //! Steps alternate with the store's writes. A write to a key that was already copied goes to both generations.
 
 use super::directory::Location;
-use super::generation::{Draft, Finished, weight};
-use super::interface::{ALL, Change, Order, Reader};
-use super::verify::Tally;
+use super::generation::{Draft, Finished};
+use super::interface::{Change, Reader};
+use super::verify::Sweep;
 use crate::base::error::{Code, Failure};
 use crate::base::storage::Storage;
-use crate::kv::record::{META, Meta, just_after};
+use crate::kv::record::Meta;
 
 /// Disk space that a rewrite leaves to the log.
 const SPARE_BYTES: u64 = 16 << 20;
@@ -28,12 +28,8 @@ pub struct Progress {
 pub struct Rewrite {
     draft: Draft,
     target: Location,
-    /// All keys before this one are copied.
-    cursor: Vec<u8>,
-    /// What the draft holds. Without checking it, a copy would give damaged data valid checksums.
-    copied: Tally,
-    /// The weight of the writes ahead of the cursor since the last step. Steps grow with it, so that the copy ends.
-    added: usize,
+    /// Tallies what the draft holds. Without checking that, a copy would give damaged data valid checksums.
+    copied: Sweep,
 }
 
 impl Rewrite {
@@ -41,53 +37,27 @@ impl Rewrite {
     pub fn begin(target: Location, shares: u64, meta: &Meta) -> Result<Rewrite, Failure> {
         check_room(&target, meta.bytes)?;
         let draft = Draft::create(target.clone(), shares)?;
-        Ok(Rewrite { draft, target, cursor: ALL.0.to_vec(), copied: Tally::default(), added: 0 })
+        Ok(Rewrite { draft, target, copied: Sweep::new() })
     }
 
     /// Takes note of `changes` that are about to be written to `source`.
     pub fn follow(&mut self, source: &dyn Reader, changes: &[Change]) -> Result<(), Failure> {
-        let (behind, ahead) = changes.split_at(changes.partition_point(|(key, _)| **key < *self.cursor));
-        self.added += ahead.iter().map(weight).sum::<usize>();
-        for (key, stored) in behind {
-            if let Some(former) = source.get(key)? {
-                self.copied.remove(key, &former);
-            }
-            if let Some(stored) = stored {
-                self.copied.add(key, stored)?;
-            }
-            self.draft.push((key.clone(), stored.clone()))?;
-        }
-        Ok(())
+        self.copied.follow(source, changes)?.iter().try_for_each(|change| self.draft.push(change.clone()))
     }
 
     /// Copies the next records of `source`, whose state is `meta`. Returns true when all are copied.
     pub fn step(&mut self, source: &dyn Reader, meta: &Meta) -> Result<bool, Failure> {
-        check_room(&self.target, meta.bytes.saturating_sub(self.copied.bytes()))?;
-        let mut budget = self.draft.batch_bytes().max(2 * std::mem::take(&mut self.added));
-        for item in source.range(&self.cursor, ALL.1, Order::Ascending) {
-            let (key, stored) = item?;
-            if key == META {
-                continue;
-            }
-            self.copied.add(&key, &stored)?;
-            let change = (key.clone(), Some(stored));
-            budget = budget.saturating_sub(weight(&change));
-            self.draft.push(change)?;
-            if budget == 0 {
-                self.cursor = just_after(&key);
-                return Ok(false);
-            }
-        }
-        Ok(true)
+        check_room(&self.target, meta.bytes.saturating_sub(self.copied.tally.bytes()))?;
+        self.copied.step(source, self.draft.batch_bytes(), |change| self.draft.push(change))
     }
 
     pub fn progress(&self, meta: &Meta) -> Progress {
-        Progress { done: self.copied.bytes().min(meta.bytes), total: meta.bytes }
+        Progress { done: self.copied.tally.bytes().min(meta.bytes), total: meta.bytes }
     }
 
     /// Must directly follow the last step.
     pub fn finish(self, meta: &Meta) -> Result<Finished, Failure> {
-        self.copied.check(meta)?;
+        self.copied.tally.check(meta)?;
         self.draft.finish(meta)
     }
 }

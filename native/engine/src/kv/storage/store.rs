@@ -9,9 +9,13 @@ use super::directory::{self, Listing, Location};
 use super::generation::{Draft, Finished, Generation};
 use super::interface::{Change, Check, Reader};
 use super::rewrite::{Progress, Rewrite};
+use super::verify::Sweep;
 use crate::base::error::Failure;
 use crate::base::storage::Storage;
 use crate::kv::record::{Meta, Phase};
+
+/// How much one step of a verification reads.
+const VERIFICATION_STEP_BYTES: usize = 1 << 20;
 
 pub struct Store {
     current: Generation,
@@ -19,6 +23,8 @@ pub struct Store {
     meta: Meta,
     /// The rewrite in progress, or why it was abandoned.
     rewrite: Option<Result<Rewrite, Failure>>,
+    /// The same for a verification.
+    verification: Option<Result<Sweep, Failure>>,
     /// Earlier generations that are still being read.
     retired: Vec<Generation>,
     last_number: u64,
@@ -53,7 +59,8 @@ impl Store {
             None => Draft::create(new(highest + 1), shares)?.finish(&Meta::default())?.commit()?,
         };
         let last_number = highest.max(current.location().number);
-        let mut store = Store { current, meta, rewrite: None, retired: Vec::new(), last_number, shares, _lock };
+        let (rewrite, verification, retired) = Default::default();
+        let mut store = Store { current, meta, rewrite, verification, retired, last_number, shares, _lock };
         if meta.phase == Phase::Installing {
             tracing::warn!("The installation of a snapshot was interrupted, so the key-value store starts empty.");
             store.clear()?;
@@ -89,6 +96,11 @@ impl Store {
             && let Err(failure) = rewrite.follow(self.current.engine.reader().as_ref(), changes)
         {
             self.rewrite = Some(Err(failure));
+        }
+        if let Some(Ok(sweep)) = &mut self.verification
+            && let Err(failure) = sweep.follow(self.current.engine.reader().as_ref(), changes)
+        {
+            self.verification = Some(Err(failure));
         }
         self.current.engine.write(changes, meta, pause)?;
         self.meta = *meta;
@@ -132,12 +144,23 @@ impl Store {
         Ok(Step::Copied(progress))
     }
 
+    /// Starts or continues comparing all records with their digests. Returns true when they match. Fails with `Corrupt`
+    /// when they do not, and as a read does; may panic.
+    pub fn continue_verification(&mut self) -> Result<bool, Failure> {
+        let mut sweep = self.verification.take().unwrap_or_else(|| Ok(Sweep::new()))?;
+        if sweep.step(self.reader().as_ref(), VERIFICATION_STEP_BYTES, |_| Ok(()))? {
+            return sweep.tally.check(&self.meta).map(|()| true);
+        }
+        self.verification = Some(Ok(sweep));
+        Ok(false)
+    }
+
     /// Makes `next` the current generation. Readers of the previous one see no further writes. After a failure, the
     /// store must be reopened.
     pub fn switch_to(&mut self, next: Finished) -> Result<(), Failure> {
         let (next, meta) = next.commit()?;
         let mut previous = std::mem::replace(&mut self.current, next);
-        self.meta = meta;
+        (self.meta, self.verification) = (meta, None);
         previous.retire();
         self.retired.push(previous);
         self.delete_retired();

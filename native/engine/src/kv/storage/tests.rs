@@ -163,3 +163,21 @@ fn a_rewrite_does_not_copy_damage() {
         assert!(failure.message.contains("do not match its digest"), "{failure}");
     }
 }
+
+#[test]
+fn a_verification_follows_concurrent_writes_and_finds_damage() {
+    for storage in Storage::ALL {
+        let (dir, mut model) = (tempfile::tempdir().unwrap(), Model::new(short_key, 6_000));
+        let mut store = open(dir.path(), Some(storage));
+        model.write(&mut store, 1_500);
+        let mut steps = 0;
+        while !store.continue_verification().unwrap() {
+            model.write(&mut store, 40);
+            steps += 1;
+        }
+        assert!(steps >= 2, "{steps} steps");
+        store.write_partly(&[(model.records.pop_first().unwrap().0, None)]).unwrap();
+        let outcome = std::iter::repeat_with(|| store.continue_verification()).find(|step| *step != Ok(false));
+        assert!(outcome.unwrap().unwrap_err().message.contains("do not match its digest"));
+    }
+}

@@ -1,8 +1,9 @@
 //! Checks records against the digests that were stored with them.
 
-use super::interface::{ALL, Order, Reader};
+use super::generation::weight;
+use super::interface::{ALL, Change, Order, Reader};
 use crate::base::error::{Code, Failure};
-use crate::kv::record::{DATA, EXPIRY, META, Meta, NOTE, Record, TOTAL, fingerprint};
+use crate::kv::record::{DATA, EXPIRY, META, Meta, NOTE, Record, TOTAL, fingerprint, just_after};
 
 /// The digests and the size of a set of records.
 #[derive(Default)]
@@ -46,6 +47,62 @@ impl Tally {
             Code::Corrupt,
             format!("The store's records do not match its digest (found {found} entries, expected {expected})."),
         ))
+    }
+}
+
+/// Reads and tallies all records of a store in steps, which alternate with its writes.
+pub struct Sweep {
+    /// All keys before this one have been read.
+    cursor: Vec<u8>,
+    /// The current records before the cursor.
+    pub tally: Tally,
+    /// The weight of the writes ahead of the cursor since the last step. Steps grow with it, so that the sweep ends.
+    added: usize,
+}
+
+impl Sweep {
+    pub fn new() -> Sweep {
+        Sweep { cursor: ALL.0.to_vec(), tally: Tally::default(), added: 0 }
+    }
+
+    /// Takes note of `changes` that are about to be written to `source`. Returns those before the cursor.
+    pub fn follow<'a>(&mut self, source: &dyn Reader, changes: &'a [Change]) -> Result<&'a [Change], Failure> {
+        let (behind, ahead) = changes.split_at(changes.partition_point(|(key, _)| **key < *self.cursor));
+        self.added += ahead.iter().map(weight).sum::<usize>();
+        for (key, stored) in behind {
+            if let Some(former) = source.get(key)? {
+                self.tally.remove(key, &former);
+            }
+            if let Some(stored) = stored {
+                self.tally.add(key, stored)?;
+            }
+        }
+        Ok(behind)
+    }
+
+    /// Passes the next records of `source` to `take`, with a [`weight`] of `budget` or more. Returns true at the end.
+    pub fn step(
+        &mut self,
+        source: &dyn Reader,
+        budget: usize,
+        mut take: impl FnMut(Change) -> Result<(), Failure>,
+    ) -> Result<bool, Failure> {
+        let mut budget = budget.max(2 * std::mem::take(&mut self.added));
+        for item in source.range(&self.cursor, ALL.1, Order::Ascending) {
+            let (key, stored) = item?;
+            if key == META {
+                continue;
+            }
+            self.tally.add(&key, &stored)?;
+            let change = (key.clone(), Some(stored));
+            budget = budget.saturating_sub(weight(&change));
+            take(change)?;
+            if budget == 0 {
+                self.cursor = just_after(&key);
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 }
 

@@ -3,10 +3,12 @@
 mod behind;
 mod compaction;
 mod corruption;
+mod failed_reads;
 mod fjall_damage;
 mod formats;
 mod model;
 mod partition;
+mod scans;
 mod seal;
 mod snapshots;
 mod splits;

@@ -25,6 +25,7 @@ use crate::node::core::Core;
 use crate::node::state::client_port::{ClientConnection, ClientPortState};
 use crate::protocol::{self, HEARTBEAT, Hello};
 use crate::runtime::chance::wall_ms;
+use crate::runtime::panics::task_failure;
 use crate::runtime::watch;
 use crate::runtime::worker::Worker;
 use crate::transport::server::cannot_listen;
@@ -115,7 +116,7 @@ async fn accept(mut listener: Box<dyn Listener>, gateway: &Arc<Gateway>, lease: 
             biased;
             Some(ended) = connections.join_next() => {
                 if let Err(error) = ended {
-                    tracing::error!("The task of a client's connection failed: {error}.");
+                    tracing::error!("The task of a client's connection failed: {}.", task_failure(error));
                 }
             }
             accepted = listener.accept() => match accepted {

@@ -9,6 +9,7 @@ use crate::config::TlsFiles;
 
 use super::Tls;
 use super::material::{Material, Texts};
+use crate::runtime::panics::task_failure;
 
 /// Results of the last checks.
 #[derive(Default)]
@@ -32,7 +33,7 @@ pub(super) async fn keep_looking(tls: Tls) {
         match tokio::task::spawn_blocking(move || find(&files, &current)).await {
             Ok(found) => seen.digest(&tls, found),
             // Only a panic, or the end of the runtime.
-            Err(error) => tracing::error!("Checking the :tls files for changes failed: {error}."),
+            Err(error) => tracing::error!("Checking the :tls files for changes failed: {}.", task_failure(error)),
         }
     }
 }

@@ -62,7 +62,8 @@ fn options(shares: u64) -> KeyspaceCreateOptions {
         .index_block_partitioning_policy(PartitioningPolicy::new([false, true]))
 }
 
-/// A [`Failure`] with the action (`doing`) during which fjall reported `error`.
+/// A [`Failure`] with the action (`doing`) during which fjall reported `error`. In the pinned versions, the errors of
+/// fjall and lsm-tree hold only constants, tags and checksums, never keys or values.
 pub fn failure(doing: &str, error: impl Into<Error>) -> Failure {
     use io::ErrorKind::{InvalidData, InvalidInput, NotFound, Other, UnexpectedEof};
     let (code, cause) = match error.into() {

@@ -15,23 +15,37 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use sled::{Batch, Db, Error};
 
+use super::descending::Descending;
 use super::seal;
 use crate::base::error::{Code, Failure};
 use crate::base::limits::KEPT_DATABASES_MAX;
 use crate::kv::record::SharedBytes;
 use crate::kv::storage::interface::{Entries, Order, Reader, Snapshot};
+use crate::runtime::panics::os_error_in;
 
 /// The databases that this process never drops, by [`identity`].
 static KEPT: Mutex<Vec<Option<(u64, u64)>>> = Mutex::new(Vec::new());
 
-/// A [`Failure`] with the action (`doing`) during which sled reported `error`.
+/// A [`Failure`] with the action (`doing`) during which sled reported `error`. It quotes none of sled's free text,
+/// which could contain keys and values.
 pub fn sled_failure(doing: &str, error: &sled::Error) -> Failure {
-    let code = match error {
-        sled::Error::Io(error) => io_code(error),
-        sled::Error::Corruption { .. } | sled::Error::Unsupported(_) => Code::Corrupt,
-        _ => Code::Internal,
+    let (code, cause) = match error {
+        sled::Error::Io(error) => match io_code(error) {
+            Code::Locked => (Code::Locked, "the store is in use. Stop the server that has it open".into()),
+            code => (code, io_cause(error)),
+        },
+        sled::Error::Corruption { at: Some(at), .. } => (Code::Corrupt, format!("sled found damaged data at {at}")),
+        sled::Error::Corruption { .. } => (Code::Corrupt, "sled found damaged data".into()),
+        sled::Error::Unsupported(_) => (Code::Internal, "sled does not support these files or this request".into()),
+        _ => (Code::Internal, "sled reported an internal error".into()),
     };
-    Failure::new(code, format!("{doing}: {error}"))
+    Failure::new(code, format!("{doing}: {cause}."))
+}
+
+/// The operating system's reason for `error`. When sled repeats an error, it keeps only the kind and the `Debug` text.
+fn io_cause(error: &io::Error) -> String {
+    let system = error.raw_os_error().map(io::Error::from_raw_os_error).or_else(|| os_error_in(&format!("{error}")));
+    system.map_or_else(|| format!("sled reported an I/O error ({})", error.kind()), |system| system.to_string())
 }
 
 /// sled reports damage as errors of kind `Other`, and lost files as missing ones; all other errors come from the disk
@@ -124,9 +138,15 @@ impl Reader for Database {
     }
 
     fn range(&self, from: &[u8], end: &[u8], order: Order) -> Entries<'_> {
-        let entries = self.db.range(from..end);
-        let entries = entries.map(|item| item.map_err(|error| self.read_failure("Reading the store", &error)));
-        if order == Order::Ascending { Box::new(entries) } else { Box::new(entries.rev()) }
+        match order {
+            Order::Ascending => {
+                let failed = |error| self.read_failure("Reading the store", &error);
+                Box::new(self.db.range(from..end).map(move |item| item.map_err(failed)))
+            }
+            Order::Descending => {
+                Box::new(Descending::new(from, end, |from, end| self.range(from, end, Order::Ascending)))
+            }
+        }
     }
 
     fn snapshot(self: Arc<Self>, _from: &[u8], _end: &[u8]) -> Option<Snapshot> {

@@ -1,9 +1,11 @@
 //! The sled engine, with everything that works around sled 0.34.
 //!
 //! sled has no snapshots, no large batches that leave readers alone (`journal`) and no real sync (`store`). It can
-//! lose data silently (`mark`, `seal`) and hang when it is closed (`database`).
+//! lose data silently (`mark`, `seal`), hang when it is closed (`database`), and panic when it reads backwards
+//! (`descending`).
 
 mod database;
+mod descending;
 mod journal;
 mod mark;
 pub mod seal;

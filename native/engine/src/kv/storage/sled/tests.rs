@@ -52,3 +52,17 @@ fn sled_is_not_waited_for_after_a_read_met_a_full_disk() {
     let failure = Sled::open(dir.path(), 1, Check::Quick).map(drop).unwrap_err();
     assert!(failure.code == Code::Corrupt && failure.message.contains("cannot close"), "{failure}");
 }
+
+#[test]
+fn the_free_text_of_an_error_is_withheld_but_the_systems_reason_is_not() {
+    use sled::Error::{CollectionNotFound, Io, ReportableBug, Unsupported};
+    let secret = || String::from("hunter2");
+    let failure = |error| super::database::sled_failure("Reading", &error).message;
+    let quoting = Io(std::io::Error::other(secret()));
+    for error in [ReportableBug(secret()), Unsupported(secret()), CollectionNotFound("hunter2".into()), quoting] {
+        let message = failure(error);
+        assert!(!message.contains("hunter2") && !message.contains("104, 117"), "{message}");
+    }
+    let full = Io(rustix::io::Errno::NOSPC.into());
+    assert!([failure(full.clone()), failure(full)].iter().all(|message| message.contains("No space left")));
+}
