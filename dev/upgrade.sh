@@ -2,19 +2,17 @@
 # Upgrades three servers of an earlier release to the present sources, one by one, under load: dev/upgrade.sh RELEASE.
 # RELEASE is a number from tests/released/README.md, or a commit.
 # Builds the earlier release once, below target/upgrade. Exits with 0 if no write was lost or doubled and each server's upgrade caused
-# at most one election, and if a second cluster of embedded stores kept its queues, logs and locks.
+# at most one election, if a client of each release worked throughout, and if a second cluster of embedded stores kept its queues, logs and locks.
+# QUORATE_LIBRARY and QUORATE_RELEASED_LIBRARY may name native libraries of the present sources and of RELEASE, which are then not built.
 set -euo pipefail
 shopt -s inherit_errexit
 cd "$(dirname "$0")/.."
+# shellcheck source=dev/releases.sh
+. dev/releases.sh
 
 upgrade_seconds=1200    # a generous time limit
-from=${1:?Name the release to upgrade from: make upgrade FROM=0.3.0}
-numbered=$(awk -v release="$from" '$1 == "|" && $2 == release { print $4 }' tests/released/README.md)
-from=${numbered:-$from}
-commit=$(git rev-parse --verify --quiet "$from^{commit}") || {
-    echo "This repository has no release or commit $from. Set FROM to one listed in tests/released/README.md." >&2
-    exit 2
-}
+from=${1:?Name the release to upgrade from: make upgrade FROM=0.4.0}
+commit=$(commit_of "$from")
 new=$PWD
 old=$new/target/upgrade/${commit:0:7}
 compiled=$(mktemp -d)
@@ -27,17 +25,18 @@ if [ ! -d "$old" ]; then
     mv "$old.part" "$old"
 fi
 
-# build FOLDER TARGET: builds the library with the profile of the tests, and the Java classes, from the sources in FOLDER.
-build() {
-    (cd "$1" && CARGO_TARGET_DIR=$2 cargo build --locked --profile checks -p quorate-bridge \
-        && QUORATE_LIBRARY=$2/checks/libquorate.so lein javac >&2)
+# library FOLDER TARGET GIVEN: prints the path of the library GIVEN, or else of one built from FOLDER with the profile of the tests.
+library() {
+    [ -n "$3" ] || (cd "$1" && CARGO_TARGET_DIR=$2 cargo build --locked --profile checks -p quorate-bridge >&2)
+    realpath -e -- "${3:-$2/checks/libquorate.so}"
 }
 
-# classpath FOLDER TARGET NAME: prints a server's classpath. Compiles its namespaces first, so that it starts within a second.
+# classpath FOLDER LIBRARY NAME: prints a server's classpath. Compiles its namespaces first, so that it starts within a second.
 classpath() {
     local path
     mkdir "$compiled/$3"
-    path=$(cd "$1" && QUORATE_LIBRARY=$2/checks/libquorate.so lein with-profile -dev classpath)
+    (cd "$1" && QUORATE_LIBRARY=$2 lein javac >&2)
+    path=$(cd "$1" && QUORATE_LIBRARY=$2 lein with-profile -dev classpath)
     java -Dclojure.compile.path="$compiled/$3" -cp "$compiled/$3:$path" clojure.main -e "(compile 'quorate.ring.main)" >/dev/null
     printf '%s\n' "$compiled/$3:$path"
 }
@@ -52,18 +51,16 @@ cluster_version() {
     fi
 }
 
-old_target=$old/target
-new_target=$(realpath -m -- "${CARGO_TARGET_DIR:-target}")
-build "$old" "$old_target"
-build "$new" "$new_target"
-old_classpath=$(classpath "$old" "$old_target" old)
-new_classpath=$(classpath "$new" "$new_target" new)
+old_library=$(library "$old" "$old/target" "${QUORATE_RELEASED_LIBRARY:-}")
+new_library=$(library "$new" "$(realpath -m -- "${CARGO_TARGET_DIR:-target}")" "${QUORATE_LIBRARY:-}")
+old_classpath=$(classpath "$old" "$old_library" old)
+new_classpath=$(classpath "$new" "$new_library" new)
 
 # run NAMESPACE: runs one half of the test.
 run() {
     timeout --foreground "$upgrade_seconds" java -cp "$new_classpath:$new/tests/cluster:$new/tests/clj" clojure.main -m "$1" \
-        "$old_target/checks/libquorate.so" "$old_classpath" "$(cluster_version "$old")" \
-        "$new_target/checks/libquorate.so" "$new_classpath" "$(cluster_version "$new")" </dev/null
+        "$old_library" "$old_classpath" "$(cluster_version "$old")" \
+        "$new_library" "$new_classpath" "$(cluster_version "$new")" </dev/null
 }
 
 run quorate.cluster.upgrade

@@ -87,13 +87,25 @@
     (call run waiter :request lock)
     token))
 
-(defn- use-everything! [{:keys [tags upgraded] :as run}]
+(defn- use-version-2! [run [x y z] tag]
+  (testing "the features of cluster version 2 do not wait for a later one"
+    (call run x :put :timed tag {:id tag, :at #inst "2999"})
+    (call run y :put :timed :replaced {:id tag, :at #inst "2999", :replace? true})
+    (is (= [:replaced] (map :value (:jobs (call run z :invoke 'jobs :timed {:state :delayed})))))
+    (is (true? (call run z :invoke 'cancel! :timed tag)))
+    (is (true? (call run x :invoke 'delete! :timed)))
+    (doseq [feature [:date-key :date-value :keep-ttl]]
+      (is (true? (call run x :write feature))))))
+
+(defn- use-everything! [{:keys [tags upgraded from] :as run}]
   (doseq [[x y z :as order] rotations
           :let [tag (str x (count @upgraded))]]
     (testing (str "with " @upgraded " upgraded, starting on " x ":")
       (swap! tags conj tag)
       (use-queues! run order tag)
       (use-logs! run order tag)
+      (when (<= 2 from)
+        (use-version-2! run order tag))
       (contend! run :nightly x y)
       (hand-over! run :nightly x y z))))
 

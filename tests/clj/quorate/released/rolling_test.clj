@@ -1,6 +1,6 @@
 (ns quorate.released.rolling-test
-  "A rolling upgrade from cluster version 1, which covers the commands that this release sends in a mixed cluster.
-  The old members are current code that announces version 1; `make upgrade` uses the real release instead."
+  "Rolling upgrades from cluster versions 1 and 2, which cover the commands that this release sends in a mixed cluster.
+  The old members are current code that announces an earlier version; `make upgrade` uses the real releases instead."
   (:require [clojure.test :refer [deftest]]
             [quorate.impl.config :as config]
             [quorate.released.member :as member]
@@ -9,13 +9,21 @@
 
 (set! *warn-on-reflection* true)
 
-(defn- version-1-cluster ^java.io.Closeable []
+(def ^:private current-version 3)
+
+(defn- cluster-at ^java.io.Closeable [version]
   ;; Only test builds of the native library accept :level.
-  (with-redefs [config/for-engine (comp #(assoc % :level 1) config/for-engine)]
+  (with-redefs [config/for-engine (comp #(assoc % :level version) config/for-engine)]
     (qt/cluster 3 member/config)))
 
-(deftest queues-logs-and-locks-survive-a-rolling-upgrade
-  (with-open [cluster (version-1-cluster)]
+(defn- upgrade-from [version]
+  (with-open [cluster (cluster-at version)]
     (rolling/check! (into {} (for [server rolling/servers] [server (member/member (qt/node cluster server))]))
                     #(member/member (qt/restart! cluster %))
-                    1 2)))
+                    version current-version)))
+
+(deftest queues-logs-and-locks-survive-an-upgrade-from-version-1
+  (upgrade-from 1))
+
+(deftest queues-logs-and-locks-survive-an-upgrade-from-version-2
+  (upgrade-from 2))

@@ -2,8 +2,9 @@
   "Upgrades three servers of an earlier release one by one while clients write. `make upgrade` runs it.
 
   Every write has its own key and is sent once. An acknowledged write is lost if its key is missing. A write is doubled
-  if its key has another revision than the acknowledgement, or if the store's revision grew by more than the number of
-  keys."
+  if its key has another revision than the acknowledgement, or was modified after it was created.
+
+  If the earlier release has clients, one of each release works throughout: see `quorate.cluster.upgrade-client`."
   (:require [clojure.edn :as edn]
             [clojure.java.io :as io]
             [clojure.string :as str]
@@ -12,7 +13,9 @@
             [quorate.cluster.nodes :as nodes]
             [quorate.cluster.process :as process]
             [quorate.kv :as kv])
-  (:import (java.util.concurrent Callable ExecutorService Executors Future)))
+  (:import (java.io File)
+           (java.util List)
+           (java.util.concurrent Callable ExecutorService Executors Future)))
 
 (set! *warn-on-reflection* true)
 
@@ -23,6 +26,8 @@
 (def ^:private ready-seconds "Time limit for a server to see a quorum; generous, since the processors may be busy." 400)
 (def ^:private settle-seconds "Time limit for the cluster to reach the new release's level." 60)
 (def ^:private clients-level "The cluster version that clients need." 2)
+
+(def ^:private session-ms "The clients' session timeout: the default." 10000)
 
 (def ^:private failures (atom 0))
 
@@ -84,23 +89,75 @@
   [^ExecutorService pool f xs]
   (mapv #(.get ^Future %) (mapv #(.submit pool ^Callable (fn [] (f %))) xs)))
 
-(defn- revision [etag]
-  (parse-long (str/replace etag "\"" "")))
-
-(defn- mark!
-  "Writes `path` and returns the store's revision."
-  [server path]
-  (or (process/eventually 30 #(let [answer (http/put server path "mark")]
-                                (when (= 201 (:status answer)) (revision (:etag answer)))))
+(defn- mark! [server path]
+  (or (process/eventually 30 #(#{200 201 204} (:status (http/put server path "mark"))))
       (throw (ex-info (str "The server on port " (:port server) " accepted no write within 30 s.\n"
                            (process/report server)) {}))))
 
+;; --------------------------------------------------------------------------------------------------- clients
+
+(defn- launch-client [servers {:keys [library classpath]} own other]
+  (let [err           (doto (File/createTempFile "quorate-client" ".err") .deleteOnExit)
+        ^List command (conj process/java "-Xlog:disable" (str "-Dquorate.library=" library)
+                            "-cp" (str classpath ":tests/cluster") "clojure.main" "-m" "quorate.cluster.upgrade-client"
+                            (pr-str (clients/options servers :session-ms session-ms)) own other)]
+    {:name own, :err err, :process (.start (.redirectError (ProcessBuilder. command) err))}))
+
+(defn- start-clients
+  "A working client of each release; none if the earlier one has no clients."
+  [old new servers]
+  (when (<= clients-level (:level old))
+    (let [both [(launch-client servers old "old" "new") (launch-client servers new "new" "old")]]
+      ;; Both watch before either writes.
+      (doseq [command [:report :start], client both]
+        (clients/ask-all client command))
+      both)))
+
+(defn- check-clients-work
+  "Each client must write, see changes and consume jobs from now on."
+  [both stage]
+  (doseq [client both
+          :let [report    #(clients/ask-all client :report)
+                counts    (fn [{:keys [written seen consumed]}] [written (seen "old") (seen "new") consumed])
+                before    (counts (report))
+                advanced? #(every? true? (map < before (counts %)))
+                _         (clients/eventually #(let [now (report)] (or (seq (:failures now)) (advanced? now))))
+                now       (report)]]
+    (check (and (empty? (:failures now)) (advanced? now)) (str "the " (:name client) " client works " stage) now)))
+
+(defn- check-clients-finish
+  "Each client must have seen all writes of both, consumed all jobs of the other, and kept its session."
+  [both]
+  (let [written (into {} (for [client both] [(:name client) (:written (clients/ask-all client :stop))]))]
+    (doseq [[{own :name :as client} other] [both (reverse both)]
+            :let [expected {:seen written, :consumed (written (:name other)), :failures []}
+                  found    #(select-keys (clients/ask-all client :report) (keys expected))]]
+      (check (clients/eventually #(= expected (found))) (str "the " own " client missed no change and no job") (found)))
+    (doseq [{own :name :as client} both
+            :let [found (clients/ask-all client :final)]]
+      (check (= {:counter (written own), :jobs-left 0, :lock-held? true, :others-lock-free? false, :ephemeral? true
+                 :failures []}
+                found)
+             (str "the " own " client kept its writes and its session") found))
+    (doseq [client both
+            :let [status (clients/exit! client)]]
+      (check (= 0 status) (str "the " (:name client) " client's exit status") status))))
+
 ;; ----------------------------------------------------------------------------------------------------- checks
+
+(defn- stored-revisions
+  "The revisions at which each of the written keys was created and last modified."
+  [store]
+  (loop [found [], options nil]
+    (let [{:keys [entries more?] :as page} @(kv/raw-scan store (.getBytes "upgrade/" "UTF-8") options)
+          found (into found (map (juxt :create-revision :mod-revision)) entries)]
+      (if more? (recur found {:after (:next page)}) found))))
 
 (defn- check-writes
   "Compares each server's own state with the acknowledged writes."
-  [pool servers written grown]
-  (let [acknowledged (filter val written)]
+  [pool servers written revisions]
+  (let [acknowledged (filter val written)
+        modified     (remove #(apply = %) revisions)]
     (check (< 100 (count acknowledged)) "writes acknowledged" (count acknowledged))
     (println (format "        %-62s %d" "writes refused or not answered; they may have taken effect"
                      (- (count written) (count acknowledged))))
@@ -113,10 +170,9 @@
                             found)]
         (check (empty? lost) (str "lost writes, on port " (:port server))
                (str (count lost) (when (seq lost) (str ", " (ffirst lost)))))
-        (check (and (empty? doubled) (= grown (count there)))
+        (check (and (empty? doubled) (empty? modified) (= (count revisions) (count there)))
                (str "doubled writes, on port " (:port server))
-               (str (max (count doubled) (- (long grown) (count there))) " (" (count there) " keys, " grown
-                    " revisions)"))))))
+               (str (max (count doubled) (count modified)) " (" (count there) " of " (count revisions) " keys)"))))))
 
 (defn- check-downgrade
   "The earlier release must refuse the directory if the level has risen, and otherwise serve from it."
@@ -140,30 +196,50 @@
                   (filter #(str/includes? (str @message) (str "localhost:" (:port %))) (concat upgraded outdated)))]
     (check (process/eventually settle-seconds #(= outdated (named))) "connect names the outdated servers" @message)))
 
-(defn- check-client-admitted [waiting]
-  (with-open [^java.io.Closeable store @waiting]
-    (let [value (:value (kv/add!! store :upgraded 1))]
-      (check (= 1 value) "a client that waited for the upgrade can write" value))))
+(defn- check-client-admitted [store]
+  (let [value (:value (kv/add!! store :upgraded 1))]
+    (check (= 1 value) "a client that waited for the upgrade can write" value)))
+
+(defn- status [server]
+  (-> (http/fetch server "/_node") :text edn/read-string :status))
+
+(defn- check-held-back
+  "The `upgraded` servers must stay at the level of release `old`, and name the `outdated` ones as the reason."
+  [old upgraded outdated]
+  (let [expected [(:level old) (sort (map #(str "localhost:" (:port %)) outdated))]
+        found    #(distinct (map (comp (juxt :level :level-behind) status) upgraded))]
+    (check (process/eventually settle-seconds #(= [expected] (found))) "the level, and the servers that hold it back"
+           (pr-str (found)))))
+
+(defn- steps
+  "Which server to replace next, and by which release. Rolling back to 0.3.0 or earlier needs manual steps."
+  [old new]
+  (concat [[0 new] [1 new]]
+          (when (<= clients-level (:level old)) [[0 old] [0 new]])
+          [[2 new]]))
 
 (defn- replace-all
-  "Replaces each server by one of release `new`, and waits until it is ready."
-  [old new servers]
-  (doseq [i (range 3)]
+  "Replaces the servers one by one, and waits until each is ready."
+  [old new servers both]
+  (doseq [[i release] (steps old new)]
     (Thread/sleep (long calm-ms))
     (let [server (nth @servers i)
+          stage  (str "port " (:port server) " was " (if (identical? new release) "upgraded" "rolled back"))
           before (term @servers)
           took   (process/terminate server)]
-      (swap! servers assoc i (wait-ready (launch new (:variables server))))
+      (swap! servers assoc i (wait-ready (assoc (launch release (:variables server)) :new? (identical? new release))))
       (let [elections (- (long (term @servers)) (long before))]
-        (check (and took (<= elections 1)) (str "elections while the server on port " (:port server) " was replaced")
-               elections))
-      (when (and (< i 2) (< (:level old) clients-level))
-        (apply check-client-refused (split-at (inc i) @servers))))))
+        (check (and took (<= elections 1)) (str "elections while " stage) elections))
+      (check-clients-work both (str "after " stage))
+      (let [{upgraded true, outdated false} (group-by (comp boolean :new?) @servers)]
+        (when (and outdated (< (:level old) (:level new)))
+          (check-held-back old upgraded outdated))
+        (when (and outdated (< (:level old) clients-level))
+          (check-client-refused upgraded outdated))))))
 
 (defn- check-voters [servers stage]
   ;; Release 0.2.0 has no metric for this.
-  (let [members #(-> (http/fetch % "/_node") :text edn/read-string :status :members)
-        voters  (fn [] (mapv #(count (filter :voter (members %))) servers))]
+  (let [voters (fn [] (mapv #(count (filter :voter (:members (status %)))) servers))]
     (check (process/eventually settle-seconds #(= [3 3 3] (voters))) (str "voters " stage) (voters))))
 
 (defn- check-level
@@ -179,21 +255,29 @@
                                              ports)))
         _       (check-voters @servers "before the upgrade")
         _       (check-level @servers old)
-        began   (mark! (first @servers) "/first")
+        _       (mark! (first @servers) "/first")
         _       (System/setProperty "quorate.library" (:library new))
         waiting (future (clients/connect @servers :connect-timeout-ms (* 1000 ready-seconds)))
+        both    (start-clients old new @servers)
         stop?   (atom false)
         load    (mapv #(future (write-until servers stop? %)) (range writers))]
     (try
-      (replace-all old new servers)
+      (check-clients-work both "before the upgrade")
+      (replace-all old new servers both)
       (check-voters @servers "after the upgrade")
       (check-level @servers new)
-      (Thread/sleep (long calm-ms))
-      (finally (reset! stop? true)))
-    (let [written (into {} (map deref) load)
-          grown   (- (long (mark! (first @servers) "/last")) (long began) 1)]
-      (check-writes pool @servers written grown))
-    (check-client-admitted waiting)
+      ;; Long enough for a session to expire, should the new servers not renew it.
+      (Thread/sleep (long (if both (+ session-ms calm-ms) calm-ms)))
+      (check-clients-work both "at the new level")
+      (some-> both check-clients-finish)
+      (finally
+        (reset! stop? true)
+        (run! process/kill-9 both)))
+    (let [written (into {} (map deref) load)]
+      (mark! (first @servers) "/last")
+      (with-open [^java.io.Closeable store @waiting]
+        (check-writes pool @servers written (stored-revisions store))
+        (check-client-admitted store)))
     (check-downgrade old new (first @servers))))
 
 (defn -main
