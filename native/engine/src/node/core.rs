@@ -124,8 +124,9 @@ pub struct DiskSpace {
 pub struct Diagnostics {
     /// When the leader's appends arrived.
     pub arrivals: Arrivals,
-    /// While the cluster's level is lower than this node's: names of the members that may not support the latter.
-    pub behind: Mutex<Vec<String>>,
+    /// While the cluster's level is lower than this node's: each member's name and the highest version that it is
+    /// known to support.
+    pub versions: Mutex<Vec<(String, u16)>>,
     /// What happened lately.
     pub events: EventLog,
     /// What this node waits for before it has a cluster.

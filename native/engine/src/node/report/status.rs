@@ -263,8 +263,9 @@ fn vector(items: impl Iterator<Item = String>) -> String {
 }
 
 fn level(core: &Core, edn: Edn) -> Edn {
-    let behind: Vec<String> = core.diagnostics.behind.lock().iter().map(|name| quote(name)).collect();
-    let edn = edn.raw("level", core.applier.progress.borrow().level);
+    let level = core.applier.progress.borrow().level;
+    let behind: Vec<String> = core.behind(level + 1).iter().map(|name| quote(name)).collect();
+    let edn = edn.raw("level", level);
     if behind.is_empty() { edn } else { edn.raw("level-behind", format_args!("[{}]", behind.join(" "))) }
 }
 

@@ -67,6 +67,13 @@ impl Core {
         self.require(version & !MAPPED, "This operation").err()
     }
 
+    /// The names of the members that are not known to support `version`, in order.
+    pub fn behind(&self, version: u16) -> Vec<String> {
+        let versions = self.diagnostics.versions.lock();
+        let lacking = versions.iter().filter(|(_, supported)| *supported < version.min(self.config.level));
+        lacking.map(|(name, _)| name.clone()).collect()
+    }
+
     /// Checks that the cluster uses `version`. Fails with `Unavailable` otherwise, and names the members that
     /// are behind. `what` begins that sentence.
     pub fn require(&self, version: u16, what: &str) -> Result<(), Failure> {
@@ -74,7 +81,7 @@ impl Core {
         if active >= version {
             return Ok(());
         }
-        let behind = self.diagnostics.behind.lock().join(", ");
+        let behind = self.behind(version).join(", ");
         let who = if behind.is_empty() { "the leader has yet to check".into() } else { format!("not yet {behind}") };
         let message = format!(
             "{what} needs cluster version {version}, but the cluster stays at version {active} until every member \
@@ -84,8 +91,8 @@ impl Core {
     }
 }
 
-/// Raises the cluster version while this node leads, and keeps its directory and `Diagnostics::behind` in step. Runs
-/// until dropped.
+/// Raises the cluster version while this node leads, and keeps its directory and `Diagnostics::versions` in step.
+/// Runs until dropped.
 pub async fn run(core: &Arc<Core>, raft: RaftNode) {
     let (mut noted, mut complained) = (0, false);
     let mut leadership = core.leadership.subscribe();
@@ -104,7 +111,7 @@ pub async fn run(core: &Arc<Core>, raft: RaftNode) {
         if active < core.config.level {
             poll(core, &raft, active).await;
         } else {
-            core.diagnostics.behind.lock().clear();
+            core.diagnostics.versions.lock().clear();
         }
         // A new leader checks immediately, so that a new cluster starts with the right version.
         drop(tokio::time::timeout_at(aligned::next(POLL_INTERVAL), leadership.changed()).await);
@@ -128,20 +135,20 @@ async fn poll(core: &Arc<Core>, raft: &RaftNode, active: u16) {
     }
 }
 
-/// The highest cluster version that this node and all members support. Updates `Diagnostics::behind`.
+/// The highest cluster version that this node and all members support. Updates `Diagnostics::versions`.
 async fn common(core: &Core, raft: &RaftNode) -> u16 {
     if core.config.is_partition() {
         // Asking the replicas is not enough: the partition may move to any server, and until all are upgraded, any
         // of them may be rolled back.
         return core.parent.upgrade().map_or(0, |server| server.applier.progress.borrow().level);
     }
-    let (mine, member_versions) = (core.config.level, member_versions(core, raft).await);
-    let behind = member_versions.iter().filter(|(_, version)| version.is_none_or(|version| version < mine));
-    let mut behind: Vec<String> = behind.map(|(name, _)| name.clone()).collect();
-    behind.sort();
-    *core.diagnostics.behind.lock() = behind;
     // A member that does not answer may support none.
-    member_versions.iter().map(|(_, version)| version.unwrap_or(0)).min().unwrap_or(0).min(mine)
+    let answers = member_versions(core, raft).await.into_iter();
+    let mut versions: Vec<_> = answers.map(|(name, version)| (name, version.unwrap_or(0))).collect();
+    versions.sort();
+    let lowest = versions.iter().map(|(_, version)| *version).min().unwrap_or(0);
+    *core.diagnostics.versions.lock() = versions;
+    lowest.min(core.config.level)
 }
 
 /// Each member's name and the cluster version of its release; `None` if it does not answer.

@@ -90,7 +90,7 @@ impl Call<'_> {
                 Ok(None) => drop(timeout(core.call_timeout(), placed.changed()).await),
                 Err(failure) if calls::is_retryable(&failure) || failure.code == Code::Overloaded => {
                     // A new cluster needs a moment to agree on its version, but an upgrade is not worth waiting for.
-                    if begun.elapsed() > core.call_timeout() * 5 && !core.diagnostics.behind.lock().is_empty() {
+                    if begun.elapsed() > core.call_timeout() * 5 && !core.behind(REQUIRED_VERSION).is_empty() {
                         core.require(REQUIRED_VERSION, "A split")?;
                     }
                     self.waiting = failure.message;

@@ -136,7 +136,7 @@ fn an_older_release_is_refused_by_name_as_newcomer_and_as_member() {
     cluster.servers.insert("d".into(), address.clone());
     cluster.run("d", 0);
     let sentence = "Node \\\"d\\\" runs an older release than its cluster: it supports cluster version 0, \
-         and the cluster uses version 2.";
+         and the cluster uses version 3.";
     cluster.eventually("the refusal of d", |nodes| says(&nodes["d"], sentence));
     let added = cluster.runtime.block_on(cluster.nodes["a"].add_member("d", &address, true, TIMEOUT)).unwrap_err();
     assert!(added.message.contains("runs an older release than its cluster"), "{added}");
@@ -149,4 +149,24 @@ fn an_older_release_is_refused_by_name_as_newcomer_and_as_member() {
     cluster.run("d", CLUSTER_VERSION);
     cluster.add("c", "k");
     assert!(cluster.has("d", "k"));
+}
+
+/// Every member of an earlier release used to count as behind, whichever version was needed. A node that was still
+/// catching up then took its cluster for one without version 2.
+#[test]
+fn only_members_that_lack_the_needed_version_are_named() {
+    let mut cluster = Cluster::start(&["a", "b", "c"], 1);
+    cluster.eventually("level 1", |nodes| nodes.values().all(|node| says(node, ":level 1 ")));
+    cluster.run("b", 2);
+    cluster.run("a", CLUSTER_VERSION);
+    let names = |node: &Node, version, who| node.core().require(version, "This").unwrap_err().message.contains(who);
+    cluster.eventually("only c to hold back version 2", |nodes| {
+        let node = &nodes["a"];
+        says(node, ":level 1 :level-behind [\"c\"]")
+            && names(node, 2, "(not yet c)")
+            && names(node, 3, "(not yet b, c)")
+    });
+    cluster.run("c", 2);
+    cluster.eventually("level 2", |nodes| says(&nodes["a"], ":level 2 :level-behind [\"b\" \"c\"]"));
+    assert_eq!(cluster.nodes["a"].core().require(2, "This"), Ok(()));
 }
