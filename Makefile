@@ -1,5 +1,5 @@
 # A command that lacks a tool names it and stops. `make deps` installs missing Debian packages.
-.PHONY: help deps build servers test test-clients test-console openapi test-deployments test-packages test-platforms verify fix repl demo cluster jar dist clean bench profile bench-report bench-drop-in bench-coordination bench-clients bench-store bench-ycsb scale powercut torture damage eio full soak fuzz verify-data sim mutants upgrade model growth churn
+.PHONY: help deps build servers test test-clients test-released test-console openapi test-deployments test-packages test-platforms verify fix repl demo cluster jar dist clean bench profile bench-report bench-drop-in bench-coordination bench-clients bench-store bench-ycsb scale powercut torture damage eio full soak fuzz verify-data sim mutants upgrade model growth churn
 .DEFAULT_GOAL := help
 
 help:    ## list the commands
@@ -14,6 +14,8 @@ test:    ## run all tests; the last line counts passed, failed and skipped ones
 	@dev/test.sh
 test-clients: deps    ## run the kv, data, lock, queue, log and model tests through clients: ON="embedded partitioned server"
 	@lein run -m quorate.connect.suites $(ON)
+test-released:    ## run the tests and examples of earlier releases against the current jars: RELEASE="0.3.0 0.4.0" ONLY=regex
+	@dev/deps.sh tests && tests/compatibility/run.sh $(RELEASE)
 test-deployments: deps    ## run the systemd, Compose and Kubernetes files as local processes, with rolling restarts under load
 	@QUORATE_ALL_DEPLOYMENTS=1 tests/cluster/run.sh quorate.cluster.deployment-test
 test-packages:    ## get Quorate in each way there is, from empty folders: deps.edn, Leiningen, Maven, Gradle (3 minutes after `make jar`)
@@ -37,7 +39,7 @@ dist: deps    ## build the jar and the archive for Linux and macOS on x86-64 and
 	@PLATFORMS="$(PLATFORMS)" dev/release.sh
 clean: deps    ## delete all build output
 	@lein clean && cargo clean
-upgrade: deps    ## upgrade three servers of an earlier release one by one, under load: FROM=0.3.0
+upgrade: deps    ## upgrade three servers of an earlier release one by one, under load, beside old and new clients: FROM=0.4.0
 	@dev/upgrade.sh "$(FROM)"
 model: deps    ## check queues, logs, locks and atoms against a model, under random faults: SEEDS=30 FROM=1 STEPS=500
 	@lein run -m quorate.model $(or $(FROM),1) $(or $(SEEDS),30) $(or $(STEPS),500)
