@@ -49,7 +49,9 @@
                                                    ["expected" (describe expected) "but got" (describe actual)
                                                     message])))))
     (defmethod test/report :end-test-var [{v :var}]
-      (finish! (str (symbol v))))
+      ;; A test may run tests of its own.
+      (when (some #{v} vars)
+        (finish! (str (symbol v)))))
     (try (binding [*out* output] (test/test-vars vars))
          (catch Throwable e (swap! failures conj (describe e))))
     (when (seq @failures)
