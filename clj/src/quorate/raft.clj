@@ -64,6 +64,7 @@
             [quorate.impl.node :as node]
             [quorate.impl.node.closing :as closing]
             [quorate.impl.node.commands :as commands]
+            [quorate.impl.node.exceptions :as exceptions]
             [quorate.impl.node.members :as members]
             [quorate.impl.node.opening :as opening]
             [quorate.impl.node.outcomes :as outcomes]
@@ -112,7 +113,9 @@
   (let [config (if (= :kv (:machine checked)) checked (channels/with-channels checked))
         rt     (opening/start config)]
     (channels/start! (:name rt) config (fn [event] (rpc/event! rt event)))
-    (node-of rt)))
+    (let [node (node-of rt)]
+      (watches/started! rt)
+      node)))
 
 (defn start
   "Starts this server's node and returns it: a map-like value with fluree's keys `:id :config :this-server :other-servers
@@ -200,6 +203,9 @@
   (60000), the node logs a warning and closes without it. Everything else takes seconds at most. Before the node stops serving,
   `lead!` functions are interrupted, and queue workers get two seconds to finish their jobs. The snapshot functions of a
   `:state-machine` are not called: call [[snapshot!]] before, while their resources are still open.
+
+  After `close` returns, no call of the state machine, the reducer, a snapshot function or `:state-hash` begins; entries that are left
+  are applied at the next start. It waits five seconds for a call that is running, then logs a warning and returns.
 
   A leader transfers its leadership if a quorum remains, and requests in flight get up to a second to complete."
   [node]
@@ -326,6 +332,7 @@
       :certificates                         with TLS: [{:kind :file :expires-ms :expiring} ...]
       :last-problems                        recent values of :problem, [{:problem :ms-ago} ...]
       :last-error                           {:where :message :at} of the last error in one of your functions, if any
+      :warning                              present once a :state-machine without :state-hash has thrown: replicas may differ
       :messages-dropped                     with your own transport: messages dropped because :send-rpc-fn was too slow
 
   More keys may follow. A member with a client port has `:clients`, `{:listen :connected :registered :connections}`. A client has `:role :client`,
@@ -333,7 +340,11 @@
 
   After `close` it returns the last status, with `:role :closed`."
   [node]
-  (node/status (runtime node)))
+  (let [rt     (runtime node)
+        status (watches/shown! rt (node/status rt))]
+    (if-let [warning (exceptions/warning rt status)]
+      (apply array-map (concat (mapcat identity status) [:warning warning]))
+      status)))
 
 (defn metrics
   "The node's current metrics in Prometheus' text format. Throws ex-info `:raft/shutdown` after `close`."
@@ -357,7 +368,8 @@
   leader, and `:vote` is known only for this server. `:timeout` is nil; `:timeout-at` is when an election timer set now would
   expire. The raft state can be used in place of the node."
   [node]
-  (node/raft-state (runtime node)))
+  (let [rt (runtime node)]
+    (watches/shown! rt (node/raft-state rt))))
 
 (defn get-raft-state
   "Calls `callback` with the [[raft-state]], on the callbacks thread. Returns true. Throws ex-info `:raft/overloaded` when 65,536
@@ -477,12 +489,17 @@
       :server          this server
       :old-raft-state :new-raft-state   see `raft-state`
 
+  A watch that is added within one election timeout of [[start]] first gets the event that brought the current leader, if there is
+  one, unless you may know of it already: you have sent a request, such as an entry or a [[sync]], or read a status or raft state that
+  names a leader. With `{:current? true}` in `opts` any new watch gets that event, and with false none does.
+
   Each watch gets the events after it was added, once and in order. A slow watch does not delay others; it misses events, with a
   warning in the log, only when 1,024 are waiting for it. Exceptions of `f` are logged and reported. Throws ex-info `:raft/invalid`
   for another event type or an `f` that is not a function, `:raft/overloaded` beyond 1,024 watches."
   ([node key f] (add-leader-watch node key f nil))
-  ([node key f event-type]
-   (watches/add! (runtime node) key f event-type)))
+  ([node key f event-type] (add-leader-watch node key f event-type nil))
+  ([node key f event-type opts]
+   (watches/add! (runtime node) key f event-type (:current? (options/check! `add-leader-watch #{:current?} opts)))))
 
 (defn remove-leader-watch
   "Removes the leader watch under `key`, if there is one. Returns true."
@@ -600,8 +617,8 @@
 (defn rebuild!
   "Replaces this node's state, which the status lists as `:diverged`, with the state of a member that agrees with the majority. Returns a
   CompletableFuture of the index from which on the states agree. A leader first transfers its leadership; this node applies nothing
-  meanwhile. `opts` may have `:timeout-ms` (600000). Not for a `:state-machine`. Fails with ex-info if no member could send a state; then
-  this node's state is unchanged."
+  meanwhile. `opts` may have `:timeout-ms` (600000). Fails with ex-info if no member could send a state; then
+  this node's state is unchanged. Not for a `:state-machine`: close its node, move its directory and its state aside, and start it again."
   ([node] (rebuild! node nil))
   ([node opts]
    (let [rt (runtime node)]
@@ -612,7 +629,7 @@
 (defn summary
   "A line about `node`: name, role, term, leader, index."
   [node]
-  (let [{:keys [role term leader index]} (try (status node) (catch Exception _ {:role :unknown}))]
+  (let [{:keys [role term leader index]} (try (node/status (runtime node)) (catch Exception _ {:role :unknown}))]
     (str (:name (runtime node)) " " (some-> role name)
          (when term (str ", term " term))
          (when leader (str ", leader " leader))

@@ -72,3 +72,55 @@
             (pr-str (map (comp (juxt :name :index :diverged :agreed-index) raft/status) (vals nodes))))
         (is (thrown-with-msg? clojure.lang.ExceptionInfo #"cannot be replaced while the node runs"
                               (raft/rebuild! b)))))))
+
+(defn- summing
+  "A configuration whose state machine sums its entries in the atom `sum`, and throws at 7 if `throws?`."
+  [config sum throws?]
+  (assoc config
+         :state-machine    (fn [n _] (if (and throws? (= 7 n)) (throw (Exception. "as asked")) (swap! sum + n)))
+         :snapshot-reify   (fn [] @sum)
+         :snapshot-write   (fn [_file _state])
+         :snapshot-install (fn [state _index] (reset! sum state))
+         :snapshot-xfer    (fn [_state _server])))
+
+;; A restart used to clear the only trace of the exception, and the advice was rebuild!, which is refused.
+(deftest the-advice-for-a-state-machine-that-threw-on-one-server-works
+  (let [configs (atom {})
+        sums    (atom {})
+        running (atom {})
+        start!  (fn [server hash? throws?]
+                  (some-> (@running server) raft/close)
+                  (let [sum  (get (swap! sums assoc server (atom 0)) server)
+                        node (raft/start (cond-> (summing (@configs server) sum throws?)
+                                           hash? (assoc :state-hash #(deref sum))))]
+                    (get (swap! running assoc server node) server)))
+        status  #(raft/status (@running %))
+        patient {:timeout-ms 30000}]
+    (clusters/with-nodes
+      ["a" "b" "c"]
+      (fn [{:keys [this-server] :as config}]
+        (swap! configs assoc this-server config)
+        (start! this-server (not= "b" this-server) (= "b" this-server)))
+      (fn [node] (raft/close (@running (:this-server node))))
+      (fn [{:strs [a b]}]
+        (run! #(raft/submit!! a % patient) [1 7 2])
+        (raft/sync b patient)
+        (is (re-find #"threw on this server at entry 2\..*:state-hash.*aside" (:warning (status "b") "")))
+        (is (= [nil nil] [(:problem (status "b")) (:warning (status "a"))]))
+        @(raft/snapshot! b patient)
+        (raft/sync (start! "b" false false) patient)
+        (is (= 3 @(@sums "b")))
+        (is (re-find #"at entry 2\." (:warning (status "b") "")) "it survives a restart")
+        (start! "b" true false)
+        (raft/submit!! a 10 patient)
+        (is (eventually #(= ["b"] (map :server (:diverged (status "b"))))))
+        (is (re-find #"With a :state-machine, close that node" (:problem (status "b"))))
+        (raft/close (@running "b"))
+        (let [^java.io.File directory (:log-directory (@configs "b"))]
+          (is (.renameTo directory (java.io.File. (str directory "-aside")))))
+        (start! "b" true false)
+        (is (eventually #(clusters/formed? (vals @running))))
+        (raft/submit!! a 100 patient)
+        (is (agreed? @running 5))
+        (is (eventually (fn [] (everywhere? @running #(= [[] nil nil] ((juxt :diverged :problem :warning) %))))))
+        (is (= [120 120 120] (map deref (vals @sums))))))))

@@ -27,6 +27,8 @@ public final class Items {
     private final boolean whole;
     private final int end;
     private volatile int next;
+    /** Whether a runner's own thread does the work. Confined to that thread. */
+    boolean onWorker;
 
     private Items(IFn work, boolean whole, int next, int end) {
         this.work = work;
@@ -55,6 +57,10 @@ public final class Items {
 
     /** Claims the next item for the caller; returns -1 if there is none, or if another thread took over. */
     public int claim() {
+        if (onWorker) {
+            // An interrupt that one callback leaves behind must not fail the next.
+            Thread.interrupted();
+        }
         int item = next;
         return item != NONE && item < end && NEXT.compareAndSet(this, item, item + 1) ? item : NONE;
     }

@@ -34,6 +34,7 @@ public final class Runner {
     private final AtomicBoolean stopping = new AtomicBoolean();
     private final ClassLoader loader = Thread.currentThread().getContextClassLoader();
     private volatile boolean watched;
+    private volatile boolean expecting;
     /** This field and the next two are confined to the lookout. */
     private Items seen;
 
@@ -82,6 +83,14 @@ public final class Runner {
                 && tasks.offer(task)
                 // A task that was queued after the end marker would never run.
                 && !(stopping.get() && tasks.remove(task));
+    }
+
+    /** While {@code tasks} is true, a runner that relays is polled, and so runs {@code meanwhile}, even when idle. */
+    public void expect(boolean tasks) {
+        expecting = tasks;
+        if (tasks && !watched) {
+            guarded(this::watch);
+        }
     }
 
     /** The number of queued tasks. */
@@ -177,6 +186,7 @@ public final class Runner {
     /** Runs {@code task}. Returns false if another thread took over meanwhile, so that this one must end. */
     private boolean perform(Items task) {
         present = task;
+        task.onWorker = true;
         if (!watched && meanwhile != null) {
             guarded(this::watch);
         }
@@ -286,7 +296,7 @@ public final class Runner {
             if (!(task.endsAt(place) && tasks.isEmpty()) && looks >= patience()) {
                 relay(task, place);
             }
-        } else if (ended || looks >= LOOKS_IDLE) {
+        } else if (ended || (looks >= LOOKS_IDLE && !expecting)) {
             unwatch();
         }
     }
@@ -295,7 +305,7 @@ public final class Runner {
         Lookout.remove(this);
         watched = false;
         // A task that began just now may have seen the old flag.
-        if (present.place() != Items.NONE) {
+        if (present.place() != Items.NONE || (expecting && !ended)) {
             watch();
         }
     }

@@ -25,6 +25,7 @@
    :consistency   [":linearizable, :lease or :local" #{:linearizable :lease :local}]
    :learner?      flag
    :force?        flag
+   :current?      flag
    :replicas      ["an integer from 1 to 255" #(and (pos-int? %) (<= (long %) 255))]
    :ttl-ms        ["a positive whole number of milliseconds" pos-int?]
    :while-alive?  flag

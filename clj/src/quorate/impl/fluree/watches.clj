@@ -1,9 +1,13 @@
 (ns quorate.impl.fluree.watches
   "Leader watches: functions that are called when the leader changes, with events in fluree's format.
 
-  Each watch has its own lane, so a slow one only delays its own events."
+  Each watch has its own lane, so a slow one only delays its own events.
+
+  A new watch may begin with the event that brought the current leader. fluree/raft holds its first election one timeout
+  after the start, so its users expect a watch that they add by then to hear of it; here it may be over already."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
+            [quorate.impl.threads.pending :as pending]
             [quorate.impl.threads.report :as report]
             [quorate.impl.threads.task-queues :as task-queues]))
 
@@ -53,19 +57,32 @@
     (throw (errors/error :raft/overloaded (str "This node has " watches-max " leader watches, the maximum; remove one before adding " (pr-str k) ".")
                          {:limit watches-max}))))
 
-(defn add!
-  "Calls `f` for each change of the leader from now on, or only for those of `event-type`, unless that is nil. Replaces the watch
-  under `k`. Throws ex-info `:raft/invalid`, or `:raft/overloaded`."
-  [{:keys [leader-watches pool]} k f event-type]
-  (checked k f event-type (count (dissoc @leader-watches k)))
-  (swap! leader-watches assoc k {:fn f, :event-type event-type, :lane (task-queues/lane pool)})
-  true)
+(defn news
+  "The `:leader-news` of a runtime: `:last`, the last event that changed the leader, and `:until-ns`, the end of the
+  time in which a new watch gets it unasked. Also the lock that orders events and new watches."
+  []
+  (atom {}))
 
-(defn remove!
-  "Removes the watch under `k`, if there is one. A running call of its function is not interrupted."
-  [{:keys [leader-watches]} k]
-  (swap! leader-watches dissoc k)
-  true)
+(defn started!
+  "Call when `start` returns."
+  [{:keys [leader-news config]}]
+  (swap! leader-news assoc :until-ns (+ (System/nanoTime) (* 1000000 (long (:timeout-ms config))))))
+
+(defn shown!
+  "Notes that the application gets `state`, a status or a raft state, and so may know the leader. Returns `state`."
+  [{:keys [leader-news]} state]
+  (when (and (:leader state) (:until-ns @leader-news))
+    (swap! leader-news dissoc :until-ns))
+  state)
+
+(defn- unaware?
+  "True if the node has just started, and whoever adds the watch `k` cannot know of a leader."
+  [{:keys [leader-news leader-watches pending pool]} k]
+  (when-let [until (:until-ns @leader-news)]
+    (and (neg? (- (System/nanoTime) (long until)))
+         (not (pending/used? pending))
+         (not (task-queues/mine? pool))
+         (not (some-> (get @leader-watches k) :called? deref)))))
 
 (defn- present? [{:keys [leader-watches]} k watch]
   (identical? watch (get @leader-watches k)))
@@ -78,15 +95,47 @@
     (assoc told :old-raft-state new-raft-state, :new-raft-state old-raft-state)
     told))
 
-(defn notify!
-  "Calls each of `watchers`, watches by key, that is registered for `event`, unless it was replaced or removed meanwhile. Reports
-  exceptions."
-  [rt watchers event]
-  (let [told (as-fluree rt event)]
-    (doseq [[k {:keys [event-type lane] :as watch}] watchers
-            :when (and (or (nil? event-type) (= event-type (:event event)))
-                       (present? rt k watch))]
-      (when (= :full (task-queues/offer! lane (fn []
-                                          (when (present? rt k watch)
-                                            (report/reported [rt :watch {:key k}] ((:fn watch) (assoc told :key k)))))))
+(defn- tell!
+  "Calls `watch` if it is registered for `event`, unless it is replaced or removed first. Reports exceptions."
+  [{:keys [leader-news] :as rt} k {:keys [event-type lane called?] :as watch} event]
+  (when (and (or (nil? event-type) (= event-type (:event event)))
+             (present? rt k watch))
+    (let [call (fn []
+                 (when (locking leader-news (and (present? rt k watch) (vreset! called? true)))
+                   (report/reported [rt :watch {:key k}] ((:fn watch) (assoc (as-fluree rt event) :key k)))))]
+      (when (= :full (task-queues/offer! lane call))
         (log/warn "The leader watch" k "is too slow; an event was dropped:" (:message event))))))
+
+(defn add!
+  "Calls `f` for each change of the leader from now on, or only for those of `event-type`, unless that is nil. Begins
+  with the current leader if `current?` is true, or nil and the node has just started. Replaces the watch under `k`.
+  Throws ex-info `:raft/invalid`, or `:raft/overloaded`."
+  ([rt k f event-type] (add! rt k f event-type nil))
+  ([{:keys [leader-watches leader-news pool] :as rt} k f event-type current?]
+   (locking leader-news
+     (checked k f event-type (count (dissoc @leader-watches k)))
+     (let [current? (if (nil? current?) (unaware? rt k) current?)
+           watch    {:fn f, :event-type event-type, :lane (task-queues/lane pool), :current? current?
+                     :called? (volatile! false)}
+           event    (:last @leader-news)]
+       (swap! leader-watches assoc k watch)
+       (when (and current? (:new-leader event))
+         (tell! rt k watch event))))
+   true))
+
+(defn remove!
+  "Removes the watch under `k`, if there is one. A running call of its function is not interrupted."
+  [{:keys [leader-watches]} k]
+  (swap! leader-watches dissoc k)
+  true)
+
+(defn notify!
+  "Passes `event` to `watchers`, the watches by key when it happened, and to those added since that want the current
+  leader. A member's change of role without a leader is no event; a client's failure is."
+  [{:keys [leader-watches leader-news client?] :as rt} watchers {:keys [old-leader new-leader] :as event}]
+  (when (or client? old-leader new-leader)
+    (locking leader-news
+      (when (not= old-leader new-leader)
+        (swap! leader-news assoc :last event))
+      (doseq [[k watch] (into watchers (filter (comp :current? val)) @leader-watches)]
+        (tell! rt k watch event)))))

@@ -92,11 +92,10 @@
 (defn- state-capturer
   "Returns a function, for the apply thread, that captures the state or the `:state-hash` value in a vector. Returns
   nil if the node has neither."
-  [{:keys [machine config] :as rt}]
-  (let [{:keys [reducer state-hash]} config]
-    (cond
-      reducer    (fn [] [(machine/current machine)])
-      state-hash (fn [] (report/reported [rt :state-hash] [(state-hash)])))))
+  [{:keys [machine config state-hash] :as rt}]
+  (cond
+    (:reducer config) (fn [] [(machine/current machine)])
+    state-hash        (fn [] (report/reported [rt :state-hash] [(state-hash)]))))
 
 (defn digester
   "Returns `(fn [index])`, for the apply thread, which hashes the state at `index` in the background and sends the

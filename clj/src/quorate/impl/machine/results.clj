@@ -64,15 +64,25 @@
       (no-result (str "this client cannot decode its result. " (machine/said t)) nil t))))
 
 (defprotocol-once Batch
-  "Confined to the apply thread."
-  (add! [_ entry result])
-  (flush! [_]))
+  "Results that wait to be sent together."
+  (add! [_ entry result] "For the apply thread.")
+  (flush! [_] "For any thread; never waits for a user's function."))
 
-(defn- write! [out types ^Entry entry result]
+(defn- write!
+  "`payload` is nil if the result is unknown."
+  [out ^Entry entry payload]
   (-> out (wire/u64! (.-node entry)) (wire/u64! (.-incarnation entry)) (wire/u64! (.-sequence entry)))
-  (if (identical? machine/result-unknown result)
-    (-> out (wire/u8! errors/timeout-code) (wire/blob! (wire/utf-8 machine/within-a-snapshot)))
-    (-> out (wire/u8! 0) (wire/blob! (encode types (.-index entry) result)))))
+  (if payload
+    (-> out (wire/u8! 0) (wire/blob! payload))
+    (-> out (wire/u8! errors/timeout-code) (wire/blob! (wire/utf-8 machine/within-a-snapshot)))))
+
+(defn- send! [handle out]
+  (try
+    (session/control handle wire/op-results (wire/built out))
+    (catch clojure.lang.ExceptionInfo e
+      ;; The clients of a closed member ask another one.
+      (when-not (errors/closed? e)
+        (throw e)))))
 
 (defn batch
   "A Batch that sends results to the engine of a member."
@@ -82,18 +92,19 @@
         since (long-array 1)]
     (reify Batch
       (add! [this entry result]
-        (when-not @out
-          (vreset! out (wire/sink))
-          (aset since 0 (System/nanoTime)))
-        (write! @out types entry result)
-        (when (or (<= batch-bytes (wire/size @out)) (<= batch-ns (- (System/nanoTime) (aget since 0))))
-          (flush! this)))
+        ;; Encoding runs user code, so it must not hold the lock.
+        (let [payload (when-not (identical? machine/result-unknown result)
+                        (encode types (.-index ^Entry entry) result))]
+          (locking out
+            (when-not @out
+              (vreset! out (wire/sink))
+              (aset since 0 (System/nanoTime)))
+            (write! @out entry payload)
+            (when (or (<= batch-bytes (wire/size @out)) (<= batch-ns (- (System/nanoTime) (aget since 0))))
+              (flush! this)))))
       (flush! [_]
-        (when-let [full @out]
-          (vreset! out nil)
-          (try
-            (session/control handle wire/op-results (wire/built full))
-            (catch clojure.lang.ExceptionInfo e
-              ;; The clients of a closed member ask another one.
-              (when-not (errors/closed? e)
-                (throw e)))))))))
+        (when @out
+          (locking out
+            (when-let [full @out]
+              (vreset! out nil)
+              (send! handle full))))))))

@@ -10,7 +10,10 @@
             [quorate.impl.machine.session :as session]
             [quorate.impl.node :as node]
             [quorate.impl.node.commands :as commands]
+            [quorate.impl.node.polling :as polling]
+            [quorate.impl.node.restarts :as restarts]
             [quorate.impl.threads.background :as background]
+            [quorate.impl.threads.gate :as gate]
             [quorate.impl.threads.interrupts :as interrupts]
             [quorate.impl.threads.pending :as pending]
             [quorate.impl.threads.report :as report]
@@ -24,12 +27,18 @@
 (def ^:private ^:const join-ms "How long close waits for each thread." 5000)
 (def ^:private ^:const grace-ms "How long close waits for queue workers before it interrupts them." 2000)
 
-(defn- join-threads! [rt]
-  (doseq [^Thread thread @(:threads rt)
-          :when (not (identical? thread (Thread/currentThread)))]
-    (interrupts/join! thread join-ms)
-    (when (.isAlive thread)
-      (log/warn "The thread" (.getName thread) "is still busy; the node closes without waiting for it."))))
+(defn- now-ms ^long []
+  (quot (System/nanoTime) 1000000))
+
+(defn- join-threads!
+  "Waits for the polling threads, and for calls of the snapshot functions."
+  [{:keys [gate threads] :as rt}]
+  (let [end     (+ (now-ms) (long join-ms))
+        polling (interrupts/join-all! @threads join-ms)
+        calling (gate/await-others! gate (- end (now-ms)))]
+    (doseq [thread-name (into (set calling) (map #(.getName ^Thread %)) polling)]
+      (log/warn "The thread" thread-name "is still busy; the node closes without waiting for it."))
+    (restarts/closed! rt)))
 
 (defn- answer-the-rest!
   "Fails the requests that are still pending with `:raft/shutdown`."
@@ -52,7 +61,13 @@
     (runner/guarded "The handover failed."
       (session/control handle op-hand-over (byte-array [(if abruptly? 0 1)])))))
 
+(defn- stop-applying! [rt]
+  (gate/shut! (:gate rt))
+  (runner/guarded "Passing on the last results failed." (polling/flush! rt)))
+
 (defn- close-engine! [rt]
+  ;; No earlier: the handover and the last snapshot need the state machine.
+  (stop-applying! rt)
   (try
     (session/close! (:handle rt))
     (catch Throwable t
@@ -85,13 +100,10 @@
 (defn- snapshot-timeout-ms ^long [{:keys [config]}]
   (:snapshot-timeout-ms config config/snapshot-timeout-ms-default))
 
-(defn- now-ms ^long []
-  (quot (System/nanoTime) 1000000))
-
 (defn- await-snapshot!
-  "Takes a snapshot and waits for it. Returns its index, or nil on a timeout, or if the reducer has spent [[join-ms]] on a single entry.
-  Throws if the snapshot fails."
-  [{:keys [^AtomicLong applied ^AtomicLong snapshots-begun] :as rt}]
+  "Takes a snapshot and waits for it. Returns its index, or nil on a timeout, or if the reducer has spent [[join-ms]] on a single entry,
+  or has closed the node. Throws if the snapshot fails."
+  [{:keys [gate ^AtomicLong applied ^AtomicLong snapshots-begun] :as rt}]
   (let [timeout-ms (snapshot-timeout-ms rt)
         begun      (.get snapshots-begun)
         end        (+ (now-ms) timeout-ms (long join-ms))
@@ -102,7 +114,7 @@
             moves (or (not= at (.get applied)) (not= begun (.get snapshots-begun)))]
         (cond
           (not= ::not-yet found)               found
-          (> now end)                          nil
+          (or (> now end) (gate/shut? gate))   nil
           moves                                (recur (.get applied) now)
           (> (- now since) (long join-ms))     nil
           :else                                (recur at since))))))
@@ -114,11 +126,11 @@
 (defn- leave-snapshot!
   "Writes a snapshot if a reducer has applied entries since the last one, so that the next start, maybe with another reducer, applies only
   new entries. Errors do not prevent the close."
-  [rt]
+  [{:keys [gate] :as rt}]
   (when (news? rt)
     (try
-      (when (nil? (await-snapshot! rt))
-        (without-snapshot! rt "it was not written in time."))
+      (when (or (gate/shut? gate) (nil? (await-snapshot! rt)))
+        (without-snapshot! rt (if (gate/shut? gate) "its reducer closed it." "it was not written in time.")))
       (catch Exception e
         (without-snapshot! rt (or (:reason (ex-data e)) (machine/said e)))))))
 
@@ -206,11 +218,20 @@
   "The `:ended` promises of the nodes that this thread is closing. A `:close-fn` that closes one must not wait for it."
   #{})
 
-(defn- await-close [{:keys [ended] :as rt}]
-  (let [ms (if (or (mine? rt) (*closing* ended)) 0 (+ (snapshot-timeout-ms rt) (* 11 (long join-ms))))]
-    (interrupts/uninterrupted #(deref ended ms :closed))))
+(defn- await-close
+  "Waits until the node is closed. On a thread that close itself waits for, only until its state machine has stopped."
+  [{:keys [ended gate machine] :as rt}]
+  (let [ms    (+ (snapshot-timeout-ms rt) (* 11 (long join-ms)))
+        own?  (or (mine? rt) (gate/inside? gate))
+        wait? (not (or own? (*closing* ended)))]
+    (when (and own? machine (not (realized? ended)) (not (*closing* ended)))
+      (gate/await-shut! gate ms)
+      (gate/await-others! gate join-ms))
+    (interrupts/uninterrupted #(deref ended (if wait? ms 0) :closed))))
 
 (defn- close-all! [rts abruptly?]
+  ;; A state machine that closes its own node wants no further entry, whoever finishes the close.
+  (run! stop-applying! (filter (comp gate/inside? :gate) rts))
   (let [claimed (filterv background/begin-close! rts)]
     (binding [*closing* (into *closing* (map :ended) claimed)]
       (run! #(drain! % abruptly?) claimed)

@@ -6,6 +6,7 @@
             [quorate.impl.config :as config]
             [quorate.impl.config.client :as client-config]
             [quorate.impl.config.client-port :as client-port]
+            [quorate.impl.config.conventions :as conventions]
             [quorate.impl.fluree.monitor :as monitor]
             [quorate.impl.fluree.registered :as registered]
             [quorate.impl.fluree.user-transport :as user-transport]
@@ -19,11 +20,14 @@
             [quorate.impl.node.closing :as closing]
             [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.node.connecting :as connecting]
+            [quorate.impl.node.exceptions :as exceptions]
             [quorate.impl.node.members :as members]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.node.polling :as polling]
+            [quorate.impl.node.restarts :as restarts]
             [quorate.impl.threads.background :as background]
             [quorate.impl.threads.blocking-calls :as blocking-calls]
+            [quorate.impl.threads.gate :as gate]
             [quorate.impl.threads.pending :as pending]
             [quorate.impl.threads.report :as report]
             [quorate.impl.threads.runner :as runner]
@@ -126,6 +130,25 @@
           index (.-index entry)]
       (LazyMap. (fn [leads] (assoc (merge base leads) :term term, :index index, :commit index, :latest-index index)) leads))))
 
+(defn- gated
+  "`config` with its state machine, reducer and snapshot functions behind `gate`."
+  [config gate]
+  (let [wrap (fn [config ks f] (reduce #(cond-> %1 (get %1 %2) (update %2 (partial f gate))) config ks))]
+    ;; The wrappers hide the arities, from which the convention is inferred.
+    (-> (cond-> config (user-snapshots/present? config) (assoc :callbacks (user-snapshots/kind config)))
+        (wrap [:state-machine :reducer] gate/step-fn)
+        (wrap (conj conventions/snapshot-keys :state-hash) gate/guarded))))
+
+(defn- entry-failed
+  "The function that hears of each entry that failed, or that the gate refused."
+  [reports ^AtomicBoolean skipped runtime]
+  (let [report! (report/often reports)]
+    (fn [where error data]
+      (if (gate/refusal? error)
+        (.set skipped true)
+        (do (report! where error data)
+            (exceptions/note! @runtime (:index data)))))))
+
 (defn- machine-for [{:keys [this-server reducer state-machine initial-state] :as config} base leadership failed!]
   (cond
     reducer       (machine/reducer-machine (config/server-text this-server) reducer initial-state
@@ -134,6 +157,14 @@
                                                     (codec/machine-types config) (partial failed! :state-machine))
                     (user-snapshots/present? config) (user-snapshots/user-machine config))
     :else         nil))
+
+(defn- pass-on-held!
+  "Passes on the entries that a slow callback holds back, and the results that a slow state machine does."
+  [{:keys [pending gate] :as rt}]
+  (.flush (pending/outbox pending))
+  ;; Close does it from then on. Once the callbacks thread has ended, callbacks would run on this one.
+  (when-not (gate/shut? gate)
+    (polling/flush! rt)))
 
 (defn- assembled
   "The runtime of the open engine `handle`, before its polling threads start."
@@ -144,8 +175,11 @@
         leadership (atom {:status :follower, :leader nil, :term 0})
         base       {:config config, :this-server this, :other-servers others}
         waiters    (if (config/client? config) (pending/pending client-ring-places) (pending/pending))
-        ;; A callback may wait for an entry that is still in the outbox.
-        callbacks  (runner/relay (str "quorate-callbacks-" text) Integer/MAX_VALUE #(.flush (pending/outbox waiters)))
+        gate       (gate/gate)
+        guarded    (gated config gate)
+        skipped    (AtomicBoolean.)
+        runtime    (promise)
+        callbacks  (runner/relay (str "quorate-callbacks-" text) Integer/MAX_VALUE #(pass-on-held! @runtime))
         pool       (task-queues/pool (str "quorate-lane-" text))
         reports    {:config config, :last-error (atom nil), :error-lane (task-queues/lane pool)}]
     (node/runtime
@@ -156,7 +190,13 @@
              :opaque-id       (rand-int 100000)
              :servers         (into {} (map (juxt config/server-text identity)) (conj (config/names config) this))
              :identity        (atom nil)
-             :machine         (machine-for config base leadership (report/often reports))
+             :machine         (machine-for guarded base leadership (entry-failed reports skipped runtime))
+             :state-hash      (:state-hash guarded)
+             :gate            gate
+             :skipped         skipped      ; whether the gate has refused an entry
+             :gathered        (polling/gathered {:handle handle, :config config})
+             :threw-at        (atom nil)   ; see quorate.impl.node.exceptions
+             :runtime         runtime      ; of the complete runtime, for the functions made here
              :pending         waiters
              :applied         (AtomicLong.)
              :snapshots-begun (AtomicLong.)
@@ -167,6 +207,7 @@
              :last-status     (atom {})
              :leadership      leadership
              :leader-watches  (atom {})
+             :leader-news     (watches/news)
              :last-raft-state (atom nil)
              :kv-watches      (atom {})
              :kv-probes       (atom {})
@@ -229,6 +270,7 @@
 (defn- with-hooks [rt]
   (let [{:keys [machine] :as rt} (with-questions (with-types rt))]
     (user-snapshots/attach! machine rt)
+    (deliver (:runtime rt) rt)
     (assoc (with-courier rt)
            :on-leader    (fn [text] (leader-event! rt text))
            :on-routes    (fn [edn] (partitions/reroute! rt (:routes (codec/read-text edn))))
@@ -278,14 +320,19 @@
   (let [snapshot? (snapshot? rt)]
     (when-not snapshot?
       (user-snapshots/tried! (:machine rt)))
-    (start-threads! rt)
-    (await-disk! rt (and snapshot? (user-snapshots/present? config)))
-    (user-snapshots/await-restored! (:machine rt))))
+    (exceptions/recall! rt snapshot?)
+    (let [threw? (some? @(:threw-at rt))]
+      (start-threads! rt)
+      (await-disk! rt (and snapshot? (user-snapshots/present? config)))
+      (user-snapshots/await-restored! (:machine rt))
+      (when threw?
+        (exceptions/warn! rt)))))
 
 (defn start
   "Opens the engine for `config`, [[config/checked]], and starts the node's threads. Returns the runtime. Throws ex-info; then nothing of it is left."
   [config]
   (user-snapshots/check! config)
+  (restarts/await-previous! config)
   (let [handle (session/open (config/for-engine config))
         rt     (try
                  (with-hooks (assembled (client-port/redacted config) handle))

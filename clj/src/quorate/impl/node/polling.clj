@@ -11,11 +11,14 @@
             [quorate.impl.machine.results :as results]
             [quorate.impl.machine.session :as session]
             [quorate.impl.node.answers :as answers]
+            [quorate.impl.threads.gate :as gate]
             [quorate.impl.threads.pending :as pending]
             [quorate.impl.threads.runner :as runner])
   (:import (java.nio ByteBuffer)
+           (java.nio.file CopyOption Files Path StandardCopyOption)
            (java.util ArrayList)
-           (java.util.concurrent.atomic AtomicLong)
+           (java.util.concurrent CountDownLatch)
+           (java.util.concurrent.atomic AtomicBoolean AtomicLong)
            (quorate.impl Records)
            (quorate.impl.machine Machine)
            (quorate.impl.threads.pending Immediate)
@@ -148,14 +151,28 @@
     nil            (log/warn failure what)
     (log/warn (str what ": " (ex-message failure)))))
 
-(defn- write-snapshot! [{:keys [machine closed? ^AtomicLong snapshots-begun] :as node} ticket path]
+(defn- publish-snapshot!
+  "Moves `draft` to `path` unless `failure` is set or the node is closed; otherwise deletes it. Returns the failure."
+  [gate ^Path draft ^String path failure]
+  (let [move!   #(Files/move draft (Path/of path (make-array String 0))
+                             (into-array CopyOption [StandardCopyOption/ATOMIC_MOVE]))
+        failure (or failure (machine/failure-of (gate/guarded gate move!)))]
+    (when failure
+      (runner/guarded "An unfinished snapshot could not be deleted." (Files/deleteIfExists draft)))
+    failure))
+
+(defn- write-snapshot!
+  "The machine writes to a file of its own. It may finish after a restart, when `path` stands for a later index."
+  [{:keys [machine gate closed? ^AtomicLong snapshots-begun] :as node} ticket path]
   (.incrementAndGet snapshots-begun)
-  (machine/begin-snapshot! machine path
-                           (fn [failure]
-                             ;; While the node closes, close reports a failure itself.
-                             (when (and failure (not (closed?)))
-                               (log-failure (str "Writing a snapshot failed on " (:name node)) failure))
-                             (answer-snapshot! node wire/op-snapshot-done ticket failure))))
+  (let [draft (Path/of (str path "." (random-uuid)) (make-array String 0))]
+    (machine/begin-snapshot! machine (str draft)
+                             (fn [failure]
+                               (let [failure (publish-snapshot! gate draft path failure)]
+                                 ;; While the node closes, close reports a failure itself.
+                                 (when (and failure (not (closed?)))
+                                   (log-failure (str "Writing a snapshot failed on " (:name node)) failure))
+                                 (answer-snapshot! node wire/op-snapshot-done ticket failure))))))
 
 (defn- install-snapshot! [{:keys [machine on-installed ^AtomicLong applied] :as node} ticket index path]
   (let [failure (machine/failure-of #(machine/replace! machine path))]
@@ -165,37 +182,58 @@
     (on-installed index failure)
     (answer-snapshot! node wire/op-install-done ticket failure)))
 
-(defn- gathered!
-  "Passes the outcomes on if there are many or the first is old. `since` holds the time of the first one."
-  [node ^ArrayList outcomes ^longs since]
+(defn- gather!
+  "Adds an outcome, and passes all on if there are many or the first is old. `since` holds the time of the first one."
+  [node ^ArrayList outcomes ^longs since waiter outcome]
   (let [now (System/nanoTime)]
-    (when (== 2 (.size outcomes))
-      (aset since 0 now))
-    (when (or (>= (.size outcomes) gathered-max)
-              (> (- now (aget since 0)) outcomes-wait-ns))
-      (answers/settle! node outcomes))))
+    (locking outcomes
+      (when (.isEmpty outcomes)
+        (aset since 0 now))
+      (doto outcomes (.add waiter) (.add outcome))
+      (when (or (>= (.size outcomes) gathered-max)
+                (> (- now (aget since 0)) outcomes-wait-ns))
+        (answers/settle! node outcomes)))))
+
+(defn gathered
+  "The `:gathered` of a runtime: results that the apply thread holds back, for callbacks and for clients."
+  [node]
+  {:outcomes (ArrayList.), :results (results/batch node)})
+
+(defn flush!
+  "Passes on the results that are held back. Other threads call this too, since the next entry may take any time."
+  [{{:keys [outcomes results]} :gathered, :as node}]
+  (locking outcomes
+    (answers/settle! node outcomes))
+  (results/flush! results))
 
 (defn- outcome-of [^Entry entry result]
   (if (identical? machine/result-unknown result)
     (answers/->Failed (.-sequence entry) errors/timeout-code machine/within-a-snapshot)
     result))
 
-(defn- apply-sink [{:keys [^Machine machine ^AtomicLong applied on-applied on-digest pending results] :as node} ^ArrayList outcomes]
-  (let [since (long-array 1)]
+(defn- apply-sink
+  "Skips every record once the gate is shut. `applied` then stays at the last entry that is known to be in the state."
+  [{:keys [^Machine machine ^AtomicLong applied on-applied on-digest pending gate] :as node}]
+  (let [{:keys [outcomes results]} (:gathered node)
+        ^CountDownLatch open       (:open gate)
+        ^AtomicBoolean skipped     (:skipped node)
+        since                      (long-array 1)]
     (reify records/Applies
       (entry! [_ entry]
-        (let [^Entry entry entry
-              result (.step! machine entry)]
-          (.setRelease applied (.-index entry))
-          (on-applied (.-body entry) result)
-          (when (machine/from-client? entry)
-            (results/add! results entry result))
-          (when-let [waiter (and (.-local? entry) (pending/take! pending (.-sequence entry)))]
-            (doto outcomes (.add waiter) (.add (outcome-of entry result)))
-            (gathered! node outcomes since))))
-      (snapshot! [_ ticket _index path] (write-snapshot! node ticket path))
-      (install! [_ ticket index path] (install-snapshot! node ticket index path))
-      (digest! [_ index] (on-digest index)))))
+        (when (pos? (.getCount open))
+          (let [^Entry entry entry
+                result (.step! machine entry)]
+            ;; The gate may have been shut while the entry was being decoded.
+            (when-not (.get skipped)
+              (.setRelease applied (.-index entry))
+              (on-applied (.-body entry) result)
+              (when (machine/from-client? entry)
+                (results/add! results entry result))
+              (when-let [waiter (and (.-local? entry) (pending/take! pending (.-sequence entry)))]
+                (gather! node outcomes since waiter (outcome-of entry result)))))))
+      (snapshot! [_ ticket _index path] (when-not (gate/shut? gate) (write-snapshot! node ticket path)))
+      (install! [_ ticket index path] (when-not (gate/shut? gate) (install-snapshot! node ticket index path)))
+      (digest! [_ index] (when-not (gate/shut? gate) (on-digest index))))))
 
 (defn- noted!
   "Calls `f`. If the machine cannot continue, keeps the reason in the atom `problem`."
@@ -207,13 +245,15 @@
         (reset! problem (ex-message e)))
       (throw e))))
 
-(defn- poll-applies! [{:keys [handle ^AtomicLong applied on-progress results] :as node} outcomes sink]
-  (let [in (Records.)]
+(defn- poll-applies! [{:keys [handle ^AtomicLong applied on-progress callbacks] :as node}]
+  (let [in   (Records.)
+        sink (apply-sink node)]
     (poll-loop handle wire/apply-queue (fn [] (.get applied))
                (fn [buffer n]
+                 (runner/expect! callbacks true)
                  (try (records/dispatch-applies! in buffer n sink)
-                      (finally (answers/settle! node outcomes)
-                               (results/flush! results)
+                      (finally (runner/expect! callbacks false)
+                               (flush! node)
                                (on-progress)))))))
 
 (defn start-applies!
@@ -223,12 +263,10 @@
   after each attempt to install a snapshot; `failure` is nil or a Throwable. An internal error ends the thread and is kept in the atom
   `:problem`, because continuing would skip an entry; errors of the state machine do not. The engine then sees the lag and refuses
   submissions. Returns the thread."
-  ^Thread [{:keys [problem] :as node}]
-  (let [outcomes (ArrayList.)
-        node     (assoc node :results (results/batch node))
-        sink     (apply-sink node outcomes)]
+  ^Thread [{:keys [problem gate] :as node}]
+  (let [apply-all! (fn [] (gate/inside gate #(poll-applies! node)))]
     (doto (runner/daemon (str "quorate-apply-" (:name node))
                          (fn []
-                           (when-not (survives! node "apply" (fn [] (noted! problem #(poll-applies! node outcomes sink))))
+                           (when-not (survives! node "apply" #(noted! problem apply-all!))
                              (swap! problem #(or % "Applying entries stopped after an internal Quorate error; see the log. Restart the node.")))))
       (.start))))

@@ -7,6 +7,7 @@
             [quorate.impl.fluree.monitor :as monitor]
             [quorate.impl.fluree.registered :as registered]
             [quorate.impl.fluree.user-transport :as user-transport]
+            [quorate.impl.fluree.watches :as watches]
             [quorate.impl.node :as node]
             [quorate.impl.node.closing :as closing]
             [quorate.impl.node.commands :as commands]
@@ -35,7 +36,7 @@
   "Passes the raft state to `callback`."
   [rt callback]
   (let [started (System/nanoTime)]
-    (node/pass! rt callback (node/raft-state rt))
+    (node/pass! rt callback (watches/shown! rt (node/raft-state rt)))
     (node/monitored! rt :raft-state nil started)
     true))
 

@@ -10,7 +10,7 @@
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.reloadable :refer [definterface-once defprotocol-once deftype-once]])
   (:import (java.util.concurrent ConcurrentHashMap)
-           (java.util.concurrent.atomic AtomicLong AtomicLongArray AtomicReferenceArray)
+           (java.util.concurrent.atomic AtomicBoolean AtomicLong AtomicLongArray AtomicReferenceArray)
            (java.util.concurrent.locks StampedLock)
            (quorate.impl Outbox)))
 
@@ -34,14 +34,19 @@
 (def ^:private claimed ::claimed)
 
 (deftype-once Pending [^AtomicReferenceArray ring ^AtomicLongArray tickets ^ConcurrentHashMap others ^StampedLock lock
-                  ^AtomicLong waiting ^Outbox outbox])
+                  ^AtomicLong waiting ^Outbox outbox ^AtomicBoolean used])
 
 (defn pending
   "An empty set of waiters. `ring-places` is a power of two."
   ([] (pending 8192))
   ([ring-places]
    (Pending. (AtomicReferenceArray. (int ring-places)) (AtomicLongArray. (int ring-places)) (ConcurrentHashMap.) (StampedLock.)
-             (AtomicLong.) (Outbox.))))
+             (AtomicLong.) (Outbox.) (AtomicBoolean.))))
+
+(defn used?
+  "True once the application has submitted anything."
+  [^Pending p]
+  (.get ^AtomicBoolean (.-used p)))
 
 (defn outbox
   "The entries that have no ticket yet."
@@ -100,6 +105,8 @@
 (defn put!
   "Adds `waiter` for the answer to `ticket`; for [[registering]]."
   [^Pending p ^long ticket waiter]
+  (when-not (or (.get ^AtomicBoolean (.-used p)) (instance? Immediate waiter))
+    (.set ^AtomicBoolean (.-used p) true))
   (let [^AtomicReferenceArray ring (.-ring p)
         at (unchecked-int (place ring ticket))]
     (if (.compareAndSet ring at nil claimed)

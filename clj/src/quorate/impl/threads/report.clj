@@ -1,6 +1,7 @@
 (ns quorate.impl.threads.report
   "Reports errors in users' functions: to the log, to the user's `:error-fn`, and in the status."
   (:require [clojure.tools.logging :as log]
+            [quorate.impl.threads.gate :as gate]
             [quorate.impl.threads.task-queues :as task-queues])
   (:import (java.time Instant)))
 
@@ -77,9 +78,10 @@
   nil, whose `:key` appears in the message. Returns nil; never throws and never blocks."
   ([rt where error] (report! rt where error nil))
   ([rt where ^Throwable error data]
-   (let [message (sentence data where error)]
-     (log/error error message)
-     (tell-all! rt where error data message nil warn!))))
+   (when-not (gate/refusal? error)
+     (let [message (sentence data where error)]
+       (log/error error message)
+       (tell-all! rt where error data message nil warn!)))))
 
 (defn often
   "A function `(fn [where error data])` like [[report!]], for failures that may happen with each entry: it logs one line every ten seconds,

@@ -124,6 +124,11 @@
   (when (seq xs)
     (offer-items! r (count xs) (fn [items] (each-item [i items] (guarded "A callback threw." (f (nth xs i))))))))
 
+(defn expect!
+  "While `tasks?` is true, the `meanwhile` of the [[relay]] `r` is called even if there is no work."
+  [^Runner r tasks?]
+  (.expect r (boolean tasks?)))
+
 (defn backlog
   "The number of queued tasks."
   ^long [^Runner r]

@@ -53,6 +53,8 @@
     (loop []
       (if-let [task (.poll tasks)]
         (do (runner/guarded "A task threw." (task))
+            ;; An interrupt that one task leaves behind must not fail the next.
+            (Thread/interrupted)
             (recur))
         (do (.set running false)
             ;; A task may have been added after the last poll, while `running` was still true.

@@ -185,7 +185,8 @@ fn sentence(one: &Diverged) -> String {
     };
     format!(
         "The state of the server {server:?} differs from {whose}: {range}{which}. To replace a wrong state by another \
-         member's, call (quorate.raft/rebuild! node) on its server."
+         member's, call (quorate.raft/rebuild! node) on its server. With a :state-machine, close that node instead, \
+         move its directory and its state aside, and start it again."
     )
 }
 
