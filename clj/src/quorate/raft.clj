@@ -135,7 +135,7 @@
                        :snapshot-write :snapshot-reify :snapshot-install :snapshot-xfer :snapshot-list-indexes
       :state-hash      for a :state-machine: (fn [] value), called between two entries. The value must depend on the whole state;
                        the nodes compare it to detect a state that differs. A :reducer needs none
-      :send-rpc-fn     fluree's; carries all messages when there are several servers
+      :send-rpc-fn     fluree's; carries the messages between servers
       :timeout-ms :heartbeat-ms :default-command-timeout   500, 100, 4000
       :leader-change-fn :close-fn :error-fn :validate      your functions
       :compat          :strict for fluree's own behaviour in four places: a follower's `new-entry` never calls its callback

@@ -14,7 +14,7 @@
 //!  :retry-ms 250  :join-only false  :forward true
 //!  :spin-us 700
 //!  :tls {:cert "cert.pem" :key "key.pem" :ca "ca.pem"}  ; or nil, then nothing beyond loopback without  :insecure true
-//!  :transport :tcp              ; or :host, then the addresses in :servers are the names, or nil
+//!  :transport :tcp              ; or :host, then the addresses in :servers are the names, or nil; or :either
 //!  :snapshots true  :snapshot-timeout-ms 60000  :session-ms 10000  :pause-ms 30000
 //!  :replicas 3  :split-at "0167 016e"  :everywhere "0130"  :replace-after-ms 1800000  ; partitions, if :replicas; keys in hex
 //!  :clients {:listen "127.0.0.1:23000" :tokens ["record" ...] :max 4096}  :client-ttl-ms 600000
@@ -213,7 +213,7 @@ fn read_node(fields: &mut Fields) -> Result<NodeConfig, Failure> {
     set(&mut config.election_timeout_ms, fields.number("election-timeout-ms")?);
     set(&mut config.retry_ms, fields.number("retry-ms")?);
     set(&mut config.spin_us, fields.number("spin-us")?);
-    let transports = [("tcp", TransportKind::Tcp), ("host", TransportKind::Host)];
+    let transports = [("tcp", TransportKind::Tcp), ("host", TransportKind::Host), ("either", TransportKind::Either)];
     set(&mut config.transport, fields.choice("transport", &transports)?);
     set(&mut config.session_ms, fields.number("session-ms")?);
     set(&mut config.pause_ms, fields.number("pause-ms")?);

@@ -15,7 +15,7 @@ use crate::datadir::group_dir;
 use crate::partitions::{GROUP_PREFIX, Layout, group_name};
 
 pub use client::{CLIENT_SESSION_MS_MAX, CLIENT_TTL_MS, CLIENTS_MAX, ClientConfig, ClientPort, TOKEN_BYTES_MAX};
-pub(crate) use validation::plain_text_refused;
+pub(crate) use validation::{check_address, plain_text_refused};
 
 /// Which state machine a node runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +34,9 @@ pub enum TransportKind {
     /// The host, as datagrams (see [`crate::transport::carried`]): the node listens on no port, and a server's
     /// address is its name. While the host is paused, so are heartbeats.
     Host,
+    /// For a single server without an address: TCP to members whose address is a `host:port`, the host to all others.
+    /// The node listens on no port.
+    Either,
 }
 
 /// Certificates for the transport, as PEM files (see [`crate::transport::tls`] for the checks).
@@ -351,6 +354,9 @@ impl NodeConfig {
 
     /// Where to listen: `listen`, else the own address; `None` for a single node without one.
     pub fn listen_address(&self) -> Option<&str> {
+        if self.transport == TransportKind::Either {
+            return Some(&self.name);
+        }
         let address = self.listen.as_deref().unwrap_or(self.address());
         (!address.is_empty()).then_some(address)
     }

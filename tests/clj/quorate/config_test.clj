@@ -103,7 +103,10 @@
            (engine (assoc names :this-server "127.0.0.1:1" :servers ["127.0.0.1:1" "127.0.0.1:2"]))) "also when the names are addresses")
     (is (= {:servers {"127.0.0.1:1" "127.0.0.1:1", "127.0.0.1:2" "127.0.0.1:2"}}
            (engine (assoc names :this-server "127.0.0.1:1" :servers ["127.0.0.1:1" "127.0.0.1:2"] :transport :native))) "unless it is said")
-    (is (= {:servers {"a" ""}} (engine (assoc names :servers [:a]))) "a single server needs none")
+    (is (= {:transport :either, :servers {"a" ""}} (engine (assoc names :servers [:a]))) "a single server needs none")
+    (doseq [native [{:transport :native} {:listen "127.0.0.1:1"} {:addresses {:a "127.0.0.1:1"}} {:send-rpc-fn nil}
+                    {:tls {:cert "c", :key "k", :ca "a"}}]]
+      (is (nil? (:transport (engine (merge names {:servers [:a]} native)))) (pr-str native)))
     (is (= {:transport :host, :servers {"a" "a"}} (engine (assoc names :servers [:a] :transport :user))) "but may have it")
     (is (= :addresses (first (refusal (assoc names :transport :native)))))
     (is (= :send-rpc-fn (first (refusal (-> names (dissoc :send-rpc-fn) (assoc :transport :user))))))

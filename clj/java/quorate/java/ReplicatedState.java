@@ -288,7 +288,10 @@ public final class ReplicatedState<S, C, R> implements AutoCloseable {
         return node;
     }
 
-    /** Stops the server. Pending calls fail. */
+    /**
+     * Stops the server. Pending calls fail. After this returns, no call of the transition function begins; one that is
+     * running gets five seconds to finish.
+     */
     @Override
     public void close() {
         Clj.call(() -> CLOSE.invoke(node));

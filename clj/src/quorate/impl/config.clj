@@ -275,17 +275,29 @@
       (merge {:log-keep-entries (max (long log-keep-least) (* (long log-history) (long snapshot-threshold)))} config))
     config))
 
+(defn- undecided?
+  "True for a single server with a `:send-rpc-fn` and nothing that only the native transport has."
+  [{:keys [send-rpc-fn tls listen this-server] :as config} names]
+  (and send-rpc-fn (= 1 (count names)) (not (or tls listen (stated-address config this-server) (address :servers this-server)))))
+
 (defn- with-transport
   "Sets `:transport`. The default is :user, which sends all messages by `:send-rpc-fn`, if that is given and there are several
-  servers, otherwise :native."
-  [{:keys [transport send-rpc-fn tls] :as config} names]
-  (when (and (= :user transport) (nil? send-rpc-fn))
-    (refuse! :send-rpc-fn ":transport :user needs a :send-rpc-fn."))
-  (let [decided (or transport
-                    (if (and send-rpc-fn (> (count names) 1)) :user :native))]
+  servers, otherwise :native. An [[undecided?]] server may grow over either, since programs pass a function that does nothing too."
+  [{:keys [send-rpc-fn tls] :as config} names]
+  (let [transport (when-not (::either? config) (:transport config))
+        decided   (or transport
+                      (if (and send-rpc-fn (> (count names) 1)) :user :native))]
+    (when (and (= :user transport) (nil? send-rpc-fn))
+      (refuse! :send-rpc-fn ":transport :user needs a :send-rpc-fn."))
     (when (and tls (= :user decided))
       (refuse! :tls ":tls needs :transport :native. With :send-rpc-fn, your own transport must secure the messages."))
-    (assoc config :transport decided)))
+    (cond-> (assoc (dissoc config ::either?) :transport decided)
+      (and (nil? transport) (undecided? config names)) (assoc ::either? true))))
+
+(defn sends-rpc?
+  "True if any messages of a node with `config` may go through its `:send-rpc-fn`."
+  [config]
+  (or (= :user (:transport config)) (contains? config ::either?)))
 
 ;; --------------------------------------------------------------------------------------------------- the whole
 
@@ -353,7 +365,7 @@
 (def ^:private of-the-node
   "The keys that a group has in common with its node."
   [:this-server :servers :addresses :timeout-ms :heartbeat-ms :retry-ms :session-ms :pause-ms :transport :send-rpc-fn :callbacks :tls :insecure
-   :join? :compat :strict-config :log-level :engine])
+   :join? :compat :strict-config :log-level :engine ::either?])
 
 (defn- group-servers
   "The `:servers` of a group for the engine, which has their addresses; nil for all of the node's."
@@ -444,6 +456,7 @@
                  :election-timeout-ms (:timeout-ms config)
                  :forward             (:forward? config)}
           (= :user transport) (assoc :transport :host)
+          (::either? config)  (assoc :transport :either)
           tls                 (assoc :tls (update-vals tls absolute))
           clients             (assoc :clients (client-port/for-engine clients))
           reducer             (assoc :machine-name "reducer")

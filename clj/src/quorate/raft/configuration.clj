@@ -22,7 +22,8 @@
       :replace-after-ms    how long a server may be silent before others get its partitions, in ms (1800000)
       :callbacks       :readme or :source: fluree's convention for functions whose arities fit both; see
                        `quorate.impl.config.conventions`
-      :send-rpc-fn     fluree's; carries all messages when there are several servers, which then need no addresses
+      :send-rpc-fn     fluree's; carries all messages when there are several servers, which then need no addresses. A single
+                       server without an address uses it for the servers that are added without one
       :transport       :native (TCP, no :send-rpc-fn needed) or :user. With :user, heartbeats pass through the JVM: a long
                        garbage collection can trigger an election
       :timeout-ms      election timeout (500): a follower starts an election after 1.2 to 1.8 times this without a heartbeat

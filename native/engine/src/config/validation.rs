@@ -15,7 +15,12 @@ impl NodeConfig {
     pub fn validate(&self) -> Result<(), Failure> {
         self.validate_names()?;
         match self.transport {
-            TransportKind::Tcp => self.validate_addresses()?,
+            TransportKind::Either if self.listen.is_some() || self.tls.is_some() || !self.address().is_empty() => {
+                return Err(Failure::invalid(
+                    "A server with an address, :listen or :tls cannot use both transports; choose one.",
+                ));
+            }
+            TransportKind::Tcp | TransportKind::Either => self.validate_addresses()?,
             TransportKind::Host => self.validate_no_addresses()?,
         }
         self.validate_times()?;
@@ -201,7 +206,7 @@ pub(super) fn check_session(session_ms: u64, pause_ms: u64) -> Result<(), Failur
     }
 }
 
-pub(super) fn check_address(address: &str) -> Result<(), Failure> {
+pub(crate) fn check_address(address: &str) -> Result<(), Failure> {
     let port = address.rsplit_once(':').and_then(|(host, port)| (!host.is_empty()).then_some(port));
     match port.map(str::parse::<u16>) {
         Some(Ok(_)) => Ok(()),

@@ -55,6 +55,7 @@ use crate::runtime::worker::Worker;
 use crate::snapshot::SnapshotDir;
 use crate::surroundings::Surroundings;
 use crate::transport::carried::Carried;
+use crate::transport::either::Either;
 use crate::transport::tls::Tls;
 use crate::transport::wire::{LoopbackTcp, Tcp, Wire};
 use crate::transport::{Identity, Peers, Transport, TransportOptions};
@@ -308,15 +309,20 @@ fn assemble(
 
 /// How a node reaches others, and the host's transport, if it is that. A group uses its node's.
 fn network(config: &NodeConfig, shared: &Shared, within: &Within) -> Result<(Arc<dyn Wire>, Option<Carried>), Failure> {
-    match within {
-        Within::Node(node) => Ok((node.network.wire.clone(), None)),
+    let tcp = match within {
+        Within::Node(node) => return Ok((node.network.wire.clone(), None)),
         _ if config.transport == TransportKind::Host => {
             let carried = carried(&config.name, shared.observer.clone());
-            Ok((Arc::new(carried.clone()), Some(carried)))
+            return Ok((Arc::new(carried.clone()), Some(carried)));
         }
-        Within::Runtime(around) => Ok((around.wire.clone(), None)),
-        Within::Process => Ok((wire(config, &shared.problems)?, None)),
+        Within::Runtime(around) => around.wire.clone(),
+        Within::Process => wire(config, &shared.problems)?,
+    };
+    if config.transport != TransportKind::Either {
+        return Ok((tcp, None));
     }
+    let carried = carried(&config.name, shared.observer.clone());
+    Ok((Arc::new(Either { tcp, carried: carried.clone() }), Some(carried)))
 }
 
 /// TCP as configured: with TLS, or on loopback only, or without either if `insecure` is set.

@@ -221,7 +221,7 @@ async fn start_raft(core: &Arc<Core>, parts: &Parts) -> Result<RaftNode, Failure
     let adapter = MachineAdapter::new(core.applier.clone(), parts.snapshots.clone());
     let (peers, me) = (core.network.peers.clone(), core.identity.read().node);
     let network = match core.config.transport {
-        TransportKind::Tcp => Network::new(peers, me),
+        TransportKind::Tcp | TransportKind::Either => Network::new(peers, me),
         TransportKind::Host => Network::by_name(peers, me),
     };
     let network = if core.config.is_partition() { network.with_lazy_commits() } else { network };

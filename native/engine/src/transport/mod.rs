@@ -10,6 +10,7 @@ mod append;
 pub(crate) mod backoff;
 pub mod carried;
 mod dialer;
+pub(crate) mod either;
 pub(crate) mod frame;
 mod handshake;
 mod link;

@@ -5,8 +5,14 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.nio.file.Path;
+import java.time.Duration;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.TimeUnit;
+import java.util.function.LongConsumer;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import quorate.java.ReplicatedState.Step;
@@ -63,6 +69,88 @@ class StateTest {
                 .servers(Map.of("a", "127.0.0.1:7001"));
         String message = assertThrows(QuorateException.class, nameless::open).getMessage();
         assertTrue(message.contains("\"local\", is not among"), message);
+    }
+
+    /** Opens a sum whose function first passes each command to {@code before}. */
+    private static ReplicatedState<Long, Long, Long> sum(Path directory, LongConsumer before) {
+        ReplicatedState<Long, Long, Long> sum = Quorate.state(0L, (Long total, Long n) -> {
+                    before.accept(n);
+                    return new Step<>(total + n, total + n);
+                })
+                .codecs(Codec.number(), Codec.number())
+                .directory(directory)
+                .open();
+        sum.cluster().awaitQuorum(Duration.ofSeconds(30));
+        return sum;
+    }
+
+    /** Submits 2 and 3 while the function is busy with 1, so that they are applied in one batch. */
+    private static List<CompletableFuture<Long>> behindOne(
+            ReplicatedState<Long, Long, Long> sum, CompletableFuture<Void> busy, CompletableFuture<Void> begin)
+            throws InterruptedException {
+        sum.submit(1L);
+        busy.join();
+        List<CompletableFuture<Long>> results = List.of(sum.submit(2L), sum.submit(3L));
+        while (!sum.cluster().metrics().matches("(?s).*\\nquorate_host_lag\\S* 3\\b.*")) {
+            Thread.sleep(5);
+        }
+        begin.complete(null);
+        return results;
+    }
+
+    @Test
+    void aResultDoesNotWaitForTheNextCommand(@TempDir Path directory) throws Exception {
+        CompletableFuture<Void> busy = new CompletableFuture<>();
+        CompletableFuture<Void> begin = new CompletableFuture<>();
+        CompletableFuture<Void> release = new CompletableFuture<>();
+        try (var sum = sum(directory, n -> {
+            busy.complete(null);
+            (n == 3 ? release : begin).join();
+        })) {
+            try {
+                assertEquals(3L, behindOne(sum, busy, begin).get(0).get(20, TimeUnit.SECONDS));
+            } finally {
+                release.complete(null);
+            }
+        }
+    }
+
+    @Test
+    void aFunctionThatClosesItsServerGetsNoFurtherCommand(@TempDir Path directory) throws Exception {
+        CompletableFuture<Void> busy = new CompletableFuture<>();
+        CompletableFuture<Void> begin = new CompletableFuture<>();
+        CompletableFuture<ReplicatedState<Long, Long, Long>> self = new CompletableFuture<>();
+        CompletableFuture<Thread> closer = new CompletableFuture<>();
+        List<Long> seen = new CopyOnWriteArrayList<>();
+        self.complete(sum(directory, n -> {
+            seen.add(n);
+            busy.complete(null);
+            begin.join();
+            if (n == 2) {
+                self.join().close();
+                closer.complete(Thread.currentThread());
+            }
+        }));
+        List<CompletableFuture<Long>> results = behindOne(self.get(), busy, begin);
+        closer.get().join();
+        assertEquals(List.of(1L, 2L), seen);
+        assertThrows(ExecutionException.class, results.get(1)::get);
+        try (var sum = sum(directory, n -> {})) {
+            assertEquals(6L, sum.current());
+        }
+    }
+
+    @Test
+    void anInterruptEndsWithItsCommand(@TempDir Path directory) throws Exception {
+        List<Boolean> found = new CopyOnWriteArrayList<>();
+        try (var sum = sum(directory, n -> {
+            found.add(Thread.currentThread().isInterrupted());
+            Thread.currentThread().interrupt();
+        })) {
+            sum.submit(1L).get();
+            sum.submit(2L).get();
+        }
+        assertEquals(List.of(false, false), found);
     }
 
     @Test

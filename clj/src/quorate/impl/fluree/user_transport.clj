@@ -46,7 +46,7 @@
   "The courier of the runtime `rt`, which has `:config :name :servers` and the keys for [[report/report!]]. `(state-of)` makes the raft state
   for each call of `:send-rpc-fn`. nil if the transport is not the user's, and for a group, whose messages its node sends."
   [{:keys [config] :as rt} state-of]
-  (when (and (= :user (:transport config)) (nil? (config/group config)))
+  (when (and (config/sends-rpc? config) (nil? (config/group config)))
     (Courier. (sender config) state-of rt (ConcurrentHashMap.) (AtomicLong.) (AtomicLong.)
               (AtomicLong. (- (System/nanoTime) (long report-every-ns))) (AtomicBoolean.))))
 

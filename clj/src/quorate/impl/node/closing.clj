@@ -236,7 +236,7 @@
     (binding [*closing* (into *closing* (map :ended) claimed)]
       (run! #(drain! % abruptly?) claimed)
       ;; Messages from the user's transport are dropped once the node is closing.
-      (hand-over-all! (filter #(= :user (:transport (:config %))) claimed) abruptly?)
+      (hand-over-all! (filter (comp config/sends-rpc? :config) claimed) abruptly?)
       (run! #(reject-requests! % abruptly?) claimed)
       (hand-over-all! claimed abruptly?)
       (run! #(finish! % abruptly?) claimed))

@@ -24,6 +24,12 @@
 
 ;; ---------------------------------------------------------------------------------------------------- addresses
 
+(defn- transport-advice
+  "A sentence for a node whose `:send-rpc-fn` is not used for every server, else nil."
+  [{:keys [send-rpc-fn transport]}]
+  (when (and send-rpc-fn (= :native transport))
+    " To reach it through :send-rpc-fn, restart this server with :transport :user."))
+
 (defn address-of
   "The address of `server`: `given`, or the one in the configuration, or its name if that is an address or the messages go through
   `:send-rpc-fn`. Throws ex-info `:raft/config` if there is none."
@@ -34,10 +40,13 @@
       (or (if stated
             (config/address :address stated)
             (config/address :servers server))
+          (when (and (nil? stated) (config/sends-rpc? config))
+            (config/server-text server))
           (config/refuse! :address
                           (if stated
                             (str (pr-str stated) " is not an address; it must be \"host:port\".")
-                            (str "The server " (pr-str server) " has no address; specify it as \"host:port\".")))))))
+                            (str "The server " (pr-str server) " has no address; specify it as \"host:port\"."
+                                 (transport-advice config))))))))
 
 ;; A new node joins by itself, whereas in fluree/raft it waits for :add-server. Being a member therefore does not make
 ;; that request a duplicate; being *declared* does, in this node's :servers or by an earlier request to this node.
@@ -66,17 +75,37 @@
   (when-let [{:keys [id]} (member rt server)]
     (= id (get (declare-configured! rt) (config/server-text server)))))
 
+(defn- with-advice
+  "`change`, with [[transport-advice]] in its failure if the server at `address` does not answer over TCP."
+  [{:keys [config] :as rt} address ^CompletableFuture change]
+  (if-let [advice (and (= :native (:transport config)) (config/address :address address) (transport-advice config))]
+    (let [answer (node/answer rt)]
+      (.handle change (reify BiFunction
+                        (apply [_ done failure]
+                          (cond
+                            (nil? failure)
+                            (.complete answer done)
+
+                            (= :raft/unavailable (:error (ex-data failure)))
+                            (.completeExceptionally answer (ex-info (str (ex-message failure) advice) (ex-data failure)))
+
+                            :else
+                            (.completeExceptionally answer failure)))))
+      answer)
+    change))
+
 (defn change!
   "Requests the change `operation` (:add :add-learner :remove :transfer) for `server`, at `address` or \"\". Returns a
   CompletableFuture of true. Throws like a submission."
   ^CompletableFuture [rt operation server address timeout-ms]
-  (node/request! rt wire/membership operation
-                 (wire/membership-body operation (config/server-text server) address)
-                 timeout-ms
-                 (fn [_]
-                   (when (#{:add :add-learner} operation)
-                     (declare! rt server))
-                   true)))
+  (with-advice rt address
+    (node/request! rt wire/membership operation
+                   (wire/membership-body operation (config/server-text server) address)
+                   timeout-ms
+                   (fn [_]
+                     (when (#{:add :add-learner} operation)
+                       (declare! rt server))
+                     true))))
 
 (defn- server-name? [x]
   (or (keyword? x) (and (string? x) (not (str/blank? x)))))
