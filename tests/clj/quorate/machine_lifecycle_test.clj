@@ -231,7 +231,9 @@
       (let [member  (qt/node cluster "a")
             client  (qt/client cluster)
             answers (atom [])]
-        (raft/sync client patient)
+        ;; The first result takes so long to write that it is sent at once.
+        (dotimes [i 3] (raft/submit!! client i patient))
+        (raft/sync member patient)
         (raft/new-entry member :first nil 60000)
         (is (true? (wait busy)))
         (raft/new-entry client :quick #(swap! answers conj %) 60000)
