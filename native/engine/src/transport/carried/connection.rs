@@ -1,6 +1,7 @@
 //! One connection: two streams, with keep-alive pings.
 
 use std::io;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use tokio::io::ReadBuf;
 use tokio::time::Instant;
 
 use super::datagram::{Ack, Packet};
+use super::path::Path;
 use super::receiving::{Found, Receiving, WINDOW_FIRST};
 use super::sending::Sending;
 
@@ -56,11 +58,11 @@ pub(super) struct State {
 
 impl State {
     /// `window` is the peer's initial window; `None` while it has not answered.
-    pub(super) fn new(window: Option<u32>, now: Instant) -> State {
+    pub(super) fn new(window: Option<u32>, path: Arc<Mutex<Path>>, now: Instant) -> State {
         State {
             phase: if window.is_some() { Phase::Open } else { Phase::Opening },
             failure: None,
-            sending: Sending::new(window.unwrap_or(0)),
+            sending: Sending::new(window.unwrap_or(0), path),
             receiving: Receiving::new(),
             heard: now,
             call_at: if window.is_some() { now + PING_EVERY } else { now },
@@ -101,7 +103,7 @@ impl State {
     fn opened(&mut self, window: u32, now: Instant) {
         if self.phase == Phase::Opening {
             self.phase = Phase::Open;
-            self.sending = Sending::new(window);
+            self.sending.accepted(window);
             self.call_at = now + PING_EVERY;
             wake(&mut self.writer);
         }
@@ -118,6 +120,7 @@ impl State {
         if self.phase != Phase::Ended {
             self.phase = Phase::Ended;
             self.failure = Some((kind, why));
+            self.sending.abandon();
             wake(&mut self.reader);
             wake(&mut self.writer);
         }
@@ -313,12 +316,15 @@ fn wake(waker: &mut Option<Waker>) {
 /// A connection, shared by the hub and its two halves.
 pub(super) struct Connection {
     pub key: Key,
+    /// Shared by all connections to this peer.
+    pub path: Arc<Mutex<Path>>,
     state: Mutex<State>,
 }
 
 impl Connection {
-    pub(super) fn new(key: Key, state: State) -> Connection {
-        Connection { key, state: Mutex::new(state) }
+    /// `window` is as for [`State::new`].
+    pub(super) fn new(key: Key, window: Option<u32>, path: Arc<Mutex<Path>>) -> Connection {
+        Connection { key, state: Mutex::new(State::new(window, path.clone(), Instant::now())), path }
     }
 
     pub(super) fn lock(&self) -> parking_lot::MutexGuard<'_, State> {

@@ -18,6 +18,7 @@ use crate::runtime::chance::random_u64;
 use super::connection::{Connection, Key, State};
 use super::datagram::{Datagram, Packet, decode, encode};
 use super::halves::halves;
+use super::path::Path;
 use super::receiving::WINDOW_FIRST;
 use crate::transport::wire::Duplex;
 
@@ -41,6 +42,20 @@ struct Table {
     connections: BTreeMap<Key, Arc<Connection>>,
     backlog: Option<mpsc::Sender<Duplex>>,
     closed: bool,
+}
+
+impl Table {
+    /// Adds a connection. It shares the path of the others to its peer; a path ends with its last connection.
+    fn add(&mut self, key: Key, window: Option<u32>) -> Arc<Connection> {
+        let first = self.connections.range(Key { peer: key.peer.clone(), number: 0 }..).next();
+        let path = match first {
+            Some((other, connection)) if other.peer == key.peer => connection.path.clone(),
+            _ => Arc::new(Mutex::new(Path::new())),
+        };
+        let connection = Arc::new(Connection::new(key.clone(), window, path));
+        self.connections.insert(key, connection.clone());
+        connection
+    }
 }
 
 /// See the module.
@@ -205,8 +220,7 @@ impl Hub {
         if table.connections.len() >= CARRIED_CONNECTIONS_MAX || table.connections.contains_key(&key) {
             return;
         }
-        let connection = Arc::new(Connection::new(key.clone(), State::new(Some(window), Instant::now())));
-        table.connections.insert(key.clone(), connection.clone());
+        let connection = table.add(key.clone(), Some(window));
         drop(table);
         self.send(&key, &Packet::Accept { window: WINDOW_FIRST });
         self.step(&connection, |_, _| ());
@@ -224,7 +238,6 @@ impl Hub {
     pub(super) fn attempt(&self, peer: &str) -> io::Result<Arc<Connection>> {
         let number = random_u64().map_err(io::Error::from)?;
         let key = Key { peer: peer.to_owned(), number };
-        let connection = Arc::new(Connection::new(key.clone(), State::new(None, Instant::now())));
         let mut table = self.table.lock();
         if table.closed {
             return Err(io::Error::new(io::ErrorKind::NotConnected, "this node is closed"));
@@ -232,8 +245,7 @@ impl Hub {
         if table.connections.len() >= CARRIED_CONNECTIONS_MAX {
             return Err(io::Error::other(format!("{CARRIED_CONNECTIONS_MAX} connections are open")));
         }
-        table.connections.insert(key, connection.clone());
-        Ok(connection)
+        Ok(table.add(key, None))
     }
 
     /// Ends `connection` immediately and notifies the peer.

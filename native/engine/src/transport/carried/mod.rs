@@ -4,7 +4,7 @@
 //! reordered. Each connection restores the order of its two streams, retransmits what is missing, and fails when the
 //! peer is silent. The address of a server is its name. Incoming datagrams are checked first (version, checksum,
 //! addressee). All buffers are limited: each connection has a window in each direction, and the number of connections
-//! has a limit.
+//! has a limit. The connections to one peer share a congestion window, which keeps the host's queue short.
 //!
 //! The retransmission is implemented here. The `kcp` crate does not fit: it numbers datagrams in 32 bits with
 //! unchecked arithmetic, panics on unexpected input, asks a closed window for room only every seven seconds, and
@@ -16,6 +16,7 @@ mod connection;
 mod datagram;
 mod halves;
 mod hub;
+mod path;
 mod receiving;
 mod sending;
 #[cfg(test)]

@@ -72,9 +72,7 @@ impl Receiving {
             return false;
         }
         if offset > self.next {
-            if self.early.len() < CARRIED_SEGMENTS_MAX {
-                self.early.entry(offset).or_insert((bytes, last));
-            }
+            self.keep_early(offset, last, bytes);
             self.ack_at = Some(now);
             return false;
         }
@@ -89,6 +87,24 @@ impl Receiving {
         let soon = if gap || self.ended || self.next - self.told.0 >= ACK_BYTES { now } else { now + ACK_DELAY };
         self.ack_at = Some(self.ack_at.map_or(soon, |at| at.min(soon)));
         true
+    }
+
+    /// A retransmission may be a part of the original. Only the larger of the two is kept.
+    fn keep_early(&mut self, offset: u64, last: bool, bytes: Bytes) {
+        let end_of = |offset: u64, bytes: &Bytes, last: bool| offset + bytes.len() as u64 + u64::from(last);
+        let end = end_of(offset, &bytes, last);
+        let before = self.early.range(..=offset).next_back();
+        if before.is_some_and(|(begin, (bytes, last))| end_of(*begin, bytes, *last) >= end) {
+            return;
+        }
+        while let Some((&begin, (bytes, last))) = self.early.range(offset..).next()
+            && end_of(begin, bytes, *last) <= end
+        {
+            self.early.remove(&begin);
+        }
+        if self.early.len() < CARRIED_SEGMENTS_MAX {
+            self.early.insert(offset, (bytes, last));
+        }
     }
 
     fn append(&mut self, offset: u64, last: bool, mut bytes: Bytes) {

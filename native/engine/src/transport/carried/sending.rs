@@ -1,46 +1,60 @@
 //! The sending side of one direction of a connection: splits the stream into datagrams and retransmits lost ones.
 //!
-//! Retransmission follows TCP: a timeout based on the smoothed round trip (RFC 6298), early retransmission of data
-//! that three later datagrams overtook, and a congestion window that halves after a loss. Unlike in TCP, the timeout
-//! stays short and the window has a lower limit: losses here usually mean that a queue of the host was full for a
-//! moment.
+//! A segment is lost if one that was sent later has arrived and reordering no longer explains that (as in RACK,
+//! RFC 8985). A timeout proves less: the link may have become slow. So it retransmits only the oldest data, and each
+//! further timeout sends half as much. The wait grows only linearly, since a late heartbeat costs an election.
+//! [`Path`] provides the timeouts and the congestion window.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::base::limits::{CARRIED_SEGMENTS_MAX, CARRIED_WINDOW_BYTES};
 
 use super::datagram::{Ack, PAYLOAD_BYTES_MAX};
+use super::path::{Departure, Path, SMALL_BYTES};
 
-/// Retransmission timeout before a round trip was measured.
-const TIMEOUT_FIRST: Duration = Duration::from_millis(200);
-/// Shortest and longest retransmission timeout.
-const TIMEOUT_MIN: Duration = Duration::from_millis(30);
-const TIMEOUT_MAX: Duration = Duration::from_secs(1);
-/// Lower limit of the congestion window.
-const CONGESTION_MIN: usize = 2 * PAYLOAD_BYTES_MAX;
-/// Data counts as lost when this many later datagrams overtook it.
-const OVERTAKEN: u32 = 3;
+/// Backing off stops at this multiple of the timeout, and at this duration.
+const BACKOFF_MAX: (u32, Duration) = (8, Duration::from_secs(1));
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Status {
+    InFlight,
+    /// Waits for room in the congestion window.
+    Lost,
+    /// The receiver has it, after a gap.
+    Arrived,
+}
+
+#[derive(Clone)]
 struct Segment {
     offset: u64,
     bytes: Bytes,
     last: bool,
+    status: Status,
     first_sent: Instant,
-    sent: Instant,
-    resend_at: Instant,
-    sendings: u32,
-    /// The receiver has it, after a gap.
-    arrived: bool,
-    overtaken: u32,
+    /// Its latest transmission, and the number of that among all of this stream.
+    sent: Departure,
+    number: u64,
+    retransmitted: bool,
 }
 
 impl Segment {
     fn end(&self) -> u64 {
-        self.offset + self.bytes.len() as u64 + u64::from(self.last)
+        self.offset + self.len() as u64
+    }
+
+    /// The end of the stream counts as one byte.
+    fn len(&self) -> usize {
+        self.bytes.len() + usize::from(self.last)
+    }
+
+    fn piece(&self) -> Piece {
+        Piece { offset: self.offset, last: self.last, bytes: self.bytes.clone() }
     }
 }
 
@@ -62,38 +76,62 @@ pub(super) struct Sending {
     /// The stream ends after what is written.
     finishing: bool,
     last_sent: bool,
-    in_flight: VecDeque<Segment>,
-    in_flight_bytes: usize,
-    /// When data was last acknowledged.
+    /// Sent and not yet acknowledged without a gap.
+    segments: VecDeque<Segment>,
+    segment_bytes: usize,
+    /// The bytes of those that are in flight; the path counts them too.
+    flight: usize,
+    /// When data was last acknowledged without a gap.
     progressed: Option<Instant>,
     /// The end of the receiver's window.
     right_edge: u64,
-    congestion: usize,
-    threshold: usize,
-    /// Losses up to here belong to the same congestion event.
-    recovering_to: u64,
-    /// Smoothed round trip and its variation.
-    round_trip: Option<(Duration, Duration)>,
+    transmissions: u64,
+    /// The number of the latest transmission that has certainly arrived.
+    newest_arrived: u64,
+    /// When the retransmission timer was restarted, by an acknowledgement or a timeout.
+    restarted: Option<Instant>,
+    /// Timeouts since the last acknowledgement.
+    timeouts: u32,
+    path: Arc<Mutex<Path>>,
+}
+
+impl Drop for Sending {
+    fn drop(&mut self) {
+        self.abandon();
+    }
 }
 
 impl Sending {
-    /// For a receiver with room for `window` bytes.
-    pub(super) fn new(window: u32) -> Sending {
+    /// For a receiver with room for `window` bytes, at the other end of `path`.
+    pub(super) fn new(window: u32, path: Arc<Mutex<Path>>) -> Sending {
         Sending {
             unsent: BytesMut::new(),
             next: 0,
             flushed: 0,
             finishing: false,
             last_sent: false,
-            in_flight: VecDeque::new(),
-            in_flight_bytes: 0,
+            segments: VecDeque::new(),
+            segment_bytes: 0,
+            flight: 0,
             progressed: None,
             right_edge: window.into(),
-            congestion: 4 * PAYLOAD_BYTES_MAX,
-            threshold: CARRIED_WINDOW_BYTES,
-            recovering_to: 0,
-            round_trip: None,
+            transmissions: 0,
+            newest_arrived: 0,
+            restarted: None,
+            timeouts: 0,
+            path,
         }
+    }
+
+    /// The receiver has accepted the connection, with room for `window` bytes.
+    pub(super) fn accepted(&mut self, window: u32) {
+        self.right_edge = window.into();
+    }
+
+    /// The connection has ended: leaves its part of the congestion window to the others.
+    pub(super) fn abandon(&mut self) {
+        self.segments.clear();
+        self.path.lock().set_flight(&mut self.flight, 0);
     }
 
     /// Accepts as much of `bytes` as there is room for; returns the number of bytes.
@@ -103,9 +141,14 @@ impl Sending {
         taken
     }
 
-    /// Bytes that can be written now.
-    pub(super) fn room(&self) -> usize {
-        if self.finishing { 0 } else { CARRIED_WINDOW_BYTES.saturating_sub(self.unsent.len() + self.in_flight_bytes) }
+    /// Bytes that can be written now. Little is buffered beyond the congestion window, so that the progress of the
+    /// writer, on which its timeouts depend, is that of the link.
+    fn room(&self) -> usize {
+        if self.finishing {
+            return 0;
+        }
+        let unsent_max = self.path.lock().window().max(PAYLOAD_BYTES_MAX / 2);
+        unsent_max.min(CARRIED_WINDOW_BYTES.saturating_sub(self.segment_bytes)).saturating_sub(self.unsent.len())
     }
 
     /// Allows everything written so far to be sent, even as a small piece.
@@ -121,7 +164,7 @@ impl Sending {
 
     /// Whether nothing is unsent or unacknowledged.
     pub(super) fn is_done(&self) -> bool {
-        self.unsent.is_empty() && self.in_flight.is_empty() && (!self.finishing || self.last_sent)
+        self.unsent.is_empty() && self.segments.is_empty() && (!self.finishing || self.last_sent)
     }
 
     /// Whether the stream was ended and its end is acknowledged.
@@ -131,14 +174,16 @@ impl Sending {
 
     /// Since when data is in flight without any acknowledgement.
     pub(super) fn waiting_since(&self) -> Option<Instant> {
-        self.in_flight
-            .front()
-            .map(|segment| Some(segment.first_sent).max(self.progressed).unwrap_or(segment.first_sent))
+        self.segments.front().map(|segment| Some(segment.first_sent).max(self.progressed).unwrap_or(segment.first_sent))
     }
 
     /// Whether only the receiver's window blocks sending, so that it must be asked for room.
     pub(super) fn is_shut_out(&self) -> bool {
-        self.in_flight.is_empty() && self.wants_to_send() && self.next_piece_len().is_none()
+        if !self.segments.is_empty() {
+            return false;
+        }
+        let path = self.path.lock();
+        self.wants_to_send(path.segment_bytes(0)) && self.next_piece_len(&path).is_none()
     }
 
     /// Processes an acknowledgement. True when it acknowledges something new.
@@ -147,147 +192,197 @@ impl Sending {
             return false;
         }
         self.right_edge = self.right_edge.max(ack.next + u64::from(ack.window));
-        let mut freed = 0;
-        while let Some(first) = self.in_flight.front()
+        let reach = early.iter().fold(ack.next, |reach, (_, end)| reach.max(*end));
+        let mut path = self.path.lock();
+        let mut newest: Option<Segment> = None;
+        let mut flight = self.flight;
+        for segment in self.segments.iter_mut().take_while(|segment| segment.end() <= reach) {
+            let covers = |(begin, end): &(u64, u64)| *begin <= segment.offset && segment.end() <= *end;
+            if segment.status == Status::Arrived || !(segment.end() <= ack.next || early.iter().any(covers)) {
+                continue;
+            }
+            if std::mem::replace(&mut segment.status, Status::Arrived) == Status::InFlight {
+                flight -= segment.len();
+            }
+            path.count_delivered(segment.len());
+            if !segment.retransmitted {
+                if segment.number < self.newest_arrived {
+                    path.reordered(now);
+                }
+                self.newest_arrived = self.newest_arrived.max(segment.number);
+            }
+            if newest.as_ref().is_none_or(|newest| newest.number < segment.number) {
+                newest = Some(segment.clone());
+            }
+        }
+        path.set_flight(&mut self.flight, flight);
+        // The others may have waited for this acknowledgement because their own were lost.
+        if let Some(segment) = &newest {
+            match segment.retransmitted {
+                false => path.sample(segment.sent, segment.len(), now),
+                true => path.sample_ambiguous(segment.first_sent, segment.len(), now),
+            }
+            (self.restarted, self.timeouts) = (Some(now), 0);
+        }
+        let mut freed = false;
+        while let Some(first) = self.segments.front()
             && first.end() <= ack.next
         {
-            if first.sendings == 1 && !first.arrived {
-                self.measure(now.saturating_duration_since(self.in_flight[0].sent));
-            }
-            freed += self.in_flight.pop_front().map_or(0, |segment| segment.bytes.len());
+            self.segment_bytes -= first.bytes.len();
+            self.segments.pop_front();
+            (self.progressed, freed) = (Some(now), true);
         }
-        if freed > 0 {
-            self.progressed = Some(now);
-            self.in_flight_bytes -= freed;
-            self.grow(freed);
-        }
-        self.notice_early(early);
-        freed > 0
-    }
-
-    /// Pieces received after a gap overtook earlier ones, unless these were retransmitted later.
-    fn notice_early(&mut self, early: &[(u64, u64)]) {
-        let mut arrived = Vec::new();
-        for segment in self.in_flight.iter_mut().rev().filter(|segment| !segment.arrived) {
-            if early.iter().any(|(begin, end)| *begin <= segment.offset && segment.end() <= *end) {
-                segment.arrived = true;
-                arrived.push(segment.sent);
-            } else {
-                segment.overtaken += arrived.iter().filter(|sent| **sent >= segment.sent).count() as u32;
-            }
-        }
-    }
-
-    fn grow(&mut self, freed: usize) {
-        let more = if self.congestion < self.threshold { freed } else { freed * PAYLOAD_BYTES_MAX / self.congestion };
-        self.congestion = (self.congestion + more).min(CARRIED_WINDOW_BYTES);
-    }
-
-    fn shrink(&mut self, offset: u64) {
-        if offset >= self.recovering_to {
-            self.recovering_to = self.next;
-            self.congestion = (self.congestion / 2).max(CONGESTION_MIN);
-            self.threshold = self.congestion;
-        }
-    }
-
-    fn measure(&mut self, sample: Duration) {
-        self.round_trip = Some(match self.round_trip {
-            None => (sample, sample / 2),
-            Some((mean, variation)) => ((mean * 7 + sample) / 8, (variation * 3 + mean.abs_diff(sample)) / 4),
-        });
-    }
-
-    fn timeout(&self) -> Duration {
-        let timeout = self.round_trip.map_or(TIMEOUT_FIRST, |(mean, variation)| mean + variation * 4);
-        timeout.clamp(TIMEOUT_MIN, TIMEOUT_MAX)
+        freed || newest.is_some()
     }
 
     /// The pieces to send now: first lost ones, then new ones, within both windows.
     pub(super) fn pieces(&mut self, now: Instant) -> Vec<Piece> {
-        let mut pieces = self.lost_pieces(now);
-        let timeout = self.timeout();
-        while let Some(len) = self.next_piece_len() {
-            let bytes = self.unsent.split_to(len).freeze();
-            let last = self.finishing && self.unsent.is_empty();
-            let offset = self.next;
-            self.next += len as u64;
-            self.last_sent |= last;
-            self.in_flight_bytes += len;
-            pieces.push(Piece { offset, last, bytes: bytes.clone() });
-            self.in_flight.push_back(Segment {
-                offset,
-                bytes,
-                last,
-                first_sent: now,
-                sent: now,
-                resend_at: now + timeout,
-                sendings: 1,
-                arrived: false,
-                overtaken: 0,
-            });
+        let shared = self.path.clone();
+        let path = &mut *shared.lock();
+        let mut pieces = Vec::new();
+        self.detect_losses(path, now);
+        if self.timeout_at(path).is_some_and(|at| at <= now) {
+            self.time_out(path, now, &mut pieces);
+        }
+        let mut index = 0;
+        while let Some(segment) = self.segments.get(index) {
+            if segment.status == Status::Lost {
+                let len = segment.bytes.len().min(path.segment_bytes(self.flight));
+                if !path.admits(self.flight, len) {
+                    return pieces;
+                }
+                pieces.push(self.retransmit(index, len, path, now));
+            }
+            index += 1;
+        }
+        while let Some(len) = self.next_piece_len(path) {
+            pieces.push(self.transmit(len, path, now));
         }
         pieces
     }
 
-    /// At most one congestion window at a time; the rest waits for the next timeout.
-    fn lost_pieces(&mut self, now: Instant) -> Vec<Piece> {
-        let (timeout, mut budget) = (self.timeout(), self.congestion);
-        let (mut pieces, mut lost) = (Vec::new(), None);
-        for segment in self.in_flight.iter_mut().filter(|segment| !segment.arrived) {
-            let overtaken = segment.overtaken >= OVERTAKEN;
-            if !overtaken && segment.resend_at > now {
-                continue;
+    fn detect_losses(&mut self, path: &mut Path, now: Instant) {
+        let (wait, mut flight) = (path.reordering_timeout(), self.flight);
+        for segment in &mut self.segments {
+            if segment.status == Status::InFlight
+                && segment.number < self.newest_arrived
+                && segment.sent.at + wait <= now
+            {
+                segment.status = Status::Lost;
+                flight -= segment.len();
+                path.lost(segment.len(), now);
             }
-            let backed_off = (timeout * segment.sendings.min(8)).min(TIMEOUT_MAX);
-            segment.overtaken = 0;
-            segment.resend_at = now + backed_off;
-            if budget < segment.bytes.len() {
-                continue;
-            }
-            budget -= segment.bytes.len();
-            segment.sendings = segment.sendings.saturating_add(1);
-            segment.sent = now;
-            lost = lost.max(Some(segment.offset));
-            pieces.push(Piece { offset: segment.offset, last: segment.last, bytes: segment.bytes.clone() });
         }
-        if let Some(offset) = lost {
-            self.shrink(offset);
-        }
-        pieces
+        path.set_flight(&mut self.flight, flight);
     }
 
-    /// A small piece is sent when part of it was flushed; the end alone is always sent.
-    fn wants_to_send(&self) -> bool {
+    /// Retransmits the first overdue data, even if the congestion window is full.
+    fn time_out(&mut self, path: &mut Path, now: Instant, pieces: &mut Vec<Piece>) {
+        let mut budget = (path.segment_bytes(self.flight) >> self.timeouts.min(16)).max(SMALL_BYTES);
+        let mut index = 0;
+        while let Some(segment) = self.segments.get(index) {
+            if segment.status == Status::InFlight && segment.sent.at + path.timeout(segment.sent) <= now {
+                if segment.bytes.len() > budget && !pieces.is_empty() {
+                    break;
+                }
+                let len = segment.bytes.len().min(budget);
+                budget -= len;
+                pieces.push(self.retransmit(index, len, path, now));
+            }
+            index += 1;
+        }
+        (self.restarted, self.timeouts) = (Some(now), self.timeouts.saturating_add(1));
+    }
+
+    /// Sends the first `len` bytes of a segment again; the rest becomes a segment of its own.
+    fn retransmit(&mut self, index: usize, len: usize, path: &mut Path, now: Instant) -> Piece {
+        let segment = &mut self.segments[index];
+        if len < segment.bytes.len() {
+            let bytes = segment.bytes.split_off(len);
+            let rest = Segment { offset: segment.offset + len as u64, bytes, ..segment.clone() };
+            segment.last = false;
+            self.segments.insert(index + 1, rest);
+        }
+        let segment = &mut self.segments[index];
+        if std::mem::replace(&mut segment.status, Status::InFlight) == Status::Lost {
+            let flight = self.flight + segment.len();
+            path.set_flight(&mut self.flight, flight);
+        }
+        self.transmissions += 1;
+        (segment.sent, segment.number, segment.retransmitted) = (path.departure(now), self.transmissions, true);
+        segment.piece()
+    }
+
+    /// Sends the next `len` unsent bytes.
+    fn transmit(&mut self, len: usize, path: &mut Path, now: Instant) -> Piece {
+        let bytes = self.unsent.split_to(len).freeze();
+        let last = self.finishing && self.unsent.is_empty();
+        let flight = self.flight + len + usize::from(last);
+        path.set_flight(&mut self.flight, flight);
+        self.transmissions += 1;
+        let segment = Segment {
+            offset: self.next,
+            bytes,
+            last,
+            status: Status::InFlight,
+            first_sent: now,
+            sent: path.departure(now),
+            number: self.transmissions,
+            retransmitted: false,
+        };
+        self.next += len as u64;
+        self.last_sent |= last;
+        self.segment_bytes += len;
+        let piece = segment.piece();
+        self.segments.push_back(segment);
+        piece
+    }
+
+    /// Less than a `full` segment is sent when part of it was flushed; the end alone is always sent.
+    fn wants_to_send(&self, full: usize) -> bool {
         match self.unsent.len() {
             0 => self.finishing && !self.last_sent,
-            len => len >= PAYLOAD_BYTES_MAX || self.flushed > self.next,
+            len => len >= full.min(PAYLOAD_BYTES_MAX / 2) || self.flushed > self.next,
         }
     }
 
     /// Length of the next new piece; `None` when nothing may be sent now. The end of the stream alone is a piece of
     /// length 0.
-    fn next_piece_len(&self) -> Option<usize> {
-        if !self.wants_to_send() || self.in_flight.len() >= CARRIED_SEGMENTS_MAX {
+    fn next_piece_len(&self, path: &Path) -> Option<usize> {
+        let full = path.segment_bytes(self.flight);
+        if !self.wants_to_send(full) || self.segments.len() >= CARRIED_SEGMENTS_MAX {
             return None;
         }
-        let whole = self.unsent.len().min(PAYLOAD_BYTES_MAX);
-        let room = self.right_edge.saturating_sub(self.next).min(usize::MAX as u64) as usize;
-        let congestion = self.congestion.saturating_sub(self.in_flight_bytes);
-        let len = whole.min(room).min(congestion);
-        // The end needs no room; a full piece is not split to use a few bytes of room.
-        let worthwhile = len == whole || len >= PAYLOAD_BYTES_MAX / 2;
-        (worthwhile && (len > 0 || whole == 0)).then_some(len)
+        let whole = self.unsent.len().min(full);
+        let len = self.right_edge.saturating_sub(self.next).min(whole as u64) as usize;
+        // The end needs no room; a full piece is not split to use a few bytes of the receiver's window.
+        let worthwhile = len == whole || len >= full / 2;
+        (worthwhile && path.admits(self.flight, len)).then_some(len)
+    }
+
+    /// The segment in flight that was sent first.
+    fn oldest(&self) -> Option<&Segment> {
+        self.segments.iter().filter(|segment| segment.status == Status::InFlight).min_by_key(|segment| segment.number)
+    }
+
+    fn timeout_at(&self, path: &Path) -> Option<Instant> {
+        let sent = self.oldest()?.sent;
+        let (timeout, (factor_max, longest)) = (path.timeout(sent), BACKOFF_MAX);
+        let backed_off = (timeout * self.timeouts.div_ceil(2).min(factor_max)).min(longest).max(timeout);
+        Some(self.restarted.map_or(sent.at, |at| at.max(sent.at)) + backed_off)
     }
 
     /// When a retransmission may become due.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        self.in_flight.iter().filter(|segment| !segment.arrived).map(|segment| segment.resend_at).min()
+        let path = self.path.lock();
+        let overtaken = self.oldest().filter(|segment| segment.number < self.newest_arrived);
+        let lost_at = overtaken.map(|segment| segment.sent.at + path.reordering_timeout());
+        lost_at.into_iter().chain(self.timeout_at(&path)).min()
     }
 
     /// Number of buffered bytes that are not acknowledged yet.
     #[cfg(test)]
     pub(super) fn held(&self) -> usize {
-        self.unsent.len() + self.in_flight_bytes
+        self.unsent.len() + self.segment_bytes
     }
 }

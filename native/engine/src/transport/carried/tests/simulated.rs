@@ -2,15 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use tokio::io::ReadBuf;
 
 use super::super::connection::State;
 use super::super::datagram::{Packet, decode, encode};
+use super::super::path::Path;
 use super::super::receiving::WINDOW_FIRST;
 use super::Dice;
 use crate::base::limits::{CARRIED_DATAGRAM_BYTES_MAX, CARRIED_WINDOW_BYTES};
@@ -39,7 +42,7 @@ struct World {
 impl World {
     fn new(weather: Weather, seed: u64) -> World {
         let now = Instant::now();
-        let ends = [State::new(Some(WINDOW_FIRST), now), State::new(Some(WINDOW_FIRST), now)];
+        let ends = [(); 2].map(|()| State::new(Some(WINDOW_FIRST), Arc::new(Mutex::new(Path::new())), now));
         World { ends, under_way: BTreeMap::new(), weather, dice: Dice(seed), now, sent: 0 }
     }
 
