@@ -108,7 +108,7 @@ impl Link {
         let waiting = Arc::new(Waiting(Mutex::new(Ok(BTreeMap::new()))));
         let (requests, queue) = mpsc::channel(CALLS_QUEUED_MAX);
         let end = End { waiting: waiting.clone(), slot: Arc::downgrade(slot), reason: None };
-        let run = Run { reader, sink, queue, pinged: None, end };
+        let run = Run { reader, sink, queue, pinged: None, wrote: Instant::now(), end };
         Link {
             requests,
             waiting,
@@ -175,6 +175,8 @@ struct Run {
     sink: FrameSink,
     queue: mpsc::Receiver<Request>,
     pinged: Option<Instant>,
+    /// When a write that had to wait for the peer last made progress.
+    wrote: Instant,
     end: End,
 }
 
@@ -236,13 +238,16 @@ impl Run {
     }
 
     fn ping(&mut self) -> Result<(), Failure> {
+        if self.sink.unflushed() {
+            self.wrote = self.sink.progress();
+        }
         match self.pinged {
             None => {
                 self.pinged = Some(Instant::now());
                 self.sink.push(kind::PING, &[])
             }
-            // Any part of a large answer counts as a response, too.
-            Some(pinged) if pinged.max(self.reader.heard_at()).elapsed() < SILENCE => Ok(()),
+            // The ping may wait behind a large request or answer: progress with either counts as a response.
+            Some(pinged) if pinged.max(self.reader.heard_at()).max(self.wrote).elapsed() < SILENCE => Ok(()),
             Some(_) => {
                 let message = format!("{} did not respond for {} s.", self.reader.remote(), SILENCE.as_secs());
                 Err(Failure::new(Code::Unavailable, message))

@@ -20,6 +20,8 @@ pub(super) struct Appends {
     pub(super) hold: Hold,
     /// How long a request without entries waits to be merged into one with entries.
     pub(super) hold_for: Duration,
+    /// Passed from a stream that has stalled to the next one.
+    pub(super) stalls: u32,
     opening: Option<Opening>,
     /// Consecutive attempts that gave no stream, or one without any answer.
     useless_openings: u32,
@@ -50,7 +52,7 @@ impl Appends {
             failures => (first * 2_u32.saturating_pow(failures - 1)).min(longest),
         };
         let open = || Opening::new(peers, address, target, patience, pause);
-        let opened = self.opening.get_or_insert_with(open).done().await;
+        let opened = self.opening.get_or_insert_with(open).done(self.stalls).await;
         self.opening = None;
         // Counts as useless until the peer answers on it.
         self.useless_openings = self.useless_openings.saturating_add(1).min(8);
@@ -60,6 +62,7 @@ impl Appends {
 
     /// Records that the peer has answered.
     pub(super) fn answered(&mut self) {
+        self.stalls = 0;
         self.useless_openings = 0;
     }
 }

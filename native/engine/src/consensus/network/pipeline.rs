@@ -85,7 +85,12 @@ impl<'a, S: Requests<Item = Request> + Unpin> Pipeline<'a, S> {
                 Event::Turned(Ok(None)) => {}
                 Event::Turned(Ok(Some(answer))) => return Some(self.answered(answer)),
                 Event::Turned(Err(failure)) => return Some(self.fail(&failure, broken)),
-                Event::Stalled => return Some(self.stalled()),
+                // Bytes that were written during the wait have moved the deadline.
+                Event::Stalled if stream.stalls_at(self.patience) > Some(Instant::now()) => {}
+                Event::Stalled => {
+                    self.appends.stalls = stream.stalls();
+                    return Some(self.stalled());
+                }
                 Event::Due => self.release(),
                 Event::Request(Some(request)) => self.take(request),
                 Event::Request(None) => {

@@ -15,8 +15,17 @@ use crate::transport::{AppendReceiver, AppendSender, Peers};
 use super::codec::{Answer, Request, decode_answer, encode_request};
 use crate::runtime::panics::task_failure;
 
-/// Slower connections count as stalled: the timeout for large requests grows with their size.
-const SLOWEST_BYTES_PER_SECOND: usize = 512 << 10;
+/// The timeout grows with the size of the unanswered requests, as if they were transmitted at this speed.
+const BYTES_PER_SECOND: usize = 512 << 10;
+/// Each stall halves that speed for the next stream, down to 16 KiB/s. A socket's buffer hides the progress of a slow
+/// link, and the same requests would otherwise time out for ever.
+const STALLS_MAX: u32 = 5;
+/// The time that a smaller request takes says little about the speed of the link.
+const LARGE_BYTES: usize = 64 << 10;
+
+fn transmission(bytes: usize) -> Duration {
+    Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND as f64)
+}
 
 /// Opens a stream in its own task, so that a caller that stops waiting does not cancel the attempt. Dropping it does.
 pub(super) struct Opening(JoinHandle<Result<(AppendSender, AppendReceiver), Failure>>);
@@ -32,8 +41,9 @@ impl Opening {
         }))
     }
 
-    /// Waits for the stream. May be dropped and called again until it has returned.
-    pub(super) async fn done(&mut self) -> Result<Stream, Failure> {
+    /// Waits for the stream. May be dropped and called again until it has returned. `stalls` is what
+    /// [`Stream::stalls`] of the previous stream returned.
+    pub(super) async fn done(&mut self, stalls: u32) -> Result<Stream, Failure> {
         let lost = |error| Failure::internal(format!("A connection attempt failed: {}.", task_failure(error)));
         let (sender, receiver) = (&mut self.0).await.map_err(lost)??;
         let (sent, scratch) = (VecDeque::new(), BytesMut::new());
@@ -44,6 +54,8 @@ impl Opening {
             bytes: 0,
             stale: 0,
             since: Instant::now(),
+            unwritten: 0,
+            stalls,
             probe: None,
             useful: false,
             scratch,
@@ -66,8 +78,12 @@ pub(super) struct Stream {
     bytes: usize,
     /// How many of the oldest belong to previous callers.
     stale: usize,
-    /// When the oldest request became the oldest.
+    /// When the oldest request became the oldest, or was written out if that was later.
     since: Instant,
+    /// Requests queued since the last complete flush.
+    unwritten: usize,
+    /// Streams that stalled before this one, unless the link has since proved fast enough.
+    stalls: u32,
     /// When a request without entries was sent while none was pending: its answer gives the round-trip time.
     probe: Option<Instant>,
     /// Whether the peer has answered anything on it.
@@ -106,7 +122,12 @@ impl Stream {
             return None;
         }
         let since = if self.sender.unflushed() { self.since.max(self.sender.progress()) } else { self.since };
-        Some(since + patience + Duration::from_secs_f64(self.bytes as f64 / SLOWEST_BYTES_PER_SECOND as f64))
+        Some(since + patience + transmission(self.bytes) * (1 << self.stalls))
+    }
+
+    /// The number of stalls that the next stream must allow for, if this one has stalled.
+    pub(super) fn stalls(&self) -> u32 {
+        (self.stalls + u32::from(self.bytes >= LARGE_BYTES)).min(STALLS_MAX)
     }
 
     /// Queues `request`.
@@ -120,6 +141,7 @@ impl Stream {
         let bytes = parts.iter().map(Bytes::len).sum();
         self.sent.push_back(bytes);
         self.bytes += bytes;
+        self.unwritten += 1;
         Ok(())
     }
 
@@ -134,7 +156,13 @@ impl Stream {
         let frame = tokio::select! {
             biased;
             frame = self.receiver.next() => frame?,
-            flushed = self.sender.flush(), if self.sender.unflushed() => return flushed.map(|()| None),
+            flushed = self.sender.flush(), if self.sender.unflushed() => {
+                // Writing later requests proves nothing: the socket of a dead peer accepts them too.
+                if std::mem::take(&mut self.unwritten) >= self.sent.len() {
+                    self.since = Instant::now();
+                }
+                return flushed.map(|()| None);
+            }
         };
         self.answered(frame)
     }
@@ -148,6 +176,9 @@ impl Stream {
             return Err(Failure::new(Code::Refused, "The peer answered a request that was not sent."));
         };
         self.bytes -= bytes;
+        if bytes >= LARGE_BYTES && self.since.elapsed() < transmission(bytes) {
+            self.stalls = 0;
+        }
         self.useful = true;
         self.since = Instant::now();
         if let Some(probe) = self.probe.take() {
