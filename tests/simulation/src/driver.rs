@@ -103,13 +103,16 @@ pub fn run(plan: &Plan, root: &Path) -> std::io::Result<Report> {
 }
 
 impl<'a> Run<'a> {
-    fn new(plan: &'a Plan, root: &Path) -> std::io::Result<Run<'a>> {
+    pub(crate) fn new(plan: &'a Plan, root: &Path) -> std::io::Result<Run<'a>> {
         let indexes = 0..plan.hosts.len();
         let names = indexes.clone().flat_map(|index| [(plan.name(index), index), (plan.address(index), index)]);
         let names = names.chain(indexes.clone().map(|index| (remote::address(index), index)));
         let rng = Rng::new(plan.seed).split(13);
         let network = Network::new(rng.split(1), names.collect());
         network.set_weather(plan.weather);
+        for from in indexes.clone() {
+            indexes.clone().for_each(|to| network.limit(from, to, plan.bandwidth));
+        }
         let hosts = indexes.map(|index| Host::new(plan, index, root)).collect::<Result<_, _>>()?;
         let shared = Shared::default();
         shared.lock().judge = Judge::new(plan);

@@ -16,6 +16,7 @@ pub mod driver;
 mod faults;
 pub mod host;
 pub mod invariants;
+pub mod links;
 mod looking;
 pub mod machine;
 pub mod mutants;

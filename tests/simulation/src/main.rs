@@ -1,11 +1,13 @@
-//! The command line of the simulation: runs many seeds, a single seed, or the planted defects.
+//! The command line of the simulation: runs many seeds, a single seed, the planted defects, or measurements of links.
 
 use std::process::ExitCode;
 use std::time::Duration;
 use std::{fs, io};
 
 use clap::{Args, Parser};
+use quorate_simulation::links::{self, Scenario, Transfer};
 use quorate_simulation::mutants::Mutant;
+use quorate_simulation::network::Bandwidth;
 use quorate_simulation::plan::{CONNECTED, ELASTIC, Focus, OPERATED, PARTITIONED, Plan, QUEUED};
 use quorate_simulation::runner::{self, Order};
 use quorate_simulation::{mutants, shrink, tally};
@@ -25,6 +27,14 @@ enum Task {
     Seed(SeedOptions),
     /// Inject known defects and run seeds until each is caught. Requires `--features planted`.
     Mutants(MutantOptions),
+    /// Measure replication over slow links, with both transports.
+    Bandwidth,
+    /// Count the elections over a host transport that loses datagrams.
+    Loss {
+        /// The number of seeds for each loss rate.
+        #[arg(long, default_value_t = 100)]
+        seeds: u64,
+    },
 }
 
 #[derive(Args)]
@@ -110,6 +120,8 @@ fn main() -> ExitCode {
         Ok(Task::Run(options)) => run(options),
         Ok(Task::Seed(options)) => seed(options),
         Ok(Task::Mutants(options)) => hunt(options),
+        Ok(Task::Bandwidth) => Ok(bandwidth()),
+        Ok(Task::Loss { seeds }) => loss(seeds),
         // A usage error exits with 1 like any other failure, not with clap's 2.
         Err(usage) => usage.print().map(|()| !usage.use_stderr()),
     };
@@ -121,6 +133,48 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+fn bandwidth() -> bool {
+    let mut finished = true;
+    for datagrams in [true, false] {
+        println!("{} transport", if datagrams { "host" } else { "native" });
+        for (scenario, kilobytes, delay_ms, values, value_bytes) in [
+            (Scenario::Live, 1_000, 1, 30, 100_000),
+            (Scenario::Log, 1_000, 1, 10_000, 400),
+            (Scenario::Log, 1_000, 1, 2, 2_000_000),
+            (Scenario::Snapshot, 1_000, 1, 40, 100_000),
+            (Scenario::AllSlow, 1_000, 1, 1, 2_000_000),
+            (Scenario::Forwarded, 1_000, 1, 1, 2_000_000),
+            (Scenario::Forwarded, 1_000, 1, 1, 5_000_000),
+            (Scenario::Live, 1_000, 50, 50, 100_000),
+            (Scenario::Live, 100, 1, 10, 100_000),
+            (Scenario::Snapshot, 100, 1, 10, 100_000),
+            (Scenario::AllSlow, 100, 1, 1, 500_000),
+            (Scenario::Live, 5_000, 1, 100, 100_000),
+        ] {
+            // TCP fills any queue, so it gets one of 100 ms.
+            let queue_bytes = if datagrams { u64::MAX } else { kilobytes * (100 + 2 * delay_ms) };
+            let bandwidth = Bandwidth { bytes_per_second: kilobytes * 1_000, queue_bytes };
+            print!("  {scenario:?}, {kilobytes} kB/s, delay {delay_ms} ms, {values} x {value_bytes} bytes: ");
+            match (Transfer { scenario, datagrams, bandwidth, delay_ms, values, value_bytes }).measure("bandwidth") {
+                Ok(run) => println!("speed {:.2}, sent {:.2}, {} elections", run.speed, run.sent, run.elections),
+                Err(error) => {
+                    println!("{error}");
+                    finished = false;
+                }
+            }
+        }
+    }
+    finished
+}
+
+fn loss(seeds: u64) -> io::Result<bool> {
+    for lost in [1, 5, 10, 20, 30] {
+        let (elections, writes) = links::elections(lost, seeds)?;
+        println!("{lost:>2} % loss: {elections} elections, {writes} writes acknowledged");
+    }
+    Ok(true)
 }
 
 fn run(options: RunOptions) -> io::Result<bool> {

@@ -1,6 +1,7 @@
 //! A network on simulated time. Streams keep their order, but can be delayed, blocked by partitions, and broken. Datagrams can be
-//! lost, delayed, reordered and duplicated.
+//! lost, delayed, reordered and duplicated. Links can have limited bandwidth.
 
+mod link;
 mod pipe;
 mod state;
 #[cfg(test)]
@@ -16,6 +17,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use quorate_linear::rng::Rng;
 
+pub use link::Bandwidth;
 use state::State;
 pub use state::{Datagram, Traffic};
 pub use weather::{Belated, Blocked, Weather};
@@ -64,6 +66,16 @@ impl Network {
     /// Sets delays and losses.
     pub fn set_weather(&self, weather: Weather) {
         self.lock().weather = weather;
+    }
+
+    /// Limits the bandwidth from `from` to `to`, or lifts the limit.
+    pub fn limit(&self, from: usize, to: usize, bandwidth: Option<Bandwidth>) {
+        self.lock().links.entry((from, to)).or_default().bandwidth = bandwidth;
+    }
+
+    /// The bytes that `from` has sent to `to`, including lost ones.
+    pub fn offered(&self, from: usize, to: usize) -> u64 {
+        self.lock().links.get(&(from, to)).map_or(0, |link| link.offered)
     }
 
     /// Delays everything sent to a node from now on, or ends that.

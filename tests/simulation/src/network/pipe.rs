@@ -137,12 +137,12 @@ impl Pipe {
         }
     }
 
-    /// How many bytes the sender may send now; `None` if it has to wait. Fails with `BrokenPipe`.
-    pub fn room(&mut self, waker: &Waker) -> Option<io::Result<usize>> {
+    /// How many bytes the sender may send now within `window`; `None` if it has to wait. Fails with `BrokenPipe`.
+    pub fn room(&mut self, window: usize, waker: &Waker) -> Option<io::Result<usize>> {
         if self.broken {
             return Some(Err(io::ErrorKind::BrokenPipe.into()));
         }
-        let room = WINDOW.saturating_sub(self.held);
+        let room = window.saturating_sub(self.held);
         if room == 0 {
             self.writer = Some(waker.clone());
             return None;

@@ -8,13 +8,16 @@ use bytes::Bytes;
 use quorate_linear::rng::Rng;
 use tokio::sync::oneshot;
 
-use super::pipe::{Item, Pipe};
+use super::link::Link;
+use super::pipe::{Item, Pipe, WINDOW};
 use super::weather::{Belated, Blocked, Weather};
 
 /// Timeout of a connection attempt that a partition blocks, in ms.
 const CONNECT_PATIENCE_MS: u64 = 2_000;
 /// Longest time until other nodes notice that a machine has lost power, in ms.
 const SILENT_MS: u64 = 1_500;
+/// A stream crosses a limited link in pieces of at most this size, so that it arrives gradually.
+const PIECE_BYTES: usize = 8 << 10;
 
 pub type PipeId = u64;
 
@@ -84,6 +87,8 @@ pub struct State {
     /// By node and port.
     pub listening: BTreeMap<(usize, u16), Backlog>,
     pub pipes: BTreeMap<PipeId, Pipe>,
+    /// By sender and receiver.
+    pub links: BTreeMap<(usize, usize), Link>,
     busy: BTreeSet<PipeId>,
     next: u64,
     connecting: BTreeMap<(u64, u64), Connecting>,
@@ -102,6 +107,7 @@ impl State {
             names,
             listening: BTreeMap::new(),
             pipes: BTreeMap::new(),
+            links: BTreeMap::new(),
             busy: BTreeSet::new(),
             next: 1,
             connecting: BTreeMap::new(),
@@ -135,6 +141,9 @@ impl State {
                 due += belated.least_ms + self.rng.below(belated.more_ms + 1);
             }
             if let Item::Bytes(bytes) = &item {
+                let link = self.links.entry((open.from, open.to)).or_default();
+                link.offered += bytes.len() as u64;
+                due += link.enqueue(self.now, bytes.len());
                 let (now, from, to) = (self.now, open.from, open.to);
                 let mark = crate::command::hash(bytes);
                 tracing::trace!(target: "simulation", "{now} {from} -> {to}: {} bytes {mark:x} on {pipe} due {due}", bytes.len());
@@ -145,9 +154,28 @@ impl State {
         }
     }
 
+    /// How many bytes may be written to `pipe` at once; `None` if the writer has to wait. Fails with `BrokenPipe`.
+    pub fn room(&mut self, pipe: PipeId, waker: &Waker) -> Option<io::Result<usize>> {
+        let Some(pipe) = self.pipes.get_mut(&pipe) else { return Some(Err(io::ErrorKind::BrokenPipe.into())) };
+        match self.links.get(&(pipe.from, pipe.to)).and_then(|link| link.bandwidth) {
+            None => pipe.room(WINDOW, waker),
+            Some(bandwidth) => {
+                let room = pipe.room(bandwidth.queue_bytes.min(WINDOW as u64) as usize, waker)?;
+                Some(room.map(|room| room.min(PIECE_BYTES)))
+            }
+        }
+    }
+
     pub fn send_datagram(&mut self, from: usize, to: &str, bytes: Bytes) -> bool {
         let Some(to) = self.names.get(to).copied() else { return false };
         self.traffic.messages += 1;
+        let link = self.links.entry((from, to)).or_default();
+        link.offered += bytes.len() as u64;
+        if !link.fits(self.now, bytes.len()) {
+            self.traffic.lost += 1;
+            return true;
+        }
+        let queued_ms = link.enqueue(self.now, bytes.len());
         if self.blocked.is(from, to) {
             self.traffic.blocked += 1;
             return true;
@@ -159,7 +187,7 @@ impl State {
         let copies = 1 + u64::from(self.rng.chance(self.weather.doubled));
         self.traffic.doubled += copies - 1;
         for _ in 0..copies {
-            let (due, number) = (self.due(), self.number());
+            let (due, number) = (self.due() + queued_ms, self.number());
             self.datagrams.insert((due, number), Datagram { from, to, bytes: bytes.clone() });
         }
         true

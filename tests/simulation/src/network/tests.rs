@@ -179,3 +179,35 @@ fn datagrams_are_lost_doubled_and_overtaken() {
     network.deliver(100);
     assert!(network.arrivals().is_empty());
 }
+
+#[test]
+fn datagrams_queue_on_a_limited_link_and_overflow_it() {
+    let network = Network::new(Rng::new(7), [("a".to_string(), 0), ("b".to_string(), 1)].into());
+    network.limit(0, 1, Some(Bandwidth { bytes_per_second: 100_000, queue_bytes: 3_500 }));
+    for bytes in [1_000, 2_000, 1_000, 100] {
+        network.send_datagram(0, "b", &vec![0; bytes]);
+    }
+    network.send_datagram(1, "a", &[0; 5_000]);
+    let mut arrived = Vec::new();
+    for time_ms in 0..100 {
+        network.deliver(time_ms);
+        arrived.extend(network.arrivals().into_iter().map(|datagram| (time_ms, datagram.bytes.len())));
+    }
+    assert_eq!(arrived, [(0, 5_000), (10, 1_000), (30, 2_000), (31, 100)]);
+    assert_eq!((network.offered(0, 1), network.traffic().lost), (4_100, 1));
+}
+
+#[test]
+fn streams_share_the_queue_of_a_limited_link() {
+    let mut bench = Bench::new(1);
+    let (mut here, mut there) = bench.connected();
+    bench.network.limit(0, 1, Some(Bandwidth::lossless(1_000_000)));
+    bench.write(&mut here, &[1; 100_000]).unwrap();
+    bench.network.send_datagram(0, "b:1", &[2]);
+    bench.pass(50);
+    assert!((40_000..=50_000).contains(&bench.read(&mut there).unwrap().unwrap().len()));
+    assert!(bench.network.arrivals().is_empty());
+    bench.pass(50);
+    assert!(bench.read(&mut there).unwrap().unwrap().len() >= 50_000);
+    assert_eq!(bench.network.arrivals().len(), 1);
+}

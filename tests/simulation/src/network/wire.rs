@@ -136,10 +136,7 @@ impl AsyncWrite for Writer {
             return Poll::Ready(Ok(bytes.len()));
         }
         let mut state = self.wire.network.lock();
-        let Some(pipe) = state.pipes.get_mut(&self.pipe) else {
-            return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
-        };
-        match pipe.room(context.waker()) {
+        match state.room(self.pipe, context.waker()) {
             None => Poll::Pending,
             Some(Err(error)) => Poll::Ready(Err(error)),
             Some(Ok(room)) => {

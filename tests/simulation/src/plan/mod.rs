@@ -18,7 +18,7 @@ use quorate_linear::rng::Rng;
 
 use crate::bank::Bank;
 use crate::chance::Slow;
-use crate::network::Weather;
+use crate::network::{Bandwidth, Weather};
 use crate::partitioned::Partitioning;
 use crate::process::Hosting;
 use crate::queues::Workload;
@@ -100,6 +100,8 @@ pub struct Plan {
     pub survive: u64,
     /// The network without faults.
     pub weather: Weather,
+    /// The bandwidth from each host to each other one; `None` is unlimited.
+    pub bandwidth: Option<Bandwidth>,
     /// The faults, by time.
     pub faults: Vec<Fault>,
 }
@@ -201,6 +203,7 @@ impl Plan {
             patience_ms: 2_000,
             survive: 0,
             weather: Weather { delay_ms: 1, jitter_ms: 3, lost: 0, doubled: 0 },
+            bandwidth: None,
             faults: Vec::new(),
         }
     }
@@ -248,6 +251,7 @@ impl Plan {
             patience_ms: rng.range(500, 4_000),
             survive: *rng.pick(&[0, 0, 0, 30, 80]).unwrap_or(&0),
             weather: draw::weather(rng),
+            bandwidth: None,
             faults: Vec::new(),
         };
         if let Some(focus) = focus {
@@ -280,6 +284,9 @@ impl fmt::Display for Plan {
             "  heartbeat {heartbeat_ms} ms, election {election_ms} ms, snapshot after {snapshot_commands}, keep {keep_entries}, datagrams {datagrams}, steps up to {} ms, padding {}, survive {} %, {:?}",
             self.tick_ms, self.padding, self.survive, self.weather
         )?;
+        if let Some(bandwidth) = &self.bandwidth {
+            writeln!(f, "  {bandwidth:?}")?;
+        }
         if let Some(hosting) = &self.hosting {
             writeln!(f, "  {hosting:?}")?;
         }

@@ -5,6 +5,7 @@
 
 mod clients;
 mod determinism;
+mod links;
 mod operator_regressions;
 mod partitions;
 mod queues;
