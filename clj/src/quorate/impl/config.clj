@@ -435,9 +435,15 @@
   "`:log-keep-bytes` with a user's snapshots. Only the user knows the cost of sending one, so just the engine's own limit applies."
   Long/MAX_VALUE)
 
+(defn- snapshot-format
+  "Servers compare this text in the handshake, so it must not change."
+  [config]
+  (if (= :readme (conventions/convention config :snapshot-reify)) "README-style" "source-style"))
+
 (defn- snapshots-for-engine [{:keys [state-machine snapshot-timeout-ms log-keep-bytes] :as config}]
   (cond
-    (user-snapshots? config) {:snapshot-timeout-ms (+ (long (or snapshot-timeout-ms snapshot-timeout-ms-default))
+    (user-snapshots? config) {:snapshot-format     (snapshot-format config)
+                              :snapshot-timeout-ms (+ (long (or snapshot-timeout-ms snapshot-timeout-ms-default))
                                                       (long snapshot-margin-ms))
                               :log-keep-bytes      (or log-keep-bytes log-keep-bytes-of-users)}
     state-machine            {:snapshots false}
@@ -468,7 +474,8 @@
         as-they-are))
 
 (def ^:private engine-keys-of-a-group
-  [:machine :machine-name :storage :snapshot-commands :log-keep-entries :log-keep-bytes :log-bytes :keep-history :forward :snapshots :snapshot-timeout-ms])
+  [:machine :machine-name :storage :snapshot-commands :log-keep-entries :log-keep-bytes :log-bytes :keep-history :forward :snapshots :snapshot-timeout-ms
+   :snapshot-format])
 
 (defn for-engine
   "The engine's configuration for a [[checked]] one. The echo engine, `:engine :echo`, only takes a name: it answers every submission

@@ -4,15 +4,21 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.net.InetAddress;
+import java.net.ServerSocket;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ExecutionException;
+import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeUnit;
 import java.util.function.LongConsumer;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import quorate.java.ReplicatedState.Step;
@@ -162,5 +168,73 @@ class StateTest {
         String message = assertThrows(IllegalStateException.class, () -> wrong.check(List.of(1L, 7L, 2L)))
                 .getMessage();
         assertTrue(message.endsWith("Commands: [7]"), message);
+    }
+
+    private record Items(List<Long> all) {}
+
+    /** Backs up one item, and submits another while the codec waits. Returns whether that was applied meanwhile. */
+    private static boolean appliesDuringABackup(
+            Path root, ReplicatedState.Apply<Items, Long, Long> apply, long waitMillis) throws Exception {
+        CountDownLatch encoding = new CountDownLatch(1);
+        CountDownLatch applied = new CountDownLatch(1);
+        CompletableFuture<Boolean> overtaken = new CompletableFuture<>();
+        CompletableFuture<Integer> encoded = new CompletableFuture<>();
+        Codec<Items> plain = Codec.record(Items.class);
+        Codec<Items> slow = Codec.of(plain::decode, items -> {
+            if (Thread.currentThread().getName().startsWith("quorate-digest")) {
+                return plain.encode(items);
+            }
+            encoding.countDown();
+            overtaken.complete(applied.await(waitMillis, TimeUnit.MILLISECONDS));
+            encoded.complete(items.all().size());
+            return plain.encode(items);
+        });
+        try (var state = Quorate.state(new Items(new ArrayList<>()), apply)
+                .codecs(Codec.number(), slow)
+                .directory(root.resolve("data"))
+                .open()) {
+            state.submit(1L).get();
+            FutureTask<Backup> backup = new FutureTask<>(() -> state.cluster().backup(root.resolve("backup")));
+            new Thread(backup).start();
+            encoding.await();
+            state.submit(2L).get();
+            applied.countDown();
+            backup.get();
+            assertEquals(1, encoded.get(), "the items in the snapshot of index 1");
+            return overtaken.get();
+        }
+    }
+
+    /** The codec ran on another thread while commands were applied, so a restart applied those twice. */
+    @Test
+    void aMutatedStateIsEncodedAtExactlyItsIndex(@TempDir Path root) throws Exception {
+        appliesDuringABackup(
+                root,
+                (items, item) -> {
+                    items.all().add(item);
+                    return new Step<>(items, item);
+                },
+                500);
+    }
+
+    @Test
+    void anImmutableStateIsEncodedWhileCommandsAreApplied(@TempDir Path root) throws Exception {
+        assertTrue(appliesDuringABackup(root, (items, item) -> new Step<>(new Items(List.of(item)), item), 30_000));
+    }
+
+    @Test
+    void aStateCannotJoinAStore(@TempDir Path root) throws Exception {
+        Map<String, String> servers;
+        try (ServerSocket a = new ServerSocket(0, 1, InetAddress.getLoopbackAddress());
+                ServerSocket b = new ServerSocket(0, 1, InetAddress.getLoopbackAddress())) {
+            servers = Map.of("a", "127.0.0.1:" + a.getLocalPort(), "b", "127.0.0.1:" + b.getLocalPort());
+        }
+        try (var store = Quorate.kv("a").servers(servers).directory(root.resolve("a")).open();
+                var state = sum("b").servers(servers).directory(root.resolve("b")).open()) {
+            while (!Stream.of(store.status(), state.status())
+                    .allMatch(status -> String.valueOf(status.problem()).contains("need the same kind"))) {
+                Thread.sleep(20);
+            }
+        }
     }
 }
