@@ -307,6 +307,8 @@ impl<'a> Run<'a> {
             world.note("a task", format_args!("panicked: {}", panic.replace('\n', " ")));
             if panic.contains("openraft") {
                 world.judge.note(Err(Violation::new("progress", format!("the consensus core panicked: {panic}"))));
+            } else if panic.contains("native/engine/") {
+                world.judge.note(Err(Violation::new("assertions", format!("the engine panicked: {panic}"))));
             }
         }
     }

@@ -152,6 +152,8 @@ impl Map {
             (Phase::Copying, Step::Seal) | (Phase::Clearing, Step::Resume) => self.splits.enter(Phase::Sealing),
             (Phase::Sealing, Step::Publish { sealed, opened, cluster }) if cluster == self.child_cluster(&plan) => {
                 let Plan { parent, child, key, .. } = plan;
+                debug_assert_eq!(child, self.routes().partitions() + 1, "a cluster runs one split at a time");
+                debug_assert!(sealed < opened, "a key's revisions keep growing when it moves");
                 let ranges = self.moved_by(&key).into_iter().map(|range| Piece { owner: child, ..range }).collect();
                 let key = if parent == EVERYWHERE { Vec::new() } else { key };
                 self.splits.published.push(Split { parent, child, key, ranges, sealed, opened });

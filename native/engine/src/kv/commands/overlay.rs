@@ -288,7 +288,11 @@ impl<'a> Overlay<'a> {
 
     /// Notes a change of an entry that was `former`.
     fn changed(&mut self, change: Change, former: Option<SharedBytes>) -> Result<(), Failure> {
-        self.index_expiry(change.user_key(), former.as_ref(), change.stored.as_ref())?;
+        let (key, Coordination { ownership, unsettled, .. }) = (change.user_key(), &*self.coordination);
+        debug_assert!(!ownership.moved.contains(key), "sealed keys never change");
+        debug_assert!(ownership.check_open().is_ok(), "only imports change a child before it opens");
+        debug_assert!(!unsettled.locks(key), "only its own transaction changes a key that an intent has locked");
+        self.index_expiry(key, former.as_ref(), change.stored.as_ref())?;
         change_log::record(self, &change, former.as_deref())?;
         if former.is_some() != change.stored.is_some() {
             self.queue_heads.note(&change.key, change.stored.is_some());

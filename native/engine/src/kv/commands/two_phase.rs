@@ -142,7 +142,9 @@ fn keep_outcome(overlay: &mut Overlay, id: TxnId, outcome: &Option<TxnOutcome>) 
 
 fn resolve(overlay: &mut Overlay, command: &Committed, id: TxnId, epoch: u64) -> Result<Verdict, Failure> {
     if let Some(commit) = overlay.coordination.unsettled.commits.get(&id) {
-        return Ok(commit.verdict);
+        let verdict = commit.verdict;
+        debug_assert!(!matches!(overlay.load(&txn_key(ABORT, id)), Ok(true)), "an abort is final");
+        return Ok(verdict);
     }
     if !is_aborted(overlay, id, epoch)? {
         tracing::debug!("Aborting the undecided transaction {id:?} at revision {}.", command.index);

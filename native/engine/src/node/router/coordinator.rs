@@ -56,6 +56,7 @@ pub struct Coordinator {
 impl Coordinator {
     /// `plan` has at least two parts.
     pub fn new(id: TxnId, plan: Plan, epoch: u64, version: u16, began: Instant) -> Coordinator {
+        debug_assert!(plan.parts.len() >= 2 && plan.parts.is_sorted_by(|one, next| one.partition < next.partition));
         let (current, (failed, vetoes, outcomes)) = (plan.parts.len() - 1, Default::default());
         Coordinator { id, version, sent: false, began, epoch, plan, current, failed, vetoes, outcomes }
     }
@@ -109,6 +110,7 @@ impl Coordinator {
 
     /// Takes an answer other than `Moved` and `Busy`.
     pub fn receive(&mut self, partition: u16, answer: Outcome) -> Next {
+        debug_assert!(self.is_committed() || (self.sent && partition == self.partition()), "one step at a time");
         self.sent = false;
         if self.is_committed() {
             return self.finished(partition, answer).unwrap_or_else(|cause| Next::Abandon(unconfirmed(&cause.message)));
@@ -168,6 +170,8 @@ impl Coordinator {
     fn finished(&mut self, partition: u16, answer: Outcome) -> Result<Next, Failure> {
         let lost = || Failure::new(Code::Timeout, format!("Partition {partition} did not report its results."));
         let outcome: Option<TxnOutcome> = unpack(&answer.map_err(|_| lost())?)?;
+        debug_assert!(outcome.as_ref().is_none_or(TxnOutcome::succeeded), "a prepared part can always be applied");
+        debug_assert!(!self.outcomes.contains_key(&partition), "each participant finishes once");
         self.outcomes.insert(partition, outcome.ok_or_else(lost)?);
         if self.outcomes.len() < self.plan.parts.len() {
             return Ok(Next::Proceed);

@@ -85,6 +85,7 @@ impl Dispatch<'_> {
 
     /// Puts `command`, which carries `txn`, into a window.
     pub fn send(&self, partition: u16, command: Routed, txn: Option<&Txn>) -> Result<u64, (Failure, Routed)> {
+        debug_assert!(!self.state.holds.contains_key(&partition), "a window that must drain takes no requests");
         let ticket = match self.sender.admit(partition, &command.body) {
             Ok(level) => self.sender.window(partition).submit_routed(command, level, self.wake)?,
             Err(failure) => return Err((failure, command)),
@@ -113,12 +114,14 @@ impl Dispatch<'_> {
         while let Some(request) = self.state.queue.take_ready() {
             self.advance(request, now);
         }
+        debug_assert!(self.state.queue.is_idle());
         self.forget_finished(now).into_iter().chain(self.state.queue.next_timer()).min()
     }
 
     fn adopt_routes(&mut self) {
         let (known, routes) = (self.routes().splits().len(), self.sender.routes());
         for split in routes.splits().iter().skip(known) {
+            debug_assert!(split.parent < split.child, "holds are released in ascending order");
             self.state.holds.entry(split.parent).or_default();
             self.state.holds.entry(split.child).or_default().parent = Some(split.parent);
             self.state.queue.wake(Wait::Routes);

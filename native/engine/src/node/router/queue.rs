@@ -73,6 +73,11 @@ impl Queue {
         (self.entries.len(), self.bytes)
     }
 
+    /// Whether every request waits for something. One that was taken and not put back would never be answered.
+    pub fn is_idle(&self) -> bool {
+        self.ready.is_empty() && self.requests.len() == self.entries.len() && self.waiting.len() == self.entries.len()
+    }
+
     /// Fails with `Overloaded` when the queue is full.
     pub fn check_room(&self) -> Result<(), Failure> {
         let (count, bytes) = self.size();
@@ -87,6 +92,7 @@ impl Queue {
     /// Reserves the place of a request, and returns it as if taken.
     pub fn add(&mut self, command: Routed, txn: Txn) -> Request {
         let (order, deadline, bytes) = (command.origin.order, command.deadline, command.body.len());
+        debug_assert!(!self.entries.contains_key(&order), "a request is queued once");
         let accesses = accesses(&txn);
         self.conflicts.add(order, &accesses);
         self.deadlines.insert((deadline, order));
@@ -98,6 +104,8 @@ impl Queue {
     /// Puts a taken request back. Without `wait`, it is ready.
     pub fn put(&mut self, request: Request, wait: Option<Wait>) {
         let order = request.command.origin.order;
+        debug_assert!(self.entries.contains_key(&order) && !self.requests.contains_key(&order), "it was taken");
+        debug_assert!(!matches!(wait, Some(Wait::Request(other)) if other >= order), "requests wait for earlier ones");
         self.requests.insert(order, request);
         self.entries.entry(order).and_modify(|entry| entry.wait = wait);
         match wait {
@@ -121,6 +129,7 @@ impl Queue {
 
     /// Frees the place of a taken request.
     pub fn remove(&mut self, order: u64) {
+        debug_assert!(!self.requests.contains_key(&order), "it was taken");
         let Some(entry) = self.entries.remove(&order) else { return };
         self.conflicts.remove(order, &entry.accesses);
         self.deadlines.remove(&(entry.deadline, order));

@@ -146,6 +146,7 @@ impl Dispatch<'_> {
     }
 
     fn finish(&mut self, coordinator: &Coordinator, command: &Routed, verdict: Verdict) {
+        debug_assert!(coordinator.is_committed() && verdict != Verdict::Abort);
         let finish = TwoPhase::Finish { id: coordinator.id, verdict, keep: false };
         let timeout = command.deadline.saturating_duration_since(Instant::now()) + FOLLOW_UP;
         for (partition, needs_session) in coordinator.participants() {
@@ -167,6 +168,7 @@ impl Dispatch<'_> {
     /// Ends the current attempt, if any. It must be unable to commit.
     pub fn abort(&self, request: &mut Request) {
         let Some(coordinator) = request.coordinator.take() else { return };
+        debug_assert!(!coordinator.is_committed(), "a commit is final");
         let finish = TwoPhase::Finish { id: coordinator.id, verdict: Verdict::Abort, keep: false };
         coordinator.participants().for_each(|(partition, _)| self.tell(partition, &finish));
     }

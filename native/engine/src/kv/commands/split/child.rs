@@ -119,6 +119,11 @@ fn set_state(overlay: &mut Overlay, state: ImportState) -> Result<(), Failure> {
 }
 
 fn set_child(overlay: &mut Overlay, child: Child) -> Result<(), Failure> {
+    let progress = |state: &ImportState| (state.cursor.attempt, state.phase);
+    debug_assert!(
+        overlay.coordination.ownership.child.as_ref().is_none_or(|was| progress(&was.state) <= progress(&child.state)),
+        "only a later attempt starts an import again"
+    );
     overlay.save(&[CHILD], &child)?;
     overlay.coordination.ownership_mut().child = Some(child);
     Ok(())

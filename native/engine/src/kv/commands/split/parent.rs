@@ -99,6 +99,10 @@ fn set_tracking(overlay: &mut Overlay, tracking: Tracking) -> Result<(), Failure
 /// Adds `seal`, or replaces the one with its revision.
 fn set_seal(overlay: &mut Overlay, seal: Seal) -> Result<(), Failure> {
     let mut seals = overlay.coordination.ownership.seals.clone();
+    debug_assert!(
+        seals.iter().all(|other| other.revision == seal.revision || !other.span.overlaps(&seal.span)),
+        "a key moves out of a partition once"
+    );
     let position = seals.iter().position(|other| other.revision == seal.revision).unwrap_or(seals.len());
     overlay.save(&seal_key(position), &seal)?;
     match seals.get_mut(position) {

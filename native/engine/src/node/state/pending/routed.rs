@@ -48,6 +48,10 @@ impl Routing {
         self.wake.iter().for_each(|wake| wake.notify_one());
     }
 
+    pub(super) fn in_flight(&self) -> usize {
+        self.in_flight
+    }
+
     pub(super) fn removed(&mut self) {
         self.in_flight -= 1;
         if self.in_flight == 0 && mem::take(&mut self.draining) {
