@@ -143,9 +143,9 @@
 
 (defn- applied-index
   "The index of the last applied entry. For a state machine in the JVM, our counter is ahead of the engine's, which the next poll updates."
-  [{:keys [machine ^AtomicLong applied]} {:keys [index]}]
+  [{:keys [machine]} {:keys [index]} applied]
   (if (and machine index)
-    (max (long index) (.get applied))
+    (max (long index) (long applied))
     index))
 
 (def ^:private places
@@ -154,7 +154,7 @@
            :role :connected :gateway :failed :waiting-for :problem
            :term :leader :leader-address :voted-for :members :peers :level :level-behind :partitions :draining
            :split :unsplittable
-           :index :snapshot-index :snapshot-term
+           :index :latest-index :snapshot-index :snapshot-term
            :last-log-index :committed-index :applied-log-index :purged-log-index :log-first-index
            :diverged :agreed-index :foreign-peers :writes-refused :version
            :quorum-ack-ms :apply-lag :in-flight :in-flight-bytes :requests :callbacks-waiting
@@ -172,7 +172,9 @@
 (defn status
   "The engine's status with the user's server names, in order; after close the last status, with `:role :closed`."
   [rt]
-  (let [raw (if (closed? rt)
+  ;; The counter is read first, or it could pass the engine's :latest-index.
+  (let [applied (.get ^AtomicLong (:applied rt))
+        raw (if (closed? rt)
               @(:last-status rt)
               (try (reset! (:last-status rt) (live-status rt))
                    (catch clojure.lang.ExceptionInfo e
@@ -181,7 +183,7 @@
                        (throw e)))))]
     (in-order
      (cond-> (assoc raw
-                    :index   (applied-index rt raw)
+                    :index   (applied-index rt raw applied)
                     :name    (server rt (:name raw))
                     :leader  (server rt (:leader raw))
                     :voted-for (server rt (:voted-for raw))
@@ -197,6 +199,7 @@
        (:courier rt)  (assoc :messages-dropped (user-transport/dropped (:courier rt)))
        (monitor/on? (:monitor rt)) (assoc :monitor-dropped (monitor/dropped (:monitor rt)))
        @(:problem rt) (assoc :problem @(:problem rt))
+       (and (closed? rt) (:latest-index raw)) (update :latest-index max applied)
        (closed? rt)   (assoc :role :closed, :leader nil)))))
 
 (defn raft-state
@@ -261,7 +264,8 @@
   "The ex-info for the submission `ticket`, which may have reached the log. With `:compat :strict` its message is exactly fluree's."
   [rt ticket code message data]
   (let [entry-id (entry-id rt ticket)
-        failure  (worded rt (errors/from-code code message (merge {:id entry-id} data)))]
+        failure  (cond-> (worded rt (errors/from-code code message (merge {:id entry-id} data)))
+                   (not (strict? rt)) errors/with-timeout-reason)]
     (cond
       (strict? rt)                         failure
       (pending/routed? ticket)             (errors/may-take-effect-unseen failure)

@@ -18,6 +18,7 @@ use crate::base::limits::TIMEOUT_MAX;
 use crate::kv::op::Upkeep;
 use crate::node::apply::applier::deliver;
 use crate::node::state::pending::{Due, Reply};
+use crate::node::state::requests::no_quorum;
 use crate::transport::backoff::backoff;
 use crate::transport::wire::Wire;
 
@@ -124,7 +125,7 @@ fn expire(state: &State, now: Instant) {
         explain(state, &mut due, problem);
         state.answer(due);
     }
-    let mut due = state.requests.expire(now);
+    let mut due = state.requests.expire(now, no_quorum);
     due.iter().for_each(|(ticket, ..)| state.reads.lock().expired(*ticket));
     explain(state, &mut due, None);
     deliver(due, state.observer.as_ref());

@@ -163,6 +163,11 @@ impl Host {
         (window.acknowledged, window.handed.len(), still)
     }
 
+    /// Whether the host is installing a snapshot.
+    pub fn is_installing(&self) -> bool {
+        self.window.lock().installing.is_some()
+    }
+
     /// A message when the host takes too long for an installation. The engine keeps waiting for it.
     pub fn overdue(&self) -> Option<String> {
         let (index, since) = self.window.lock().installing?;

@@ -224,6 +224,7 @@ fn open_applier(
         pending.identify(identity.node, identity.incarnation);
     }
     let shared = Arc::new(Shared {
+        numbered: Default::default(),
         queue: Arc::new(ApplyQueue::default()),
         pending,
         observer,

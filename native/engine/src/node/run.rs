@@ -174,7 +174,7 @@ async fn live(core: Arc<Core>, parts: &Parts) {
 fn close_pending(core: &Core) {
     let end = Instant::now() + FOREVER;
     let mut due = core.pending.expire(end, |level| core.missing(level));
-    due.extend(core.requests.expire(end));
+    due.extend(core.requests.expire(end, || core.read_timeout()));
     applier::deliver(due, core.observer.as_ref());
 }
 
@@ -465,7 +465,8 @@ async fn watch_deadlines(core: Arc<Core>) {
         let now = Instant::now();
         core.pending.tell();
         let mut due = core.pending.expire(now, |level| core.missing(level));
-        due.extend(core.requests.expire(now));
+        core.explain_lag(&mut due);
+        due.extend(core.requests.expire(now, || core.read_timeout()));
         let missing = |level| core.check_layout().err().or_else(|| core.missing(level));
         due.extend(core.due_in_partitions(|pending| pending.expire(now, missing)));
         core.diagnostics.events.ran_out_of_time(due.len());

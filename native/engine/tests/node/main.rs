@@ -6,6 +6,7 @@ mod support;
 
 mod asks;
 mod carried;
+mod catching_up;
 mod client_rights;
 mod client_tls;
 mod clients;
@@ -30,6 +31,7 @@ mod member_reports;
 mod membership_changes;
 mod migration;
 mod moves;
+mod ordering;
 mod partitions;
 mod public;
 mod read_replicas;

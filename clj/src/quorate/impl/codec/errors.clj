@@ -69,6 +69,15 @@
             (merge {:error :raft/undecodable, :key k} data (ex-data cause))
             cause)))
 
+(defn with-timeout-reason
+  "Adds the engine's explanation, if it gave one, to the message of the ex-info `e` of a timeout."
+  [e]
+  (let [{:keys [error ^String reason] :as data} (ex-data e)
+        ^String sentence (ex-message e)]
+    (if (and reason (= :raft/command-timeout error))
+      (ex-info (if (.startsWith reason sentence) reason (str sentence " " reason)) data)
+      e)))
+
 (defn may-take-effect
   "Adds to the ex-info `e` of the entry `id`, if it is a timeout, that the entry may still take effect."
   [e id]

@@ -80,14 +80,15 @@
       f         (assoc :monitor-fn f))))
 
 (defn- position
-  "The node's position. `:index`, `:commit` and `:latest-index` count entries, like the index that users see."
-  [{:keys [role term leader index snapshot-index snapshot-term voted-for]}]
+  "The node's position. `:index`, `:commit` and `:latest-index` count entries, like the index that users see.
+  `:latest-index` is ahead of the other two while the node is catching up."
+  [{:keys [role term leader index latest-index snapshot-index snapshot-term voted-for]}]
   {:status         role
    :leader         leader
    :term           term
    :index          index
    :commit         index
-   :latest-index   index
+   :latest-index   (or latest-index index)
    :snapshot-index (when (and snapshot-index (pos? (long snapshot-index))) snapshot-index)
    :snapshot-term  snapshot-term
    :voted-for      voted-for})

@@ -21,7 +21,7 @@ use crate::consensus::log::LogStore;
 use crate::node::apply::apply_queue::{FrozenState, Hold, Replacement, Work, entry_bytes};
 use crate::node::apply::bookkeeping::Books;
 use crate::node::apply::placed::other_layout;
-use crate::node::apply::shared::Shared;
+use crate::node::apply::shared::{Numbered, Shared};
 use crate::node::apply::until_closed::UntilClosed;
 use crate::node::state::client_results::Admitted;
 use crate::node::state::divergence::BatchClock;
@@ -295,6 +295,7 @@ impl Applier {
         self.shared.pace.clone().pass(Stage::Apply).await;
         // Before the machine sees the commands: a host may answer at once.
         self.shared.clients.update(self.next_log_index(), &self.books.clients, &round.clients);
+        self.publish_numbered();
         let notes = match self.books.changes() {
             Ok(notes) => notes,
             Err(failure) => return self.stop_applying("recording what was applied", &failure).await,
@@ -471,7 +472,13 @@ impl Applier {
         }
     }
 
+    fn publish_numbered(&self) {
+        let mut numbered = self.shared.numbered.lock();
+        *numbered = Numbered { next_log_index: self.next_log_index(), index: self.books.applied.index }.max(*numbered);
+    }
+
     fn publish(&self) {
+        self.publish_numbered();
         // Before the progress, by which others know that the map is up to date.
         self.publish_placed();
         let own_low = self.shared.pending.identity().and_then(|(node, incarnation)| {

@@ -42,6 +42,15 @@ pub struct Progress {
     pub data_bytes: Option<u64>,
 }
 
+/// How far committed commands have been given their user-visible index.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Numbered {
+    /// The first Raft log index whose commands have none yet.
+    pub next_log_index: u64,
+    /// The index of the last command.
+    pub index: u64,
+}
+
 /// What the applying thread shares with the node.
 pub struct Shared {
     /// Work for the thread.
@@ -52,6 +61,8 @@ pub struct Shared {
     pub observer: Arc<dyn Observer>,
     /// How far the machine was *given* entries; a hosted one may lag behind.
     pub progress: watch::Sender<Progress>,
+    /// Unlike `progress`, this is updated before the machine sees the commands, so no host is ever ahead of it.
+    pub numbered: Mutex<Numbered>,
     /// What is wrong, for the status.
     pub problems: Arc<Problems>,
     /// Where entries are read back from, when the queue kept only their range.

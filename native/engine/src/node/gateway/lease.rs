@@ -102,7 +102,7 @@ impl Lease {
             found.ok()?.as_ref().map(|latest| latest.tokens.clone())
         };
         timeout(within, confirmed).await.ok().flatten().ok_or_else(|| {
-            let problem = self.problem.lock().clone().unwrap_or_else(no_quorum);
+            let problem = self.problem.lock().clone().unwrap_or_else(|| self.gateway.core.read_timeout());
             Failure::new(Code::Unavailable, format!("The server cannot confirm that it is up to date. {problem}"))
         })
     }
@@ -153,11 +153,7 @@ pub async fn catch_up(gateway: &Gateway, group: &Arc<Core>) -> Result<(), Failur
                 false => reads::read_index(&group, ReadPolicy::ReadIndex).await.map(drop),
             }
         };
-        timeout(group.call_timeout().max(WAIT_MIN), confirmed).await.map_err(|_| no_quorum())?
+        timeout(group.call_timeout().max(WAIT_MIN), confirmed).await.map_err(|_| group.read_timeout())?
     };
     gateway.on_core(work.boxed()).await.map_err(|failure| Failure::new(Code::Unavailable, failure.message))
-}
-
-fn no_quorum() -> Failure {
-    Failure::new(Code::Unavailable, "No quorum answered in time, or the server is still catching up.")
 }

@@ -118,7 +118,7 @@ async fn ask_around(core: &Arc<Core>, link: &Link) -> Option<String> {
 /// Waits until `core` has applied all that its group had committed. Fails with `Unavailable`, `NotLeader`.
 pub async fn catch_up(core: &Arc<Core>) -> Result<(), Failure> {
     let passed = timeout(core.call_timeout(), reads::barrier(core, ReadPolicy::ReadIndex)).await;
-    passed.map_err(|_| Failure::new(Code::Unavailable, "No majority answered in time."))?
+    passed.map_err(|_| core.read_timeout())?
 }
 
 /// A linearizable read of the map. Fails as [`catch_up`].

@@ -118,7 +118,8 @@ pub fn status(core: &Core) -> String {
         .raw("term", view.term)
         .text_or_nil("leader", view.leader_name())
         .text_or_nil("leader-address", leader_address)
-        .raw("index", visible_index(core))
+        .raw("index", core.visible_index())
+        .raw("latest-index", core.latest_index())
         .text_or_nil("voted-for", voted_for(core).as_deref())
         .raw("snapshot-index", progress.snapshot_index)
         .number_or_nil("snapshot-term", progress.snapshot_log_id.map(|log_id| log_id.leader_id.term))
@@ -267,14 +268,6 @@ fn level(core: &Core, edn: Edn) -> Edn {
     let behind: Vec<String> = core.behind(level + 1).iter().map(|name| quote(name)).collect();
     let edn = edn.raw("level", level);
     if behind.is_empty() { edn } else { edn.raw("level-behind", format_args!("[{}]", behind.join(" "))) }
-}
-
-/// The user-visible index up to which results were delivered. With a hosted machine, that is what the host has applied.
-fn visible_index(core: &Core) -> u64 {
-    match &core.host {
-        Some(_) => *core.host_applied.borrow(),
-        None => core.applier.progress.borrow().index,
-    }
 }
 
 fn consensus(core: &Core, edn: Edn) -> Edn {

@@ -102,6 +102,8 @@ struct Window {
     untold: bool,
     /// The cluster's level, as far as it is known here.
     level: u16,
+    /// See [`Pending::expect_version`].
+    expects_version: bool,
     /// `(sequence, index)` of what took effect, at `sequence % SPAN_MAX`; grows on demand.
     applied: Vec<(u64, u64)>,
     /// Handed to a hosted machine: `(index, sequence)`, ascending.
@@ -150,6 +152,7 @@ impl Default for Pending {
             closed: false,
             untold: false,
             level: 0,
+            expects_version: false,
             applied: Vec::new(),
             handed: VecDeque::new(),
             acknowledged: 0,
@@ -232,6 +235,7 @@ impl Pending {
             window.earliest = Some(window.earliest.map_or(slot.deadline, |earliest| earliest.min(slot.deadline)));
             window.slots.push_back(Some(slot));
         }
+        window.check_invariants();
         let wake = !ptr::eq(GATHERING.get(), self) && mem::take(&mut window.untold);
         drop(window);
         if wake {
@@ -259,6 +263,13 @@ impl Pending {
         window.next_send = window.next_send.min(window.base + held as u64);
         drop(window);
         self.wake.notify_one();
+    }
+
+    /// While the cluster is `expected` to get its first version shortly, commands do not overtake those that wait for it.
+    pub fn expect_version(&self, expected: bool) {
+        if mem::replace(&mut self.window.lock().expects_version, expected) && !expected {
+            self.wake.notify_one();
+        }
     }
 
     /// Runs `answers`, which calls many callbacks. The commands that these submit are sent together after the last callback:
@@ -298,6 +309,7 @@ impl Pending {
         let (end, taken, size) = window.fitting(from, count, bytes);
         window.next_send = end;
         window.untold = false;
+        window.check_invariants();
         batch.reserve(taken, size);
         let mut first = None;
         let level = window.level;
@@ -422,6 +434,7 @@ impl Pending {
             if index <= window.acknowledged {
                 window.remove(sequence);
             } else {
+                debug_assert!(window.handed.back().is_none_or(|(last, _)| *last < index), "indexes ascend");
                 window.handed.push_back((index, sequence));
             }
         }
@@ -466,6 +479,9 @@ impl Pending {
             })
             .collect();
         window.earliest = earliest;
+        if window.expects_version {
+            self.wake.notify_one();
+        }
         for sequence in late {
             if let Some(slot) = window.remove(sequence) {
                 let failure = missing(slot.level).unwrap_or_else(|| overdue(slot.sent_at.is_some()));
@@ -542,7 +558,7 @@ fn overdue(sent: bool) -> Failure {
     if sent {
         return Failure::new(Code::Timeout, "Command timed out.");
     }
-    Failure::new(Code::Unavailable, "No leader was found in time; the command was not sent and has no effect.")
+    Failure::new(Code::Unavailable, "No leader could take the command in time; it was not sent and has no effect.")
 }
 
 impl Window {
@@ -576,6 +592,9 @@ impl Window {
     fn fitting(&self, from: u64, count: usize, bytes: usize) -> (u64, usize, usize) {
         let (mut end, mut taken, mut size) = (from, 0, 0);
         for slot in self.slots.range((from - self.base) as usize..) {
+            if self.expects_version && slot.as_ref().is_some_and(|slot| slot.level & !MAPPED > self.level & !MAPPED) {
+                break;
+            }
             if let Some(slot) = slot.as_ref().filter(|slot| slot.is_sendable(self.level)) {
                 if taken == count || (taken > 0 && size + slot.body.len() > bytes) {
                     break;
@@ -605,10 +624,24 @@ impl Window {
             self.slots.pop_front();
             self.base += 1;
         }
+        self.check_invariants();
         Some(slot)
     }
 
+    fn check_invariants(&self) {
+        debug_assert!(self.slots.front().is_none_or(Option::is_some), "`base` is the oldest unanswered command");
+        debug_assert!(self.closed || self.next_send <= self.base + self.slots.len() as u64, "only commands are sent");
+        debug_assert!(self.count <= self.slots.len() && self.routing.in_flight() <= self.count);
+        debug_assert_eq!(self.count == 0, self.slots.is_empty(), "every command leaves exactly once");
+        debug_assert!(self.count > 0 || self.bytes == 0);
+    }
+
     fn note_applied(&mut self, sequence: u64, index: u64) {
+        debug_assert!(
+            index == INDEX_UNKNOWN
+                || self.applied_index(sequence).is_none_or(|was| [INDEX_UNKNOWN, index].contains(&was)),
+            "a command takes effect at most once"
+        );
         let at = sequence as usize % SPAN_MAX;
         if self.applied.len() <= at {
             let len = (at + 1).next_power_of_two().min(SPAN_MAX);

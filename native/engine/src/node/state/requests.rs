@@ -1,5 +1,6 @@
 //! Requests that are not commands (reads, barriers, membership changes, snapshots): each gets a ticket and exactly one answer.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -80,13 +81,22 @@ impl Requests {
         Some((ticket, request.reply, outcome))
     }
 
-    /// Closes requests past their deadline, with `Unavailable`, or with `Timeout` if they may still take effect.
-    pub fn expire(&self, now: Instant) -> Vec<Due> {
+    /// Closes requests past their deadline, with `Timeout` if they may still take effect, and otherwise with the
+    /// failure that `read_timeout` returns.
+    pub fn expire(&self, now: Instant, read_timeout: impl FnOnce() -> Failure) -> Vec<Due> {
         let mut state = self.0.lock();
         let late = state.open.iter().filter(|(_, request)| request.deadline <= now).map(|(ticket, _)| *ticket);
         let late: Vec<u64> = late.collect();
-        let taken = late.into_iter().filter_map(|ticket| Some((ticket, state.open.remove(&ticket)?)));
-        taken.map(|(ticket, request)| (ticket, request.reply, Err(overdue(request.effect)))).collect()
+        let taken: Vec<_> = late.into_iter().filter_map(|ticket| Some((ticket, state.open.remove(&ticket)?))).collect();
+        drop(state);
+        let read_timeout = LazyCell::new(read_timeout);
+        let overdue = |effect| match effect {
+            Effect::None | Effect::Report => Failure::clone(&read_timeout),
+            Effect::Possible => {
+                Failure::new(Code::Timeout, "No answer came in time; the request may still take effect.")
+            }
+        };
+        taken.into_iter().map(|(ticket, request)| (ticket, request.reply, Err(overdue(request.effect)))).collect()
     }
 
     /// Refuses new requests and closes the open ones with `Closed`.
@@ -120,13 +130,9 @@ impl Requests {
     }
 }
 
-fn overdue(effect: Effect) -> Failure {
-    match effect {
-        Effect::None | Effect::Report => {
-            Failure::new(Code::Unavailable, "No quorum answered in time; the request has no effect.")
-        }
-        Effect::Possible => Failure::new(Code::Timeout, "No answer came in time; the request may still take effect."),
-    }
+/// The error for a read that has timed out for no other known reason.
+pub fn no_quorum() -> Failure {
+    Failure::new(Code::Unavailable, "No quorum answered in time; the request has no effect.")
 }
 
 #[cfg(test)]
@@ -140,8 +146,9 @@ mod tests {
         let read = requests.open(soon, Reply::Observer, Effect::None).unwrap();
         let change = requests.open(soon, Reply::Observer, Effect::Possible).unwrap();
         let patient = requests.open(soon * 100, Reply::Observer, Effect::None).unwrap();
-        assert!(requests.expire(now).is_empty());
-        let mut due: Vec<_> = requests.expire(now + soon * 2).into_iter().map(|(one, _, out)| (one, out)).collect();
+        assert!(requests.expire(now, no_quorum).is_empty());
+        let mut due: Vec<_> =
+            requests.expire(now + soon * 2, no_quorum).into_iter().map(|(one, _, out)| (one, out)).collect();
         due.sort_by_key(|(ticket, _)| *ticket);
         let codes = due.into_iter().map(|(ticket, outcome)| (ticket, outcome.unwrap_err().code)).collect::<Vec<_>>();
         assert_eq!(codes, [(read, Code::Unavailable), (change, Code::Timeout)]);

@@ -18,6 +18,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use openraft::async_runtime::WatchReceiver;
+use tokio::time::Instant;
 
 use crate::base::cluster_version::CLUSTER_VERSION;
 use crate::base::command::Batch;
@@ -39,6 +40,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const ANSWER: Duration = Duration::from_millis(500);
 /// How long to wait until the entry that raises the cluster version is applied, before the next attempt.
 const RAISE: Duration = Duration::from_secs(5);
+/// A new cluster or member has a version soon after it has a leader. One that has none after this long may have 0.2.0
+/// members, and so may never get one.
+const FIRST_VERSION_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Core {
     /// The cluster version that the cluster needs for the command `body`; 0 if it has every cluster version that this
@@ -82,6 +86,13 @@ impl Core {
             return Ok(());
         }
         let behind = self.behind(version).join(", ");
+        if behind.is_empty() && self.catching_up().is_some() {
+            let message = format!(
+                "{what} needs cluster version {version}, but this server is still catching up and has only seen \
+                 version {active} so far. Retry later, or use another server."
+            );
+            return Err(Failure::new(Code::Unavailable, message));
+        }
         let who = if behind.is_empty() { "the leader has yet to check".into() } else { format!("not yet {behind}") };
         let message = format!(
             "{what} needs cluster version {version}, but the cluster stays at version {active} until every member \
@@ -96,8 +107,12 @@ impl Core {
 pub async fn run(core: &Arc<Core>, raft: RaftNode) {
     let (mut noted, mut complained) = (0, false);
     let mut leadership = core.leadership.subscribe();
+    let mut first_leader = None;
     loop {
         let active = core.applier.progress.borrow().level;
+        first_leader = first_leader.or_else(|| core.leadership.borrow().leader.as_ref().map(|_| Instant::now()));
+        let overdue = first_leader.is_some_and(|since| since.elapsed() >= FIRST_VERSION_TIMEOUT);
+        core.pending.expect_version(active == 0 && !overdue);
         if noted < active {
             let owner = core.clone();
             match blocking(move || owner.data.lock().raise(active)).await {

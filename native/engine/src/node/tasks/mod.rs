@@ -3,6 +3,7 @@
 pub mod addresses;
 pub mod asking;
 pub mod bootstrap;
+pub mod catching_up;
 pub mod change_requests;
 pub mod check_quorum;
 pub mod client_commands;
@@ -32,6 +33,7 @@ pub mod recovery;
 pub mod removal_check;
 pub mod resources;
 pub mod returning;
+pub mod send_order;
 pub mod service;
 pub mod single_voter;
 pub mod snapshot_export;

@@ -1,7 +1,8 @@
 //! Brings submitted commands to the leader: proposes them here when this node leads, forwards them otherwise.
 //!
 //! One Raft entry carries the commands that queued up while the entry before it was in flight ([`Pace`]). A command that finds none in
-//! flight is sent at once. Commands that may have been lost are sent again, and replicas drop duplicates.
+//! flight is sent at once. Commands that may have been lost are sent again, and replicas drop duplicates. [`SendOrder`]
+//! keeps later ones from overtaking them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,15 +24,14 @@ use crate::node::state::problems::Problem;
 use crate::node::state::view::{Leader, View};
 use crate::node::tasks::foreign;
 use crate::node::tasks::pace::Pace;
+use crate::node::tasks::send_order::{SendOrder, Sent};
 use crate::runtime::chance::{random_u64, wall_ms};
 
-/// The wait before refused commands are sent again.
-const RESEND: Duration = Duration::from_millis(20);
 /// Commands without an answer are sent again after this many election timeouts.
 const STALE_ELECTIONS: u32 = 4;
 
-/// A batch in flight; resolves to the first command to send again, if any.
-type Flight = BoxFuture<'static, Option<u64>>;
+/// A batch in flight; resolves to this node's own commands in it, if any, and whether they were committed.
+type Flight = BoxFuture<'static, Option<(Sent, bool)>>;
 
 /// Tells the sender of queued commands whether they were committed.
 type Committed = oneshot::Sender<Result<(), Failure>>;
@@ -50,6 +50,7 @@ struct Proposer {
     raft: RaftNode,
     flights: FuturesUnordered<Flight>,
     pace: Pace,
+    order: SendOrder,
     seed: u64,
 }
 
@@ -59,7 +60,8 @@ pub async fn run(core: Arc<Core>, raft: RaftNode) {
     // Without random numbers, the time will do.
     let seed = random_u64().unwrap_or_else(|_| wall_ms()) | 1;
     let sources = [Source::Own, Source::Members, Source::Clients];
-    let mut proposer = Proposer { sources, core, raft, flights: FuturesUnordered::new(), pace: Pace::new(), seed };
+    let (flights, order) = (FuturesUnordered::new(), SendOrder::default());
+    let mut proposer = Proposer { sources, core, raft, flights, pace: Pace::new(), order, seed };
     let mut leadership = proposer.core.leadership.subscribe();
     let mut office = (0, None);
     let mut tick = tokio::time::interval(Duration::from_millis(proposer.core.config.heartbeat_ms));
@@ -71,6 +73,7 @@ pub async fn run(core: Arc<Core>, raft: RaftNode) {
         if !pauses && (known.term, known.leader_id()) != office {
             // Commands in flight to the former leader may be lost.
             proposer.flights.clear();
+            proposer.order = SendOrder::default();
             proposer.core.pending.rewind(0);
             office = (known.term, known.leader_id());
         }
@@ -86,11 +89,15 @@ pub async fn run(core: Arc<Core>, raft: RaftNode) {
             }
             // Checked before new submissions, however many: finished batches make room for them, and each turn of the loop
             // sends them.
-            Some(again) = proposer.flights.next(), if !proposer.flights.is_empty() => {
-                if let Some(sequence) = again {
-                    proposer.core.pending.rewind(sequence);
+            Some(own) = proposer.flights.next(), if !proposer.flights.is_empty() => match own {
+                Some((sent, true)) => proposer.order.committed(sent),
+                Some((sent, false)) => {
+                    proposer.order.failed();
+                    proposer.core.pending.rewind(sent.first);
                 }
-            }
+                None => {}
+            },
+            () = proposer.order.backoff() => {}
             _ = proposer.core.pending.wake.notified() => {}
             () = proposer.pace.gathered() => {}
         }
@@ -125,7 +132,7 @@ impl Proposer {
 
     async fn propose(&mut self) {
         while self.core.gate.is_open() && self.pace.may_go(self.flights.len()) {
-            let (batch, first, replies) = self.next_batch(true);
+            let (batch, own, replies) = self.next_batch(true);
             if batch.is_empty() {
                 return;
             }
@@ -144,33 +151,35 @@ impl Proposer {
                     },
                     Err(error) => Err(Failure::new(Code::Unavailable, format!("The consensus core stopped: {error}"))),
                 };
-                conclude(outcome.map(|()| timer.stop()), first, replies).await
+                conclude(outcome.map(|()| timer.stop()), own, replies)
             }));
         }
     }
 
-    /// The next batch, the sequence number of this node's first command in it, and the senders of the others.
-    fn next_batch(&mut self, leads: bool) -> (BatchBuilder, Option<u64>, Vec<Committed>) {
-        let (mut batch, mut first, mut replies) = (BatchBuilder::default(), None, Vec::new());
+    /// The next batch, this node's own commands in it, and the senders of the others.
+    fn next_batch(&mut self, leads: bool) -> (BatchBuilder, Option<Sent>, Vec<Committed>) {
+        let (mut batch, mut own, mut replies) = (BatchBuilder::default(), None, Vec::new());
+        let sends_own = (leads || self.core.config.forward) && self.order.may_send();
         // The sources take turns to go first. Otherwise a busy one would starve the others' large batches.
         self.sources.rotate_left(1);
         for source in self.sources {
             match source {
-                Source::Own if (leads || self.core.config.forward) && batch.body_bytes() < BATCH_BYTES_MAX => {
+                Source::Own if sends_own && batch.body_bytes() < BATCH_BYTES_MAX => {
                     let (count, bytes) = (BATCH_COMMANDS_MAX - batch.len(), BATCH_BYTES_MAX - batch.body_bytes());
-                    first = self.core.pending.take(count, bytes, Instant::now(), &mut batch);
+                    let first = self.core.pending.take(count, bytes, Instant::now(), &mut batch);
+                    own = first.map(|first| self.order.sent(first));
                 }
                 Source::Members if leads => add_queued(&self.core.forwarded, &mut batch, &mut replies),
                 Source::Clients => add_queued(&self.core.clients.relayed, &mut batch, &mut replies),
                 Source::Own | Source::Members => {}
             }
         }
-        (batch, first, replies)
+        (batch, own, replies)
     }
 
     fn forward(&mut self, leader: u64, address: &str) {
         while self.pace.may_go(self.flights.len()) {
-            let (batch, first, replies) = self.next_batch(false);
+            let (batch, own, replies) = self.next_batch(false);
             if batch.is_empty() {
                 return;
             }
@@ -181,7 +190,7 @@ impl Proposer {
             let (peers, address) = (self.core.network.peers.clone(), address.to_string());
             self.flights.push(Box::pin(async move {
                 let outcome = peers.call(&address, Some(leader), FORWARD, body, timeout).await;
-                conclude(outcome.map(|_| timer.stop()), first, replies).await
+                conclude(outcome.map(|_| timer.stop()), own, replies)
             }));
         }
     }
@@ -214,12 +223,8 @@ fn add_queued(queue: &ForwardQueue, batch: &mut BatchBuilder, replies: &mut Vec<
     }
 }
 
-/// Reports the `outcome` of a batch. Returns the first of this node's commands that must be sent again.
-async fn conclude(outcome: Result<(), Failure>, first: Option<u64>, replies: Vec<Committed>) -> Option<u64> {
-    let again = first.filter(|_| outcome.is_err());
-    if again.is_some() {
-        tokio::time::sleep(RESEND).await;
-    }
+/// Reports the `outcome` of a batch to the other senders, and returns the output of its [`Flight`].
+fn conclude(outcome: Result<(), Failure>, own: Option<Sent>, replies: Vec<Committed>) -> Option<(Sent, bool)> {
     replies.into_iter().for_each(|reply| drop(reply.send(outcome.clone())));
-    again
+    own.map(|sent| (sent, outcome.is_ok()))
 }

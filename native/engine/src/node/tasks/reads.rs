@@ -214,10 +214,7 @@ fn await_intents(core: &Arc<Core>, one: Waiting) {
 fn proceed(core: &Arc<Core>, one: Waiting) {
     let ticket = one.ticket;
     if let Then::Index(_) = one.then {
-        let index = match &core.host {
-            Some(_) => *core.host_applied.borrow(),
-            None => core.applier.progress.borrow().index,
-        };
+        let index = core.visible_index();
         // After a seal, this index says nothing about the keys that have moved.
         if core.links().and(core.reader.as_ref()).is_some_and(|reader| !reader.sealed_ranges().is_empty()) {
             return reroute(core, one);

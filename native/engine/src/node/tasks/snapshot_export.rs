@@ -111,7 +111,7 @@ async fn write(group: Arc<Core>, view: View) -> Result<OpenSnapshot, Failure> {
 pub async fn begin(exports: &Exports, group: Arc<Core>) -> Outcome {
     check_state(&group)?;
     let confirmed = timeout(group.call_timeout(), reads::barrier(&group, ReadPolicy::ReadIndex)).await;
-    confirmed.map_err(|_| Failure::new(Code::Unavailable, "No majority answered in time."))??;
+    confirmed.map_err(|_| group.read_timeout())??;
     // A snapshot that was begun is finished, even if the caller gives up.
     let taken = tokio::spawn(async move { group.snapshots.newest(&group.raft()?).await });
     let (snapshot, id) = (taken.await.map_err(|_| Failure::closed())??, random_u64()?);

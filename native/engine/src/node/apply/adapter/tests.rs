@@ -70,6 +70,7 @@ fn build(
     };
     let log = LogStore::open(&directory.path().join("log"), options).unwrap();
     let shared = Arc::new(Shared {
+        numbered: Default::default(),
         queue: Arc::new(ApplyQueue::default()),
         pending: Arc::new(Pending::default()),
         observer: Arc::new(Nobody),

@@ -64,6 +64,7 @@ impl StateMachine for Gated {
 
 fn shared() -> Arc<Shared> {
     Arc::new(Shared {
+        numbered: Default::default(),
         queue: Arc::default(),
         pending: Arc::default(),
         observer: Arc::new(Silent),

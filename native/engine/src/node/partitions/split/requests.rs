@@ -50,7 +50,8 @@ pub async fn serve(core: &Arc<Core>, request: SplitRequest, deadline: Instant) -
     if core.reader.is_none() || core.config.group.is_some() {
         return Err(Failure::invalid("Only a node's key-value store can be split, not a group or a state machine."));
     }
-    let mut call = Call { core, plan: None, waiting: "No majority answered.".into() };
+    let mut call =
+        Call { core, plan: None, waiting: core.catching_up().unwrap_or_else(|| "No majority answered.".into()) };
     // Just before the request's own deadline, whose failure would not give the reason.
     let outcome = timeout_at(deadline - calls::RETRY, call.run(&request)).await;
     outcome.unwrap_or_else(|_| {

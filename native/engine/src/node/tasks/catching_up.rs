@@ -1,0 +1,84 @@
+//! Tells whether this node is behind its cluster, for the status and for the errors of requests that time out.
+
+use openraft::async_runtime::WatchReceiver;
+
+use crate::base::error::{Code, Failure};
+use crate::node::core::Core;
+use crate::node::state::pending::Due;
+use crate::node::state::requests::no_quorum;
+use crate::raft_types::LogId;
+
+fn next_index(log_id: Option<LogId>) -> u64 {
+    log_id.map_or(0, |log_id| log_id.index + 1)
+}
+
+impl Core {
+    /// The user-visible index up to which results were delivered. With a hosted machine, that is what the host has
+    /// applied.
+    pub fn visible_index(&self) -> u64 {
+        match &self.host {
+            Some(_) => *self.host_applied.borrow(),
+            None => self.applier.progress.borrow().index,
+        }
+    }
+
+    /// The highest user-visible index that this node knows of. Commands get their index only when they are applied, so
+    /// all log entries that have not come that far count as one, as do those that a new leader has yet to commit.
+    pub fn latest_index(&self) -> u64 {
+        let (term, has_leader) = {
+            let view = self.leadership.borrow();
+            (view.term, view.leader.is_some())
+        };
+        let (committed, last) = self.log_ends();
+        // Read last, so that it is not older than what it is compared with.
+        let numbered = *self.applier.numbered.lock();
+        let more = match committed.filter(|committed| committed.leader_id.term >= term) {
+            Some(_) => next_index(committed) > numbered.next_log_index,
+            None => has_leader || next_index(last.max(committed)) > numbered.next_log_index,
+        };
+        numbered.index.max(self.applier.progress.borrow().snapshot_index) + u64::from(more)
+    }
+
+    /// The last entry that the cluster is known to have committed, and the last one in this node's log.
+    fn log_ends(&self) -> (Option<LogId>, Option<LogId>) {
+        let handed = self.applier.handed.lock().0;
+        let Some(metrics) = self.running.read().as_ref().map(|running| running.raft.data_metrics()) else {
+            return (handed, None);
+        };
+        let metrics = metrics.borrow_watched();
+        (metrics.cluster_committed.max(handed), metrics.last_log)
+    }
+
+    /// A sentence that says what this node is busy with, while it has not applied all that it knows to be committed.
+    pub fn catching_up(&self) -> Option<String> {
+        let progress = *self.applier.progress.borrow();
+        let unapplied = |log_id| next_index(log_id) > progress.next_log_index;
+        let host = self.host.as_deref();
+        if unapplied(progress.snapshot_log_id) || host.is_some_and(|host| host.is_installing()) {
+            return Some("This server is still loading a snapshot.".into());
+        }
+        let behind = unapplied(self.log_ends().0) || host.is_some_and(|host| host.lag().1 > 0);
+        behind.then(|| format!("This server is still applying committed entries (at index {}).", self.visible_index()))
+    }
+
+    /// Adds the cause to the errors of commands that timed out while this node was catching up.
+    pub fn explain_lag(&self, late: &mut [Due]) {
+        let Some(lag) = late.first().and_then(|_| self.catching_up()) else { return };
+        for failure in late.iter_mut().filter_map(|(_, _, outcome)| outcome.as_mut().err()) {
+            failure.message = format!("{} {lag}", failure.message);
+        }
+    }
+
+    /// The error for a read or barrier that has timed out.
+    pub fn read_timeout(&self) -> Failure {
+        let has_leader = self.leadership.borrow().leader.is_some();
+        let message = match self.catching_up() {
+            None => return no_quorum(),
+            Some(lag) if has_leader => {
+                format!("{lag} The request has no effect; retry it, allow more time, or use another server.")
+            }
+            Some(lag) => format!("{lag} It has no leader either. The request has no effect; see the node's status."),
+        };
+        Failure::new(Code::Unavailable, message)
+    }
+}

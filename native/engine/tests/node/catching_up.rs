@@ -1,0 +1,51 @@
+//! The status and errors tell a node that is catching up from one that is current or has no quorum.
+
+use std::time::Duration;
+
+use quorate_engine::kv::op::Txn;
+use quorate_engine::node::Node;
+use quorate_engine::session::Consistency;
+
+use crate::support::fleet::{self, pass, until};
+use crate::support::inline::TIMEOUT;
+
+fn latest_index(node: &Node) -> u64 {
+    node.status().split(":latest-index ").nth(1).unwrap().split(' ').next().unwrap().parse().unwrap()
+}
+
+async fn read_error(node: &Node) -> String {
+    node.barrier(Consistency::Linearizable, Duration::from_millis(300)).await.unwrap_err().message
+}
+
+#[test]
+fn a_follower_knows_that_it_lacks_entries_that_it_has_not_received() {
+    fleet::run(async |fleet| {
+        fleet.tune = |config| config.snapshot_commands = u64::MAX;
+        fleet.bulk_delay = Duration::from_millis(30);
+        fleet.start_voters().await;
+        fleet.lead("a").await;
+        fleet.close("c").await;
+        for _ in 0..30 {
+            fleet.node("a").write(Txn::put("key", vec![0; 100_000]).encode().unwrap().into(), TIMEOUT).await.unwrap();
+        }
+        let last = fleet.node("a").index();
+        assert_eq!(latest_index(fleet.node("a")), last);
+
+        let follower = fleet.start(fleet.config("c")).await;
+        until(follower, |node| node.leader().is_some()).await;
+        let error = read_error(follower).await;
+        assert!(error.starts_with("This server is still applying committed entries"), "{error}");
+        until(follower, |node| {
+            assert!(node.index() == last || latest_index(node) > node.index(), "{}", node.status());
+            latest_index(node) == last && node.index() == last
+        })
+        .await;
+
+        fleet.deafen(&["c"]);
+        pass(2).await;
+        assert_eq!(latest_index(fleet.node("c")), last);
+        let error = read_error(fleet.node("c")).await;
+        assert!(error.starts_with("No quorum answered in time"), "{error}");
+        fleet.deafen(&[]);
+    });
+}
