@@ -29,6 +29,9 @@ use crate::runtime::chance::{random_u64, wall_ms};
 
 /// Commands without an answer are sent again after this many election timeouts.
 const STALE_ELECTIONS: u32 = 4;
+/// Forwarding gets one more second for this many bytes in flight. On a slow link, copies would queue behind them.
+const BYTES_PER_EXTRA_SECOND: usize = 512 << 10;
+const EXTRA_SECONDS_MAX: usize = 30;
 
 /// A batch in flight; resolves to this node's own commands in it, if any, and whether they were committed.
 type Flight = BoxFuture<'static, Option<(Sent, bool)>>;
@@ -84,8 +87,7 @@ pub async fn run(core: Arc<Core>, raft: RaftNode) {
             changed = leadership.changed() => if changed.is_err() { return },
             // A leader's own proposals are in its log: they commit or fail, and a stale one is no reason to log it twice.
             _ = tick.tick(), if forwarding => {
-                let age = Duration::from_millis(proposer.core.config.election_timeout_ms) * STALE_ELECTIONS;
-                proposer.core.pending.rewind_stale(Instant::now(), age);
+                proposer.core.pending.rewind_stale(Instant::now(), proposer.forward_timeout(0));
             }
             // Checked before new submissions, however many: finished batches make room for them, and each turn of the loop
             // sends them.
@@ -185,7 +187,7 @@ impl Proposer {
             }
             self.pace.gone(&batch);
             let body = batch.finish(0, 0).0;
-            let timeout = Duration::from_millis(self.core.config.election_timeout_ms) * STALE_ELECTIONS;
+            let timeout = self.forward_timeout(body.len());
             let timer = self.core.diagnostics.commit_latency.start();
             let (peers, address) = (self.core.network.peers.clone(), address.to_string());
             self.flights.push(Box::pin(async move {
@@ -193,6 +195,13 @@ impl Proposer {
                 conclude(outcome.map(|_| timer.stop()), own, replies)
             }));
         }
+    }
+
+    /// How long the leader has to commit a forwarded batch of `bytes`, which may wait behind this node's other commands.
+    fn forward_timeout(&self, bytes: usize) -> Duration {
+        let extra = (bytes.max(self.core.pending.in_flight().1) / BYTES_PER_EXTRA_SECOND).min(EXTRA_SECONDS_MAX);
+        Duration::from_millis(self.core.config.election_timeout_ms) * STALE_ELECTIONS
+            + Duration::from_secs(extra as u64)
     }
 
     /// A xorshift step: the seed only has to differ from batch to batch, replicas read it from the log.
