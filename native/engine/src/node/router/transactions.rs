@@ -202,7 +202,7 @@ impl Dispatch<'_> {
     fn follow_up(&self, partition: u16, command: &TwoPhase, timeout: Duration, reply: Reply) {
         match command.encode() {
             Ok(body) => self.sender.window(partition).submit_follow_up(body, REQUIRED_VERSION, timeout, reply),
-            Err(failure) => tracing::error!("Cannot encode {command:?}: {failure}"),
+            Err(failure) => tracing::error!("Cannot encode a command for partition {partition}: {failure}"),
         }
     }
 }

@@ -98,7 +98,7 @@ impl Driver<'_> {
         let mut pause = calls::RETRY;
         self.report(|progress| progress.problem = None);
         while let Err(failure) = self.advance().await {
-            tracing::debug!("Retrying {:?}: {failure}", self.plan);
+            tracing::debug!("Retrying split {} in phase {:?}: {failure}", self.plan.id, self.plan.phase);
             self.report(|progress| progress.problem = Some(failure.message));
             sleep(pause).await;
             pause = (pause + calls::RETRY).min(self.core.partition_poll_interval());
@@ -112,7 +112,7 @@ impl Driver<'_> {
             Phase::Purging => self.purge().await?,
             Phase::Clearing => self.clear().await?,
         };
-        tracing::debug!("{:?} goes on with {step:?}", self.plan);
+        tracing::debug!("Split {} has finished phase {:?}.", self.plan.id, self.plan.phase);
         calls::control(self.core, Control::Split(self.plan.id, step)).await.map(drop)
     }
 
