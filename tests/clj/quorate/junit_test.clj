@@ -63,7 +63,7 @@
   (clusters/with-directory
    (fn [directory]
      (let [load-class (compile! directory (filter #(.isFile ^File %) (file-seq (io/file "tests/java"))))]
-       (doseq [[tests n] {"SharedDataTest" 9, "LocksTest" 5, "QueuesTest" 6, "StateTest" 7, "MisuseTest" 22,
+       (doseq [[tests n] {"SharedDataTest" 9, "LocksTest" 5, "QueuesTest" 6, "StateTest" 10, "MisuseTest" 22,
                           "CodecTest" 7, "InteropTest" 10, "ClusterTest" 6, "ClientTest" 5,
                           "PartitionsTest" 2, "ManagementTest" 8, "RecoveryTest" 9}]
          (is (= [n []] (outcome (load-class (str "quorate.java." tests)))) tests))))))

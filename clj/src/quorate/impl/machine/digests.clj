@@ -100,7 +100,7 @@
 (defn digester
   "Returns `(fn [index])`, for the apply thread, which hashes the state at `index` in the background and sends the
   digest to the engine. Requests that arrive while it is busy are skipped; the engine asks again later."
-  [{:keys [handle name config] :as rt}]
+  [{:keys [handle name config machine] :as rt}]
   (if-let [take-state (state-capturer rt)]
     (let [busy   (AtomicBoolean.)
           warned (AtomicBoolean.)
@@ -110,6 +110,7 @@
                            digest  (state-hash state (:writers config))]
                        (answer! handle index digest (- (cpu-ns) started)))
                      (catch Throwable t
+                       (machine/digest-failed! machine t)
                        (when (.compareAndSet warned false true)
                          (incomparable! name t)))
                      (finally

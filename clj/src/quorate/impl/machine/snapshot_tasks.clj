@@ -11,6 +11,7 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.capture :as capture]
+            [quorate.impl.threads.gate :as gate]
             [quorate.impl.threads.report :as report]
             [quorate.impl.threads.runner :as runner])
   (:import (java.util.concurrent CompletableFuture TimeoutException)
@@ -91,8 +92,10 @@
            (str ":snapshot-write did not finish the snapshot of index " index " within " timeout-ms
                 " ms (:snapshot-timeout-ms). It will be retried.")))
 
-(defn- ended! [{:keys [pending] :as context} index ^Throwable t conclude! finish!]
+(defn- ended! [{:keys [pending runtime] :as context} index ^Throwable t conclude! finish!]
   (let [failure (cond
+                  ;; Another node may own the directory by now.
+                  (some-> @runtime :gate gate/shut?) (errors/error :raft/shutdown "The node is closed.")
                   (nil? t)                       (capture/explained (machine/failure-of conclude!))
                   (instance? TimeoutException t) (too-late context index)
                   :else                          t)]
