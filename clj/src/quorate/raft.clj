@@ -317,6 +317,7 @@
       :split :unsplittable                  see `quorate.kv/split-progress`; [{:partition :reason} ...] that :split-bytes cannot split
       :partitions :draining                 with partitions: see `quorate.kv/partitions`, and the servers that give theirs up to be removed
       :index                                index of the last entry applied here
+      :latest-index                         greater than :index while this node is catching up
       :snapshot-index                       index of the last snapshot
       :last-log-index :committed-index :applied-log-index :purged-log-index   positions in the log, which batches entries
       :diverged                             members whose state differs from the majority's, [{:server :from :to} ...]: it was the same at
@@ -363,7 +364,8 @@
   :log-file :term :index :snapshot-index :snapshot-term :snapshot-pending :commit :latest-index :voted-for :servers :msg-queue :timeout
   :timeout-ms :timeout-at`, and, if present, `:command-callbacks` `{id n}`, `:pending-server`, `:monitor-fn`.
 
-  `:status` is the `:role` of [[status]]. `:index`, `:commit` and `:latest-index` count entries. `:servers` is `{name {:vote
+  `:status` is the `:role` of [[status]]. `:index`, `:commit` and `:latest-index` count entries; the last is greater while
+  the node is catching up. `:servers` is `{name {:vote
   :next-index :match-index :snapshot-index :stats {:avg-response ms ...}}}`; its indexes are positions in the log, known only to the
   leader, and `:vote` is known only for this server. `:timeout` is nil; `:timeout-at` is when an election timer set now would
   expire. The raft state can be used in place of the node."
