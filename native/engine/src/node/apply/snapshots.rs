@@ -98,6 +98,7 @@ impl Snapshots {
         }
         let open = match self.write().await {
             Ok(open) => open,
+            Err(failure) if failure.code == Code::Closed => return Err(failure),
             Err(failure) => {
                 tracing::error!("Cannot take a snapshot: {failure}");
                 self.shared.problems.set(Problem::Snapshot, failure.clone());
