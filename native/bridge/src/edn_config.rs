@@ -9,6 +9,7 @@
 //!  :heartbeat-ms 100  :election-timeout-ms 500
 //!  :machine :kv                ; or :hosted, then  :machine-name "reducer"  says what it is
 //!  :snapshot-format nil        ; or a text, if machines of one name can differ in that
+//!  :strict-kind false
 //!  :storage nil                ; or :sled, :fjall
 //!  :snapshot-commands 100000  :log-keep-entries 20000  :log-keep-bytes 33554432  :log-bytes 268435456  :keep-history 0
 //!  :retry-ms 250  :join-only false  :forward true
@@ -57,6 +58,7 @@ const MACHINE_KEYS: &[&str] = &[
     "machine",
     "machine-name",
     "snapshot-format",
+    "strict-kind",
     "storage",
     "snapshot-commands",
     "log-keep-entries",
@@ -265,6 +267,7 @@ fn read_machine(fields: &mut Fields, config: &mut NodeConfig) -> Result<(), Fail
     set(&mut config.machine, fields.choice("machine", MACHINES)?);
     config.machine_name = fields.string("machine-name")?;
     config.snapshot_format = fields.string("snapshot-format")?;
+    set(&mut config.strict_kind, fields.flag("strict-kind")?);
     config.storage = fields.choice("storage", &[("sled", Storage::Sled), ("fjall", Storage::Fjall)])?;
     if let Some(commands) = fields.number("snapshot-commands")? {
         (config.snapshot_commands, config.snapshot_commands_fixed) = (commands, true);

@@ -85,6 +85,8 @@ pub struct NodeConfig {
     /// The format of a hosted machine's snapshots, an adjective, if machines of its name can differ in that. A server
     /// cannot join members that have another one.
     pub snapshot_format: Option<String>,
+    /// Whether servers with different kinds of state machine are kept apart even if no snapshot would pass between them.
+    pub strict_kind: bool,
     /// Interval of the leader's heartbeats.
     pub heartbeat_ms: u64,
     /// A follower that hears nothing for 1.2 to 1.8 times this long starts an election. Should be at least twice the
@@ -208,6 +210,7 @@ impl NodeConfig {
             storage: None,
             machine_name: None,
             snapshot_format: None,
+            strict_kind: false,
             heartbeat_ms: HEARTBEAT_MS,
             election_timeout_ms: ELECTION_TIMEOUT_MS,
             snapshot_commands: SNAPSHOT_COMMANDS,
@@ -267,6 +270,7 @@ impl NodeConfig {
             machine: self.machine,
             machine_name: self.machine_name,
             snapshot_format: self.snapshot_format,
+            strict_kind: self.strict_kind,
             storage: self.storage.or(node.storage.filter(|_| self.machine == MachineKind::KeyValue)),
             snapshot_commands: self.snapshot_commands,
             snapshot_commands_fixed: self.snapshot_commands_fixed,

@@ -101,6 +101,7 @@
    :command-chan            ["a core.async channel" any?]
    :event-chan              ["a core.async channel" any?]
    :forward?                flag
+   :strict-kind?            flag
    :tls                     ["a map of PEM files, {:cert file, :key file, :ca file}" tls?]
    :insecure                flag
    :join?                   flag
@@ -463,6 +464,7 @@
                  :forward             (:forward? config)}
           (= :user transport) (assoc :transport :host)
           (::either? config)  (assoc :transport :either)
+          (:strict-kind? config) (assoc :strict-kind true)
           tls                 (assoc :tls (update-vals tls absolute))
           clients             (assoc :clients (client-port/for-engine clients))
           reducer             (assoc :machine-name "reducer")
@@ -475,7 +477,7 @@
 
 (def ^:private engine-keys-of-a-group
   [:machine :machine-name :storage :snapshot-commands :log-keep-entries :log-keep-bytes :log-bytes :keep-history :forward :snapshots :snapshot-timeout-ms
-   :snapshot-format])
+   :snapshot-format :strict-kind])
 
 (defn for-engine
   "The engine's configuration for a [[checked]] one. The echo engine, `:engine :echo`, only takes a name: it answers every submission

@@ -63,6 +63,8 @@
       :command-chan :event-chan  fluree's channels of events, [operation data callback]; need core.async on the class path, are
                        created when absent, and closed by `close`
       :log-level       level of the engine's log lines: :error :warn :info :debug :trace (:info)
+      :strict-kind?    true: a reducer and a :state-machine never form a cluster; by default they do, with a warning, if
+                       the :state-machine has no snapshot functions
       :strict-config   true: unknown keys are errors; false (default): they cause a warning that names the nearest known key
       :compat          :strict for fluree's own behaviour in four places: a follower's `new-entry` never calls its callback
                        (and :forward? is false); a leader watch gets the two states swapped for :become-leader and the

@@ -12,6 +12,9 @@ use crate::transport::{MachineType, Peer};
 pub const KEY_VALUE: &str = "key-value store";
 /// The name of a hosted machine that has none of its own.
 pub const HOSTED: &str = "hosted state machine";
+/// The names of the JVM's machines. A reducer always has snapshots; the other only if it names their format.
+const REDUCER: &str = "reducer";
+const STATE_MACHINE: &str = "state machine";
 /// The supported way to change the kind, for error messages.
 pub const HOW_TO_SWITCH: &str = "A cluster cannot change its kind of state machine one server at a time: start a new \
                                  cluster and submit the old state to it (see docs/changing-a-reducer.md).";
@@ -30,7 +33,7 @@ pub fn own(core: &Core) -> Option<MachineType> {
 
 /// Fails with `Refused` if this node cannot get its state from `server`, which has the machine `theirs`.
 pub fn join(core: &Core, server: &str, theirs: Option<&MachineType>) -> Result<(), Failure> {
-    check((&core.config.name, own(core).as_ref()), (server, theirs))
+    check(core, (&core.config.name, own(core).as_ref()), (server, theirs))
 }
 
 /// Like [`join`] for a leader's invitation. An empty node also reports the refusal as its problem, until it joins.
@@ -44,7 +47,7 @@ pub fn follow(core: &Core, leader: &Peer) -> Result<(), Failure> {
 
 /// Fails with `Refused` if `newcomer` cannot get its state from this node.
 pub fn admit(core: &Core, newcomer: &Peer) -> Result<(), Failure> {
-    check((&newcomer.name, newcomer.machine.as_ref()), (&core.config.name, own(core).as_ref()))
+    check(core, (&newcomer.name, newcomer.machine.as_ref()), (&core.config.name, own(core).as_ref()))
         .inspect_err(|refusal| warn(core, refusal.message.clone()))
 }
 
@@ -74,7 +77,11 @@ pub fn warn(core: &Core, line: String) {
     }
 }
 
-fn check(newcomer: (&str, Option<&MachineType>), member: (&str, Option<&MachineType>)) -> Result<(), Failure> {
+fn check(
+    core: &Core,
+    newcomer: (&str, Option<&MachineType>),
+    member: (&str, Option<&MachineType>),
+) -> Result<(), Failure> {
     let (Some(joining), Some(present)) = (newcomer.1, member.1) else { return Ok(()) };
     let readable = match (&joining.snapshot_format, &present.snapshot_format) {
         (Some(one), Some(other)) => one == other,
@@ -83,7 +90,13 @@ fn check(newcomer: (&str, Option<&MachineType>), member: (&str, Option<&MachineT
         // Snapshot functions can be added one server at a time.
         (_, None) => true,
     };
-    if joining.name == present.name && readable {
+    // These mixes worked before 0.5.0, since the newcomer gets its state from the log alone.
+    let replays = match (joining.name.as_str(), present.name.as_str()) {
+        (REDUCER, STATE_MACHINE) => present.snapshot_format.is_none(),
+        (STATE_MACHINE, REDUCER) => joining.snapshot_format.is_none() && !present.has_snapshot,
+        _ => false,
+    };
+    if (joining.name == present.name && readable) || (replays && !core.config.strict_kind) {
         return Ok(());
     }
     let difference = difference((newcomer.0, joining), (member.0, present));
