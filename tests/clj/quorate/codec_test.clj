@@ -269,6 +269,12 @@
     (is (= :raft/corrupt (try (codec/decode (byte-array raw)) nil (catch ExceptionInfo e (:error (ex-data e)))))
         (pr-str raw))))
 
+(deftest errors-do-not-quote-unreadable-text
+  (doseq [^String text ["1secret" "{:secret 1 :secret 2}" "#{\"secret\" \"secret\"}" ":secret/" "\\secret" "[secret"
+                        "#uuid \"secret\"" "#inst \"secret\"" "#quorate/bytes \"secret!\"" "##secret"]
+          :let [^Throwable e (try (codec/decode (byte-array (cons 1 (.getBytes text)))) (catch ExceptionInfo e e))]]
+    (is (not (re-find #"secret" (pr-str (Throwable->map e)))) text)))
+
 ;; ---------------------------------------------------------------------------------------------- snapshots
 
 (defn- via-file [value]

@@ -14,7 +14,7 @@
             [quorate.impl.codec.jdk-types :as jdk-types]
             [quorate.impl.codec.tokens :as tokens])
   (:import (clojure.lang Compiler IPersistentMap IRecord PersistentQueue RT)
-           (java.io ByteArrayInputStream InputStream PushbackReader Reader Writer)
+           (java.io ByteArrayInputStream IOException InputStream PushbackReader Reader Writer)
            (java.lang.reflect Method)
            (java.nio.charset StandardCharsets)
            (java.time Instant)
@@ -202,8 +202,21 @@
 
 ;; ------------------------------------------------------------------------------------------------------ reading
 
-(defn- unreadable [^Throwable cause]
-  (errors/error :raft/corrupt (str "This is not readable EDN: " (ex-message cause)) nil cause))
+(def ^:private problem-without-data
+  "The beginnings of clojure.edn's messages, up to where they quote the text."
+  #"^(?:EOF while reading|Duplicate key|Unmatched delimiter|Map literal must .* forms|(?:Invalid|Unsupported) [a-z]+)")
+
+(defn- unreadable
+  "clojure.edn's exceptions quote stored data, and this error may be logged. So only I/O errors and our own exceptions
+  are kept as its cause."
+  [^Throwable cause]
+  (let [kind (.getName (class cause))
+        safe (when (or (instance? IOException cause) (str/starts-with? kind "quorate.")) cause)]
+    (errors/error :raft/corrupt
+                  (str "This is not readable EDN: "
+                       (or (ex-message safe) (re-find problem-without-data (str (ex-message cause))) kind))
+                  nil
+                  safe)))
 
 (defn- read-one [options ^PushbackReader in]
   (try
