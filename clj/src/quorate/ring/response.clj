@@ -91,8 +91,12 @@
   "Failures that may disappear on a retry, here or on another node."
   #{:raft/unavailable :raft/not-leader :raft/overloaded :raft/shutdown :raft/io :data/contended})
 
-(def ^:private out-of-time
-  "No majority of the cluster answered in time; a write may still take effect.")
+(defn- out-of-time
+  "`reason` is the store's explanation, or nil."
+  [reason]
+  (if reason
+    (str reason " A write may still take effect.")
+    "No majority of the cluster answered in time; a write may still take effect."))
 
 (defn failure
   "The response for a failure."
@@ -101,7 +105,7 @@
         {:keys [error status reason]} (ex-data cause)]
     (cond (= :ring/request error)          (sentence status (ex-message cause))
           (or (= :raft/command-timeout error)
-              (instance? TimeoutException cause)) (unavailable out-of-time)
+              (instance? TimeoutException cause)) (unavailable (out-of-time reason))
           (contains? waiting-errors error) (unavailable (or reason (ex-message cause)))
           (= :raft/membership error)       (sentence 409 (ex-message cause))
           (= :raft/no-snapshots error)     (sentence 409 (ex-message cause))

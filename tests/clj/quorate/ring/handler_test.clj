@@ -308,6 +308,13 @@
                         (if throw? (throw failure) (CompletableFuture/failedFuture failure)))))
       (is (= status (:status (ask server :put "/k" :body "v"))) (str error)))))
 
+(deftest a-timeout-keeps-the-reason-that-the-store-gave
+  (let [server (server)
+        reason "Command timed out. This server is still loading a snapshot."]
+    (reset! (get-in server [:store :fault])
+            (fn [_ _] (throw (ex-info "Command timed out." {:error :raft/command-timeout, :reason reason}))))
+    (is (= (str reason " A write may still take effect.") (str/trim (body-text (ask server :put "/k" :body "v")))))))
+
 (deftest the-servers-own-pages
   (let [server (server)]
     (ask server :put "/k" :body "v")

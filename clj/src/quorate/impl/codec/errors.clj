@@ -70,12 +70,11 @@
             cause)))
 
 (defn with-timeout-reason
-  "Adds the engine's explanation, if it gave one, to the message of the ex-info `e` of a timeout."
+  "The ex-info `e` of a timeout, with the engine's message if that continues fluree/raft's with a cause."
   [e]
-  (let [{:keys [error ^String reason] :as data} (ex-data e)
-        ^String sentence (ex-message e)]
-    (if (and reason (= :raft/command-timeout error))
-      (ex-info (if (.startsWith reason sentence) reason (str sentence " " reason)) data)
+  (let [{:keys [error ^String reason] :as data} (ex-data e)]
+    (if (and reason (= :raft/command-timeout error) (.startsWith reason (ex-message e)))
+      (ex-info reason data)
       e)))
 
 (defn may-take-effect
