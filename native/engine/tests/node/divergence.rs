@@ -141,6 +141,17 @@ fn a_leader_whose_state_is_wrong_takes_another_members_and_keeps_it() {
     assert_eq!(shown(cluster.node("c"), "snapshot-index"), "10");
 }
 
+/// It used to stay, and to send its state to every server that joined.
+#[test]
+fn a_leader_whose_state_is_wrong_steps_down() {
+    let mut cluster = Cluster::new(&["a", "b", "c"]);
+    ["a", "b", "c"].iter().for_each(|name| start(&mut cluster, name, (*name == "c").then_some(7)));
+    cluster.settle();
+    block_on(cluster.node("a").transfer_leader("c", LONG)).unwrap();
+    write(&cluster, 10);
+    eventually("another leader", || cluster.node("c").leader().is_some_and(|leader| leader != "c"));
+}
+
 #[test]
 fn a_server_alone_has_nobody_to_take_a_state_from() {
     let mut cluster = Cluster::new(&["a"]);

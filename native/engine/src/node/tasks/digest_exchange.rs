@@ -17,6 +17,7 @@ use crate::node::core::Core;
 use crate::node::state::divergence::{Digest, Diverged, Range};
 use crate::node::state::messages::{ABOUT, DIGESTS, decode, encode};
 use crate::node::state::problems::Problem;
+use crate::node::tasks::rebuild;
 use crate::raft_types::StoredMembership;
 use crate::runtime::aligned;
 
@@ -63,6 +64,7 @@ pub async fn run(core: Arc<Core>, raft: RaftNode) {
         tell(&core, &membership(), &mut told).await;
         // New members may have sent their digests meanwhile, and do not repeat them.
         evaluate(&core, &membership());
+        rebuild::step_down_if_diverged(&core).await;
     }
 }
 

@@ -114,6 +114,21 @@ fn donors(core: &Core) -> Result<Vec<Donor>, Failure> {
     Ok(donors)
 }
 
+/// Transfers the leadership if this node's state is known to be wrong. As the leader, it would send that state to every
+/// member that needs a snapshot, until the wrong state had the majority.
+pub async fn step_down_if_diverged(core: &Arc<Core>) {
+    let me = core.identity.read().node;
+    if !core.leads() || !core.applier.divergence.diverged().iter().any(|one| one.node == me && one.certain) {
+        return;
+    }
+    let transfer = async { hand_over_leadership(core, &donors(core)?, Instant::now() + HAND_OVER).await };
+    if let Err(failure) = transfer.await
+        && let Some(line) = core.problems.said.line("diverged", format!("This diverged server still leads. {failure}"))
+    {
+        tracing::warn!("{}{line}", core.config.of_group());
+    }
+}
+
 /// If this node leads, transfers the leadership: a leader that applies nothing answers nobody.
 async fn hand_over_leadership(core: &Arc<Core>, donors: &[Donor], deadline: Instant) -> Result<(), Failure> {
     let leads = || core.leadership.borrow().leader == Some(Leader::Me);
