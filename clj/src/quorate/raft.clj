@@ -223,7 +223,7 @@
   "Sends a [[RaftCommand]], `{:entry :id :timeout :callback}`, to the log, like [[new-entry]]. Its `:id`, any EDN value or nil, is
   stored in the log, see [[register-callback]]. Its `:timeout` is in ms (nil: 5000). Returns true at once.
 
-  `persist-callback` (may be nil) is called once, before the command's callback: with true when the entry is committed, which means
+  `persist-callback` (may be nil) is called once, just before the command's callback: with true if the entry is committed, which means
   on the disks of a majority (in fluree, on the leader's disk alone); otherwise with the ex-info that the callback gets, such as
   `:raft/not-leader` with `{:operation :new-command}`.
 
@@ -342,7 +342,10 @@
   After `close` it returns the last status, with `:role :closed`."
   [node]
   (let [rt     (runtime node)
-        status (watches/shown! rt (node/status rt))]
+        status (watches/shown! rt (node/status rt))
+        ;; It may quote the state, so the engine's status, which HTTP clients and other servers get, leaves it out.
+        cause  (when (:problem status) @(:snapshot-error rt))
+        status (cond-> status cause (update :problem str " " cause))]
     (if-let [warning (exceptions/warning rt status)]
       (apply array-map (concat (mapcat identity status) [:warning warning]))
       status)))

@@ -36,7 +36,8 @@ fn a_snapshot_that_the_host_refuses_shows_until_one_succeeds_and_purges_nothing(
     *host.snapshots.lock() = Snapshots::Refuse;
     let failure = host.snapshot().unwrap_err();
     assert_eq!((failure.code, failure.message.as_str()), (Code::StateMachine, "the user's disk is full"));
-    assert!(host.status().contains(":problem \"the user's disk is full\""), "{}", host.status());
+    assert!(host.status().contains(":problem \"The state machine did not write"), "{}", host.status());
+    assert!(!host.status().contains("the user's disk"), "the host's message may quote data");
     assert!(host.status().contains(":snapshot-index 0 :snapshot-term nil"), "{}", host.status());
     *host.snapshots.lock() = Snapshots::Write;
     host.write("two");
@@ -44,7 +45,7 @@ fn a_snapshot_that_the_host_refuses_shows_until_one_succeeds_and_purges_nothing(
     eventually("the purge", || purged(&host));
     let status = host.status();
     assert!(status.contains(":problem nil") && status.contains(":snapshot-index 2 :snapshot-term 1"), "{status}");
-    assert!(status.contains(":last-problems [{:problem \"the user's disk is full\""), "{status}");
+    assert!(status.contains(":last-problems [{:problem \"The state machine did not write"), "{status}");
 }
 
 #[test]

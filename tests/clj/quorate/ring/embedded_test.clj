@@ -72,6 +72,26 @@
        (is (thrown? IOException (status "GET" (str (:url open) "/_alive"))) "the server stops with its node")
        (is (= :raft/shutdown (try (ring/serve node any-port) (catch ExceptionInfo e (:error (ex-data e))))))))))
 
+(deftest public-routes-name-a-reducers-problems-without-its-data
+  (clusters/with-directory
+   (fn [directory]
+     (let [resume  (promise)
+           reducer (fn [state entry _]
+                     (when (= :slow entry) (deref resume 60000 nil))
+                     [(assoc state entry (Object.)) nil])]
+       (with-open [^Closeable node (raft/start {:this-server :a, :servers [:a], :log-directory (io/file directory "a")
+                                                :reducer reducer, :initial-state {}, :log-level :error})
+                   server          (ring/serve node (assoc any-port :admin-token secret))]
+         (let [public #(pr-str (request "GET" (str (:url server) %)))]
+           (raft/submit!! node "private-key" {:timeout-ms 30000})
+           (is (thrown-with-msg? ExceptionInfo #"private-key" @(raft/snapshot! node)))
+           (is (re-find #"private-key" (:problem (raft/status node))))
+           (is (re-find #"did not write its snapshot" (public "/_node")))
+           (raft/submit node :slow)
+           (is (eventually #(re-find #"did not catch up with its leader" (public "/_health"))))
+           (is (not-any? #(re-find #"private-key" (public %)) ["/_node" "/_health"]))
+           (deliver resume true)))))))
+
 (deftest a-mounted-handler-fails-closed
   (with-open [cluster (qt/cluster 1)]
     (let [node   (qt/node cluster "a")

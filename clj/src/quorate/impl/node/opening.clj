@@ -201,6 +201,7 @@
              :applied         (AtomicLong.)
              :snapshots-begun (AtomicLong.)
              :problem         (atom nil)
+             :snapshot-error  (atom nil)   ; why the last snapshot was not written or installed
              :failure         (atom nil)   ; the :code and :message of a client's permanent failure
              :closing         (AtomicBoolean.)
              :ended           (promise)

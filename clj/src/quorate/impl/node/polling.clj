@@ -134,7 +134,8 @@
 
 (defn- answer-snapshot!
   "Reports to the engine that the snapshot request `ticket` is done, or has failed."
-  [{:keys [handle closed?]} op ticket failure]
+  [{:keys [handle closed? snapshot-error]} op ticket failure]
+  (some-> snapshot-error (reset! (some-> failure machine/said)))
   (try
     (session/control handle op (wire/snapshot-answer ticket (some-> failure machine/said)))
     (catch Exception e

@@ -6,7 +6,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::base::error::Failure;
+use crate::base::error::{Code, Failure};
 use crate::base::limits::PROBLEMS_KEPT_MAX;
 use crate::node::state::loss::Loss;
 use crate::runtime::repetitions::Repetitions;
@@ -79,6 +79,14 @@ pub struct Problems {
 impl Problems {
     /// Reports a problem of `part`, replacing its former one.
     pub fn set(&self, part: Problem, failure: Failure) {
+        // The application's messages may quote its state, and the status needs no token.
+        let withheld =
+            |what| Failure::new(Code::StateMachine, format!("The state machine {what}; see the server's log."));
+        let failure = match (part, failure.code) {
+            (Problem::Snapshot, Code::StateMachine) => withheld("did not write its snapshot"),
+            (Problem::Machine, Code::StateMachine) => withheld("could not load a snapshot or apply an entry"),
+            _ => failure,
+        };
         let mut known = self.known.lock();
         known.remember(failure.message.clone());
         known.present.insert(part, failure);
