@@ -76,9 +76,9 @@
         (with-open [_ (raft/start (nodes/config directory config))]
           (is (= [1 1] (deref installed 30000 nil))))))))
 
-(deftest a-write-that-hangs-stops-applying-until-the-timeout-at-most
+(deftest a-write-that-hangs-stops-applying-only-briefly
   (in-directory [root]
-    (doseq [[value timeout-ms] [[{:at (Date.), :bytes (byte-array 1), :map (HashMap.)} 600000] [(Hashtable.) 300]]
+    (doseq [[value timeout-ms] [[{:at (Date.), :bytes (byte-array 1), :map (HashMap.)} 600000] [(Hashtable.) 600001]]
             :let [[writing released] (repeatedly promise)]]
       (with-single [node (io/file root (str timeout-ms))
                     {:snapshot-reify      (fn [] value)
@@ -158,3 +158,29 @@
       (doseq [t [(snapshot-failure (machine/reducer-machine "n" nil (failing)) (io/file root "bad"))
                  (machine/failure-of #(digests/state-hash (failing) nil))]]
         (is (re-find #"NoSuchElementException at quorate.*Check the snapshot functions" (machine/said t)))))))
+
+(deftype Fifo [items]
+  clojure.lang.ISeq
+  (seq [this] (when (seq items) this))
+  (first [_] (first items))
+  (next [_] (when (next items) (Fifo. (subvec items 1)))))
+
+(deftest writers-get-the-users-own-values
+  (in-directory [root]
+    (let [types (codec/machine-types {:writers {Fifo (fn [^Fifo x] ['test/fifo (.-items x)])
+                                                Box  (fn [_] ['test/box nil])}
+                                      :readers {'test/fifo ->Fifo, 'test/box ->Box}})
+          file  (io/file root "state")]
+      (doseq [state [(->Fifo [1 2]) (->Box (map inc (cycle [1])))]]
+        (is (nil? (snapshot-failure (machine/reducer-machine "n" nil [state] types (fn [_ _])) file)))
+        (is (= (class state) (class (first (codec/read-file types (str file))))))))))
+
+(deftest an-overflow-without-a-lazy-sequence-does-not-stop-later-snapshots
+  (in-directory [root]
+    (let [deep?  (atom true)
+          writer (fn writer [n] (if @deep? (conj (writer n) nil) ['test/counter 0]))
+          types  (codec/machine-types (assoc-in counter-types [:writers AtomicLong] writer))
+          m      (machine/reducer-machine "n" nil (AtomicLong.) types (fn [_ _]))]
+      (is (some? (snapshot-failure m (io/file root "state"))))
+      (reset! deep? false)
+      (is (nil? (snapshot-failure m (io/file root "state")))))))

@@ -72,20 +72,32 @@ public final class StateCopy {
     private final AFn entry = new AFn() {
         @Override
         public Object invoke(Object map, Object key, Object value) {
-            requireImmutable(key);
+            requireKey(key);
             Object copy = copy(value);
             return copy == value ? map : ((IPersistentMap) map).assoc(key, copy);
         }
     };
 
+    private final Class<?>[] written;
     private int depth;
+    /** How many of the enclosing values have {@code :writers}. */
+    private int writers;
+    /** How many of the enclosing values are map keys or set elements. */
+    private int keys;
 
-    private StateCopy() {}
+    private StateCopy(Collection<Class<?>> written) {
+        this.written = written.toArray(Class<?>[]::new);
+    }
 
     /** A value that stays as {@code state} is now, or {@link #IMPOSSIBLE}. An immutable state is returned itself. */
     public static Object of(Object state) {
+        return of(state, List.of());
+    }
+
+    /** Like {@link #of(Object)}, for a node that has {@code :writers} for the classes {@code written}. */
+    public static Object of(Object state, Collection<Class<?>> written) {
         try {
-            return new StateCopy().copy(state);
+            return new StateCopy(written).copy(state);
         } catch (Impossible impossible) {
             return IMPOSSIBLE;
         }
@@ -112,10 +124,28 @@ public final class StateCopy {
         } else if (SCALARS.contains(x.getClass())) {
             copy = x;
         } else {
+            int own = hasWriter(x) ? 1 : 0;
+            writers += own;
             copy = x instanceof IPersistentCollection items ? persistent(items) : other(x);
+            writers -= own;
         }
         depth--;
         return copy;
+    }
+
+    private boolean hasWriter(Object x) {
+        for (Class<?> type : written) {
+            if (type.isInstance(x)) {
+                return true;
+            }
+        }
+        return false;
+    }
+
+    private void requireKey(Object x) {
+        keys++;
+        requireImmutable(x);
+        keys--;
     }
 
     /** For keys, whose replacement could change the order of their collection, and parts that cannot be replaced. */
@@ -131,7 +161,7 @@ public final class StateCopy {
         } else if (x instanceof IPersistentVector vector) {
             return vector(vector);
         } else if (x instanceof IPersistentSet && x instanceof Iterable<?> elements) {
-            elements.forEach(this::requireImmutable);
+            elements.forEach(this::requireKey);
             return x;
         } else if (x instanceof ISeq || x instanceof PersistentQueue) {
             return sequence(x);
@@ -163,6 +193,11 @@ public final class StateCopy {
     /** Sequences other than lists are always copied: even a realized one may be a view of an array or a Java map. */
     private Object sequence(IPersistentCollection x) {
         boolean same = x instanceof PersistentList || x instanceof PersistentQueue;
+        // A list cannot stand in for a class of the user's, and a writer may omit a sequence, even an infinite one.
+        boolean foreign = !x.getClass().getPackageName().equals("clojure.lang");
+        if (foreign || (writers > 0 && !same && x != PersistentList.EMPTY)) {
+            throw new Impossible();
+        }
         List<Object> items = new ArrayList<>();
         for (ISeq rest = x.seq(); rest != null; rest = rest.next()) {
             Object item = rest.first();
@@ -188,7 +223,8 @@ public final class StateCopy {
         if (x instanceof byte[] bytes) {
             return bytes.clone();
         } else if (type == Date.class) {
-            return ((Date) x).clone();
+            // Changing a key would already break its collection.
+            return keys > 0 ? x : ((Date) x).clone();
         } else if (type == HashMap.class) {
             return filled(new HashMap<>(), (Map<?, ?>) x);
         } else if (type == ConcurrentHashMap.class) {
@@ -198,7 +234,7 @@ public final class StateCopy {
             copy.replaceAll(this::copy);
             return copy;
         } else if (type == HashSet.class) {
-            ((Set<?>) x).forEach(this::requireImmutable);
+            ((Set<?>) x).forEach(this::requireKey);
             return new HashSet<>((Set<?>) x);
         }
         parts(x).forEach(this::requireImmutable);
@@ -207,7 +243,7 @@ public final class StateCopy {
 
     private Object filled(Map<Object, Object> copy, Map<?, ?> map) {
         map.forEach((key, value) -> {
-            requireImmutable(key);
+            requireKey(key);
             copy.put(key, copy(value));
         });
         return copy;

@@ -160,7 +160,7 @@
   (begin-snapshot! [_ path finish!]
     (let [captured (volatile! nil)
           encode!  #(codec/begin-file! types % path)]
-      (if-let [t (failure-of (fn [] (vreset! captured (capture/capture! overflowed #(.get state) encode!))))]
+      (if-let [t (failure-of (fn [] (vreset! captured (capture/capture! overflowed types #(.get state) encode!))))]
         (finish! t)
         (apart! node-name (fn [] (finish! (failure-of (:finish! @captured))))))))
   (replace! [_ path]

@@ -14,10 +14,15 @@
   [^Throwable t]
   (some-> t Failures/explained))
 
+(defn- lazy-overflow? [^Throwable t]
+  (and (instance? StackOverflowError t)
+       (let [classes (map #(.getClassName ^StackTraceElement %) (.getStackTrace t))]
+         (or (empty? classes) (some #{"clojure.lang.LazySeq"} classes)))))
+
 (defn note-failure!
-  "Records in `overflowed` if the traversal of a state failed with `t` because the stack overflowed."
+  "Records in `overflowed` if the traversal of a state failed with `t` because a lazy sequence overflowed the stack."
   [overflowed t]
-  (when (some #(instance? StackOverflowError %) (take-while some? (iterate ex-cause t)))
+  (when (some lazy-overflow? (take-while some? (iterate ex-cause t)))
     (reset! overflowed true)))
 
 (defn- check-intact [overflowed]
@@ -46,11 +51,11 @@
       :value    a copy of the state, or the state itself
       :live?    true if it could not be copied, so later entries may change it. It has then been encoded already
       :finish!  a function that does the rest of the work, on any thread"
-  [overflowed state encode!]
+  [overflowed types state encode!]
   (guarded overflowed
            (fn []
              (let [value (state)
-                   copy  (StateCopy/of value)]
+                   copy  (StateCopy/of value (:written types))]
                (if (identical? StateCopy/IMPOSSIBLE copy)
                  (let [complete! (encode! value)]
                    {:value value, :live? true, :finish! #(guarded overflowed complete!)})

@@ -11,13 +11,18 @@
             [quorate.impl.machine.snapshot-tasks :as tasks]
             [quorate.impl.machine.snapshot-types :as types]
             [quorate.impl.machine.transfer :as transfer])
-  (:import (java.util.concurrent CompletableFuture)
+  (:import (java.util.concurrent CompletableFuture TimeUnit)
            (java.util.concurrent.atomic AtomicBoolean)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
 (def ^:private ^:const notice-ms "Timeout of a notice about an installation." 5000)
+
+(def ^:private ^:const write-wait-ms
+  "How long applying waits for a :snapshot-write that reads the live state. Only the user's own file depends on it, and a
+  longer pause would let entries time out."
+  2000)
 
 (defn- write-file! [{:keys [directory] :as context} index value]
   (let [file (files/state-file directory index)]
@@ -53,20 +58,20 @@
 (defn begin!
   "Captures the state on this thread, calls the user's function to write it on another one, then writes the marker with
   the state to `path`; `finish!` as in [[tasks/begin!]]. If the state cannot be copied, this encodes it first, and waits
-  for the user's function until the timeout."
+  for the user's function for [[write-wait-ms]] at most."
   [{:keys [server overflowed] :as context} path finish!]
   (let [index    (tasks/index-of context)
         marker   {:kind :readme, :index index, :term (tasks/term-of context), :server server}
         captured (volatile! nil)]
     (tasks/begin! context
                   (fn [^CompletableFuture outcome]
-                    (vreset! captured (capture/capture! overflowed
+                    (vreset! captured (capture/capture! overflowed (:types context)
                                                         #(tasks/call context :snapshot-reify)
                                                         #(begin-marker! context (assoc marker :state %) path)))
                     (start! context index (:value @captured) outcome)
                     (when (:live? @captured)
                       ;; `tasks/begin!` reports a failed outcome.
-                      (machine/failure-of #(.join outcome))))
+                      (machine/failure-of #(.get outcome write-wait-ms TimeUnit/MILLISECONDS))))
                   (fn []
                     ((:finish! @captured))
                     (keep-value! context index (:value @captured)))
