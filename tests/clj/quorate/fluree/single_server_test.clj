@@ -71,3 +71,28 @@
         (is (thrown-with-msg? Exception #"no address.*:transport :user" (raft/add-server! a "b")))
         (is (thrown-with-msg? Exception #"does not answer.*:transport :user"
                               @(raft/add-server! a silent nil {:timeout-ms 2000})))))))
+
+(deftest a-server-that-rejoins-sends-nothing-to-itself
+  (in-directory [directory]
+    (let [names   ["a" "b" "c"]
+          network (bus/bus 1 nil)
+          nodes   (:nodes network)
+          own     (atom 0)
+          start!  (fn [folder server]
+                    (let [send!   (bus/readme-style network server)
+                          checked (fn [to message callback]
+                                    (when (= to server) (swap! own inc))
+                                    (send! to message callback))]
+                      (swap! nodes assoc server
+                             (start (io/file directory folder) server names {:send-rpc-fn checked}))))]
+      (try
+        (run! #(start! "first" %) names)
+        (is (eventually #(clusters/formed? (vals @nodes))))
+        (raft/close (@nodes "c"))
+        (start! "empty" "c")
+        (is (eventually #(clusters/formed? (vals @nodes))))
+        (is (= 1 (raft/submit!! (@nodes "c") 1 patient)))
+        (is (zero? @own))
+        (finally
+          (run! raft/close (vals @nodes))
+          (bus/stop! network))))))

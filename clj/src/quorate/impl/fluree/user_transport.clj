@@ -87,14 +87,19 @@
     (when (zero? (bit-and n (dec n)))
       (log/warn (str "The :send-rpc-fn of " (:name (.-runtime c)) " is too slow: " n " messages dropped so far.")))))
 
+(declare deliver!)
+
 (defn send!
   "Sends `data` to the server with the engine's name `text`, or drops it. Never blocks."
   [^Courier c text ^bytes data]
-  (let [waiting (.addAndGet ^AtomicLong (.-waiting c) (alength data))]
-    (when-not (and (<= waiting (long bytes-max))
-                   (not (.get ^AtomicBoolean (.-stopped c)))
-                   (runner/offer! (lane c text) (fn [] (hand-over! c text data))))
-      (drop! c data))))
+  ;; A server that rejoins calls the member that it replaces, but a user's transport may only know the other servers.
+  (if (= text (config/server-text (:this-server (:config (.-runtime c)))))
+    (deliver! (.-runtime c) data)
+    (let [waiting (.addAndGet ^AtomicLong (.-waiting c) (alength data))]
+      (when-not (and (<= waiting (long bytes-max))
+                     (not (.get ^AtomicBoolean (.-stopped c)))
+                     (runner/offer! (lane c text) (fn [] (hand-over! c text data))))
+        (drop! c data)))))
 
 (defn stop!
   "Stops sending, and waits up to `wait-ms` for each thread that is still in the user's function. Accepts nil."
