@@ -285,3 +285,24 @@
         (deliver begin true)
         (is (eventually #(= 202 (count @found))))
         (is (= #{false} (set @found)))))))
+
+(deftest callbacks-that-all-close-the-node-do-not-hold-up-its-last-snapshot
+  (in-directory [directory]
+    (let [node  (start directory (assoc (machine :reducer identity) :snapshot-timeout-ms 20000))
+          ready (promise)]
+      (dotimes [n 300]
+        (raft/new-entry node n (fn [_] (wait ready) (raft/close node)) 60000))
+      (is (eventually #(= 300 (:index (raft/status node)))))
+      (deliver ready true)
+      (is (eventually #(= :closed (:role (raft/status node)))))
+      (raft/close node)
+      (is (= 300 (:snapshot-index (raft/status node)))))))
+
+(deftest a-durable-entry-is-reported-as-persisted-although-its-result-times-out
+  (in-directory [directory]
+    (let [[resume persisted result] (repeatedly promise)]
+      (with-open [node (start directory (machine :state-machine (fn [_] (wait resume))))]
+        (raft/new-command node (raft/->RaftCommand :slow "id" 3000 #(deliver result %)) #(deliver persisted %))
+        (is (= :raft/command-timeout (:error (ex-data (wait result)))))
+        (is (true? (wait persisted)))
+        (deliver resume true)))))

@@ -278,6 +278,17 @@
                  (cond-> {:operation :new-command}
                    (some? id) (assoc :id id, :entry-id (entry-id rt ticket)))))
 
+(defn- committed?
+  "True if the entry with `ticket`, which has failed with `code`, only timed out while it waited for the state machine."
+  [rt ticket code]
+  (when-let [{:keys [node incarnation]} (when (= errors/timeout-code (long code)) (ask-identity! rt))]
+    (let [id (-> (wire/sink) (wire/u64! node) (wire/u64! incarnation) (wire/u64! ticket) wire/built)]
+      (try
+        (= 2 (long (aget ^bytes (session/control (:handle rt) wire/op-outcome id) 0)))
+        (catch clojure.lang.ExceptionInfo _
+          ;; The node has closed, so the outcome stays unknown.
+          false)))))
+
 (deftype-once EntryWaiter [rt callback persist id]
   pending/Waiter
   (done! [_ result]
@@ -288,7 +299,7 @@
   (failed! [_ ticket code message]
     (when (or callback persist)
       (let [failure (entry-failure rt ticket code message id)]
-        (call! rt persist failure)
+        (call! rt persist (if (and persist (not (:client? rt)) (committed? rt ticket code)) true failure))
         (when-not (and (strict? rt) (= :raft/not-leader (:error (ex-data failure))))
           (call! rt callback failure))))))
 
@@ -370,14 +381,29 @@
              (timeout-of rt opts)
              (fn [payload] (.getLong (wire/buffer payload))))))
 
-(defn snapshot!
-  "Takes a snapshot, also while the node is closing. Returns a CompletableFuture of its index."
-  ^Answer [^Inside rt timeout-ms]
-  (let [answer (answer rt)]
+(defn- request-snapshot! ^Answer [^Inside rt timeout-ms wrap]
+  (let [answer (answer rt)
+        waiter (RequestWaiter. rt wire/snapshot :snapshot answer (fn [payload] (.getLong (wire/buffer payload))))]
     (pending/registering (.-pending rt)
                          (session/submit! (.-handle rt) wire/snapshot (byte-array 0) timeout-ms)
-                         (RequestWaiter. rt wire/snapshot :snapshot answer (fn [payload] (.getLong (wire/buffer payload)))))
+                         (wrap waiter))
     answer))
+
+(defn snapshot!
+  "Takes a snapshot. Returns a CompletableFuture of its index."
+  ^Answer [rt timeout-ms]
+  (request-snapshot! rt timeout-ms identity))
+
+(defn last-snapshot!
+  "Like [[snapshot!]], for close. It bypasses the callbacks thread, whose callbacks may be waiting for that close."
+  ^Answer [rt timeout-ms]
+  (request-snapshot! rt timeout-ms
+                     (fn [waiter]
+                       (reify
+                         quorate.impl.threads.pending.Immediate
+                         pending/Waiter
+                         (done! [_ result] (pending/done! waiter result))
+                         (failed! [_ ticket code message] (pending/failed! waiter ticket code message))))))
 
 (defn control
   "The engine's synchronous answer to `op`."

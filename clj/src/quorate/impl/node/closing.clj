@@ -107,7 +107,7 @@
   (let [timeout-ms (snapshot-timeout-ms rt)
         begun      (.get snapshots-begun)
         end        (+ (now-ms) timeout-ms (long join-ms))
-        answer     (node/snapshot! rt timeout-ms)]
+        answer     (node/last-snapshot! rt timeout-ms)]
     (loop [at (.get applied), since (now-ms)]
       (let [found (interrupts/uninterrupted (fn [] (deref answer look-ms ::not-yet)))
             now   (now-ms)
