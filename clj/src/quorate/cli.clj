@@ -15,7 +15,9 @@
 (defn- late
   "The function that `function` names, loaded when it is called: most commands do without."
   [function]
-  (fn [& arguments] (apply (requiring-resolve function) arguments)))
+  (fn [& arguments]
+    ;; Without the lock, another thread could get the var while its namespace is still loading.
+    (apply (locking clojure.lang.RT/REQUIRE_LOCK (requiring-resolve function)) arguments)))
 
 (defn- recover [{:keys [options] :as context} [directory :as arguments]]
   (cond (and directory (not-any? options ["--partition" "--survivor" "--from" "--empty"]))
