@@ -28,7 +28,7 @@
       (ready [] @in-line?)
       (close [] (.close stream))
       (read [^chars out offset length]
-        (let [got          (if @ended? -1 (.read stream buffer 0 (min (long length) (alength buffer))))
+        (let [got          (long (if @ended? -1 (.read stream buffer 0 (min (long length) (alength buffer)))))
               ^String text (cond (pos? got) (String. buffer 0 (int got) StandardCharsets/ISO_8859_1)
                                  @in-line?  "\n")]
           (vreset! ended? (neg? got))
