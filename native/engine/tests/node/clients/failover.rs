@@ -95,7 +95,7 @@ fn an_idle_client_writes_again_without_an_error() {
 #[test]
 fn during_an_upgrade_connecting_names_the_outdated_server() {
     run(
-        |config| config.level -= u16::from(config.name == "c"),
+        |config| config.level = if config.name == "c" { 1 } else { config.level },
         async |world| {
             let client = world.start(&["a", "b"]);
             let failure = client.barrier(Consistency::Linearizable, LONG / 10).await.unwrap_err();
