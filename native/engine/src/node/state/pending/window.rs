@@ -30,8 +30,8 @@ impl Window {
         self.slots.get_mut(offset)?.as_mut()
     }
 
-    /// How many commands from `from` on fit into a batch of `count` commands and `bytes` of bodies: the end of their range,
-    /// their number, and the bytes of their bodies.
+    /// How many commands from `from` on fit into a batch of `count` commands and `bytes` of bodies: the end of their
+    /// range, their number, and the bytes of their bodies.
     pub(super) fn fitting(&self, from: u64, count: usize, bytes: usize) -> (u64, usize, usize) {
         let (mut end, mut taken, mut size) = (from, 0, 0);
         for slot in self.slots.range((from - self.base) as usize..) {
