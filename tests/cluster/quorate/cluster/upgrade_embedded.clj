@@ -19,7 +19,8 @@
 (defn- remote-member [^Process process]
   (fn [command]
     (doto (.outputWriter process) (.write (prn-str command)) .flush)
-    (or (edn/read-string (.readLine (.inputReader process)))
+    ;; Listings of jobs have instants, which print as #object.
+    (or (edn/read-string {:default tagged-literal} (.readLine (.inputReader process)))
         {:error :exited, :message "The process has exited."})))
 
 (defn- stop! [^Process process]
