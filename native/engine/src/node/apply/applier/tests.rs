@@ -225,7 +225,8 @@ fn an_installation_that_fails_is_tried_again_until_a_newer_snapshot_takes_its_pl
     let thread = Applier::open(Box::new(machine), None, shared.clone()).unwrap().spawn("test").unwrap();
     shared.queue.push(Work::Install(snapshot(&directory, 9, 7)));
     eventually("a second attempt", || attempts.load(Ordering::SeqCst) >= 2);
-    assert_eq!(shared.problems.sentences(), ["not this one"]);
+    let problem = "The state machine could not load a snapshot or apply an entry; see the server's log.";
+    assert_eq!(shared.problems.sentences(), [problem]);
     assert_eq!(shared.progress.borrow().next_log_index, 0, "what failed counts as applied");
     shared.queue.push(Work::Install(snapshot(&directory, 20, 15)));
     eventually("the newer one", || shared.progress.borrow().next_log_index == 21);
