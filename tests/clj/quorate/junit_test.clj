@@ -62,10 +62,14 @@
 (deftest the-java-api-does-what-it-says
   (clusters/with-directory
    (fn [directory]
-     (let [load-class (compile! directory (filter #(.isFile ^File %) (file-seq (io/file "tests/java"))))]
-       (doseq [[tests n] {"SharedDataTest" 9, "LocksTest" 5, "QueuesTest" 6, "StateTest" 10, "MisuseTest" 22,
-                          "CodecTest" 7, "InteropTest" 10, "ClusterTest" 6, "ClientTest" 5,
-                          "PartitionsTest" 2, "ManagementTest" 8, "RecoveryTest" 9}]
+     (let [files      (sort (filter #(.isFile ^File %) (file-seq (io/file "tests/java"))))
+           load-class (compile! directory files)]
+       (doseq [^File file files
+               :let       [[_ tests] (re-matches #"(.*Test)\.java" (.getName file))]
+               :when      tests
+               ;; Counted in the source, so that a test that JUnit does not discover fails the comparison.
+               :let       [n (count (re-seq #"(?m)^\s*@Test\b" (slurp file)))]]
+         (is (pos? n) tests)
          (is (= [n []] (outcome (load-class (str "quorate.java." tests)))) tests))))))
 
 (deftest the-junit-test-of-the-page-passes
