@@ -78,4 +78,14 @@ final class Bytes {
         }
         return value == null ? null : made(codec.encode(value), "encode").clone();
     }
+
+    /** Adds the unknown fields of {@code stored}, which may be anything, to a result of {@link #write}. */
+    static Object over(Codec<?> codec, Object stored, Object written) {
+        if (codec instanceof EdnCodec<?> edn) {
+            return edn.unknown().in(stored) ? edn.unknown().keep(stored, written) : written;
+        }
+        return stored instanceof byte[] before && written instanceof byte[] after
+                ? made(codec.keepUnknownFields(before.clone(), after.clone()), "keepUnknownFields").clone()
+                : written;
+    }
 }

@@ -1,5 +1,10 @@
 package quorate.java;
 
+import java.lang.annotation.Documented;
+import java.lang.annotation.ElementType;
+import java.lang.annotation.Retention;
+import java.lang.annotation.RetentionPolicy;
+import java.lang.annotation.Target;
 import java.util.function.BiFunction;
 import java.util.function.Function;
 
@@ -35,12 +40,48 @@ public interface Codec<T> {
     }
 
     /**
+     * Marks the components that identify a record, for {@link Codec#record}. The default is the component named
+     * {@code id}, if there is one. A record keeps its unknown fields when it is edited within a list or set, as long as
+     * its id is unique there. It never gets those of a record with another id.
+     */
+    @Documented
+    @Retention(RetentionPolicy.RUNTIME)
+    @Target(ElementType.RECORD_COMPONENT)
+    @interface Id {}
+
+    /** Names former components of a record, which {@link Codec#record} drops on every write instead of keeping them. */
+    @Documented
+    @Retention(RetentionPolicy.RUNTIME)
+    @Target(ElementType.TYPE)
+    @interface Retired {
+        /**
+         * The former components.
+         *
+         * @return their names, such as {@code unitPrice}
+         */
+        String[] value();
+    }
+
+    /**
      * Encodes a value. Equal values must produce equal bytes on every server.
      *
      * @param value never null
      * @return never null
      */
     byte[] encode(T value);
+
+    /**
+     * Adds the fields that this codec does not know to a value that replaces another. {@link SharedMap} and
+     * {@link SharedValue} do this for every write. With plain keys, call it yourself, and write the result with
+     * {@link PutOption#ifRevision}. The default implementation returns {@code encoded}.
+     *
+     * @param stored the previous value; never null, but possibly undecodable
+     * @param encoded the new value, from {@link #encode}
+     * @return the bytes to store; never null
+     */
+    default byte[] keepUnknownFields(byte[] stored, byte[] encoded) {
+        return encoded;
+    }
 
     /**
      * Decodes the output of {@link #encode}.
@@ -66,6 +107,11 @@ public interface Codec<T> {
             @Override
             public byte[] encode(U value) {
                 return inner.encode(write.apply(value));
+            }
+
+            @Override
+            public byte[] keepUnknownFields(byte[] stored, byte[] encoded) {
+                return inner.keepUnknownFields(stored, encoded);
             }
 
             @Override
@@ -127,13 +173,20 @@ public interface Codec<T> {
      * @return the codec
      */
     static Codec<Object> edn() {
-        return new EdnCodec<>(data -> data instanceof byte[] bytes ? bytes.clone() : data, Edn::copy);
+        return new EdnCodec<>(
+                data -> data instanceof byte[] bytes ? bytes.clone() : data, Edn::copy, UnknownFields.NONE);
     }
 
     /**
      * Stores records as Clojure maps, like {@link #edn}: the component {@code unitPrice} becomes {@code :unit-price},
      * and the enum constant {@code ON_HOLD} becomes {@code :on-hold}. Reading ignores unknown keys; a missing key is
      * null or an empty {@code Optional}, and an error for a primitive. Sets and maps lose their order.
+     *
+     * <p>Old and new versions of a record can share a {@link SharedMap} or {@link SharedValue}: every write keeps the
+     * unknown keys of the value that it replaces, and comparisons ignore them. That includes nested records, which are
+     * matched by component or map key, and in lists and sets by their {@link Id} or else by all known components. So an
+     * element without an id loses its unknown keys when it is edited, as does a record that moves to another key. To
+     * drop keys deliberately, declare them {@link Retired}, or remove the value before you write it.
      *
      * @param type a record of primitives, strings, numbers, enums, byte arrays, UUIDs, URIs, {@code java.time} values,
      *     other records, and any {@code List}, {@code Set}, {@code Map} or {@code Optional} of these
@@ -194,6 +247,14 @@ public interface Codec<T> {
      * @return the codec
      */
     static Codec<Long> number() {
-        return text().as(Long::valueOf, number -> Long.toString(number));
+        return text().as(Codec::parseNumber, number -> Long.toString(number));
+    }
+
+    private static Long parseNumber(String text) {
+        try {
+            return Long.valueOf(text);
+        } catch (NumberFormatException quotesTheValue) {
+            throw new NumberFormatException("The value is not a 64-bit integer; read it with the codec that wrote it.");
+        }
     }
 }

@@ -3,10 +3,19 @@ package quorate.java;
 import java.util.function.Function;
 
 /** A codec whose values are stored as Clojure data instead of bytes. Used directly, it reads and writes EDN text. */
-record EdnCodec<T>(Function<Object, T> fromData, Function<T, Object> toData) implements Codec<T> {
+record EdnCodec<T>(Function<Object, T> fromData, Function<T, Object> toData, UnknownFields unknown)
+        implements Codec<T> {
     @Override
     public byte[] encode(T value) {
         return Edn.print(toData.apply(value));
+    }
+
+    @Override
+    public byte[] keepUnknownFields(byte[] stored, byte[] encoded) {
+        Args.given(stored, "stored");
+        Args.given(encoded, "encoded");
+        Object data = Undecodable.orNull(() -> Edn.parse(stored));
+        return unknown.in(data) ? Edn.print(unknown.keep(data, Edn.parse(encoded))) : encoded;
     }
 
     @Override
@@ -18,6 +27,6 @@ record EdnCodec<T>(Function<Object, T> fromData, Function<T, Object> toData) imp
     public <U> Codec<U> as(Function<T, U> read, Function<U, T> write) {
         Args.given(read, "read");
         Args.given(write, "write");
-        return new EdnCodec<>(fromData.andThen(read), write.andThen(toData));
+        return new EdnCodec<>(fromData.andThen(read), write.andThen(toData), unknown);
     }
 }

@@ -22,6 +22,7 @@ import java.util.Collection;
 import java.util.Collections;
 import java.util.Date;
 import java.util.HashMap;
+import java.util.HashSet;
 import java.util.LinkedHashMap;
 import java.util.LinkedHashSet;
 import java.util.List;
@@ -48,9 +49,18 @@ final class RecordMapper {
             BigDecimal.class, number -> number);
 
     /** Converts the values of one type. The functions never see null; {@code absent} stands for nil. */
-    private record Mapping(UnaryOperator<Object> fromData, UnaryOperator<Object> toData, Object absent) {
+    private record Mapping(
+            UnaryOperator<Object> fromData, UnaryOperator<Object> toData, Object absent, UnknownFields unknown) {
         Mapping(UnaryOperator<Object> fromData, UnaryOperator<Object> toData) {
-            this(fromData, toData, null);
+            this(fromData, toData, UnknownFields.NONE);
+        }
+
+        Mapping(UnaryOperator<Object> fromData, UnaryOperator<Object> toData, UnknownFields unknown) {
+            this(fromData, toData, null, unknown);
+        }
+
+        UnknownFields.Part part() {
+            return new UnknownFields.Part(unknown, data -> write(read(data)));
         }
 
         Object read(Object data) {
@@ -80,7 +90,7 @@ final class RecordMapper {
 
     static <T> Codec<T> codec(Class<T> type) {
         Mapping mapping = new RecordMapper().of(type, type.getSimpleName());
-        return new EdnCodec<>(data -> type.cast(mapping.read(data)), mapping::write);
+        return new EdnCodec<>(data -> type.cast(mapping.read(data)), mapping::write, mapping.unknown());
     }
 
     private Mapping of(Type type, String where) {
@@ -163,17 +173,20 @@ final class RecordMapper {
             return new Mapping(
                     data -> Optional.of(first.read(data)),
                     value -> first.write(((Optional<?>) value).orElse(null)),
-                    Optional.empty());
+                    Optional.empty(),
+                    first.unknown());
         }
         if (raw == List.class) {
             return new Mapping(
                     data -> each(data, first::read, where),
-                    value -> Clj.vector(each(value, first::write, where).toArray()));
+                    value -> Clj.vector(each(value, first::write, where).toArray()),
+                    new UnknownFields.OfList(first.part()));
         }
         if (raw == Set.class) {
             return new Mapping(
                     data -> Collections.unmodifiableSet(new LinkedHashSet<>(each(data, first::read, where))),
-                    value -> PersistentHashSet.create(each(value, first::write, where)));
+                    value -> PersistentHashSet.create(each(value, first::write, where)),
+                    new UnknownFields.OfSet(first.part()));
         }
         return map(first, of(type.getActualTypeArguments()[1], where), where);
     }
@@ -197,23 +210,38 @@ final class RecordMapper {
                         data = data.assoc(keys.write(entry.getKey()), values.write(entry.getValue()));
                     }
                     return data;
-                });
+                },
+                new UnknownFields.OfMap(keys.part(), values.part()));
     }
 
     private Mapping record(Class<?> type) {
         Constructor<?> constructor = canonicalConstructor(type);
         List<Component> components = new ArrayList<>();
-        Mapping mapping =
-                new Mapping(data -> construct(constructor, components, data), value -> deconstruct(components, value));
+        var unknown = new UnknownFields.OfRecord(new HashMap<>(), new ArrayList<>(), new HashSet<>());
+        Mapping mapping = new Mapping(
+                data -> construct(constructor, components, data), value -> deconstruct(components, value), unknown);
         records.put(type, mapping);
+        Set<Object> keys = unknown.components().keySet();
+        boolean marked = Arrays.stream(type.getRecordComponents()).anyMatch(RecordMapper::markedAsId);
         for (RecordComponent component : type.getRecordComponents()) {
             String where = type.getSimpleName() + "." + component.getName();
-            Object key = keyword(
-                    component.getName(), components.stream().map(Component::key).toList(), type);
-            components.add(
-                    new Component(key, opened(component.getAccessor()), of(component.getGenericType(), where), where));
+            Object key = keyword(component.getName(), keys, type);
+            Mapping inner = of(component.getGenericType(), where);
+            components.add(new Component(key, opened(component.getAccessor()), inner, where));
+            unknown.components().put(key, inner.part());
+            if (marked ? markedAsId(component) : component.getName().equals("id")) {
+                unknown.ids().add(key);
+            }
+        }
+        Codec.Retired retired = type.getAnnotation(Codec.Retired.class);
+        for (String name : retired == null ? new String[0] : retired.value()) {
+            unknown.retired().add(keyword(name, keys, type));
         }
         return mapping;
+    }
+
+    private static boolean markedAsId(RecordComponent component) {
+        return component.isAnnotationPresent(Codec.Id.class);
     }
 
     private static Constructor<?> canonicalConstructor(Class<?> type) {
@@ -241,7 +269,7 @@ final class RecordMapper {
     }
 
     /** A Clojure record arrives wrapped if this JVM lacks its class. Its fields are the same either way. */
-    private static Object untagged(Object data) {
+    static Object untagged(Object data) {
         if (data instanceof UnknownRecord record) {
             return record.fields();
         }

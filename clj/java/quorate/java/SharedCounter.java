@@ -59,7 +59,7 @@ public final class SharedCounter extends View<Long> {
      * @return a future that completes on commit
      */
     public CompletableFuture<Void> set(long n) {
-        return send(Clj.fn(before -> n), done -> null);
+        return overwrite(before -> n);
     }
 
     /**

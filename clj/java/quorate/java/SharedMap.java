@@ -8,7 +8,6 @@ import java.time.Duration;
 import java.util.AbstractCollection;
 import java.util.AbstractMap;
 import java.util.AbstractSet;
-import java.util.Arrays;
 import java.util.Collection;
 import java.util.Iterator;
 import java.util.Map;
@@ -22,6 +21,7 @@ import java.util.function.BiConsumer;
 import java.util.function.BiFunction;
 import java.util.function.Function;
 import java.util.function.Predicate;
+import java.util.function.Supplier;
 
 /**
  * A distributed map with string keys, which are EDN text under {@link KvStore#edn}. See {@link KvStore#map}.
@@ -30,7 +30,12 @@ import java.util.function.Predicate;
  * of {@link ConcurrentMap} block until the change is committed, or throw {@link QuorateException}; the {@code Async}
  * variants return immediately. Writes to different keys do not conflict.
  *
- * <p>Keys and values must not be null.
+ * <p>Keys and values must not be null. Writes keep the fields that {@link Codec#record} does not know, and comparisons
+ * ignore them.
+ *
+ * <p>If a value cannot be decoded, only the calls that need it throw, such as {@code get}, {@code compute} and an
+ * entry's {@code getValue}. {@code put}, {@code replace(key, value)}, {@code remove(key)} and {@code setValue} take
+ * effect, and return null as the previous value.
  *
  * @param <V> the type of the values
  */
@@ -51,15 +56,54 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
         return new SharedMap<>(Clj.call(() -> MAP.invoke(store, keys.key(name), Option.map(options))), keys, codec);
     }
 
-    /** A codec's exception propagates unchanged, so the key is attached as a suppressed exception. */
     private static <V> V decode(Codec<V> codec, IPersistentMap entries, Object key) {
-        Object stored = Clj.call(() -> entries.valAt(key));
-        try {
-            return Bytes.read(codec, stored);
-        } catch (RuntimeException failure) {
-            failure.addSuppressed(QuorateException.undecodable(
-                    "The value of \"" + key + "\" cannot be decoded; fix the codec, or call keySet().remove(key)."));
-            throw failure;
+        return Undecodable.read(codec, Clj.call(() -> entries.valAt(key)), key, "put or remove");
+    }
+
+    /** An entry that decodes its value on demand, so that iterating gets past an undecodable one. */
+    private static class Lazy<V> implements Entry<String, V> {
+        private final String key;
+        private final Supplier<V> decode;
+        volatile V value;
+
+        Lazy(String key, Supplier<V> decode) {
+            this.key = key;
+            this.decode = decode;
+        }
+
+        @Override
+        public String getKey() {
+            return key;
+        }
+
+        @Override
+        public V getValue() {
+            if (value == null) {
+                value = decode.get();
+            }
+            return value;
+        }
+
+        @Override
+        public V setValue(V changed) {
+            throw new UnsupportedOperationException("A snapshot cannot be changed; call put on the map itself.");
+        }
+
+        @Override
+        public boolean equals(Object other) {
+            return other instanceof Entry<?, ?> entry
+                    && key.equals(entry.getKey())
+                    && Objects.equals(getValue(), entry.getValue());
+        }
+
+        @Override
+        public int hashCode() {
+            return key.hashCode() ^ Objects.hashCode(getValue());
+        }
+
+        @Override
+        public String toString() {
+            return key + "=" + getValue();
         }
     }
 
@@ -83,6 +127,13 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
         @Override
         public boolean containsKey(Object key) {
             return entries.containsKey(keys.lookup(key));
+        }
+
+        /** The inherited version would take a codec's IllegalStateException for a concurrent removal. */
+        @Override
+        public void forEach(BiConsumer<? super String, ? super V> action) {
+            Args.given(action, "action");
+            entrySet().forEach(entry -> action.accept(entry.getKey(), entry.getValue()));
         }
 
         /** The inherited version would decode the values. */
@@ -118,26 +169,42 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
                 public Iterator<Entry<String, V>> iterator() {
                     return Clj.iterator(entries, entry -> {
                         Object key = ((Entry<?, ?>) entry).getKey();
-                        return new SimpleImmutableEntry<>(keys.text(key), decode(codec, entries, key));
+                        return new Lazy<>(keys.text(key), () -> decode(codec, entries, key));
                     });
                 }
             };
         }
     }
 
-    /** A conditional update of one entry. It may be retried; the last run counts. */
-    private final class Edit extends AFn {
+    /** An update of one entry. It may be retried; the last run counts. */
+    private abstract class Update extends AFn {
+        final Object storedKey;
+        V before;
+
+        Update(String key) {
+            this.storedKey = keys.key(key);
+        }
+
+        /** Removes the entry if {@code written} is null. Having read {@code stored} guards the write. */
+        IPersistentMap write(IPersistentMap entries, Object stored, Object written) {
+            if (written == null) {
+                return entries.containsKey(storedKey) ? entries.without(storedKey) : entries;
+            }
+            return entries.assoc(storedKey, Bytes.over(codec, stored, written));
+        }
+    }
+
+    /** An update that depends on the present value. */
+    private final class Edit extends Update {
         private final String key;
-        private final Object storedKey;
         private final Predicate<V> condition;
         private final BiFunction<String, V, V> change;
-        private V before;
         private V after;
         private boolean done;
 
         Edit(String key, Predicate<V> condition, BiFunction<String, V, V> change) {
+            super(key);
             this.key = key;
-            this.storedKey = keys.key(key);
             this.condition = condition;
             this.change = change;
         }
@@ -151,10 +218,32 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
                 return entries;
             }
             after = change.apply(key, before);
-            if (after == null) {
-                return entries.containsKey(storedKey) ? entries.without(storedKey) : entries;
-            }
-            return entries.assoc(storedKey, Bytes.write(codec, after));
+            return write(entries, entries.valAt(storedKey), Bytes.write(codec, after));
+        }
+    }
+
+    /** An update that works even if the present value cannot be decoded. */
+    private final class Overwrite extends Update {
+        private final Object written;
+        private final boolean onlyIfPresent;
+
+        Overwrite(String key, V value, boolean onlyIfPresent) {
+            super(key);
+            this.written = Bytes.write(codec, value);
+            this.onlyIfPresent = onlyIfPresent;
+        }
+
+        @Override
+        public Object invoke(Object map) {
+            IPersistentMap entries = (IPersistentMap) map;
+            Object stored = Undecodable.orNull(() -> entries.valAt(storedKey));
+            before = Undecodable.orNull(() -> Bytes.read(codec, stored));
+            return onlyIfPresent && absent(entries) ? entries : write(entries, stored, written);
+        }
+
+        /** Clojure can store nil, which counts as no value. */
+        private boolean absent(IPersistentMap entries) {
+            return Boolean.TRUE.equals(Undecodable.orNull(() -> entries.valAt(storedKey) == null));
         }
     }
 
@@ -168,14 +257,24 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
         return edit(key, condition, (name, present) -> value);
     }
 
+    private V overwrite(String key, V value, boolean onlyIfPresent) {
+        Overwrite overwrite = new Overwrite(key, value, onlyIfPresent);
+        view.swap(overwrite);
+        return overwrite.before;
+    }
+
     private boolean removeKey(String text) {
-        Object key = keys.key(text);
-        boolean[] existed = new boolean[1];
+        return removeKey(keys.key(text), SharedMap::always);
+    }
+
+    private boolean removeKey(Object key, Predicate<IPersistentMap> condition) {
+        boolean[] removed = new boolean[1];
         view.swap(Clj.fn(map -> {
-            existed[0] = ((IPersistentMap) map).containsKey(key);
-            return existed[0] ? ((IPersistentMap) map).without(key) : map;
+            IPersistentMap entries = (IPersistentMap) map;
+            removed[0] = entries.containsKey(key) && condition.test(entries);
+            return removed[0] ? entries.without(key) : entries;
         }));
-        return existed[0];
+        return removed[0];
     }
 
     private static boolean always(Object value) {
@@ -199,6 +298,12 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
         return view.get().size();
     }
 
+    /** Traverses a snapshot. */
+    @Override
+    public void forEach(BiConsumer<? super String, ? super V> action) {
+        view.get().forEach(action);
+    }
+
     /** Compares arrays by their elements. */
     @Override
     public boolean containsValue(Object value) {
@@ -212,9 +317,7 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
             @Override
             public Iterator<Entry<String, V>> iterator() {
                 return new Removing<>(
-                        view.get().entrySet().iterator(),
-                        entry -> new Writing(entry.getKey(), entry.getValue()),
-                        entry -> removeKey(entry.getKey()));
+                        view.get().entrySet().iterator(), Writing::new, entry -> removeKey(entry.getKey()));
             }
 
             @Override
@@ -283,6 +386,11 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
             }
 
             @Override
+            public void clear() {
+                keySet().clear();
+            }
+
+            @Override
             public boolean remove(Object value) {
                 return entrySet().stream()
                         .anyMatch(entry -> Objects.deepEquals(entry.getValue(), value)
@@ -296,26 +404,23 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
         };
     }
 
-    /**
-     * Skips entries changed since they were tested. Compares bytes, because values may not implement {@code equals}.
-     */
+    /** Skips entries changed since they were tested. */
     private boolean removeWhere(Predicate<? super Entry<String, V>> condition) {
         boolean removed = false;
-        for (Entry<String, V> entry : view.get().entrySet()) {
+        IPersistentMap tested = (IPersistentMap) view.raw();
+        for (Entry<String, V> entry : new Snapshot<>(tested, keys, codec).entrySet()) {
             if (condition.test(entry)) {
-                byte[] tested = encoded(entry.getValue());
-                removed |= edit(
-                                entry.getKey(),
-                                present -> Arrays.equals(tested, encoded(present)),
-                                (name, present) -> null)
-                        .done;
+                Object key = keys.key(entry.getKey());
+                Object contents = contents(tested, key);
+                removed |= removeKey(key, entries -> Objects.equals(contents, contents(entries, key)));
             }
         }
         return removed;
     }
 
-    private byte[] encoded(V value) {
-        return value == null ? null : codec.encode(value).clone();
+    /** The stored form, since values may be undecodable or lack {@code equals}. Null if Clojure cannot decode it. */
+    private static Object contents(IPersistentMap entries, Object key) {
+        return Undecodable.orNull(() -> Identities.comparable(entries.valAt(key)));
     }
 
     /** The keys or the entries. */
@@ -333,17 +438,17 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
     }
 
     /** An entry whose {@code setValue} changes the map. */
-    private final class Writing extends SimpleEntry<String, V> {
-        private static final long serialVersionUID = 1;
-
-        Writing(String key, V value) {
-            super(key, value);
+    private final class Writing extends Lazy<V> {
+        Writing(Entry<String, V> entry) {
+            super(entry.getKey(), entry::getValue);
         }
 
         @Override
-        public V setValue(V value) {
-            put(getKey(), value);
-            return super.setValue(value);
+        public V setValue(V changed) {
+            put(getKey(), changed);
+            V before = Undecodable.orNull(this::getValue);
+            value = changed;
+            return before;
         }
     }
 
@@ -386,12 +491,12 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
     public V put(String key, V value) {
         Args.given(key, "key");
         Args.given(value, "value");
-        return set(key, SharedMap::always, value).before;
+        return overwrite(key, value, false);
     }
 
     @Override
     public V remove(Object key) {
-        return key instanceof String text ? edit(text, SharedMap::always, (name, present) -> null).before : null;
+        return key instanceof String text ? overwrite(text, null, false) : null;
     }
 
     @Override
@@ -420,7 +525,7 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
     public V replace(String key, V value) {
         Args.given(key, "key");
         Args.given(value, "value");
-        return set(key, Objects::nonNull, value).before;
+        return overwrite(key, value, true);
     }
 
     /**
@@ -480,9 +585,7 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
     public CompletableFuture<V> putAsync(String key, V value) {
         Args.given(key, "key");
         Args.given(value, "value");
-        // Copied, because the caller may mutate it before it is used.
-        V copy = Bytes.read(codec, Bytes.write(codec, value));
-        return editAsync(key, (name, present) -> copy).thenApply(edit -> edit.before);
+        return overwriteAsync(key, value);
     }
 
     /**
@@ -493,7 +596,7 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
      */
     public CompletableFuture<V> removeAsync(String key) {
         Args.given(key, "key");
-        return editAsync(key, (name, present) -> null).thenApply(edit -> edit.before);
+        return overwriteAsync(key, null);
     }
 
     /**
@@ -507,12 +610,13 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
     public CompletableFuture<V> computeAsync(String key, BiFunction<String, V, V> change) {
         Args.given(key, "key");
         Args.given(change, "change");
-        return editAsync(key, change).thenApply(edit -> edit.after);
+        Edit edit = new Edit(key, SharedMap::always, change);
+        return view.send(edit, done -> edit.after);
     }
 
-    private CompletableFuture<Edit> editAsync(String key, BiFunction<String, V, V> change) {
-        Edit edit = new Edit(key, SharedMap::always, change);
-        return view.send(edit, done -> edit);
+    private CompletableFuture<V> overwriteAsync(String key, V value) {
+        Overwrite overwrite = new Overwrite(key, value, false);
+        return view.send(overwrite, done -> overwrite.before);
     }
 
     /** Stops listeners and updates, and frees the cache if no other handle uses it. The stored data is kept. */

@@ -10,22 +10,29 @@ import java.util.function.UnaryOperator;
  * A distributed counterpart of {@link java.util.concurrent.atomic.AtomicReference}. See {@link KvStore#value}.
  *
  * <p>Writes are asynchronous. The value is stored under an ordinary key, so {@link KvStore#get} can read it too.
+ * Writes keep the fields that {@link Codec#record} does not know, and comparisons ignore them.
  *
  * @param <T> the type of the value
  */
 public final class SharedValue<T> extends View<T> {
     private static final IFn ATOM = Clj.function("quorate.data", "atom");
 
+    private final Object key;
     private final Codec<T> codec;
 
-    private SharedValue(Object ref, Codec<T> codec) {
-        super(ref, value -> Bytes.read(codec, value));
+    private SharedValue(Object ref, Object key, Codec<T> codec) {
+        super(ref, value -> decode(codec, value, key));
+        this.key = key;
         this.codec = codec;
     }
 
     static <T> SharedValue<T> open(Object store, Object key, Codec<T> codec, T initial, DataOption... options) {
         return new SharedValue<>(
-                Clj.call(() -> ATOM.invoke(store, key, Bytes.write(codec, initial), Option.map(options))), codec);
+                Clj.call(() -> ATOM.invoke(store, key, Bytes.write(codec, initial), Option.map(options))), key, codec);
+    }
+
+    private static <T> T decode(Codec<T> codec, Object stored, Object key) {
+        return Undecodable.read(codec, stored, key, "set or delete");
     }
 
     /**
@@ -41,14 +48,14 @@ public final class SharedValue<T> extends View<T> {
     }
 
     /**
-     * Sets the value.
+     * Sets the value, even if the present one cannot be decoded.
      *
      * @param value may be null
      * @return a future that completes on commit
      */
     public CompletableFuture<Void> set(T value) {
-        Object stored = Bytes.write(codec, value);
-        return send(Clj.fn(before -> stored), done -> null);
+        Object written = Bytes.write(codec, value);
+        return overwrite(before -> Bytes.over(codec, before, written));
     }
 
     /**
@@ -60,7 +67,8 @@ public final class SharedValue<T> extends View<T> {
     public CompletableFuture<T> update(UnaryOperator<T> change) {
         Args.given(change, "change");
         return send(
-                Clj.fn(before -> Bytes.write(codec, change.apply(Bytes.read(codec, before)))),
+                Clj.fn(before ->
+                        Bytes.over(codec, before, Bytes.write(codec, change.apply(decode(codec, before, key))))),
                 after -> Bytes.read(codec, after));
     }
 
@@ -72,10 +80,12 @@ public final class SharedValue<T> extends View<T> {
      * @return whether it was set
      */
     public CompletableFuture<Boolean> compareAndSet(T expected, T value) {
-        Object stored = Bytes.write(codec, value);
+        Object written = Bytes.write(codec, value);
         // Copied, because the caller may mutate it before it is used.
         T wanted = Bytes.read(codec, Bytes.write(codec, expected));
-        return sendIf(present -> Objects.deepEquals(wanted, Bytes.read(codec, present)), stored);
+        return sendIf(
+                present -> Objects.deepEquals(wanted, decode(codec, present, key)),
+                present -> Bytes.over(codec, present, written));
     }
 
     /**

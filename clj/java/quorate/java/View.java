@@ -11,6 +11,7 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.BiConsumer;
 import java.util.function.Function;
 import java.util.function.Predicate;
+import java.util.function.UnaryOperator;
 
 /**
  * A local cache of shared data. It is updated in the background, so reads never block.
@@ -23,6 +24,7 @@ public class View<T> implements AutoCloseable {
     private static final IFn WAIT_FOR = Clj.function("quorate.data", "wait-for");
     private static final IFn SWAP = Clj.function("clojure.core", "swap!");
     private static final IFn SEND = Clj.function("quorate.data", "send");
+    private static final IFn OVERWRITE = Clj.function("quorate.impl.data.overwrite", "overwrite!");
     private static final IFn DELETE = Clj.function("quorate.data", "delete!");
     private static final IFn TRANSACTION = Clj.function("quorate.impl.data.transaction", "running-here");
 
@@ -53,7 +55,7 @@ public class View<T> implements AutoCloseable {
 
     /**
      * Calls a listener for each later change, in order. Changes may be coalesced if they are concurrent or the listener
-     * is slow.
+     * is slow. If the old value cannot be decoded, the listener gets null for it.
      *
      * @param listener receives the old and new contents; its exceptions are logged
      * @return a handle that removes the listener
@@ -66,7 +68,7 @@ public class View<T> implements AutoCloseable {
             @Override
             public Object invoke(Object name, Object changed, Object before, Object after) {
                 if (!closed.get()) {
-                    listener.accept(read.apply(before), read.apply(after));
+                    listener.accept(Undecodable.orNull(() -> read.apply(before)), read.apply(after));
                 }
                 return null;
             }
@@ -126,14 +128,19 @@ public class View<T> implements AutoCloseable {
                 result);
     }
 
+    /** Like {@link #send}, but {@code change} gets null for a value that Clojure cannot decode. */
+    CompletableFuture<Void> overwrite(UnaryOperator<Object> change) {
+        return Clj.then(() -> OVERWRITE.invoke(ref, Clj.fn(change)), done -> null);
+    }
+
     /**
-     * Sets the raw value if {@code condition} holds. Otherwise the update function throws, which becomes the outcome
-     * once the cluster has validated its reads.
+     * Updates the raw value if {@code condition} holds. Otherwise the update function throws, which becomes the
+     * outcome once the cluster has validated its reads.
      */
-    CompletableFuture<Boolean> sendIf(Predicate<Object> condition, Object value) {
+    CompletableFuture<Boolean> sendIf(Predicate<Object> condition, UnaryOperator<Object> update) {
         IFn change = Clj.fn(present -> {
             if (condition.test(present)) {
-                return value;
+                return update.apply(present);
             }
             throw new Unchanged();
         });

@@ -41,6 +41,15 @@ public class Cell {
         return value;
     }
 
+    /** The value, or the result of calling {@code otherwise} with the failure if it cannot be decoded. */
+    public final Object valueOr(IFn otherwise) {
+        try {
+            return value();
+        } catch (ExceptionInfo undecodable) {
+            return otherwise.invoke(undecodable);
+        }
+    }
+
     /** Whether the value equals {@code other}. An undecodable value equals nothing, so it can be replaced. */
     public final boolean holds(Object other) {
         Object decoded;

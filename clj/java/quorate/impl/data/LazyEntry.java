@@ -14,6 +14,11 @@ public final class LazyEntry extends AMapEntry {
         this.cell = cell;
     }
 
+    /** Whether the value is that of {@code other}, which can be known without decoding it. */
+    public boolean isOf(Cell other) {
+        return cell == other;
+    }
+
     private Object writeReplace() {
         return MapEntry.create(key, val());
     }

@@ -61,11 +61,20 @@
   (let [text (binding [*print-length* 8, *print-level* 3] (pr-str x))]
     (if (< 400 (count text)) (str (subs text 0 400) "...") text)))
 
+(defn- without-value
+  "The message of `failure`, minus that of a tag's reader, which tends to quote the value."
+  [failure]
+  (let [tag (:tag (ex-data failure))]
+    (if-let [thrown (and tag (ex-cause failure))]
+      (str "The reader of the tag #" tag " threw " (.getName (class thrown)) "; fix its function in :readers.")
+      (ex-message failure))))
+
 (defn undecodable
   "Adds the key `k`, and more `data`, to `cause`, a failure to decode that key's value."
   ([cause k] (undecodable cause k nil))
   ([cause k data]
-   (ex-info (str "The value of the key " (brief k) " cannot be decoded. " (ex-message cause))
+   (ex-info (str "The value of the key " (brief k) " cannot be decoded. " (without-value cause)
+                 " To discard the value, overwrite or delete the key.")
             (merge {:error :raft/undecodable, :key k} data (ex-data cause))
             cause)))
 

@@ -32,11 +32,14 @@
 
 (defn change
   "Computes a new value with `(f read-value)`, where `(read-value)` returns the value of `cells`, and validates it with
-  `check` if given. `own` holds earlier writes of the same command, which `cells` already include."
+  `check` if given. `own` holds earlier writes of the same command, which `cells` already include.
+  `(read-value otherwise)` returns `(otherwise failure)` for an atom that cannot be decoded."
   ^Change [view cells own f check]
   (let [notes (Notes. own)
         seen  (volatile! nil)
-        value (f (fn [] (vreset! seen (view/tracked view cells notes))))]
+        value (f (fn
+                   ([] (vreset! seen (view/rendered-value (view/tracked view cells notes))))
+                   ([otherwise] (vreset! seen (view/rendered-value (view/tracked view cells notes) otherwise)))))]
     (if (identical? same value)
       (Change. @seen @seen {} notes)
       (let [all?   (instance? Replacement value)

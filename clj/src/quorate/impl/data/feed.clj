@@ -5,6 +5,7 @@
             [quorate.impl.data.cache :as cache]
             [quorate.impl.data.handle :as handle]
             [quorate.impl.data.observer :as observer]
+            [quorate.impl.data.view :as view]
             [quorate.impl.fluree.channels :as channels]
             [quorate.impl.node :as node]
             [quorate.impl.reloadable :refer [deftype-once]]
@@ -13,7 +14,7 @@
            (java.io Closeable)
            (java.util.concurrent Semaphore TimeUnit)
            (java.util.concurrent.atomic AtomicBoolean)
-           (quorate.impl.data.cache Cache)))
+           (quorate.impl.data.cache Cache State)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -26,7 +27,7 @@
   (loop []
     (when-not (or (.get closed) (node/closed? (.-rt cache)))
       (if-let [[old new] (observer/take! o poll-ms)]
-        [[(cache/value old) (cache/value new)]]
+        [[(view/replaced-value (.-value ^State old)) (cache/value new)]]
         (do (handle/check-intact cache source)
             (recur))))))
 

@@ -23,13 +23,28 @@
   [{:keys [pool callbacks] :as _rt}]
   (Sends. (task-queues/lane pool) callbacks (LinkedBlockingQueue. (int waiting-max))))
 
+(defn overwriting
+  "Marks the update function `f` as one that accepts nil in place of an undecodable value."
+  [f]
+  (with-meta f {::overwriting? true}))
+
+(deftype-once ^:private Undecodable [failure])
+
+(defn- argument
+  "What to pass to the update function `f` for `value`."
+  [f value]
+  (cond
+    (not (instance? Undecodable value)) value
+    (::overwriting? (meta f))           nil
+    :else                               (throw (.-failure ^Undecodable value))))
+
 (defn- apply-all
   "Applies the functions in `all` to `value` in order. Returns `[value results]`, where each result is `[new nil]` or
   `[nil exception]`. A function that throws leaves the value unchanged."
   [all check value]
   (reduce (fn [[value results] ^Sent sent]
             (try
-              (let [new ((.-f sent) value)]
+              (let [new ((.-f sent) (argument (.-f sent) value))]
                 (check new)
                 [new (conj results [new nil])])
               (catch Throwable t
@@ -54,7 +69,7 @@
   (let [results (volatile! nil)]
     (try
       (change! (fn [read-value]
-                 (let [[value found] (apply-all all check (read-value))]
+                 (let [[value found] (apply-all all check (read-value #(Undecodable. %)))]
                    (vreset! results found)
                    (if (every? second found) change/same value))))
       (answer! sends all (map (fn [[value failure]] [(when-not failure (plain value)) failure]) @results))

@@ -9,7 +9,7 @@
   (:import (clojure.lang ExceptionInfo IPersistentMap)
            (java.nio ByteBuffer)
            (java.util Arrays)
-           (quorate.impl.data Cell EntryMap EntrySet NewCell Notes)))
+           (quorate.impl.data Cell EntryMap EntrySet LazyEntry NewCell Notes)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -26,7 +26,7 @@
   (key-bytes [_ entry] "The encoded key for an entry name. Throws ex-info `:raft/unreadable`.")
   (no-cells [_] "The cells of an empty structure.")
   (render [_ cells] "The value of `cells`, for `rendered-value`.")
-  (tracked [_ cells notes] "The value of `cells`, recording reads in `notes`.")
+  (tracked [_ cells notes] "Like [[render]], recording reads in `notes`.")
   (changes [_ cells notes value]
     "A map from the entries changed by `value` to their new cells, with nil for a deletion. `value` may derive from
     [[tracked]]. Throws ex-info `:raft/invalid` if it has the wrong type.")
@@ -35,11 +35,16 @@
 (def no-entry "Returned by [[entry-name]] for a key outside the structure." ::none)
 
 (defn rendered-value
-  "Unwraps a result of [[render]], decoding an atom's value."
+  "Unwraps a result of [[render]], decoding an atom's value. If that fails, throws or returns `(otherwise failure)`."
+  ([x]
+   (if (instance? Cell x) (.value ^Cell x) x))
+  ([x otherwise]
+   (if (instance? Cell x) (.valueOr ^Cell x otherwise) x)))
+
+(defn replaced-value
+  "Like [[rendered-value]], but nil if it is undecodable, so that watches see the change that repairs an atom."
   [x]
-  (if (instance? Cell x)
-    (.value ^Cell x)
-    x))
+  (rendered-value x (constantly nil)))
 
 (deftype-once AtomView [encoded expiry family element]
   View
@@ -55,7 +60,7 @@
   (tracked [_ cells notes]
     (let [cell (get cells only)]
       (.entry ^Notes notes only cell)
-      (rendered-value cell)))
+      cell))
   (changes [_ _ _ value] {only (NewCell. value)})
   (plain [_ value] value))
 
@@ -91,18 +96,24 @@
     (sorted-map-by by-key)
     {}))
 
+(defn- unchanged?
+  "True if the map entry `entry` has the value of `cell`. One that was only carried over is not decoded."
+  [^Cell cell entry]
+  (or (and (instance? LazyEntry entry) (.isOf ^LazyEntry entry cell))
+      (.holds cell (val entry))))
+
 (defn- diff
   "The changes that turn `cells` into the map `value`."
   [cells ^Notes notes value]
   (.whole notes)
   (persistent!
-   (reduce-kv (fn [found k v]
-                (let [k (EntryMap/canonical k)]
-                  (if (some-> ^Cell (get cells k) (.holds v))
-                    (dissoc! found k)
-                    (assoc! found k (NewCell. v)))))
-              (reduce-kv (fn [found k _] (assoc! found k nil)) (transient {}) cells)
-              value)))
+   (reduce (fn [found entry]
+             (let [k (EntryMap/canonical (key entry))]
+               (if (some-> (get cells k) (unchanged? entry))
+                 (dissoc! found k)
+                 (assoc! found k (NewCell. (val entry))))))
+           (reduce-kv (fn [found k _] (assoc! found k nil)) (transient {}) cells)
+           value)))
 
 (defn all-entries
   "The changes that write every entry of the map or set `value`."

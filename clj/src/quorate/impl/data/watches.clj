@@ -3,11 +3,12 @@
   (:require [quorate.impl.data.cache :as cache]
             [quorate.impl.data.handle :as handle]
             [quorate.impl.data.observer :as observer]
+            [quorate.impl.data.view :as view]
             [quorate.impl.node :as node]
             [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.report :as report]
             [quorate.impl.threads.task-queues :as task-queues])
-  (:import (quorate.impl.data.cache Cache)))
+  (:import (quorate.impl.data.cache Cache State)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -21,7 +22,7 @@
 (defn- call! [rt where k o f]
   (when-let [[old new] (observer/take! o 0)]
     (report/reported [rt where (when (some? k) {:key k})]
-      (f (cache/value old) (cache/value new)))))
+      (f (view/replaced-value (.-value ^State old)) (cache/value new)))))
 
 (defn start!
   "Starts and returns a watch that calls `(f old new)` for each change to the handle `h`. Exceptions are reported

@@ -1,0 +1,131 @@
+package quorate.java;
+
+import java.nio.ByteBuffer;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.stream.Collectors;
+import java.util.stream.IntStream;
+
+/**
+ * Finds the stored elements of a collection among the written ones, for {@link UnknownFields}. An element is identified
+ * by its {@link Codec.Id} if that is unique, and otherwise by all its known fields. Its position alone is never enough:
+ * an edited element looks exactly like a new one in the same place.
+ *
+ * @param stored the identity of each stored element
+ * @param written the identity of each written element
+ */
+record Identities(List<Object> stored, List<Object> written) {
+    private record ById(Object id) {}
+
+    private record ByContent(Object content) {}
+
+    static Identities of(UnknownFields.Part type, List<Object> stored, List<Object> written) {
+        List<Object> storedIds = stored.stream().map(type.unknown()::id).toList();
+        List<Object> writtenIds = written.stream().map(type.unknown()::id).toList();
+        Set<Object> repeated = repeated(storedIds);
+        repeated.addAll(repeated(writtenIds));
+        return new Identities(
+                identify(type, stored, storedIds, repeated), identify(type, written, writtenIds, repeated));
+    }
+
+    private static Set<Object> repeated(List<Object> ids) {
+        Set<Object> seen = new HashSet<>();
+        return ids.stream().filter(id -> !seen.add(id)).collect(Collectors.toCollection(HashSet::new));
+    }
+
+    private static List<Object> identify(
+            UnknownFields.Part type, List<Object> elements, List<Object> ids, Set<Object> repeated) {
+        return IntStream.range(0, elements.size())
+                .mapToObj(i -> ids.get(i) == null || repeated.contains(ids.get(i))
+                        ? content(type, elements.get(i))
+                        : new ById(ids.get(i)))
+                .toList();
+    }
+
+    /** An undecodable element equals no other. */
+    private static Object content(UnknownFields.Part type, Object element) {
+        Object content = Undecodable.orNull(() -> new ByContent(comparable(type.known().apply(element))));
+        return content == null ? new Object() : content;
+    }
+
+    /** A copy of Clojure data whose {@code equals} also works for byte arrays and NaN. */
+    static Object comparable(Object data) {
+        if (data instanceof Map<?, ?> map) {
+            Map<Object, Object> copy = new HashMap<>();
+            map.forEach((key, value) -> copy.put(comparable(key), comparable(value)));
+            return copy;
+        }
+        if (data instanceof Set<?> set) {
+            return set.stream().map(Identities::comparable).collect(Collectors.toCollection(HashSet::new));
+        }
+        if (data instanceof List<?> list) {
+            return list.stream().map(Identities::comparable).toList();
+        }
+        return data instanceof byte[] bytes ? ByteBuffer.wrap(bytes) : data;
+    }
+
+    /** For each written element, the indexes of the stored elements with its identity. */
+    List<List<Integer>> matches() {
+        Map<Object, List<Integer>> found = indexes(stored, 0, stored.size());
+        return written.stream()
+                .map(identity -> found.getOrDefault(identity, List.of()))
+                .toList();
+    }
+
+    /**
+     * Maps indexes of a written list to those of the stored {@code elements}, one to one. Elements with the same
+     * identity are told apart by an unchanged start or end of the list, or by their order if there are as many as
+     * before. Otherwise they stay unpaired, since a guess could give one the fields of another.
+     */
+    Map<Integer, Integer> pairs(List<Object> elements) {
+        int before = stored.size();
+        int after = written.size();
+        int shorter = Math.min(before, after);
+        int head = 0;
+        while (head < shorter && stored.get(head).equals(written.get(head))) {
+            head++;
+        }
+        int tail = 0;
+        while (tail < shorter && stored.get(before - 1 - tail).equals(written.get(after - 1 - tail))) {
+            tail++;
+        }
+        // Where the two overlap, an addition is taken to be the later element, but a removal could be any of them.
+        int overlap = Math.max(0, head + tail - shorter);
+        tail -= overlap;
+        head -= after < before ? overlap : 0;
+
+        Map<Integer, Integer> pairs = new HashMap<>();
+        for (int i = 0; i < head; i++) {
+            pairs.put(i, i);
+        }
+        for (int i = 1; i <= tail; i++) {
+            pairs.put(after - i, before - i);
+        }
+        Map<Object, List<Integer>> candidates = indexes(stored, head, before - tail);
+        indexes(written, head, after - tail).forEach((identity, to) -> {
+            List<Integer> from = candidates.getOrDefault(identity, List.of());
+            if (from.size() == to.size() || from.size() > to.size() && alike(elements, from)) {
+                for (int i = 0; i < to.size(); i++) {
+                    pairs.put(to.get(i), from.get(i));
+                }
+            }
+        });
+        return pairs;
+    }
+
+    private static boolean alike(List<Object> elements, List<Integer> indexes) {
+        return indexes.stream().map(i -> comparable(elements.get(i))).distinct().count() == 1;
+    }
+
+    private static Map<Object, List<Integer>> indexes(List<Object> identities, int from, int to) {
+        Map<Object, List<Integer>> found = new HashMap<>();
+        for (int i = from; i < to; i++) {
+            found.computeIfAbsent(identities.get(i), identity -> new ArrayList<>()).add(i);
+        }
+        return found;
+    }
+}

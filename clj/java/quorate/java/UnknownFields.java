@@ -1,0 +1,189 @@
+package quorate.java;
+
+import clojure.lang.IPersistentMap;
+import clojure.lang.PersistentHashSet;
+import java.util.ArrayList;
+import java.util.Collection;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Set;
+import java.util.function.UnaryOperator;
+
+/**
+ * Copies the fields that a record does not declare from a stored value to the value that replaces it. There is one
+ * instance for each type within a record. All values are Clojure data, and the stored one may have any shape.
+ */
+interface UnknownFields {
+    /** For types that contain no record. */
+    UnknownFields NONE = new UnknownFields() {
+        @Override
+        public boolean in(Object stored) {
+            return false;
+        }
+
+        @Override
+        public Object keep(Object stored, Object written) {
+            return written;
+        }
+    };
+
+    /** Whether {@code stored} has an unknown field at any depth. */
+    boolean in(Object stored);
+
+    /** Returns {@code written}, which may be null, with the unknown fields of {@code stored}. */
+    Object keep(Object stored, Object written);
+
+    /** The value of a record's {@link Codec.Id}; null if there is none. */
+    default Object id(Object data) {
+        return null;
+    }
+
+    /**
+     * The type of a component, element, key or value.
+     *
+     * @param known decodes data and encodes it again, which leaves only what this version can see
+     */
+    record Part(UnknownFields unknown, UnaryOperator<Object> known) {}
+
+    /**
+     * A record.
+     *
+     * @param components by key; filled in later, because a record can contain itself
+     */
+    record OfRecord(Map<Object, Part> components, List<Object> ids, Set<Object> retired) implements UnknownFields {
+        @Override
+        public boolean in(Object stored) {
+            if (RecordMapper.untagged(stored) instanceof Map<?, ?> fields) {
+                for (Map.Entry<?, ?> field : fields.entrySet()) {
+                    Part part = components.get(field.getKey());
+                    if (part == null ? !retired.contains(field.getKey()) : part.unknown().in(field.getValue())) {
+                        return true;
+                    }
+                }
+            }
+            return false;
+        }
+
+        @Override
+        public Object keep(Object stored, Object written) {
+            if (written == null || !(RecordMapper.untagged(stored) instanceof Map<?, ?> fields)) {
+                return written;
+            }
+            Object id = id(stored);
+            if (id != null && !id.equals(id(written))) {
+                return written;
+            }
+            IPersistentMap kept = (IPersistentMap) written;
+            for (Map.Entry<?, ?> field : fields.entrySet()) {
+                Object key = field.getKey();
+                Part part = components.get(key);
+                if (part == null) {
+                    kept = retired.contains(key) ? kept : kept.assoc(key, field.getValue());
+                } else if (kept.containsKey(key)) {
+                    kept = kept.assoc(key, part.unknown().keep(field.getValue(), kept.valAt(key)));
+                }
+            }
+            return kept;
+        }
+
+        @Override
+        public Object id(Object data) {
+            if (ids.isEmpty() || !(RecordMapper.untagged(data) instanceof Map<?, ?> fields)) {
+                return null;
+            }
+            List<Object> id = Undecodable.orNull(() -> ids.stream()
+                    .map(key -> Identities.comparable(components.get(key).known().apply(fields.get(key))))
+                    .toList());
+            return id == null || id.stream().allMatch(Objects::isNull) ? null : id;
+        }
+    }
+
+    /** A list. */
+    record OfList(Part element) implements UnknownFields {
+        @Override
+        public boolean in(Object stored) {
+            return stored instanceof Collection<?> all && all.stream().anyMatch(element.unknown()::in);
+        }
+
+        @Override
+        public Object keep(Object stored, Object written) {
+            if (written == null || !in(stored)) {
+                return written;
+            }
+            List<Object> before = new ArrayList<>((Collection<?>) stored);
+            List<Object> after = new ArrayList<>((Collection<?>) written);
+            Identities.of(element, before, after)
+                    .pairs(before)
+                    .forEach((to, from) -> after.set(to, element.unknown().keep(before.get(from), after.get(to))));
+            return Clj.vector(after.toArray());
+        }
+    }
+
+    /** A set. Stored elements that differ only in unknown fields are read as one, and stay or go together. */
+    record OfSet(Part element) implements UnknownFields {
+        @Override
+        public boolean in(Object stored) {
+            return stored instanceof Collection<?> all && all.stream().anyMatch(element.unknown()::in);
+        }
+
+        @Override
+        public Object keep(Object stored, Object written) {
+            if (written == null || !in(stored)) {
+                return written;
+            }
+            List<Object> before = new ArrayList<>((Collection<?>) stored);
+            List<Object> after = new ArrayList<>((Collection<?>) written);
+            List<List<Integer>> matches = Identities.of(element, before, after).matches();
+            List<Object> kept = new ArrayList<>();
+            for (int to = 0; to < after.size(); to++) {
+                if (matches.get(to).isEmpty()) {
+                    kept.add(after.get(to));
+                }
+                for (int from : matches.get(to)) {
+                    kept.add(element.unknown().keep(before.get(from), after.get(to)));
+                }
+            }
+            return PersistentHashSet.create(kept);
+        }
+    }
+
+    /** A map. Its keys are treated like the elements of a set. */
+    record OfMap(Part key, Part value) implements UnknownFields {
+        @Override
+        public boolean in(Object stored) {
+            return stored instanceof Map<?, ?> all
+                    && (all.keySet().stream().anyMatch(key.unknown()::in)
+                            || all.values().stream().anyMatch(value.unknown()::in));
+        }
+
+        @Override
+        public Object keep(Object stored, Object written) {
+            if (written == null || !in(stored)) {
+                return written;
+            }
+            Map<?, ?> old = (Map<?, ?>) stored;
+            Map<?, ?> fresh = (Map<?, ?>) written;
+            List<Object> before = new ArrayList<>(old.keySet());
+            List<Object> after = new ArrayList<>(fresh.keySet());
+            List<List<Integer>> matches = Identities.of(key, before, after).matches();
+            IPersistentMap kept = Clj.map();
+            for (int to = 0; to < after.size(); to++) {
+                Object name = after.get(to);
+                List<Integer> found = matches.get(to);
+                if (found.isEmpty()) {
+                    kept = kept.assoc(name, fresh.get(name));
+                }
+                for (int from : found) {
+                    Object present = old.get(before.get(from));
+                    // Of the keys that are read as one, only the last one's value is visible.
+                    boolean visible = from == found.get(found.size() - 1);
+                    kept = kept.assoc(
+                            key.unknown().keep(before.get(from), name),
+                            visible ? value.unknown().keep(present, fresh.get(name)) : present);
+                }
+            }
+            return kept;
+        }
+    }
+}
