@@ -12,7 +12,8 @@
 
   A lock is owned by the process, not by a thread. It is released immediately when the process closes its store or
   restarts, and after a crash once its session times out (see `docs/locks.md`). It survives GC pauses of up to 30
-  seconds. Configure these times with `:session-ms` and `:pause-ms`.
+  seconds. Configure these times with `:session-ms` and `:pause-ms`. A lost lock is logged, and reported to `:error-fn`
+  with `:where :lock-lost`.
 
   `store` is a `quorate.kv` store, and a lock's `name` can be any key. Failures are ex-infos with `:error`; see
   `quorate.kv`."
@@ -55,13 +56,15 @@
 
 (defn held?
   "True if this process is certain that it still holds `grant`. The check is conservative: it also turns false if the
-  cluster has been unreachable for ten seconds. Once false, it stays false."
+  cluster has been unreachable for ten seconds. Once false, it stays false. Given a [[fenced-lock]] or [[lock]], tests
+  the current thread's grant."
   [grant]
-  (grant/held? grant))
+  (if (java-lock/lock? grant) (java-lock/held? grant) (grant/held? grant)))
 
 (defn release!
-  "Releases `grant` from any thread, as closing it does. Returns a CompletableFuture of whether the lock was still
-  held. It completes when the release commits, which requires a quorum."
+  "Releases `grant` from any thread, without blocking. Returns a CompletableFuture of whether the lock was still held.
+  It completes when the release commits, which requires a quorum. Closing a grant also releases it, and waits up to a
+  second for the commit."
   [grant]
   (grant/release! grant))
 
@@ -104,12 +107,44 @@
    (node/store-runtime store)
    (inspection/info store name (options/check! `info #{:timeout-ms :consistency} opts))))
 
+(defn locked?
+  "True if any process holds the lock, semaphore or role `name`, or is about to be granted it. `opts` are those of
+  [[locks]]."
+  ([store name] (locked? store name nil))
+  ([store name opts]
+   (inspection/locked? (node/store-runtime store) name (options/check! `locked? #{:timeout-ms :consistency} opts))))
+
 (defn lock
   "Returns the lock `name` as a java.util.concurrent.locks.Lock, which is owned by a thread and reentrant. All Locks for
-  the same store and name are interchangeable. Re-entering a lock that has been lost throws ex-info `:locks/lost`.
+  the same store and name share their hold count. Re-entering a lock that has been lost throws ex-info `:locks/lost`,
+  but `unlock` returns normally; prefer [[fenced-lock]], where it throws.
 
   `tryLock` acquires a free lock however short its timeout, waiting up to the node's command timeout for the cluster to
-  respond. Conditions are not supported. There is no fencing token, so the lock is advisory."
+  respond. It returns false once its timeout has passed and there has been no leader for two seconds. `unlock` waits up
+  to a second for the release to commit. Conditions are not supported."
   ^java.util.concurrent.locks.Lock [store name]
   (node/store-runtime store)
-  (java-lock/java-lock store name))
+  (java-lock/java-lock store name false))
+
+(defn fenced-lock
+  "Like [[lock]], but after a loss every `unlock` throws ex-info `:locks/lost`, and still counts as an unlock. Fence
+  writes with [[current-grant]]:
+
+      (.lock lock)
+      (try (kv/put!! store :balance 10 {:while (l/current-grant lock)})
+           (finally (.unlock lock)))"
+  ^java.util.concurrent.locks.Lock [store name]
+  (node/store-runtime store)
+  (java-lock/java-lock store name true))
+
+(defn current-grant
+  "Returns the grant under which this thread holds `lock`, a [[fenced-lock]] or [[lock]]. Pass it as `:while`, or its
+  `:token` to other systems; release it only with `unlock`. Throws IllegalMonitorStateException if the thread has not
+  locked it, and ex-info `:locks/lost` if [[held?]] is false."
+  [lock]
+  (java-lock/current-grant lock))
+
+(defn hold-count
+  "The number of times that this thread must still unlock `lock`, even after a loss."
+  [lock]
+  (java-lock/hold-count lock))

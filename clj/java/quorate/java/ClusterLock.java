@@ -8,8 +8,8 @@ import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.Lock;
 
 /** Clojure's lock, failing with {@link QuorateException}. */
-final class ClusterLock implements Lock {
-    private final Lock inner;
+class ClusterLock implements Lock {
+    final Lock inner;
 
     ClusterLock(Lock inner) {
         this.inner = inner;

@@ -8,6 +8,7 @@ import java.util.concurrent.CompletableFuture;
  *
  * <p>A process can lose a lock at any time, for example during a long pause. Fence writes with
  * {@link PutOption#whileHeld} or {@link Txn#whileHeld}, and pass the {@link #token fencing token} to external systems.
+ * A loss is logged, and reported to {@link ServerOptions#onError} as {@link QuorateException.Reason#LOST}.
  */
 public final class Grant implements AutoCloseable {
     private static final IFn HELD = Clj.function("quorate.locks", "held?");
@@ -43,7 +44,7 @@ public final class Grant implements AutoCloseable {
     }
 
     /**
-     * Releases the lock.
+     * Releases the lock without blocking.
      *
      * @return whether it was still held, once the release is committed
      */
@@ -51,7 +52,10 @@ public final class Grant implements AutoCloseable {
         return Clj.then(() -> RELEASE.invoke(inner), (Boolean held) -> held);
     }
 
-    /** Releases the lock without waiting. */
+    /**
+     * Releases the lock, and waits up to a second for the commit, so that other processes find it free. It does not
+     * wait if the lock is lost, without a leader, or on Quorate's callback thread. {@link #release} never blocks.
+     */
     @Override
     public void close() {
         Clj.close(inner);

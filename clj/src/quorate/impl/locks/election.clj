@@ -69,7 +69,7 @@
                          ;; An interrupt is the normal way to stop `f`.
                          (try (f grant) (catch InterruptedException _ nil))))
       (finally
-        (grant/release! grant)))))
+        (grant/release-and-wait! grant)))))
 
 (defn- campaign! [store lock-name term f opts]
   (when (try

@@ -47,6 +47,11 @@
                            {:limit limit})))
     id))
 
+(defn internal?
+  "True for the lock of a log reader, which users neither list nor hear about."
+  [lock-name]
+  (and (vector? lock-name) (= :quorate.queues/reader (first lock-name))))
+
 (defn- prefix-buffer ^ByteBuffer [^String lock-id spare]
   (-> (ByteBuffer/allocate (+ (root-length) (.length lock-id) (long spare)))
       (.put ^bytes root)

@@ -12,6 +12,7 @@
             [quorate.impl.data.visibility :as visibility]
             [quorate.impl.locks.entries :as entries]
             [quorate.impl.locks.lease :as lease]
+            [quorate.impl.locks.outage :as outage]
             [quorate.impl.locks.tracker :as tracker]
             [quorate.impl.locks.wait-queue :as wait-queue]
             [quorate.impl.machine.session :as session]
@@ -70,8 +71,9 @@
 
 ;; ------------------------------------------------------------------------------------------------------- grants
 
-;; `state` is an atom that moves from :waiting through :held to :released or :lost. It may skip :held.
-(defrecord-once Ticket [rt tracker key id state on-lost sent-ns])
+;; `state` is an atom that moves from :waiting through :held to :released or :lost. It may skip :held. The atom
+;; `reported?` is true from the report of a loss until that turns out to be a false alarm.
+(defrecord-once Ticket [rt tracker key id state reported? on-lost sent-ns])
 
 (defn- certain? [{:keys [token inside]}]
   (lease/alive? (:rt inside) token (:sent-ns inside)))
@@ -83,44 +85,103 @@
   (let [ticket (:inside grant)]
     (when (compare-and-set! (:state ticket) from to)
       (let [removed (remove! (:rt ticket) (:key ticket))]
-        (tracker/unpoll! (:tracker ticket) (:id ticket))
+        (tracker/unmonitor! (:tracker ticket) (:id ticket))
         (tracker/change! (:tracker ticket) #(wait-queue/forget! % (:id ticket)))
         removed))))
 
-(defn- lose! [{{:keys [rt on-lost]} :inside, :as grant}]
-  (when (and (end! grant :held :lost) on-lost)
-    (background/later! rt 0 (fn [] (report/reported [rt :on-lost] (on-lost grant))))))
+(defn- loss-error [{:keys [name token]} cause]
+  (errors/error :locks/lost
+                (str "The lock " (pr-str name) " with the fencing token " token
+                     (case cause
+                       :revoked " was lost: this process's session expired, or the lock's key was deleted."
+                       :session " may have been lost: this process could not renew its session in time.")
+                     " Another process may hold it now. Stop the work that it protects, and acquire it again.")
+                {:name name, :token token, :cause cause}))
+
+(defn- report-loss!
+  "Reports the loss once, unless the program has caused it by closing the store."
+  [{:keys [name token], {:keys [rt reported?]} :inside, :as grant} cause]
+  (when (and (or (not (node/closed? rt)) @(:failure rt))
+             (not (entries/internal? name))
+             (compare-and-set! reported? false true))
+    (background/later! rt 0 #(report/warning! rt :lock-lost (loss-error grant cause) {:key name, :token token}))))
+
+(defn- lose! [{{:keys [rt on-lost]} :inside, :as grant} cause]
+  (when (end! grant :held :lost)
+    (report-loss! grant cause)
+    (when on-lost
+      (background/later! rt 0 (fn [] (report/reported [rt :on-lost] (on-lost grant)))))))
 
 (defn held?
   "See [[quorate.locks/held?]]."
   [grant]
   (and (= :held @(:state (:inside grant)))
        (or (certain? grant)
-           (do (lose! grant)
+           (do (lose! grant :session)
                false))))
+
+(defn release-if-held!
+  "Like [[release!]], but returns nil if `grant` has already ended."
+  [grant]
+  (end! grant :held :released))
 
 (defn release!
   "See [[quorate.locks/release!]]."
   ^Answer [grant]
-  (or (end! grant :held :released)
+  (or (release-if-held! grant)
       (doto (node/answer (:rt (:inside grant)))
         (.complete false))))
+
+(defn- await-release
+  "Whether the key still existed, or nil if that is not known in time."
+  [rt removed]
+  (try
+    (outage/await-briefly rt removed)
+    (catch clojure.lang.ExceptionInfo e
+      (log/debug e "Failed to release a lock; it ends with the session."))))
+
+(defn release-and-wait!
+  "Releases `grant` and waits briefly for the commit, so that others find the lock free. Returns false if the grant had
+  ended or may have been lost. Never throws."
+  [grant]
+  (let [sure?   (certain? grant)
+        removed (release-if-held! grant)
+        loss    (when removed
+                  (cond
+                    (not sure?)                                            :session
+                    (false? (await-release (:rt (:inside grant)) removed)) :revoked))]
+    (some->> loss (report-loss! grant))
+    (and (some? removed) (nil? loss))))
 
 (defrecord-once Grant [name token entry inside]
   Closeable
   (close [this]
-    (release! this)
+    ;; Waiting in a stage of a future would take a thread per grant.
+    (if (runner/mine? (:callbacks (:rt inside)))
+      (release! this)
+      (release-and-wait! this))
     nil))
 
 (defmethod print-method Grant [{:keys [name token inside]} ^Writer out]
   (.write out (str "#<quorate.locks/Grant " (pr-str name) " " token " " (clojure.core/name @(:state inside)) ">")))
 
 (defn- monitor!
-  "Polls the grant, so that :on-lost runs even if no event arrives."
-  [{{:keys [tracker id]} :inside, :as grant}]
-  (let [check #(when-not (held? grant) (tracker/unpoll! tracker id))]
-    (tracker/poll! tracker id check)
-    (check)))
+  "Polls the session, so that a loss is noticed even if no event arrives. Without :on-lost, nothing stops the holder,
+  so it keeps the lock in case the session has survived, as it does when the whole cluster is down."
+  [{:keys [name token], {:keys [rt tracker id state reported? on-lost sent-ns]} :inside, :as grant}]
+  (tracker/monitor! tracker id
+                    (fn [alive?]
+                      (cond
+                        (not= :held @state)    nil
+                        (alive? token sent-ns) (when (and (= :held @state) (compare-and-set! reported? true false))
+                                                 (log/info "The session has survived; the lock" (pr-str name)
+                                                           "is still held."))
+                        on-lost                (lose! grant :session)
+                        :else                  (report-loss! grant :session))))
+  ;; The grant, or the node, may have ended before it was registered.
+  (when (or (not= :held @state) (node/closed? rt))
+    (lose! grant :session)
+    (tracker/unmonitor! tracker id)))
 
 ;; ---------------------------------------------------------------------------------------------------- acquiring
 
@@ -143,11 +204,19 @@
     (runner/offer-each! (:callbacks (:rt attempt)) complete! [(:out attempt)])))
 
 (defn- give-up!
-  "Leaves the wait queue. The result is `failure`, or nil."
-  [attempt failure]
+  "Leaves the wait queue. The result is `failure`, or nil. It is delayed briefly until the key is gone, or a later
+  caller could find a free lock taken by this one."
+  [{:keys [rt ^Answer out] :as attempt} failure]
   (when (finish! attempt)
-    (some-> @(:queued attempt) (end! :waiting :released))
-    (answer! attempt (fn [^Answer out] (if failure (.completeExceptionally out failure) (.complete out nil))))))
+    (let [removed (some-> @(:queued attempt) (end! :waiting :released))
+          reply!  (fn [& _] (answer! attempt #(if failure
+                                                (.completeExceptionally ^Answer % failure)
+                                                (.complete ^Answer % nil))))]
+      (cond
+        (.isDone out)                     nil
+        (and removed (outage/leader? rt)) (do (runner/cancel-with! out (background/later! rt outage/brief-ms reply!))
+                                              (futures/on-complete! removed reply!))
+        :else                             (reply!)))))
 
 (declare enqueue!)
 
@@ -174,8 +243,7 @@
 (defn- grant! [attempt grant]
   (when (compare-and-set! (:state (:inside grant)) :waiting :held)
     (if (finish! attempt)
-      (do (when (:on-lost (:inside grant))
-            (monitor! grant))
+      (do (monitor! grant)
           (when (< long-wait-ns (- (System/nanoTime) (long (:sent-ns (:inside grant)))))
             ;; Delayed, so that a long line of brief holders writes nothing.
             (background/later! (:rt attempt) retry-ms #(restamp! attempt grant)))
@@ -216,7 +284,7 @@
     :not-now (give-up! attempt nil)
     :lost    (if (end! grant :waiting :lost)
                (requeue! attempt)
-               (lose! grant))))
+               (lose! grant :revoked))))
 
 (defn- on-enqueued! [attempt grant]
   (reset! (:queued attempt) grant)
@@ -239,7 +307,8 @@
   [{:keys [rt tracker lock-name] :as attempt}]
   (let [uuid   (tracker/next-uuid tracker)
         k      (entries/key-bytes (:lock-id attempt) uuid)
-        ticket (->Ticket rt tracker k (entries/key-id k) (atom :waiting) (:on-lost (:opts attempt)) (System/nanoTime))]
+        ticket (->Ticket rt tracker k (entries/key-id k) (atom :waiting) (atom false) (:on-lost (:opts attempt))
+                         (System/nanoTime))]
     (submit! rt [:put k (:value attempt) {:while-alive? true}]
              (reify
                Immediate
@@ -267,22 +336,27 @@
 (defn- deadline-check
   "Returns the function that fails the attempt after `wait-ms` or on close. It sets a timer only when the deadline is
   near, which spares most attempts the cost."
-  [{:keys [rt out] :as attempt} ^long wait-ms]
+  [{:keys [rt out opts] :as attempt} ^long wait-ms deferred?]
   (let [began  (System/nanoTime)
         armed  (atom false)
-        expire #(give-up! attempt (if (node/closed? rt) (node/closed-error rt) (timeout-error attempt wait-ms)))]
+        expire #(give-up! attempt (if (node/closed? rt) (node/closed-error rt) (timeout-error attempt %)))]
     (fn []
-      (let [left-ms (- wait-ms (quot (- (System/nanoTime) began) 1000000))]
+      (let [waited-ms (quot (- (System/nanoTime) began) 1000000)
+            left-ms   (- wait-ms waited-ms)]
+        (when (and @deferred? (outage/leader? rt) (compare-and-set! deferred? true false))
+          (requeue! attempt))
         (cond
-          (node/closed? rt)
-          (expire)
+          (or (node/closed? rt)
+              (and (:now? opts) (<= (long (:outage-ms opts 0)) waited-ms) (outage/outage? rt began)))
+          (expire waited-ms)
 
           (and (< left-ms (* 2 tracker/tick-ms)) (compare-and-set! armed false true))
-          (runner/cancel-with! out (background/later! rt (max 0 left-ms) expire)))))))
+          (runner/cancel-with! out (background/later! rt (max 0 left-ms) #(expire wait-ms))))))))
 
 (defn acquire!
-  "See [[quorate.locks/acquire!]]. With `:now?`, `wait-ms` bounds only the round trip to the cluster. `:blocking?`
-  promises that the caller only waits for the future, which saves a thread switch."
+  "See [[quorate.locks/acquire!]]. With `:now?`, `wait-ms` bounds only the round trip to the cluster, and an
+  outage ends the attempt after `:outage-ms` (0). `:blocking?` promises that the caller only waits for the future, which
+  saves a thread switch."
   ^Answer [store lock-name wait-ms opts]
   (in-transaction/check-outside "Acquiring a lock")
   (let [rt      (:quorate.raft/runtime store)
@@ -291,12 +365,15 @@
         out     (Answer/claim)
         tracker (tracker/retain! rt lock-id out)
         attempt (->Attempt rt store tracker lock-name lock-id value opts out (atom nil) (atom false))
-        check   (deadline-check attempt (long wait-ms))]
+        ;; Commands that callers have given up on would pile up during an outage.
+        defer?  (and (:now? opts) (outage/outage? rt (System/nanoTime)))
+        check   (deadline-check attempt (long wait-ms) (atom (boolean defer?)))]
     (tracker/poll! tracker out check)
     ;; The caller may cancel the future, or complete it, as orTimeout does.
     (.whenComplete ^CompletableFuture out (reify BiConsumer (accept [_ _ _] (give-up! attempt nil))))
     (try
-      (enqueue! attempt)
+      (when-not defer?
+        (enqueue! attempt))
       (catch Throwable t
         (finish! attempt)
         (throw t)))

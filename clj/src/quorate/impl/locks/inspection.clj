@@ -10,9 +10,6 @@
   (eduction cat (iteration (fn [after] @(entries/scan rt prefix (cond-> opts after (assoc :after after))))
                            :vf :entries, :kf :next)))
 
-(defn- internal? [lock-name]
-  (and (vector? lock-name) (= :quorate.queues/reader (first lock-name))))
-
 (defn names-after
   "A reducible of the names of held locks; reducing it blocks. `:after` is a name, encoded as an element of a key."
   [rt {:keys [after] :as opts}]
@@ -20,7 +17,7 @@
             (filter entries/key-id)
             (partition-by (comp entries/lock-of entries/key-id))
             (map (comp second keys/decode first))
-            (remove internal?)
+            (remove entries/internal?)
             (scanned rt entries/root (cond-> (assoc (dissoc opts :after) :keys-only? true)
                                        ;; Above any element's tag, but below the 0xff that would continue the name.
                                        after (assoc :after (byte-array (concat entries/root after [-2])))))))
@@ -29,6 +26,12 @@
   "See [[quorate.locks/locks]]."
   [rt opts]
   (into [] (names-after rt opts)))
+
+(defn locked?
+  "See [[quorate.locks/locked?]]."
+  [rt lock-name opts]
+  (let [found (scanned rt (entries/prefix (entries/lock-id lock-name)) (assoc opts :keys-only? true))]
+    (reduce (fn [_ _] (reduced true)) false found)))
 
 (defn contenders
   "See `quorate.spi.inspection/contenders`. Keys are not in line order, so a part of them does not tell who holds."

@@ -3,7 +3,8 @@
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.locks.entries :as entries]
             [quorate.impl.locks.grant :as grant]
-            [quorate.impl.node :as node])
+            [quorate.impl.node :as node]
+            [quorate.impl.reloadable :refer [defrecord-once deftype-once]])
   (:import (java.util.concurrent CompletableFuture TimeUnit)
            (java.util.concurrent.locks Lock)
            (java.util.function Function)))
@@ -17,18 +18,18 @@
   @acquiring)
 
 (defn- acquire
-  "Returns a grant, or nil if the lock is not free within `wait-ms` (with `now?`, immediately)."
-  [store lock-name wait wait-ms now?]
+  "Returns a grant, or nil if the lock is not free within `wait-ms`. See [[grant/acquire!]] for `opts`."
+  [store lock-name wait wait-ms opts]
   (try
-    (wait (grant/acquire! store lock-name wait-ms {:now? now?, :blocking? true}))
+    (wait (grant/acquire! store lock-name wait-ms (assoc opts :blocking? true)))
     (catch clojure.lang.ExceptionInfo e
       (when-not (= :locks/timeout (:error (ex-data e)))
         (throw e)))))
 
 (defn- acquire-now
-  "Returns a grant if the lock is free."
-  [store lock-name wait]
-  (acquire store lock-name wait (node/timeout-of (:quorate.raft/runtime store) nil) true))
+  "Returns a grant if the lock is free. In an outage, gives up after `outage-ms`."
+  [store lock-name wait outage-ms]
+  (acquire store lock-name wait (node/timeout-of (:quorate.raft/runtime store) nil) {:now? true, :outage-ms outage-ms}))
 
 (defn- acquire-within
   "Returns a grant if the lock becomes free within `wait-ms`. A short timeout could elapse during the round trip, so in
@@ -36,11 +37,11 @@
   [store lock-name ^long wait-ms]
   (if (< wait-ms (long (node/timeout-of (:quorate.raft/runtime store) nil)))
     (let [began (System/nanoTime)]
-      (or (acquire-now store lock-name deref)
+      (or (acquire-now store lock-name deref wait-ms)
           (let [left-ms (- wait-ms (quot (- (System/nanoTime) began) 1000000))]
             (when (pos? left-ms)
-              (acquire store lock-name deref left-ms false)))))
-    (acquire store lock-name deref wait-ms false)))
+              (acquire store lock-name deref left-ms nil)))))
+    (acquire store lock-name deref wait-ms nil)))
 
 (defn- check-interrupt!
   "The Lock contract requires this check on entry, even if the lock is free."
@@ -48,51 +49,104 @@
   (when (Thread/interrupted)
     (throw (InterruptedException.))))
 
+(defn- lost-error [rt grant]
+  (if (node/closed? rt)
+    (node/closed-error rt)
+    (errors/error :locks/lost
+                  (str "This thread has lost the lock " (pr-str (:name grant))
+                       ", so another may have held it meanwhile. Unlock it as often as it was locked, then lock it"
+                       " again.")
+                  {:name (:name grant), :token (:token grant)})))
+
 (defn- check-held! [rt grant]
   (when-not (grant/held? grant)
-    (throw (if (node/closed? rt)
-             (node/closed-error rt)
-             (errors/error :locks/lost
-                           (str "This thread has lost the lock " (pr-str (:name grant))
-                                ". Unlock it as often as it was locked, then lock it again.")
-                           {:name (:name grant)})))))
+    (throw (lost-error rt grant))))
+
+;; The node maps [thread lock-id] to the grant and hold count. A thread modifies only its own entries.
+(defrecord-once Inside [rt lock-name lock-id])
+
+(defn- hold
+  "The current thread's `[grant count]`, or nil."
+  [{:keys [rt lock-id]}]
+  (get @(:wait-queues rt) [(Thread/currentThread) lock-id]))
+
+(defn- own-hold [inside]
+  (or (hold inside)
+      (throw (IllegalMonitorStateException. (str "This thread does not hold the lock " (pr-str (:lock-name inside))
+                                                 ".")))))
+
+(defn- set-hold! [{:keys [rt lock-id]} grant ^long n]
+  (let [k [(Thread/currentThread) lock-id]]
+    (if (pos? n)
+      (swap! (:wait-queues rt) assoc k [grant n])
+      (swap! (:wait-queues rt) dissoc k))))
+
+(defn- enter! [inside take]
+  (let [[held n] (or (hold inside) [nil 0])]
+    (some->> held (check-held! (:rt inside)))
+    (if-let [grant (or held (take))]
+      (do (set-hold! inside grant (inc (long n)))
+          true)
+      false)))
+
+(defn- leave! [{:keys [rt] :as inside} fenced?]
+  (let [[grant n] (own-hold inside)]
+    (set-hold! inside grant (dec (long n)))
+    (if (= 1 n)
+      (when (and (not (grant/release-and-wait! grant)) fenced?)
+        (throw (lost-error rt grant)))
+      (when fenced?
+        (check-held! rt grant)))))
+
+(deftype-once ThreadLock [store lock-name inside fenced?]
+  Lock
+  (lock [_]
+    (enter! inside #(acquire store lock-name deref-uninterruptibly grant/no-deadline nil)))
+  (lockInterruptibly [_]
+    (check-interrupt!)
+    (enter! inside #(acquire store lock-name deref grant/no-deadline nil)))
+  (tryLock [_]
+    (enter! inside #(acquire-now store lock-name deref-uninterruptibly 0)))
+  (tryLock [_ time unit]
+    (check-interrupt!)
+    (enter! inside #(acquire-within store lock-name (max 0 (.toMillis ^TimeUnit unit time)))))
+  (unlock [_]
+    (leave! inside fenced?))
+  (newCondition [_]
+    (throw (UnsupportedOperationException. "Distributed locks do not support conditions. Watch a key instead."))))
 
 (defn java-lock
-  "See [[quorate.locks/lock]]."
-  ^Lock [store lock-name]
-  (let [rt      (:quorate.raft/runtime store)
-        lock-id (entries/lock-id lock-name)
-        ;; The node maps [thread lock-id] to the grant and hold count. A thread modifies only its own entries.
-        holds   (:wait-queues rt)
-        me      (fn [] [(Thread/currentThread) lock-id])
-        enter   (fn [take]
-                  (let [[held n] (get @holds (me) [nil 0])]
-                    (some->> held (check-held! rt))
-                    (if-let [grant (or held (take))]
-                      (do (swap! holds assoc (me) [grant (inc (long n))])
-                          true)
-                      false)))]
-    (reify Lock
-      (lock [_]
-        (enter #(acquire store lock-name deref-uninterruptibly grant/no-deadline false))
-        nil)
-      (lockInterruptibly [_]
-        (check-interrupt!)
-        (enter #(acquire store lock-name deref grant/no-deadline false))
-        nil)
-      (tryLock [_]
-        (enter #(acquire-now store lock-name deref-uninterruptibly)))
-      (tryLock [_ time unit]
-        (check-interrupt!)
-        (enter #(acquire-within store lock-name (max 0 (.toMillis ^TimeUnit unit time)))))
-      (unlock [_]
-        (let [[grant n] (or (get @holds (me))
-                            (throw (IllegalMonitorStateException. (str "This thread does not hold the lock "
-                                                                       (pr-str lock-name) "."))))]
-          (if (= 1 n)
-            (do (swap! holds dissoc (me))
-                (grant/release! grant))
-            (swap! holds assoc (me) [grant (dec (long n))]))
-          nil))
-      (newCondition [_]
-        (throw (UnsupportedOperationException. "Distributed locks do not support conditions. Watch a key instead."))))))
+  "See [[quorate.locks/lock]] and [[quorate.locks/fenced-lock]]."
+  ^Lock [store lock-name fenced?]
+  (ThreadLock. store lock-name (->Inside (:quorate.raft/runtime store) lock-name (entries/lock-id lock-name)) fenced?))
+
+(defn lock? [x]
+  (instance? ThreadLock x))
+
+(defn- inside-of [lock]
+  (if (lock? lock)
+    (.-inside ^ThreadLock lock)
+    (throw (errors/error :raft/invalid (str "Expected a result of quorate.locks/fenced-lock or lock, not "
+                                            (pr-str (class lock)) ".")))))
+
+(defn current-grant
+  "See [[quorate.locks/current-grant]]."
+  [lock]
+  (let [inside (inside-of lock)]
+    (doto (first (own-hold inside))
+      (->> (check-held! (:rt inside))))))
+
+(defn hold-count
+  "See [[quorate.locks/hold-count]]."
+  [lock]
+  (second (or (hold (inside-of lock)) [nil 0])))
+
+(defn held?
+  "See [[quorate.locks/held?]]."
+  [lock]
+  (boolean (some-> (hold (inside-of lock)) first grant/held?)))
+
+(defn token
+  "The fencing token of the current thread's grant, even if that is lost."
+  [lock]
+  (:token (first (own-hold (inside-of lock)))))

@@ -12,19 +12,29 @@
   (let [ms (min (node/limit rt :session-ms) (long (:session-ms (:config rt) Long/MAX_VALUE)))]
     (< (- (System/nanoTime) sent-ns) (* 1000000 ms))))
 
-(defn- renewed? [rt ^long revision]
+(defn- renewed-from
+  "The revision at which the session began, or nil if it may have expired."
+  [rt]
   (try
     (let [in      (wire/buffer (node/control rt wire/op-session-left (byte-array 0)))
           left-ms (.getLong in)
           began   (.getLong in)]
-      (and (pos? left-ms) (>= revision began)))
+      (when (pos? left-ms) began))
     (catch clojure.lang.ExceptionInfo _
       ;; The engine has closed or failed, so it sends no keepalives.
-      false)))
+      nil)))
+
+(defn checker
+  "Returns [[alive?]] as a function of `revision` and `sent-ns`, which asks the engine at most once."
+  [rt]
+  (let [began (delay (renewed-from rt))]
+    (fn [revision sent-ns]
+      (and (not (node/closed? rt))
+           (or (recent? rt (long sent-ns))
+               (and (some? @began) (>= (long revision) (long @began))))))))
 
 (defn alive?
   "True if the session that owns the write at `revision` cannot have expired yet. `sent-ns` is `System/nanoTime` from
   before that write was submitted. Never blocks. The result can turn true again if the session survives an outage."
   [rt revision sent-ns]
-  (and (not (node/closed? rt))
-       (or (recent? rt (long sent-ns)) (renewed? rt (long revision)))))
+  ((checker rt) revision sent-ns))

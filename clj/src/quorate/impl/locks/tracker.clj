@@ -10,6 +10,7 @@
             [quorate.impl.codec.kv-watch :as watch]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.locks.entries :as entries]
+            [quorate.impl.locks.lease :as lease]
             [quorate.impl.locks.wait-queue :as wait-queue]
             [quorate.impl.node :as node]
             [quorate.impl.node.kv-watches :as kv-watches]
@@ -36,7 +37,7 @@
 
 ;; The monitor of `queues` also guards two volatiles: `scan` identifies the current scan, and `idle` counts the ticks
 ;; since the last use, or is nil once the tracker has ended.
-(defrecord-once Tracker [rt scope queues polled scan idle id-high id-low])
+(defrecord-once Tracker [rt scope queues polled monitored scan idle id-high id-low])
 
 (defn- prefix [{:keys [scope]}]
   (if (= all-locks scope) entries/root (entries/prefix scope)))
@@ -114,12 +115,14 @@
         (swap! (:wait-queues rt) dissoc scope)
         true))))
 
-(defn- tick-later! [{:keys [rt scope ^Map polled] :as tracker} watch]
+(defn- tick-later! [{:keys [rt scope ^Map polled ^Map monitored] :as tracker} watch]
   (background/later! rt tick-ms
                      (fn []
                        ;; Read first, so that every function is called at least once after the node has closed.
-                       (let [closed? (node/closed? rt)]
+                       (let [closed? (node/closed? rt)
+                             alive?  (lease/checker rt)]
                          (run! (fn [f] (runner/guarded "Failed to check a lock." (f))) (.values polled))
+                         (run! (fn [f] (runner/guarded "Failed to check a lock." (f alive?))) (.values monitored))
                          (cond
                            closed?                (swap! (:wait-queues rt) dissoc scope)
                            (end-if-idle! tracker) (kv-watches/unwatch! rt watch)
@@ -127,8 +130,8 @@
 
 (defn- start! [rt scope]
   (let [seed    (UUID/randomUUID)
-        tracker (->Tracker rt scope (wait-queue/queues) (ConcurrentHashMap.) (volatile! nil) (volatile! 0)
-                           (.getMostSignificantBits seed) (AtomicLong. (.getLeastSignificantBits seed)))
+        tracker (->Tracker rt scope (wait-queue/queues) (ConcurrentHashMap.) (ConcurrentHashMap.) (volatile! nil)
+                           (volatile! 0) (.getMostSignificantBits seed) (AtomicLong. (.getLeastSignificantBits seed)))
         watch   (watch! tracker)]
     (load! tracker)
     (swap! (:wait-queues rt) assoc scope tracker)
@@ -143,6 +146,14 @@
 
 (defn unpoll! [tracker k]
   (.remove ^Map (:polled tracker) k))
+
+(defn monitor!
+  "Like [[poll!]], for the holder of the key `id`. `f` receives a [[lease/checker]] that all holders share."
+  [tracker id f]
+  (.put ^Map (:monitored tracker) id f))
+
+(defn unmonitor! [tracker id]
+  (.remove ^Map (:monitored tracker) id))
 
 (defn- running! [{:keys [wait-queues] :as rt} scope]
   (or (get @wait-queues scope)

@@ -69,6 +69,8 @@
                        {:status (:role change), :term (:term change), :leader (:new-leader change)})]
     (when-not (:client? rt)
       (members/declare-configured! rt))
+    (when (and (:old-leader change) (nil? (:new-leader change)))
+      (reset! (:leader-lost-ns rt) started))
     (swap! leadership changed-by change)
     (reset! last-raft-state new)
     (watches/notify! rt watchers (watches/leader-event change old new))
@@ -207,6 +209,7 @@
              :ended           (promise)
              :last-status     (atom {})
              :leadership      leadership
+             :leader-lost-ns  (atom nil)   ; when this process last lost contact with a leader
              :leader-watches  (atom {})
              :leader-news     (watches/news)
              :last-raft-state (atom nil)

@@ -83,6 +83,12 @@
        (log/error error message)
        (tell-all! rt where error data message nil warn!)))))
 
+(defn warning!
+  "Like [[report!]], for an `error` whose message says it all: logs that as a warning, without a stack trace."
+  [rt where error data]
+  (warn! (ex-message error))
+  (tell-all! rt where error data (ex-message error) nil warn!))
+
 (defn often
   "A function `(fn [where error data])` like [[report!]], for failures that may happen with each entry: it logs one line every ten seconds,
   with the number of omitted ones, and `:last-error` has their `:count`. `data` has `:index` and `:id`."
