@@ -48,6 +48,7 @@
             [quorate.impl.node.kv-raw :as kv-raw]
             [quorate.impl.node.kv-reads :as reads]
             [quorate.impl.node.kv-scans :as kv-scans]
+            [quorate.impl.node.kv-watch-start :as kv-watch-start]
             [quorate.impl.node.kv-watches :as kv-watches]
             [quorate.impl.node.kv-writes :as writes]
             [quorate.impl.node.members :as members]
@@ -407,6 +408,10 @@
   default: from now on). Exceptions of `f` go to the log and to `:error-fn`. Throws ex-info `:raft/invalid`, `:raft/overloaded` (too many watches),
   `:raft/shutdown`.
 
+  Without `:from-revision`, `f` gets every write that begins after this call returns, and none that was acknowledged, to any process,
+  before the call. That costs one linearizable read, for which the call blocks. It needs no quorum, though: without a leader, or
+  after two seconds without an answer, the watch starts from the last revision that this process knows, and may get earlier writes.
+
   If this server is cut off or removed, the log and `:error-fn` get one report per outage, with `:where :watch-outage`,
   the numbers of the `:watches`, and an `:error` of `:raft/unavailable`. The watch stays, and resumes where it stopped.
 
@@ -415,6 +420,8 @@
   (let [{:keys [prefix? from-revision] :or {from-revision 0}} (options/check! `watch! watch-options opts)]
     (when-not (ifn? f)
       (throw (errors/error :raft/invalid (str "A watch must be a function, not " (pr-str f) "."))))
+    (when (zero? (long from-revision))
+      (kv-watch-start/catch-up! (runtime store) ((if prefix? kv-op/prefix-bytes kv-op/key-bytes) (coder-of store) key) prefix?))
     (let [watch (kv-watches/watch! (runtime store) (coder-of store) key prefix? from-revision f)]
       (kv-probes/add! (runtime store) watch (coder-of store) key prefix?)
       (swap! (:kv-user-watches (runtime store)) assoc watch {:watch watch, :key key, :prefix? (boolean prefix?)})

@@ -37,16 +37,11 @@
       (when-let [watches (and failure (keys (remove val (before number))))]
         (report/report! rt :watch-outage (outage-error rt number failure) {:watches (set watches)})))))
 
-(defn- first-keys
-  "A map from each partition that overlaps `key-range` to a key in both."
-  [rt key-range]
-  (into {} (map (fn [[from]] [(partitions/owner rt from) from])) (partitions/split-range rt key-range)))
-
 (defn- probe-key
   "A key of partition `number` that one of `watches` covers, and that a client may therefore read."
   [{:keys [kv-probed] :as rt} number watches]
   (when (partitions/partitioned? rt)
-    (some #(get (first-keys rt %) number) (keep @kv-probed (keys watches)))))
+    (some #(get (partitions/first-keys rt %) number) (keep @kv-probed (keys watches)))))
 
 (defn- probe!
   "Probes partition `number` for as long as it has watches."
@@ -68,7 +63,7 @@
 (defn- assign!
   "Lists `watch` under exactly the partitions that overlap `key-range`. Requires the monitor of `:kv-probed`."
   [{:keys [kv-probes] :as rt} watch key-range]
-  (let [owners (first-keys rt key-range)]
+  (let [owners (partitions/first-keys rt key-range)]
     (swap! kv-probes (fn [probes] (reduce #(update %1 %2 dissoc watch) probes (remove owners (keys probes)))))
     (doseq [number (keys owners)
             :let [[before] (swap-vals! kv-probes update-in [number watch] boolean)]

@@ -217,6 +217,7 @@
              :kv-probes       (atom {})
              :kv-probed       (atom {})
              :kv-user-watches (atom {})
+             :kv-late-reads   (atom {})    ; see quorate.impl.node.kv-watch-start
              :kv-scans        (atom {})
              :blocking-calls  (blocking-calls/registry)
              :kv-ephemerals   (atom {})

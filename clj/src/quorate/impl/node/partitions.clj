@@ -60,6 +60,11 @@
                (map (comp split-keys/stored key) (subseq routes > (split-keys/hex from) < (split-keys/hex to))))]
     (mapv vector (cons from cuts) (concat cuts [to]))))
 
+(defn first-keys
+  "A map from each partition that overlaps the encoded `key-range` to a key in both."
+  [rt key-range]
+  (into {} (map (fn [[from]] [(owner rt from) from])) (split-range rt key-range)))
+
 (defn split-key-within
   "The first split key under `prefix`, in hex, or nil if the prefix lies within one partition."
   [rt prefix]
