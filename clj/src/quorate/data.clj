@@ -40,6 +40,7 @@
   (:refer-clojure :exclude [atom await dosync map send set])
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-txn :as txn]
+            [quorate.impl.config :as config]
             [quorate.impl.config.options :as options]
             [quorate.impl.data.cache :as cache]
             [quorate.impl.data.catalog :as catalog]
@@ -177,27 +178,43 @@
   [ref]
   @(delete! ref))
 
+(def ^:private transaction-options {:consistency (:transaction-consistency config/known)})
+
 (defn transact
   "Like [[dosync]], but `body` is a function of no arguments."
   [store opts body]
   (let [rt   (node/store-runtime store)
-        opts (options/check! `dosync #{:timeout-ms :while} opts)]
+        opts (options/check! `dosync #{:timeout-ms :while :consistency} transaction-options opts)]
     (io!
-      (transaction/transact! (cache/of rt) body false (:while opts) (node/timeout-of rt opts)))))
+      (transaction/transact! (cache/of rt) body {:consistency (:consistency opts)
+                                                 :grant       (:while opts)
+                                                 :timeout-ms  (node/timeout-of rt opts)}))))
 
 (defmacro dosync
   "Evaluates `body` as a transaction and returns its value. Its changes (`swap!`, `reset!` and so on) commit
-  atomically. Reads come from a consistent snapshot; if anything read has changed by commit time, the body is retried,
-  so it must be free of other side effects. If `body` throws, nothing is written and the exception propagates.
+  atomically. Reads come from a consistent snapshot of the cache. If that proves stale, the body runs again, even if it
+  only reads or throws, so it must be free of other side effects. If `body` throws, nothing is written and the
+  exception propagates.
 
-  `store` may also be `[store opts]`, with `:timeout-ms` and `:while grant`. The latter fences the transaction (see
-  `quorate.locks`): if the lock has been lost, nothing is written and ex-info `:locks/lost` is thrown.
+  `store` may also be `[store opts]`:
 
-  A read-only body does not contact the cluster. Blocking functions such as [[wait-for]] throw IllegalStateException in
-  a transaction. A nested `dosync` joins the outer one.
+      :timeout-ms n    defaults to the node's :default-command-timeout
+      :while grant     fences every outcome (see `quorate.locks`): if the lock has been lost, nothing is written and
+                       ex-info :locks/lost is thrown. Implies :linearizable
+      :consistency c   for a body that writes nothing or throws; defaults to the store's :transaction-consistency
 
-  A body that reads several partitions may see an inconsistent snapshot, and is then retried even if it only reads or
-  throws. Its result or exception always comes from a consistent one; confirming that needs those partitions' quorums."
+  A transaction that writes is always strictly serializable. For the others, c is:
+
+      :prefer-linearizable   the default. Strictly serializable while this process has a leader. After a second without
+                             one, or :timeout-ms without its reply, the answer comes from the cache and may be stale
+      :linearizable          strictly serializable, or ex-info :raft/unavailable in an outage
+      :lease                 the same, but relies on the leader's lease, like a read of `quorate.kv`
+      :local                 a snapshot of the cache, without network traffic. It may be stale, and across partitions it
+                             may have part of another transaction
+
+  A body that reads several partitions needs their quorums, unless it is :local. It may see inconsistent data in an
+  attempt that is then discarded. Blocking functions such as [[wait-for]] throw IllegalStateException in a transaction.
+  A nested `dosync` joins the outer one, and can make its consistency stricter."
   [store & body]
   (let [[store opts] (if (vector? store) store [store nil])]
     `(transact ~store ~opts (fn [] ~@body))))

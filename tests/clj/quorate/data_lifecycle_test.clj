@@ -183,7 +183,7 @@
 (deftest deletion-covers-uncached-entries-but-not-nested-or-later-ones
   (let [m          (d/map *store* :lagging)
         [c source] (ref/inside m)
-        begun      (locking c (cache/begin-loading! source) (cache/ready source))]
+        begun      (locking c (cache/begin-loading! c source) (cache/ready source))]
     (kv/txn!! *store* {:then [[:put [:lagging 1] 1] [:put [:lagging 1 :nested] 1]]})
     (let [deleted (d/delete! m)]
       (kv/put!! *store* [:lagging 2] 2)

@@ -46,7 +46,7 @@
     (fn [store]
       (let [number     (d/atom store :number 0)
             [p source] (ref/inside number)
-            _          (locking p (cache/begin-loading! source))
+            _          (locking p (cache/begin-loading! p source))
             added      [(d/add! number 1) (d/add! number 1)]]
         (is (eventually #(= 2 (:value (kv/get!! store :number)))))
         (is (meet? added #(future (#'subscription/load! p source 10000 false))))))))

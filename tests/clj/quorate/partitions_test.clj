@@ -122,7 +122,7 @@
         [p of-left]  (ref/inside left)
         [_ of-right] (ref/inside right)]
     (locking p
-      (cache/arrived! p (cache/owner p of-left) (Event. of-left view/only nil Long/MAX_VALUE))
+      (cache/arrived! p (cache/owner p of-left) (Event. of-left view/only nil Long/MAX_VALUE (cache/ready of-left)))
       (cache/complete! p (cache/owner p of-right))
       (is (= 1 @left))
       (cache/complete! p (cache/owner p of-left))

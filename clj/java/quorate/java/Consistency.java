@@ -3,7 +3,7 @@ package quorate.java;
 import clojure.lang.IPersistentMap;
 import java.util.Locale;
 
-/** The consistency level of a read. */
+/** The consistency level of a read, or of a transaction that writes nothing. */
 public enum Consistency {
     /** Sees every write that completed earlier, on any server. Requires a round trip to the leader. */
     LINEARIZABLE,
@@ -20,5 +20,10 @@ public enum Consistency {
     /** The options of a read. */
     IPersistentMap options() {
         return this == LINEARIZABLE ? null : options;
+    }
+
+    /** The options of a transaction, whose default is another. */
+    IPersistentMap explicitOptions() {
+        return options;
     }
 }

@@ -485,6 +485,10 @@ public final class KvStore implements AutoCloseable {
      * retried on conflict, so it must not block or have side effects. Futures inside it complete immediately. Direct
      * calls such as {@link #put} and {@link #get} are rejected there; use {@link #value} for a single key.
      *
+     * <p>While this process has a leader, the outcome is strictly serializable, even if the body only reads or throws.
+     * In an outage such a body is answered from the cache, which may be stale, unless the setting
+     * {@code transaction-consistency} or {@link #atomically(Supplier, Consistency)} says otherwise.
+     *
      * @param body uses structures that are already open; if it throws, nothing is written and the exception propagates
      * @param <T> the type of the result
      * @return the result of the body, once committed
@@ -495,8 +499,23 @@ public final class KvStore implements AutoCloseable {
     }
 
     /**
+     * Like {@link #atomically(Supplier)}, with a consistency level for a body that writes nothing or throws.
+     *
+     * @param body the transaction
+     * @param consistency {@code LINEARIZABLE} and {@code LEASE} fail with {@link QuorateException.Reason#UNAVAILABLE}
+     *     in an outage. {@code LOCAL} reads a snapshot of the cache without network traffic
+     * @param <T> the type of the result
+     * @return the result of the body
+     */
+    public <T> T atomically(Supplier<T> body, Consistency consistency) {
+        Args.given(body, "body");
+        Args.given(consistency, "consistency");
+        return Transactions.run(store, consistency.explicitOptions(), body);
+    }
+
+    /**
      * Like {@link #atomically(Supplier)}, but fails with {@link QuorateException.Reason#LOST} unless a lock is still
-     * held.
+     * held. That includes a body that writes nothing, which therefore also fails in an outage.
      *
      * @param grant the lock
      * @param body the transaction
@@ -506,7 +525,7 @@ public final class KvStore implements AutoCloseable {
     public <T> T atomically(Grant grant, Supplier<T> body) {
         Args.given(grant, "grant");
         Args.given(body, "body");
-        return Transactions.run(store, grant, body);
+        return Transactions.run(store, Clj.map("while", grant.inner()), body);
     }
 
     /**

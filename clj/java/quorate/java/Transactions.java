@@ -2,6 +2,7 @@ package quorate.java;
 
 import clojure.lang.AFn;
 import clojure.lang.IFn;
+import clojure.lang.IPersistentMap;
 import java.util.function.Supplier;
 
 /** Transactions over shared data: {@code quorate.data/dosync}. */
@@ -27,19 +28,18 @@ final class Transactions {
     }
 
     @SuppressWarnings("unchecked")
-    static <T> T run(Object store, Grant grant, Supplier<T> body) {
-        return (T) Clj.call(() ->
-                TRANSACT.invoke(store, grant == null ? null : Clj.map("while", grant.inner()), new AFn() {
-                    @Override
-                    public Object invoke() {
-                        boolean nested = running();
-                        RUNNING.set(true);
-                        try {
-                            return body.get();
-                        } finally {
-                            RUNNING.set(nested);
-                        }
-                    }
-                }));
+    static <T> T run(Object store, IPersistentMap options, Supplier<T> body) {
+        return (T) Clj.call(() -> TRANSACT.invoke(store, options, new AFn() {
+            @Override
+            public Object invoke() {
+                boolean nested = running();
+                RUNNING.set(true);
+                try {
+                    return body.get();
+                } finally {
+                    RUNNING.set(nested);
+                }
+            }
+        }));
     }
 }

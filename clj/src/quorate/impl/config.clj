@@ -68,6 +68,7 @@
    :timeout-ms              ms
    :heartbeat-ms            ms
    :default-command-timeout ms
+   :transaction-consistency [":prefer-linearizable, :linearizable, :lease or :local" #{:prefer-linearizable :linearizable :lease :local}]
    :retry-ms                ms
    :session-ms              ["a number of milliseconds, at least 1000" #(and (int? %) (<= 1000 (long %)))]
    :pause-ms                ["a number of milliseconds, at least 2000" #(and (int? %) (<= 2000 (long %)))]
@@ -386,7 +387,7 @@
         text   (server-text group)]
     (when-let [k (some #(when (some? (get (dissoc config :servers) %)) %) (conj of-the-node :listen :log-directory :clients :read-replica? :read-replica-ttl-ms))]
       (refuse! k (str k " is inherited from the node; remove it from the group's configuration.")))
-    (checked (merge (select-keys node [:default-command-timeout :forward?])
+    (checked (merge (select-keys node [:default-command-timeout :transaction-consistency :forward?])
                     config
                     (select-keys node of-the-node)
                     ;; The engine puts the data there, see `native/engine/src/datadir.rs`.

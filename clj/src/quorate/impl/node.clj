@@ -32,6 +32,7 @@
             [quorate.impl.threads.report :as report]
             [quorate.impl.threads.runner :as runner])
   (:import (java.nio.charset StandardCharsets)
+           (java.util.concurrent CompletableFuture)
            (java.util.concurrent.atomic AtomicBoolean AtomicLong)
            (quorate.impl Answer Outbox)
            (quorate.impl.threads.pending Pending)))
@@ -157,7 +158,7 @@
            :index :latest-index :snapshot-index :snapshot-term
            :last-log-index :committed-index :applied-log-index :purged-log-index :log-first-index
            :diverged :agreed-index :foreign-peers :writes-refused :version
-           :quorum-ack-ms :apply-lag :in-flight :in-flight-bytes :requests :callbacks-waiting
+           :quorum-ack-ms :apply-lag :in-flight :in-flight-bytes :requests :callbacks-waiting :unconfirmed-transactions
            :election :fsync :last-problems :last-error :messages-dropped :monitor-dropped]
           (range)))
 
@@ -168,6 +169,9 @@
        (sort-by (fn [[k _]] [(get places k (count places)) k]))
        (into [] cat)
        (apply array-map)))
+
+(defn- unconfirmed ^long [rt]
+  (.get ^AtomicLong (:unconfirmed rt)))
 
 (defn status
   "The engine's status with the user's server names, in order; after close the last status, with `:role :closed`."
@@ -198,6 +202,7 @@
        @(:last-error rt) (assoc :last-error @(:last-error rt))
        (:courier rt)  (assoc :messages-dropped (user-transport/dropped (:courier rt)))
        (monitor/on? (:monitor rt)) (assoc :monitor-dropped (monitor/dropped (:monitor rt)))
+       (pos? (unconfirmed rt)) (assoc :unconfirmed-transactions (unconfirmed rt))
        @(:problem rt) (assoc :problem @(:problem rt))
        (and (closed? rt) (:latest-index raw)) (update :latest-index max applied)
        (closed? rt)   (assoc :role :closed, :leader nil)))))
@@ -324,7 +329,7 @@
         (pending/registering p (session/submit-bytes! (.-handle rt) body timeout-ms) waiter)
         (register! rt wire/command body timeout-ms waiter)))))
 
-(deftype-once RequestWaiter [rt kind operation ^Answer answer decode]
+(deftype-once RequestWaiter [rt kind operation ^CompletableFuture answer decode]
   pending/Waiter
   (done! [_ payload]
     (try
@@ -370,16 +375,32 @@
         (throw (errors/error :raft/invalid
                              (str ":consistency must be :linearizable, :lease or :local, not " (pr-str asked) "."))))))
 
+(defn- barrier-request ^bytes [opts stored-key]
+  (wire/built (cond-> (wire/u8! (wire/sink) (consistency-of opts))
+                stored-key (wire/raw! stored-key))))
+
 (defn barrier!
   "A CompletableFuture that completes once this node has applied everything committed before the call; its value is the last applied index.
   With `stored-key`, a byte array, it waits only for that key's partition, and its value is that partition's revision."
   (^Answer [rt opts] (barrier! rt opts nil))
   (^Answer [rt opts stored-key]
-   (request! rt wire/barrier :sync
-             (wire/built (cond-> (wire/u8! (wire/sink) (consistency-of opts))
-                           stored-key (wire/raw! stored-key)))
-             (timeout-of rt opts)
+   (request! rt wire/barrier :sync (barrier-request opts stored-key) (timeout-of rt opts)
              (fn [payload] (.getLong (wire/buffer payload))))))
+
+(defn- immediate [waiter]
+  (reify
+    quorate.impl.threads.pending.Immediate
+    pending/Waiter
+    (done! [_ result] (pending/done! waiter result))
+    (failed! [_ ticket code message] (pending/failed! waiter ticket code message))))
+
+(defn immediate-barrier!
+  "Like [[barrier!]], but without a value, and completed on the events thread: what depends on it must not block or call the user's code."
+  ^CompletableFuture [rt opts stored-key]
+  (let [done (CompletableFuture.)]
+    (register! rt wire/barrier (barrier-request opts stored-key) (timeout-of rt opts)
+               (immediate (RequestWaiter. rt wire/barrier :sync done (constantly nil))))
+    done))
 
 (defn- request-snapshot! ^Answer [^Inside rt timeout-ms wrap]
   (let [answer (answer rt)
@@ -397,13 +418,7 @@
 (defn last-snapshot!
   "Like [[snapshot!]], for close. It bypasses the callbacks thread, whose callbacks may be waiting for that close."
   ^Answer [rt timeout-ms]
-  (request-snapshot! rt timeout-ms
-                     (fn [waiter]
-                       (reify
-                         quorate.impl.threads.pending.Immediate
-                         pending/Waiter
-                         (done! [_ result] (pending/done! waiter result))
-                         (failed! [_ ticket code message] (pending/failed! waiter ticket code message))))))
+  (request-snapshot! rt timeout-ms immediate))
 
 (defn control
   "The engine's synchronous answer to `op`."
@@ -423,6 +438,10 @@
   "The engine's metrics and the `:gauges` of this process, in Prometheus' text format."
   [rt]
   (apply str (String. (control rt wire/op-metrics (byte-array 0)) StandardCharsets/UTF_8)
+         (when (= :kv (:machine (:config rt)))
+           (let [metric "quorate_unconfirmed_transactions_total"]
+             (str "# HELP " metric " Transactions that wrote nothing and were answered from the cache, because no leader answered.\n"
+                  "# TYPE " metric " counter\n" metric " " (unconfirmed rt) "\n")))
          (for [[[metric help] sample] (sort-by key @(:gauges rt))
                :let [samples (sample)]
                :when (seq samples)]

@@ -29,6 +29,7 @@
       :timeout-ms      election timeout (500): a follower starts an election after 1.2 to 1.8 times this without a heartbeat
       :heartbeat-ms    interval of the leader's heartbeats (100); at most half of :timeout-ms
       :default-command-timeout  default timeout of new-entry and all other calls that wait, in ms (4000)
+      :transaction-consistency  a store's default `:consistency` for `quorate.data/dosync` (:prefer-linearizable)
       :forward?        true (default): a follower forwards entries to the leader; false: they fail with :raft/not-leader
       :validate        (fn [entry]): returns false or a message, or throws, to refuse an entry before it is logged
       :readers :writers  types that are not built in. `:writers {java.util.Currency (fn [c] ['my/currency (str c)])}`, by class or

@@ -24,6 +24,8 @@ use crate::session::Polled;
 /// Flags of a watch, see [`crate::session::Op::Watch`].
 const WATCH_EXACT: u8 = 1;
 const WATCH_PROGRESS: u8 = 2;
+/// The event that opens a gap, see [`crate::session::Op::Watch`].
+const DROPPING: [u8; 9] = [5, 0, 0, 0, 0, 0, 0, 0, 0];
 
 /// The events of a node, encoded for the host.
 pub struct Events {
@@ -141,13 +143,26 @@ struct Watch {
     events: Arc<Events>,
     id: u64,
     progress: bool,
+    /// Its last event was refused.
+    dropping: AtomicBool,
+}
+
+impl Watch {
+    fn record(&self, event: &[u8]) -> Vec<u8> {
+        let mut encoded = Vec::with_capacity(event.len() + 16);
+        records::watch(&mut encoded, self.id, event);
+        encoded
+    }
 }
 
 impl WatchSink for Watch {
     fn event(&self, event: Vec<u8>) -> bool {
-        let mut encoded = Vec::with_capacity(event.len() + 16);
-        records::watch(&mut encoded, self.id, &event);
-        let taken = self.events.queue.offer(encoded);
+        let taken = self.events.queue.offer(self.record(&event));
+        // Barriers and other watches can overtake the compacted event, so a cache must hear of the gap at once. This
+        // exceeds the queue's limit by one record for each watch.
+        if self.progress && !self.dropping.swap(!taken, Ordering::AcqRel) && !taken {
+            self.events.queue.push(self.record(&DROPPING));
+        }
         if !taken {
             self.events.refused.store(true, Ordering::Release);
         }
@@ -192,7 +207,8 @@ impl<W> HostWatches<W> {
         reader.end()?;
         let (exact, progress) = (flags & WATCH_EXACT != 0, flags & WATCH_PROGRESS != 0);
         let id = self.next.fetch_add(1, Ordering::Relaxed);
-        let started = start(from, exact, &key, Arc::new(Watch { events: self.events.clone(), id, progress }))?;
+        let watch = Watch { events: self.events.clone(), id, progress, dropping: AtomicBool::new(false) };
+        let started = start(from, exact, &key, Arc::new(watch))?;
         self.open.lock().insert(id, started);
         Ok(id.to_le_bytes().to_vec())
     }
@@ -234,6 +250,26 @@ mod tests {
         events.check_room().unwrap();
         events.completed(vec![(1, Ok(Bytes::from(vec![0; EVENTS_BYTES_MAX])))]);
         assert_eq!(events.check_room().unwrap_err().code, Code::Overloaded);
+    }
+
+    #[test]
+    fn a_watch_with_progress_hears_of_a_gap_once_and_before_later_answers() {
+        let events = Arc::new(Events::new("a".into()));
+        let watch = |id, progress| Watch { events: events.clone(), id, progress, dropping: AtomicBool::new(false) };
+        let (cache, plain, mut out) = (watch(1, true), watch(2, false), vec![0; 64 << 20]);
+        for _ in 0..2 {
+            events.completed((0..EVENTS_MAX as u64).map(|ticket| (ticket, Ok(Bytes::new()))).collect());
+            assert!((0..3).all(|_| !cache.event(vec![1]) && !plain.event(vec![1])));
+            events.completed(vec![(7, Ok(Bytes::new()))]);
+            assert_eq!(events.queue.len(), EVENTS_MAX + 2);
+
+            let mut end = cache.record(&DROPPING);
+            records::completion(&mut end, 7, &Ok(Bytes::new()));
+            let Polled::Bytes(bytes) = events.poll(&mut out, Duration::ZERO) else { panic!("nothing came") };
+            assert!(out[..bytes].ends_with(&end));
+            assert!(cache.event(vec![3]));
+            assert!(matches!(events.poll(&mut out, Duration::ZERO), Polled::Bytes(1..)));
+        }
     }
 
     #[test]

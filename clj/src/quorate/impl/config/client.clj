@@ -12,7 +12,8 @@
 
 (def ^:private known
   (merge (select-keys config/known [:this-server :machine :default-command-timeout :pause-ms :insecure :log-level
-                                    :readers :writers :validate :leader-change-fn :close-fn :error-fn])
+                                    :readers :writers :validate :leader-change-fn :close-fn :error-fn
+                                    :transaction-consistency])
          {:servers            ["a vector of client port addresses, \"host:port\""
                                #(and (sequential? %) (seq %) (every? string? %))]
           :token              ["checked separately, so that it is never printed" any?]

@@ -87,7 +87,7 @@
 
 (defn- checked
   "Validates option `k`, and removes it from `opts` if `v` is nil."
-  [function known opts k v]
+  [function meanings known opts k v]
   (when-not (contains? known k)
     (unknown! function known k))
   ;; `acquire!` returns nil if the lock is taken; ignoring that would leave the write unfenced.
@@ -107,11 +107,14 @@
 (defn check!
   "Validates `opts` for `function`, a symbol, against the set of `known` keywords. Returns a Clojure map, or nil for
   nil. Also accepts a java.util.Map with string keys. A nil value counts as absent, except for `:while`. Throws ex-info
-  `:raft/invalid` with the `:key` for an unknown option, an invalid value, or `opts` that is not a map."
-  [function known opts]
-  (cond
-    (nil? opts)          nil
-    (map? opts)          (reduce-kv #(checked function known %1 %2 %3) opts opts)
-    (instance? Map opts) (recur function known (from-java/clojure-map meanings opts))
-    :else                (refuse! nil
-                                  (str "The options of " (name function) " must be a map, not " (display opts) "."))))
+  `:raft/invalid` with the `:key` for an unknown option, an invalid value, or `opts` that is not a map. `own` has
+  the `[description predicate]` of options that mean something else to this function."
+  ([function known opts] (check! function known nil opts))
+  ([function known own opts]
+   (let [meanings (cond-> meanings own (merge own))]
+     (cond
+       (nil? opts)          nil
+       (map? opts)          (reduce-kv #(checked function meanings known %1 %2 %3) opts opts)
+       (instance? Map opts) (recur function known own (from-java/clojure-map meanings opts))
+       :else
+       (refuse! nil (str "The options of " (name function) " must be a map, not " (display opts) "."))))))

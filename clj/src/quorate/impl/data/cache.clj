@@ -6,6 +6,9 @@
   atomically, and this process's writes are visible before they are acknowledged. Updates run on the events thread, so
   nothing here decodes values or calls user code. `quorate.impl.data.subscription` supplies the events.
 
+  A structure that is being reloaded has fallen behind the others, so it is left out of that map until it has caught
+  up. The map therefore never has half of a transaction of one partition.
+
   Each partition has its own revisions and batches, and events from different partitions are interleaved."
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
@@ -31,13 +34,15 @@
 
 ;; A cached structure. `number` gives sources a total order, and `route` memoizes [[owner]]. `state` duplicates the
 ;; cache entry for fast reads. During a load, `loading` buffers the latest event for each entry; otherwise it is nil.
-;; `ready` holds a future that completes when the load does. `usage` belongs to `quorate.impl.data.handle`.
+;; `ready` holds a future that completes when the load does. During a reload, `frozen` holds the last snapshot that
+;; included the source. `dropping` is true while the engine is dropping its events. `usage` belongs to
+;; `quorate.impl.data.handle`.
 (deftype-once Source
   [id ^long number ^Volatile route view decode pipeline ^Volatile state ^Volatile observers ^Volatile loading
-   ^AtomicReference ready ^Volatile evicted usage])
+   ^AtomicReference ready ^Volatile frozen ^Volatile dropping ^Volatile evicted usage])
 
-;; `entry` was set to `cell` at `revision`, or deleted if `cell` is nil.
-(deftype-once Event [source entry cell ^long revision])
+;; `entry` was set to `cell` at `revision`, or deleted if `cell` is nil. `load` was the source's [[ready]] on arrival.
+(deftype-once Event [source entry cell ^long revision load])
 
 ;; `states` maps sources to states, `sources` maps ids to sources, and `arrived` holds each partition's incomplete
 ;; batch. Writes to all three require the cache's monitor. `numbers` allocates source numbers.
@@ -74,9 +79,19 @@
 ;; ------------------------------------------------------------------------------------------------------- reading
 
 (defn states
-  "A snapshot of all states, by source."
+  "A snapshot of all states, by source, except those that are being loaded."
   [^Cache cache]
   (.deref ^Volatile (.-states cache)))
+
+(defn snapshot
+  "The latest [[states]] that included all of `sources`, or nil if there is none until their reloads have finished."
+  [cache sources]
+  (let [has-all? (fn [states] (and states (every? #(contains? states %) sources)))
+        now      (states cache)]
+    (if (has-all? now)
+      now
+      (locking cache
+        (first (filter has-all? (cons (states cache) (map #(.deref ^Volatile (.-frozen ^Source %)) sources))))))))
 
 (defn state
   "The current state of `source`."
@@ -106,7 +121,10 @@
 
 (defn begin-loading!
   "Starts buffering events for `source`. The caller must hold the cache's monitor."
-  [^Source source]
+  [^Cache cache ^Source source]
+  (when (contains? (states cache) source)
+    (vreset! (.-frozen source) (states cache))
+    (vswap! (.-states cache) dissoc source))
   (vreset! (.-loading source) {})
   (.set ^AtomicReference (.-ready source) (CompletableFuture.)))
 
@@ -119,8 +137,9 @@
       (let [source (Source. id (.incrementAndGet ^AtomicLong (.-numbers cache))
                             (volatile! [nil 0])
                             view (partial (.-decode cache) view) pipeline (volatile! nil) (volatile! [])
-                            (volatile! nil) (AtomicReference.) (volatile! false) (volatile! nil))]
-        (begin-loading! source)
+                            (volatile! nil) (AtomicReference.) (volatile! nil) (volatile! false) (volatile! false)
+                            (volatile! nil))]
+        (begin-loading! cache source)
         (vswap! (.-sources cache) assoc id source)
         [source true]))))
 
@@ -193,6 +212,7 @@
   (locking cache
     (when-not (evicted? source)
       (vreset! (.-evicted source) true)
+      (vreset! (.-frozen source) nil)
       (vswap! (.-sources cache) dissoc (.-id source))
       (vswap! (.-states cache) dissoc source)
       (let [own? (reify Predicate (test [_ event] (identical? source (.-source ^Event event))))]
@@ -207,10 +227,18 @@
 (defn- with-event
   "Applies `event` to `changed`, a map from sources to cells, or buffers it if its source is loading."
   [changed ^Event event]
-  (let [^Source source (.-source event)]
-    (if-let [held (.deref ^Volatile (.-loading source))]
+  (let [^Source source (.-source event)
+        held           (.deref ^Volatile (.-loading source))]
+    (cond
+      ;; It precedes a gap, in which its entry may have been deleted. The reload covers both.
+      (not (identical? (.-load event) (ready source)))
+      changed
+
+      held
       (do (vreset! (.-loading source) (assoc held (.-entry event) event))
           changed)
+
+      :else
       (assoc changed source (apply-event (or (get changed source) (.-cells (state source))) event)))))
 
 (defn complete!
@@ -250,13 +278,14 @@
 
 (defn loaded!
   "Finishes the load identified by the future `begun`, merging the buffered events into `cells` to bring them up to at
-  least `revision`. Returns nil if a newer load has started or `source` was evicted."
+  least `revision`. Returns nil if events are or were being dropped meanwhile, or `source` was evicted."
   [^Cache cache ^Source source begun cells revision]
   (locking cache
-    (when (and (identical? begun (ready source)) (not (evicted? source)))
+    (when (and (identical? begun (ready source)) (not @(.-dropping source)) (not (evicted? source)))
       (let [held  (vals (.deref ^Volatile (.-loading source)))
             cells (reduce apply-if-newer cells held)]
         (vreset! (.-loading source) nil)
+        (vreset! (.-frozen source) nil)
         (publish! cache {source cells}
                   (reduce (fn [^long most ^Event event] (max most (.-revision event))) revision held)
                   (not (same-cells? (state source) cells)))

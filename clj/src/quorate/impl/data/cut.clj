@@ -7,6 +7,7 @@
   (:require [quorate.impl.codec.kv-txn :as txn]
             [quorate.impl.data.cache :as cache]
             [quorate.impl.data.change :as change]
+            [quorate.impl.data.confirmation :as confirmation]
             [quorate.impl.data.subscription :as subscription]
             [quorate.impl.data.view :as view]
             [quorate.impl.node.partitions :as partitions])
@@ -20,16 +21,6 @@
   "True if `sources` are in more than one partition."
   [cache sources]
   (< 1 (count (into #{} (map #(cache/owner cache %)) sources))))
-
-(defn sync!
-  "Blocks until `sources` reflect every transaction that was committed, in any partition, before this call."
-  [^Cache cache sources timeout-ms]
-  (let [routes (partitions/routes (.-rt cache))]
-    (run! deref (mapv #(subscription/barrier! cache (first %) timeout-ms)
-                      (vals (group-by #(cache/owner cache %) sources))))
-    (if (identical? routes (partitions/routes (.-rt cache)))
-      (run! #(subscription/await! % timeout-ms) sources)
-      (recur cache sources timeout-ms))))
 
 (defn- lock-guard
   "A guard that covers all of `source`. Whether it holds is irrelevant."
@@ -76,7 +67,7 @@
     (try
       (run! #(vswap! recordings conj (record! cache % timeout-ms)) sources)
       (let [revisions (revisions! cache sources timeout-ms)
-            _         (sync! cache sources timeout-ms)
+            _         (confirmation/sync! cache sources {:timeout-ms timeout-ms})
             states    (mapv #(state-at % (get revisions (cache/owner cache (:source %)))) @recordings)]
         (when (and (every? some? states) (identical? routes (partitions/routes (.-rt cache))))
           (zipmap sources states)))

@@ -4,18 +4,22 @@
   At most one command per structure is in flight. Meanwhile, further updates are applied speculatively on top of it,
   and are sent as one batch when it completes. Threads of one process therefore do not conflict with each other, and
   many updates cost a single write. If a command conflicts with another process, every update built on it is discarded
-  and retried by its own thread."
+  and retried by its own thread.
+
+  An update whose function throws sends no command, so its reads are confirmed with a barrier instead."
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-txn :as txn]
             [quorate.impl.data.cache :as cache]
             [quorate.impl.data.change :as change]
+            [quorate.impl.data.confirmation :as confirmation]
+            [quorate.impl.data.observer :as observer]
             [quorate.impl.data.turns :as turns]
             [quorate.impl.data.view :as view]
             [quorate.impl.reloadable :refer [deftype-once]])
   (:import (java.util.concurrent.atomic AtomicReference)
            (java.util.function BiConsumer)
            (quorate.impl Answer)
-           (quorate.impl.data NewCell Notes)
+           (quorate.impl.data Cell NewCell Notes)
            (quorate.impl.data.change Change)
            (quorate.impl.data.cache Cache Source State)))
 
@@ -26,9 +30,9 @@
 
 (def ^:private ^:const gate-ms "The minimum wait for a gate before an update assumes that its holder hangs." 2000)
 
-;; Updates sent as one command: their callers' futures, their combined reads and writes by entry, and their longest
+;; Updates sent as one command: `[future writes]` for each, their combined reads and writes by entry, and their longest
 ;; timeout. `settled` completes after the command does.
-(deftype-once Batch [answers reads writes ^long size ^long timeout-ms ^Answer settled])
+(deftype-once Batch [updates reads writes ^long size ^long timeout-ms ^Answer settled])
 
 ;; `in-flight` has been sent and `waiting` is next; either may be nil. `cells` is the result of applying both to the
 ;; cached state `base`. While `gate` is set, new updates wait until it is `:opened`.
@@ -107,13 +111,13 @@
   "Adds an update to `batch`, which may be nil."
   ^Batch [^Batch batch answer reads writes size timeout-ms]
   (if batch
-    (Batch. (conj (.-answers batch) answer)
+    (Batch. (conj (.-updates batch) [answer writes])
             (merge reads (.-reads batch))
             (merge (.-writes batch) writes)
             (+ (.-size batch) (long size))
             (max (.-timeout-ms batch) (long timeout-ms))
             (.-settled batch))
-    (Batch. [answer] reads writes size timeout-ms (Answer.))))
+    (Batch. [[answer writes]] reads writes size timeout-ms (Answer.))))
 
 (defn- promote-waiting
   "Marks the waiting batch as in flight, unless another one is."
@@ -126,8 +130,23 @@
 
 (declare settle!)
 
+(defn- cells-before
+  "The cells just before `revision`, among the states that the observer `o` has collected."
+  [o revision]
+  (loop [^State state (observer/seen o)]
+    (let [[_ ^State later] (observer/take! o 0)]
+      (if (and later (< (.-changed later) (long revision)))
+        (recur later)
+        (.-cells state)))))
+
 (defn- send! [^Cache cache ^Source source ^Batch batch]
-  (let [view (.-view source)]
+  (let [view    (.-view source)
+        ;; The guards cover only the entries that were read, but callers get the whole map.
+        o       (when (view/prefix? view) (cache/observe! cache source (fn [_])))
+        settled (fn [outcome failure]
+                  (let [before (when (and o (:succeeded? outcome)) (cells-before o (:revision outcome)))]
+                    (some->> o (cache/ignore! cache source))
+                    (settle! cache source batch outcome before failure)))]
     (try
       (.whenComplete (change/commit! (.-rt cache) :swap
                                      (change/guards view (.-reads batch))
@@ -137,10 +156,10 @@
                        (accept [_ outcome failure]
                          ;; Report failures at once: without a quorum, a reload never finishes.
                          (if failure
-                           (settle! cache source batch nil failure)
-                           (cache/when-ready source (fn [] (settle! cache source batch outcome nil)))))))
+                           (settled nil failure)
+                           (cache/when-ready source #(settled outcome nil))))))
       (catch Throwable t
-        (settle! cache source batch nil t)))))
+        (settled nil t)))))
 
 (defn- next!
   "Retires the completed batch and sends the waiting one."
@@ -162,20 +181,27 @@
 
 (defn- answer! [^Batch batch x]
   (when batch
-    (doseq [answer (.-answers batch)]
+    (doseq [[answer] (.-updates batch)]
       (.complete ^Answer answer x))))
 
+(defn- answer-committed! [^Batch batch before]
+  (reduce (fn [cells [^Answer answer writes]]
+            (.complete answer [cells])
+            (some-> cells (view/with-changes writes)))
+          before (.-updates batch)))
+
 (defn- settle!
-  "Handles the outcome of `batch`. Its callers get `:done`, the encoded key that conflicted, or the failure. Unless it
+  "Handles the outcome of `batch`. Its callers get `[cells]`, the encoded key that conflicted, or the failure. The
+  cells are those that the update was applied to, given those `before` the batch, or nil for an atom. Unless it
   succeeded, callers in the waiting batch must retry; they get that key or the exception as a value."
-  [cache ^Source source ^Batch batch {:keys [succeeded? revision failed-guard]} failure]
+  [cache ^Source source ^Batch batch {:keys [succeeded? revision failed-guard]} before failure]
   (cond
     succeeded? (do (doseq [cell (vals (.-writes batch)) :when cell]
                      (.acknowledged ^NewCell cell revision))
                    (next! cache source)
-                   (answer! batch :done))
+                   (answer-committed! batch before))
     failure    (let [waited (clear! source)]
-                 (doseq [answer (.-answers batch)]
+                 (doseq [[answer] (.-updates batch)]
                    (.completeExceptionally ^Answer answer failure))
                  (answer! waited failure))
     :else      (let [waited (clear! source)
@@ -204,10 +230,22 @@
        (<= (+ (count (.-reads batch)) (count reads)) txn/operations-max)
        (<= (+ (count (.-writes batch)) (count writes)) txn/operations-max)))
 
+(defn- evaluate
+  "Applies `f` to `cells`. Returns `[change size]`, or `[change nil failure]`. After a failure, only the notes of the
+  change are of use, and it is nil if the reads are unknown."
+  [^Cache cache view cells own f check]
+  (let [failure  (volatile! nil)
+        catching (fn [g otherwise] (fn [x] (try (g x) (catch Throwable e (vreset! failure e) otherwise))))
+        compute  #(change/change view % own (catching f change/same) (some-> check (catching nil)))
+        measure  #(do (change/check-keys (.-rt cache) %) (size-of view (.-encode cache) %))
+        made     ((catching compute nil) cells)
+        size     (when-not @failure ((catching measure nil) (.-writes ^Change made)))]
+    [made size @failure]))
+
 (defn- attempt!
-  "Attempts the update once. Returns `[change result]`, where the result is a future, `:done` if there is nothing to
-  send, `:whole` if the function read every entry, or `:yield` if it is another server's turn. Returns nil if it lost a
-  race or the pipeline was full."
+  "Attempts the update once. Returns `[change result]`, where the result is a future, `:nothing` if the function neither
+  read nor wrote an entry, `:whole` if it read every entry, `:yield` if it is another server's turn, or a map of its
+  `:failure` and the `:cells` that it saw. Returns nil if it lost a race or the pipeline was full."
   [^Cache cache ^Source source contender f check timeout-ms deadline-ns]
   (let [^Pipeline pipeline (.get (slot source))]
     (if-let [gate (.-gate pipeline)]
@@ -216,17 +254,19 @@
             base         (cache/state source)
             cells        (speculative-cells pipeline base)
             ^Batch next  (.-waiting pipeline)
-            made         (change/change view cells (writes-of next) f check)
-            size         (size-of view (.-encode cache) (.-writes made))
-            ^Notes notes (doto ^Notes (.-notes made) .close)
-            reads        (.read notes)]
-        (change/check-keys (.-rt cache) (.-writes made))
+            [^Change made size failure] (evaluate cache view cells (writes-of next) f check)
+            ^Notes notes (when made (doto ^Notes (.-notes made) .close))
+            reads        (some-> notes .read)]
         (cond
+          failure
+          [made {:failure failure, :cells cells}]
+
           (.isWhole notes)
           [made :whole]
 
-          (and (empty? (.-writes made)) (empty? reads))
-          [made :done]
+          ;; What it read of the waiting batch holds only if that commits.
+          (and (empty? (.-writes made)) (empty? (.seen notes)))
+          [made :nothing]
 
           (turns/yield? contender (fn [] [(map second (change/guards view (.seen notes)))
                                           (change/accessed view (keys (.-writes made)))]))
@@ -243,7 +283,7 @@
   "Repeats [[attempt!]] while it loses local races, and waits for its result. Returns nil at the deadline."
   [cache source contender f check timeout-ms deadline-ns]
   (if-let [[made answer] (attempt! cache source contender f check timeout-ms deadline-ns)]
-    [made (if (keyword? answer) answer @answer)]
+    [made (if (instance? Answer answer) @answer answer)]
     (when-not (past? deadline-ns)
       (recur cache source contender f check timeout-ms deadline-ns))))
 
@@ -254,26 +294,76 @@
     failure
     (change/contended refused)))
 
+(defn- same-cell?
+  "A cell that this process wrote has a twin in the cache, once it is acknowledged."
+  [^Cell read ^Cell now]
+  (or (identical? read now) (and read now (== (.revision read) (.revision now)))))
+
+(defn- confirm-failure!
+  "Throws the `failure` of an attempt unless it came from stale or uncommitted `cells`, which `made` may have read."
+  [cache ^Source source ^Change made {:keys [^Throwable failure cells]} f check timeout-ms]
+  (let [^Notes notes (some-> made .-notes)
+        reads        (when (and notes (not (.isWhole notes))) (.seen notes))]
+    (when (or (and reads (empty? reads)) (instance? InterruptedException failure))
+      (throw failure))
+    (try
+      (confirmation/sync! cache [source] {:timeout-ms timeout-ms})
+      (catch Exception e
+        (throw (doto e (.addSuppressed failure)))))
+    (let [now (.-cells (cache/state source))]
+      (when-not (cache/evicted? source)
+        (some-> (if (or (identical? cells now) (some->> reads (every? (fn [[k cell]] (same-cell? cell (get now k))))))
+                  failure
+                  ;; Not on top of pending updates, or other local writers could keep it from ever being confirmed.
+                  (get (evaluate cache (.-view source) now {} f check) 2))
+                throw)))))
+
+(defn- like
+  "The map or set of `cells`, with the metadata of `value`."
+  [view cells value]
+  (with-meta (view/render view cells) (meta value)))
+
+(defn- committed-values
+  "`[old new]` of the update `made`, which was applied to the cells `before` if it is that of a map or set."
+  [view ^Change made before]
+  (if before
+    ;; These are exact even if the cache skipped the state before the commit.
+    (let [before (view/with-changes before (.seen ^Notes (.-notes made)))]
+      [(view/render view before) (like view (view/with-changes before (.-writes made)) (.-new made))])
+    [(.-old made) (.-new made)]))
+
+(defn- current-values
+  "`[old new]` of an update that looked at no entry and changed none. It has always worked in an outage."
+  [cache ^Source source ^Change made timeout-ms]
+  (let [view (.-view source)]
+    (if (view/prefix? view)
+      (let [_     (when-not (confirmation/try-sync! cache [source] timeout-ms) (confirmation/unconfirmed! cache))
+            cells (.-cells (cache/state source))]
+        [(view/render view cells) (like view cells (.-new made))])
+      [(.-old made) (.-new made)])))
+
 (defn change!
   "Updates `(source!)` with `f` and `check` (see [[change/change]]) and returns `[old new]` once committed. If `f` reads
   every entry, does nothing and returns `:whole`; the caller must then use a transaction. No attempt starts after
   `timeout-ms`, and each may take that long.
 
-  Propagates the functions' exceptions, and throws ex-info `:data/contended`, `:raft/unavailable`,
-  `:raft/command-timeout`, `:raft/shutdown`, `:raft/unreadable` or `:raft/too-large`."
+  Propagates the functions' exceptions once their reads are confirmed, and throws ex-info `:data/contended`,
+  `:raft/unavailable`, `:raft/command-timeout`, `:raft/shutdown`, `:raft/unreadable` or `:raft/too-large`."
   [cache source! f check timeout-ms]
   (let [deadline-ns (deadline-ns timeout-ms)
         contender   (turns/contender cache deadline-ns)]
     (loop [refused 0]
       (let [^Source source (source!)
-            [^Change made outcome]
-            (turns/in-turn contender #(submit! cache source contender f check timeout-ms deadline-ns))]
-        (when (bytes? outcome)
-          (turns/conflict! contender outcome))
-        (case outcome
-          :done  (mapv #(view/plain (.-view source) %) [(.-old made) (.-new made)])
-          :whole :whole
-          :yield (recur refused)
+            [made outcome] (turns/in-turn contender #(submit! cache source contender f check timeout-ms deadline-ns))]
+        (cond
+          (bytes? outcome) (turns/conflict! contender outcome)
+          (map? outcome)   (confirm-failure! cache source made outcome f check timeout-ms))
+        (cond
+          (vector? outcome)    (committed-values (.-view source) made (nth outcome 0))
+          (= :nothing outcome) (current-values cache source made timeout-ms)
+          (= :whole outcome)   :whole
+          (= :yield outcome)   (recur refused)
+          :else
           (let [failure (when (instance? Throwable outcome) outcome)
                 refused (if failure refused (inc refused))]
             (if (past? deadline-ns)

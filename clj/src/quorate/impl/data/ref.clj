@@ -16,7 +16,7 @@
             [quorate.impl.reloadable :refer [defprotocol-once deftype-once]])
   (:import (clojure.lang IAtom2 IBlockingDeref IReference IRef)
            (java.io Closeable)
-           (quorate.impl.data NewCell)
+           (quorate.impl.data EntryMap EntrySet NewCell)
            (quorate.impl.data.cache Cache Source)))
 
 (set! *warn-on-reflection* true)
@@ -79,9 +79,21 @@
   (let [made (pipeline/change! cache source! f check timeout-ms)]
     (if (= :whole made)
       (mapv #(view/plain view %)
-            (transaction/transact! cache #(transaction/change! (transaction/running-here) (source!) f check) true nil
-                                   timeout-ms))
+            (transaction/transact! cache #(transaction/change! (transaction/running-here) (source!) f check)
+                                   {:consistency :linearizable, :timeout-ms timeout-ms}))
       made)))
+
+(defn- reading-replaced
+  "The update function that applies `f` and also reads the entries that it writes. The caller of `swap-vals!` decides by
+  their old values, for example whether it was the one that removed an entry."
+  [f]
+  (fn [read-value]
+    (let [old     (read-value)
+          new     (f old)
+          entries (if (instance? EntrySet new) (.entries ^EntrySet new) new)]
+      (when (and (instance? EntryMap entries) (or (instance? EntryMap old) (instance? EntrySet old)))
+        (run! #(contains? old %) (keys (.changes ^EntryMap entries))))
+      new)))
 
 (defn- added [^Cache cache ^Source source n timeout-ms]
   (cache/then source
@@ -157,10 +169,10 @@
   (swap [this f a] (nth (change! this (fn [read-value] (f (read-value) a))) 1))
   (swap [this f a b] (nth (change! this (fn [read-value] (f (read-value) a b))) 1))
   (swap [this f a b more] (nth (change! this (fn [read-value] (apply f (read-value) a b more))) 1))
-  (swapVals [this f] (change! this (fn [read-value] (f (read-value)))))
-  (swapVals [this f a] (change! this (fn [read-value] (f (read-value) a))))
-  (swapVals [this f a b] (change! this (fn [read-value] (f (read-value) a b))))
-  (swapVals [this f a b more] (change! this (fn [read-value] (apply f (read-value) a b more))))
+  (swapVals [this f] (change! this (reading-replaced f)))
+  (swapVals [this f a] (change! this (reading-replaced #(f % a))))
+  (swapVals [this f a b] (change! this (reading-replaced #(f % a b))))
+  (swapVals [this f a b more] (change! this (reading-replaced #(apply f % a b more))))
   (reset [this value]
     (change! this (fn [_] (change/replacing view value)))
     value)

@@ -3,7 +3,7 @@
 
   A load registers a watch, scans the local replica page by page, and then passes a read barrier. Events received in
   the meantime are merged in by revision. If the engine drops watch events, the structure is reloaded, and serves its
-  previous state until that finishes."
+  previous state to `deref` until that finishes."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-read :as read]
@@ -146,7 +146,7 @@
   (locking cache
     (let [loading? (some? (.deref ^Volatile (.-loading source)))
           former   (cache/ready source)]
-      (cache/begin-loading! source)
+      (cache/begin-loading! cache source)
       (if loading?
         ;; The load in progress will notice and start over.
         (forward! former (cache/ready source))
@@ -174,7 +174,14 @@
       (let [cell (when put?
                    (.getLong in)
                    (Cell. (long revision) entry (wire/take-blob in) (.-decode source)))]
-        (cache/arrived! cache (origin in) (Event. source entry cell revision))))))
+        (cache/arrived! cache (origin in) (Event. source entry cell revision (cache/ready source)))))))
+
+(defn- gap!
+  "Handles dropped events. A gap that is still `open?` ends with another event, and no load can finish before that."
+  [cache ^Source source open?]
+  (locking cache
+    (vreset! (.-dropping source) open?)
+    (invalidate! cache source)))
 
 (defn- event!
   "Handles a watch event, laid out as in [[kv-watch/event]]."
@@ -185,8 +192,9 @@
     (case kind
       1 (arrived! cache source in revision true)
       2 (arrived! cache source in revision false)
-      3 (invalidate! cache source)
+      3 (gap! cache source false)
       4 (do (cache/complete! cache (origin in)) (published))
+      5 (gap! cache source true)
       nil)))
 
 (defn watch!

@@ -2,20 +2,18 @@
   "Optimistic transactions across structures of one store. The body runs against a snapshot of the local cache. Its
   writes become one command, guarded by everything it read, and the body is retried on a conflict.
 
-  Across partitions the snapshot may be inconsistent. The guards detect that for a body that writes. One that only
-  reads, or throws, is validated separately, and retried on a consistent cut."
+  The snapshot may be stale, and across partitions inconsistent. The guards detect that for a body that writes. For one
+  that only reads, or throws, `quorate.impl.data.validation` does."
   (:require [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.data.cache :as cache]
             [quorate.impl.data.change :as change]
-            [quorate.impl.data.cut :as cut]
             [quorate.impl.data.pipeline :as pipeline]
             [quorate.impl.data.subscription :as subscription]
             [quorate.impl.data.turns :as turns]
+            [quorate.impl.data.validation :as validation]
             [quorate.impl.data.view :as view]
             [quorate.impl.locks.fence :as fence]
-            [quorate.impl.node.cluster-version :as cluster-version]
-            [quorate.impl.node.partitions :as partitions]
             [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.in-transaction :as in-transaction :refer [running]])
   (:import (java.util ArrayList HashMap)
@@ -28,9 +26,10 @@
 
 ;; One attempt. `states` is the cache snapshot, and `drafts` maps each accessed source to a Draft. Different sources can
 ;; share keys, so `written` has all written cells, and `adders` the sources with a blind increment, both by
-;; [[view/family]] and [[view/element]]. `stale` is set if the snapshot lacks a source. These three are volatiles. See
-;; [[join!]] for `participants`.
-(deftype-once Transaction [cache states ^HashMap drafts written adders stale ^ArrayList participants id])
+;; [[view/family]] and [[view/element]]. `missing` is set to a source that the snapshot lacks, and `consistency` is the
+;; strictest one that was asked for. These four are volatiles. See [[join!]] for `participants`.
+(deftype-once Transaction
+  [cache states ^HashMap drafts written adders missing consistency ^ArrayList participants id])
 
 ;; A structure within a transaction: its current cells, the transaction's writes that they include, the writes made
 ;; through this source, every read and update so far, and the pending blind increment, if any.
@@ -67,8 +66,8 @@
 (defn- first-draft [^Transaction t source]
   (if-let [^State state (get (.-states t) source)]
     (Draft. (.-cells state) {} {} [] nil)
-    (do (vreset! (.-stale t) true)
-        (throw (IllegalStateException. "A structure was loaded after this d/dosync began, so it will be retried.")))))
+    (do (vreset! (.-missing t) source)
+        (throw (IllegalStateException. "A structure was not loaded when this d/dosync began, so it will be retried.")))))
 
 (defn- draft
   "The draft of `source`, including what the transaction wrote through other sources."
@@ -201,15 +200,6 @@
   [owner operations xs]
   (vec (for [x xs, operation (operations x)] [(owner x) operation])))
 
-(defn- still-current?
-  "True if a linearizable read finds `source` as in the snapshot. Unlike a prefix guard, this declares nothing."
-  [^Transaction t contender ^Source source timeout-ms]
-  @(subscription/barrier! (.-cache t) source timeout-ms)
-  (subscription/await! source timeout-ms)
-  (or (identical? (get (.-states t) source) (get (cache/states (.-cache t)) source))
-      (do (turns/conflict! contender (view/location (.-view source)))
-          false)))
-
 (defn- accessed
   "The argument of [[turns/yield?]]."
   [drafts guards]
@@ -217,66 +207,51 @@
     [(for [[owner [_ k]] guards :when (instance? Source owner)] k)
      (mapcat (fn [[^Source source ^Draft draft]] (change/accessed (.-view source) (keys (.-writes draft)))) drafts)]))
 
-(defn- read-sources [^Transaction t]
-  (for [[source ^Draft draft] (.-drafts t) :when (seq (.-made draft))] source))
+(defn- reads
+  "A map from the sources that the attempt has read to their Notes."
+  [^Transaction t]
+  (into {} (for [[source ^Draft draft] (.-drafts t) :when (seq (.-made draft))]
+             [source (map #(.-notes ^Change %) (.-made draft))])))
 
-(defn- reads-unchanged?
-  "True if the cache still has what the transaction read of `source`."
-  [^Transaction t source]
-  (when-let [^State now (get (cache/states (.-cache t)) source)]
-    (or (identical? now (get (.-states t) source))
-        (every? (fn [^Change made]
-                  (let [^Notes notes (.-notes made)]
-                    (and (not (.isWhole notes))
-                         ;; An entry that is still absent may have existed in between.
-                         (every? (fn [[entry cell]] (and cell (identical? cell (get (.-cells now) entry))))
-                                 (.read notes)))))
-                (.-made ^Draft (get (.-drafts t) source))))))
+(defn- submit!
+  "Sends the [[owned]] `guards` and `writes` as one command. Returns true if it succeeded."
+  [^Transaction t guards writes {:keys [contender grant timeout-ms]}]
+  (let [cache (.-cache t)
+        {:keys [succeeded? failed-guard current]}
+        (command! cache grant (mapv second guards) (mapv second writes) timeout-ms)]
+    (when (seq writes)
+      (run! #(.join (cache/ready %)) (keys (.-drafts t))))
+    (when-not succeeded?
+      ;; An index beyond the guards identifies a write that exceeded a limit.
+      (let [[owner _ :as failed] (nth (into guards writes) failed-guard)]
+        (if (map? owner)
+          ((:refused owner) current)
+          (conflict! cache contender failed current timeout-ms))))
+    succeeded?))
 
-(defn- torn?
-  "True if the attempt may have read a combination of partitions' states that never existed."
-  [^Transaction t {:keys [cut timeout-ms]}]
-  (let [^Cache cache (.-cache t)
-        sources      (when (partitions/partitioned? (.-rt cache)) (read-sources t))]
-    ;; A cut is older than the rest of the snapshot, even within one partition.
-    (when (and (next sources) (or cut (cut/spanning? cache sources)) (not-every? #(contains? cut %) sources))
-      (let [unchanged? (fn [] (every? #(reads-unchanged? t %) sources))]
-        (not (and (unchanged?)
-                  (do (cut/sync! cache sources timeout-ms)
-                      (unchanged?))))))))
+(defn- validate!
+  "Checks an `outcome` that writes nothing. Returns nil if it stands, and otherwise how to run the body again.
+
+  The fence comes second: a lock that is still held after the reads were current was held when they were."
+  [^Transaction t outcome guards {:keys [basis grant] :as opts}]
+  (or (validation/validate! (.-cache t) basis (.-states t) (reads t) outcome
+                            (assoc opts :consistency @(.-consistency t)))
+      (when (and (or grant (seq guards)) (not (submit! t guards [] opts)))
+        {:retry :conflict})))
 
 (defn- commit!
-  "Commits the transaction with the encoded `changes` of its structures, and returns `:done`, `:conflict`, `:torn` or
-  `:again`. A read-only one within a partition completes locally unless `confirmed?`."
-  [^Transaction t changes {:keys [contender confirmed? grant timeout-ms] :as opts}]
-  (let [cache  (.-cache t)
-        drafts (vec (.-drafts t))
+  "Commits the encoded `changes` of the structures, or validates `value` if there is nothing to write. Returns nil, or
+  how to run the body again."
+  [^Transaction t value changes {:keys [contender] :as opts}]
+  (let [drafts (vec (.-drafts t))
         parts  (sort-by (complement :first?) (participants t))
         writes (into changes (owned identity :writes parts))
-        guards (into (owned key #(source-guards t %) drafts) (owned identity :guards parts))
-        done!  (fn [] (run! (fn [f] (f)) (keep :done parts)) :done)]
-    (cond
-      (empty? writes)
-      (cond
-        (not confirmed?)                                                 (if (torn? t opts) :torn (done!))
-        (every? #(still-current? t contender (key %) timeout-ms) drafts) (done!)
-        :else                                                            :conflict)
-
-      (turns/yield? contender (accessed drafts guards))
-      :again
-
-      :else
-      (let [{:keys [succeeded? failed-guard current]}
-            (command! cache grant (mapv second guards) (mapv second writes) timeout-ms)]
-        (run! #(.join (cache/ready (key %))) drafts)
-        (if succeeded?
-          (done!)
-          ;; An index beyond the guards identifies a write that exceeded a limit.
-          (let [[owner _ :as failed] (nth (into guards writes) failed-guard)]
-            (if (map? owner)
-              ((:refused owner) current)
-              (conflict! cache contender failed current timeout-ms))))
-        (if succeeded? :done :conflict)))))
+        guards (into (owned key #(source-guards t %) (when (seq writes) drafts)) (owned identity :guards parts))]
+    (or (cond
+          (empty? writes)                                   (validate! t value guards opts)
+          (turns/yield? contender (accessed drafts guards)) {:retry :yield}
+          (not (submit! t guards writes opts))              {:retry :conflict})
+        (run! (fn [f] (f)) (keep :done parts)))))
 
 (defn- reported-once?
   "True if a retry would lose `failure`, which does not depend on what the body read."
@@ -284,80 +259,93 @@
   (some #(or (instance? InterruptedException %) (#{:queues/trimmed :queues/lost} (:error (ex-data %))))
         (take 8 (iterate ex-cause failure))))
 
+(defn- fail!
+  "Throws the body's `failure` if it stands. Otherwise returns how to run the body again."
+  [t ^Throwable failure opts]
+  (or (try
+        (validate! t failure [] opts)
+        (catch Exception e
+          (throw (doto e (.addSuppressed failure)))))
+      (throw failure)))
+
 (defn- run-body!
-  "Returns the `:value` of `body` and its encoded `:changes`, or the reason to `:retry` it."
-  [^Transaction t body opts]
+  "Returns the `:value` of `body` and its encoded `:changes`, or its `:failure`."
+  [^Transaction t body]
   (try
     (let [value (try
                   (.set ^ThreadLocal running t)
                   (body)
                   (finally (.remove ^ThreadLocal running)))]
-      (if @(.-stale t)
-        {:retry :conflict}
-        ;; Encoding realizes lazy values, which may extend the read set or throw.
-        {:value value, :changes (owned key #(source-writes t %) (vec (.-drafts t)))}))
-    ;; Including errors, since an assertion may have failed on an inconsistent snapshot.
+      ;; Encoding realizes lazy values, which may extend the read set or throw.
+      {:value value, :changes (when-not @(.-missing t) (owned key #(source-writes t %) (vec (.-drafts t))))})
+    ;; Including errors, since an assertion may have failed on a stale snapshot.
     (catch Throwable e
-      (cond
-        (and @(.-stale t) (instance? Exception e))    {:retry :conflict}
-        (and (not (reported-once? e)) (torn? t opts)) {:retry :torn}
-        :else                                         (throw e)))))
-
-(defn- cut!
-  "A consistent cut of `sources`, or nil. An older cluster cannot take one, so there the reader queues with writers."
-  [^Cache cache sources {:keys [contender timeout-ms]}]
-  (if (cluster-version/at-least? (.-rt cache) 2)
-    (cut/take! cache (into [] (remove cache/evicted?) sources) timeout-ms)
-    (run! #(turns/conflict! contender (view/location (.-view ^Source %))) sources)))
+      {:failure e})))
 
 (defn- attempt!
-  "Runs `body` once, on the states in `:cut` where it has any. Returns the result of [[commit!]], the body's value, the
-  sources that it accessed, and after `:torn` the cut for the next attempt."
-  [cache body {:keys [cut] :as opts}]
-  (let [t (Transaction. cache (cond-> (cache/states cache) cut (into cut)) (HashMap.) (volatile! {}) (volatile! {})
-                        (volatile! false) (ArrayList.) (:contender opts))]
+  "Runs `body` once on `states`. Returns its `:value` and the sources that it `:used`, and unless that is final, the
+  reason to `:retry`: `:conflict`, `:yield`, `:stale` with a new `:basis`, or `:missing` with that `:source`."
+  [cache states body {:keys [consistency contender] :as opts}]
+  (let [t (Transaction. cache states (HashMap.) (volatile! {}) (volatile! {}) (volatile! nil) (volatile! consistency)
+                        (ArrayList.) contender)]
     (try
-      (let [{:keys [retry value changes]} (run-body! t body opts)
-            result (or retry (commit! t changes opts))]
-        [result value (.keySet ^HashMap (.-drafts t))
-         ;; Cuts only grow, so a body that chooses what to read by what it has read finishes too.
-         (when (= :torn result) (cut! cache (into (set (keys cut)) (read-sources t)) opts))])
+      (let [{:keys [value changes failure]} (run-body! t body)]
+        (assoc (cond
+                 (and failure (reported-once? failure)) (throw failure)
+                 @(.-missing t)                         {:retry :missing, :source @(.-missing t)}
+                 failure                                (fail! t failure opts)
+                 :else                                  (commit! t value changes opts))
+               :value value
+               :used  (.keySet ^HashMap (.-drafts t))))
       (catch Exception e
         (run! (fn [f] (f e)) (keep :failed (participants t)))
         (throw e))
       (finally
         (run! (fn [f] (f)) (keep :finally (participants t)))))))
 
+(defn- join-outer! [^Transaction outer cache body {:keys [consistency grant]}]
+  (when-not (identical? cache (.-cache outer))
+    (throw (IllegalStateException.
+            "A transaction is limited to one store, but this d/dosync is nested in one for another store.")))
+  (when grant
+    (throw (IllegalStateException. "A nested d/dosync cannot have :while; pass it to the outer one.")))
+  (some->> consistency (vswap! (.-consistency outer) validation/stricter))
+  (body))
+
+(def ^:private ^:const reruns-max
+  "Attempts that may start after the deadline unless they follow a conflict, so that a slow reader finishes too."
+  4)
+
 (defn transact!
   "Runs the function `body` as a transaction, retrying on conflict, and returns its value. Retries have exclusive local
   access to the structures used by the previous attempt. If `body` throws, nothing is written. A nested call on the
   same store joins the outer transaction.
 
-  With `confirmed?`, reads are validated even if there are no writes. `grant` fences the commit; see `quorate.locks`.
-  No attempt starts after `timeout-ms`, and each may take that long. Throws like `pipeline/change!`."
-  [cache body confirmed? grant timeout-ms]
+  `:consistency` applies to an outcome without writes, and defaults to the store's. `:grant` fences every outcome; see
+  `quorate.locks`. No conflict is retried after `:timeout-ms`, and each attempt may take that long. Throws like
+  `pipeline/change!`."
+  [^Cache cache body {:keys [consistency grant timeout-ms] :as opts}]
   (if-let [outer (running-here)]
-    (cond
-      (not (identical? cache (.-cache outer)))
-      (throw (IllegalStateException.
-              "A transaction is limited to one store, but this d/dosync is nested in one for another store."))
-
-      grant
-      (throw (IllegalStateException. "A nested d/dosync cannot have :while; pass it to the outer one."))
-
-      :else
-      (body))
+    (join-outer! outer cache body opts)
     (let [deadline-ns (pipeline/deadline-ns timeout-ms)
           contender   (turns/contender cache deadline-ns)
-          opts        {:contender contender, :confirmed? confirmed?, :grant grant, :timeout-ms timeout-ms}]
-      (loop [attempts 1, used nil, took-ms 0, cut nil]
+          opts        (assoc opts :contender contender, :consistency (validation/level (.-rt cache) consistency grant))]
+      (loop [attempts 1, reruns 0, gated nil, took-ms 0, basis nil, needed #{}]
         (let [start   (System/nanoTime)
-              attempt #(attempt! cache body (cond-> opts cut (assoc :cut cut)))
-              [result value used cut] (turns/in-turn contender #(pipeline/exclusively used took-ms deadline-ns attempt))
-              took-ms (quot (- (System/nanoTime) start) 1000000)]
+              attempt #(attempt! cache (validation/snapshot! cache basis needed timeout-ms) body
+                                 (cond-> opts basis (assoc :basis basis)))
+              {:keys [retry value used source] :as result}
+              (turns/in-turn contender #(pipeline/exclusively gated took-ms deadline-ns attempt))
+              took-ms (quot (- (System/nanoTime) start) 1000000)
+              late?   (and retry (pipeline/past? deadline-ns))]
           (cond
-            (= :done result)                   value
-            (not (pipeline/past? deadline-ns)) (recur (inc attempts) (when-not cut (sort-by cache/number used))
-                                                      took-ms cut)
-            (= :again result)                  (recur attempts nil took-ms nil)
-            :else                              (throw (change/contended attempts))))))))
+            (nil? retry)
+            value
+
+            (and (#{:stale :missing} retry) (or (not late?) (< reruns reruns-max)))
+            (recur attempts (cond-> reruns late? inc) nil took-ms (:basis result)
+                   (cond-> needed source (-> (conj source) (into used))))
+
+            (not late?)      (recur (inc attempts) reruns (sort-by cache/number used) took-ms nil #{})
+            (= :yield retry) (recur attempts reruns nil took-ms nil #{})
+            :else            (throw (change/contended attempts))))))))

@@ -55,11 +55,18 @@
   ^long [^Courier c]
   (.get ^AtomicLong (.-dropped c)))
 
+(def ^:private thread-prefix "quorate-send-")
+
+(defn sending?
+  "True inside a `:send-rpc-fn`."
+  []
+  (.startsWith (.getName (Thread/currentThread)) thread-prefix))
+
 (defn- lane [^Courier c server]
   (.computeIfAbsent ^ConcurrentHashMap (.-lanes c) server
                     (reify Function
                       (apply [_ server]
-                        (runner/runner (str "quorate-send-" (:name (.-runtime c)) "-" server) messages-max)))))
+                        (runner/runner (str thread-prefix (:name (.-runtime c)) "-" server) messages-max)))))
 
 (defn- failed! [^Courier c server t]
   (let [^AtomicLong reported (.-reported c)

@@ -223,6 +223,7 @@
              :kv-ephemerals   (atom {})
              :cluster-version (atom {:version 0})
              :cache           (atom nil)   ; of quorate.impl.data.cache
+             :unconfirmed     (AtomicLong.)   ; see quorate.impl.data.confirmation
              :wait-queues     (atom {})
              :queues          (atom {})
              :gauges          (atom {})    ; from [metric help] to functions that return [labels value] pairs

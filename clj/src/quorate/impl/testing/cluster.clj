@@ -199,7 +199,8 @@
   (mapv (fn [to] (network/client-address! network id (server cluster to) #(client-port cluster to))) servers))
 
 (defn- client-defaults [{:keys [session-ms reducer state-machine] :as member}]
-  (assoc (select-keys (merge defaults member) [:default-command-timeout :log-level :pause-ms :readers :writers])
+  (assoc (select-keys (merge defaults member)
+                      [:default-command-timeout :transaction-consistency :log-level :pause-ms :readers :writers])
          :connect-timeout-ms bootstrap-ms
          :session-ms         (when session-ms (min (long session-ms) client-config/session-ms-max))
          :machine            (when-not (or reducer state-machine) :kv)))

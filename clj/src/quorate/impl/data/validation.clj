@@ -1,0 +1,126 @@
+(ns quorate.impl.data.validation
+  "Decides whether the outcome of a transaction that writes nothing stands.
+
+  Within one partition, that costs one barrier. If the reads have changed, the body runs again on the snapshot behind
+  the barrier, which needs no further check, so writers cannot starve it. Across partitions it runs again on a cut.
+
+  Such a snapshot is the *basis* of the next attempt: either the `:states` that are current for a `:partition` under
+  some `:routes`, or a `:cut`."
+  (:require [quorate.impl.data.cache :as cache]
+            [quorate.impl.data.confirmation :as confirmation]
+            [quorate.impl.data.cut :as cut]
+            [quorate.impl.data.subscription :as subscription]
+            [quorate.impl.data.turns :as turns]
+            [quorate.impl.data.view :as view]
+            [quorate.impl.node :as node]
+            [quorate.impl.node.cluster-version :as cluster-version]
+            [quorate.impl.node.partitions :as partitions])
+  (:import (quorate.impl.data Notes)
+           (quorate.impl.data.cache Cache Source State)))
+
+(set! *warn-on-reflection* true)
+(set! *unchecked-math* :warn-on-boxed)
+
+(defn stricter
+  "The stricter of two consistency levels."
+  [a b]
+  (max-key {:local 0, :prefer-linearizable 1, :lease 2, :linearizable 3} a b))
+
+(defn level
+  "The consistency level of a transaction that asks for `consistency`, which may be nil, and is fenced by `grant`."
+  [rt consistency grant]
+  (if grant
+    :linearizable
+    (or consistency (:transaction-consistency (:config rt)) :prefer-linearizable)))
+
+(defn snapshot!
+  "The states for an attempt on `basis`, which may be nil. They include the `needed` sources, even if that takes an
+  older snapshot or, where there is none, the end of their reloads."
+  [^Cache cache {:keys [states cut]} needed timeout-ms]
+  (or states
+      (let [needed (remove cache/evicted? needed)]
+        (cond-> (or (cache/snapshot cache needed)
+                    (do (run! #(subscription/await! % timeout-ms) needed)
+                        (when (node/closed? (.-rt cache))
+                          (throw (node/closed-error (.-rt cache))))
+                        (or (cache/snapshot cache needed) (cache/states cache))))
+          cut (into cut)))))
+
+(defn- scalar? [x]
+  (or (nil? x) (number? x) (boolean? x) (string? x) (ident? x)))
+
+(defn- detached?
+  "True if `outcome` cannot contain a map or set of the snapshot, in which the caller could look up further entries."
+  [outcome]
+  (or (scalar? outcome) (and (vector? outcome) (every? scalar? outcome))))
+
+(defn- entries-unchanged? [^State now ^Notes notes]
+  (and (not (.isWhole notes))
+       ;; An entry that is still absent may have existed in between.
+       (every? (fn [[entry cell]] (and cell (identical? cell (get (.-cells now) entry)))) (.read notes))))
+
+(defn- unchanged?
+  "True if the snapshot `now` has the same data as `states`, as far as `reads` and `outcome` depend on it."
+  [states now reads outcome]
+  (every? (fn [[source notes]]
+            (when-let [state (get now source)]
+              (or (identical? state (get states source))
+                  (and (detached? outcome) (every? #(entries-unchanged? state %) notes)))))
+          reads))
+
+(defn- covers? [^Cache cache {:keys [cut partition routes states]} sources]
+  (cond
+    cut    (every? #(contains? cut %) sources)
+    states (and (every? #(= partition (cache/owner cache %)) sources)
+                (identical? routes (partitions/routes (.-rt cache))))))
+
+(defn- read-options [{:keys [consistency timeout-ms]}]
+  {:consistency (if (= :lease consistency) :lease :linearizable), :timeout-ms timeout-ms})
+
+(defn- cut!
+  "A consistent cut of `sources`, or nil. An older cluster cannot take one, so there the reader queues with writers."
+  [^Cache cache sources {:keys [contender timeout-ms]}]
+  (if (cluster-version/at-least? (.-rt cache) 2)
+    (cut/take! cache (into [] (remove cache/evicted?) sources) timeout-ms)
+    (run! #(turns/conflict! contender (view/location (.-view ^Source %))) sources)))
+
+(defn- across-partitions! [cache basis states reads outcome opts]
+  (let [current? #(unchanged? states (cache/states cache) reads outcome)]
+    (when-not (and (current?) (confirmation/sync! cache (keys reads) (read-options opts)) (current?))
+      ;; Cuts only grow, so a body that chooses what to read by what it has read finishes too.
+      (if-let [cut (cut! cache (into (set (keys (:cut basis))) (keys reads)) opts)]
+        {:retry :stale, :basis {:cut cut}}
+        {:retry :conflict}))))
+
+(defn- synced! [cache sources {:keys [consistency timeout-ms] :as opts}]
+  (if (= :prefer-linearizable consistency)
+    (confirmation/try-sync! cache sources timeout-ms)
+    (confirmation/sync! cache sources (read-options opts))))
+
+(defn validate!
+  "Checks the `outcome`, a value or an exception, of an attempt on `states` with `basis`. `reads` maps the sources that
+  it read to their Notes. Returns nil if the outcome stands, and otherwise the reason to `:retry`, perhaps with a new
+  `:basis`. Blocks, and throws like a read if the `:consistency` demands an answer that the cluster does not give."
+  [^Cache cache basis states reads outcome {:keys [consistency] :as opts}]
+  (let [sources (keys reads)
+        routes  (partitions/routes (.-rt cache))]
+    (cond
+      (or (nil? sources) (= :local consistency) (covers? cache basis sources))
+      nil
+
+      ;; A cut is older than the rest of the snapshot, even within one partition.
+      (or (:cut basis) (cut/spanning? cache sources))
+      (across-partitions! cache basis states reads outcome opts)
+
+      (not (synced! cache sources opts))
+      (do (confirmation/unconfirmed! cache)
+          nil)
+
+      :else
+      (let [now (cache/snapshot cache sources)]
+        (cond
+          (not (identical? routes (partitions/routes (.-rt cache)))) (recur cache basis states reads outcome opts)
+          (unchanged? states now reads outcome)                      nil
+          :else
+          {:retry :stale
+           :basis (when now {:states now, :partition (cache/owner cache (first sources)), :routes routes})})))))

@@ -1,0 +1,273 @@
+(ns quorate.data-consistency-test
+  "Outcomes that send no command, and the parts of a result that no guard covers, are as current as a write."
+  (:require [clojure.string :as str]
+            [clojure.test :refer [deftest is testing use-fixtures]]
+            [quorate.clusters :refer [eventually]]
+            [quorate.connect.support :as support :refer [awaited failure]]
+            [quorate.data :as d]
+            [quorate.impl.codec.wire :as wire]
+            [quorate.impl.data.cache :as cache]
+            [quorate.impl.data.change :as change]
+            [quorate.impl.data.ref :as ref]
+            [quorate.impl.data.subscription :as subscription]
+            [quorate.impl.data.view :as view]
+            [quorate.impl.queues.futures :as futures]
+            [quorate.kv :as kv]
+            [quorate.locks :as locks]
+            [quorate.raft :as raft]
+            [quorate.test :as qt])
+  (:import (java.util.concurrent CompletableFuture)
+           (quorate.impl.data.cache Source)))
+
+(set! *warn-on-reflection* true)
+
+(def ^:private ^:dynamic *stores* "A follower and a client, by kind." nil)
+
+(def ^:private ^:dynamic *writer* nil)
+
+(use-fixtures :once
+  (qt/cluster-fixture 3 (assoc support/config :timeout-ms 3000))
+  (fn [tests]
+    (let [leader (qt/until-leader qt/*cluster*)]
+      (binding [*writer* (qt/node qt/*cluster* leader)
+                *stores* {:member (qt/node qt/*cluster* (first (remove #{leader} (qt/servers qt/*cluster*))))
+                          :client (qt/client qt/*cluster*)}]
+        (tests)))))
+
+(defn- outcome [f]
+  (try (f) (catch Exception e (:error (ex-data e) (ex-message e)))))
+
+(defn- unconfirmed [store]
+  (:unconfirmed-transactions (raft/status store) 0))
+
+(defn- when-stale
+  "The outcome of `(call looked!)`, which begins after `writes` were acknowledged. They reach the cache of `r` only once
+  it has called `looked!`, which returns its argument."
+  [r writes call]
+  (let [looked (promise)
+        result (locking (first (ref/inside r))
+                 (kv/txn!! *writer* {:then writes})
+                 (let [result (future (outcome #(call (fn [x] (deliver looked true) x))))]
+                   (awaited looked)
+                   result))]
+    (awaited result)))
+
+(defn- refuse-zero [n]
+  (if (zero? (long n)) (throw (Exception. "Empty.")) n))
+
+(deftest no-outcome-is-decided-by-a-stale-cache
+  (doseq [[kind store] *stores*
+          [what expected call]
+          [["a returned value" 1 (fn [m seen] (d/dosync store (seen (:n @m))))]
+           ["a missing entry" 1 (fn [m seen] (d/dosync store (seen (:new @m))))]
+           ["a returned map" [{:n 1, :new 1}] (fn [m seen] (d/dosync store (seen [@m])))]
+           ["a lazy result" [1] (fn [m seen] (d/dosync store (seen (map @m [:n]))))]
+           ["an exception" 1 (fn [m seen] (d/dosync store (refuse-zero (seen (:n @m)))))]
+           ["a lease read" 1 (fn [m seen] (d/dosync [store {:consistency :lease}] (seen (:n @m))))]
+           ["a stricter inner transaction" 1
+            (fn [m seen] (d/dosync [store {:consistency :local}]
+                           (d/dosync [store {:consistency :linearizable}] (seen (:n @m)))))]
+           ["an update that throws" 1 (fn [m seen] (:n (swap! m update :n (comp refuse-zero seen))))]
+           ["an update of all entries that throws" 1
+            (fn [m seen] (:n (swap! m #(update-vals % (comp refuse-zero seen)))))]
+           ["an update with an invalid result" 1 (fn [m seen] (:n (swap! m #(when (seen (:new %)) %))))]
+           ["the other entries of an update" {:n 1, :new 1, :mine 2} (fn [m seen] (swap! m #(seen (assoc % :mine 2))))]
+           ["an update of no entry" {:n 1, :new 1} (fn [m seen] (swap! m seen))]
+           ["the old value of a removed entry" 1 (fn [m seen] (:new (first (swap-vals! m #(seen (dissoc % :new))))))]
+           ["the same in a transaction" 1
+            (fn [m seen] (:new (first (d/dosync store (swap-vals! m #(seen (dissoc % :new)))))))]
+           ["a local transaction, which may be stale" 0
+            (fn [m seen] (d/dosync [store {:consistency :local}] (seen (:n @m))))]]
+          :let [id (str (random-uuid))
+                m  (doto (d/map store id) (swap! assoc :n 0))]]
+    (is (= expected (when-stale m [[:put [id :n] 1] [:put [id :new] 1]] #(call m %))) (str kind ", " what)))
+  (is (= [0 0] (map unconfirmed (vals *stores*)))))
+
+(deftest a-validator-does-not-refuse-on-a-stale-cache
+  (doseq [[kind store] *stores*
+          :let         [balance (d/atom store [:balance kind] 0 {:validator (complement neg?)})]]
+    (is (= 30 (when-stale balance [[:put [:balance kind] 100]] (fn [seen] (swap! balance #(- (seen %) 70))))))
+    (is (= "Invalid reference state" (outcome #(swap! balance - 70))))))
+
+(deftest an-outcome-that-stands-runs-its-function-once
+  (doseq [[kind store] *stores*
+          :let         [m    (doto (d/map store [:once kind]) (swap! assoc :n 0))
+                        runs (atom 0)
+                        ;; Another entry changes during each run.
+                        read #(do (swap! runs inc) @(future (kv/put!! store [:once kind :other] @runs)) (:n %))]]
+    (is (= [0 "Empty." 2]
+           [(d/dosync store (read @m)) (outcome #(swap! m (fn [m] (refuse-zero (read m))))) @runs]))))
+
+(deftest concurrent-updates-of-a-set-return-every-size-once
+  (let [sets  (mapv #(d/set % :tickets) (conj (vals *stores*) *writer*))
+        draws (mapv (fn [s] (future (mapv (fn [_] (count (swap! s conj (random-uuid)))) (range 20))))
+                    (concat sets sets))]
+    (is (= (range 1 121) (sort (mapcat awaited draws))))))
+
+(deftest writers-cannot-starve-a-reader
+  (doseq [[kind store] *stores*
+          :let         [a         (d/atom store [:busy kind] 0)
+                        runs      (atom 0)
+                        overtake! (fn [n] (swap! runs inc) @(future (kv/put!! store [:busy kind] (inc (long n)))) n)
+                        fail!     #(throw (Exception. (str (overtake! %))))]]
+    (is (= [1 2] [(d/dosync store (overtake! @a)) @runs]))
+    (is (= ["3" 4] [(outcome #(d/dosync store (fail! @a))) @runs]))
+    (is (= ["5" 6] [(outcome #(swap! a fail!)) @runs]))
+    (testing "even if its body takes longer than the timeout"
+      (is (= 7 (d/dosync [store {:timeout-ms 1000}] (Thread/sleep (if (= 6 @runs) 1100 0)) (overtake! @a)))))))
+
+(deftest a-failed-comparison-never-rests-on-an-update-that-is-then-discarded
+  (let [store   (:client *stores*)
+        a       (d/atom store :speculative 0)
+        commit! change/commit!
+        release (CompletableFuture.)
+        looked  (repeatedly 2 promise)]
+    (with-redefs [change/commit! (fn [& args] (futures/then release (fn [_] (apply commit! args))))]
+      ;; The first update is in flight and the second waits behind it. Both change nothing when they are retried.
+      (let [updates  (mapv (fn [seen]
+                             (let [update (future (swap! a #(do (deliver seen true) (cond-> % (int? %) inc))))]
+                               (awaited seen)
+                               (Thread/sleep 100)
+                               update))
+                           looked)
+            _        (kv/put!! *writer* :speculative :other)
+            _        (is (eventually #(= :other @a)))
+            compared (future (compare-and-set! a :other :mine))]
+        (deref compared 200 nil)
+        (.complete release true)
+        (is (true? (awaited compared)))
+        (is (every? #{:other :mine} (map awaited updates)))))))
+
+(deftest a-fence-applies-to-every-outcome
+  (doseq [[kind store] *stores*
+          :let         [a      (d/atom store [:fenced kind] 0)
+                        grant  (locks/acquire!! store [:fence kind])
+                        bodies [#(deref a) (constantly 0) #(refuse-zero @a)]
+                        run    (fn [opts] (mapv (fn [f] (outcome #(d/transact store (assoc opts :while grant) f))) bodies))]]
+    (is (= [0 0 "Empty."] (run {})))
+    @(locks/release! grant)
+    (is (= (repeat 6 :locks/lost) (concat (run {}) (run {:consistency :local}))))))
+
+;; ------------------------------------------------------------------------------------------------------- reloads
+
+(defn- while-reloading
+  "Calls `f` while the map `m` is being reloaded."
+  [m f]
+  (let [[c source] (ref/inside m)
+        page!      @#'subscription/page!
+        resume     (promise)]
+    (with-redefs [subscription/page! (fn [& args] (awaited resume) (apply page! args))]
+      (future (subscription/catch-up! c source Long/MAX_VALUE))
+      (is (eventually #(not (.isDone (cache/ready source)))))
+      (try (f) (finally (deliver resume true))))))
+
+(deftest a-structure-that-is-reloading-is-never-combined-with-a-newer-one
+  (doseq [[kind store] *stores*
+          :let         [[from to] (map #(doto (d/map store [% kind]) (swap! assoc :n 100)) [:from :to])
+                        both      (fn [level] (d/dosync [store {:consistency level}] [(:n @to) (:n @from)]))]]
+    (let [results (while-reloading
+                   from
+                   (fn []
+                     (kv/txn!! *writer* {:then [[:add [:from kind :n] -10] [:add [:to kind :n] 10]]})
+                     (is (= [110 100] [(:n (deref to support/wait-ms nil)) (:n @from)]))
+                     (is (= [100 100] (both :local)))
+                     (is (= 110 (d/dosync store (:n @to))) "other structures do not wait")
+                     (mapv #(doto (future (both %)) (deref 100 nil)) [:prefer-linearizable :linearizable])))]
+      (is (= [[110 90] [110 90]] (mapv awaited results))))
+    (is (= [110 90] (both :local)))))
+
+(defn- inject!
+  "Passes the cache of `m` an event of the engine. With `entry`, that is the put of an earlier `value`."
+  [m kind & [entry value]]
+  (let [[c ^Source source] (ref/inside m)
+        event              (cond-> (-> (wire/sink) (wire/u8! kind) (wire/u64! 1))
+                             entry (-> (wire/blob! (view/key-bytes (.-view source) entry)) (wire/u64! 1)
+                                       (wire/blob! value)))]
+    (#'subscription/event! c source (fn []) (wire/built event))))
+
+(deftest an-event-from-before-a-gap-does-not-bring-back-a-deleted-entry
+  (let [store (:client *stores*)
+        m     (doto (d/map store :gap) (swap! assoc :kept 1))]
+    (inject! m 1 :deleted (byte-array 1))
+    (inject! m 3)
+    (inject! m 4)
+    (is (= [:kept] (keys (deref m support/wait-ms nil))))))
+
+(deftest nothing-is-confirmed-while-the-engine-drops-events
+  (let [store (:client *stores*)
+        m     (doto (d/map store :dropping) (swap! assoc :n 1))]
+    (inject! m 5)
+    (is (= :raft/unavailable (outcome #(d/dosync [store {:consistency :linearizable, :timeout-ms 300}] (:n @m)))))
+    (inject! m 3)
+    (is (= 1 (d/dosync [store {:consistency :linearizable}] (:n @m))))))
+
+;; ------------------------------------------------------------------------------------------------ where it is called
+
+(deftest callbacks-can-read-and-stay-in-order
+  (doseq [[kind store] *stores*
+          :let         [a    (d/atom store [:callbacks kind] :value)
+                        gate (promise)
+                        seen (atom [])]]
+    ;; More than the threads that may wait at one time.
+    (->> (range 600)
+         (mapv (fn [i] (futures/then (kv/put! store [:callback kind] i)
+                                     (fn [_] (swap! seen conj (d/dosync [store {:consistency :linearizable}] @a))))))
+         (run! awaited))
+    (add-watch a :reader (fn [& _] (deliver gate (d/dosync store @a))))
+    (reset! a :new)
+    (is (= [{:value 600} :new 0] [(frequencies @seen) (awaited gate) (unconfirmed store)]))))
+
+(deftest an-interrupted-thread-can-read-and-stays-interrupted
+  (let [store (:client *stores*)
+        a     (d/atom store :interrupted 1)]
+    (.interrupt (Thread/currentThread))
+    (is (= [1 true 0] [(d/dosync store @a) (Thread/interrupted) (unconfirmed store)]))))
+
+(deftest an-unknown-level-is-refused
+  (is (str/includes? (:message (failure (d/dosync [*writer* {:consistency :strong}] 1)))
+                     ":prefer-linearizable, :linearizable, :lease or :local"))
+  (is (= 1 (d/dosync [*writer* (java.util.Map/of "consistency" "prefer-linearizable")] 1))))
+
+;; ------------------------------------------------------------------------------------------------------- outages
+
+(deftest in-an-outage-only-the-default-and-local-levels-answer
+  (with-open [cluster (qt/cluster 3 support/config)]
+    (let [stores [(qt/node cluster "a") (qt/client cluster {:servers ["a"]})]
+          strict (qt/client cluster {:servers ["a"], :transaction-consistency :linearizable})
+          atoms  (mapv #(d/atom % :n 0) stores)
+          short  (mapv #(d/atom % :n 0 {:timeout-ms 200}) stores)
+          third  (d/atom strict :n)
+          grants (mapv #(locks/acquire!! % :lock {:permits 2}) stores)
+          read   (fn [store a opts] (outcome #(d/dosync [store opts] @a)))]
+      (qt/partition! cluster "a")
+      (eventually #(= 1 (outcome (fn [] (kv/put!! (qt/node cluster "b") :n 1 {:timeout-ms 2000}) 1))))
+      (doseq [[store a short grant] (map vector stores atoms short grants)]
+        ;; These would not finish if each waited for the command timeout, or even for a second.
+        (is (= (repeat 200 0) (awaited (future (vec (repeatedly 200 #(read store a nil)))))))
+        (is (= [0 200] [(read store a {:consistency :local}) (unconfirmed store)]))
+        (is (str/includes? (raft/metrics store) "\nquorate_unconfirmed_transactions_total 200\n"))
+        (is (= (repeat 4 :raft/unavailable)
+               [(read store a {:consistency :linearizable, :timeout-ms 200})
+                (read store a {:while grant, :timeout-ms 200})
+                (outcome #(d/dosync [store {:consistency :linearizable, :timeout-ms 200}] (refuse-zero @a)))
+                (outcome #(swap! short refuse-zero))]))
+        (is (= :raft/unreadable (outcome #(reset! short inc))) "a failure that depends on no read needs no quorum"))
+      (is (= [:raft/unavailable 0] [(read strict third {:timeout-ms 200}) (read strict third {:consistency :local})]))
+      (qt/heal! cluster)
+      (doseq [[store a] (map vector stores atoms)]
+        (is (eventually #(let [before (unconfirmed store)] (= [1 before] [(read store a nil) (unconfirmed store)])))))
+      (doseq [[store a] (map vector stores atoms)]
+        (kv/close store)
+        (is (= [1 :raft/shutdown] [(read store a nil) (read store a {:consistency :linearizable})]))))))
+
+(deftest a-dead-partition-affects-only-its-own-readers
+  (with-open [cluster (qt/cluster 3 (assoc support/config :replicas 1, :split-at [[:m]]))]
+    (run! deref [(kv/move! (qt/node cluster "a") 1 ["a"]) (kv/move! (qt/node cluster "a") 2 ["c"])])
+    (let [stores [(qt/node cluster "a") (qt/client cluster {:servers ["a"]})]
+          atoms  (mapv (fn [store] [(d/atom store [:a] 1) (d/atom store [:z] 2)]) stores)]
+      (qt/kill! cluster "c")
+      (doseq [[store [near far] opts] (map vector stores atoms [nil {:timeout-ms 1500}])]
+        (is (= (repeat 200 2) (awaited (future (vec (repeatedly 200 #(d/dosync [store opts] @far)))))))
+        (is (= [1 200] [(d/dosync store @near) (unconfirmed store)]))
+        (is (= :raft/unavailable (outcome #(d/dosync [store {:timeout-ms 200}] (+ @near @far)))))
+        (is (= 3 (d/dosync [store {:consistency :local}] (+ @near @far))))))))
