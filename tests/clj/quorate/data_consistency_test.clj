@@ -143,7 +143,7 @@
           :let         [a      (d/atom store [:fenced kind] 0)
                         grant  (locks/acquire!! store [:fence kind])
                         bodies [#(deref a) (constantly 0) #(refuse-zero @a)]
-                        run    (fn [opts] (mapv (fn [f] (outcome #(d/transact store (assoc opts :while grant) f))) bodies))]]
+                        run    (fn [opts] (for [f bodies] (outcome #(d/transact store (assoc opts :while grant) f))))]]
     (is (= [0 0 "Empty."] (run {})))
     @(locks/release! grant)
     (is (= (repeat 6 :locks/lost) (concat (run {}) (run {:consistency :local}))))))

@@ -131,22 +131,34 @@
 (declare settle!)
 
 (defn- cells-before
-  "The cells just before `revision`, among the states that the observer `o` has collected."
+  "The cells just before `revision`, among the states that the observer `o` has collected, or nil if it overflowed."
   [o revision]
-  (loop [^State state (observer/seen o)]
+  (loop [^State state (observer/seen o), taken 1]
     (let [[_ ^State later] (observer/take! o 0)]
-      (if (and later (< (.-changed later) (long revision)))
-        (recur later)
-        (.-cells state)))))
+      (cond
+        (= taken observer/waiting-max)                    nil
+        (and later (< (.-changed later) (long revision))) (recur later (inc taken))
+        :else                                             (.-cells state)))))
+
+(defn- recorder
+  "Starts collecting the states of a map or set, because callers get all of it, while guards cover only the entries that
+  were read. Returns a function to call once with the command's outcome or nil. That returns the cells just before a
+  commit or, if the cache has skipped that state, the current ones."
+  [cache source]
+  (let [ready   (cache/ready source)
+        loaded? (.isDone ready)
+        o       (cache/observe! cache source (fn [_]))]
+    (fn [{:keys [succeeded? revision]}]
+      (let [cells (when succeeded?
+                    (or (when (and loaded? (identical? ready (cache/ready source))) (cells-before o revision))
+                        (.-cells (cache/state source))))]
+        (cache/ignore! cache source o)
+        cells))))
 
 (defn- send! [^Cache cache ^Source source ^Batch batch]
   (let [view    (.-view source)
-        ;; The guards cover only the entries that were read, but callers get the whole map.
-        o       (when (view/prefix? view) (cache/observe! cache source (fn [_])))
-        settled (fn [outcome failure]
-                  (let [before (when (and o (:succeeded? outcome)) (cells-before o (:revision outcome)))]
-                    (some->> o (cache/ignore! cache source))
-                    (settle! cache source batch outcome before failure)))]
+        before  (if (view/prefix? view) (recorder cache source) (constantly nil))
+        settled (fn [outcome failure] (settle! cache source batch outcome (before outcome) failure))]
     (try
       (.whenComplete (change/commit! (.-rt cache) :swap
                                      (change/guards view (.-reads batch))

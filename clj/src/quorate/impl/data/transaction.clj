@@ -67,7 +67,7 @@
   (if-let [^State state (get (.-states t) source)]
     (Draft. (.-cells state) {} {} [] nil)
     (do (vreset! (.-missing t) source)
-        (throw (IllegalStateException. "A structure was not loaded when this d/dosync began, so it will be retried.")))))
+        (throw (IllegalStateException. "A structure was loading when this d/dosync began; it will be retried.")))))
 
 (defn- draft
   "The draft of `source`, including what the transaction wrote through other sources."
