@@ -26,6 +26,11 @@
 (defn- refuse [& sentence]
   (throw (ex-info (apply str sentence) {:error :ring/config})))
 
+(defn- refuse-value
+  "Like [[refuse]], for an error that would go away without `variable`. The sentence begins with its name."
+  [variable & sentence]
+  (throw (ex-info (apply str variable sentence) {:error :ring/config, :variable variable})))
+
 (defn- setting
   "The variable's value without surrounding space; nil when it is unset or blank."
   [env variable]
@@ -47,7 +52,7 @@
     (let [number (when (re-matches #"[0-9]{1,12}" text) (parse-long text))]
       (if (and number (<= (long low) (long number) (long high)))
         number
-        (refuse variable " is \"" text "\"; it must be an integer from " low " to " high ".")))
+        (refuse-value variable " is \"" text "\"; it must be an integer from " low " to " high ".")))
     default))
 
 (defn- truth [env variable]
@@ -55,7 +60,7 @@
     (case (some-> text lower)
       ("true" "yes" "1")      true
       (nil "false" "no" "0")  false
-      (refuse variable " is \"" text "\"; it must be true or false."))))
+      (refuse-value variable " is \"" text "\"; it must be true or false."))))
 
 (defn- raft-port-of [what port]
   (let [raft-port (+ (long port) (long address/raft-port-offset))]
@@ -92,7 +97,7 @@
   (when-let [given (setting env "NAME")]
     (cond (wsl-machine? env given)          nil
           (re-matches server-name given)    given
-          :else                             (refuse "NAME is \"" given "\"; it must have 1 to 200 characters: letters A to Z, digits and . _ - : [ ]."))))
+          :else                             (refuse-value "NAME" " is \"" given "\"; it must have 1 to 200 characters: letters A to Z, digits and . _ - : [ ]."))))
 
 (defn- peer
   "One entry of CLUSTER: a URL, or NAME=URL."
@@ -162,7 +167,7 @@
 
 (defn- check-address [variable host]
   (when-not (re-matches #"[A-Za-z0-9._:\[\]-]+" host)
-    (refuse variable " is \"" host "\", which is not a host name or address.")))
+    (refuse-value variable " is \"" host "\", which is not a host name or address.")))
 
 (defn- check-host [host]
   (when (contains? #{"0.0.0.0" "::" "*"} (address/without-brackets host))
@@ -195,7 +200,7 @@
 (defn- allowed-hosts [env]
   (let [entries (vec (re-seq #"[^,\s]+" (or (setting env "ALLOWED_HOSTS") "")))]
     (when-let [bad (first (remove #(or (= "*" %) (sites/host-name %)) entries))]
-      (refuse "ALLOWED_HOSTS has the entry \"" bad "\"; write it like kv.example or kv.example:8443."))
+      (refuse-value "ALLOWED_HOSTS" " has the entry \"" bad "\"; write it like kv.example or kv.example:8443."))
     entries))
 
 (def ^:private http-limits limits/ranges)
@@ -223,13 +228,13 @@
         given (setting env "CLIENT_LISTEN")
         host  (or given (if (address/loopback? listen) listen "127.0.0.1"))]
     (when (re-matches #"([^:]*|\[.*\]):\d*" host)
-      (refuse "CLIENT_LISTEN is \"" host "\"; give only the host, and set the port with CLIENT_PORT."))
+      (refuse-value "CLIENT_LISTEN" " is \"" host "\"; give only the host, and set the port with CLIENT_PORT."))
     (check-address "CLIENT_LISTEN" host)
     (cond (nil? port)
-          (when given (refuse "CLIENT_LISTEN has no effect without CLIENT_PORT; set that too, or remove it."))
+          (when given (refuse-value "CLIENT_LISTEN" " has no effect without CLIENT_PORT; set that too, or remove it."))
 
           (taken port)
-          (refuse "CLIENT_PORT is " port ", which is this server's " (taken port) " port; choose a separate port.")
+          (refuse-value "CLIENT_PORT" " is " port ", which is this server's " (taken port) " port; choose a separate port.")
 
           (not (or remote-allowed? (address/loopback? host)))
           (refuse "CLIENT_LISTEN is " host ", but unencrypted clients are restricted to loopback; set TLS_CERT, "
@@ -246,7 +251,7 @@
 (defn- storage [env]
   (when-let [text (setting env "STORAGE")]
     (or (#{:sled :fjall} (keyword (lower text)))
-        (refuse "STORAGE is \"" text "\"; it must be sled or fjall."))))
+        (refuse-value "STORAGE" " is \"" text "\"; it must be sled or fjall."))))
 
 (defn- tuning
   "Only the options that are set: a default for `:storage` would convert an existing store."
@@ -254,8 +259,10 @@
   (let [timeout   (whole-number env "ELECTION_TIMEOUT_MS" nil 10 600000)
         heartbeat (whole-number env "HEARTBEAT_MS" nil 5 300000)]
     (when (< (long (or timeout 500)) (* 2 (long (or heartbeat 100))))
-      (refuse "ELECTION_TIMEOUT_MS (" (or timeout 500) ") must be at least twice HEARTBEAT_MS (" (or heartbeat 100)
-              "), or one lost heartbeat triggers an election."))
+      (throw (ex-info (str "ELECTION_TIMEOUT_MS (" (or timeout 500) ") must be at least twice HEARTBEAT_MS ("
+                           (or heartbeat 100) "), or one lost heartbeat triggers an election.")
+                      ;; With both set, both are meant for this server.
+                      {:error :ring/config, :variable (when-not timeout "HEARTBEAT_MS")})))
     (into {} (filter val) {:timeout-ms timeout, :heartbeat-ms heartbeat, :storage (storage env)
                            :replace-after-ms (replace-after-ms env)
                            :split-bytes (whole-number env "SPLIT_BYTES" nil 1024 999999999999)})))
@@ -291,6 +298,8 @@
         _         (check-host host)
         listen    (or (setting env "LISTEN") host)
         _         (check-address "LISTEN" listen)
+        _         (when (and (setting env "LISTEN") (re-matches #"([^:]*|\[.*\]):\d*" listen))
+                    (refuse-value "LISTEN" " is \"" listen "\"; give only the host, and set the port with PORT."))
         own-name  (or given (address/node-name host port))
         tls       (tls env)
         _         (when (and https? (nil? tls))

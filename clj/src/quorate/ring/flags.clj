@@ -30,6 +30,7 @@
   (str "Usage: quorate serve [--config FILE] [OPTIONS]\n\n"
        "Runs a server. Each option, such as --data-dir, is also a key in the EDN file (:data-dir) and an\n"
        "environment variable (DATA_DIR), in that order of precedence. Defaults are in parentheses.\n"
+       "A variable that another program uses too can be overridden, as in QUORATE_STORAGE; see the manual.\n"
        (str/join (for [[title & rows] settings/sections]
                    (apply str "\n" title ":\n"
                           (for [[variable value description] rows]

@@ -5,7 +5,7 @@
             [quorate.ring.address :as address]
             [quorate.ring.app :as app]
             [quorate.ring.cluster :as cluster]
-            [quorate.ring.config :as config]
+            [quorate.ring.environment :as environment]
             [quorate.ring.flags :as flags]
             [quorate.ring.kv-store :as kv-store]
             [quorate.ring.peers :as peers]
@@ -164,10 +164,11 @@
                   "under its NAME, " name "."))))
 
 (defn- start-with
-  "Starts the server that the variables in `env` describe, and stops it when the process ends."
-  [env]
-  (let [config  (config/from-env env)
+  "Starts the server that the environment and the `given` variables describe, and stops it when the process ends."
+  [given]
+  (let [{:keys [config warnings]} (environment/configuration (System/getenv) given)
         _       (println (str "Quorate " spi/version " is starting."))
+        _       (run! println warnings)
         _       (warn-if-unreachable config)
         running (start (assoc config :keep-trying? true))]
     (.addShutdownHook (Runtime/getRuntime) (Thread. ^Runnable #(stop-in-time running) "quorate-shutdown"))
@@ -190,11 +191,11 @@
     (give-up (str "The server can no longer serve requests and must be restarted: " failure))))
 
 (defn- run
-  "Runs the server until the process is stopped. `(env)` returns its variables, or throws."
-  [env]
+  "Runs the server until the process is stopped. `(given)` returns the variables of its flags, or throws."
+  [given]
   (text/write-utf-8!)
   (shorten-dns-cache!)
-  (let [running (try (start-with (env))
+  (let [running (try (start-with (given))
                      (catch Throwable thrown
                        (give-up (if (:error (ex-data thrown))
                                   (ex-message thrown)
@@ -206,9 +207,9 @@
   [& arguments]
   (run (fn []
          (check-arguments (vec arguments))
-         (System/getenv))))
+         {})))
 
 (defn serve
   "Like [[-main]], with flags that replace variables: `--data-dir` stands for DATA_DIR. `--config` names an EDN file with them."
   [arguments]
-  (run #(merge (into {} (System/getenv)) (flags/variables arguments))))
+  (run #(flags/variables arguments)))

@@ -10,6 +10,7 @@
             [quorate.cluster.deployment-test]
             [quorate.cluster.disaster-test]
             [quorate.cluster.docs-test]
+            [quorate.cluster.environment-test]
             [quorate.cluster.durability-test]
             [quorate.cluster.exhaustion-test]
             [quorate.cluster.foreign-test]
@@ -42,7 +43,7 @@
     quorate.cluster.access-test quorate.cluster.partitions-test quorate.cluster.manual-test
     quorate.cluster.client-port-test quorate.cluster.client-faults-test quorate.cluster.scaling-test
     quorate.cluster.join-test quorate.cluster.foreign-test quorate.cluster.exhaustion-test
-    quorate.cluster.lock-command-test quorate.cluster.deployment-test])
+    quorate.cluster.lock-command-test quorate.cluster.deployment-test quorate.cluster.environment-test])
 
 (def ^:private totals (atom {:ran 0, :failed #{}}))
 
