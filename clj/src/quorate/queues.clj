@@ -41,6 +41,7 @@
             [quorate.impl.queues.job :as job]
             [quorate.impl.queues.layout :as layout]
             [quorate.impl.queues.log :as log]
+            [quorate.impl.queues.opening :as opening]
             [quorate.impl.queues.queue :as queue]
             [quorate.impl.queues.reader :as reader]
             [quorate.impl.queues.schedules :as schedules]
@@ -86,14 +87,20 @@
       :retry-ms n                  the initial retry backoff (1000), doubled after each failure
       :dead name                   the dead-letter queue ([name :dead])
       :timeout-ms n                this handle's command timeout (the node's :default-command-timeout); not stored
+      :replace-options? b          if true, resets the stored options that `opts` omits. Unset, it warns once of a
+                                   stored :limit that this process does not name
+
+  Opening it again with the same arguments returns the identical handle, and needs no quorum unless the local replica
+  shows that the options have been changed or deleted since.
 
   `@queue` returns statistics from the local replica: the `:count` and `:bytes` of unfinished jobs, the number `:held`
   by consumers, the revision of the `:oldest` ready job, the number of `:dead` letters, and the `:limit`."
   ([store name] (queue store name nil))
   ([store name opts]
    (let [rt   (node/store-runtime store)
-         opts (amounts/check! `queue #{:attempts :retry-ms :dead :timeout-ms} queue-amounts opts)]
-     (queue/open rt name (node/timeout-of rt opts) (cond-> opts (nil? (:dead opts)) (dissoc :dead))))))
+         opts (amounts/check! `queue #{:attempts :retry-ms :dead :timeout-ms :replace-options?} queue-amounts opts)]
+     (opening/queue rt name (node/timeout-of rt opts)
+                    (catalog/with-resets :queue (cond-> opts (nil? (:dead opts)) (dissoc :dead)))))))
 
 (defn put!
   "Enqueues `x`, any `quorate.kv` value. Returns a CompletableFuture of the job's id, which is `:id` if given and
@@ -218,9 +225,11 @@
       :threads n     the number of workers (1)
       :within-ms n   a visibility timeout, after which the job is retried with backoff
       :grace-ms n    how long running jobs get when the workers (10000) or the store (2000) are closed
+      :interrupt? b  whether a worker that loses its job is interrupted (true)
 
   If a job times out, is cancelled or deleted, or the session may have expired, its thread is interrupted and
-  `:error-fn` gets ex-info `:queues/lost`.
+  `:error-fn` gets ex-info `:queues/lost`. With `:interrupt? false`, `f` runs on, possibly while another worker has the
+  same job; after an outage, its job is acknowledged if the session has survived and [[held?]] never returned false.
 
   Closing the result or the store stops taking jobs. Jobs still running after the grace period are interrupted and
   requeued without counting the attempt."
@@ -228,7 +237,7 @@
   (^java.io.Closeable [queue f opts]
    (when-not (ifn? f)
      (throw (errors/error :raft/invalid (str "work! needs a function of a job, not " (pr-str (class f)) "."))))
-   (workers/start! (inside queue) f (options/check! `work! #{:threads :within-ms :grace-ms} opts))))
+   (workers/start! (inside queue) f (options/check! `work! #{:threads :within-ms :grace-ms :interrupt?} opts))))
 
 ;; ------------------------------------------------------------------------------------------------- managing jobs
 
@@ -294,7 +303,7 @@
   "Returns the dead-letter queue of `queue`: an ordinary queue of the maps described at [[dead!]]. If a job cannot be
   decoded, its letter has `:job nil`, `:undecodable` and the encoded `:bytes`."
   [queue]
-  (queue/handle @(dead-letters/queue! (inside queue))))
+  (opening/sibling @(dead-letters/queue! (inside queue))))
 
 (defn- letter-options [function known queue opts]
   (let [{:keys [from] :as opts} (options/check! function known opts)]
@@ -380,6 +389,10 @@
                                            at the limit, [[append!]] waits (backpressure)
       :heft f                              returns a value's weight, a non-negative integer; not stored
       :timeout-ms n                        the command timeout (the node's :default-command-timeout); not stored
+      :replace-options? b                  if true, resets the stored options that `opts` omits. Unset, it warns once
+                                           of a stored :keep or :limit that this process does not name
+
+  Opening it again is cheap, as for a [[queue]].
 
   `@log` returns statistics from the local replica: `{:count :bytes :oldest :keep :limit :readers}`, where `:oldest` is
   the first retained offset; see [[readers]]. A log stored by 0.3.0 has `:unconfigured? true`, and is not trimmed, until
@@ -387,11 +400,11 @@
   ([store name] (log store name nil))
   ([store name opts]
    (let [rt   (node/store-runtime store)
-         opts (amounts/check! `log #{:heft :timeout-ms}
+         opts (amounts/check! `log #{:heft :timeout-ms :replace-options?}
                               {:keep #{:ms :count :bytes}, :limit #{:count :bytes :heft}} opts)]
      (when (and (:heft (:limit opts)) (not (:heft opts)))
        (throw (errors/error :raft/invalid "A :heft limit also requires a :heft function." {:key :heft})))
-     (log/log store name (node/timeout-of rt opts) opts))))
+     (opening/log store name (node/timeout-of rt opts) (catalog/with-resets :log opts)))))
 
 (defn append!
   "Appends `x`, any `quorate.kv` value. Returns a CompletableFuture of its offset. Offsets are store revisions: they
@@ -421,8 +434,9 @@
 
   Reducing or iterating blocks for new entries until the reader or the store is closed. Not thread-safe. An entry is
   consumed when the reducing function returns; if that throws, or the entry cannot be decoded, it is redelivered until
-  you [[skip!]] it. A seq or iterator cannot see exceptions, so there an entry is consumed when the next is requested:
-  with `:strict? true`, only by the same seq or iterator. Consumed entries are committed every 100 ms and on close.
+  you [[skip!]] it, with a warning at the third failure. A seq or iterator cannot see exceptions, so there an entry is
+  consumed when the next is requested: with `:strict? true`, only by the same seq or iterator. Consumed entries are
+  committed every 100 ms and on close.
 
   `sequence` with a transducer, `iterator-seq` and a seq of an `eduction` read 32 elements ahead. With those, turn off
   auto-commit and pass [[seen!]] the entry, or commits will cover entries that you have not processed. A strict reader
@@ -510,13 +524,16 @@
 
 (defn configure!
   "Changes the stored options of a queue or log for all processes, creating it if necessary. Each key of `opts` replaces
-  that option, and nil resets it. Returns a CompletableFuture of the new [[options]]."
+  that option, and nil resets it; `:replace-options? true` resets all others. Returns a CompletableFuture of the new
+  [[options]]."
   [queue-or-log opts]
   (transaction/check-outside "q/configure!")
   (if (log/log? queue-or-log)
     (log/configure! queue-or-log opts)
-    (queue/configure! (inside queue-or-log)
-                      (amounts/check-changes! `configure! #{:attempts :retry-ms :dead} queue-amounts opts))))
+    (->> opts
+         (amounts/check-changes! `configure! #{:attempts :retry-ms :dead :replace-options?} queue-amounts)
+         (catalog/with-resets :queue)
+         (queue/configure! (inside queue-or-log)))))
 
 (defn configure!!
   "Blocking [[configure!]]: returns the options or throws."

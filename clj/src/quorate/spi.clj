@@ -25,7 +25,9 @@
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.leases :as leases]
+            [quorate.impl.queues.log :as log]
             [quorate.impl.queues.pages :as pages]
+            [quorate.impl.queues.queue :as queue]
             [quorate.impl.queues.schedules :as schedules]
             [quorate.impl.threads.blocking-calls :as blocking-calls]
             [quorate.impl.version :as version])
@@ -251,6 +253,17 @@
   "A future of the cursor at the end of `log`. A cursor is a vector of three integers."
   ^CompletableFuture [log]
   (pages/newest! log))
+
+(defn open-queue
+  "`quorate.queues/queue` by name, for a name that a client chose: the process neither keeps the handle nor warns of the
+  stored options. Blocks."
+  [store queue-name timeout-ms]
+  (queue/open (node/store-runtime store) queue-name timeout-ms nil))
+
+(defn open-log
+  "Like [[open-queue]], for a log."
+  [store log-name timeout-ms]
+  (log/log store log-name timeout-ms nil))
 
 (defn log-page!
   "A future of `{:entries [{:place :value} ..] :missed :next :restored?}` for the entries after `cursor` (nil for the

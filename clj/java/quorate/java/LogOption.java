@@ -91,4 +91,15 @@ public final class LogOption extends Option {
     public static LogOption keepUntilSeen() {
         return new LogOption("keepUntilSeen", "keep", null);
     }
+
+    /**
+     * Decides what happens to the stored options that this call omits. Without this option they stay, and opening
+     * warns once of stored retention or limits that this process does not name. It is not stored itself.
+     *
+     * @param replace true to reset them, false to keep them silently
+     * @return the option
+     */
+    public static LogOption replaceOptions(boolean replace) {
+        return new LogOption("replaceOptions", "replace-options?", replace);
+    }
 }

@@ -92,4 +92,15 @@ public final class QueueOption extends Option {
     public static QueueOption defaultDeadLetters() {
         return new QueueOption("defaultDeadLetters", "dead", null);
     }
+
+    /**
+     * Decides what happens to the stored options that this call omits. Without this option they stay, and opening
+     * warns once of a stored limit that this process does not name. It is not stored itself.
+     *
+     * @param replace true to reset them, false to keep them silently
+     * @return the option
+     */
+    public static QueueOption replaceOptions(boolean replace) {
+        return new QueueOption("replaceOptions", "replace-options?", replace);
+    }
 }

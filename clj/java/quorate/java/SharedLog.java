@@ -236,4 +236,20 @@ public final class SharedLog<T> {
         Transactions.outside("delete");
         return Clj.then(() -> DELETE.invoke(log), Boolean.class::cast);
     }
+
+    /**
+     * Compares the store, name and options with which two handles were opened. The codec does not count.
+     *
+     * @param other any object
+     * @return whether it is such a handle
+     */
+    @Override
+    public boolean equals(Object other) {
+        return other instanceof SharedLog<?> that && log == that.log && keys == that.keys;
+    }
+
+    @Override
+    public int hashCode() {
+        return System.identityHashCode(log);
+    }
 }

@@ -30,4 +30,15 @@ public final class WorkOption extends Option {
         Args.given(time, "time");
         return new WorkOption("gracePeriod", "grace-ms", Args.millis(time));
     }
+
+    /**
+     * Decides whether a worker that loses its job, or may have lost it in an outage, is interrupted. If not, it runs
+     * on, possibly while another worker has the same job. Closing still interrupts it after the grace period.
+     *
+     * @param interrupt defaults to true
+     * @return the option
+     */
+    public static WorkOption interruptOnLoss(boolean interrupt) {
+        return new WorkOption("interruptOnLoss", "interrupt?", interrupt);
+    }
 }

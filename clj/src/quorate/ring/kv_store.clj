@@ -2,7 +2,6 @@
   "The ring server's store on `quorate.kv`: a node of this process, replicated and durable."
   (:require [clojure.tools.logging :as log]
             [quorate.kv :as kv]
-            [quorate.queues :as queues]
             [quorate.raft :as raft]
             [quorate.ring.access :as access]
             [quorate.ring.address :as address]
@@ -62,9 +61,9 @@
       (spi/changes! kv prefix after wait-ms timeout-ms)
       (then (kv/raw-scan kv prefix {:limit 1, :keys-only? true, :timeout-ms timeout-ms}) (fn [{:keys [revision]}] {:changes [], :next revision}))))
   (queue [_ queue-name]
-    (spi/run-blocking! kv #(queues/queue kv queue-name {:timeout-ms timeout-ms})))
+    (spi/run-blocking! kv #(spi/open-queue kv queue-name timeout-ms)))
   (log [_ log-name]
-    (spi/run-blocking! kv #(queues/log kv log-name {:timeout-ms timeout-ms})))
+    (spi/run-blocking! kv #(spi/open-log kv log-name timeout-ms)))
   (ttl [_ k]
     (kv/raw-ttl kv k {:timeout-ms timeout-ms}))
   (status [{:keys [certificate]}]

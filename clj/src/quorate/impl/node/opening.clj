@@ -25,6 +25,7 @@
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.node.polling :as polling]
             [quorate.impl.node.restarts :as restarts]
+            [quorate.impl.queues.handles :as handles]
             [quorate.impl.threads.background :as background]
             [quorate.impl.threads.blocking-calls :as blocking-calls]
             [quorate.impl.threads.gate :as gate]
@@ -227,6 +228,7 @@
              :wait-queues     (atom {})
              :queues          (atom {})
              :gauges          (atom {})    ; from [metric help] to functions that return [labels value] pairs
+             :handles         (handles/registry)
              :log-notes       (atom {})    ; of quorate.impl.queues.log-notes
              :groups          (atom (sorted-map))   ; from names to nodes
              :at-close        (atom [])    ; functions without arguments, for what waits for events and not for an answer

@@ -9,7 +9,8 @@
             [quorate.impl.codec.kv-read :as read]
             [quorate.impl.node :as node]
             [quorate.impl.queues.entries :as entries]
-            [quorate.impl.queues.futures :as futures])
+            [quorate.impl.queues.futures :as futures]
+            [quorate.impl.queues.handles :as handles])
   (:import (java.nio ByteBuffer)
            (java.util Arrays)
            (quorate.impl Answer)))
@@ -21,16 +22,21 @@
 
 (def ^:private roots {:queue :quorate.queues/queue, :log :quorate.queues/log})
 
+(defn id
+  "The `:id` of a [[target]]."
+  ^ByteBuffer [kind target-name]
+  (ByteBuffer/wrap (entries/prefix-bytes [(roots kind) target-name])))
+
 (defn target
   "Identifies the `kind` (:queue or :log) called `target-name`. `:id` is equal for names that encode alike."
   [rt kind target-name timeout-ms]
-  (let [prefix (entries/prefix-bytes [(roots kind) target-name])]
+  (let [id (id kind target-name)]
     {:rt          rt
      :kind        kind
      :name        target-name
      :timeout-ms  timeout-ms
-     :id          (ByteBuffer/wrap prefix)
-     :prefix      prefix
+     :id          id
+     :prefix      (.array id)
      :element     (entries/element-bytes target-name)
      :options-key (entries/key-bytes [:quorate.queues/options kind target-name])}))
 
@@ -72,6 +78,26 @@
   [opts]
   (not-empty (select-keys opts [:attempts :retry-ms :dead :limit :keep])))
 
+(def ^:private defaults
+  {:queue {:attempts nil, :retry-ms nil, :dead nil, :limit nil}, :log {:keep nil, :limit nil}})
+
+(defn with-resets
+  "With `:replace-options?`, `opts` reset the options that they do not name."
+  [kind opts]
+  (if (:replace-options? opts) (merge (defaults kind) opts) opts))
+
+(defn canonical-changes
+  "A value that is equal for `opts` with the same effect on the stored options, or nil if they have none."
+  [opts]
+  (when-let [changes (storable opts)]
+    [(set (keys changes)) (merged nil changes)]))
+
+(defn includes?
+  "True if applying `changes` would leave the `stored` options, which may be nil, as they are."
+  [stored changes]
+  (let [before (some->> stored (merged nil))]
+    (= before (merged before changes))))
+
 (defn options-bytes
   "The `options` field of a command that may create a queue or log."
   ^bytes [opts]
@@ -106,6 +132,7 @@
   "Creates the target if necessary and merges `changes` into its options: each top-level key is replaced, or reset by
   nil. `writes` follow in the same command. Returns a future of the stored options."
   ^Answer [{:keys [rt options-key timeout-ms] :as target} changes writes]
+  (handles/options-changed! target)
   (let [start (System/nanoTime)
         step  (fn [entry]
                 (futures/then (swap-options! target changes writes entry)
@@ -116,13 +143,12 @@
     (futures/then (entries/get! rt :local options-key timeout-ms) #(futures/iterate! step %))))
 
 (defn- stored? [target consistency changes]
-  (let [target (cond-> target (= :local consistency) (assoc :timeout-ms local-timeout-ms))
-        before (some->> @(options! target consistency) (merged nil))]
-    (= before (merged before changes))))
+  (let [target (cond-> target (= :local consistency) (assoc :timeout-ms local-timeout-ms))]
+    (includes? @(options! target consistency) changes)))
 
 (defn- confirmed?
-  "True if `changes` are stored. Programs may reopen a queue or log for every use, so once an open has run into an
-  outage, the local replica is trusted until there is a leader again."
+  "True if `changes` are stored. Once an open has run into an outage, the local replica is trusted until there is a
+  leader again, so that a program that opens many queues waits only once."
   [{{:keys [queues] :as rt} :rt, :as target} changes]
   (or (and (::outage? (meta queues)) (nil? (:leader (node/status rt))) (stored? target :local changes))
       (try

@@ -12,11 +12,13 @@
             [quorate.impl.queues.catalog :as catalog]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.futures :as futures]
+            [quorate.impl.queues.handles :as handles]
             [quorate.impl.queues.log-commands :as commands]
             [quorate.impl.queues.log-notes :as notes]
             [quorate.impl.queues.log-reads :as reads]
             [quorate.impl.queues.log-usage :as usage]
             [quorate.impl.queues.notifier :as notifier]
+            [quorate.impl.queues.unnamed-options :as unnamed-options]
             [quorate.impl.reloadable :refer [defrecord-once]])
   (:import (clojure.lang IDeref)
            (java.io Writer)
@@ -111,13 +113,13 @@
                               " it with its options, or call configure! ({} selects the defaults)."))))))
 
 (defn log
-  "See [[quorate.queues/log]]. `timeout-ms` applies to the log's commands."
+  "A new handle; programs use `quorate.impl.queues.opening`. `timeout-ms` applies to the log's commands."
   [store log-name timeout-ms opts]
   (let [rt     (node/store-runtime store)
         log    (assoc (catalog/target rt :log log-name timeout-ms)
                       :store         store
                       :types         (:types rt)
-                      :heft          (:heft opts)
+                      :redeliveries  (atom nil)
                       :options-bytes (catalog/options-bytes opts))
         _      (when (or (:client? rt) (not (notes/has? log :opened))) (catch-up! log))
         before (reads/options log)
@@ -126,19 +128,32 @@
     (catalog/open!! log opts (commands/refresh log true))
     (usage/export! rt)
     (let [options (if (catalog/storable opts) (reads/options log) before)
-          first?  (and (or bare? options) (notes/add! log :opened))]
+          first?  (and (or bare? options) (notes/add! log :opened))
+          old?    (not (cluster-version/at-least? rt 2))]
       (when before
         (refresh-once! log))
       (when (and bare? (or first? options))
         (warn-of-retention! log options))
-      ;; Only `log-compat` needs the options.
-      (->Log log-name (assoc log :known-options (atom options))))))
+      (->Log log-name (assoc log :known-options (atom options), :opened-at-version-1? old?)))))
+
+(defn reopened!
+  "Repeats what [[log]] does for logs written at cluster version 1, which may have happened since. `(await-true f)`
+  waits briefly for the future that `f` returns."
+  [{{:keys [known-options opened-at-version-1?] :as log} :inside} await-true]
+  (when opened-at-version-1?
+    (if @known-options
+      (refresh-once! log)
+      (when (and (not (notes/has? log :opened)) (await-true #(unconfigured? log)) (notes/add! log :opened))
+        (warn-of-retention! log nil)))))
 
 (defn configure!
   "See [[quorate.queues/configure!]]."
   ^Answer [{log :inside} changes]
-  (let [changes (amounts/check-changes! `configure! #{} {:keep #{:ms :count :bytes}, :limit #{:count :bytes :heft}}
-                                        changes)]
+  (let [changes (->> changes
+                     (amounts/check-changes! `configure! #{:replace-options?}
+                                             {:keep #{:ms :count :bytes}, :limit #{:count :bytes :heft}})
+                     (catalog/with-resets :log))]
+    (unnamed-options/named! log changes)
     (futures/then (unconfigured? log)
                   (fn [bare?]
                     (futures/then (catalog/configure! log changes (commands/refresh log true))
@@ -203,4 +218,5 @@
                   (futures/then (catalog/remove-all! log :delete (commands/delete log))
                                 (fn [_]
                                   (notes/remove! log)
+                                  (handles/deleted! log)
                                   (some? total))))))

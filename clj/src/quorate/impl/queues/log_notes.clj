@@ -1,5 +1,6 @@
 (ns quorate.impl.queues.log-notes
-  "What this process remembers about logs, so as not to repeat a warning or a check. Forgetting a note is harmless.")
+  "What this process remembers about logs and queues, so as not to repeat a warning or a check. Forgetting a note is
+  harmless.")
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)

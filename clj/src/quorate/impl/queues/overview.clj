@@ -62,7 +62,8 @@
                   :capped?   (or more? (some :capped? [total states dead]))}))))
 
 (defn log-summary
-  "`:count :bytes :readers`, the `:lag` of the slowest reader in entries, and optionally `:capped?`."
+  "`:count :bytes :readers`, the `:lag` of the slowest reader in entries, and optionally `:capped?` and
+  `:unconfigured?`."
   [rt log-name]
   (let [log     (catalog/target rt :log log-name reads/read-timeout-ms)
         readers @(reads/scan-below! rt (reads/readers-prefix log) nil readers-max)
@@ -71,4 +72,16 @@
              :bytes   (:bytes total)
              :readers (count (:entries readers))
              :lag     (reduce max 0 (map #(reads/behind total (codec/decode (:value %))) (:entries readers)))}
-      (:more? readers) (assoc :capped? true))))
+      (:more? readers)                                   (assoc :capped? true)
+      (and (:declared total) (nil? (reads/options log))) (assoc :unconfigured? true))))
+
+(defn unconfigured-logs
+  "The names of the logs without stored options, which are never trimmed."
+  [rt]
+  (let [names      (into [] (catalog/names-after rt :log {:consistency :local, :timeout-ms reads/read-timeout-ms}))
+        configured (into #{} (map #(catalog/id :log (first %)))
+                         @(reads/children! rt (entries/prefix-bytes [:quorate.queues/options :log])))]
+    ;; A log may have been deleted between the two reads.
+    (filterv #(and (not (configured (catalog/id :log %)))
+                   (:declared @(reads/total! (catalog/target rt :log % reads/read-timeout-ms))))
+             names)))

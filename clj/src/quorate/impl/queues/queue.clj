@@ -11,11 +11,14 @@
             [quorate.impl.queues.dead-letters :as dead-letters]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.futures :as futures]
+            [quorate.impl.queues.handles :as handles]
             [quorate.impl.queues.inspection :as inspection]
             [quorate.impl.queues.layout :as layout]
+            [quorate.impl.queues.log-notes :as notes]
             [quorate.impl.queues.notifier :as notifier]
             [quorate.impl.queues.ops :as ops]
             [quorate.impl.queues.queue-compat :as compat]
+            [quorate.impl.queues.unnamed-options :as unnamed-options]
             [quorate.impl.reloadable :refer [defrecord-once]])
   (:import (clojure.lang IDeref)
            (java.io Writer)
@@ -44,17 +47,22 @@
     (str "Using the queue " (pr-str (:name queue)) " as its own dead-letter queue redelivers failed jobs forever."
          " Choose another queue for :dead.")))
 
-(defn open [rt queue-name timeout-ms opts]
+(defn open
+  "A new handle; programs use `quorate.impl.queues.opening`."
+  [rt queue-name timeout-ms opts]
   (let [queue (layout/target rt queue-name timeout-ms opts)]
     ;; Only a warning, because 0.3.0 accepted it.
     (some-> (dead-letter-loop queue opts) log/warn)
     (cluster-version/await-known! rt 2 timeout-ms)
     (catalog/open!! queue opts nil)
-    (handle (cond-> queue (compat/needed? queue) (assoc :known-options (atom (inspection/local-options queue)))))))
+    (handle (cond-> queue
+              (compat/needed? queue) (assoc :known-options (atom (inspection/local-options queue))
+                                            :opened-at-version-1? true)))))
 
 (defn configure! ^Answer [queue changes]
   (when-let [message (dead-letter-loop queue changes)]
     (throw (errors/error :raft/invalid message {:key :dead})))
+  (unnamed-options/named! queue changes)
   (futures/then (catalog/configure! queue changes nil)
                 (fn [stored]
                   (some-> (:known-options queue) (reset! stored))
@@ -120,4 +128,7 @@
                       (futures/then (fn [_] (dead-letters/delete-default! queue)))
                       ;; Dead letters may have failed in turn.
                       (futures/then #(some-> % dead-letters/delete-default!))
-                      (futures/then (constantly existed?))))))
+                      (futures/then (fn [_]
+                                      (notes/remove! queue)
+                                      (handles/deleted! queue)
+                                      existed?))))))

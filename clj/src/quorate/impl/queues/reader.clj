@@ -1,7 +1,7 @@
 (ns quorate.impl.queues.reader
   "Named log readers with durable positions, which any process can resume. The work is done by `reader-delivery`,
-  `reader-attempts`, `reader-commits`, `reader-ownership`, `reader-cursor` and `reader-position`; each uses only the
-  later ones."
+  `reader-redeliveries`, `reader-attempts`, `reader-commits`, `reader-ownership`, `reader-cursor` and
+  `reader-position`; each uses only the later ones."
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.data.blocking :as blocking]

@@ -15,6 +15,7 @@
             [quorate.impl.queues.reader-cursor :as cursor]
             [quorate.impl.queues.reader-ownership :as ownership]
             [quorate.impl.queues.reader-position :as position]
+            [quorate.impl.queues.reader-redeliveries :as redeliveries]
             [quorate.impl.threads.in-transaction :as in-transaction])
   (:import (clojure.lang ExceptionInfo)
            (java.util.concurrent Semaphore TimeUnit)))
@@ -25,7 +26,10 @@
 (defn failed!
   "Records that handling the current entry failed, so that it is redelivered."
   [reader]
-  (some-> @(:lease reader) :failed? (vreset! true)))
+  (when-let [{:keys [current failed?]} @(:lease reader)]
+    (when-let [entry (when-not @failed? @current)]
+      (redeliveries/record! reader entry))
+    (vreset! failed? true)))
 
 (defn resolve-doubt!
   "Ends the lease, and returns true, after a failed transaction with `seen!`. Only the stored position can tell whether
@@ -87,7 +91,9 @@
       (warn-once! reader (str "consumes the entry at which an earlier seq or iterator stopped, even if handling it"
                               " failed. To have it redelivered, use run! or forEach, or :strict? true.")))))
 
-(defn- rewind-to-commit! [{:keys [skipped]} {:keys [cursor confirmed current] :as lease}]
+(defn- rewind-to-commit! [{:keys [skipped] :as reader} {:keys [cursor confirmed current failed?] :as lease}]
+  (when (and @current (not @failed?) (not (attempts/enlisted? lease)))
+    (redeliveries/record! reader @current))
   (vreset! current nil)
   (vreset! skipped (into #{} (filter #(> (long %) (long @confirmed))) @skipped))
   (let [mark (commits/resume-mark lease)]

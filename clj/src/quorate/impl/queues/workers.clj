@@ -28,11 +28,11 @@
     (log/debug failure "Closing the store aborted the job" (:id job))
     (report/report! rt :work failure {:key (:id job), :queue name})))
 
-(defn- on-lost! [{:keys [state] :as worker} ^Thread thread job error]
+(defn- on-lost! [{:keys [state interrupt?] :as worker} ^Thread thread job error]
   (locking state
     (when (identical? (:state (:inside job)) (:state (:inside (:job @state))))
       (swap! state assoc :lost (:cause (ex-data error)))
-      (.interrupt thread)))
+      (when interrupt? (.interrupt thread))))
   (report! worker job error))
 
 (defn- stop! [{:keys [state]}]
@@ -85,9 +85,9 @@
 
 (defn- next-job!
   "Blocks for a job, or returns nil if the worker is stopping."
-  [{:keys [queue within-ms state] :as worker}]
+  [{:keys [queue within-ms interrupt? state] :as worker}]
   (let [on-lost (partial on-lost! worker (Thread/currentThread))
-        taking  (dispatcher/take! queue {:within-ms within-ms, :on-lost on-lost})]
+        taking  (dispatcher/take! queue {:within-ms within-ms, :on-lost on-lost, :outlast-outage? (not interrupt?)})]
     (when (:stopping? (swap! state assoc :taking taking))
       (.complete taking nil))
     @taking))
@@ -115,13 +115,14 @@
 
 (defn start!
   "See [[quorate.queues/work!]]."
-  ^Closeable [queue f {:keys [threads within-ms grace-ms] :or {threads 1}}]
+  ^Closeable [queue f {:keys [threads within-ms grace-ms interrupt?] :or {threads 1}}]
   (let [states (vec (repeatedly threads #(atom {})))
         leave! (registry/register! queue threads)
         alive  (atom threads)
         run    #(try (work! %) (finally (when (= 0 (swap! alive dec)) (leave!))))
         start  (fn [n state]
-                 (let [worker {:queue queue, :f f, :within-ms within-ms, :state state, :states states}]
+                 (let [worker {:queue queue, :f f, :within-ms within-ms, :state state, :states states
+                               :interrupt? (not (false? interrupt?))}]
                    [(background/start-thread! (:rt queue) (str "quorate-work-" (:name queue) "-" n)
                                               #(run worker)
                                               (fn [_] (stop! worker))
