@@ -79,6 +79,10 @@ groups:
         expr: min without (instance) (quorate_log_reader_lag) > 10000
         for: 15m
         annotations: {summary: "A reader of the log {{ $labels.log }} is more than 10,000 entries behind"}
+      - alert: QuorateLogNeverTrimmed
+        expr: min without (instance) (quorate_log_unconfigured) == 1
+        for: 15m
+        annotations: {summary: "The log {{ $labels.log }} has no stored options and is never trimmed: set them with quorate logs configure; quorate status prints the full command"}
       - alert: QuorateMetricsTruncated
         expr: quorate_metrics_truncated == 1
         for: 15m

@@ -80,6 +80,10 @@
                 "list logs with their size and reader lag" [0 0] (late 'quorate.cli.logs/list-logs)]
    "logs show" ["LOG [--keys edn]"
                 "show a log's size, readers and options" [1 1] (late 'quorate.cli.logs/show)]
+   "logs configure" [(str "LOG [--keep-ms MS] [--keep-count N] [--keep-bytes N] [--limit-count N] [--limit-bytes N] "
+                          "[--replace] [--keys edn]")
+                     "set a log's retention and limit; --replace resets the omitted one" [1 1]
+                     (late 'quorate.cli.logs/configure)]
    "logs read" ["LOG [--after ID|last] [--limit N] [--follow] [--keys edn]"
                 "print entries" [1 1] (late 'quorate.cli.logs/read-log)]
    "logs append" ["LOG [VALUE] [--value bytes|edn] [--keys edn]"

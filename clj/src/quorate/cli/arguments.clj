@@ -11,7 +11,7 @@
 (def ^:private switches
   "Options without a value."
   #{"--json" "--force" "--admin" "--all" "--follow" "--dry-run" "--edn" "--long" "--cancel" "--partial" "--empty"
-    "--lose-moved-keys"})
+    "--lose-moved-keys" "--replace"})
 (def ^:private repeatable
   #{"--read" "--write" "--read-edn" "--write-edn" "--data" "--lock" "--queue" "--log" "--group"})
 

@@ -1,11 +1,12 @@
 (ns quorate.cli.logs
   "Commands for the logs of `quorate.queues`."
-  (:require [quorate.cli.answers :refer [flush! say warn]]
+  (:require [quorate.cli.answers :refer [flush! say stop warn]]
             [quorate.cli.arguments :as arguments]
             [quorate.cli.http :as http]
             [quorate.cli.requests :as requests :refer [ask data]]
             [quorate.cli.tables :as tables]
-            [quorate.cli.values :as values]))
+            [quorate.cli.values :as values]
+            [quorate.ring.json :as json]))
 
 (set! *warn-on-reflection* true)
 
@@ -29,7 +30,29 @@
                    (some->> (tables/columns ["READER" (some-fn :name :edn), "OFFSET" :offset, "BEHIND" :behind]
                                             (:readers found))
                             (cons ""))
-                   (tables/options options)))))
+                   (tables/options options)
+                   (when (:unconfigured? stats)
+                     ["" "The log has no stored options, so it is never trimmed; see quorate logs configure."])))))
+
+(defn- amounts
+  "The values of `--OPTION-MEASURE` by measure, or nil."
+  [{:keys [options]} option measures]
+  (not-empty (into {} (for [measure measures
+                            :let    [flag  (str "--" option "-" measure)
+                                     value (options flag)]
+                            :when   value]
+                        (if (re-matches #"[1-9][0-9]{0,17}" value)
+                          [measure (parse-long value)]
+                          (stop 2 flag " must be a positive integer, not " value "."))))))
+
+(defn configure [{:keys [options] :as context} [log]]
+  (let [given   {:keep (amounts context "keep" ["ms" "count" "bytes"])
+                 :limit (amounts context "limit" ["count" "bytes"])}
+        changes (if (options "--replace") given (into {} (filter val) given))
+        path    (target context log "/options")]
+    (ask context "PATCH" path {:body (.getBytes (json/write changes) "UTF-8")})
+    (let [stored (data context path)]
+      (say context stored (str "Options: " (json/write stored))))))
 
 (defn append [context [log value]]
   (let [offset (http/text (ask context "POST" (target context log "") (values/upload context value)))]

@@ -1,7 +1,7 @@
 (ns quorate.cli.tables
   "Formats server responses for a terminal."
   (:require [clojure.string :as str]
-            [quorate.cli.terminal :refer [safe-line]]
+            [quorate.cli.terminal :refer [safe-line shell-command]]
             [quorate.ring.json :as json]
             [quorate.ring.text :as text])
   (:import (java.time Duration Instant)
@@ -141,10 +141,22 @@
   (str "\nSplitting at " (json/write k) ": " (name phase) ", " (size copied-bytes) " of about " (size total-bytes) "."
        (some->> problem (str " "))))
 
+(defn- unconfigured
+  "The lines about logs without stored options: their `:count`, and the `:edn` and any `:name` of some `:logs`."
+  [{n :count, :keys [logs]}]
+  (concat [(str "\nNever trimmed: " (amount n "log") " from Quorate 0.3.0 without stored options. These commands")
+           "remove what all readers have consumed; add --keep-ms, --keep-count or --keep-bytes to retain entries:"]
+          (for [{:keys [name edn]} logs
+                :let [plain? (and name (re-find #"^[^\s-]" name) (= name (safe-line name)))]]
+            (str "  quorate logs configure " (shell-command (if plain? [name] [(safe-line edn) "--keys" "edn"]))))
+          (when (< (count logs) (long n))
+            ["Run this again afterwards, with a token that may read all logs, to see the others."])))
+
 (defn cluster
-  "[[members]], and the partitions if there are any."
-  [{:keys [partitions split unsplittable] :as content}]
+  "[[members]], and the partitions and unconfigured logs if there are any."
+  [{:keys [partitions split unsplittable unconfigured-logs] :as content}]
   (cond-> (members content)
+    unconfigured-logs (concat (unconfigured unconfigured-logs))
     partitions (concat [""] (table (into [["SERVER" "REPLICAS" "LEADS" "DRAINING"]] (map #(share-row content (:name %)))
                                          (:members content)))
                        [""] (table (into [["PARTITION" "FROM" "BEFORE" "SERVERS" "LEADER" "KEYS" "SIZE" "MOVES"]]

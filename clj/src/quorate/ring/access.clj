@@ -171,11 +171,16 @@
       "only clients on loopback may connect anonymously; set :admin-token and send it."
       "anonymous access is off; set :admin-token, or :allow-local? for direct connections from this machine.")))
 
+(defn anonymous-client?
+  "Whether the client's address lets it in without a token while there are none."
+  [{:keys [anybody?]} {:keys [remote-addr]}]
+  (or anybody? (nil? remote-addr) (= "127.0.0.1" remote-addr)
+      (address/loopback? (str/replace remote-addr #"^::ffff:" ""))))
+
 (defn- without-token
   "The refusal of a request without a token while there are none, or nil."
-  [{:keys [anybody? sites embedded?] :as context} {:keys [remote-addr] :as request}]
-  (if (or anybody? (nil? remote-addr) (= "127.0.0.1" remote-addr)
-          (address/loopback? (str/replace remote-addr #"^::ffff:" "")))
+  [{:keys [sites embedded?] :as context} request]
+  (if (anonymous-client? context request)
     (sites/host-refusal sites request)
     (response/sentence 403 (if embedded?
                              (str "There are no tokens yet, and " (why-not-anonymous context request))

@@ -4,14 +4,17 @@
             [quorate.ring.callers :as callers]
             [quorate.ring.compaction :as compaction]
             [quorate.ring.console :as console]
-            [quorate.ring.futures :refer [fail-after then]]
+            [quorate.ring.futures :refer [done fail-after otherwise then then-compose]]
             [quorate.ring.metrics :as metrics]
             [quorate.ring.openapi :as openapi]
             [quorate.ring.queue-metrics :as queue-metrics]
             [quorate.ring.redaction :as redaction]
+            [quorate.ring.request :as request]
             [quorate.ring.response :as response]
+            [quorate.ring.sites :as sites]
             [quorate.ring.store :as store]
             [quorate.ring.text :as text]
+            [quorate.ring.unconfigured-logs :as unconfigured-logs]
             [quorate.spi.inspection :as inspection])
   (:import (java.nio.channels FileChannel)
            (java.nio.charset StandardCharsets)
@@ -35,13 +38,14 @@
 
 (defn- with-quorum
   "The health of a server that has a quorum. That may be a quorum of one, in the wrong cluster."
-  [store]
+  [store host-problem]
   (let [{:keys [writes-refused foreign-peers]} (store/status store)]
     (if writes-refused
       (response/unavailable writes-refused)
-      (response/text 200 (apply str "ok\n" (for [{:keys [name]} foreign-peers]
-                                             (str "warning: " (pr-str name) " is listed in CLUSTER but belongs to "
-                                                  "another cluster; see quorate status.\n")))))))
+      (response/text 200 (apply str "ok\n" (when host-problem (str "warning: " host-problem "\n"))
+                                (for [{:keys [name]} foreign-peers]
+                                  (str "warning: " (pr-str name) " is listed in CLUSTER but belongs to "
+                                       "another cluster; see quorate status.\n")))))))
 
 (defn- confirm
   "As `store/confirm`; falls back on a linearizable read for custom stores that lack it."
@@ -49,23 +53,47 @@
   (try (store/confirm store ms)
        (catch AbstractMethodError _ (store/fetch store (.getBytes "_health") :linearizable))))
 
+(defn- host-problem
+  "A future of why other requests with this `Host` get 403, or of nil. It is `:unknown` if the tokens are."
+  [{:keys [sites tokens tokens-known] :as context} request ms]
+  (if (and (sites/unknown-host? sites request) (access/anonymous-client? context request))
+    (-> (if (= :unknown tokens) (.copy ^CompletableFuture (tokens-known)) (done tokens))
+        (fail-after ms)
+        (then #(when (= {} %) (sites/report-host! sites request)))
+        (otherwise (constantly :unknown)))
+    (done nil)))
+
+(defn- check-host?
+  "Other parameters are ignored, because probes may have any."
+  [{:keys [query-string]}]
+  (request/flag "check_host" (second (re-find #"(?<![^&])check_host=([^&]*)" (or query-string "")))))
+
 (defn- health
-  "200 if reads and writes are possible here: a majority confirms a leader, and this node has caught up with it."
-  [{:keys [store command-timeout-ms] :as context} _]
-  (let [ms (min (long health-ms) (long command-timeout-ms))]
+  "200 if reads and writes are possible here: a majority confirms a leader, and this node has caught up with it.
+  A refused `Host` is only a warning by default, because probes may use a name that no client does."
+  [{:keys [store command-timeout-ms] :as context} request]
+  (let [ms      (min (long health-ms) (long command-timeout-ms))
+        strict? (check-host? request)
+        host    (host-problem context request (+ ms 100))
+        answer  (fn [problem]
+                  (cond (not (and strict? problem)) (with-quorum store (when (string? problem) problem))
+                        (string? problem)           (response/unavailable problem)
+                        :else                       (unhealthy context ms)))]
     (-> (.copy (confirm store ms))
         (fail-after (+ ms 100))
         (.handle (reify BiFunction
                    (apply [_ _ thrown]
-                     (if thrown (unhealthy context ms) (with-quorum store))))))))
+                     (when thrown (unhealthy context ms)))))
+        (then-compose #(if % (done %) (then host answer))))))
 
 (defn- alive
   "200 if this process responds, whatever the state of the cluster. For supervisors that restart dead processes."
   [_ _]
   (response/text 200 "ok\n"))
 
-(defn- cluster [{:keys [members]} _]
-  (then (members) #(response/json 200 %)))
+(defn- cluster [{:keys [members] :as context} _]
+  (let [logs (unconfigured-logs/report context)]
+    (then-compose (members) (fn [overview] (then logs #(response/json 200 (merge overview %)))))))
 
 (defn- own-report [{:keys [report] :as context} _]
   (let [report (report)

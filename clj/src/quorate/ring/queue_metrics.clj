@@ -22,7 +22,9 @@
              #(/ (double (:oldest-age-ms % 0)) 1e3)]
             ["quorate_queue_dead_letters" "Jobs in the queue's dead-letter queue." :dead]]
    :logs   [["quorate_log_entries" "Entries that the log retains." :count]
-            ["quorate_log_reader_lag" "Entries that the log's slowest reader has not consumed." :lag]]})
+            ["quorate_log_reader_lag" "Entries that the log's slowest reader has not consumed." :lag]
+            ["quorate_log_unconfigured" "1 if the log has no stored options, and is therefore never trimmed."
+             #(if (:unconfigured? %) 1 0)]]})
 
 (defn- label [kv kind x]
   ;; Prometheus rejects duplicate series, so a string that could be another name's EDN keeps its quotes.

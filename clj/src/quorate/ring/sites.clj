@@ -1,6 +1,7 @@
 (ns quorate.ring.sites
   "Keeps other web sites out: `Origin` exposes cross-site request forgery, and `Host` exposes DNS rebinding."
   (:require [clojure.string :as str]
+            [clojure.tools.logging :as log]
             [quorate.ring.response :as response]
             [quorate.ring.text :refer [lower]]))
 
@@ -19,6 +20,7 @@
   [{:keys [name host listen port allowed-hosts]}]
   {:usual     (into #{} (map #(str % ":" port)) ["localhost" "127.0.0.1" host]) ; spares most requests the parsing
    :names     (into #{} (keep #(some-> % host-name)) (list* name host listen allowed-hosts))
+   :warned    (atom nil) ; when a refusal was last logged
    :any-host? (boolean (some #{"*"} allowed-hosts))
    :origins   (into #{} (map without-default-port) allowed-hosts)})
 
@@ -26,14 +28,31 @@
   "IP addresses and localhost (RFC 6761), which no other site's DNS controls."
   #"\[.*\]|[0-9]{1,3}(?:\.[0-9]{1,3}){3}|(?:.*\.)?localhost")
 
-(defn host-refusal
-  "A 403 if the request names a host that is not this server's; otherwise nil."
+(defn unknown-host?
+  "Whether the request names a host that is not this server's."
   [{:keys [usual names any-host?] :as sites} {{:strs [host]} :headers}]
-  (when (and sites host (not (usual host)) (not any-host?))
-    (let [named (host-name host)]
-      (when-not (and named (or (names named) (re-matches fixed named)))
-        (response/sentence 403 (str "This server does not accept the Host " (pr-str host) " without a token; "
-                                    "if that is its name or its proxy's, add it to ALLOWED_HOSTS."))))))
+  (and sites host (not (usual host)) (not any-host?)
+       (let [named (host-name host)]
+         (not (and named (or (names named) (re-matches fixed named)))))))
+
+(def ^:private quiet-ns "The minimum time between two log lines about refused hosts." 60000000000)
+
+(defn report-host!
+  "Returns the sentence that refuses the request's host, and logs it unless one was logged recently."
+  [{:keys [warned]} {{:strs [^String host]} :headers}]
+  (let [sentence (str "This server does not accept the Host " (pr-str (subs host 0 (min 300 (count host))))
+                      " without a token; if that is its name or its proxy's, add it to ALLOWED_HOSTS.")
+        now      (System/nanoTime)
+        before   @warned]
+    (when (and (or (nil? before) (< (long quiet-ns) (- now (long before)))) (compare-and-set! warned before now))
+      (log/warn sentence))
+    sentence))
+
+(defn host-refusal
+  "A 403 for an [[unknown-host?]]; otherwise nil."
+  [sites request]
+  (when (unknown-host? sites request)
+    (response/sentence 403 (report-host! sites request))))
 
 (defn- own-origin? [{:keys [origins]} origin host]
   (when-let [authority (some-> (re-matches #"(?i)https?://(.+)" origin) second without-default-port)]

@@ -28,6 +28,11 @@
   [store kind object-name]
   ((case kind :queues overview/queue-summary, :logs overview/log-summary) (node/store-runtime store) object-name))
 
+(defn unconfigured-logs
+  "The names of the logs on the local replica that have no stored options, and are therefore never trimmed."
+  [store]
+  (overview/unconfigured-logs (node/store-runtime store)))
+
 (defn with-visible-logs
   "Calls `f`. In it, a node's metrics cover only the logs whose names satisfy `visible?`."
   [visible? f]

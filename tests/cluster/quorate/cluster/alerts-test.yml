@@ -193,6 +193,17 @@ tests:
         exp_alerts:
           - exp_labels: {log: a}
             exp_annotations: {summary: "A reader of the log a is more than 10,000 entries behind"}
+  - name: LogNeverTrimmed fires for a, not for b
+    interval: 1m
+    input_series:
+      - {series: 'quorate_log_unconfigured{log="a"}', values: '1x20'}
+      - {series: 'quorate_log_unconfigured{log="b"}', values: '0x20'}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: QuorateLogNeverTrimmed
+        exp_alerts:
+          - exp_labels: {log: a}
+            exp_annotations: {summary: "The log a has no stored options and is never trimmed: set them with quorate logs configure; quorate status prints the full command"}
   - name: MetricsTruncated fires for a, not for b
     interval: 1m
     input_series:

@@ -142,7 +142,8 @@
    [:get "/_explain" "listEvents" "List this server's recent events" {:returns (ok :Events)}]
    [:get "/_trends" "getTrends" "Read this server's recent rates and latencies" {:returns (ok :Trends)}]
    [:get "/metrics" "getMetrics" "Read the Prometheus metrics" {:returns (ok :text)}]
-   [:get "/_health" "checkHealth" "Check that this server can read and write" {:returns (ok :text), :access :public}]
+   [:get "/_health" "checkHealth" "Check that this server can read and write"
+    {:takes [:check_host], :returns (ok :text), :access :public}]
    [:get "/_alive" "checkAlive" "Check that this process responds" {:returns (ok :text), :access :public}]
    [:get "/_node" "getNode" "Read this server's release, storage and status" {:returns (ok :edn), :access :public}]
    [:get "/_openapi.json" "getDescription" "Read this description" {:returns (ok :json), :access :public}]])

@@ -72,6 +72,7 @@
    :upto             [(matching position) "The last entry to remove. Either this or all=true is required."]
    :log/all          [flag "Delete the log with its readers and options."]
    :force            [flag "Proceed even if no quorum, or no token, would remain."]
+   :check_host       [flag "Fail if other requests with this Host get 403, instead of adding a warning."]
    :by               [nonempty "The name of the replacement." :required]
    :to               [(matching "[^,]+(,[^,]+)*") "Member names, comma-separated, leader first." :required]})
 

@@ -131,7 +131,7 @@
                          options {:unconfigured flag})
      :LogSummary (object (assoc writable :name string, :count natural, :bytes natural, :readers natural
                                 :lag (doc natural "How many entries the slowest reader is behind."))
-                         capped)
+                         capped {:unconfigured flag})
      :LogPage    (listing :logs :LogSummary)
      :LogEntry   (object {:id string} payload)
      :LogEntries (object {:entries (arrays-of :LogEntry), :missed natural, :next string} {:restored flag})
@@ -167,7 +167,9 @@
                           :foreign (arrays-of :Foreigner)}
                          {:partitions (arrays-of :Partition), :draining strings, :replicas positive, :split_at string
                           :operations_only flag, :join_flags strings, :split (named :Split)
-                          :unsplittable (arrays-of :Oversized)})
+                          :unsplittable (arrays-of :Oversized), :unconfigured_logs (named :Unconfigured)})
+     :Unconfigured (doc (object {:count positive, :logs (array (object {:edn string} {:name string}))})
+                        "Logs without stored options, which are never trimmed. Names up to 20 readable ones.")
      :Split      (partial-object {:partition natural, :phase string, :copied_bytes natural, :total_bytes natural})
      :Oversized  (object {:partition natural, :reason string})
      :SplitPreview (object {:differences strings, :exists (doc flag "A partition already starts at this key.")})
