@@ -14,9 +14,11 @@
             [quorate.impl.queues.futures :as futures]
             [quorate.kv :as kv]
             [quorate.locks :as locks]
+            [quorate.queues :as q]
             [quorate.raft :as raft]
             [quorate.test :as qt])
-  (:import (java.util.concurrent CompletableFuture)
+  (:import (java.io Closeable)
+           (java.util.concurrent CompletableFuture)
            (quorate.impl.data.cache Source)))
 
 (set! *warn-on-reflection* true)
@@ -138,6 +140,13 @@
         (is (true? (awaited compared)))
         (is (every? #{:other :mine} (map awaited updates)))))))
 
+(deftest an-update-of-a-key-does-not-fail-on-a-local-read-that-was-stale
+  (let [store (:member *stores*)
+        f     #(do (when-not % (kv/put!! store :stale-update 5))
+                   (dec (long (refuse-zero (or % 0)))))]
+    (is (= 4 (:value (kv/update!! store :stale-update f {:consistency :local}))))
+    (is (= "Empty." (outcome #(kv/update!! store :no-update (fnil refuse-zero 0) {:consistency :local}))))))
+
 (deftest a-fence-applies-to-every-outcome
   (doseq [[kind store] *stores*
           :let         [a      (d/atom store [:fenced kind] 0)
@@ -175,6 +184,35 @@
                      (mapv #(doto (future (both %)) (deref 100 nil)) [:prefer-linearizable :linearizable])))]
       (is (= [[110 90] [110 90]] (mapv awaited results))))
     (is (= [110 90] (both :local)))))
+
+(deftest locks-jobs-and-log-entries-wait-for-a-reload
+  (doseq [[kind store] *stores*
+          :let         [id     [:visible kind]
+                        m      (doto (d/map store id) (swap! assoc :n 0))
+                        queue  (q/queue store id)
+                        reader (q/reader (doto (q/log store id) (q/append!! 0)) :reader)]]
+    (is (= [0] (into [] (take 1) reader)))
+    (let [seen (while-reloading
+                m
+                (fn []
+                  (kv/put!! *writer* (conj id :n) 1)
+                  (q/put!! queue 1)
+                  (q/append!! (q/log *writer* id) 1)
+                  (mapv #(doto (future (with-open [^Closeable _ (%)] (:n @m))) (deref 200 nil))
+                        [#(locks/acquire!! store id) #(q/take!! queue) #(doto reader first)])))]
+      (is (= [1 1 1] (mapv awaited seen)) kind))))
+
+(deftest a-lock-does-not-overtake-the-batch-that-released-it
+  (doseq [[kind store] *stores*
+          :let         [id        [:batch kind]
+                        a         (d/atom store id 0)
+                        grant     (locks/acquire!! *writer* id)
+                        seen      (future (with-open [^Closeable _ (locks/acquire!! store id)] @a))
+                        complete! cache/complete!]]
+    (is (eventually #(seq (:waiters (locks/info store id)))))
+    (with-redefs [cache/complete! (fn [& args] (Thread/sleep 100) (apply complete! args))]
+      (kv/txn!! *writer* {:then [[:put id 1] [:delete (:entry grant)]]})
+      (is (= 1 (awaited seen)) kind))))
 
 (defn- inject!
   "Passes the cache of `m` an event of the engine. With `entry`, that is the put of an earlier `value`."

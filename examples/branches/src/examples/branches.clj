@@ -30,7 +30,7 @@
 (defn transfer!
   "Moves `amount` at once. Returns true, or nil if the funds are insufficient."
   [{:keys [store] :as bank} from to amount]
-  (d/dosync store
+  (d/dosync [store {:consistency :linearizable}]
     (when (withdraw! bank from amount)
       (deposit! bank to amount)
       true)))
@@ -39,7 +39,7 @@
   "Like [[transfer!]], but the money is in transit until a worker credits it."
   [{:keys [store in-transit payments] :as bank} from to amount]
   (let [id (random-uuid)]
-    (d/dosync store
+    (d/dosync [store {:consistency :linearizable}]
       (when (withdraw! bank from amount)
         (swap! in-transit assoc id amount)
         (q/put! payments {:id id, :to to})

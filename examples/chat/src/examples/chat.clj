@@ -46,7 +46,7 @@
   "Reserves the name `who`, and tells the others. Returns true, or nil if somebody has that name: two people who choose
   it at the same time, on two servers, do not both get it."
   [{:keys [store people messages]} who]
-  (d/dosync store
+  (d/dosync [store {:consistency :linearizable}]
     (when-not (contains? @people who)
       (swap! people assoc who {:number (inc (count @people))})
       (swap! messages with-message who "is here.")

@@ -148,6 +148,13 @@
   [^Cache cache]
   (.deref ^Volatile (.-sources cache)))
 
+(defn reloading
+  "The sources that are being reloaded."
+  [^Cache cache]
+  (locking cache
+    (when (not= (count (sources cache)) (count (states cache)))
+      (filterv #(.deref ^Volatile (.-frozen ^Source %)) (vals (sources cache))))))
+
 (defn evicted?
   "True once `source` has left the cache. It then keeps its last state forever."
   [^Source source]

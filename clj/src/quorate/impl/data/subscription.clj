@@ -14,6 +14,8 @@
             [quorate.impl.data.view :as view]
             [quorate.impl.node :as node]
             [quorate.impl.node.kv-watches :as kv-watches]
+            [quorate.impl.queues.futures :as futures]
+            [quorate.impl.threads.background :as background]
             [quorate.impl.threads.pending :as pending]
             [quorate.impl.threads.runner :as runner]
             [quorate.impl.threads.task-queues :as task-queues])
@@ -88,26 +90,34 @@
 (defn- not-loaded []
   (errors/error :raft/unavailable "The data could not be loaded in time; nothing was done. Try again."))
 
-(defn- local-barrier!
-  "Blocks until the events of everything readable in the local replica have arrived, and returns their revision. Reads
-  can be ahead of events while a batch is being applied."
-  [^Cache cache ^Source source timeout-ms]
-  (let [k        (view/location (.-view source))
+(defn local-barrier!
+  "A future that completes once the events of everything readable in the local replica, or a client's gateway, have
+  arrived. Its value is their revision. Reads can be ahead of events while a batch is being applied."
+  ^Answer [^Cache cache ^Source source timeout-ms]
+  (let [rt       (.-rt cache)
+        k        (view/location (.-view source))
         request  (read/get-request encoded/coder (:local wire/consistencies) k)
-        readable (long @(read! cache request timeout-ms #(.getLong (wire/buffer %))))]
-    (loop [waited-ms 0]
-      (let [applied (long @(node/barrier! (.-rt cache) {:timeout-ms timeout-ms, :consistency :local} k))]
-        (cond
-          (<= readable applied)           applied
-          (< (long timeout-ms) waited-ms) (throw (not-loaded))
-          :else                           (do (Thread/sleep 1) (recur (inc waited-ms))))))))
+        readable (read! cache request timeout-ms #(.getLong (wire/buffer %)))
+        opts     {:timeout-ms timeout-ms, :consistency :local}
+        out      (Answer.)]
+    (letfn [(poll! [waited-ms]
+              (futures/on-complete!
+               (futures/attempt #(futures/all [readable (node/barrier! rt opts k)]))
+               (fn [[readable applied] failure]
+                 (cond
+                   failure                                (.completeExceptionally out failure)
+                   (<= (long readable) (long applied))    (.complete out applied)
+                   (< (long timeout-ms) (long waited-ms)) (.completeExceptionally out (not-loaded))
+                   :else                                  (background/later! rt 1 #(poll! (inc (long waited-ms))))))))]
+      (poll! 0))
+    out))
 
 (defn load!
   "Loads `source`, without a quorum if `local?`. Propagates read errors such as `:raft/unavailable`."
   [^Cache cache ^Source source timeout-ms local?]
   (let [begun    (cache/ready source)
         cells    (cells! cache (.-view source) (.-decode source) timeout-ms)
-        revision (if local? (local-barrier! cache source timeout-ms) @(barrier! cache source timeout-ms))]
+        revision @((if local? local-barrier! barrier!) cache source timeout-ms)]
     (if (or (cache/loaded! cache source begun cells revision) (cache/evicted? source))
       (.complete begun true)
       ;; Events were dropped during the load.

@@ -1,8 +1,9 @@
 (ns quorate.impl.data.visibility
-  "Makes locks, jobs and log entries act as memory barriers in a partitioned store.
+  "Makes locks, jobs and log entries act as memory barriers.
 
-  They arrive through the root group, which says nothing about how far this process has followed the partitions. Before
-  one is handed over, the open structures therefore catch up, and local reads are told to do so when next used."
+  They arrive through the root group, which says nothing about how far this process has followed the partitions. Even
+  within the root group they can overtake the cache, which publishes whole batches and may be reloading. Before one is
+  handed over, the open structures therefore catch up, and local reads are told to do so when next used."
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.data.cache :as cache]
             [quorate.impl.data.handle :as handle]
@@ -31,8 +32,9 @@
 
 (defn- behind [number]
   (errors/error :raft/unavailable
-                (str "The atoms, maps and sets that this process has open in partition " number
-                     " could not catch up with it. Restore that partition's quorum, or close them.")
+                (str "The atoms, maps and sets that this process has open in "
+                     (if (zero? (long number)) "the store" (str "partition " number))
+                     " could not catch up with it. Restore its quorum, or close them.")
                 {:partition number}))
 
 (defn- supervise!
@@ -47,32 +49,46 @@
                    :else                          (.completeExceptionally out (behind number)))]
     (runner/cancel-with! out (background/later! rt check-ms check))))
 
-(defn- catch-up-partition! [rt [_ sources :as group] wanted?]
-  (let [out (Answer.)]
-    (-> (subscription/barrier! (cache/of rt) (first sources) timeout-ms)
+(defn- catch-up-partition!
+  "The root group needs no quorum: what is handed over came through it, and only has to reach the cache as well."
+  [rt [number sources :as group] wanted?]
+  (let [out      (Answer.)
+        cache    (cache/of rt)
+        barrier! (if (zero? (long number)) subscription/local-barrier! subscription/barrier!)
         ;; A first load merges the events that have now arrived, but a reload serves the old state until it ends.
-        (futures/then (fn [_] (futures/all (mapv cache/ready (filter cache/state sources)))))
+        reloads  #(for [source (cache/reloading cache) :when (= number (cache/owner cache source))]
+                    (cache/ready source))]
+    (-> (barrier! cache (first sources) timeout-ms)
+        (futures/then (fn [_] (futures/all (reloads))))
         (futures/on-complete! #(if %2 (.completeExceptionally out %2) (.complete out nil))))
     (supervise! rt out group wanted? timeout-ms)
     out))
 
 (defn catch-up!
-  "Makes the writes acknowledged before this call visible to open structures and local reads. Returns nil if there is
-  nothing to wait for, and otherwise a future. That fails if a partition with open structures does not respond for some
-  seconds, or earlier once `(wanted?)` is false. Never blocks or throws."
+  "Makes the writes that preceded a lock, job or log entry visible to open structures and local reads. Returns nil if
+  there is nothing to wait for, and otherwise a future. That fails if a partition with open structures does not respond
+  for some seconds, or earlier once `(wanted?)` is false. Never blocks or throws."
   [rt wanted?]
-  (when-let [routes (partitions/routes rt)]
+  (let [routes (partitions/routes rt)
+        cache  (cache/of rt)]
     (futures/attempt
      (fn []
-       ;; First, so that it covers the structures that are opened from now on.
-       (node/refresh-local-reads! rt)
-       (let [cache (cache/of rt)]
-         (vreset! (promised cache) true)
-         (when-let [groups (seq (dissoc (group-by #(cache/owner cache %) (vals (cache/sources cache))) 0))]
+       (when routes
+         ;; First, so that it covers the structures that are opened from now on.
+         (node/refresh-local-reads! rt)
+         (vreset! (promised cache) true))
+       (when-let [sources (vals (cache/sources cache))]
+         (let [groups (if routes (group-by #(cache/owner cache %) sources) {0 sources})]
            (futures/then (futures/all (mapv #(catch-up-partition! rt % wanted?) groups))
                          (fn [_]
                            (when-not (identical? routes (partitions/routes rt))
                              (catch-up! rt wanted?))))))))))
+
+(defn catch-up-after-command!
+  "[[catch-up!]] for the result of a command, which the cache of an unpartitioned store has unless it is reloading."
+  [rt wanted?]
+  (when (or (partitions/partitioned? rt) (seq (cache/reloading (cache/of rt))))
+    (catch-up! rt wanted?)))
 
 (defn transient-failure?
   "True if a [[catch-up!]] that ended with `failure` is worth repeating."

@@ -201,7 +201,17 @@
         out         (node/answer (runtime store))]
     (txn/check-expiry opts)
     (proceed! out (reads/get-with store (coder-of store) key opts)
-              (fn [current] (update-step! store key f opts out deadline-ns 1 current)))
+              (fn [current]
+                (try
+                  (update-step! store key f opts out deadline-ns 1 current)
+                  (catch Throwable failure
+                    (when-not (= :local (:consistency opts))
+                      (throw failure))
+                    ;; No guard checks the stale value that it may have come from.
+                    (proceed! out (reads/get-with store (coder-of store) key (dissoc opts :consistency))
+                              #(if (= (:mod-revision current) (:mod-revision %))
+                                 (throw failure)
+                                 (update-step! store key f opts out deadline-ns 2 %)))))))
     ;; While `f` runs, there is no request for close to fail.
     (node/fail-on-close! (runtime store) out)
     out))

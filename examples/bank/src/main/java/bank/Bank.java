@@ -2,6 +2,7 @@ package bank;
 
 import java.util.Map;
 import quorate.java.Codec;
+import quorate.java.Consistency;
 import quorate.java.KvStore;
 import quorate.java.SharedMap;
 
@@ -30,7 +31,7 @@ public final class Bank {
             accounts.merge(from, -amount, Long::sum);
             accounts.merge(to, amount, Long::sum);
             return true;
-        });
+        }, Consistency.LINEARIZABLE);
     }
 
     /** All balances, from memory. */
