@@ -22,7 +22,8 @@
             [quorate.impl.locks.grant :as grant]
             [quorate.impl.locks.inspection :as inspection]
             [quorate.impl.locks.java-lock :as java-lock]
-            [quorate.impl.node :as node]))
+            [quorate.impl.node :as node]
+            [quorate.impl.node.claims :as claims]))
 
 (set! *warn-on-reflection* true)
 
@@ -44,10 +45,14 @@
       :on-lost f      called once with the grant if the lock is lost before it is released
 
   Fails with ex-info `:locks/timeout`, or `:raft/shutdown` if the store is closed. A timeout, cancelling the future, or
-  interrupting a thread blocked on it removes the caller from the wait queue. Not reentrant; see [[lock]]."
+  interrupting a thread blocked on it removes the caller from the wait queue. Not reentrant; see [[fenced-lock]].
+
+  A timed `deref` or `get` does not end the wait. If the future is then dropped unread, its claim is released with a
+  warning once it has been garbage collected."
   ([store name] (acquire! store name nil))
   ([store name opts]
-   (acquire store name opts false)))
+   (let [source (acquire store name opts false)]
+     (.claim (claims/handover (node/store-runtime store) source {:kind :lock, :name name} grant/release-if-held!)))))
 
 (defn acquire!!
   "Blocking [[acquire!]]: returns the grant or throws."

@@ -15,7 +15,7 @@ import java.util.concurrent.TimeoutException;
  * <p>{@code @answer} throws the failure itself, with the waiting thread's stack, instead of an ExecutionException. The same holds for futures
  * derived by {@code thenApply} and similar methods. A callback may wait for it; the callbacks after it continue meanwhile.
  */
-public final class Answer extends CompletableFuture<Object> implements IDeref, IBlockingDeref, IPending {
+public class Answer extends CompletableFuture<Object> implements IDeref, IBlockingDeref, IPending {
     private final boolean claim;
 
     /** An answer that is not complete yet. */
@@ -23,7 +23,7 @@ public final class Answer extends CompletableFuture<Object> implements IDeref, I
         this(false);
     }
 
-    private Answer(boolean claim) {
+    Answer(boolean claim) {
         this.claim = claim;
     }
 

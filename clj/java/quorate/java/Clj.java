@@ -24,7 +24,7 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ConcurrentMap;
 import java.util.concurrent.ExecutionException;
 import java.util.function.Function;
-import quorate.impl.Answer;
+import quorate.impl.Claim;
 import quorate.impl.Vars;
 
 /** The bridge from the Java API to Clojure. */
@@ -223,32 +223,14 @@ final class Clj {
     }
 
     /**
-     * Like {@link #then}, for a resource that the caller will own. It is released if the future is cancelled or times
-     * out, or if its {@code get} is interrupted.
+     * Like {@link #then}, for a resource that the caller will own. It is released if the future is cancelled, completed
+     * by a timer or abandoned, or if its {@code get} is interrupted.
      */
     @SuppressWarnings("unchecked")
     static <T> CompletableFuture<T> handedOver(Callable<Object> answer, Function<Object, T> convert) {
-        CompletableFuture<Object> source = (CompletableFuture<Object>) asked(answer);
-        CompletableFuture<T> result = (CompletableFuture<T>) Answer.claim();
-        source.whenComplete((value, failure) -> {
-            if (failure != null) {
-                result.completeExceptionally(failure(failure));
-                return;
-            }
-            try {
-                if (!result.complete(convert.apply(value)) && value != null) {
-                    close(value);
-                }
-            } catch (QuorateException refused) {
-                result.completeExceptionally(refused);
-            }
-        });
-        result.whenComplete((value, failure) -> {
-            if (failure != null) {
-                source.cancel(true);
-            }
-        });
-        return result;
+        CompletableFuture<?> asked = asked(answer);
+        return (CompletableFuture<T>)
+                (asked instanceof Claim claim ? claim.converted(convert::apply, Clj::failure) : asked);
     }
 
     /** Waits for a future and unwraps its failure. */

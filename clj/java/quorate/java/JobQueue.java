@@ -138,6 +138,9 @@ public final class JobQueue<T> {
     /**
      * Claims the first ready job, waiting if necessary. Cancel the future or interrupt its {@code get} to stop waiting.
      *
+     * <p>To bound the wait, use {@link #poll}. A timed {@code get} does not end it: if the future is then dropped, it
+     * may hold a job until it has been garbage collected. The job is then released, with a warning.
+     *
      * @return the job, which the caller must close
      */
     public CompletableFuture<Job<T>> take() {

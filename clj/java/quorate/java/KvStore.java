@@ -542,13 +542,26 @@ public final class KvStore implements AutoCloseable {
     // Locks.
 
     /**
-     * Returns a distributed lock, which is released if its holder dies. Prefer {@link #acquire}, which supports
-     * fencing. It is reentrant by name: the holding thread can lock and unlock it through any object from this store.
+     * Returns a distributed lock with a fencing token, which is released if its holder dies. It is reentrant by name:
+     * the holding thread can lock and unlock it through any object from this store, including those of {@link #lock}.
+     *
+     * <p>No lock is granted without a quorum, so prefer {@link Lock#tryLock(long, TimeUnit)}. That acquires a free lock
+     * however short its timeout, waiting up to the command timeout for the reply. It returns false once its timeout has
+     * passed and there has been no leader for two seconds.
      *
      * @param name identifies the lock across the cluster
-     * @return a lock without support for conditions. Use {@link Lock#tryLock(long, TimeUnit)}, since no lock is granted
-     *     without a quorum. That method acquires a free lock however short its timeout, waiting up to the command
-     *     timeout for the reply
+     * @return a lock whose loss is logged, reported to {@link ServerOptions#onError}, and thrown by {@code unlock}
+     */
+    public FencedLock fencedLock(String name) {
+        Args.given(name, "name");
+        return Locks.fencedLock(structures(), keys.key(name));
+    }
+
+    /**
+     * Like {@link #fencedLock}, but without a fencing token, and {@code unlock} returns normally after a loss.
+     *
+     * @param name identifies the lock across the cluster
+     * @return a lock whose {@code unlock} waits up to a second for the release to commit
      */
     public Lock lock(String name) {
         Args.given(name, "name");
@@ -557,6 +570,9 @@ public final class KvStore implements AutoCloseable {
 
     /**
      * Acquires a fair lock. Cancel the future or interrupt its {@code get} to stop waiting.
+     *
+     * <p>To bound the wait, use {@link LockOption#timeout}. A timed {@code get} does not end it: if the future is then
+     * dropped, it may hold the lock until it has been garbage collected. The lock is then released, with a warning.
      *
      * @param name identifies the lock across the cluster
      * @param options such as a timeout or a number of permits

@@ -17,6 +17,7 @@
             [quorate.impl.machine.transfer :as transfer]
             [quorate.impl.machine.user-snapshots :as user-snapshots]
             [quorate.impl.node :as node]
+            [quorate.impl.node.claims :as claims]
             [quorate.impl.node.closing :as closing]
             [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.node.connecting :as connecting]
@@ -226,6 +227,7 @@
              :cache           (atom nil)   ; of quorate.impl.data.cache
              :unconfirmed     (AtomicLong.)   ; see quorate.impl.data.confirmation
              :wait-queues     (atom {})
+             :claims          (claims/registry)
              :queues          (atom {})
              :gauges          (atom {})    ; from [metric help] to functions that return [labels value] pairs
              :handles         (handles/registry)

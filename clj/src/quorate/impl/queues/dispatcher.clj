@@ -11,6 +11,7 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.data.visibility :as visibility]
             [quorate.impl.node :as node]
+            [quorate.impl.node.claims :as claims]
             [quorate.impl.queues.active :as active]
             [quorate.impl.queues.arrivals :as arrivals]
             [quorate.impl.queues.entries :as entries]
@@ -23,10 +24,10 @@
             [quorate.impl.threads.background :as background]
             [quorate.impl.threads.runner :as runner]
             [quorate.impl.threads.task-queues :as task-queues])
-  (:import (java.util ArrayDeque)
+  (:import (java.util ArrayDeque ArrayList)
            (java.util.concurrent CompletableFuture)
            (java.util.function Predicate)
-           (quorate.impl Answer)))
+           (quorate.impl Answer Handover)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -66,6 +67,29 @@
       (recur dispatcher)
       taker)))
 
+(defn- next-takers!
+  "Dequeues up to `n` consumers. One that is waiting right now overtakes those that have probably been abandoned, or a
+  program that repeats `take().get(timeout)` would never be first in line."
+  [{:keys [^ArrayDeque waiting] :as dispatcher} ^long n]
+  (locking waiting
+    (let [chosen (ArrayList.)
+          takers (.iterator waiting)]
+      (loop [overtaking? false]
+        (when (and (< (.size chosen) n) (.hasNext takers))
+          (let [{:keys [^Handover handover] :as taker} (.next takers)]
+            (cond
+              (done? taker)
+              (recur overtaking?)
+
+              (and handover (if overtaking? (not (.awaited handover)) (.idle handover)))
+              (recur true)
+
+              :else
+              (do (.remove takers)
+                  (.add chosen taker)
+                  (recur overtaking?))))))
+      (into (vec chosen) (take-while some?) (repeatedly (- n (.size chosen)) #(next-taker! dispatcher))))))
+
 (defn- fail-all! [{:keys [rt] :as dispatcher} failure]
   (runner/offer-each! (:callbacks rt)
                       #(.completeExceptionally ^Answer (:out %) failure)
@@ -78,15 +102,16 @@
   [dispatcher job {:keys [^Answer out queue opts] :as taker}]
   (cond
     (nil? taker)                                       (job/finish! job job/release)
-    (not (.complete out (job/assign! job queue opts))) (recur dispatcher job (next-taker! dispatcher))))
+    (not (.complete out (job/assign! job queue opts))) (recur dispatcher job (first (next-takers! dispatcher 1)))))
 
 (defn- distribute!
   "Delivers each job in its own callback, so that consumers do not block each other."
   [{:keys [rt] :as dispatcher} jobs attempts-max]
-  (let [exhausted? #(and attempts-max (> (long (:attempt %)) (long attempts-max)))]
+  (let [exhausted? #(and attempts-max (> (long (:attempt %)) (long attempts-max)))
+        usable     (filterv (complement exhausted?) jobs)]
     (runner/offer-each! (:callbacks rt)
                         (fn [[job taker]] (hand-over! dispatcher job taker))
-                        (into [] (comp (remove exhausted?) (map (fn [job] [job (next-taker! dispatcher)]))) jobs))
+                        (mapv vector usable (concat (next-takers! dispatcher (count usable)) (repeat nil))))
     (doseq [job jobs, :when (exhausted? job)]
       (job/finish! (update job :attempt dec)
                    (job/dead job "On every attempt, the job was released or its process exited.")))))
@@ -334,10 +359,14 @@
   "See [[quorate.queues/take!]]. Workers also pass `:on-lost`; see [[job/assign!]]."
   ^Answer [queue {:keys [timeout-ms] :as opts}]
   (let [out        (Answer/claim)
-        taker      {:out out, :queue queue, :opts opts, :found-empty (when timeout-ms (CompletableFuture.))}
+        ;; Workers never abandon a wait.
+        handover   (when-not (:on-lost opts)
+                     (claims/handover (:rt queue) out {:kind :queue, :name (:name queue)} #(job/finish! % job/release)))
+        taker      {:out out, :handover handover, :queue queue, :opts opts
+                    :found-empty (when timeout-ms (CompletableFuture.))}
         dispatcher (doto (enqueue! queue taker) poll!)]
     (when timeout-ms
       (unless-answered! out timeout-ms
                         #(let [{:keys [last?] :as taker} (last-poll! dispatcher taker)]
                            (on-timeout! taker (- (long (:timeout-ms queue)) (long (if last? 0 timeout-ms)))))))
-    out))
+    (if handover (.claim ^Handover handover) out)))
