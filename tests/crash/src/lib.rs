@@ -29,4 +29,4 @@ pub mod tally;
 pub mod torture;
 pub mod workdir;
 
-pub use quorate_linear::{linear, rng};
+pub use quorate_linear::{linear, rng, serializable};

@@ -1,6 +1,7 @@
-//! Shared by `tests/crash` and `tests/simulation`: the linearizability check of histories ([`linear`]), and seeded random numbers
-//! ([`rng`]).
+//! Shared by the tests that inject faults: checks of histories ([`linear`], [`serializable`]), and seeded random numbers
+//! ([`rng`]). The program `check-history` serves the tests that run in a JVM.
 #![forbid(unsafe_code)]
 
 pub mod linear;
 pub mod rng;
+pub mod serializable;

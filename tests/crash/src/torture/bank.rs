@@ -1,7 +1,7 @@
 //! The multi-key workload: transfers between accounts, and reads of one, several or all of them.
 //!
 //! An account is one number that holds both its balance and its version, so every response tells where its transaction
-//! belongs in the order of each account. [`super::serializable`] checks these orders.
+//! belongs in the order of each account. [`crate::serializable`] checks these orders.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -12,9 +12,9 @@ use quorate_engine::Failure;
 
 use super::clients::Processes;
 use super::history::Status;
-use super::serializable::{ACCOUNTS, Step, Transaction, VERSION};
 use crate::process::{Answer, PATIENCE};
 use crate::rng::Rng;
+use crate::serializable::{ACCOUNTS, Step, Transaction, VERSION};
 
 /// Clients of each process.
 const CLIENTS: usize = 2;

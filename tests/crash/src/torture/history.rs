@@ -11,18 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::porcupine;
 use crate::linear::{ABSENT, Act, Operation, Value, Verdict, check, relevant};
-
-/// How an operation ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Status {
-    /// It succeeded with the result `out`.
-    Ok,
-    /// It had no effect and never will.
-    Fail,
-    /// It may have had an effect, or may still have one.
-    Unknown,
-}
+pub use crate::serializable::Status;
 
 /// One operation, as a line of a history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -15,7 +15,6 @@ pub mod history;
 pub mod locked;
 mod porcupine;
 pub mod proxy;
-mod serializable;
 mod splits;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,6 +30,7 @@ use serde::Serialize;
 use crate::cluster::{Cluster, Tuning, eventually};
 use crate::disk::{self, Disk};
 use crate::rng::Rng;
+use crate::serializable;
 use crate::tally::Tally;
 use crate::workdir::WorkDir;
 use bank::Bank;

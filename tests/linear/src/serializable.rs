@@ -1,4 +1,4 @@
-//! Checks that a history of [`super::bank`] is strictly serializable.
+//! Checks that a history of transfers between accounts is strictly serializable.
 //!
 //! Versions fix the order on each account, so no search is needed: the acknowledged transactions must have one order
 //! that agrees with these and with real time. Transactions with an unknown outcome show only as gaps between versions.
@@ -6,42 +6,60 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Serialize;
-
-use super::history::Status;
+use serde::{Deserialize, Serialize};
 
 /// The number of accounts. Each starts at 0 and may be overdrawn.
 pub const ACCOUNTS: usize = 10;
 /// An account's number is its version times this, plus its balance.
 pub const VERSION: i64 = 1_000_000_000;
 
+/// How an operation ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Status {
+    /// It succeeded with the result `out`.
+    Ok,
+    /// It had no effect and never will.
+    Fail,
+    /// It may have had an effect, or may still have one.
+    Unknown,
+}
+
 /// What a transaction does to one account.
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Step {
+    /// Below [`ACCOUNTS`].
     pub account: usize,
     /// `None` for a read.
     pub amount: Option<i64>,
 }
 
 impl Step {
+    /// Reads `account`.
     pub fn read(account: usize) -> Step {
         Step { account, amount: None }
     }
 
+    /// Adds `amount` to the balance of `account`, and one to its version.
     pub fn add(account: usize, amount: i64) -> Step {
         Step { account, amount: Some(amount) }
     }
 }
 
 /// A line of the history.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Transaction {
+    /// The process that ran it.
     pub process: usize,
+    /// At most one for each account.
     pub steps: Vec<Step>,
     /// The number of each account after its step (`-` if absent), or the error.
     pub out: String,
+    /// When it was called. 0 allows it to read any earlier state.
     pub call_ns: u64,
+    /// When it returned.
     pub return_ns: u64,
+    /// How it ended.
     pub status: Status,
 }
 
@@ -131,7 +149,11 @@ fn check_order(acknowledged: &[Acknowledged]) -> Result<(), String> {
         let is_next = |seen: &Seen| places[seen.step.account].first().is_some_and(|(next, _)| *next == seen.place());
         let mut begun = calls.range(..=(first_return, usize::MAX));
         let Some(&(_, at)) = begun.find(|(_, at)| acknowledged[*at].1.iter().all(is_next)) else {
-            return Err(format!("No serial order has a place for {:?}", acknowledged[stuck].0));
+            let (one, seen) = &acknowledged[stuck];
+            let earlier =
+                seen.iter().filter(|seen| !is_next(seen)).filter_map(|seen| places[seen.step.account].first());
+            let earlier = Vec::from_iter(earlier.map(|(_, at)| acknowledged[*at].0).take(1));
+            return Err(format!("No serial order has a place for {one:?}, which must follow {earlier:?}"));
         };
         let (one, seen) = &acknowledged[at];
         calls.remove(&(one.call_ns, at));
@@ -169,6 +191,14 @@ mod tests {
             assert_eq!(check(&[transfer(Status::Ok), audit(5, seen)]), Ok(()));
             assert_eq!(check(&[transfer(Status::Unknown), audit(50, seen)]), Ok(()));
         }
+    }
+
+    #[test]
+    fn a_read_without_a_call_time_may_be_stale_but_not_fractured() {
+        let late = |one| Transaction { call_ns: 0, return_ns: 60, ..one };
+        assert_eq!(check(&[transfer(Status::Ok), late(audit(50, &[]))]), Ok(()));
+        let fractured = late(ok(50, &[(Step::read(0), 1, -5), (Step::read(1), 0, 0)]));
+        assert!(check(&[transfer(Status::Ok), fractured]).is_err_and(|found| found.contains("return_ns: 60")));
     }
 
     #[test]
