@@ -1,5 +1,5 @@
 # A command that lacks a tool names it and stops. `make deps` installs missing Debian packages.
-.PHONY: help deps build servers test test-clients test-released test-console openapi test-deployments test-packages test-platforms verify fix repl demo cluster jar dist clean bench profile bench-report bench-drop-in bench-coordination bench-clients bench-store bench-ycsb scale powercut torture damage eio full soak fuzz verify-data sim mutants upgrade model growth churn
+.PHONY: help deps build servers test test-clients test-released test-console openapi test-deployments test-packages test-platforms verify fix repl demo cluster jar dist clean bench profile bench-report bench-drop-in bench-coordination bench-clients bench-store bench-ycsb scale powercut torture damage eio full soak fuzz verify-data sim mutants upgrade model history growth churn
 .DEFAULT_GOAL := help
 
 help:    ## list the commands
@@ -43,6 +43,8 @@ upgrade: deps    ## upgrade three servers of an earlier release one by one, unde
 	@dev/upgrade.sh "$(FROM)"
 model: deps    ## check queues, logs, locks and atoms against a model, under random faults: SEEDS=30 FROM=1 STEPS=500
 	@lein run -m quorate.model $(or $(FROM),1) $(or $(SEEDS),30) $(or $(STEPS),500)
+history: deps    ## check transactions, cached reads and locks of the JVM APIs under faults: SEEDS=10 FROM=1 PHASES=10
+	@lein run -m quorate.history $(or $(FROM),1) $(or $(SEEDS),10) $(or $(PHASES),10)
 growth: deps    ## run a bank through clients while its store grows to eight partitions on five servers, with crashes
 	@lein run -m quorate.growth
 openapi: deps    ## test the OpenAPI description with schemathesis and a generated client: EXAMPLES=20 SEED=1

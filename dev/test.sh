@@ -55,7 +55,7 @@ plans=(determinism:: regressions::)
 # What the JVM needs. The small test makes Cargo use the features that tests need; without it, the engine would be compiled twice.
 library() {
     run "Library" cargo build --locked --profile "$QUORATE_PROFILE" --workspace --features quorate-bridge/echo \
-        --lib --test dependencies
+        --lib --bin check-history --test dependencies
     return "$status"
 }
 
@@ -185,7 +185,8 @@ if ! wait "${lanes[0]}"; then
 fi
 unset 'lanes[0]'
 QUORATE_LIBRARY=$(realpath -- "${CARGO_TARGET_DIR:-target}/$QUORATE_PROFILE/libquorate.so")
-export QUORATE_LIBRARY
+QUORATE_CHECK_HISTORY=$(dirname -- "$QUORATE_LIBRARY")/check-history
+export QUORATE_LIBRARY QUORATE_CHECK_HISTORY
 
 lane one_jvm
 lane meanwhile
