@@ -55,9 +55,11 @@
 
 (defn- host-problem
   "A future of why other requests with this `Host` get 403, or of nil. It is `:unknown` if the tokens are."
-  [{:keys [sites tokens tokens-known] :as context} request ms]
-  (if (and (sites/unknown-host? sites request) (access/anonymous-client? context request))
-    (-> (if (= :unknown tokens) (.copy ^CompletableFuture (tokens-known)) (done tokens))
+  [{:keys [sites tokens-fn tokens-known] :as context} request ms]
+  (if (and tokens-fn (sites/unknown-host? sites request) (access/anonymous-client? context request))
+    ;; Not the context's :tokens: on a public route, those are only this server's own while the rest are unknown.
+    (-> (let [tokens (tokens-fn)]
+          (if (= :unknown tokens) (.copy ^CompletableFuture (tokens-known)) (done tokens)))
         (fail-after ms)
         (then #(when (= {} %) (sites/report-host! sites request)))
         (otherwise (constantly :unknown)))

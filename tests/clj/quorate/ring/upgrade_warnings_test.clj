@@ -82,4 +82,9 @@
       (is (answers #"^400 check_host" open "kv.example" "/_health" "check_host=yes"))
       (testing "but not a host that is served"
         (is (answers #"^200 ok\n\z" open "kv.example" "/_health" "check_host=true"))
-        (is (answers #"^200 ok\n\z" (handler {:admin-token api/admin}) "quorate.svc" "/_health" "check_host=true"))))))
+        (is (answers #"^200 ok\n\z" (handler {:admin-token api/admin}) "quorate.svc" "/_health" "check_host=true")))
+      (testing "nor any host once the cluster has a token"
+        (api/with-token (api/serve (qt/node cluster "a")) {:admin true})
+        (is (answers #"^200 ok\n\z" open "quorate.svc" "/_health" "check_host=true"))
+        (with-redefs [token-cache/current (constantly :unknown)]
+          (is (answers #"^200 ok\n\z" open "quorate.svc" "/_health" "check_host=true")))))))
