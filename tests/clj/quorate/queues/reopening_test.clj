@@ -36,6 +36,7 @@
           :let  [id     (random-uuid)
                  handle (open store id opts)]]
     (is (identical? handle (open store id opts)))
+    (is (true? (contains? (hash-set handle store) (open store id opts))))
     (is (not= handle (open store id (assoc opts :timeout-ms 59999))))
     (q/delete!! handle)
     (is (identical? handle (open store id opts))))
@@ -109,7 +110,7 @@
           rt    (:quorate.raft/runtime store)
           sizes (fn []
                   (System/gc)
-                  (mapv (fn [^Map m] (locking m (.size m))) ((juxt :interned :confirmed) (:handles rt))))]
+                  (mapv (fn [^Map m] (locking m (.size m))) ((juxt :interned :confirmed) @(:handles rt))))]
       (doseq [open [q/queue q/log], i (range 20)]
         (q/delete!! (open store i limit)))
       (is (eventually 60 #(= [0 0] (sizes))))

@@ -13,9 +13,11 @@
 ;; A handle's *key* is a map of the `:id` of its `catalog/target`, the `:changes` that it makes to the stored options,
 ;; and whatever else distinguishes it. The handle refers to its key, so both leave `:interned` together.
 
-(defn registry []
-  {:interned  (WeakHashMap.)
-   :confirmed (LinkedHashMap. 16 (float 0.75) true)}) ; from ids to handles, least recently used first
+(defn registry
+  "Behind a reference, because hashing a handle hashes its runtime, and would otherwise come back to the handle."
+  []
+  (delay {:interned  (WeakHashMap.)
+          :confirmed (LinkedHashMap. 16 (float 0.75) true)})) ; from ids to handles, least recently used first
 
 (defn- key-of [handle]
   (::key (meta handle)))
@@ -23,7 +25,7 @@
 (defn intern!
   "The handle with the key `k`, which is `handle` if there is none."
   [rt k handle]
-  (let [^Map interned (:interned (:handles rt))]
+  (let [^Map interned (:interned @(:handles rt))]
     (locking interned
       (or (some-> ^WeakReference (.get interned k) .get)
           (let [handle (vary-meta handle assoc ::key k)]
@@ -35,11 +37,11 @@
 (defn confirmed
   "The confirmed handle with the key `k`, or nil."
   [rt k]
-  (let [^Map by-id (:confirmed (:handles rt))]
+  (let [^Map by-id (:confirmed @(:handles rt))]
     (some #(when (= k (key-of %)) %) (locking by-id (.get by-id (:id k))))))
 
 (defn- update-confirmed! [rt id f]
-  (let [^Map by-id (:confirmed (:handles rt))]
+  (let [^Map by-id (:confirmed @(:handles rt))]
     (locking by-id
       (if-let [handles (not-empty (vec (f (.get by-id id))))]
         (.put by-id id handles)
