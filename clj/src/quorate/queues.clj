@@ -141,7 +141,8 @@
   "Takes the first ready job and returns a CompletableFuture of it. `@job` is its value, `(:id job)` its id, and
   `(:attempt job)` counts from 1. This process holds it until [[done!]], [[retry!]], [[dead!]] or [[release!]]. If the
   job is closed or the process crashes first, the attempt has failed and the job is requeued at its original position.
-  To stop waiting, cancel the future or interrupt a thread blocked on it. `opts`:
+  To stop waiting, cancel the future or interrupt a thread blocked on it. A timed deref does not stop it; the job of a
+  future that is dropped unread is released after a garbage collection. `opts`:
 
       :timeout-ms n   yields nil if no job arrives in time; by default, waits forever
       :within-ms n    an optional visibility timeout: requeues the job unless it is finished in time
