@@ -9,12 +9,15 @@
   - Each structure is a view of keys in a `quorate.kv` store. An atom is one key, a map has one key per entry, such as
     `[:users 42]`, and a set has one per element.
   - **`@`** reads the local cache. It never blocks and reflects this process's own writes. `(deref ref ms default)` is
-    a linearizable read that returns `default` on timeout.
+    a linearizable read that returns `default` on timeout. [[staleness]] bounds the age of the cache. After a client has
+    failed, `@` returns the last value, or throws with `:throw-when-failed?`; see `quorate.kv/connect`.
   - **`swap!`**, `reset!`, `compare-and-set!` and the like block until the change commits. They use optimistic
     concurrency: the function is retried if anything it read has changed. In a map, only the entries it accessed can
     conflict.
   - **Watches** run in order, each on its own thread, in every process that added one. `swap!` does not wait for them.
-    Changes that are concurrent, or arrive faster than a watch handles them, may be coalesced.
+    Changes that are concurrent, or arrive faster than a watch handles them, may be coalesced. Watches follow the cache:
+    the first old value is what `@` shows when the watch is added, so the first change may be a write that had already
+    been acknowledged to another process. To exclude those, call `(deref ref ms default)` first.
   - **Validators** reject this process's changes, as in Clojure. Invalid changes made by other processes are reported
     to `:error-fn`.
   - **`.close`** stops a reference's watches. The cache is freed soon after the last reference is closed; see also
@@ -145,6 +148,21 @@
   [store]
   (handle/opened (cache/of (node/store-runtime store))))
 
+(defn staleness
+  "Returns how many milliseconds ago the cache of `ref`, an atom, map or set, was last known to be current: `@ref`
+  reflects every write that was acknowledged, to any process, longer ago than that. Never blocks.
+
+  The first call counts from when the structure was loaded, so make it right after opening. It starts two read barriers
+  a second for the structure's partition, which continue while the structure is cached. The result then stays below
+  about a second. It grows while this process cannot reach a quorum, while the structure is being reloaded, and once it
+  has left the cache or the store is closed. Throws ex-info `:raft/invalid` for any other reference."
+  [ref]
+  (when-not (ref/structure? ref)
+    (throw (errors/error :raft/invalid
+                         (str "Staleness is tracked only for the atoms, maps and sets of quorate.data. "
+                              "Code that depends on a lock or a leader should fence its writes with the grant."))))
+  (handle/staleness! (first (ref/handle-of ref))))
+
 ;; ------------------------------------------------------------------------------------------------------- changing
 
 (defn send
@@ -238,8 +256,9 @@
   (ref/await! ref))
 
 (defn changes
-  "Returns a change feed of `[old new]` pairs for `ref`, starting now. Reducing or iterating blocks for the next change
-  until the feed or the store is closed. Not thread-safe. Changes are coalesced for a consumer more than 1,024 behind."
+  "Returns a change feed of `[old new]` pairs for `ref`, starting from what `@ref` shows now, like a watch. Reducing or
+  iterating blocks for the next change until the feed or the store is closed. Not thread-safe. Changes are coalesced for
+  a consumer more than 1,024 behind."
   ^java.io.Closeable [ref]
   (apply feed/feed (ref/handle-of ref)))
 

@@ -101,9 +101,11 @@
       :connect-timeout-ms   10000; raise it to wait for a cluster that is still starting
       :this-server          the name in `d/members` and of lock holders (\"client-\" and a random suffix)
       :group                a group of `quorate.raft/start-group`
+      :throw-when-failed?   true: once the client has failed (see below), reading an atom, map or set of `quorate.data`
+                            throws too, instead of returning its last value
 
   As in `quorate.raft.configuration`: `:default-command-timeout` (10000 here) `:session-ms` (at most 300000) `:pause-ms
-  :readers :writers :error-fn :leader-change-fn :close-fn :log-level`.
+  :transaction-consistency :readers :writers :error-fn :leader-change-fn :close-fn :log-level`.
 
   Throws ex-info `:raft/config`, `:raft/denied` (token), `:raft/refused` (wrong port, certificate or state machine) or
   `:raft/unavailable` (timeout). If its token is revoked later, or the cluster is replaced, the client closes itself:

@@ -91,6 +91,17 @@ public final class ClientOptions {
     }
 
     /**
+     * Makes shared data throw {@link QuorateException} once this client has failed permanently, because its token was
+     * revoked or the cluster was restored. By default, reads keep returning the last cached values. An outage is not a
+     * failure; see {@link View#staleness} for that.
+     *
+     * @return this object
+     */
+    public ClientOptions throwWhenFailed() {
+        return with("throw-when-failed?", true);
+    }
+
+    /**
      * Sets a numeric configuration key.
      *
      * @param name the key without its colon, such as {@code default-command-timeout}

@@ -464,6 +464,15 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
     }
 
     /**
+     * Returns how long ago the cache was last known to be current; see {@link View#staleness}. Never blocks.
+     *
+     * @return an upper bound on the age of the cached contents
+     */
+    public Duration staleness() {
+        return view.staleness();
+    }
+
+    /**
      * Calls a listener for each later change, in order. Changes may be coalesced if they are concurrent or the listener
      * is slow.
      *

@@ -22,6 +22,7 @@ public class View<T> implements AutoCloseable {
     private static final IFn ADD_WATCH = Clj.function("clojure.core", "add-watch");
     private static final IFn REMOVE_WATCH = Clj.function("clojure.core", "remove-watch");
     private static final IFn WAIT_FOR = Clj.function("quorate.data", "wait-for");
+    private static final IFn STALENESS = Clj.function("quorate.data", "staleness");
     private static final IFn SWAP = Clj.function("clojure.core", "swap!");
     private static final IFn SEND = Clj.function("quorate.data", "send");
     private static final IFn OVERWRITE = Clj.function("quorate.impl.data.overwrite", "overwrite!");
@@ -40,12 +41,26 @@ public class View<T> implements AutoCloseable {
 
     /**
      * Returns the cached value. It includes this process's own writes; other writes arrive shortly after they commit.
-     * Once the store is closed, it returns the last value.
+     * Once the store is closed, it returns the last value, but see {@link ClientOptions#throwWhenFailed}.
      *
      * @return the value, which must not be mutated
      */
     public T get() {
         return read.apply(raw());
+    }
+
+    /**
+     * Returns how long ago the cache was last known to be current: {@link #get} reflects every write that was
+     * acknowledged, to any process, longer ago than that. Never blocks.
+     *
+     * <p>The first call counts from when the data was loaded, and starts checks in the background, so make it right
+     * after opening. From then on the result stays below about a second, and grows while the cluster is out of reach.
+     *
+     * @return an upper bound on the age of the cached value
+     * @throws QuorateException for the view of a leader, which is not shared data
+     */
+    public Duration staleness() {
+        return Duration.ofMillis((Long) Clj.call(() -> STALENESS.invoke(ref)));
     }
 
     /** The value as Clojure has it. */
@@ -56,6 +71,9 @@ public class View<T> implements AutoCloseable {
     /**
      * Calls a listener for each later change, in order. Changes may be coalesced if they are concurrent or the listener
      * is slow. If the old value cannot be decoded, the listener gets null for it.
+     *
+     * <p>Listeners follow the cache: the first old value is what {@link #get} returns during this call, so the first
+     * change may be a write that had already been acknowledged to another process.
      *
      * @param listener receives the old and new contents; its exceptions are logged
      * @return a handle that removes the listener

@@ -97,6 +97,15 @@
      (errors/from-code code message {:closed? true})
      (worded rt shutdown))))
 
+(defn check-not-failed
+  "Guards a read of a cache: throws the error of a client that has failed permanently and has `:throw-when-failed?`."
+  [^Inside rt]
+  (when (and (.-client? rt) (:throw-when-failed? (.-config rt)) @(:failure rt))
+    (let [cause (closed-error rt)]
+      (throw (ex-info (str "This client has failed and closed itself, so its cached data is no longer updated. "
+                           "Connect a new client and open the data again. " (ex-message cause))
+                      (ex-data cause))))))
+
 (defn member
   "Returns `rt`. For a client, throws ex-info `:raft/invalid`, saying that it cannot do `what`."
   ([rt what] (member rt what "Do this on a member of the cluster."))

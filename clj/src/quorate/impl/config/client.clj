@@ -20,6 +20,7 @@
           :tls                ["{:ca file}, since a client has no certificate of its own"
                                #(and (map? %) (= [:ca] (keys %)) (config/path? (:ca %)))]
           :group              ["a string or a keyword" config/server-name?]
+          :throw-when-failed? ["true or false" boolean?]
           :connect-timeout-ms ["a positive whole number of milliseconds" pos-int?]
           :session-ms         [(str "a number of milliseconds from 1000 to " session-ms-max)
                                #(and (int? %) (<= 1000 (long %) session-ms-max))]}))

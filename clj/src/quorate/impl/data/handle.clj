@@ -7,6 +7,7 @@
   source: using it after the eviction loads the structure again, from the local replica."
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.data.cache :as cache]
+            [quorate.impl.data.freshness :as freshness]
             [quorate.impl.data.history :as history]
             [quorate.impl.data.pipeline :as pipeline]
             [quorate.impl.data.subscription :as subscription]
@@ -38,6 +39,7 @@
 
 ;; A source's `usage` has its `:name`, its engine `:watch`, and `:pins`, a map from weak references to their observers
 ;; or nil. It is `:recent?` if it was pinned since the last sweep. Changes require the cache's monitor.
+;; `:confirmed` belongs to `quorate.impl.data.freshness`.
 (defn- usage [^Source source]
   (.-usage source))
 
@@ -218,6 +220,7 @@
         (when-not (:watch @(upkeep cache))
           (schedule-sweep! cache (:watch (vreset! (upkeep cache) {:watch (turns/watch! cache)}))))
         (vswap! (usage source) assoc :name (.-structure-name h)
+                :confirmed (freshness/initial cache local? @(.-source h))
                 :watch (subscription/follow! cache source #(evict-if-deleted! cache source))))
       (subscription/load! cache source timeout-ms local?)
       (history/loaded! cache (.-view h))
@@ -264,9 +267,16 @@
   ^Source [^Handle h]
   @(.-source h))
 
+(defn staleness!
+  "See [[freshness/staleness!]]. Does not load an evicted structure."
+  ^long [^Handle h]
+  (freshness/staleness! (.-cache h) (last-source h)))
+
 (defn source!
-  "The current source of `h`. If that was evicted, blocks and throws like [[open!]]."
-  ^Source [h timeout-ms]
+  "The current source of `h`. If that was evicted, blocks and throws like [[open!]]. Also throws like
+  [[node/check-not-failed]]."
+  ^Source [^Handle h timeout-ms]
+  (node/check-not-failed (.-rt ^Cache (.-cache h)))
   (let [source (last-source h)]
     (if (cache/evicted? source)
       (:source (doto (open! h timeout-ms) release!))

@@ -13,6 +13,7 @@
             [quorate.impl.data.view :as view]
             [quorate.impl.data.visibility :as visibility]
             [quorate.impl.data.watches :as watches]
+            [quorate.impl.node :as node]
             [quorate.impl.reloadable :refer [defprotocol-once deftype-once]])
   (:import (clojure.lang IAtom2 IBlockingDeref IReference IRef)
            (java.io Closeable)
@@ -43,6 +44,7 @@
   (try
     (handle/source! h timeout-ms)
     (catch clojure.lang.ExceptionInfo e
+      (node/check-not-failed (.-rt ^Cache cache))
       (if (or (and (unreachable? e) (not (visibility/promised? cache))) (errors/closed? e))
         (handle/last-source h)
         (throw e)))))

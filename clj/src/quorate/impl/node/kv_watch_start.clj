@@ -10,6 +10,7 @@
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-read :as read]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.fluree.user-transport :as user-transport]
             [quorate.impl.machine.session :as session]
             [quorate.impl.node :as node]
             [quorate.impl.node.cluster-version :as cluster-version]
@@ -78,8 +79,8 @@
   [rt k prefix?]
   (let [deadline-ns (+ (System/nanoTime) (* 1000000 (long wait-ms)))
         key-range   [k (if prefix? (kv-op/after-prefix k) k)]]
-    ;; The events thread would wait for itself.
-    (when-not (or (node/closed? rt) (some #{(Thread/currentThread)} @(:threads rt)))
+    ;; The threads that carry the read would wait for themselves.
+    (when-not (or (node/closed? rt) (user-transport/sending?) (some #{(Thread/currentThread)} @(:threads rt)))
       (loop []
         (let [routes (partitions/routes rt)
               reads  (vec (for [[number from] (partitions/first-keys rt key-range)
