@@ -150,10 +150,10 @@
 
 (defn staleness
   "Returns how many milliseconds ago the cache of `ref`, an atom, map or set, was last known to be current: `@ref`
-  reflects every write that was acknowledged, to any process, longer ago than that. Never blocks.
+  reflects every write that was acknowledged, to any process, longer ago than that.
 
-  The first call counts from when the structure was loaded, so make it right after opening. It starts two read barriers
-  a second for the structure's partition, which continue while the structure is cached. The result then stays below
+  The first call waits up to half a second for a read barrier; later ones never block. From then on, two barriers a
+  second check the structure's partition for as long as the structure is cached. The result stays below
   about a second. It grows while this process cannot reach a quorum, while the structure is being reloaded, and once it
   has left the cache or the store is closed. Throws ex-info `:raft/invalid` for any other reference."
   [ref]

@@ -7,6 +7,7 @@
             [quorate.connect.support :refer [awaited config failure]]
             [quorate.data :as d]
             [quorate.impl.data.cache :as cache]
+            [quorate.impl.data.freshness :as freshness]
             [quorate.impl.data.handle :as handle]
             [quorate.impl.data.ref :as ref]
             [quorate.impl.data.subscription :as subscription]
@@ -86,6 +87,15 @@
           (finally (deliver proceed true))))
       (is (confirmed? users))
       (is (= {1 :ada} @users)))))
+
+(deftest the-first-answer-is-no-false-alarm
+  (with-open [cluster (qt/cluster 1 config)]
+    (let [refs (mapv #(d/atom % :old) [(qt/node cluster "a") (qt/client cluster)])]
+      (Thread/sleep 600)
+      (with-redefs [freshness/first-wait-ms 60000]
+        (doseq [ref refs
+                :let [asked (now-ms)]]
+          (is (<= (d/staleness ref) (+ 2 (- (now-ms) asked)))))))))
 
 (deftest loading-without-a-quorum-proves-nothing
   (with-open [cluster (qt/cluster 2)]

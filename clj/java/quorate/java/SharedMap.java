@@ -464,7 +464,7 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
     }
 
     /**
-     * Returns how long ago the cache was last known to be current; see {@link View#staleness}. Never blocks.
+     * Returns how long ago the cache was last known to be current; see {@link View#staleness}.
      *
      * @return an upper bound on the age of the cached contents
      */

@@ -74,7 +74,7 @@ public final class SharedSet extends AbstractSet<String> implements AutoCloseabl
     }
 
     /**
-     * Returns how long ago the cache was last known to be current; see {@link View#staleness}. Never blocks.
+     * Returns how long ago the cache was last known to be current; see {@link View#staleness}.
      *
      * @return an upper bound on the age of the cached contents
      */

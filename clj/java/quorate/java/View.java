@@ -51,10 +51,10 @@ public class View<T> implements AutoCloseable {
 
     /**
      * Returns how long ago the cache was last known to be current: {@link #get} reflects every write that was
-     * acknowledged, to any process, longer ago than that. Never blocks.
+     * acknowledged, to any process, longer ago than that.
      *
-     * <p>The first call counts from when the data was loaded, and starts checks in the background, so make it right
-     * after opening. From then on the result stays below about a second, and grows while the cluster is out of reach.
+     * <p>The first call waits up to half a second for the cluster, and starts checks in the background; later calls
+     * never block. The result stays below about a second, and grows while the cluster is out of reach.
      *
      * @return an upper bound on the age of the cached value
      * @throws QuorateException for the view of a leader, which is not shared data

@@ -5,6 +5,7 @@
   barrier. Barriers are sent only for sources that a program has asked about, one at a time for each partition."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.data.cache :as cache]
+            [quorate.impl.data.confirmation :as confirmation]
             [quorate.impl.data.subscription :as subscription]
             [quorate.impl.node :as node]
             [quorate.impl.node.partitions :as partitions]
@@ -20,6 +21,8 @@
 (set! *unchecked-math* :warn-on-boxed)
 
 (def ^:private ^:const interval-ms "The time between two barriers of a partition." 500)
+
+(def ^:private first-wait-ms "How long the first question about a source waits for a barrier." 500)
 
 ;; ------------------------------------------------------------------------------------------------------- moments
 
@@ -104,10 +107,23 @@
         (.set ticking? false)
         (start-ticking! cache interval-ms)))))
 
+(defn- confirm-now!
+  "Without this, the first answer for a structure that was loaded long ago would be a false alarm."
+  [^Cache cache source]
+  (let [rt     (.-rt cache)
+        routes (partitions/routes rt)
+        sent   (now)]
+    (when (and (confirmation/try-sync! cache [source] first-wait-ms)
+               (identical? routes (partitions/routes rt))
+               (following? rt source))
+      (vreset! (confirmed source) sent))))
+
 (defn staleness!
   "The milliseconds since `source` was last known to be current. From now until its eviction, barriers renew that
-  knowledge. Never blocks."
+  knowledge. Only the first call may wait, for one barrier."
   ^long [cache source]
   (when (and (not (cache/evicted? source)) (.add ^Set (:sources (tracking cache)) source))
-    (start-ticking! cache 0))
+    (start-ticking! cache 0)
+    (when (< interval-ms (elapsed-ms @(confirmed source)))
+      (confirm-now! cache source)))
   (elapsed-ms @(confirmed source)))
