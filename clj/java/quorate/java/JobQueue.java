@@ -440,4 +440,20 @@ public final class JobQueue<T> {
         Transactions.outside("delete");
         return Clj.then(() -> DELETE.invoke(queue), Boolean.class::cast);
     }
+
+    /**
+     * Compares the store, name and options with which two handles were opened. The codec does not count.
+     *
+     * @param other any object
+     * @return whether it is such a handle
+     */
+    @Override
+    public boolean equals(Object other) {
+        return other instanceof JobQueue<?> that && queue == that.queue && keys == that.keys;
+    }
+
+    @Override
+    public int hashCode() {
+        return System.identityHashCode(queue);
+    }
 }

@@ -27,6 +27,16 @@ class ReopeningTest {
     }
 
     @Test
+    void reopeningAQueueGivesAnEqualHandle(TestCluster<KvStore> cluster) {
+        KvStore store = cluster.node("a");
+        JobQueue<String> queue = store.queue("same", Codec.text(), QueueOption.limit(5));
+        JobQueue<String> again = store.queue("same", Codec.text(), QueueOption.limit(5));
+        assertEquals(queue, again);
+        assertEquals(queue.hashCode(), again.hashCode());
+        assertNotEquals(queue, store.queue("other", Codec.text(), QueueOption.limit(5)));
+    }
+
+    @Test
     void allOptionsCanBeReplaced(TestCluster<KvStore> cluster) throws Exception {
         KvStore store = cluster.node("a");
         SharedLog<String> log = store.log("events", Codec.text(), LogOption.keep(5));

@@ -39,6 +39,7 @@
 ;;     :aborted?   its worker is closing
 ;;     :timer      the visibility timeout
 ;;     :on-lost    a worker's callback, `(fn [job error])`
+;;     :outlast-outage?   its worker keeps it while the session is in doubt, unless it asks `held?`
 
 (defn- state [job] (:state (:inside job)))
 (defn- queue [job] (:queue (:inside job)))
@@ -217,7 +218,7 @@
       (on-lost job error))
     (persist! job (final-action before action) true (Answer.))))
 
-(defn check-session!
+(defn- confirm-session!
   "Returns false, and stops the worker on `job`, if the cluster may have given it to another. Other holders keep the
   job, in case the session has survived."
   [job]
@@ -228,11 +229,16 @@
                                              " session may have expired. It will be redelivered."))))
     alive?))
 
+(defn check-session!
+  "The periodic [[confirm-session!]]."
+  [job]
+  (or (:outlast-outage? @(state job)) (confirm-session! job)))
+
 (defn held?
   "See [[quorate.queues/held?]]. For a worker, false is final: a handler that returns because of it has not succeeded."
   [job]
   (let [{:keys [phase aborted?]} @(state job)]
-    (and (= :held phase) (not aborted?) (check-session! job))))
+    (and (= :held phase) (not aborted?) (confirm-session! job))))
 
 (defn gone!
   "Records that the store no longer has `job` as it was taken, unless a command in flight may explain that."
@@ -252,9 +258,10 @@
 
 (defn assign!
   "Prepares `job` for a consumer with the handle `queue`, replacing any earlier assignment, and returns it."
-  [job queue {:keys [within-ms on-lost]}]
+  [job queue {:keys [within-ms on-lost outlast-outage?]}]
   (let [timer (when within-ms (background/later! (:rt queue) within-ms #(time-out! job within-ms (some? on-lost))))]
-    (some-> (:timer (first (swap-vals! (state job) assoc :timer timer, :on-lost on-lost))) future-cancel)
+    (some-> (swap-vals! (state job) assoc :timer timer, :on-lost on-lost, :outlast-outage? outlast-outage?)
+            first :timer future-cancel)
     (assoc-in job [:inside :queue] queue)))
 
 (defrecord-once Job [id attempt inside]
