@@ -68,8 +68,7 @@
 
 (defn release!
   "Releases `grant` from any thread, without blocking. Returns a CompletableFuture of whether the lock was still held.
-  It completes when the release commits, which requires a quorum. Closing a grant also releases it, and waits up to a
-  second for the commit."
+  It completes when the release commits, which requires a quorum. Closing a grant does the same."
   [grant]
   (grant/release! grant))
 

@@ -60,8 +60,8 @@
               (fn [store endpoint id]
                 (doseq [[how take!] {:unlock #(let [lock (doto (l/lock store id) .lock)] (fn [] (.unlock lock)))
                                      :fenced #(let [lock (doto (l/fenced-lock store id) .lock)] (fn [] (.unlock lock)))
-                                     :permit #(let [^Closeable grant (l/acquire!! store id {:permits 2})]
-                                                (fn [] (.close grant)))
+                                     :permit #(let [grant (l/acquire!! store id {:permits 2})]
+                                                (fn [] @(l/release! grant)))
                                      :resign #(let [elected  (promise)
                                                     campaign (l/lead! store id (fn [_] (elected true) @(promise)))]
                                                 @elected

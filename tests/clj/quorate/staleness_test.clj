@@ -133,11 +133,11 @@
           connect     (fn [opts]
                         (let [ended (promise)
                               store (qt/client cluster (assoc opts :close-fn #(deliver ended true)))]
-                          {:store store, :ended ended, :flag (d/atom store :flag :old)
+                          {:store store, :ended ended, :flag (d/atom store :flag :old), :leader (l/leader store :role)
                            :evicted (doto ^Closeable (d/set store :evicted) .close)}))
           lenient     (connect {})
           closed      (connect {:throw-when-failed? true})
-          {:keys [store flag evicted] :as strict} (connect {:throw-when-failed? true})]
+          {:keys [store flag evicted leader] :as strict} (connect {:throw-when-failed? true})]
       (is (= :raft/config (:error (failure (connect {:throw-when-failed? "yes"})))))
       (is (confirmed? flag))
       (kv/close (:store closed))
@@ -151,7 +151,8 @@
       (testing "by default"
         (is (= [:old #{} :old] [@(:flag lenient) @(:evicted lenient) (d/dosync (:store lenient) @(:flag lenient))])))
       (doseq [f (into [#(deref flag) #(deref evicted) #(deref flag 1000 :late) #(d/wait-for flag some? 1000 :late)
-                       #(compare-and-set! flag :other :new) #(d/changes flag) #(add-watch flag :w vector)]
+                       #(compare-and-set! flag :other :new) #(d/changes flag) #(add-watch flag :w vector)
+                       #(deref leader)]
                       (for [level [:prefer-linearizable :linearizable :lease :local]
                             read  [#(deref flag) #(swap! flag identity)]]
                         #(d/dosync [store {:consistency level}] (read))))

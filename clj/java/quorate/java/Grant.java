@@ -52,10 +52,7 @@ public final class Grant implements AutoCloseable {
         return Clj.then(() -> RELEASE.invoke(inner), (Boolean held) -> held);
     }
 
-    /**
-     * Releases the lock, and waits up to a second for the commit, so that other processes find it free. It does not
-     * wait if the lock is lost, without a leader, or on Quorate's callback thread. {@link #release} never blocks.
-     */
+    /** Releases the lock without waiting. To know when others can find it free, wait for {@link #release}. */
     @Override
     public void close() {
         Clj.close(inner);

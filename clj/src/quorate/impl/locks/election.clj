@@ -99,7 +99,9 @@
 ;; watches. The delay keeps the user's tag readers off the thread that polls the engine.
 (deftype-once Leader [tracker lock-id known inner]
   IDeref
-  (deref [_] @(:leader @known))
+  (deref [_]
+    (node/check-not-failed (:rt tracker))
+    @(:leader @known))
   IMeta
   (meta [_] {:quorate.data/closed? #(node/closed? (:rt tracker))})
   IRef

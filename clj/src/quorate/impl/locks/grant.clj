@@ -156,10 +156,7 @@
 (defrecord-once Grant [name token entry inside]
   Closeable
   (close [this]
-    ;; Waiting in a stage of a future would take a thread per grant.
-    (if (runner/mine? (:callbacks (:rt inside)))
-      (release! this)
-      (release-and-wait! this))
+    (release! this)
     nil))
 
 (defmethod print-method Grant [{:keys [name token inside]} ^Writer out]

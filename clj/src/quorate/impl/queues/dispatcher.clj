@@ -117,7 +117,7 @@
                    (job/dead job "On every attempt, the job was released or its process exited.")))))
 
 (defn- catch-up! [{:keys [rt ^ArrayDeque waiting]}]
-  (visibility/catch-up! rt #(not-every? done? (locking waiting (.toArray waiting)))))
+  (visibility/catch-up-after-command! rt #(not-every? done? (locking waiting (.toArray waiting)))))
 
 (defn- deliver!
   "Delivers the jobs of a poll once the writes that preceded them are visible. Returns `outcome`, or a future of it."
