@@ -74,6 +74,12 @@
             (fn [m seen] (:n (swap! m #(update-vals % (comp refuse-zero seen)))))]
            ["an update with an invalid result" 1 (fn [m seen] (:n (swap! m #(when (seen (:new %)) %))))]
            ["the other entries of an update" {:n 1, :new 1, :mine 2} (fn [m seen] (swap! m #(seen (assoc % :mine 2))))]
+           ["the other entries of an asynchronous update" {:n 1, :new 1, :mine 2}
+            (fn [m seen] @(d/send m #(seen (assoc % :mine 2))))]
+           ["the other entries of a transaction that writes" [{:n 1, :new 1} {:n 1, :new 1, :a 2} {:n 1, :a 2} [1]]
+            (fn [m seen] (d/dosync store (seen [@m (swap! m assoc :a 2) (swap! m dissoc :new) (map @m [:n])])))]
+           ["a result that is changed further" {:n 1, :a 2, :b 3}
+            (fn [m seen] (-> (d/dosync store (seen (swap! m assoc :a 2))) (dissoc :new) (into {:b 3})))]
            ["an update of no entry" {:n 1, :new 1} (fn [m seen] (swap! m seen))]
            ["the old value of a removed entry" 1 (fn [m seen] (:new (first (swap-vals! m #(seen (dissoc % :new))))))]
            ["the same in a transaction" 1
@@ -101,10 +107,12 @@
            [(d/dosync store (read @m)) (outcome #(swap! m (fn [m] (refuse-zero (read m))))) @runs]))))
 
 (deftest concurrent-updates-of-a-set-return-every-size-once
-  (let [sets  (mapv #(d/set % :tickets) (conj (vals *stores*) *writer*))
-        draws (mapv (fn [s] (future (mapv (fn [_] (count (swap! s conj (random-uuid)))) (range 20))))
-                    (concat sets sets))]
-    (is (= (range 1 121) (sort (mapcat awaited draws))))))
+  (let [stores (conj (vals *stores*) *writer*)
+        sets   (mapv #(d/set % :tickets {:sorted? true}) stores)
+        draws  (vec (for [[store s] (map vector stores sets)
+                          draw!     [#(swap! s conj %) #(deref (d/send s conj %)) #(d/dosync store (swap! s conj %))]]
+                      (future (vec (repeatedly 20 #(count (draw! (random-uuid))))))))]
+    (is (= (range 1 181) (sort (mapcat awaited draws))))))
 
 (deftest writers-cannot-starve-a-reader
   (doseq [[kind store] *stores*
@@ -303,6 +311,11 @@
     (run! deref [(kv/move! (qt/node cluster "a") 1 ["a"]) (kv/move! (qt/node cluster "a") 2 ["c"])])
     (let [stores [(qt/node cluster "a") (qt/client cluster {:servers ["a"]})]
           atoms  (mapv (fn [store] [(d/atom store [:a] 1) (d/atom store [:z] 2)]) stores)]
+      (testing "until then, a transaction returns current maps of partitions in which it does not write"
+        (let [store (second stores), near (d/map store :b), far (d/map store :y)]
+          (dotimes [i 20]
+            (kv/txn!! (qt/node cluster "c") {:then [[:put [:b :n] i] [:put [:y :n] i]]})
+            (is (= [{:n i, :mine i} {:n i}] (d/dosync store [(swap! near assoc :mine i) @far]))))))
       (qt/kill! cluster "c")
       (doseq [[store [near far] opts] (map vector stores atoms [nil {:timeout-ms 1500}])]
         (is (= (repeat 200 2) (awaited (future (vec (repeatedly 200 #(d/dosync [store opts] @far)))))))

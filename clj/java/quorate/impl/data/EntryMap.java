@@ -26,12 +26,15 @@ import java.util.Map;
  *
  * <p>While a user function works on it, it records the function's read set and changes. Reading an entry that the
  * function itself changed does not count. Lookups, {@code assoc} and {@code dissoc} depend on one entry; all other
- * operations depend on the whole map.
+ * operations depend on the whole map. Once its changes are committed, the entries that it has not read are those of the
+ * commit.
  */
 @SuppressWarnings({"rawtypes", "serial"})
 public class EntryMap extends APersistentMap implements IObj, IKVReduce, IEditableCollection {
     /** From keys to cells. */
-    final IPersistentMap cells;
+    private final IPersistentMap cells;
+    /** The same after {@link Notes#rebase}, once they are needed. */
+    private volatile IPersistentMap rebased;
     /** From changed keys to cells, null for a removed one. */
     private final IPersistentMap changes;
     /** Null if reads are not tracked. */
@@ -56,9 +59,32 @@ public class EntryMap extends APersistentMap implements IObj, IKVReduce, IEditab
         return new EntryMap(newCells, newChanges, newNotes, newMeta);
     }
 
+    /** From keys to cells. */
+    final IPersistentMap cells() {
+        if (notes == null || !notes.isRebased()) {
+            return cells;
+        }
+        if (rebased == null) {
+            IPersistentMap result = notes.base();
+            for (Object change : changes) {
+                Map.Entry entry = (Map.Entry) change;
+                result = entry.getValue() == null
+                        ? result.without(entry.getKey())
+                        : result.assoc(entry.getKey(), entry.getValue());
+            }
+            rebased = result;
+        }
+        return rebased;
+    }
+
+    /** The notes for a map that derives from this one, which would otherwise be rebased all over again. */
+    private Notes tracking() {
+        return notes == null || notes.isRebased() ? null : notes;
+    }
+
     /** The same map without read tracking. */
     public EntryMap plain() {
-        return notes == null ? this : with(cells, PersistentHashMap.EMPTY, null, meta);
+        return notes == null ? this : with(cells(), PersistentHashMap.EMPTY, null, meta);
     }
 
     /** Whether this map derives from the one tracked by {@code noted}. */
@@ -91,7 +117,7 @@ public class EntryMap extends APersistentMap implements IObj, IKVReduce, IEditab
 
     /** Serializes as an ordinary Clojure map with the same entries and metadata, sorted if this one is. */
     protected Object writeReplace() {
-        return ((IObj) cells.empty().cons(this)).withMeta(meta);
+        return ((IObj) cells().empty().cons(this)).withMeta(meta);
     }
 
     /** Called by the reader for the output of {@code *print-dup*}. */
@@ -109,7 +135,7 @@ public class EntryMap extends APersistentMap implements IObj, IKVReduce, IEditab
 
     @Override
     public ITransientCollection asTransient() {
-        return new TransientEntryMap(with(cells, changes, notes, null));
+        return new TransientEntryMap(with(cells(), changes, tracking(), null));
     }
 
     /** Whether the function has read the whole map, which has this very entry. */
@@ -126,6 +152,10 @@ public class EntryMap extends APersistentMap implements IObj, IKVReduce, IEditab
 
     private Cell cellOf(Object given) {
         Object key = canonical(given);
+        if (notes != null && notes.isRebased()) {
+            // A batch of updates has many changes and as many results, so a lookup must not rebase them all.
+            return (Cell) (changes.containsKey(key) ? changes : notes.base()).valAt(key);
+        }
         Cell cell = (Cell) cells.valAt(key);
         if (notes != null && !changes.containsKey(key)) {
             notes.entry(key, cell);
@@ -154,7 +184,7 @@ public class EntryMap extends APersistentMap implements IObj, IKVReduce, IEditab
         if (cellOf(key) == null) {
             return null;
         }
-        IMapEntry found = cells.entryAt(canonical(key));
+        IMapEntry found = cells().entryAt(canonical(key));
         return new LazyEntry(found.key(), (Cell) found.val());
     }
 
@@ -162,7 +192,8 @@ public class EntryMap extends APersistentMap implements IObj, IKVReduce, IEditab
     public IPersistentMap assoc(Object given, Object value) {
         Object key = canonical(given);
         Cell cell = new NewCell(value);
-        return with(cells.assoc(key, cell), notes == null ? changes : changes.assoc(key, cell), notes, meta);
+        Notes noted = tracking();
+        return with(cells().assoc(key, cell), noted == null ? changes : changes.assoc(key, cell), noted, meta);
     }
 
     @Override
@@ -176,24 +207,25 @@ public class EntryMap extends APersistentMap implements IObj, IKVReduce, IEditab
     @Override
     public IPersistentMap without(Object given) {
         Object key = canonical(given);
-        return with(cells.without(key), notes == null ? changes : changes.assoc(key, null), notes, meta);
+        Notes noted = tracking();
+        return with(cells().without(key), noted == null ? changes : changes.assoc(key, null), noted, meta);
     }
 
     @Override
     public int count() {
         noteWhole();
-        return cells.count();
+        return cells().count();
     }
 
     @Override
     public IPersistentCollection empty() {
-        return with((IPersistentMap) cells.empty(), PersistentHashMap.EMPTY, null, meta);
+        return with((IPersistentMap) cells().empty(), PersistentHashMap.EMPTY, null, meta);
     }
 
     @Override
     public Iterator iterator() {
         noteWhole();
-        return entries(((Iterable<?>) cells).iterator());
+        return entries(((Iterable<?>) cells()).iterator());
     }
 
     @Override
@@ -225,7 +257,7 @@ public class EntryMap extends APersistentMap implements IObj, IKVReduce, IEditab
 
     @Override
     public IObj withMeta(IPersistentMap newMeta) {
-        return with(cells, changes, notes, newMeta);
+        return with(cells(), changes, tracking(), newMeta);
     }
 
     /** The entries of this map, from those of {@code cells}. */

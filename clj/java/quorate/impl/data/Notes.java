@@ -1,5 +1,6 @@
 package quorate.impl.data;
 
+import clojure.lang.IDeref;
 import clojure.lang.IPersistentMap;
 import clojure.lang.PersistentHashMap;
 
@@ -13,6 +14,7 @@ public final class Notes {
     private IPersistentMap readOwn = PersistentHashMap.EMPTY;
     private boolean whole;
     private volatile boolean closed;
+    private volatile IDeref base;
 
     /** Creates an empty read set that ignores the keys of {@code own}, which the same command has already written. */
     public Notes(IPersistentMap own) {
@@ -54,6 +56,29 @@ public final class Notes {
     /** Whether all entries were read. */
     public synchronized boolean isWhole() {
         return whole;
+    }
+
+    /** The entries that the same command had written before the function began. */
+    public IPersistentMap own() {
+        return own;
+    }
+
+    /**
+     * Replaces the cells that the function began with. {@code cells} must yield the same for every entry that it has
+     * read, so that nobody sees a value change.
+     */
+    public void rebase(IDeref cells) {
+        base = cells;
+    }
+
+    /** Whether {@link #rebase} has been called. */
+    boolean isRebased() {
+        return base != null;
+    }
+
+    /** The cells given to {@link #rebase}. */
+    IPersistentMap base() {
+        return (IPersistentMap) base.deref();
     }
 
     /** Stops recording. */

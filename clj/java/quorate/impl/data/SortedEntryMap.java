@@ -30,7 +30,7 @@ public final class SortedEntryMap extends EntryMap implements Sorted, Reversible
     private Sorted sorted() {
         // Marks the whole map as read.
         count();
-        return (Sorted) cells;
+        return (Sorted) cells();
     }
 
     private static ISeq entriesOf(ISeq found) {
@@ -39,7 +39,7 @@ public final class SortedEntryMap extends EntryMap implements Sorted, Reversible
 
     @Override
     public Comparator comparator() {
-        return ((Sorted) cells).comparator();
+        return ((Sorted) cells()).comparator();
     }
 
     @Override

@@ -11,8 +11,8 @@
             [quorate.impl.codec.kv-txn :as txn]
             [quorate.impl.data.cache :as cache]
             [quorate.impl.data.change :as change]
+            [quorate.impl.data.committed :as committed]
             [quorate.impl.data.confirmation :as confirmation]
-            [quorate.impl.data.observer :as observer]
             [quorate.impl.data.turns :as turns]
             [quorate.impl.data.view :as view]
             [quorate.impl.reloadable :refer [deftype-once]])
@@ -130,35 +130,13 @@
 
 (declare settle!)
 
-(defn- cells-before
-  "The cells just before `revision`, among the states that the observer `o` has collected, or nil if it overflowed."
-  [o revision]
-  (loop [^State state (observer/seen o), taken 1]
-    (let [[_ ^State later] (observer/take! o 0)]
-      (cond
-        (= taken observer/waiting-max)                    nil
-        (and later (< (.-changed later) (long revision))) (recur later (inc taken))
-        :else                                             (.-cells state)))))
-
-(defn- recorder
-  "Starts collecting the states of a map or set, because callers get all of it, while guards cover only the entries that
-  were read. Returns a function to call once with the command's outcome or nil. That returns the cells just before a
-  commit or, if the cache has skipped that state, the current ones."
-  [cache source]
-  (let [ready   (cache/ready source)
-        loaded? (.isDone ready)
-        o       (cache/observe! cache source (fn [_]))]
-    (fn [{:keys [succeeded? revision]}]
-      (let [cells (when succeeded?
-                    (or (when (and loaded? (identical? ready (cache/ready source))) (cells-before o revision))
-                        (.-cells (cache/state source))))]
-        (cache/ignore! cache source o)
-        cells))))
-
 (defn- send! [^Cache cache ^Source source ^Batch batch]
   (let [view    (.-view source)
-        before  (if (view/prefix? view) (recorder cache source) (constantly nil))
-        settled (fn [outcome failure] (settle! cache source batch outcome (before outcome) failure))]
+        states  (when (view/prefix? view) (committed/record! cache source))
+        settled (fn [{:keys [succeeded? revision] :as outcome} failure]
+                  (let [before (when (and states succeeded?) (committed/cells-before! states revision))]
+                    (some-> states committed/stop!)
+                    (settle! cache source batch outcome before failure)))]
     (try
       (.whenComplete (change/commit! (.-rt cache) :swap
                                      (change/guards view (.-reads batch))
@@ -330,29 +308,20 @@
                   (get (evaluate cache (.-view source) now {} f check) 2))
                 throw)))))
 
-(defn- like
-  "The map or set of `cells`, with the metadata of `value`."
-  [view cells value]
-  (with-meta (view/render view cells) (meta value)))
-
-(defn- committed-values
-  "`[old new]` of the update `made`, which was applied to the cells `before` if it is that of a map or set."
+(defn- values
+  "`[old new]` of the update `made`. For a map or set, `before` has the cells that it was applied to."
   [view ^Change made before]
-  (if before
-    ;; These are exact even if the cache skipped the state before the commit.
-    (let [before (view/with-changes before (.seen ^Notes (.-notes made)))]
-      [(view/render view before) (like view (view/with-changes before (.-writes made)) (.-new made))])
-    [(.-old made) (.-new made)]))
+  (when before
+    (committed/rebase! (.-notes made) (constantly before)))
+  [(view/plain view (.-old made)) (view/plain view (.-new made))])
 
-(defn- current-values
-  "`[old new]` of an update that looked at no entry and changed none. It has always worked in an outage."
-  [cache ^Source source ^Change made timeout-ms]
-  (let [view (.-view source)]
-    (if (view/prefix? view)
-      (let [_     (when-not (confirmation/try-sync! cache [source] timeout-ms) (confirmation/unconfirmed! cache))
-            cells (.-cells (cache/state source))]
-        [(view/render view cells) (like view cells (.-new made))])
-      [(.-old made) (.-new made)])))
+(defn- current-cells!
+  "The cells for an update of a map or set that looked at no entry and changed none. It works in an outage."
+  [cache ^Source source timeout-ms]
+  (when (view/prefix? (.-view source))
+    (when-not (confirmation/try-sync! cache [source] timeout-ms)
+      (confirmation/unconfirmed! cache))
+    (.-cells (cache/state source))))
 
 (defn change!
   "Updates `(source!)` with `f` and `check` (see [[change/change]]) and returns `[old new]` once committed. If `f` reads
@@ -371,8 +340,8 @@
           (bytes? outcome) (turns/conflict! contender outcome)
           (map? outcome)   (confirm-failure! cache source made outcome f check timeout-ms))
         (cond
-          (vector? outcome)    (committed-values (.-view source) made (nth outcome 0))
-          (= :nothing outcome) (current-values cache source made timeout-ms)
+          (vector? outcome)    (values (.-view source) made (nth outcome 0))
+          (= :nothing outcome) (values (.-view source) made (current-cells! cache source timeout-ms))
           (= :whole outcome)   :whole
           (= :yield outcome)   (recur refused)
           :else

@@ -133,8 +133,7 @@
     (io!
       (sends/send! sent f
                    (fn [f] (change! this f))
-                   (fn [value] (validate @validator (view/plain view value)))
-                   (fn [value] (view/plain view value)))))
+                   (fn [value] (validate @validator (view/plain view value))))))
   (add! [this n]
     (io!
       (let [t (transaction-of cache)]

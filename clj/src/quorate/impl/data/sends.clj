@@ -64,34 +64,34 @@
 
 (defn- commit!
   "Commits the vector of updates `all` as one change, splitting it in half if it is too large. `change!` updates the
-  reference, `check` validates a value, and `plain` strips its read tracking."
-  [sends all change! check plain]
+  reference, and `check` validates a value."
+  [sends all change! check]
   (let [results (volatile! nil)]
     (try
       (change! (fn [read-value]
                  (let [[value found] (apply-all all check (read-value #(Undecodable. %)))]
                    (vreset! results found)
                    (if (every? second found) change/same value))))
-      (answer! sends all (map (fn [[value failure]] [(when-not failure (plain value)) failure]) @results))
+      (answer! sends all @results)
       (catch Throwable t
         (let [half (quot (count all) 2)]
           (if (and (pos? half) (= :raft/too-large (:error (ex-data t))))
-            (do (commit! sends (subvec all 0 half) change! check plain)
-                (commit! sends (subvec all half) change! check plain))
+            (do (commit! sends (subvec all 0 half) change! check)
+                (commit! sends (subvec all half) change! check))
             (answer! sends all (repeat [nil t]))))))))
 
 (defn- drain!
   "Commits all queued updates; see [[commit!]]."
-  [^Sends sends change! check plain]
+  [^Sends sends change! check]
   (let [all (ArrayList.)]
     (.drainTo ^LinkedBlockingQueue (.-waiting sends) all)
     (when-not (.isEmpty all)
-      (commit! sends (vec (.toArray all)) change! check plain))))
+      (commit! sends (vec (.toArray all)) change! check))))
 
 (defn send!
   "Queues `f`, a function of the current value, and returns a CompletableFuture of the new value. See [[commit!]] for
   the other arguments. Throws ex-info `:raft/overloaded` or `:raft/shutdown`."
-  ^Answer [^Sends sends f change! check plain]
+  ^Answer [^Sends sends f change! check]
   (let [answer (Answer.)]
     (when-not (.offer ^LinkedBlockingQueue (.-waiting sends) (Sent. f answer))
       (throw (errors/error :raft/overloaded
@@ -99,6 +99,6 @@
                                 " updates are already queued for this reference. Wait for some to finish, then retry.")
                            {:limit waiting-max})))
     ;; A full lane is harmless, because each task drains the whole queue.
-    (when (= :ended (task-queues/offer! (.-lane sends) (fn [] (drain! sends change! check plain))))
+    (when (= :ended (task-queues/offer! (.-lane sends) (fn [] (drain! sends change! check))))
       (throw (errors/error :raft/shutdown "The store was closed.")))
     answer))

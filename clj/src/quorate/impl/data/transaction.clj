@@ -6,14 +6,18 @@
   that only reads, or throws, `quorate.impl.data.validation` does."
   (:require [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.codec.kv-txn :as txn]
             [quorate.impl.data.cache :as cache]
             [quorate.impl.data.change :as change]
+            [quorate.impl.data.committed :as committed]
+            [quorate.impl.data.confirmation :as confirmation]
             [quorate.impl.data.pipeline :as pipeline]
             [quorate.impl.data.subscription :as subscription]
             [quorate.impl.data.turns :as turns]
             [quorate.impl.data.validation :as validation]
             [quorate.impl.data.view :as view]
             [quorate.impl.locks.fence :as fence]
+            [quorate.impl.node.partitions :as partitions]
             [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.in-transaction :as in-transaction :refer [running]])
   (:import (java.util ArrayList HashMap)
@@ -214,10 +218,10 @@
              [source (map #(.-notes ^Change %) (.-made draft))])))
 
 (defn- submit!
-  "Sends the [[owned]] `guards` and `writes` as one command. Returns true if it succeeded."
+  "Sends the [[owned]] `guards` and `writes` as one command. Returns its outcome if it succeeded."
   [^Transaction t guards writes {:keys [contender grant timeout-ms]}]
   (let [cache (.-cache t)
-        {:keys [succeeded? failed-guard current]}
+        {:keys [succeeded? failed-guard current] :as outcome}
         (command! cache grant (mapv second guards) (mapv second writes) timeout-ms)]
     (when (seq writes)
       (run! #(.join (cache/ready %)) (keys (.-drafts t))))
@@ -227,7 +231,38 @@
         (if (map? owner)
           ((:refused owner) current)
           (conflict! cache contender failed current timeout-ms))))
-    succeeded?))
+    (when succeeded? outcome)))
+
+(defn- revision-in
+  "The revision of the commit `outcome` in the partition of `source`, or nil if it wrote nothing there."
+  [^Transaction t outcome source]
+  (let [^Cache cache (.-cache t)
+        partition    (cache/owner cache source)]
+    (when (or (not (partitions/partitioned? (.-rt cache)))
+              (some (fn [[written ^Draft draft]]
+                      (and (or (.-added draft) (seq (.-writes draft))) (= partition (cache/owner cache written))))
+                    (.-drafts t)))
+      (get (txn/revisions outcome) partition (:revision outcome)))))
+
+(defn- write!
+  "[[submit!]] for a body that returned `value`. That may contain maps and sets, which are brought up to the commit."
+  [^Transaction t value guards writes {:keys [timeout-ms] :as opts}]
+  (let [cache      (.-cache t)
+        recordings (vec (for [[^Source source notes] (when-not (validation/detached? value) (reads t))
+                              :when (and (view/prefix? (.-view source)) (not-any? #(.isWhole ^Notes %) notes))]
+                          [(committed/record! cache source) source notes]))]
+    (try
+      (when-let [outcome (submit! t guards writes opts)]
+        (doseq [[recording source all-notes] recordings
+                :let [revision (revision-in t outcome source)
+                      _        (when-not (or revision (confirmation/try-sync! cache [source] timeout-ms))
+                                 (confirmation/unconfirmed! cache))
+                      before   (committed/cells-before! recording revision)]
+                ^Notes notes all-notes]
+          (committed/rebase! notes #(view/with-changes before (.own notes))))
+        outcome)
+      (finally
+        (run! (comp committed/stop! first) recordings)))))
 
 (defn- validate!
   "Checks an `outcome` that writes nothing. Returns nil if it stands, and otherwise how to run the body again.
@@ -250,7 +285,7 @@
     (or (cond
           (empty? writes)                                   (validate! t value guards opts)
           (turns/yield? contender (accessed drafts guards)) {:retry :yield}
-          (not (submit! t guards writes opts))              {:retry :conflict})
+          (not (write! t value guards writes opts))         {:retry :conflict})
         (run! (fn [f] (f)) (keep :done parts)))))
 
 (defn- reported-once?

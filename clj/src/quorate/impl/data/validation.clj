@@ -49,7 +49,7 @@
 (defn- scalar? [x]
   (or (nil? x) (number? x) (boolean? x) (string? x) (ident? x)))
 
-(defn- detached?
+(defn detached?
   "True if `outcome` cannot contain a map or set of the snapshot, in which the caller could look up further entries."
   [outcome]
   (or (scalar? outcome) (and (vector? outcome) (every? scalar? outcome))))
