@@ -3,6 +3,7 @@
   (:require [clojure.test :refer [deftest is testing use-fixtures]]
             [quorate.clusters :refer [eventually]]
             [quorate.data :as d]
+            [quorate.impl.locks.java-lock :as java-lock]
             [quorate.impl.locks.outage :as outage]
             [quorate.impl.locks.tracker :as tracker]
             [quorate.impl.threads.pending :as pending]
@@ -132,6 +133,15 @@
                     (revoke! id)
                     (is (= :locks/lost (error-of (.unlock lock)))))
                   (is (eventually #(= 1 (count (losses id)))))))))
+
+(deftest a-thread-that-ends-without-unlocking-is-named
+  (logged/with-warnings
+    (fn [warnings]
+      (with-open [client (qt/client qt/*cluster*)]
+        (doto (Thread. #(.lock (l/fenced-lock client "orphaned")) "forgetful") .start .join)
+        (is (eventually (fn [] (some #(re-find #"\"forgetful\" has ended.*\"orphaned\"" %) @warnings))))
+        (.interrupt (Thread/currentThread))
+        (is (= [true true] [(java-lock/locked? client "orphaned") (Thread/interrupted)]))))))
 
 (deftest closing-the-store-is-not-reported-as-a-loss
   (let [client (qt/client qt/*cluster* (select-keys config [:error-fn]))

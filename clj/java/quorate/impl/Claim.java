@@ -1,8 +1,10 @@
 package quorate.impl;
 
 import java.lang.ref.Reference;
+import java.util.Queue;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
+import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
@@ -18,6 +20,9 @@ public final class Claim extends Answer {
 
     /** The thread that is adding one of those. */
     private volatile Thread adding;
+
+    /** The stages that the program has added while this future was incomplete. */
+    private final Queue<CompletableFuture<?>> stages = new ConcurrentLinkedQueue<>();
 
     /** Lives exactly as long as this future. */
     volatile Object guardian;
@@ -54,6 +59,13 @@ public final class Claim extends Answer {
     /** True if a thread or a stage is waiting for this future. */
     boolean awaited() {
         return getNumberOfDependents() > ownDependents.get();
+    }
+
+    /** True if only stages were waiting, and all have timed out or were cancelled. Their functions will never run. */
+    boolean stagesGaveUp() {
+        return !stages.isEmpty()
+                && stages.stream().allMatch(CompletableFuture::isDone)
+                && getNumberOfDependents() <= ownDependents.get() + stages.size();
     }
 
     private Object read(Object value) {
@@ -112,10 +124,14 @@ public final class Claim extends Answer {
     /** Every method that adds a stage calls this. */
     @Override
     public <U> CompletableFuture<U> newIncompleteFuture() {
+        CompletableFuture<U> stage = super.newIncompleteFuture();
         if (adding != Thread.currentThread()) {
+            if (!isDone()) {
+                stages.add(stage);
+            }
             handover.used();
         }
-        return super.newIncompleteFuture();
+        return stage;
     }
 
     /** Other futures call this before they combine with this one. If it is done, they add no dependent. */

@@ -9,7 +9,7 @@ import java.util.function.UnaryOperator;
 
 /**
  * Passes a job or lock from Quorate's own future, the source, to the program's {@link Claim}, and finds out if the
- * program has abandoned that: it is unreachable, unread and has no dependents.
+ * program has abandoned that: it is unreachable, unread and has no dependents that can still run.
  *
  * <p>The claim is referenced strongly until a wait for it times out, or until it has a value that nobody is waiting
  * for. From then until its next use it is <i>watched</i>, and referenced weakly.
@@ -105,7 +105,13 @@ public final class Handover {
             delivering = true;
             convert = values;
             translate = failures;
-            unread = result != null && !used && !claim.isDone() && !claim.awaited() && (timeouts > 0 || !needsTimeout);
+            boolean givenUp = claim.stagesGaveUp();
+            if (givenUp) {
+                used = false;
+                timeouts++;
+            }
+            boolean awaited = !givenUp && claim.awaited();
+            unread = result != null && !used && !claim.isDone() && !awaited && (timeouts > 0 || !needsTimeout);
             dismissGuardian(claim);
             if (unread) {
                 watch(claim);

@@ -9,7 +9,7 @@ final class FencedClusterLock extends ClusterLock implements FencedLock {
     private static final IFn CURRENT_GRANT = Clj.function("quorate.locks", "current-grant");
     private static final IFn HELD = Clj.function("quorate.locks", "held?");
     private static final IFn HOLD_COUNT = Clj.function("quorate.locks", "hold-count");
-    private static final IFn LOCKED = Clj.function("quorate.locks", "locked?");
+    private static final IFn LOCKED = Clj.function("quorate.impl.locks.java-lock", "locked?");
     private static final IFn TOKEN = Clj.function("quorate.impl.locks.java-lock", "token");
 
     private final Object store;

@@ -70,6 +70,30 @@ class AbandonedWaitsTest {
         }
     }
 
+    // The handler that would have closed the grant or job was skipped, and nobody else had a handle to it.
+    @Test
+    void aHandlerThatTimedOutLeavesNothingHeld() throws Exception {
+        try (TestCluster<KvStore> cluster = TestCluster.start(1, name -> server(name))) {
+            for (KvStore store : stores(cluster)) {
+                JobQueue<String> mail = store.queue("mail", Codec.text());
+                Grant holder = store.acquire("nightly").get();
+                CompletableFuture<Void> locking = store.acquire("nightly", LockOption.timeout(LONG))
+                        .thenAccept(Grant::close)
+                        .orTimeout(1, TimeUnit.MILLISECONDS);
+                mail.take().thenAccept(Job::done).cancel(true);
+                until(locking::isDone);
+                holder.release().get();
+                mail.put("one").get();
+                until(() -> mail.state().held() == 1);
+
+                collectUntil(() -> mail.state().held() == 0 && store.catalog().locks().isEmpty());
+                Job<String> job = mail.take().get();
+                assertEquals(1, job.attempt());
+                job.done().get();
+            }
+        }
+    }
+
     // The wait went on behind the completed future, and used up an attempt of the next job.
     @Test
     void completeOnTimeoutEndsTheWait() throws Exception {

@@ -162,12 +162,23 @@
 (defmethod print-method Grant [{:keys [name token inside]} ^Writer out]
   (.write out (str "#<quorate.locks/Grant " (pr-str name) " " token " " (clojure.core/name @(:state inside)) ">")))
 
+(defn- owner-check
+  "Returns a function that warns once if `thread`, which alone can unlock `grant`, has ended. The lock is not released,
+  because a program may take it for the life of the process."
+  [{:keys [name], {:keys [state]} :inside} ^Thread thread]
+  (let [warning (delay (log/warn (str "The thread " (pr-str (.getName thread)) " has ended without unlocking the lock "
+                                      (pr-str name) ", which stays held until the store is closed. Unlock it in a "
+                                      "finally block.")))]
+    ;; It may have unlocked just before it ended.
+    #(when (and thread (not (.isAlive thread)) (= :held @state)) @warning)))
+
 (defn- monitor!
   "Polls the session, so that a loss is noticed even if no event arrives. Without :on-lost, nothing stops the holder,
   so it keeps the lock in case the session has survived, as it does when the whole cluster is down."
-  [{:keys [name token], {:keys [rt tracker id state reported? on-lost sent-ns]} :inside, :as grant}]
+  [{:keys [name token], {:keys [rt tracker id state reported? on-lost sent-ns]} :inside, :as grant} check-owner]
   (tracker/monitor! tracker id
                     (fn [alive?]
+                      (check-owner)
                       (cond
                         (not= :held @state)    nil
                         (alive? token sent-ns) (when (and (= :held @state) (compare-and-set! reported? true false))
@@ -240,7 +251,7 @@
 (defn- grant! [attempt grant]
   (when (compare-and-set! (:state (:inside grant)) :waiting :held)
     (if (finish! attempt)
-      (do (monitor! grant)
+      (do (monitor! grant (owner-check grant (:owner (:opts attempt))))
           (when (< long-wait-ns (- (System/nanoTime) (long (:sent-ns (:inside grant)))))
             ;; Delayed, so that a long line of brief holders writes nothing.
             (background/later! (:rt attempt) retry-ms #(restamp! attempt grant)))
@@ -353,7 +364,7 @@
 (defn acquire!
   "See [[quorate.locks/acquire!]]. With `:now?`, `wait-ms` bounds only the round trip to the cluster, and an
   outage ends the attempt after `:outage-ms` (0). `:blocking?` promises that the caller only waits for the future, which
-  saves a thread switch."
+  saves a thread switch. `:owner` is the thread that must release the grant, if no other can."
   ^Answer [store lock-name wait-ms opts]
   (in-transaction/check-outside "Acquiring a lock")
   (let [rt      (:quorate.raft/runtime store)

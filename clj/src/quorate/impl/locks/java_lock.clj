@@ -3,8 +3,10 @@
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.locks.entries :as entries]
             [quorate.impl.locks.grant :as grant]
+            [quorate.impl.locks.inspection :as inspection]
             [quorate.impl.node :as node]
-            [quorate.impl.reloadable :refer [defrecord-once deftype-once]])
+            [quorate.impl.reloadable :refer [defrecord-once deftype-once]]
+            [quorate.impl.threads.interrupts :as interrupts])
   (:import (java.util.concurrent CompletableFuture TimeUnit)
            (java.util.concurrent.locks Lock)
            (java.util.function Function)))
@@ -21,7 +23,7 @@
   "Returns a grant, or nil if the lock is not free within `wait-ms`. See [[grant/acquire!]] for `opts`."
   [store lock-name wait wait-ms opts]
   (try
-    (wait (grant/acquire! store lock-name wait-ms (assoc opts :blocking? true)))
+    (wait (grant/acquire! store lock-name wait-ms (assoc opts :blocking? true, :owner (Thread/currentThread))))
     (catch clojure.lang.ExceptionInfo e
       (when-not (= :locks/timeout (:error (ex-data e)))
         (throw e)))))
@@ -145,6 +147,11 @@
   "See [[quorate.locks/held?]]."
   [lock]
   (boolean (some-> (hold (inside-of lock)) first grant/held?)))
+
+(defn locked?
+  "Java's `isLocked`. Like `lock` and `unlock`, it works on an interrupted thread."
+  [store lock-name]
+  (interrupts/uninterrupted #(inspection/locked? (:quorate.raft/runtime store) lock-name nil)))
 
 (defn token
   "The fencing token of the current thread's grant, even if that is lost."
