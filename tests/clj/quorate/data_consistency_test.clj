@@ -8,9 +8,13 @@
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.data.cache :as cache]
             [quorate.impl.data.change :as change]
+            [quorate.impl.data.confirmation :as confirmation]
             [quorate.impl.data.ref :as ref]
             [quorate.impl.data.subscription :as subscription]
             [quorate.impl.data.view :as view]
+            [quorate.impl.locks.outage :as outage]
+            [quorate.impl.node :as node]
+            [quorate.impl.node.answers :as answers]
             [quorate.impl.queues.futures :as futures]
             [quorate.kv :as kv]
             [quorate.locks :as locks]
@@ -188,7 +192,8 @@
                      (kv/txn!! *writer* {:then [[:add [:from kind :n] -10] [:add [:to kind :n] 10]]})
                      (is (= [110 100] [(:n (deref to support/wait-ms nil)) (:n @from)]))
                      (is (= [100 100] (both :local)))
-                     (is (= 110 (d/dosync store (:n @to))) "other structures do not wait")
+                     (is (= :raft/unavailable (outcome #(d/dosync [store {:timeout-ms 1000}] (:n @from)))))
+                     (is (= [110 0] [(d/dosync store (:n @to)) (unconfirmed store)]) "a slow reload is no outage")
                      (mapv #(doto (future (both %)) (deref 100 nil)) [:prefer-linearizable :linearizable])))]
       (is (= [[110 90] [110 90]] (mapv awaited results))))
     (is (= [110 90] (both :local)))))
@@ -249,7 +254,7 @@
 
 ;; ------------------------------------------------------------------------------------------------ where it is called
 
-(deftest callbacks-can-read-and-stay-in-order
+(deftest callbacks-can-read
   (doseq [[kind store] *stores*
           :let         [a    (d/atom store [:callbacks kind] :value)
                         gate (promise)
@@ -262,6 +267,32 @@
     (add-watch a :reader (fn [& _] (deliver gate (d/dosync store @a))))
     (reset! a :new)
     (is (= [{:value 600} :new 0] [(frequencies @seen) (awaited gate) (unconfirmed store)]))))
+
+(deftest callbacks-that-read-overlap-only-once-they-hold-up-the-others
+  (let [store   (:client *stores*)
+        a       (d/atom store :overlapping 1)
+        threads (fn [overtake-ms]
+                  (with-redefs [confirmation/overtake-ms overtake-ms]
+                    (let [reading #(futures/then (kv/put! store :overlap 1)
+                                                 (fn [_] (d/dosync store @a) (Thread/currentThread)))]
+                      (count (set (map awaited (vec (repeatedly 100 reading))))))))]
+    (is (< (long (threads 600000)) 50 (long (threads 0))))))
+
+(deftest a-lock-needs-neither-the-callbacks-thread-nor-the-open-structures-values
+  (let [store    (:client *stores*)
+        _        (d/atom store :large "value")
+        lock     (locks/lock store :beside-callbacks)
+        answered (atom [])
+        request! node/request!]
+    (doto lock .lock .unlock)
+    (with-redefs [node/request! (fn [rt kind operation & more]
+                                  (when (= :load operation) (swap! answered conj operation))
+                                  (apply request! rt kind operation more))
+                  ;; Holds back everything that is on its way to the callbacks thread.
+                  answers/settle! (fn [_ _])
+                  outage/brief-ms support/wait-ms]
+      (is (true? (deref (future (doto lock .lock .unlock) true) 30000 :waits))))
+    (is (empty? @answered))))
 
 (deftest an-interrupted-thread-can-read-and-stays-interrupted
   (let [store (:client *stores*)
@@ -305,6 +336,14 @@
       (doseq [[store a] (map vector stores atoms)]
         (kv/close store)
         (is (= [1 :raft/shutdown] [(read store a nil) (read store a {:consistency :linearizable})]))))))
+
+(deftest a-pause-of-the-reader-is-no-outage
+  (let [store  (:client *stores*)
+        a      (d/atom store :paused 1)
+        await! @#'confirmation/await!
+        pause  (delay (Thread/sleep 2200))]
+    (with-redefs [confirmation/await! (fn [future ms] (if (realized? pause) (await! future ms) @pause))]
+      (is (= [1 0] [(d/dosync [store {:timeout-ms 2000}] @a) (unconfirmed store)])))))
 
 (deftest a-dead-partition-affects-only-its-own-readers
   (with-open [cluster (qt/cluster 3 (assoc support/config :replicas 1, :split-at [[:m]]))]

@@ -403,13 +403,18 @@
     (done! [_ result] (pending/done! waiter result))
     (failed! [_ ticket code message] (pending/failed! waiter ticket code message))))
 
-(defn immediate-barrier!
-  "Like [[barrier!]], but without a value, and completed on the events thread: what depends on it must not block or call the user's code."
-  ^CompletableFuture [rt opts stored-key]
+(defn immediate-read!
+  "Submits `body` as a read or barrier `kind`. Returns a CompletableFuture of the revision in its answer. That is completed on the events
+  thread, so what depends on it must not block or call the user's code."
+  ^CompletableFuture [rt kind body timeout-ms]
   (let [done (CompletableFuture.)]
-    (register! rt wire/barrier (barrier-request opts stored-key) (timeout-of rt opts)
-               (immediate (RequestWaiter. rt wire/barrier :sync done (constantly nil))))
+    (register! rt kind body timeout-ms (immediate (RequestWaiter. rt kind :sync done #(.getLong (wire/buffer %)))))
     done))
+
+(defn immediate-barrier!
+  "[[barrier!]] as an [[immediate-read!]]."
+  ^CompletableFuture [rt opts stored-key]
+  (immediate-read! rt wire/barrier (barrier-request opts stored-key) (timeout-of rt opts)))
 
 (defn- request-snapshot! ^Answer [^Inside rt timeout-ms wrap]
   (let [answer (answer rt)

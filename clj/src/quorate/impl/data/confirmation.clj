@@ -2,7 +2,8 @@
   "Brings cached structures up to date, to confirm an outcome that sends no command: the result of a body that only
   reads, or an exception.
 
-  Callers may be callbacks. Nothing here needs the callbacks thread, or lets later callbacks overtake a short wait."
+  Callers may be callbacks. Nothing here needs the callbacks thread, and later callbacks overtake a waiting one only
+  after a run of such waits."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.data.cache :as cache]
@@ -12,17 +13,21 @@
             [quorate.impl.node :as node]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.threads.background :as background]
-            [quorate.impl.threads.interrupts :as interrupts])
+            [quorate.impl.threads.interrupts :as interrupts]
+            [quorate.impl.threads.runner :as runner])
   (:import (clojure.lang ExceptionInfo)
            (java.util.concurrent CompletableFuture ExecutionException TimeUnit TimeoutException)
            (java.util.concurrent.atomic AtomicLong)
-           (java.util.function BiConsumer Function)
+           (java.util.function BiConsumer)
+           (quorate.impl Runner)
            (quorate.impl.data.cache Cache Source)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
 (def ^:private election-ms "How long a caller waits for a new leader before it answers from the cache." 1000)
+
+(def ^:private overtake-ms "How long consecutive waits may hold up the callbacks behind them." 100)
 
 (def ^:private ^:const poll-ms "How often a wait checks for a leader, and the pause before a barrier is repeated." 50)
 
@@ -31,6 +36,21 @@
 
 (defn- barrier! ^CompletableFuture [^Cache cache ^Source source opts]
   (node/immediate-barrier! (.-rt cache) opts (view/location (.-view source))))
+
+(defn- waiting
+  "Calls `f`, which waits for the cluster. Callbacks that do so one after the other would hold up all others for a round
+  trip each. After a moment they therefore count as one that blocks, and another thread continues."
+  [^Cache cache f]
+  (if (runner/mine? (:callbacks (.-rt cache)))
+    (let [run (cache/part cache ::run (fn [_] (atom nil)))
+          now (now-ms)
+          {:keys [began]} (swap! run (fn [{:keys [began latest]}]
+                                       {:began (if (and latest (< (- now (long latest)) poll-ms)) began now)
+                                        :latest now}))]
+      (when (<= (long overtake-ms) (- now (long began)))
+        (Runner/aboutToWait))
+      (try (f) (finally (swap! run assoc :latest (now-ms)))))
+    (f)))
 
 (defn- await!
   "True if `future` completes within `ms`. Throws its failure, with this thread's stack."
@@ -48,10 +68,10 @@
   "Blocks until `sources` reflect every transaction that was committed before this call, in any partition, and
   returns true. `opts` are those of a read. Throws like one."
   [^Cache cache sources {:keys [timeout-ms] :as opts}]
-  (let [rt     (.-rt cache)
-        routes (partitions/routes rt)]
-    (run! #(await! % Long/MAX_VALUE)
-          (mapv #(barrier! cache (first %) opts) (vals (group-by #(cache/owner cache %) sources))))
+  (let [rt       (.-rt cache)
+        routes   (partitions/routes rt)
+        barriers (mapv #(barrier! cache (first %) opts) (vals (group-by #(cache/owner cache %) sources)))]
+    (waiting cache (fn [] (run! #(await! % Long/MAX_VALUE) barriers)))
     (run! #(subscription/await! % timeout-ms) sources)
     ;; Closing ends the wait for a reload without its result.
     (when (node/closed? rt)
@@ -61,9 +81,19 @@
 
 ;; -------------------------------------------------------------------------------------------------------- outages
 
+(defn- contact
+  "This process's `:leader` for `partition`, and what else changes when it regains contact with one. A client knows only
+  the leader of the root group. Reads the status, because leader events can lag behind it."
+  [rt partition]
+  (let [status (node/status rt)]
+    (assoc (select-keys status [:term :reconnects])
+           :leader (:leader (or (when (pos? (long partition))
+                                  (some #(when (= partition (:partition %)) %) (:partitions status)))
+                                status)))))
+
 (defn- outages
-  "An atom of the partitions that did not answer, each with the node's `:leadership` at that time. While a partition is
-  listed, callers do not wait for it, and one barrier keeps probing it."
+  "An atom of the partitions that did not answer, each with the [[contact]] at that time. While a partition is listed,
+  callers do not wait for it, and one barrier keeps probing it."
   [cache]
   (cache/part cache ::outages (fn [_] (atom {}))))
 
@@ -71,8 +101,8 @@
   "True during an outage of `partition`. A new leader ends that at once, even if the probe has yet to return."
   [^Cache cache partition]
   (when-let [then (get @(outages cache) partition)]
-    (let [now @(:leadership (.-rt cache))]
-      (or (identical? then now) (nil? (:leader now))))))
+    (let [now (contact (.-rt cache) partition)]
+      (or (= then now) (nil? (:leader now))))))
 
 (defn- transient? [failure]
   (and (contains? #{:raft/unavailable :raft/command-timeout :raft/overloaded} (:error (ex-data failure)))
@@ -91,72 +121,96 @@
 
 (defn- begin-outage! [^Cache cache partition source]
   (let [rt         (.-rt cache)
-        [before _] (swap-vals! (outages cache) assoc partition @(:leadership rt))]
+        [before _] (swap-vals! (outages cache) assoc partition (contact rt partition))]
     (when-not (contains? before partition)
       (log/warn (str (:name rt) " cannot reach a leader" (when (pos? (long partition)) (str " of partition " partition))
                      ", so transactions that write nothing are answered from its cache, which may be stale. To have "
                      "them fail instead, pass {:consistency :linearizable} or set :transaction-consistency."))
       (probe! cache partition source))))
 
-(defn- leader?
-  "True if this process knows a leader for `partition`. A client knows only that of the root group."
-  [rt partition]
-  (boolean (:leader (or (when (pos? (long partition))
-                          (some #(when (= partition (:partition %)) %) (:partitions (node/status rt))))
-                        @(:leadership rt)))))
-
-(defn- caught-up
-  "A future that completes once `sources`, which are in one partition, have passed a barrier and any reload."
-  ^CompletableFuture [cache sources timeout-ms]
+(defn- poll!
+  "Waits up to `ms` for `future`. Returns `:done`, `:pending`, or `:failed` if it is worth repeating."
+  [future ^long ms]
   (try
-    (.thenCompose (barrier! cache (first sources) {:timeout-ms timeout-ms})
-                  (reify Function
-                    (apply [_ _] (CompletableFuture/allOf (into-array CompletableFuture (map cache/ready sources))))))
+    (if (await! future ms) :done :pending)
+    (catch ExceptionInfo e
+      (when-not (or (transient? e) (errors/closed? e))
+        (throw e))
+      (Thread/sleep ms)
+      :failed)))
+
+(defn- try-barrier! [cache source timeout-ms]
+  (try
+    (barrier! cache source {:timeout-ms timeout-ms})
     (catch ExceptionInfo e
       (CompletableFuture/failedFuture e))))
 
-(defn- poll!
-  "Waits briefly for `future`. Returns `:done`, `:pending`, or `:failed` if it is worth repeating."
-  [future ^long left-ms]
-  (let [ms (min left-ms poll-ms)]
-    (try
-      (if (await! future ms) :done :pending)
-      (catch ExceptionInfo e
-        (when-not (or (transient? e) (errors/closed? e))
-          (throw e))
-        (Thread/sleep ms)
-        :failed))))
-
-(defn- await-leader! [^Cache cache sources start-ms timeout-ms]
+(defn- catch-up!
+  "Waits for a barrier and then for the reloads of `sources`. Time is counted in polls, so that a pause of this process
+  does not pass for an outage."
+  [^Cache cache sources ^long timeout-ms]
   (let [rt        (.-rt cache)
-        partition (cache/owner cache (first sources))
-        left-ms   #(- (long timeout-ms) (- (now-ms) (long start-ms)))]
-    (loop [pending nil, led-ms (long start-ms)]
-      (when-not (or (node/closed? rt) (down? cache partition))
-        (let [pending (or pending (caught-up cache sources (max 1 (long (left-ms)))))
-              result  (poll! pending (max 1 (long (left-ms))))]
-          (if (= :done result)
-            (not (node/closed? rt))
-            (let [now    (now-ms)
-                  led?   (leader? rt partition)
-                  led-ms (if led? now led-ms)]
-              (if (and (pos? (long (left-ms))) (< (- now led-ms) (long election-ms)))
-                (recur (when (= :pending result) pending) led-ms)
+        partition (cache/owner cache (first sources))]
+    (loop [barrier nil, passed? false, waited-ms 0, leaderless-ms 0]
+      (if (or (node/closed? rt) (down? cache partition))
+        :outage
+        (let [ms      (min poll-ms (- timeout-ms waited-ms))
+              barrier (or barrier (try-barrier! cache (first sources) (- timeout-ms waited-ms)))
+              result  (interrupts/uninterrupted
+                       #(poll! (if passed?
+                                 (CompletableFuture/allOf (into-array CompletableFuture (map cache/ready sources)))
+                                 barrier)
+                               ms))]
+          (cond
+            (and (= :done result) passed?) (if (node/closed? rt) :outage :current)
+            (= :done result)               (recur barrier true waited-ms 0)
+            :else
+            (let [led?          (some? (:leader (contact rt partition)))
+                  waited-ms     (+ waited-ms ms)
+                  leaderless-ms (if led? 0 (+ leaderless-ms ms))]
+              (cond
+                (and (< waited-ms timeout-ms) (< leaderless-ms (long election-ms)))
+                (recur (when (or passed? (= :pending result)) barrier) passed? waited-ms (long leaderless-ms))
+
+                (and passed? led?)
+                :reloading
+
+                :else
                 ;; One caller's short timeout says nothing about the cluster.
-                (when (and (not (node/closed? rt)) (or (not led?) (<= (long election-ms) (long timeout-ms))))
-                  (begin-outage! cache partition (first sources))
-                  nil)))))))))
+                (do (when (and (not (node/closed? rt)) (or (not led?) (<= (long election-ms) timeout-ms)))
+                      (begin-outage! cache partition (first sources)))
+                    :outage)))))))))
+
+(defn- attempt-sync! [cache sources timeout-ms]
+  ;; A barrier cannot be sent by the thread that waits for it.
+  (if (user-transport/sending?)
+    :outage
+    (waiting cache #(catch-up! cache sources timeout-ms))))
 
 (defn try-sync!
   "Like [[sync!]] for `sources` in one partition, but returns whether it succeeded. Gives up after `timeout-ms`, after
   a second without a leader, and at once in a known outage. Ignores interrupts, and keeps the thread's flag."
   [cache sources timeout-ms]
-  ;; A barrier cannot be sent by the thread that waits for it.
-  (and (not (user-transport/sending?))
-       (let [start-ms (now-ms)]
-         (interrupts/uninterrupted #(await-leader! cache sources start-ms timeout-ms)))))
+  (= :current (attempt-sync! cache sources timeout-ms)))
 
 (defn unconfirmed!
-  "Counts an outcome that was answered from the cache because [[try-sync!]] failed."
+  "Counts an outcome that was answered from the cache because the cluster did not confirm it."
   [^Cache cache]
   (.incrementAndGet ^AtomicLong (:unconfirmed (.-rt cache))))
+
+(defn default-level
+  "The consistency level of the store `rt` for outcomes without writes."
+  [rt]
+  (:transaction-consistency (:config rt) :prefer-linearizable))
+
+(defn confirm!
+  "Brings `sources`, which are in one partition, as far up to date as the level `:consistency` demands. Returns true if
+  they are current. Throws like [[sync!]], but for `:prefer-linearizable` only if a reload outlasts the timeout."
+  [cache sources {:keys [consistency timeout-ms] :as opts}]
+  (case consistency
+    :local               false
+    :prefer-linearizable (case (attempt-sync! cache sources timeout-ms)
+                           :current   true
+                           :outage    (do (unconfirmed! cache) false)
+                           :reloading (throw (subscription/not-loaded)))
+    (sync! cache sources (select-keys opts [:consistency :timeout-ms]))))

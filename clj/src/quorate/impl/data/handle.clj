@@ -43,6 +43,11 @@
 (defn- usage [^Source source]
   (.-usage source))
 
+(defn source-name
+  "The name with which `source` was opened."
+  [source]
+  (:name @(usage source)))
+
 (declare follow-split!)
 
 (defn- upkeep

@@ -316,11 +316,11 @@
   [(view/plain view (.-old made)) (view/plain view (.-new made))])
 
 (defn- current-cells!
-  "The cells for an update of a map or set that looked at no entry and changed none. It works in an outage."
-  [cache ^Source source timeout-ms]
+  "The cells for an update of a map or set that looked at no entry and changed none, and so is only a read."
+  [^Cache cache ^Source source timeout-ms]
   (when (view/prefix? (.-view source))
-    (when-not (confirmation/try-sync! cache [source] timeout-ms)
-      (confirmation/unconfirmed! cache))
+    (confirmation/confirm! cache [source] {:consistency (confirmation/default-level (.-rt cache))
+                                           :timeout-ms  timeout-ms})
     (.-cells (cache/state source))))
 
 (defn change!

@@ -13,6 +13,7 @@
             [quorate.impl.data.encoded :as encoded]
             [quorate.impl.data.view :as view]
             [quorate.impl.node :as node]
+            [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.node.kv-watches :as kv-watches]
             [quorate.impl.queues.futures :as futures]
             [quorate.impl.threads.background :as background]
@@ -87,22 +88,32 @@
   ^Answer [^Cache cache ^Source source timeout-ms]
   (node/barrier! (.-rt cache) {:timeout-ms timeout-ms} (view/location (.-view source))))
 
-(defn- not-loaded []
-  (errors/error :raft/unavailable "The data could not be loaded in time; nothing was done. Try again."))
+(defn not-loaded []
+  (errors/error :raft/unavailable
+                (str "The data could not be loaded, or reloaded after a gap in its changes, in time; nothing was done. "
+                     "Try again, or raise :timeout-ms if the structure is large.")))
+
+(defn- revision-request
+  "A local read that returns no value and needs no right, in the partition of the encoded key `k`."
+  [rt k]
+  (if-let [me (and (cluster-version/at-least? rt 2) (or @(:identity rt) (node/ask-identity! rt)))]
+    (read/session-request (:local wire/consistencies) k me)
+    ;; An older cluster has no clients, and therefore no rights.
+    (read/total-request encoded/coder (:local wire/consistencies) k)))
 
 (defn local-barrier!
   "A future that completes once the events of everything readable in the local replica, or a client's gateway, have
-  arrived. Its value is their revision. Reads can be ahead of events while a batch is being applied."
+  arrived. Its value is their revision. Reads can be ahead of events while a batch is being applied. It does not
+  wait for the callbacks thread, and may complete on the events thread."
   ^Answer [^Cache cache ^Source source timeout-ms]
   (let [rt       (.-rt cache)
         k        (view/location (.-view source))
-        request  (read/get-request encoded/coder (:local wire/consistencies) k)
-        readable (read! cache request timeout-ms #(.getLong (wire/buffer %)))
+        readable (node/immediate-read! rt wire/read-kind (revision-request rt k) timeout-ms)
         opts     {:timeout-ms timeout-ms, :consistency :local}
         out      (Answer.)]
     (letfn [(poll! [waited-ms]
               (futures/on-complete!
-               (futures/attempt #(futures/all [readable (node/barrier! rt opts k)]))
+               (futures/attempt #(futures/all [readable (node/immediate-barrier! rt opts k)]))
                (fn [[readable applied] failure]
                  (cond
                    failure                                (.completeExceptionally out failure)

@@ -31,7 +31,7 @@
   [rt consistency grant]
   (if grant
     :linearizable
-    (or consistency (:transaction-consistency (:config rt)) :prefer-linearizable)))
+    (or consistency (confirmation/default-level rt))))
 
 (defn snapshot!
   "The states for an attempt on `basis`, which may be nil. They include the `needed` sources, even if that takes an
@@ -92,11 +92,6 @@
         {:retry :stale, :basis {:cut cut}}
         {:retry :conflict}))))
 
-(defn- synced! [cache sources {:keys [consistency timeout-ms] :as opts}]
-  (if (= :prefer-linearizable consistency)
-    (confirmation/try-sync! cache sources timeout-ms)
-    (confirmation/sync! cache sources (read-options opts))))
-
 (defn validate!
   "Checks the `outcome`, a value or an exception, of an attempt on `states` with `basis`. `reads` maps the sources that
   it read to their Notes. Returns nil if the outcome stands, and otherwise the reason to `:retry`, perhaps with a new
@@ -112,9 +107,8 @@
       (or (:cut basis) (cut/spanning? cache sources))
       (across-partitions! cache basis states reads outcome opts)
 
-      (not (synced! cache sources opts))
-      (do (confirmation/unconfirmed! cache)
-          nil)
+      (not (confirmation/confirm! cache sources opts))
+      nil
 
       :else
       (let [now (cache/snapshot cache sources)]

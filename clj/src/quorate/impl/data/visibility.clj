@@ -4,7 +4,8 @@
   They arrive through the root group, which says nothing about how far this process has followed the partitions. Even
   within the root group they can overtake the cache, which publishes whole batches and may be reloading. Before one is
   handed over, the open structures therefore catch up, and local reads are told to do so when next used."
-  (:require [quorate.impl.codec.errors :as errors]
+  (:require [clojure.tools.logging :as log]
+            [quorate.impl.codec.errors :as errors]
             [quorate.impl.data.cache :as cache]
             [quorate.impl.data.handle :as handle]
             [quorate.impl.data.subscription :as subscription]
@@ -30,11 +31,24 @@
   [cache]
   @(promised cache))
 
-(defn- behind [number]
+(defn- reloading-in [cache number]
+  (filterv #(= number (cache/owner cache %)) (cache/reloading cache)))
+
+(defn- warn-of-reload!
+  "Warns once for each reload, because the callers' own errors only say that they have timed out."
+  [cache source]
+  (let [ready      (cache/ready source)
+        [warned _] (reset-vals! (cache/part cache ::warned (fn [_] (atom nil))) ready)]
+    (when-not (identical? warned ready)
+      (log/warn (str "Locks, jobs and log entries are waiting while " (pr-str (handle/source-name source))
+                     " is being reloaded. If that takes too long, divide it, or read it through quorate.kv.")))))
+
+(defn- behind [cache number]
+  (some->> (first (reloading-in cache number)) (warn-of-reload! cache))
   (errors/error :raft/unavailable
                 (str "The atoms, maps and sets that this process has open in "
                      (if (zero? (long number)) "the store" (str "partition " number))
-                     " could not catch up with it. Restore its quorum, or close them.")
+                     " could not catch up with it. Restore its quorum, wait for their reload, or close them.")
                 {:partition number}))
 
 (defn- supervise!
@@ -46,29 +60,24 @@
                    (node/closed? rt)              (.completeExceptionally out (node/closed-error rt))
                    (unused?)                      (.complete out nil)
                    (and (pos? left-ms) (wanted?)) (supervise! rt out group wanted? left-ms)
-                   :else                          (.completeExceptionally out (behind number)))]
+                   :else                          (.completeExceptionally out (behind (cache/of rt) number)))]
     (runner/cancel-with! out (background/later! rt check-ms check))))
 
 (defn- catch-up-partition!
-  "The root group needs no quorum: what is handed over came through it, and only has to reach the cache as well."
-  [rt [number sources :as group] wanted?]
+  "The root group needs no quorum, since what is handed over came through it. `root-barrier!` waits for its events."
+  [rt [number sources :as group] root-barrier! wanted?]
   (let [out      (Answer.)
         cache    (cache/of rt)
-        barrier! (if (zero? (long number)) subscription/local-barrier! subscription/barrier!)
-        ;; A first load merges the events that have now arrived, but a reload serves the old state until it ends.
-        reloads  #(for [source (cache/reloading cache) :when (= number (cache/owner cache source))]
-                    (cache/ready source))]
+        barrier! (if (zero? (long number)) root-barrier! subscription/barrier!)]
     (-> (barrier! cache (first sources) timeout-ms)
-        (futures/then (fn [_] (futures/all (reloads))))
+        ;; A first load merges the events that have now arrived, but a reload serves the old state until it ends.
+        (futures/then (fn [_] (futures/all (mapv cache/ready (reloading-in cache number)))))
         (futures/on-complete! #(if %2 (.completeExceptionally out %2) (.complete out nil))))
-    (supervise! rt out group wanted? timeout-ms)
+    (when-not (.isDone out)
+      (supervise! rt out group wanted? timeout-ms))
     out))
 
-(defn catch-up!
-  "Makes the writes that preceded a lock, job or log entry visible to open structures and local reads. Returns nil if
-  there is nothing to wait for, and otherwise a future. That fails if a partition with open structures does not respond
-  for some seconds, or earlier once `(wanted?)` is false. Never blocks or throws."
-  [rt wanted?]
+(defn- catch-up-with! [rt root-barrier! wanted?]
   (let [routes (partitions/routes rt)
         cache  (cache/of rt)]
     (futures/attempt
@@ -79,16 +88,23 @@
          (vreset! (promised cache) true))
        (when-let [sources (vals (cache/sources cache))]
          (let [groups (if routes (group-by #(cache/owner cache %) sources) {0 sources})]
-           (futures/then (futures/all (mapv #(catch-up-partition! rt % wanted?) groups))
+           (futures/then (futures/all (mapv #(catch-up-partition! rt % root-barrier! wanted?) groups))
                          (fn [_]
                            (when-not (identical? routes (partitions/routes rt))
-                             (catch-up! rt wanted?))))))))))
+                             (catch-up-with! rt root-barrier! wanted?))))))))))
+
+(defn catch-up!
+  "Makes the writes that preceded a lock or log entry visible to open structures and local reads. Returns nil if there
+  is nothing to wait for, and otherwise a future, which may complete on the events thread. It fails if a partition with
+  open structures does not respond for some seconds, or earlier once `(wanted?)` is false. Never blocks or throws."
+  [rt wanted?]
+  (catch-up-with! rt subscription/local-barrier! wanted?))
 
 (defn catch-up-after-command!
-  "[[catch-up!]] for the result of a command, which the cache of an unpartitioned store has unless it is reloading."
+  "[[catch-up!]] for the result of a command, such as a job, which follows the events of the root group."
   [rt wanted?]
   (when (or (partitions/partitioned? rt) (seq (cache/reloading (cache/of rt))))
-    (catch-up! rt wanted?)))
+    (catch-up-with! rt (fn [_ _ _] (futures/completed nil)) wanted?)))
 
 (defn transient-failure?
   "True if a [[catch-up!]] that ended with `failure` is worth repeating."

@@ -50,7 +50,8 @@
 ;; ------------------------------------------------------------------------------------------------ removing keys
 
 (defn- remove!
-  "Deletes the key `k`. Returns a future of whether it existed, which fails only if retrying cannot help."
+  "Deletes the key `k`. Returns a future of whether it existed, which fails only if retrying cannot help. It
+  may complete on the events thread, so that `unlock` does not wait for the callbacks thread."
   ([rt k] (remove! rt k (node/answer rt)))
   ([rt k ^Answer out]
    (let [retry! (fn [failure]
@@ -60,7 +61,9 @@
                         (background/later! rt retry-ms #(remove! rt k out)))))]
      (try
        (submit! rt [:delete k]
-                (reify pending/Waiter
+                (reify
+                  Immediate
+                  pending/Waiter
                   (done! [_ payload]
                     (.complete out (:existed? (nth (:results (txn/outcome entries/encoded payload)) 0))))
                   (failed! [_ _ code message]
@@ -122,8 +125,12 @@
 
 (defn release-if-held!
   "Like [[release!]], but returns nil if `grant` has already ended."
-  [grant]
-  (end! grant :held :released))
+  [{{:keys [rt]} :inside, :as grant}]
+  (when-let [removed (end! grant :held :released)]
+    (let [out       (node/answer rt)
+          complete! (fn [[held? failure]] (if failure (.completeExceptionally out failure) (.complete out held?)))]
+      (futures/on-complete! removed #(runner/offer-each! (:callbacks rt) complete! [[%1 %2]]))
+      out)))
 
 (defn release!
   "See [[quorate.locks/release!]]."
@@ -145,7 +152,7 @@
   ended or may have been lost. Never throws."
   [grant]
   (let [sure?   (certain? grant)
-        removed (release-if-held! grant)
+        removed (end! grant :held :released)
         loss    (when removed
                   (cond
                     (not sure?)                                            :session
