@@ -2,6 +2,8 @@ package quorate.java;
 
 import java.nio.charset.StandardCharsets;
 import java.util.Arrays;
+import java.util.Objects;
+import java.util.function.Predicate;
 
 /** Converts between stored values and the byte arrays that Java sees. */
 final class Bytes {
@@ -87,5 +89,37 @@ final class Bytes {
         return stored instanceof byte[] before && written instanceof byte[] after
                 ? made(codec.keepUnknownFields(before.clone(), after.clone()), "keepUnknownFields").clone()
                 : written;
+    }
+
+    /**
+     * Like {@link #over}, for a value that may have nothing to do with {@code stored}. Unless it is known to be
+     * {@code derived} from that, it gets the unknown fields only if it is evidently the same record.
+     */
+    static <T> Object replacing(Codec<T> codec, Object stored, Object written, boolean derived) {
+        Object kept = over(codec, stored, written);
+        boolean same = derived
+                || Objects.deepEquals(kept, written)
+                || codec instanceof EdnCodec<T> edn && edn.unknown().sameRecord(stored, written)
+                || Identities.comparable(written).equals(form(codec, Undecodable.orNull(() -> read(codec, stored))));
+        return same ? kept : written;
+    }
+
+    /**
+     * Tests whether a decoded value is {@code expected}. Equality is not enough: every read creates a new object, whose
+     * class may lack {@code equals}, or be a record with an array.
+     */
+    static Predicate<Object> matching(Codec<?> codec, Object expected) {
+        Object form = form(codec, expected);
+        return value -> Objects.deepEquals(value, expected)
+                || form != null
+                        && value != null
+                        && value.getClass() == expected.getClass()
+                        && form.equals(form(codec, value));
+    }
+
+    /** A comparable encoding of {@code value}, or null if the codec rejects it, as it may one of another type. */
+    @SuppressWarnings("unchecked")
+    private static Object form(Codec<?> codec, Object value) {
+        return Undecodable.orNull(() -> Identities.comparable(write((Codec<Object>) codec, value)));
     }
 }

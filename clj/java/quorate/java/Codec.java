@@ -41,13 +41,24 @@ public interface Codec<T> {
 
     /**
      * Marks the components that identify a record, for {@link Codec#record}. The default is the component named
-     * {@code id}, if there is one. A record keeps its unknown fields when it is edited within a list or set, as long as
-     * its id is unique there. It never gets those of a record with another id.
+     * {@code id}, if there is one. A record keeps its unknown fields when it replaces one with the same id, and
+     * when it is edited within a list or set in which its id is unique. It never gets those of a record with another
+     * id.
      */
     @Documented
     @Retention(RetentionPolicy.RUNTIME)
     @Target(ElementType.RECORD_COMPONENT)
     @interface Id {}
+
+    /**
+     * Declares that whatever is stored under one key is the same record, so that every {@code put} or {@code set} keeps
+     * the unknown fields of the previous value, unless their {@link Id}s differ. Use it if you read a record and write
+     * it back outside a transaction; see {@link Codec#record}. It has no effect on a nested record.
+     */
+    @Documented
+    @Retention(RetentionPolicy.RUNTIME)
+    @Target(ElementType.TYPE)
+    @interface IdentifiedByKey {}
 
     /** Names former components of a record, which {@link Codec#record} drops on every write instead of keeping them. */
     @Documented
@@ -72,8 +83,9 @@ public interface Codec<T> {
 
     /**
      * Adds the fields that this codec does not know to a value that replaces another. {@link SharedMap} and
-     * {@link SharedValue} do this for every write. With plain keys, call it yourself, and write the result with
-     * {@link PutOption#ifRevision}. The default implementation returns {@code encoded}.
+     * {@link SharedValue} do this for updates of a value, as described at {@link #record}; a {@code put} or {@code set}
+     * without a read counts only if it changes no known field. With plain keys, call it yourself, and write the result
+     * with {@link PutOption#ifRevision}. The default implementation returns {@code encoded}.
      *
      * @param stored the previous value; never null, but possibly undecodable
      * @param encoded the new value, from {@link #encode}
@@ -182,11 +194,15 @@ public interface Codec<T> {
      * and the enum constant {@code ON_HOLD} becomes {@code :on-hold}. Reading ignores unknown keys; a missing key is
      * null or an empty {@code Optional}, and an error for a primitive. Sets and maps lose their order.
      *
-     * <p>Old and new versions of a record can share a {@link SharedMap} or {@link SharedValue}: every write keeps the
-     * unknown keys of the value that it replaces, and comparisons ignore them. That includes nested records, which are
-     * matched by component or map key, and in lists and sets by their {@link Id} or else by all known components. So an
-     * element without an id loses its unknown keys when it is edited, as does a record that moves to another key. To
-     * drop keys deliberately, declare them {@link Retired}, or remove the value before you write it.
+     * <p>Old and new versions of a record can share a {@link SharedMap} or {@link SharedValue}. Comparisons ignore
+     * unknown keys, and updates that are given or compare the old value keep them, as does a {@code put} or {@code set}
+     * in a transaction that has read it. Any other write keeps them only if the record has the same {@link Id} or the
+     * same components as before, or is {@link IdentifiedByKey}; otherwise it replaces the value outright.
+     *
+     * <p>Nested records are matched by component or map key, and in lists and sets by their id or else by all known
+     * components. So an element without an id loses its unknown keys when it is edited, as does a record that moves to
+     * another key. They do follow a record to another component of the same type. To drop keys deliberately, declare
+     * them {@link Retired}, or remove the value before you write it.
      *
      * @param type a record of primitives, strings, numbers, enums, byte arrays, UUIDs, URIs, {@code java.time} values,
      *     other records, and any {@code List}, {@code Set}, {@code Map} or {@code Optional} of these

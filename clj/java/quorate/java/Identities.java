@@ -117,6 +117,34 @@ record Identities(List<Object> stored, List<Object> written) {
         return pairs;
     }
 
+    /**
+     * For the components of one type: which of the stored {@code values} became the written one at {@code to}. That is
+     * its predecessor in the same place, unless the identities show a move. Null if it is new, or in doubt.
+     */
+    Object origin(int to, List<Object> values) {
+        if (!changed(to)) {
+            return values.get(to);
+        }
+        boolean vacated = values.get(to) == null
+                || IntStream.range(0, written.size())
+                        .anyMatch(i -> changed(i) && written.get(i).equals(stored.get(to)));
+        List<Integer> from = indexes(stored, 0, stored.size()).get(written.get(to));
+        if (from == null) {
+            return vacated ? null : values.get(to);
+        }
+        List<Integer> moved = from.stream().filter(this::changed).toList();
+        // A copy of another component looks exactly like an edit that made the two equal.
+        if (moved.isEmpty() && !vacated) {
+            return null;
+        }
+        List<Integer> candidates = moved.isEmpty() ? from : moved;
+        return alike(values, candidates) ? values.get(candidates.get(0)) : null;
+    }
+
+    private boolean changed(int index) {
+        return !stored.get(index).equals(written.get(index));
+    }
+
     private static boolean alike(List<Object> elements, List<Integer> indexes) {
         return indexes.stream().map(i -> comparable(elements.get(i))).distinct().count() == 1;
     }

@@ -217,7 +217,13 @@ final class RecordMapper {
     private Mapping record(Class<?> type) {
         Constructor<?> constructor = canonicalConstructor(type);
         List<Component> components = new ArrayList<>();
-        var unknown = new UnknownFields.OfRecord(new HashMap<>(), new ArrayList<>(), new HashSet<>());
+        Map<Type, List<Object>> siblings = new HashMap<>();
+        var unknown = new UnknownFields.OfRecord(
+                new HashMap<>(),
+                siblings.values(),
+                new ArrayList<>(),
+                new HashSet<>(),
+                type.isAnnotationPresent(Codec.IdentifiedByKey.class));
         Mapping mapping = new Mapping(
                 data -> construct(constructor, components, data), value -> deconstruct(components, value), unknown);
         records.put(type, mapping);
@@ -229,6 +235,9 @@ final class RecordMapper {
             Mapping inner = of(component.getGenericType(), where);
             components.add(new Component(key, opened(component.getAccessor()), inner, where));
             unknown.components().put(key, inner.part());
+            if (inner.unknown() != UnknownFields.NONE) {
+                siblings.computeIfAbsent(required(component.getGenericType()), first -> new ArrayList<>()).add(key);
+            }
             if (marked ? markedAsId(component) : component.getName().equals("id")) {
                 unknown.ids().add(key);
             }
@@ -238,6 +247,13 @@ final class RecordMapper {
             unknown.retired().add(keyword(name, keys, type));
         }
         return mapping;
+    }
+
+    /** An {@code Optional} is stored like its contents. */
+    private static Type required(Type type) {
+        return type instanceof ParameterizedType generic && generic.getRawType() == Optional.class
+                ? generic.getActualTypeArguments()[0]
+                : type;
     }
 
     private static boolean markedAsId(RecordComponent component) {

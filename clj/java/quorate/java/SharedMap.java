@@ -3,25 +3,18 @@ package quorate.java;
 import clojure.lang.AFn;
 import clojure.lang.IFn;
 import clojure.lang.IPersistentMap;
-import clojure.lang.RT;
 import java.time.Duration;
-import java.util.AbstractCollection;
 import java.util.AbstractMap;
-import java.util.AbstractSet;
 import java.util.Collection;
-import java.util.Iterator;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
-import java.util.Spliterator;
-import java.util.Spliterators;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentMap;
 import java.util.function.BiConsumer;
 import java.util.function.BiFunction;
 import java.util.function.Function;
 import java.util.function.Predicate;
-import java.util.function.Supplier;
 
 /**
  * A distributed map with string keys, which are EDN text under {@link KvStore#edn}. See {@link KvStore#map}.
@@ -30,12 +23,17 @@ import java.util.function.Supplier;
  * of {@link ConcurrentMap} block until the change is committed, or throw {@link QuorateException}; the {@code Async}
  * variants return immediately. Writes to different keys do not conflict.
  *
- * <p>Keys and values must not be null. Writes keep the fields that {@link Codec#record} does not know, and comparisons
- * ignore them.
+ * <p>Every mutator, including those of the views, sees all writes that were acknowledged before it began. Bulk
+ * operations such as {@code removeIf} change one entry at a time, unless they run in {@link KvStore#atomically}.
+ *
+ * <p>Keys and values must not be null. Two values match if they are equal, or of one class and encoded alike, so a
+ * value that was just read matches even without {@code equals}. See {@link Codec#record} for which writes keep the
+ * fields that a record does not know.
  *
  * <p>If a value cannot be decoded, only the calls that need it throw, such as {@code get}, {@code compute} and an
  * entry's {@code getValue}. {@code put}, {@code replace(key, value)}, {@code remove(key)} and {@code setValue} take
- * effect, and return null as the previous value.
+ * effect, and return null as the previous value. For {@code containsValue} and {@code equals}, it differs from every
+ * value, and {@code toString} shows a placeholder.
  *
  * @param <V> the type of the values
  */
@@ -45,9 +43,10 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
     private final View<Map<String, V>> view;
     private final KeySpace keys;
     private final Codec<V> codec;
+    private final MapViews<V> views = new MapViews<>(this);
 
     private SharedMap(Object ref, KeySpace keys, Codec<V> codec) {
-        this.view = new View<>(ref, entries -> new Snapshot<>((IPersistentMap) entries, keys, codec));
+        this.view = new View<>(ref, this::snapshot);
         this.keys = keys;
         this.codec = codec;
     }
@@ -56,124 +55,17 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
         return new SharedMap<>(Clj.call(() -> MAP.invoke(store, keys.key(name), Option.map(options))), keys, codec);
     }
 
-    private static <V> V decode(Codec<V> codec, IPersistentMap entries, Object key) {
-        return Undecodable.read(codec, Clj.call(() -> entries.valAt(key)), key, "put or remove");
+    private MapSnapshot<V> snapshot(Object entries) {
+        return new MapSnapshot<>(view.ref, entries, keys, codec);
     }
 
-    /** An entry that decodes its value on demand, so that iterating gets past an undecodable one. */
-    private static class Lazy<V> implements Entry<String, V> {
-        private final String key;
-        private final Supplier<V> decode;
-        volatile V value;
-
-        Lazy(String key, Supplier<V> decode) {
-            this.key = key;
-            this.decode = decode;
-        }
-
-        @Override
-        public String getKey() {
-            return key;
-        }
-
-        @Override
-        public V getValue() {
-            if (value == null) {
-                value = decode.get();
-            }
-            return value;
-        }
-
-        @Override
-        public V setValue(V changed) {
-            throw new UnsupportedOperationException("A snapshot cannot be changed; call put on the map itself.");
-        }
-
-        @Override
-        public boolean equals(Object other) {
-            return other instanceof Entry<?, ?> entry
-                    && key.equals(entry.getKey())
-                    && Objects.equals(getValue(), entry.getValue());
-        }
-
-        @Override
-        public int hashCode() {
-            return key.hashCode() ^ Objects.hashCode(getValue());
-        }
-
-        @Override
-        public String toString() {
-            return key + "=" + getValue();
-        }
+    MapSnapshot<V> cached() {
+        return snapshot(view.raw());
     }
 
-    /** The entries at one moment. */
-    private static final class Snapshot<V> extends AbstractMap<String, V> {
-        private final IPersistentMap entries;
-        private final KeySpace keys;
-        private final Codec<V> codec;
-
-        Snapshot(IPersistentMap entries, KeySpace keys, Codec<V> codec) {
-            this.entries = entries;
-            this.keys = keys;
-            this.codec = codec;
-        }
-
-        @Override
-        public V get(Object key) {
-            return decode(codec, entries, keys.lookup(key));
-        }
-
-        @Override
-        public boolean containsKey(Object key) {
-            return entries.containsKey(keys.lookup(key));
-        }
-
-        /** The inherited version would take a codec's IllegalStateException for a concurrent removal. */
-        @Override
-        public void forEach(BiConsumer<? super String, ? super V> action) {
-            Args.given(action, "action");
-            entrySet().forEach(entry -> action.accept(entry.getKey(), entry.getValue()));
-        }
-
-        /** The inherited version would decode the values. */
-        @Override
-        public Set<String> keySet() {
-            return new AbstractSet<>() {
-                @Override
-                public int size() {
-                    return entries.count();
-                }
-
-                @Override
-                public boolean contains(Object key) {
-                    return containsKey(key);
-                }
-
-                @Override
-                public Iterator<String> iterator() {
-                    return Clj.iterator(RT.keys(entries), keys::text);
-                }
-            };
-        }
-
-        @Override
-        public Set<Entry<String, V>> entrySet() {
-            return new AbstractSet<>() {
-                @Override
-                public int size() {
-                    return entries.count();
-                }
-
-                @Override
-                public Iterator<Entry<String, V>> iterator() {
-                    return Clj.iterator(entries, entry -> {
-                        Object key = ((Entry<?, ?>) entry).getKey();
-                        return new Lazy<>(keys.text(key), () -> decode(codec, entries, key));
-                    });
-                }
-            };
-        }
+    /** See {@link View#latest}. */
+    MapSnapshot<V> latest() {
+        return snapshot(view.latest());
     }
 
     /** An update of one entry. It may be retried; the last run counts. */
@@ -185,24 +77,24 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
             this.storedKey = keys.key(key);
         }
 
-        /** Removes the entry if {@code written} is null. Having read {@code stored} guards the write. */
-        IPersistentMap write(IPersistentMap entries, Object stored, Object written) {
+        /** Removes the entry if {@code written} is null. */
+        IPersistentMap write(IPersistentMap entries, Object written) {
             if (written == null) {
                 return entries.containsKey(storedKey) ? entries.without(storedKey) : entries;
             }
-            return entries.assoc(storedKey, Bytes.over(codec, stored, written));
+            return entries.assoc(storedKey, written);
         }
     }
 
     /** An update that depends on the present value. */
     private final class Edit extends Update {
         private final String key;
-        private final Predicate<V> condition;
+        private final Predicate<? super V> condition;
         private final BiFunction<String, V, V> change;
         private V after;
         private boolean done;
 
-        Edit(String key, Predicate<V> condition, BiFunction<String, V, V> change) {
+        Edit(String key, Predicate<? super V> condition, BiFunction<String, V, V> change) {
             super(key);
             this.key = key;
             this.condition = condition;
@@ -212,13 +104,13 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
         @Override
         public Object invoke(Object map) {
             IPersistentMap entries = (IPersistentMap) map;
-            before = decode(codec, entries, storedKey);
+            before = snapshot(entries).read(storedKey);
             done = condition.test(before);
             if (!done) {
                 return entries;
             }
             after = change.apply(key, before);
-            return write(entries, entries.valAt(storedKey), Bytes.write(codec, after));
+            return write(entries, Bytes.over(codec, entries.valAt(storedKey), Bytes.write(codec, after)));
         }
     }
 
@@ -226,11 +118,13 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
     private final class Overwrite extends Update {
         private final Object written;
         private final boolean onlyIfPresent;
+        private boolean derived;
 
         Overwrite(String key, V value, boolean onlyIfPresent) {
             super(key);
             this.written = Bytes.write(codec, value);
             this.onlyIfPresent = onlyIfPresent;
+            this.derived = Transactions.hasRead(view.ref, storedKey);
         }
 
         @Override
@@ -238,7 +132,10 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
             IPersistentMap entries = (IPersistentMap) map;
             Object stored = Undecodable.orNull(() -> entries.valAt(storedKey));
             before = Undecodable.orNull(() -> Bytes.read(codec, stored));
-            return onlyIfPresent && absent(entries) ? entries : write(entries, stored, written);
+            if (onlyIfPresent && absent(entries)) {
+                return entries;
+            }
+            return write(entries, Bytes.replacing(codec, stored, written, derived));
         }
 
         /** Clojure can store nil, which counts as no value. */
@@ -247,13 +144,13 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
         }
     }
 
-    private Edit edit(String key, Predicate<V> condition, BiFunction<String, V, V> change) {
+    private Edit edit(String key, Predicate<? super V> condition, BiFunction<String, V, V> change) {
         Edit edit = new Edit(key, condition, change);
         view.swap(edit);
         return edit;
     }
 
-    private Edit set(String key, Predicate<V> condition, V value) {
+    private Edit set(String key, Predicate<? super V> condition, V value) {
         return edit(key, condition, (name, present) -> value);
     }
 
@@ -263,15 +160,20 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
         return overwrite.before;
     }
 
-    private boolean removeKey(String text) {
-        return removeKey(keys.key(text), SharedMap::always);
+    /** Like {@link #put}, for a caller that has the entry. */
+    void setValue(String key, V value) {
+        Args.given(value, "value");
+        Overwrite overwrite = new Overwrite(key, value, false);
+        overwrite.derived = true;
+        view.swap(overwrite);
     }
 
-    private boolean removeKey(Object key, Predicate<IPersistentMap> condition) {
+    boolean removeKey(String text, Predicate<MapSnapshot<V>> condition) {
+        Object key = keys.key(text);
         boolean[] removed = new boolean[1];
         view.swap(Clj.fn(map -> {
             IPersistentMap entries = (IPersistentMap) map;
-            removed[0] = entries.containsKey(key) && condition.test(entries);
+            removed[0] = entries.containsKey(key) && condition.test(snapshot(entries));
             return removed[0] ? entries.without(key) : entries;
         }));
         return removed[0];
@@ -304,152 +206,42 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
         view.get().forEach(action);
     }
 
-    /** Compares arrays by their elements. */
     @Override
     public boolean containsValue(Object value) {
-        return view.get().values().stream().anyMatch(present -> Objects.deepEquals(present, value));
+        return view.get().containsValue(value);
     }
 
     /** Returns a live, writable view. Each iterator or stream sees a snapshot. */
     @Override
     public Set<Entry<String, V>> entrySet() {
-        return new Part<>() {
-            @Override
-            public Iterator<Entry<String, V>> iterator() {
-                return new Removing<>(
-                        view.get().entrySet().iterator(), Writing::new, entry -> removeKey(entry.getKey()));
-            }
-
-            @Override
-            public boolean contains(Object element) {
-                return element instanceof Entry<?, ?> entry
-                        && entry.getValue() != null
-                        && Objects.deepEquals(get(entry.getKey()), entry.getValue());
-            }
-
-            @Override
-            public boolean remove(Object element) {
-                return element instanceof Entry<?, ?> entry && SharedMap.this.remove(entry.getKey(), entry.getValue());
-            }
-
-            @Override
-            public boolean removeIf(Predicate<? super Entry<String, V>> condition) {
-                return removeWhere(condition);
-            }
-        };
+        return views.entries;
     }
 
     /** Returns a live, writable view, like {@link #entrySet}. It never decodes a value. */
     @Override
     public Set<String> keySet() {
-        return new Part<>() {
-            @Override
-            public Iterator<String> iterator() {
-                return new Removing<>(view.get().keySet().iterator(), Function.identity(), this::remove);
-            }
-
-            @Override
-            public boolean contains(Object key) {
-                return containsKey(key);
-            }
-
-            @Override
-            public boolean remove(Object key) {
-                return key instanceof String text && removeKey(text);
-            }
-        };
+        return views.keys;
     }
 
     /** Returns a live, writable view, like {@link #entrySet}. */
     @Override
     public Collection<V> values() {
-        Collection<V> all = super.values();
-        return new AbstractCollection<>() {
-            @Override
-            public int size() {
-                return all.size();
-            }
-
-            @Override
-            public Iterator<V> iterator() {
-                return all.iterator();
-            }
-
-            @Override
-            public Spliterator<V> spliterator() {
-                return view.get().values().spliterator();
-            }
-
-            @Override
-            public boolean contains(Object value) {
-                return containsValue(value);
-            }
-
-            @Override
-            public void clear() {
-                keySet().clear();
-            }
-
-            @Override
-            public boolean remove(Object value) {
-                return entrySet().stream()
-                        .anyMatch(entry -> Objects.deepEquals(entry.getValue(), value)
-                                && SharedMap.this.remove(entry.getKey(), value));
-            }
-
-            @Override
-            public boolean removeIf(Predicate<? super V> condition) {
-                return removeWhere(entry -> condition.test(entry.getValue()));
-            }
-        };
+        return views.values;
     }
 
-    /** Skips entries changed since they were tested. */
-    private boolean removeWhere(Predicate<? super Entry<String, V>> condition) {
-        boolean removed = false;
-        IPersistentMap tested = (IPersistentMap) view.raw();
-        for (Entry<String, V> entry : new Snapshot<>(tested, keys, codec).entrySet()) {
-            if (condition.test(entry)) {
-                Object key = keys.key(entry.getKey());
-                Object contents = contents(tested, key);
-                removed |= removeKey(key, entries -> Objects.equals(contents, contents(entries, key)));
-            }
-        }
-        return removed;
+    @Override
+    public boolean equals(Object other) {
+        return other == this || view.get().equals(other);
     }
 
-    /** The stored form, since values may be undecodable or lack {@code equals}. Null if Clojure cannot decode it. */
-    private static Object contents(IPersistentMap entries, Object key) {
-        return Undecodable.orNull(() -> Identities.comparable(entries.valAt(key)));
+    @Override
+    public int hashCode() {
+        return view.get().hashCode();
     }
 
-    /** The keys or the entries. */
-    private abstract class Part<E> extends AbstractSet<E> {
-        @Override
-        public int size() {
-            return SharedMap.this.size();
-        }
-
-        /** The inherited version would take the size and the elements from different snapshots. */
-        @Override
-        public Spliterator<E> spliterator() {
-            return Spliterators.spliteratorUnknownSize(iterator(), Spliterator.DISTINCT | Spliterator.NONNULL);
-        }
-    }
-
-    /** An entry whose {@code setValue} changes the map. */
-    private final class Writing extends Lazy<V> {
-        Writing(Entry<String, V> entry) {
-            super(entry.getKey(), entry::getValue);
-        }
-
-        @Override
-        public V setValue(V changed) {
-            put(getKey(), changed);
-            V before = Undecodable.orNull(this::getValue);
-            value = changed;
-            return before;
-        }
+    @Override
+    public String toString() {
+        return view.get().toString();
     }
 
     /**
@@ -518,8 +310,7 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
     @Override
     public boolean remove(Object key, Object value) {
         return key instanceof String text
-                && edit(text, present -> present != null && Objects.deepEquals(present, value), (name, present) -> null)
-                        .done;
+                && set(text, Bytes.matching(codec, value).and(Objects::nonNull), null).done;
     }
 
     @Override
@@ -527,7 +318,7 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
         Args.given(key, "key");
         Args.given(expected, "expected");
         Args.given(value, "value");
-        return set(key, present -> Objects.deepEquals(present, expected), value).done;
+        return set(key, Bytes.matching(codec, expected), value).done;
     }
 
     @Override
@@ -547,6 +338,24 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
         Args.given(key, "key");
         Args.given(change, "change");
         return edit(key, SharedMap::always, change::apply).after;
+    }
+
+    /**
+     * Returns the key's value, computing and storing one if it has none. The lookup is confirmed like a transaction
+     * that writes nothing, so by default a cached value is returned in an outage; see {@link KvStore#atomically}.
+     *
+     * @param create called at most once; its result is discarded if another writer stores a value first
+     */
+    @Override
+    public V computeIfAbsent(String key, Function<? super String, ? extends V> create) {
+        Args.given(key, "key");
+        Args.given(create, "create");
+        V present = view.confirmed(entries -> entries.get(key));
+        if (present != null) {
+            return present;
+        }
+        V created = create.apply(key);
+        return created == null ? null : Objects.requireNonNullElse(putIfAbsent(key, created), created);
     }
 
     // The default implementations compare against a value that the function may have mutated.
@@ -571,7 +380,7 @@ public final class SharedMap<V> extends AbstractMap<String, V> implements Concur
     @Override
     public void replaceAll(BiFunction<? super String, ? super V, ? extends V> change) {
         Args.given(change, "change");
-        keySet().forEach(key -> computeIfPresent(
+        latest().keySet().forEach(key -> computeIfPresent(
                 key,
                 (name, present) -> Objects.requireNonNull(
                         change.apply(name, present),

@@ -4,6 +4,7 @@ import clojure.lang.IFn;
 import clojure.lang.IPersistentSet;
 import java.time.Duration;
 import java.util.AbstractSet;
+import java.util.Collection;
 import java.util.Iterator;
 import java.util.Set;
 import java.util.Spliterator;
@@ -17,8 +18,9 @@ import java.util.stream.Collectors;
  * A distributed set of strings. See {@link KvStore#set}.
  *
  * <p>Reads never block: they use a local cache of the whole set, which includes this process's own writes.
- * {@link #add}, {@link #remove} and {@link #clear} block until the change is committed, or throw
- * {@link QuorateException}.
+ * The mutators of {@link Set} see all writes that were acknowledged before they began, and block until the change is
+ * committed, or throw {@link QuorateException}. Bulk operations such as {@link #removeIf} change one element at a time,
+ * unless they run in {@link KvStore#atomically}.
  */
 public final class SharedSet extends AbstractSet<String> implements AutoCloseable {
     private static final IFn SET = Clj.function("quorate.data", "set");
@@ -28,8 +30,11 @@ public final class SharedSet extends AbstractSet<String> implements AutoCloseabl
 
     private SharedSet(Object ref, KeySpace keys) {
         this.keys = keys;
-        this.view = new View<>(
-                ref, elements -> ((Set<?>) elements).stream().map(keys::text).collect(Collectors.toUnmodifiableSet()));
+        this.view = new View<>(ref, this::snapshot);
+    }
+
+    private Set<String> snapshot(Object elements) {
+        return ((Set<?>) elements).stream().map(keys::text).collect(Collectors.toUnmodifiableSet());
     }
 
     static SharedSet open(Object store, KeySpace keys, String name, DataOption... options) {
@@ -112,6 +117,23 @@ public final class SharedSet extends AbstractSet<String> implements AutoCloseabl
     @Override
     public boolean remove(Object element) {
         return element instanceof String text && Clj.waitFor(removeAsync(text));
+    }
+
+    @Override
+    public boolean removeIf(Predicate<? super String> condition) {
+        Args.given(condition, "condition");
+        return Removals.each(snapshot(view.latest()), element -> condition.test(element) && remove(element));
+    }
+
+    @Override
+    public boolean removeAll(Collection<?> unwanted) {
+        return Removals.all(this, unwanted);
+    }
+
+    @Override
+    public boolean retainAll(Collection<?> wanted) {
+        Args.given(wanted, "wanted");
+        return removeIf(element -> !wanted.contains(element));
     }
 
     /** Removes all elements. */

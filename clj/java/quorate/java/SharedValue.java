@@ -2,15 +2,15 @@ package quorate.java;
 
 import clojure.lang.IFn;
 import java.time.Duration;
-import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
+import java.util.function.Predicate;
 import java.util.function.UnaryOperator;
 
 /**
  * A distributed counterpart of {@link java.util.concurrent.atomic.AtomicReference}. See {@link KvStore#value}.
  *
  * <p>Writes are asynchronous. The value is stored under an ordinary key, so {@link KvStore#get} can read it too.
- * Writes keep the fields that {@link Codec#record} does not know, and comparisons ignore them.
+ * See {@link Codec#record} for which writes keep the fields that a record does not know.
  *
  * @param <T> the type of the value
  */
@@ -21,7 +21,7 @@ public final class SharedValue<T> extends View<T> {
     private final Codec<T> codec;
 
     private SharedValue(Object ref, Object key, Codec<T> codec) {
-        super(ref, value -> decode(codec, value, key));
+        super(ref, value -> read(ref, codec, value, key));
         this.key = key;
         this.codec = codec;
     }
@@ -31,7 +31,8 @@ public final class SharedValue<T> extends View<T> {
                 Clj.call(() -> ATOM.invoke(store, key, Bytes.write(codec, initial), Option.map(options))), key, codec);
     }
 
-    private static <T> T decode(Codec<T> codec, Object stored, Object key) {
+    private static <T> T read(Object ref, Codec<T> codec, Object stored, Object key) {
+        Transactions.noteRead(ref, key);
         return Undecodable.read(codec, stored, key, "set or delete");
     }
 
@@ -55,7 +56,8 @@ public final class SharedValue<T> extends View<T> {
      */
     public CompletableFuture<Void> set(T value) {
         Object written = Bytes.write(codec, value);
-        return overwrite(before -> Bytes.over(codec, before, written));
+        boolean derived = Transactions.hasRead(ref, key);
+        return overwrite(before -> Bytes.replacing(codec, before, written, derived));
     }
 
     /**
@@ -68,23 +70,23 @@ public final class SharedValue<T> extends View<T> {
         Args.given(change, "change");
         return send(
                 Clj.fn(before ->
-                        Bytes.over(codec, before, Bytes.write(codec, change.apply(decode(codec, before, key))))),
+                        Bytes.over(codec, before, Bytes.write(codec, change.apply(read(ref, codec, before, key))))),
                 after -> Bytes.read(codec, after));
     }
 
     /**
      * Sets the value if it is the expected one.
      *
-     * @param expected compared by {@code equals}, arrays by their elements
+     * @param expected matches a value that is equal, or of the same class and encoded alike
      * @param value may be null
      * @return whether it was set
      */
     public CompletableFuture<Boolean> compareAndSet(T expected, T value) {
         Object written = Bytes.write(codec, value);
         // Copied, because the caller may mutate it before it is used.
-        T wanted = Bytes.read(codec, Bytes.write(codec, expected));
+        Predicate<Object> matches = Bytes.matching(codec, Bytes.read(codec, Bytes.write(codec, expected)));
         return sendIf(
-                present -> Objects.deepEquals(wanted, decode(codec, present, key)),
+                present -> matches.test(read(ref, codec, present, key)),
                 present -> Bytes.over(codec, present, written));
     }
 

@@ -10,6 +10,8 @@ final class Transactions {
     private static final ThreadLocal<Boolean> RUNNING = ThreadLocal.withInitial(() -> false);
 
     private static final IFn TRANSACT = Clj.function("quorate.data", "transact");
+    private static final IFn NOTE_READ = Clj.function("quorate.impl.data.overwrite", "note-read!");
+    private static final IFn HAS_READ = Clj.function("quorate.impl.data.overwrite", "read?");
 
     private Transactions() {}
 
@@ -25,6 +27,16 @@ final class Transactions {
                     + " cannot take part in atomically, whose body may be retried or rolled back; call it"
                     + " before or after.");
         }
+    }
+
+    /** Records that the enclosing transaction, if any, was given the value of {@code key} in {@code ref}. */
+    static void noteRead(Object ref, Object key) {
+        NOTE_READ.invoke(ref, key);
+    }
+
+    /** Whether {@link #noteRead} was called in this attempt of the enclosing transaction. */
+    static boolean hasRead(Object ref, Object key) {
+        return (Boolean) HAS_READ.invoke(ref, key);
     }
 
     @SuppressWarnings("unchecked")

@@ -7,16 +7,47 @@ import quorate.java.QuorateException.Reason;
 final class Undecodable {
     private Undecodable() {}
 
-    /** For a value that is being replaced: being undecodable must not prevent that. */
-    static <T> T orNull(Supplier<T> decode) {
+    /** Stands in for an undecodable value, and equals no other. */
+    private static final class Placeholder {
+        @Override
+        public boolean equals(Object other) {
+            return other == this;
+        }
+
+        @Override
+        public int hashCode() {
+            return 0;
+        }
+
+        @Override
+        public String toString() {
+            return "<undecodable>";
+        }
+    }
+
+    private static <T> T orElse(Supplier<? extends T> decode, Supplier<T> otherwise) {
         try {
             return decode.get();
         } catch (RuntimeException failure) {
             if (failure instanceof QuorateException known && known.reason() == Reason.INTERRUPTED) {
                 throw failure;
             }
-            return null;
+            return otherwise.get();
         }
+    }
+
+    /** For a value that is being replaced: being undecodable must not prevent that. */
+    static <T> T orNull(Supplier<T> decode) {
+        return orElse(decode, () -> null);
+    }
+
+    /** For a value that is only compared or printed. */
+    static Object orPlaceholder(Supplier<?> decode) {
+        return Undecodable.<Object>orElse(decode, Placeholder::new);
+    }
+
+    static boolean isPlaceholder(Object value) {
+        return value instanceof Placeholder;
     }
 
     /**

@@ -39,6 +39,11 @@ interface UnknownFields {
         return null;
     }
 
+    /** Whether {@code written} is a version of {@code stored}, whatever its other fields are. */
+    default boolean sameRecord(Object stored, Object written) {
+        return false;
+    }
+
     /**
      * The type of a component, element, key or value.
      *
@@ -50,8 +55,16 @@ interface UnknownFields {
      * A record.
      *
      * @param components by key; filled in later, because a record can contain itself
+     * @param siblings the keys of the components, grouped by type
+     * @param identifiedByKey see {@link Codec.IdentifiedByKey}
      */
-    record OfRecord(Map<Object, Part> components, List<Object> ids, Set<Object> retired) implements UnknownFields {
+    record OfRecord(
+            Map<Object, Part> components,
+            Collection<List<Object>> siblings,
+            List<Object> ids,
+            Set<Object> retired,
+            boolean identifiedByKey)
+            implements UnknownFields {
         @Override
         public boolean in(Object stored) {
             if (RecordMapper.untagged(stored) instanceof Map<?, ?> fields) {
@@ -76,15 +89,39 @@ interface UnknownFields {
             }
             IPersistentMap kept = (IPersistentMap) written;
             for (Map.Entry<?, ?> field : fields.entrySet()) {
-                Object key = field.getKey();
-                Part part = components.get(key);
-                if (part == null) {
-                    kept = retired.contains(key) ? kept : kept.assoc(key, field.getValue());
-                } else if (kept.containsKey(key)) {
-                    kept = kept.assoc(key, part.unknown().keep(field.getValue(), kept.valAt(key)));
+                if (!components.containsKey(field.getKey()) && !retired.contains(field.getKey())) {
+                    kept = kept.assoc(field.getKey(), field.getValue());
+                }
+            }
+            for (List<Object> keys : siblings) {
+                kept = keepNested(keys, fields, kept);
+            }
+            return kept;
+        }
+
+        /** Handles the components of one type together, because a value may have moved between them. */
+        private IPersistentMap keepNested(List<Object> keys, Map<?, ?> stored, IPersistentMap written) {
+            Part type = components.get(keys.get(0));
+            List<Object> before = keys.stream().<Object>map(stored::get).toList();
+            if (before.stream().noneMatch(type.unknown()::in)) {
+                return written;
+            }
+            List<Object> after = keys.stream().map(written::valAt).toList();
+            Identities identities = keys.size() == 1 ? null : Identities.of(type, before, after);
+            IPersistentMap kept = written;
+            for (int to = 0; to < keys.size(); to++) {
+                if (after.get(to) != null) {
+                    Object origin = identities == null ? before.get(to) : identities.origin(to, before);
+                    kept = kept.assoc(keys.get(to), type.unknown().keep(origin, after.get(to)));
                 }
             }
             return kept;
+        }
+
+        @Override
+        public boolean sameRecord(Object stored, Object written) {
+            Object id = id(stored);
+            return identifiedByKey || id != null && id.equals(id(written));
         }
 
         @Override

@@ -26,6 +26,8 @@ public class View<T> implements AutoCloseable {
     private static final IFn SWAP = Clj.function("clojure.core", "swap!");
     private static final IFn SEND = Clj.function("quorate.data", "send");
     private static final IFn OVERWRITE = Clj.function("quorate.impl.data.overwrite", "overwrite!");
+    private static final IFn LATEST = Clj.function("quorate.impl.data.latest", "value");
+    private static final IFn CONFIRMED = Clj.function("quorate.impl.data.latest", "confirmed");
     private static final IFn DELETE = Clj.function("quorate.data", "delete!");
     private static final IFn TRANSACTION = Clj.function("quorate.impl.data.transaction", "running-here");
 
@@ -66,6 +68,17 @@ public class View<T> implements AutoCloseable {
     /** The value as Clojure has it. */
     Object raw() {
         return Clj.call(((IDeref) ref)::deref);
+    }
+
+    /** Like {@link #raw}, with every write that has been acknowledged. Outside a transaction, it needs a quorum. */
+    Object latest() {
+        return Clj.call(() -> LATEST.invoke(ref));
+    }
+
+    /** Applies {@code query} to the value in a transaction that writes nothing, or in the enclosing one. */
+    @SuppressWarnings("unchecked")
+    <R> R confirmed(Function<T, R> query) {
+        return (R) Clj.call(() -> CONFIRMED.invoke(ref, Clj.fn(value -> query.apply(read.apply(value)))));
     }
 
     /**

@@ -32,6 +32,8 @@ class UnknownFieldsTest {
     record Holder(
             Item item,
             Optional<Item> maybe,
+            Row first,
+            Row second,
             List<Item> items,
             List<Row> rows,
             List<Line> lines,
@@ -59,6 +61,32 @@ class UnknownFieldsTest {
                 ":by-name {\"a\" {:n 1 :x 1} \"b\" {:n 2 :x 2}}",
                 ":by-name {\"a\" {:n 2} \"c\" {:n 1}}",
                 ":by-name {\"a\" {:n 2 :x 1} \"c\" {:n 1}}");
+    }
+
+    // Each had the unknown fields of the other.
+    @Test
+    void fieldsFollowARecordToAnotherComponent() {
+        String stored = ":item {:n 1 :x 1} :maybe {:n 2 :x 2}";
+        assertKept(stored, ":item {:n 2} :maybe {:n 1}", ":item {:n 2 :x 2} :maybe {:n 1 :x 1}");
+        assertKept(stored, ":item {:n 3} :maybe {:n 1}", ":item {:n 3} :maybe {:n 1 :x 1}");
+        assertKept(stored, ":item {:n 2}", ":item {:n 2 :x 2}");
+        assertKept(stored, ":item {:n 3} :maybe {:n 4}", ":item {:n 3 :x 1} :maybe {:n 4 :x 2}");
+        assertKept(":item {:n 1 :x 1}", ":item {:n 1} :maybe {:n 1}", ":item {:n 1 :x 1} :maybe {:n 1 :x 1}");
+        assertKept(
+                ":first {:id 1 :n 1 :x 1} :second {:id 2 :n 1 :x 2}",
+                ":first {:id 2 :n 5} :second {:id 1 :n 6}",
+                ":first {:id 2 :n 5 :x 2} :second {:id 1 :n 6 :x 1}");
+    }
+
+    @Test
+    void equalComponentsKeepTheirFieldsUnlessThatWouldBeAGuess() {
+        String equal = ":item {:n 1 :x 1} :maybe {:n 1 :x 2}";
+        assertKept(equal, ":item {:n 1} :maybe {:n 1}", equal);
+        assertKept(equal, ":item {:n 2} :maybe {:n 1}", ":item {:n 2 :x 1} :maybe {:n 1 :x 2}");
+        assertKept(
+                ":item {:n 1 :x 1} :maybe {:n 2 :x 2}",
+                ":item {:n 2} :maybe {:n 2}",
+                ":item {:n 2} :maybe {:n 2 :x 2}");
     }
 
     @Test

@@ -12,6 +12,7 @@ import static quorate.java.Fixtures.clojure;
 
 import java.net.URI;
 import java.util.Arrays;
+import java.util.HashSet;
 import java.util.Iterator;
 import java.util.List;
 import java.util.Map;
@@ -20,6 +21,7 @@ import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.IntFunction;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
@@ -102,7 +104,7 @@ class VersionsTest {
 
     // Each of these erased the email.
     @Test
-    void everyWriteToAMapKeepsUnknownFields() {
+    void everyUpdateOfAMapKeepsUnknownFields() {
         SharedMap<NewUser> fresh = member.map("writes", NEW);
         SharedMap<OldUser> old = client.map("writes", OLD);
         SharedMap<Integer> ages = client.map("writes", OLD.as(OldUser::age, age -> new OldUser(age, OldPlan.FREE)));
@@ -117,11 +119,14 @@ class VersionsTest {
                         () -> old.computeAsync("k", (key, user) -> user.older()).join(),
                         () -> old.merge("k", ONE, (user, given) -> user.older()),
                         () -> old.replaceAll((key, user) -> user.older()),
-                        () -> assertEquals(ONE, old.replace("k", TWO)),
                         () -> assertTrue(old.replace("k", ONE, TWO)),
-                        () -> assertEquals(ONE, old.put("k", old.get("k").older())),
-                        () -> assertEquals(ONE, old.putAsync("k", TWO).join()),
-                        () -> old.putAll(Map.of("k", TWO)),
+                        () -> client.atomically(() -> old.put("k", old.get("k").older())),
+                        () -> client.atomically(() -> old.replace("k", old.putIfAbsent("k", ONE).older())),
+                        () -> client.atomically(() -> old.putAsync("k", new OldUser(ages.get("k") + 1, OldPlan.FREE))),
+                        () -> client.atomically(() -> {
+                            old.forEach((key, user) -> old.put(key, new OldUser(7, user.plan())));
+                            return old.put("k", TWO);
+                        }),
                         () -> assertEquals(ONE, old.entrySet().iterator().next().setValue(TWO)),
                         () -> ages.merge("k", 1, Integer::sum)),
                 () -> assertEquals(Map.of("k", user(2, "a@b")), fresh.current(LONG)));
@@ -131,7 +136,7 @@ class VersionsTest {
     }
 
     @Test
-    void everyWriteToAValueKeepsUnknownFields() {
+    void everyUpdateOfAValueKeepsUnknownFields() {
         SharedValue<NewUser> fresh = member.value("value", NEW, null);
         SharedValue<OldUser> old = client.value("value", OLD, null);
         each(
@@ -141,9 +146,108 @@ class VersionsTest {
                 },
                 List.of(
                         () -> assertEquals(TWO, old.update(OldUser::older).join()),
-                        () -> old.set(old.get().older()).join(),
+                        () -> client.atomically(() -> old.set(old.get().older())),
                         () -> assertTrue(old.compareAndSet(ONE, TWO).join())),
                 () -> assertEquals(user(2, "a@b"), fresh.current(LONG)));
+    }
+
+    // The new value got the email of an unrelated one.
+    @Test
+    void aBlindWriteReplacesTheValueOutright() {
+        SharedMap<NewUser> fresh = member.map("blind", NEW);
+        SharedMap<OldUser> old = client.map("blind", OLD);
+        fresh.put("other", user(1, "c@d"));
+        each(
+                () -> {
+                    fresh.put("k", user(1, "a@b"));
+                    catchUp(old);
+                    client.atomically(() -> old.get("k"));
+                },
+                List.of(
+                        () -> assertEquals(ONE, old.put("k", TWO)),
+                        () -> assertEquals(ONE, old.putAsync("k", TWO).join()),
+                        () -> assertEquals(ONE, old.replace("k", TWO)),
+                        () -> old.putAll(Map.of("k", TWO)),
+                        () -> old.put("k", old.get("other").older()),
+                        () -> {
+                            assertTrue(old.size() == 2 && old.containsKey("k") && old.containsValue(ONE));
+                            old.put("k", ONE);
+                            old.put("k", TWO);
+                        }),
+                () -> assertEquals(user(2, null), fresh.current(LONG).get("k")));
+
+        SharedValue<NewUser> value = member.value("blind value", NEW, null);
+        SharedValue<OldUser> oldValue = client.value("blind value", OLD, null);
+        each(
+                () -> value.set(user(1, "a@b")).join(),
+                List.of(() -> oldValue.set(TWO).join()),
+                () -> assertEquals(user(2, null), value.current(LONG)));
+    }
+
+    record Account(Long id, int age, String email) {}
+
+    /** The old version writes {@code written} over an account without reading it. */
+    private static <T extends Record> void assertBlindWrite(Class<T> type, T written, Account expected) {
+        SharedMap<Account> map = member.map("accounts", Codec.record(Account.class));
+        SharedValue<Account> value = member.value("account", Codec.record(Account.class), null);
+        SharedMap<T> oldMap = client.map("accounts", Codec.record(type));
+        SharedValue<T> oldValue = client.value("account", Codec.record(type), null);
+        each(
+                () -> {
+                    map.put("k", new Account(1L, 1, "a@b"));
+                    value.set(new Account(1L, 1, "a@b")).join();
+                },
+                List.of(() -> {
+                    oldMap.put("k", written);
+                    oldValue.set(written).join();
+                }),
+                () -> assertEquals(
+                        List.of(expected, expected), List.of(map.current(LONG).get("k"), value.current(LONG))));
+    }
+
+    @Test
+    void aBlindWriteOfTheSameRecordKeepsUnknownFields() {
+        record Plain(int age) {}
+        record WithId(Long id, int age) {}
+        @Codec.IdentifiedByKey
+        record Keyed(int age) {}
+
+        assertBlindWrite(Plain.class, new Plain(1), new Account(1L, 1, "a@b"));
+        assertBlindWrite(WithId.class, new WithId(1L, 2), new Account(1L, 2, "a@b"));
+        assertBlindWrite(WithId.class, new WithId(2L, 1), new Account(2L, 1, null));
+        assertBlindWrite(Keyed.class, new Keyed(2), new Account(1L, 2, "a@b"));
+    }
+
+    /** {@code make} returns values that do not equal their decoded copies. */
+    private static <T> void assertMatchesWhatWasRead(String name, Codec<T> codec, IntFunction<T> make) {
+        SharedMap<T> map = client.map(name, codec);
+        map.put("k", make.apply(1));
+        assertFalse(map.replace("k", make.apply(2), make.apply(3)));
+        assertFalse(map.remove("k", make.apply(2)) || map.remove("k", "1") || map.remove("k", null));
+        assertTrue(map.containsValue(map.get("k")) && map.entrySet().containsAll(map.entrySet()));
+        assertTrue(map.replace("k", map.get("k"), make.apply(2)));
+        assertTrue(map.remove("k", map.get("k")));
+        map.put("k", make.apply(1));
+        assertTrue(map.values().remove(map.get("k")));
+
+        SharedValue<T> value = client.value(name + " value", codec, make.apply(1));
+        assertFalse(value.compareAndSet(make.apply(2), make.apply(3)).join());
+        assertTrue(value.compareAndSet(value.get(), make.apply(2)).join());
+    }
+
+    // Retry loops never ended.
+    @Test
+    void aValueThatWasJustReadMatches() {
+        record Document(byte[] body) {}
+        record Longer(byte[] body, String author) {}
+
+        assertMatchesWhatWasRead("array", Codec.record(Document.class), n -> new Document(new byte[] {(byte) n}));
+        assertMatchesWhatWasRead(
+                "no equals", Codec.text().as(StringBuilder::new, Object::toString), n -> new StringBuilder("" + n));
+
+        member.map("array", Codec.record(Longer.class)).put("k", new Longer(new byte[] {1}, "ada"));
+        SharedMap<Document> old = client.map("array", Codec.record(Document.class));
+        assertTrue(old.remove("k", old.current(LONG).get("k")));
     }
 
     @Test
@@ -167,10 +271,11 @@ class VersionsTest {
                             interfere.run();
                             return user.older();
                         }),
-                        () -> {
+                        () -> client.atomically(() -> {
+                            OldUser user = old.get("k");
                             interfere.run();
-                            old.put("k", TWO);
-                        }),
+                            return old.put("k", user.older());
+                        })),
                 () -> assertEquals(user(2, "later"), fresh.current(LONG).get("k")));
     }
 
@@ -215,8 +320,12 @@ class VersionsTest {
         };
         SharedMap<NewUser> fresh = member.map("custom", Codec.of(NEW::decode, NEW::encode));
         fresh.put("k", user(1, "a@b"));
-        client.map("custom", asBytes.as(user -> user, user -> user)).put("k", TWO);
+        SharedMap<OldUser> old = client.map("custom", asBytes.as(user -> user, user -> user));
+        old.compute("k", (key, user) -> user.older());
+        old.put("k", TWO);
         assertEquals(user(2, "a@b"), fresh.current(LONG).get("k"));
+        old.put("k", ONE);
+        assertEquals(user(1, null), fresh.current(LONG).get("k"));
     }
 
     /** They store a new constant, a changed type, foreign bytes, an unknown tag, or a zone that Clojure rejects. */
@@ -295,12 +404,41 @@ class VersionsTest {
         }
     }
 
+    // They all threw.
     @Test
-    void overwritingAnUnknownConstantKeepsUnknownFields() {
-        SharedMap<NewUser> fresh = member.map("constant", NEW);
-        fresh.put("k", new NewUser(1, NewPlan.SECRET, "a@b"));
-        client.map("constant", OLD).put("k", TWO);
-        assertEquals(user(2, "a@b"), fresh.current(LONG).get("k"));
+    void anUndecodableEntryCanBePrintedAndDiffersFromEveryValue() {
+        SharedMap<OldUser> old = client.map("printed", OLD);
+        for (Runnable spoil : spoilers("[\"printed\" \"bad\"]")) {
+            old.put("good", ONE);
+            spoil.run();
+            for (Map<String, OldUser> map : List.of(old.current(LONG), old)) {
+                for (Object shown : List.of(map, map.entrySet(), map.values())) {
+                    String text = shown.toString();
+                    assertTrue(text.contains("<undecodable>") && text.contains(ONE.toString()), text);
+                }
+                assertTrue(map.containsValue(ONE) && map.values().contains(ONE));
+                assertFalse(map.containsValue(TWO) || map.values().contains(TWO) || map.containsValue(null));
+                assertFalse(map.entrySet().contains(Map.entry("bad", ONE)));
+                assertFalse(map.equals(Map.of("good", ONE, "bad", ONE)));
+                assertTrue(map.equals(map));
+                assertEquals(map.hashCode(), new HashSet<>(map.entrySet()).hashCode());
+            }
+            assertFalse(old.values().remove(TWO) || old.entrySet().remove(Map.entry("bad", ONE)));
+            assertTrue(old.values().removeAll(Set.of(ONE)));
+            assertNamed("\"bad\"", "To discard the value", () -> old.entrySet().retainAll(Set.of()));
+            assertEquals("{bad=<undecodable>}", old.toString());
+        }
+    }
+
+    @Test
+    void overwritingAnUnknownConstantKeepsTheUnknownFieldsOfTheSameId() {
+        record Old(long id, OldPlan plan) {}
+        record New(long id, NewPlan plan, String email) {}
+
+        SharedMap<New> fresh = member.map("constant", Codec.record(New.class));
+        fresh.put("k", new New(1, NewPlan.SECRET, "a@b"));
+        client.map("constant", Codec.record(Old.class)).put("k", new Old(1, OldPlan.FREE));
+        assertEquals(new New(1, NewPlan.FREE, "a@b"), fresh.current(LONG).get("k"));
     }
 
     // After next() had thrown, remove() removed the previous entry.

@@ -1,9 +1,15 @@
 (ns quorate.impl.data.overwrite
-  "Java's `set`: an update that looks at the value it replaces, but succeeds even if that cannot be decoded."
-  (:require [quorate.impl.data.ref :as ref]
+  "Java's `set` and `put`: updates that look at the value they replace, but succeed even if that cannot be decoded.
+
+  They keep its unknown fields if the transaction's body has read it. The read set cannot tell: it also has the entries
+  that were only counted, tested for or overwritten."
+  (:require [quorate.impl.data.handle :as handle]
+            [quorate.impl.data.ref :as ref]
             [quorate.impl.data.sends :as sends]
-            [quorate.impl.data.transaction :as transaction])
-  (:import (java.util.concurrent CompletableFuture)))
+            [quorate.impl.data.transaction :as transaction]
+            [quorate.impl.data.view :as view])
+  (:import (java.util.concurrent CompletableFuture)
+           (quorate.impl.data.cache Source)))
 
 (set! *warn-on-reflection* true)
 
@@ -14,3 +20,29 @@
   (if (transaction/running-here)
     (CompletableFuture/completedFuture (ref/change! r (fn [read-value] (f (read-value (constantly nil))))))
     (ref/send! r (sends/overwriting (bound-fn* f)))))
+
+;; `[attempt places]` for the values that this thread's transaction has read.
+(defonce ^:private ^ThreadLocal values-read (ThreadLocal.))
+
+(defn- places [t]
+  (let [[attempt found] (.get values-read)]
+    (when (identical? t attempt) found)))
+
+(defn- place
+  "Identifies the key of `entry`, whichever reference it is read through."
+  [r entry]
+  (let [view (.-view ^Source (handle/last-source (first (ref/handle-of r))))]
+    [(view/family view) (view/element view entry)]))
+
+(defn note-read!
+  "Records that the running transaction, if any, was given the value of `entry` in `r`. An atom ignores `entry`."
+  [r entry]
+  (when-let [t (transaction/running-here)]
+    (when-not (places t)
+      (transaction/observe! t {:finally #(.remove values-read)}))
+    (.set values-read [t (conj (or (places t) #{}) (place r entry))])))
+
+(defn read?
+  "True if [[note-read!]] was called for this entry in the running attempt of a transaction."
+  [r entry]
+  (contains? (some-> (transaction/running-here) places) (place r entry)))
