@@ -159,6 +159,20 @@
     (is (= 4 (:value (kv/update!! store :stale-update f {:consistency :local}))))
     (is (= "Empty." (outcome #(kv/update!! store :no-update (fnil refuse-zero 0) {:consistency :local}))))))
 
+(deftest an-update-behind-one-that-times-out-blames-no-other-writer
+  (let [a       (d/atom (doto (:client *stores*) (d/atom :behind 0)) :behind kv/absent {:timeout-ms 1})
+        ahead   (CompletableFuture.)
+        sent    (promise)
+        applied (promise)]
+    (with-redefs [change/commit! (fn [& _] (deliver sent true) (futures/then ahead identity))]
+      (let [first-update  (future (outcome #(swap! a inc)))
+            _             (awaited sent)
+            second-update (future (outcome #(swap! a (fn [n] (deliver applied true) n))))]
+        (awaited applied)
+        (deref second-update 500 nil)
+        (.completeExceptionally ahead (ex-info "Timed out." {:error :raft/command-timeout}))
+        (is (= [:raft/command-timeout :raft/unavailable] (map awaited [first-update second-update])))))))
+
 (deftest a-fence-applies-to-every-outcome
   (doseq [[kind store] *stores*
           :let         [a      (d/atom store [:fenced kind] 0)

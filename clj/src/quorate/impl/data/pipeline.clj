@@ -280,8 +280,16 @@
 (defn- timeout-error
   "The error for an update that ran out of time. `failure` is that of the batch it was queued behind, or nil."
   [failure refused]
-  (if (or (errors/closed? failure) (= :raft/unavailable (:error (ex-data failure))))
+  (cond
+    (or (errors/closed? failure) (= :raft/unavailable (:error (ex-data failure))))
     failure
+
+    (= :raft/command-timeout (:error (ex-data failure)))
+    (errors/error :raft/unavailable
+                  (str "The update was not sent, because an earlier update of the same structure timed out; nothing "
+                       "was done. Check that the cluster has a quorum, then try again."))
+
+    :else
     (change/contended refused)))
 
 (defn- same-cell?
