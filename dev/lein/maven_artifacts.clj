@@ -18,7 +18,7 @@
   "The Java package `quorate` stays whole in the library, including the classes of quorate.ring, quorate.cli and
   quorate.load: two modules cannot share a package."
   [path]
-  (re-find #"^quorate/((ring|http|load|cli|page)/|logging\.)" path))
+  (re-find #"^quorate/((ring|http|load|cli|tools|common|page)/|logging\.)" path))
 
 (defn- library-file?
   "Excludes the classes of dependencies, which AOT compilation writes too."

@@ -1,13 +1,13 @@
 (ns quorate.cli
   "The `quorate` command: runs a server, manages servers over HTTP, and inspects the data of stopped ones."
   (:require [clojure.string :as str]
-            [quorate.cli.answers :as answers :refer [stop]]
             [quorate.cli.arguments :as arguments]
             [quorate.cli.keys :as keys]
             [quorate.cli.servers :as servers]
             [quorate.cli.tokens :as tokens]
+            [quorate.common.text :as text]
             [quorate.impl.version :as version]
-            [quorate.ring.text :as text])
+            [quorate.tools.answers :as answers :refer [stop]])
   (:import (java.io IOException)))
 
 (set! *warn-on-reflection* true)

@@ -1,6 +1,8 @@
 (ns quorate.load
   "`quorate-load`: writes lines `key value` into ring servers, or generates load; reports rate, latencies and errors. See `--help`."
   (:require [clojure.string :as str]
+            [quorate.common.files :as files]
+            [quorate.common.text :as text]
             [quorate.load.generated :as generated]
             [quorate.load.lines :as lines]
             [quorate.load.nodes :as nodes]
@@ -10,9 +12,7 @@
             [quorate.load.plot :as plot]
             [quorate.load.report :as report]
             [quorate.load.tally :as tally]
-            [quorate.load.workers :as workers]
-            [quorate.ring.files :as files]
-            [quorate.ring.text :as text])
+            [quorate.load.workers :as workers])
   (:import (java.io FileDescriptor FileInputStream IOException)
            (java.util.concurrent.atomic AtomicBoolean AtomicInteger)))
 

@@ -32,6 +32,8 @@
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.config.options :as options]
             [quorate.impl.data.transaction :as transaction]
+            [quorate.impl.logs.log :as log]
+            [quorate.impl.logs.reader :as reader]
             [quorate.impl.node :as node]
             [quorate.impl.queues.amounts :as amounts]
             [quorate.impl.queues.catalog :as catalog]
@@ -40,10 +42,8 @@
             [quorate.impl.queues.inspection :as inspection]
             [quorate.impl.queues.job :as job]
             [quorate.impl.queues.layout :as layout]
-            [quorate.impl.queues.log :as log]
             [quorate.impl.queues.opening :as opening]
             [quorate.impl.queues.queue :as queue]
-            [quorate.impl.queues.reader :as reader]
             [quorate.impl.queues.schedules :as schedules]
             [quorate.impl.queues.workers :as workers]))
 

@@ -15,7 +15,7 @@
             [quorate.impl.locks.outage :as outage]
             [quorate.impl.node :as node]
             [quorate.impl.node.answers :as answers]
-            [quorate.impl.queues.futures :as futures]
+            [quorate.impl.threads.futures :as futures]
             [quorate.kv :as kv]
             [quorate.locks :as locks]
             [quorate.queues :as q]

@@ -2,9 +2,9 @@
   "An interrupted thread leaks no lock, job or half-closed node."
   (:require [clojure.test :refer [deftest is testing]]
             [quorate.clusters :as clusters :refer [eventually]]
+            [quorate.impl.logs.reads :as log-reads]
             [quorate.impl.node.opening :as opening]
             [quorate.impl.queues.entries :as entries]
-            [quorate.impl.queues.log-reads :as log-reads]
             [quorate.kv :as kv]
             [quorate.locks :as l]
             [quorate.queues :as q]

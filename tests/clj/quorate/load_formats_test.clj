@@ -4,11 +4,11 @@
             [clojure.test.check.clojure-test :refer [defspec]]
             [clojure.test.check.generators :as gen]
             [clojure.test.check.properties :as prop]
-            [quorate.load.entries :as entries]
-            [quorate.load.formats :as formats]
-            [quorate.load.input :as input]
-            [quorate.load.separator :as separator]
-            [quorate.ring.json :as json])
+            [quorate.ring.json :as json]
+            [quorate.tools.entries :as entries]
+            [quorate.tools.formats :as formats]
+            [quorate.tools.input :as input]
+            [quorate.tools.separator :as separator])
   (:import (java.io ByteArrayInputStream)))
 
 (set! *warn-on-reflection* true)

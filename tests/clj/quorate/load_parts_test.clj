@@ -2,16 +2,16 @@
   "Unit tests of the loader: lines, keys, generated operations, pace, figures, plots."
   (:require [clojure.string :as str]
             [clojure.test :refer [are deftest is testing]]
-            [quorate.load-stub :as stub]
             [quorate.load.generated :as generated]
             [quorate.load.lines :as lines]
             [quorate.load.operation :as operation]
             [quorate.load.pace :as pace]
             [quorate.load.plot :as plot]
             [quorate.load.report :as report]
-            [quorate.load.separator :as separator]
             [quorate.load.tally :as tally]
-            [quorate.ring.request :as request])
+            [quorate.load-stub :as stub]
+            [quorate.ring.request :as request]
+            [quorate.tools.separator :as separator])
   (:import (java.io InputStream StringReader)
            (java.nio.charset StandardCharsets)
            (java.util Random)

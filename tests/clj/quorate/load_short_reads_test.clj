@@ -5,12 +5,12 @@
             [clojure.test :refer [deftest is]]
             [quorate.cli.support :as cli]
             [quorate.clusters :refer [eventually]]
-            [quorate.load.formats :as formats]
-            [quorate.load.input :as input]
-            [quorate.load.line-reader :as line-reader]
-            [quorate.load.sample :as sample]
-            [quorate.load.separator :as separator]
-            [quorate.ring.api :as api])
+            [quorate.ring.api :as api]
+            [quorate.tools.formats :as formats]
+            [quorate.tools.input :as input]
+            [quorate.tools.line-reader :as line-reader]
+            [quorate.tools.sample :as sample]
+            [quorate.tools.separator :as separator])
   (:import (java.io ByteArrayInputStream IOException InputStream SequenceInputStream)
            (java.nio.channels Channels Pipe)
            (java.nio.charset StandardCharsets)

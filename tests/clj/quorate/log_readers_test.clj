@@ -4,8 +4,8 @@
             [quorate.clusters :refer [client? eventually]]
             [quorate.data :as d]
             [quorate.impl.locks.grant :as grant]
+            [quorate.impl.logs.pages :as pages]
             [quorate.impl.node :as node]
-            [quorate.impl.queues.pages :as pages]
             [quorate.kv :as kv]
             [quorate.queues :as q]
             [quorate.test :as qt])

@@ -6,7 +6,7 @@
             [quorate.cli :as cli]
             [quorate.clusters :as clusters]
             [quorate.data :as d]
-            [quorate.impl.queues.pages :as pages]
+            [quorate.impl.logs.pages :as pages]
             [quorate.kv :as kv]
             [quorate.locks :as locks]
             [quorate.queues :as q]

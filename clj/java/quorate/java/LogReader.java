@@ -25,8 +25,8 @@ public final class LogReader<T> implements Iterable<T>, AutoCloseable {
     private static final IFn SEEN = Clj.function("quorate.queues", "seen!");
     private static final IFn SKIP = Clj.function("quorate.queues", "skip!");
     private static final IFn HELD = Clj.function("quorate.queues", "held?");
-    private static final IFn FAILED = Clj.function("quorate.impl.queues.reader", "failed!");
-    private static final IFn WITH_OFFSETS = Clj.function("quorate.impl.queues.reader", "with-offsets");
+    private static final IFn FAILED = Clj.function("quorate.impl.logs.reader", "failed!");
+    private static final IFn WITH_OFFSETS = Clj.function("quorate.impl.logs.reader", "with-offsets");
 
     private final Object reader;
     private final Function<Object, T> decode;

@@ -2,8 +2,8 @@
   "Reads the command line of the program `quorate`."
   (:require [clojure.string :as str]
             [clojure.tools.cli :as cli]
-            [quorate.cli.answers :refer [stop]]
-            [quorate.cli.connection :as connection]))
+            [quorate.tools.answers :refer [stop]]
+            [quorate.tools.connection :as connection]))
 
 (set! *warn-on-reflection* true)
 

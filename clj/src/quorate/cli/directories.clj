@@ -4,19 +4,19 @@
   (:require [clojure.edn :as edn]
             [clojure.string :as str]
             [quorate.backup :as backup]
-            [quorate.cli.answers :refer [say stop]]
             [quorate.cli.failover :as failover]
             [quorate.cli.progress :as progress]
             [quorate.cli.requests :as requests]
-            [quorate.cli.terminal :as terminal]
+            [quorate.common.text :as text]
             [quorate.impl.machine.archive :as archive]
             [quorate.impl.machine.backup-files :as backup-files]
             [quorate.impl.replay.history :as history]
             [quorate.raft :as raft]
             [quorate.replay :as replay]
             [quorate.ring.split-keys :as split-keys]
-            [quorate.ring.text :as text]
-            [quorate.spi :as spi])
+            [quorate.spi :as spi]
+            [quorate.tools.answers :refer [say stop]]
+            [quorate.tools.terminal :as terminal])
   (:import (clojure.lang ExceptionInfo)
            (java.io File IOException)
            (java.time Instant)

@@ -2,10 +2,10 @@
   "One request to one server, on its own connection. The JDK's clients do not fit: HttpURLConnection repeats requests
   by itself, and java.net.http starts slowly and rejects host names with underscores."
   (:require [clojure.string :as str]
-            [quorate.cli.connection :as connection]
-            [quorate.cli.wire :as wire]
-            [quorate.ring.certificates :as certificates]
-            [quorate.ring.header-text :as header-text])
+            [quorate.common.certificates :as certificates]
+            [quorate.common.header-text :as header-text]
+            [quorate.tools.connection :as connection]
+            [quorate.tools.wire :as wire])
   (:import (java.io ByteArrayInputStream IOException InputStream)
            (java.net InetSocketAddress Proxy Proxy$Type ProxySelector Socket URI URISyntaxException URLEncoder)
            (java.nio.charset StandardCharsets)

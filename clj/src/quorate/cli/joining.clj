@@ -1,11 +1,11 @@
 (ns quorate.cli.joining
   "`quorate add`. Servers join by themselves, so it prints the command that starts one."
   (:require [clojure.string :as str]
-            [quorate.cli.answers :refer [say stop]]
-            [quorate.cli.connection :as connection]
             [quorate.cli.requests :as requests]
-            [quorate.cli.terminal :as terminal]
-            [quorate.ring.address :as address]))
+            [quorate.common.address :as address]
+            [quorate.tools.answers :refer [say stop]]
+            [quorate.tools.connection :as connection]
+            [quorate.tools.terminal :as terminal]))
 
 (set! *warn-on-reflection* true)
 

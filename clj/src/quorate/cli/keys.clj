@@ -1,13 +1,13 @@
 (ns quorate.cli.keys
   "Commands that read and write keys. Each takes the context, see `quorate.cli.arguments`, and its arguments."
   (:require [clojure.edn :as edn]
-            [quorate.cli.answers :as answers :refer [flush! say stop]]
             [quorate.cli.arguments :as arguments]
             [quorate.cli.http :as http]
             [quorate.cli.progress :as progress]
             [quorate.cli.requests :as requests :refer [ask data]]
             [quorate.cli.tables :as tables]
-            [quorate.cli.values :as values]))
+            [quorate.tools.answers :as answers :refer [flush! say stop]]
+            [quorate.tools.values :as values]))
 
 (set! *warn-on-reflection* true)
 

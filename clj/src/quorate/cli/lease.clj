@@ -3,10 +3,10 @@
 
   A lease's `:state` is an atom of `:token` once the lock is held, `:lost?`, the last `:problem`, and `:renewed-ms`:
   when the last successful request was sent. The ticket cannot expire within one TTL of that time."
-  (:require [quorate.cli.answers :refer [stop]]
-            [quorate.cli.http :as http]
+  (:require [quorate.cli.http :as http]
             [quorate.cli.requests :as requests]
-            [quorate.ring.json :as json]))
+            [quorate.ring.json :as json]
+            [quorate.tools.answers :refer [stop]]))
 
 (set! *warn-on-reflection* true)
 

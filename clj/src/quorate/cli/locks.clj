@@ -1,14 +1,14 @@
 (ns quorate.cli.locks
   "`quorate lock`, which runs a command under a lock, and `quorate locks`."
   (:require [clojure.string :as str]
-            [quorate.cli.answers :as answers :refer [stop]]
             [quorate.cli.arguments :as arguments]
             [quorate.cli.child :as child]
             [quorate.cli.failover :as failover]
             [quorate.cli.http :as http]
             [quorate.cli.lease :as lease]
             [quorate.cli.requests :as requests]
-            [quorate.cli.tables :as tables])
+            [quorate.cli.tables :as tables]
+            [quorate.tools.answers :as answers :refer [stop]])
   (:import (java.io File IOException)
            (java.nio.file Files)
            (java.util Queue)

@@ -1,12 +1,12 @@
 (ns quorate.cli.logs
   "Commands for the logs of `quorate.queues`."
-  (:require [quorate.cli.answers :refer [flush! say stop warn]]
-            [quorate.cli.arguments :as arguments]
+  (:require [quorate.cli.arguments :as arguments]
             [quorate.cli.http :as http]
             [quorate.cli.requests :as requests :refer [ask data]]
             [quorate.cli.tables :as tables]
-            [quorate.cli.values :as values]
-            [quorate.ring.json :as json]))
+            [quorate.ring.json :as json]
+            [quorate.tools.answers :refer [flush! say stop warn]]
+            [quorate.tools.values :as values]))
 
 (set! *warn-on-reflection* true)
 

@@ -1,12 +1,12 @@
 (ns quorate.cli.partitions
   "Commands that split and recover partitions."
   (:require [clojure.string :as str]
-            [quorate.cli.answers :refer [say stop]]
             [quorate.cli.arguments :as arguments]
             [quorate.cli.http :as http]
             [quorate.cli.progress :as progress]
             [quorate.cli.requests :refer [ask data]]
-            [quorate.cli.tables :as tables]))
+            [quorate.cli.tables :as tables]
+            [quorate.tools.answers :refer [say stop]]))
 
 (set! *warn-on-reflection* true)
 

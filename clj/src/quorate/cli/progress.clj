@@ -1,8 +1,8 @@
 (ns quorate.cli.progress
   "A progress line on standard error, if that is a terminal."
   (:require [quorate.cli.tables :as tables]
-            [quorate.cli.terminal :as terminal]
-            [quorate.ring.text :refer [fmt]]))
+            [quorate.common.text :refer [fmt]]
+            [quorate.tools.terminal :as terminal]))
 
 (set! *warn-on-reflection* true)
 

@@ -1,11 +1,11 @@
 (ns quorate.cli.queues
   "Commands for queues and their dead letters."
-  (:require [quorate.cli.answers :refer [say stop]]
-            [quorate.cli.arguments :as arguments]
+  (:require [quorate.cli.arguments :as arguments]
             [quorate.cli.http :as http]
             [quorate.cli.requests :as requests :refer [ask data]]
             [quorate.cli.tables :as tables]
-            [quorate.cli.values :as values]))
+            [quorate.tools.answers :refer [say stop]]
+            [quorate.tools.values :as values]))
 
 (set! *warn-on-reflection* true)
 

@@ -2,10 +2,10 @@
   "Requests to the cluster that end the command if they fail."
   (:require [clojure.edn :as edn]
             [clojure.string :as str]
-            [quorate.cli.answers :as answers :refer [say stop]]
             [quorate.cli.failover :as failover]
             [quorate.cli.http :as http]
-            [quorate.ring.json :as json]))
+            [quorate.ring.json :as json]
+            [quorate.tools.answers :as answers :refer [say stop]]))
 
 (set! *warn-on-reflection* true)
 

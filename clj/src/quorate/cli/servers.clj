@@ -1,13 +1,13 @@
 (ns quorate.cli.servers
   "Commands that ask a running server. Each takes the context, see `quorate.cli`, and its arguments."
   (:require [clojure.string :as str]
-            [quorate.cli.answers :refer [flush! say status-of stop warn]]
             [quorate.cli.arguments :as arguments]
             [quorate.cli.failover :as failover]
             [quorate.cli.http :as http]
             [quorate.cli.progress :as progress]
             [quorate.cli.requests :refer [ask data show]]
-            [quorate.cli.tables :as tables]))
+            [quorate.cli.tables :as tables]
+            [quorate.tools.answers :refer [flush! say status-of stop warn]]))
 
 (set! *warn-on-reflection* true)
 

@@ -1,9 +1,9 @@
 (ns quorate.cli.tables
   "Formats server responses for a terminal."
   (:require [clojure.string :as str]
-            [quorate.cli.terminal :refer [safe-line shell-command]]
+            [quorate.common.text :as text]
             [quorate.ring.json :as json]
-            [quorate.ring.text :as text])
+            [quorate.tools.terminal :refer [safe-line shell-command]])
   (:import (java.time Duration Instant)
            (java.time.temporal ChronoUnit)))
 

@@ -1,11 +1,11 @@
 (ns quorate.cli.tokens
   "The commands that list, create and revoke access tokens."
   (:require [clojure.string :as str]
-            [quorate.cli.answers :refer [say]]
             [quorate.cli.http :as http]
             [quorate.cli.requests :refer [ask data show]]
             [quorate.cli.tables :as tables]
-            [quorate.ring.json :as json]))
+            [quorate.ring.json :as json]
+            [quorate.tools.answers :refer [say]]))
 
 (set! *warn-on-reflection* true)
 

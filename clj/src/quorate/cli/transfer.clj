@@ -1,20 +1,20 @@
 (ns quorate.cli.transfer
-  "`quorate export` and `quorate import`, which stream the entries of `quorate.load.entries`."
+  "`quorate export` and `quorate import`, which stream the entries of `quorate.tools.entries`."
   (:require [clojure.java.io :as io]
-            [quorate.cli.answers :as answers :refer [say stop]]
             [quorate.cli.arguments :as arguments]
             [quorate.cli.http :as http]
             [quorate.cli.progress :as progress]
             [quorate.cli.requests :as requests]
             [quorate.cli.tables :as tables]
-            [quorate.cli.terminal :as terminal]
-            [quorate.cli.values :as values]
-            [quorate.load.chunks :as chunks]
-            [quorate.load.entries :as entries]
-            [quorate.load.formats :as formats]
-            [quorate.load.input :as input]
-            [quorate.load.separator :as separator]
-            [quorate.ring.json :as json])
+            [quorate.ring.json :as json]
+            [quorate.tools.answers :as answers :refer [say stop]]
+            [quorate.tools.chunks :as chunks]
+            [quorate.tools.entries :as entries]
+            [quorate.tools.formats :as formats]
+            [quorate.tools.input :as input]
+            [quorate.tools.separator :as separator]
+            [quorate.tools.terminal :as terminal]
+            [quorate.tools.values :as values])
   (:import (java.io ByteArrayOutputStream FileInputStream FileOutputStream InputStream Writer)
            (java.nio.file CopyOption Files StandardCopyOption)
            (java.nio.file.attribute FileAttribute)

@@ -3,8 +3,8 @@
   machine with the servers that it measures, so processor time matters. Against a trivial server, with 64 connections on two cores,
   java.net.http's client took 101 µs for each request (41 µs in a single thread), HttpCore 9 µs, plain sockets 6 µs."
   (:require [clojure.string :as str]
-            [quorate.cli.connection :as connection]
-            [quorate.cli.wire :as wire])
+            [quorate.tools.connection :as connection]
+            [quorate.tools.wire :as wire])
   (:import (java.io Closeable IOException)
            (java.net Socket SocketTimeoutException)
            (java.nio.charset StandardCharsets)

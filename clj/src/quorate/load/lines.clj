@@ -1,15 +1,15 @@
 (ns quorate.load.lines
   "Operations from lines `key value`, split at the first space or another separator. Bytes are not converted; lines end with LF or CRLF, and
-  empty ones are skipped. JSON Lines and CSV come from `quorate.load.formats`.
+  empty ones are skipped. JSON Lines and CSV come from `quorate.tools.formats`.
 
   Lines are read on demand, so the process that writes them is slowed down to the speed of the servers. The bytes of operations in flight are
   limited. A line waits for earlier lines with the same key."
-  (:require [quorate.load.entries :as entries]
-            [quorate.load.formats :as formats]
-            [quorate.load.input :as input]
-            [quorate.load.line-reader :as line-reader]
-            [quorate.load.operation :as operation :refer [->Operation]]
-            [quorate.load.separator :as separator])
+  (:require [quorate.load.operation :as operation :refer [->Operation]]
+            [quorate.tools.entries :as entries]
+            [quorate.tools.formats :as formats]
+            [quorate.tools.input :as input]
+            [quorate.tools.line-reader :as line-reader]
+            [quorate.tools.separator :as separator])
   (:import (java.util.concurrent ConcurrentHashMap CountDownLatch Semaphore)
            (java.util.concurrent.atomic AtomicBoolean)
            (java.util.concurrent.locks ReentrantLock)))
@@ -105,7 +105,7 @@
                 (ordered state number target {:target target, :body line, :start (+ at (alength octets))}))))))))
 
 (defn- record-operation
-  "Like [[operation-of]] for a record of `quorate.load.entries`."
+  "Like [[operation-of]] for a record of `quorate.tools.entries`."
   [{:keys [said] {:keys [invalid notice]} :reports :as state} {:keys [number entry problem]}]
   (cond problem              (do (invalid number problem) nil)
         (entry "ephemeral")  (do (some-> (once said "Ephemeral keys are skipped.") notice) nil)

@@ -1,8 +1,8 @@
 (ns quorate.load.nodes
   "Selects the nodes that get load. A node that failed gets none until a health check in the background succeeds."
   (:require [clojure.string :as str]
-            [quorate.cli.connection :as connection]
-            [quorate.load.http :as http])
+            [quorate.load.http :as http]
+            [quorate.tools.connection :as connection])
   (:import (java.io IOException)
            (java.util.concurrent Executors ScheduledExecutorService ThreadFactory TimeUnit)
            (java.util.concurrent.atomic AtomicBoolean)))

@@ -2,9 +2,9 @@
   "The command line of `quorate.load`. [[parse]] returns the options, or an error message of one sentence."
   (:require [clojure.string :as str]
             [clojure.tools.cli :as cli]
-            [quorate.cli.connection :as connection]
-            [quorate.load.separator :as separator]
-            [quorate.ring.address :as address]))
+            [quorate.common.address :as address]
+            [quorate.tools.connection :as connection]
+            [quorate.tools.separator :as separator]))
 
 (set! *warn-on-reflection* true)
 

@@ -1,9 +1,9 @@
 (ns quorate.load.report
   "The output for users: a progress line during the run, and the summary at its end."
   (:require [clojure.string :as str]
-            [quorate.cli.terminal :as terminal]
+            [quorate.common.text :refer [fmt]]
             [quorate.ring.json :as json]
-            [quorate.ring.text :refer [fmt]]))
+            [quorate.tools.terminal :as terminal]))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)

@@ -5,9 +5,9 @@
   grants of `quorate.spi.tokens`; nil stands for everything."
   (:require [clojure.edn :as edn]
             [clojure.string :as str]
-            [quorate.ring.address :as address]
+            [quorate.common.address :as address]
+            [quorate.common.header-text :as header-text]
             [quorate.ring.console :as console]
-            [quorate.ring.header-text :as header-text]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
             [quorate.ring.sites :as sites]

@@ -2,7 +2,7 @@
   "Queries the other servers over HTTP: their raft ports, whether there is one to join, and their status.
 
   Each server reports on itself at `/_node`, in EDN: `{:name :url :raft-port :process :version :status}`, and `:layout` if it has partitions."
-  (:require [quorate.ring.address :as address]
+  (:require [quorate.common.address :as address]
             [quorate.ring.futures :refer [then then-compose]]
             [quorate.ring.peers :as peers]
             [quorate.ring.split-keys :as split-keys]

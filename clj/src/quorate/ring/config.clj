@@ -4,13 +4,13 @@
   Every error is an ex-info with `:error :ring/config` and a message of one sentence for users."
   (:require [clojure.java.io :as io]
             [clojure.string :as str]
-            [quorate.ring.address :as address]
-            [quorate.ring.split-keys :as split-keys]
-            [quorate.ring.files :as files]
+            [quorate.common.address :as address]
+            [quorate.common.files :as files]
+            [quorate.common.text :refer [lower]]
             [quorate.ring.limits :as limits]
             [quorate.ring.settings :as settings]
             [quorate.ring.sites :as sites]
-            [quorate.ring.text :refer [lower]])
+            [quorate.ring.split-keys :as split-keys])
   (:import (java.net URI URISyntaxException)))
 
 (set! *warn-on-reflection* true)

@@ -54,7 +54,7 @@
                      (resource (str "quorate/page/" file))))))
 
 (defn page
-  "The entry for `quorate.ring.pages` at the decoded path `k`, or nil. The root serves the console to browsers only."
+  "The entry for `quorate.ring.api.pages` at the decoded path `k`, or nil. The root serves the console to browsers only."
   [k {:keys [request-method headers]}]
   (cond (asset? k)
         {:page (fn [_ _] (asset k))}

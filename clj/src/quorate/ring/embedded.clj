@@ -1,7 +1,7 @@
 (ns quorate.ring.embedded
   "Attaches the API to a node that an application owns."
-  (:require [quorate.kv :as kv]
-            [quorate.ring.address :as address]
+  (:require [quorate.common.address :as address]
+            [quorate.kv :as kv]
             [quorate.ring.app :as app]
             [quorate.ring.cluster :as cluster]
             [quorate.ring.handler :as handler]

@@ -1,7 +1,7 @@
 (ns quorate.ring.embedded-server
   "Runs Jetty for a node that an application owns."
   (:require [clojure.tools.logging :as log]
-            [quorate.ring.address :as address]
+            [quorate.common.address :as address]
             [quorate.ring.embedded :as embedded]
             [quorate.ring.futures :refer [daemon-threads otherwise then]]
             [quorate.ring.server :as server])

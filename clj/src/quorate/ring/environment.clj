@@ -4,7 +4,7 @@
   The variables added since 0.2.0 also have a name with the prefix QUORATE_, which takes precedence and must be valid.
   An invalid value under the plain name probably belongs to another program, so it is ignored where that is safe."
   (:require [clojure.string :as str]
-            [quorate.ring.address :as address]
+            [quorate.common.address :as address]
             [quorate.ring.config :as config])
   (:import (clojure.lang ExceptionInfo)))
 

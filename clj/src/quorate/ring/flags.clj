@@ -3,10 +3,10 @@
   (:require [clojure.edn :as edn]
             [clojure.string :as str]
             [clojure.tools.cli :as cli]
-            [quorate.ring.files :as files]
+            [quorate.common.files :as files]
+            [quorate.common.text :as text]
             [quorate.ring.settings :as settings]
-            [quorate.ring.split-keys :as split-keys]
-            [quorate.ring.text :as text])
+            [quorate.ring.split-keys :as split-keys])
   (:import (clojure.lang LineNumberingPushbackReader)
            (java.io File IOException StringReader)))
 

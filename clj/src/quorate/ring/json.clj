@@ -3,8 +3,8 @@
   and question marks are removed."
   (:refer-clojure :exclude [read])
   (:require [clojure.string :as str]
-            [quorate.ring.request :as request]
-            [quorate.ring.text :refer [fmt]])
+            [quorate.common.text :refer [fmt]]
+            [quorate.ring.request :as request])
   (:import (com.fasterxml.jackson.core JsonFactory JsonFactoryBuilder JsonGenerator JsonParser JsonProcessingException
                                        JsonToken StreamReadConstraints StreamReadFeature)
            (com.fasterxml.jackson.core.io CharacterEscapes SerializedString)

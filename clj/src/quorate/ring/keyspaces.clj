@@ -4,8 +4,8 @@
   The context's `:keyspace` is nil for raw keys, `:text` for the JVM's string keys, and `:edn` for all of its keys.
   Typed values are never decoded on their way out, so a server needs none of the application's classes."
   (:require [clojure.string :as str]
+            [quorate.common.address :as address]
             [quorate.ring.access :as access]
-            [quorate.ring.address :as address]
             [quorate.ring.payloads :as payloads]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]

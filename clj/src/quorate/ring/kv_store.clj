@@ -1,10 +1,10 @@
 (ns quorate.ring.kv-store
   "The ring server's store on `quorate.kv`: a node of this process, replicated and durable."
   (:require [clojure.tools.logging :as log]
+            [quorate.common.address :as address]
             [quorate.kv :as kv]
             [quorate.raft :as raft]
             [quorate.ring.access :as access]
-            [quorate.ring.address :as address]
             [quorate.ring.expiry :as expiry]
             [quorate.ring.futures :refer [done otherwise then then-compose]]
             [quorate.ring.store :as store]

@@ -3,7 +3,7 @@
   This namespace configures logging when it is loaded, so it must be the first one that the main namespace requires."
   (:require [clojure.java.io :as io]
             [clojure.string :as str]
-            [quorate.ring.text :as text])
+            [quorate.common.text :as text])
   (:import (java.io PrintWriter StringWriter)
            (java.time ZoneId ZonedDateTime)
            (java.util.logging ConsoleHandler Formatter Level LogManager LogRecord Logger)))

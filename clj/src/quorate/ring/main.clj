@@ -2,7 +2,7 @@
   "The ring server: `lein ring server`. Its configuration is in the environment, see `quorate.ring.config`."
   (:require [quorate.ring.logging] ; first: it decides where the log goes
             [clojure.string :as str]
-            [quorate.ring.address :as address]
+            [quorate.common.address :as address]
             [quorate.ring.app :as app]
             [quorate.ring.cluster :as cluster]
             [quorate.ring.environment :as environment]
@@ -11,7 +11,7 @@
             [quorate.ring.peers :as peers]
             [quorate.ring.response :as response]
             [quorate.ring.server :as server]
-            [quorate.ring.text :as text]
+            [quorate.common.text :as text]
             [quorate.spi :as spi])
   (:import (clojure.lang ExceptionInfo)
            (java.io File)

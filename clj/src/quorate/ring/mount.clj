@@ -1,8 +1,8 @@
 (ns quorate.ring.mount
   "Adapts the API to an application's surroundings: a path prefix, proxies and other middleware."
   (:require [clojure.string :as str]
+            [quorate.common.header-text :refer [escape-url]]
             [quorate.ring.access :as access]
-            [quorate.ring.header-text :refer [escape-url]]
             [quorate.ring.response :as response])
   (:import (java.io InputStream)))
 

@@ -2,7 +2,7 @@
   "Validates the options of `quorate.ring` and adds their defaults."
   (:require [clojure.java.io :as io]
             [clojure.string :as str]
-            [quorate.ring.address :as address]
+            [quorate.common.address :as address]
             [quorate.ring.limits :as limits]
             [quorate.ring.sites :as sites])
   (:import (java.util Collection)))

@@ -2,9 +2,9 @@
   "The values of jobs and log entries. A body is stored as bytes, or as the value it denotes if it is EDN."
   (:require [clojure.edn :as edn]
             [clojure.string :as str]
+            [quorate.common.text :refer [lower]]
             [quorate.ring.request :as request]
             [quorate.ring.response :as response]
-            [quorate.ring.text :refer [lower]]
             [quorate.ring.values :as values]
             [quorate.spi :as spi])
   (:import (java.io PushbackReader StringReader)

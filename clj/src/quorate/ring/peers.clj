@@ -2,7 +2,7 @@
   "Fetches other servers' reports from `/_node`. Uses HttpURLConnection because java.net.http rejects host names with
   underscores."
   (:require [clojure.edn :as edn]
-            [quorate.ring.certificates :as certificates]
+            [quorate.common.certificates :as certificates]
             [quorate.ring.futures :refer [complete-after daemon-threads then]])
   (:import (java.net HttpURLConnection SocketTimeoutException URI UnknownHostException)
            (java.nio.charset StandardCharsets)

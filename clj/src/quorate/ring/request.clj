@@ -3,8 +3,8 @@
 
   A bad request throws an ex-info with `:error :ring/request`, `:status`, and a message of one sentence."
   (:require [clojure.string :as str]
-            [quorate.ring.futures :refer [fail-after]]
-            [quorate.ring.text :refer [lower]])
+            [quorate.common.text :refer [lower]]
+            [quorate.ring.futures :refer [fail-after]])
   (:import (java.io ByteArrayOutputStream InputStream IOException)
            (java.net SocketTimeoutException)
            (java.nio ByteBuffer)

@@ -1,7 +1,7 @@
 (ns quorate.ring.server
   "Runs a non-blocking handler on Jetty, with limits on clients and certificate reloading."
   (:require [clojure.tools.logging :as log]
-            [quorate.ring.certificates :as certificates]
+            [quorate.common.certificates :as certificates]
             [quorate.ring.expiry :as expiry]
             [quorate.ring.futures :refer [daemon-threads]]
             [quorate.ring.limits :as limits])

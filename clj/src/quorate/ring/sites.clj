@@ -2,8 +2,8 @@
   "Keeps other web sites out: `Origin` exposes cross-site request forgery, and `Host` exposes DNS rebinding."
   (:require [clojure.string :as str]
             [clojure.tools.logging :as log]
-            [quorate.ring.response :as response]
-            [quorate.ring.text :refer [lower]]))
+            [quorate.common.text :refer [lower]]
+            [quorate.ring.response :as response]))
 
 (set! *warn-on-reflection* true)
 

@@ -4,12 +4,12 @@
   The local state may be empty or stale, so only a linearizable read confirms the copy, for `tokens/lease-ms` from the
   read's start. A change that takes access away waits that long before it is acknowledged. No request that begins
   afterwards is admitted by an older copy, yet a busy server pays for only two reads per lease."
-  (:require [quorate.kv :as kv]
+  (:require [quorate.common.text :as text]
+            [quorate.kv :as kv]
             [quorate.ring.access :as access]
+            [quorate.ring.api.tokens :as tokens]
             [quorate.ring.futures :refer [complete-after done otherwise then then-compose]]
             [quorate.ring.request :as request]
-            [quorate.ring.text :as text]
-            [quorate.ring.tokens :as tokens]
             [quorate.spi :as spi])
   (:import (java.util.concurrent CompletableFuture)))
 

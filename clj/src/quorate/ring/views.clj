@@ -1,9 +1,9 @@
 (ns quorate.ring.views
   "The query parameters that many routes share: `keys` selects a keyspace, and `while` fences writes with a lock."
   (:require [clojure.string :as str]
+            [quorate.ring.api.tickets :as tickets]
             [quorate.ring.keyspaces :as keyspaces]
             [quorate.ring.request :as request]
-            [quorate.ring.tickets :as tickets]
             [quorate.ring.view-store :as view-store]))
 
 (set! *warn-on-reflection* true)

@@ -1,10 +1,10 @@
 (ns quorate.spi.inspection
   "What a front end needs to list queues, logs and locks. A `kind` is `:queues`, `:logs` or `:locks`. Reads block."
   (:require [quorate.impl.locks.inspection :as locks]
+            [quorate.impl.logs.usage :as log-usage]
             [quorate.impl.node :as node]
             [quorate.impl.queues.catalog :as catalog]
             [quorate.impl.queues.entries :as entries]
-            [quorate.impl.queues.log-usage :as log-usage]
             [quorate.impl.queues.overview :as overview]))
 
 (set! *warn-on-reflection* true)

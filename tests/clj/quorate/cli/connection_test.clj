@@ -4,19 +4,19 @@
             [clojure.java.shell :as shell]
             [clojure.string :as str]
             [clojure.test :refer [are deftest is testing]]
-            [quorate.cli.connection :as connection]
             [quorate.cli.http :as http]
             [quorate.cli.support :refer [certificate! failure objects output run]]
-            [quorate.cli.terminal :as terminal]
             [quorate.clusters :as clusters :refer [eventually]]
-            [quorate.load-stub :as stub]
             [quorate.load.http :as load-http]
             [quorate.load.nodes :as nodes]
             [quorate.load.options :as options]
+            [quorate.load-stub :as stub]
             [quorate.ring.api :as api]
             [quorate.ring.config :as config]
             [quorate.ring.flags :as flags]
-            [quorate.test :as qt])
+            [quorate.test :as qt]
+            [quorate.tools.connection :as connection]
+            [quorate.tools.terminal :as terminal])
   (:import (java.net InetAddress InetSocketAddress ServerSocket Socket)))
 
 (set! *warn-on-reflection* true)

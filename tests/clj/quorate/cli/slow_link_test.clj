@@ -4,11 +4,11 @@
   (:require [clojure.java.io :as io]
             [clojure.string :as str]
             [clojure.test :refer [deftest is]]
-            [quorate.cli.connection :as connection]
             [quorate.cli.support :refer [certificate! failure]]
             [quorate.clusters :as clusters]
             [quorate.load-stub :as stub]
-            [quorate.ring.api :as api])
+            [quorate.ring.api :as api]
+            [quorate.tools.connection :as connection])
   (:import (java.io IOException)
            (java.net InetSocketAddress ServerSocket Socket)))
 

@@ -5,7 +5,7 @@
             [quorate.data :as d]
             [quorate.impl.data.change :as change]
             [quorate.impl.locks.lease :as lease]
-            [quorate.impl.queues.futures :as futures]
+            [quorate.impl.threads.futures :as futures]
             [quorate.kv :as kv]
             [quorate.locks :as l]
             [quorate.queues :as q]

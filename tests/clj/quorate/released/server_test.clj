@@ -4,12 +4,12 @@
             [clojure.test :refer [deftest is]]
             [quorate.cli :as cli]
             [quorate.clusters :as clusters]
+            [quorate.common.certificates :as certificates]
             [quorate.kv :as kv]
             [quorate.queues :as queues]
             [quorate.raft :as raft]
             [quorate.released.fixtures :as fixtures :refer [for-each-release with-server]]
             [quorate.ring :as ring]
-            [quorate.ring.certificates :as certificates]
             [quorate.ring.flags :as flags]
             [quorate.ring.json :as json])
   (:import (java.io StringWriter)

@@ -2,8 +2,8 @@
   "What tokens allow, and that no way of writing a path allows more."
   (:require [clojure.test :refer [are deftest is]]
             [quorate.ring.access :as access]
-            [quorate.ring.logs :as logs]
-            [quorate.ring.queues :as queues]
+            [quorate.ring.api.logs :as logs]
+            [quorate.ring.api.queues :as queues]
             [quorate.ring.request :as request])
   (:import (clojure.lang ExceptionInfo)))
 

@@ -8,7 +8,7 @@
             [quorate.locks :as l]
             [quorate.queues :as q]
             [quorate.ring.api :as api :refer [call data status text with-server]]
-            [quorate.ring.catalog :as catalog]
+            [quorate.ring.api.catalog :as catalog]
             [quorate.ring.cursors :as cursors]
             [quorate.ring.futures :refer [then then-compose]]
             [quorate.ring.json :as json]

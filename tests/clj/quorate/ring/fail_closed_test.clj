@@ -8,9 +8,9 @@
             [quorate.kv :as kv]
             [quorate.raft :as raft]
             [quorate.ring.access :as access]
+            [quorate.ring.api.pages :as pages]
             [quorate.ring.kv-store :as kv-store]
             [quorate.ring.openapi :as openapi]
-            [quorate.ring.pages :as pages]
             [quorate.ring.servers :refer [admin! admin-body answer ask send! server status]]
             [quorate.test :as qt])
   (:import (java.util.concurrent CompletableFuture)))

@@ -14,8 +14,8 @@
             [quorate.locks :as l]
             [quorate.ring :as ring]
             [quorate.ring.api :as api :refer [call data status text]]
+            [quorate.ring.api.tickets :as tickets]
             [quorate.ring.client :refer [quorate]]
-            [quorate.ring.tickets :as tickets]
             [quorate.spi :as spi]
             [quorate.test :as qt])
   (:import (clojure.lang ExceptionInfo)

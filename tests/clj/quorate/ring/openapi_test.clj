@@ -23,7 +23,7 @@
   "Routes are code, so any word that the server's sources quote may be a path segment."
   []
   (into #{} (comp (filter #(.isFile ^File %)) (mapcat #(re-seq #"\"/?([a-z_][a-z_.-]*)/?\"" (slurp %))) (map second))
-        (.listFiles (io/file "clj/src/quorate/ring"))))
+        (mapcat #(.listFiles (io/file %)) ["clj/src/quorate/ring" "clj/src/quorate/ring/api"])))
 
 (defn- methods-at
   "No route has TRACE, so the refusal lists its methods."

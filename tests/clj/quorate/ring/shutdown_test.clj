@@ -3,7 +3,7 @@
   (:require [clojure.java.io :as io]
             [clojure.test :refer [deftest is]]
             [quorate.clusters :as clusters]
-            [quorate.ring.address :as address]
+            [quorate.common.address :as address]
             [quorate.ring.config :as config]
             [quorate.ring.main :as main]
             [quorate.ring.request :as request]

@@ -1,12 +1,12 @@
 (ns quorate.ring.text-test
   "Answers, settings and numbers do not depend on the JVM's locale."
   (:require [clojure.test :refer [deftest is testing]]
+            [quorate.common.text :as text]
             [quorate.load.options :as options]
             [quorate.ring.conditions :as conditions]
             [quorate.ring.config :as config]
             [quorate.ring.json :as json]
-            [quorate.ring.metrics :as metrics]
-            [quorate.ring.text :as text])
+            [quorate.ring.metrics :as metrics])
   (:import (java.util Locale)))
 
 (def ^:private languages

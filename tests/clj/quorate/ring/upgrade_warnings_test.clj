@@ -9,9 +9,9 @@
             [quorate.queues :as q]
             [quorate.ring :as ring]
             [quorate.ring.api :as api]
+            [quorate.ring.api.unconfigured-logs :as unconfigured-logs]
             [quorate.ring.queue-metrics :as queue-metrics]
             [quorate.ring.token-cache :as token-cache]
-            [quorate.ring.unconfigured-logs :as unconfigured-logs]
             [quorate.test :as qt]))
 
 (set! *warn-on-reflection* true)

@@ -7,7 +7,7 @@
             [quorate.cluster.http :as http]
             [quorate.cluster.nodes :as nodes]
             [quorate.cluster.process :as process]
-            [quorate.ring.certificates :as certificates]
+            [quorate.common.certificates :as certificates]
             [quorate.ring.server :as server]))
 
 (set! *warn-on-reflection* true)

@@ -4,14 +4,14 @@
             [clojure.java.shell :as shell]
             [clojure.string :as str]
             [clojure.test :refer [are deftest is use-fixtures]]
-            [quorate.cli.terminal :as terminal]
             [quorate.cluster.http :as http]
             [quorate.cluster.process :as process]
             [quorate.cluster.program :refer [quorate]]
             [quorate.kv :as kv]
             [quorate.locks :as l]
             [quorate.ring :as ring]
-            [quorate.test :as qt])
+            [quorate.test :as qt]
+            [quorate.tools.terminal :as terminal])
   (:import (java.io BufferedReader)
            (java.lang ProcessHandle)
            (java.util List)

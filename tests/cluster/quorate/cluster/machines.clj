@@ -4,7 +4,7 @@
             [clojure.java.shell :as shell]
             [clojure.string :as str]
             [quorate.cluster.process :as process]
-            [quorate.ring.certificates :as certificates])
+            [quorate.common.certificates :as certificates])
   (:import (java.io Closeable)
            (java.net Socket)
            (org.apache.hc.core5.http.config Http1Config)

@@ -15,8 +15,8 @@
             [quorate.impl.node :as node]
             [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.node.kv-watches :as kv-watches]
-            [quorate.impl.queues.futures :as futures]
             [quorate.impl.threads.background :as background]
+            [quorate.impl.threads.futures :as futures]
             [quorate.impl.threads.pending :as pending]
             [quorate.impl.threads.runner :as runner]
             [quorate.impl.threads.task-queues :as task-queues])

@@ -11,8 +11,8 @@
             [quorate.impl.data.subscription :as subscription]
             [quorate.impl.node :as node]
             [quorate.impl.node.partitions :as partitions]
-            [quorate.impl.queues.futures :as futures]
             [quorate.impl.threads.background :as background]
+            [quorate.impl.threads.futures :as futures]
             [quorate.impl.threads.runner :as runner])
   (:import (quorate.impl Answer)))
 

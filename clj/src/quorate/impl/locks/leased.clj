@@ -12,8 +12,8 @@
             [quorate.impl.locks.tracker :as tracker]
             [quorate.impl.locks.wait-queue :as wait-queue]
             [quorate.impl.node :as node]
-            [quorate.impl.queues.futures :as futures]
             [quorate.impl.threads.background :as background]
+            [quorate.impl.threads.futures :as futures]
             [quorate.impl.threads.runner :as runner])
   (:import (java.util.concurrent CompletableFuture)))
 

@@ -231,7 +231,7 @@
              :queues          (atom {})
              :gauges          (atom {})    ; from [metric help] to functions that return [labels value] pairs
              :handles         (handles/registry)
-             :log-notes       (atom {})    ; of quorate.impl.queues.log-notes
+             :log-notes       (atom {})    ; of quorate.impl.queues.notes
              :groups          (atom (sorted-map))   ; from names to nodes
              :at-close        (atom [])    ; functions without arguments, for what waits for events and not for an answer
              :background      (background/registry)

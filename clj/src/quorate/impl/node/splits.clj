@@ -6,7 +6,7 @@
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.node :as node]
             [quorate.impl.node.members :as members]
-            [quorate.impl.queues.futures :as futures]
+            [quorate.impl.threads.futures :as futures]
             [quorate.impl.threads.in-transaction :as in-transaction])
   (:import (java.nio.charset StandardCharsets)))
 

@@ -5,8 +5,8 @@
             [quorate.impl.node :as node]
             [quorate.impl.queues.backpressure :as backpressure]
             [quorate.impl.queues.entries :as entries]
-            [quorate.impl.queues.futures :as futures]
             [quorate.impl.threads.background :as background]
+            [quorate.impl.threads.futures :as futures]
             [quorate.impl.threads.runner :as runner])
   (:import (quorate.impl Answer)))
 

@@ -9,8 +9,8 @@
             [quorate.impl.codec.kv-read :as read]
             [quorate.impl.node :as node]
             [quorate.impl.queues.entries :as entries]
-            [quorate.impl.queues.futures :as futures]
-            [quorate.impl.queues.handles :as handles])
+            [quorate.impl.queues.handles :as handles]
+            [quorate.impl.threads.futures :as futures])
   (:import (java.nio ByteBuffer)
            (java.util Arrays)
            (quorate.impl Answer)))

@@ -7,10 +7,10 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.queues.entries :as entries]
-            [quorate.impl.queues.futures :as futures]
             [quorate.impl.queues.inspection :as inspection]
             [quorate.impl.queues.layout :as layout]
-            [quorate.impl.queues.ops :as ops])
+            [quorate.impl.queues.ops :as ops]
+            [quorate.impl.threads.futures :as futures])
   (:import (java.util Arrays)
            (quorate.impl Answer)))
 

@@ -9,19 +9,19 @@
   A queue has a dispatcher only while this process waits for or holds its jobs."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
+            [quorate.impl.compat.queues :as compat]
             [quorate.impl.data.visibility :as visibility]
             [quorate.impl.node :as node]
             [quorate.impl.node.claims :as claims]
             [quorate.impl.queues.active :as active]
             [quorate.impl.queues.arrivals :as arrivals]
             [quorate.impl.queues.entries :as entries]
-            [quorate.impl.queues.futures :as futures]
             [quorate.impl.queues.holdings :as holdings]
             [quorate.impl.queues.job :as job]
             [quorate.impl.queues.notifier :as notifier]
             [quorate.impl.queues.ops :as ops]
-            [quorate.impl.queues.queue-compat :as compat]
             [quorate.impl.threads.background :as background]
+            [quorate.impl.threads.futures :as futures]
             [quorate.impl.threads.runner :as runner]
             [quorate.impl.threads.task-queues :as task-queues])
   (:import (java.util ArrayDeque ArrayList)

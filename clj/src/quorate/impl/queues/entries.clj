@@ -10,7 +10,7 @@
       [:quorate.queues/worker name uuid]             the server and threads of a running work!
       [:quorate.queues/take uuid]                    the receipt of a take, at cluster version 1
       [:quorate.queues/log name r p]                 a log entry
-      [:quorate.queues/reader name reader]           a reader's position; see `quorate.impl.queues.reader`
+      [:quorate.queues/reader name reader]           a reader's position; see `quorate.impl.logs.reader`
       [:quorate.queues/readers name]                 the number of readers
       [:quorate.queues/old name]                     the revision up to which entries are past their retention time
 
@@ -24,9 +24,9 @@
             [quorate.impl.data.change :as change]
             [quorate.impl.data.encoded :as encoded]
             [quorate.impl.data.transaction :as transaction]
-            [quorate.impl.locks.fence :as fence]
             [quorate.impl.node :as node]
-            [quorate.impl.queues.futures :as futures])
+            [quorate.impl.node.fence :as fence]
+            [quorate.impl.threads.futures :as futures])
   (:import (java.util Arrays)
            (quorate.impl Answer)))
 

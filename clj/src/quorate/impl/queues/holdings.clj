@@ -2,10 +2,10 @@
   "The jobs of one queue that this process knows it holds, and their reconciliation with the store. Polling the local
   replica, unlike a watch, costs nothing per job."
   (:require [quorate.impl.queues.catalog :as catalog]
-            [quorate.impl.queues.futures :as futures]
             [quorate.impl.queues.job :as job]
             [quorate.impl.queues.layout :as layout]
-            [quorate.impl.queues.ops :as ops])
+            [quorate.impl.queues.ops :as ops]
+            [quorate.impl.threads.futures :as futures])
   (:import (java.util LinkedHashMap Map)
            (quorate.impl Answer)))
 

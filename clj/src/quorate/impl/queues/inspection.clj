@@ -7,8 +7,8 @@
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.data.encoded :as encoded]
             [quorate.impl.queues.entries :as entries]
-            [quorate.impl.queues.futures :as futures]
-            [quorate.impl.queues.layout :as layout])
+            [quorate.impl.queues.layout :as layout]
+            [quorate.impl.threads.futures :as futures])
   (:import (java.util Arrays)
            (quorate.impl Answer)))
 

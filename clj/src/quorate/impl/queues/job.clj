@@ -7,16 +7,16 @@
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.dead-letter :as dead-letter]
             [quorate.impl.codec.errors :as errors]
+            [quorate.impl.compat.queues :as compat]
             [quorate.impl.data.transaction :as transaction]
             [quorate.impl.locks.lease :as lease]
             [quorate.impl.node :as node]
             [quorate.impl.queues.entries :as entries]
-            [quorate.impl.queues.futures :as futures]
             [quorate.impl.queues.layout :as layout]
             [quorate.impl.queues.ops :as ops]
-            [quorate.impl.queues.queue-compat :as compat]
             [quorate.impl.reloadable :refer [defrecord-once]]
-            [quorate.impl.threads.background :as background])
+            [quorate.impl.threads.background :as background]
+            [quorate.impl.threads.futures :as futures])
   (:import (clojure.lang IDeref)
            (java.io Closeable Writer)
            (java.nio.charset StandardCharsets)

@@ -6,7 +6,7 @@
             [quorate.impl.data.encoded :as encoded]
             [quorate.impl.queues.catalog :as catalog]
             [quorate.impl.queues.entries :as entries]
-            [quorate.impl.queues.futures :as futures])
+            [quorate.impl.threads.futures :as futures])
   (:import (java.util Arrays Base64)
            (quorate.impl Answer)))
 

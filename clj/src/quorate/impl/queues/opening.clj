@@ -1,11 +1,11 @@
 (ns quorate.impl.queues.opening
   "Opens queues and logs for a program. The first open confirms the options with a quorum. Later ones only compare them
   with the local replica, so programs can open a queue or log for every use, also in an outage."
-  (:require [quorate.impl.node :as node]
+  (:require [quorate.impl.logs.log :as log]
+            [quorate.impl.node :as node]
             [quorate.impl.queues.catalog :as catalog]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.handles :as handles]
-            [quorate.impl.queues.log :as log]
             [quorate.impl.queues.queue :as queue]
             [quorate.impl.queues.unnamed-options :as unnamed-options]))
 

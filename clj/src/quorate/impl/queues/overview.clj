@@ -2,10 +2,10 @@
   "Summaries of queues and logs for operators. They block, read the local replica, and do a bounded amount of work:
   `:capped?` says that some count is only a lower bound."
   (:require [quorate.impl.codec :as codec]
+            [quorate.impl.logs.reads :as reads]
             [quorate.impl.queues.catalog :as catalog]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.layout :as layout]
-            [quorate.impl.queues.log-reads :as reads]
             [quorate.impl.queues.worker-registry :as registry]))
 
 (set! *warn-on-reflection* true)

@@ -4,22 +4,22 @@
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
+            [quorate.impl.compat.queues :as compat]
             [quorate.impl.data.transaction :as transaction]
             [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.queues.append :as append]
             [quorate.impl.queues.catalog :as catalog]
             [quorate.impl.queues.dead-letters :as dead-letters]
             [quorate.impl.queues.entries :as entries]
-            [quorate.impl.queues.futures :as futures]
             [quorate.impl.queues.handles :as handles]
             [quorate.impl.queues.inspection :as inspection]
             [quorate.impl.queues.layout :as layout]
-            [quorate.impl.queues.log-notes :as notes]
+            [quorate.impl.queues.notes :as notes]
             [quorate.impl.queues.notifier :as notifier]
             [quorate.impl.queues.ops :as ops]
-            [quorate.impl.queues.queue-compat :as compat]
             [quorate.impl.queues.unnamed-options :as unnamed-options]
-            [quorate.impl.reloadable :refer [defrecord-once]])
+            [quorate.impl.reloadable :refer [defrecord-once]]
+            [quorate.impl.threads.futures :as futures])
   (:import (clojure.lang IDeref)
            (java.io Writer)
            (quorate.impl Answer)))

@@ -3,8 +3,8 @@
   that is removed from a program stays in effect."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.queues.catalog :as catalog]
-            [quorate.impl.queues.futures :as futures]
-            [quorate.impl.queues.log-notes :as notes]))
+            [quorate.impl.queues.notes :as notes]
+            [quorate.impl.threads.futures :as futures]))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)

@@ -6,9 +6,9 @@
             [quorate.impl.config :as config]
             [quorate.impl.node :as node]
             [quorate.impl.queues.entries :as entries]
-            [quorate.impl.queues.futures :as futures]
             [quorate.impl.queues.layout :as layout]
             [quorate.impl.threads.background :as background]
+            [quorate.impl.threads.futures :as futures]
             [quorate.impl.threads.runner :as runner])
   (:import (java.util.concurrent CompletableFuture)))
 

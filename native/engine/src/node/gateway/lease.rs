@@ -24,7 +24,7 @@ use crate::node::tasks::{foreign, reads};
 use crate::runtime::chance::Moment;
 use crate::runtime::watch;
 
-/// Equal to `quorate.ring.tokens/lease-ms`.
+/// Equal to `quorate.ring.api.tokens/lease-ms`.
 const LEASE: Duration = Duration::from_secs(1);
 const RENEWAL: Duration = Duration::from_millis(400);
 const RETRY: Duration = Duration::from_millis(50);

@@ -1,0 +1,115 @@
+(ns quorate.common.certificates
+  "TLS contexts and host name verification for HTTPS."
+  (:require [clojure.java.io :as io]
+            [clojure.string :as str]
+            [quorate.common.address :as address]
+            [quorate.common.pem :as pem]
+            [quorate.common.text :refer [lower]])
+  (:import (java.net Socket)
+           (java.security GeneralSecurityException KeyStore KeyStoreException PrivateKey Signature)
+           (java.security.cert Certificate X509Certificate)
+           (java.security.spec InvalidKeySpecException)
+           (javax.net.ssl HostnameVerifier KeyManagerFactory SSLContext SSLPeerUnverifiedException SSLSocket
+                          TrustManagerFactory)))
+
+(set! *warn-on-reflection* true)
+
+(def ^:private password "Key stores need one; these are never written." (.toCharArray "quorate"))
+
+(defn- refuse [& sentence]
+  (throw (ex-info (apply str sentence) {:error :ring/config})))
+
+(defn- belongs?
+  "Whether `secret` is the key of `certificate`. A KeyStore takes any, and then every handshake fails."
+  [^PrivateKey secret ^Certificate certificate]
+  (let [kind      (.getAlgorithm secret)
+        signature #(Signature/getInstance (get {"RSA" "SHA256withRSA", "EC" "SHA256withECDSA"} kind kind))
+        ;; JDK 17 verifies no EdDSA signature of nothing.
+        text      (byte-array 1)
+        signed    (.sign (doto ^Signature (signature) (.initSign secret) (.update text)))]
+    (try
+      (.verify (doto ^Signature (signature) (.initVerify (.getPublicKey certificate)) (.update text)) signed)
+      ;; Keys of different sizes.
+      (catch java.security.SignatureException _ false))))
+
+(defn- empty-store ^KeyStore []
+  (doto (KeyStore/getInstance "PKCS12")
+    (.load nil nil)))
+
+(defn- key-of [{:keys [cert key]} ^Certificate certificate]
+  (let [mismatch #(refuse key " is not the key of " cert % "; replace one of them. In a chain, the server's "
+                          "certificate must come first.")]
+    (try
+      (let [secret (pem/private-key key (.getPublicKey certificate))]
+        (if (belongs? secret certificate) secret (mismatch nil)))
+      (catch InvalidKeySpecException _
+        (mismatch ", or is damaged"))
+      (catch GeneralSecurityException e
+        (refuse key " is not usable with " cert " (" (ex-message e) "); use a matching RSA, P-256, P-384 or Ed25519 "
+                "key.")))))
+
+(defn own
+  "A server's SSLContext, as `:context`, with the `:chain` that it presents and that chain's `:file`. Throws ex-info
+  `:ring/config` if the files `:cert` and `:key` cannot be used."
+  [{:keys [cert] :as tls}]
+  (let [chain   (vec (distinct (pem/certificates cert)))
+        store   (try (doto (empty-store)
+                       (.setKeyEntry "server" (key-of tls (first chain)) password (into-array Certificate chain)))
+                     (catch KeyStoreException e
+                       (refuse cert " cannot be used (" (ex-message e) "); follow each certificate with its issuer.")))
+        manager (doto (KeyManagerFactory/getInstance (KeyManagerFactory/getDefaultAlgorithm))
+                  (.init store password))]
+    {:file    cert
+     :chain   chain
+     :context (doto (SSLContext/getInstance "TLS")
+                (.init (.getKeyManagers manager) nil nil))}))
+
+(defn trusting
+  "An SSLContext for clients of servers whose certificates the authority in the file `ca` has signed."
+  ^SSLContext [ca]
+  (let [store (empty-store)
+        trust (TrustManagerFactory/getInstance (TrustManagerFactory/getDefaultAlgorithm))]
+    (doseq [[i certificate] (map-indexed vector (pem/certificates ca))]
+      (.setCertificateEntry store (str "ca" i) certificate))
+    (.init trust store)
+    (doto (SSLContext/getInstance "TLS")
+      (.init nil (.getTrustManagers trust) nil))))
+
+(def ^:private dns-name "The tag of a DNS name among subject alternative names (RFC 5280)." 2)
+
+(def ^HostnameVerifier host-verifier
+  "Verifies host names with underscores, which the JDK rejects whatever the certificate says. HttpsURLConnection
+  consults it only after the JDK's own check has failed."
+  (reify HostnameVerifier
+    (verify [_ host session]
+      (let [^X509Certificate leaf (first (.getPeerCertificates session))
+            host                  (lower host)
+            accepted              (hash-set host (str/replace-first host #"^[^.]+(?=\.[^.]+\.[^.])" "*"))]
+        (boolean (and (str/includes? host "_")
+                      (some (fn [[tag value]] (and (= dns-name tag) (accepted (lower value))))
+                            (.getSubjectAlternativeNames leaf))))))))
+
+(defn handshake
+  "Starts TLS on a connected `socket` and verifies that the server is `host`. Throws IOException."
+  ^SSLSocket [^SSLContext context ^Socket socket host]
+  (let [^String host      (address/without-brackets host)
+        underscore?       (str/includes? host "_")
+        ^SSLSocket secure (.createSocket (.getSocketFactory context) socket host (.getPort socket) true)]
+    (when-not underscore?
+      (.setSSLParameters secure (doto (.getSSLParameters secure) (.setEndpointIdentificationAlgorithm "HTTPS"))))
+    (.startHandshake secure)
+    (when (and underscore? (not (.verify host-verifier host (.getSession secure))))
+      (.close secure)
+      (throw (SSLPeerUnverifiedException. (str "No subject alternative name matches " host))))
+    secure))
+
+(defn modified
+  "A value that changes when `file` is rewritten, becomes readable, or is linked to another file."
+  [file]
+  (let [target (.getCanonicalFile (io/file file))]
+    [target (.lastModified target) (.length target) (.canRead target)]))
+
+(defn changed
+  "[[modified]] for the files `:cert` and `:key`."
+  [{:keys [cert key]}]
+  (mapv modified [cert key]))

@@ -1,0 +1,56 @@
+(ns quorate.common.files
+  "Files that users name and edit. A JVM without a locale decodes non-ASCII names wrongly and would open another file,
+  or an empty directory."
+  (:require [clojure.string :as str])
+  (:import (java.io File FileInputStream IOException)
+           (java.nio.charset Charset)))
+
+(set! *warn-on-reflection* true)
+
+(def ^:private ^String charset
+  "The charset in which the JVM encodes file names."
+  (System/getProperty "sun.jnu.encoding" "UTF-8"))
+
+(defn- way-out [path]
+  (str "is \"" path "\", which has characters outside the charset of this process's locale, " charset
+       "; start it with LC_ALL=C.UTF-8, or use an ASCII name"))
+
+(defn unread
+  "The problem with a path that the JVM could not decode; nil if it could."
+  [path]
+  (when (str/includes? path "\uFFFD")
+    (way-out path)))
+
+(defn unusable
+  "The problem with the path of a file that the JVM itself will open; nil if there is none."
+  [^String path]
+  (when (or (unread path)
+            (not (.canEncode (.newEncoder (Charset/forName charset)) path)))
+    (way-out path)))
+
+(defn expand-home
+  "Expands a leading `~/`, which shells leave alone in `--flag=~/x`. A path that exists as written is kept, because
+  earlier releases stored data there."
+  [^String path]
+  (if (and (re-find #"^~(?:/|$)" path) (not (.exists (File. path))))
+    (str (or (not-empty (System/getenv "HOME")) (System/getProperty "user.home")) (subs path 1))
+    path))
+
+(defn unexpanded
+  "The problem with a new path that still contains shell syntax; nil if there is none."
+  [^String path]
+  (when (and (re-find #"^[~$\"'\u2018-\u201F]" path) (not (.exists (File. path))))
+    (str "is " path ", but quotes, variables and ~user are not expanded here; write the plain path")))
+
+(def ^:private text-bytes-max (* 4 1024 1024))
+
+(defn text
+  "The contents of a small file in UTF-8, or in UTF-16 with a byte order mark. Throws an IOException that names it."
+  [file]
+  (with-open [in (FileInputStream. (str file))]
+    (let [content (.readNBytes in (int text-bytes-max))
+          utf-16? (contains? #{[-1 -2] [-2 -1]} (mapv long (take 2 content)))]
+      (when-not (neg? (.read in))
+        (throw (IOException. (str file " (larger than 4 MiB)"))))
+      (-> (String. content (Charset/forName (if utf-16? "UTF-16" "UTF-8")))
+          (str/replace #"^\uFEFF+" "")))))

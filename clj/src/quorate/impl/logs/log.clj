@@ -1,0 +1,222 @@
+(ns quorate.impl.logs.log
+  "Opening, configuring, inspecting, appending to and deleting logs. The engine enforces retention and limits, so a
+  handle holds no resources. See `quorate.impl.logs.reader` for reading."
+  (:require [clojure.tools.logging :as logging]
+            [quorate.impl.codec :as codec]
+            [quorate.impl.codec.errors :as errors]
+            [quorate.impl.data.transaction :as transaction]
+            [quorate.impl.logs.commands :as commands]
+            [quorate.impl.logs.reads :as reads]
+            [quorate.impl.logs.usage :as usage]
+            [quorate.impl.node :as node]
+            [quorate.impl.node.cluster-version :as cluster-version]
+            [quorate.impl.queues.amounts :as amounts]
+            [quorate.impl.queues.append :as append]
+            [quorate.impl.queues.catalog :as catalog]
+            [quorate.impl.queues.entries :as entries]
+            [quorate.impl.queues.handles :as handles]
+            [quorate.impl.queues.notes :as notes]
+            [quorate.impl.queues.notifier :as notifier]
+            [quorate.impl.queues.unnamed-options :as unnamed-options]
+            [quorate.impl.reloadable :refer [defrecord-once]]
+            [quorate.impl.threads.futures :as futures])
+  (:import (clojure.lang IDeref)
+           (java.io Writer)
+           (quorate.impl Answer)))
+
+(set! *warn-on-reflection* true)
+(set! *unchecked-math* :warn-on-boxed)
+
+;; ----------------------------------------------------------------------------------------------------- inspecting
+
+(defn- reader-states [log]
+  (let [positions @(reads/positions! log)
+        total     @(reads/total! log)]
+    (update-vals positions (fn [position] {:behind (reads/behind total position), :offset (first (:at position))}))))
+
+(defn- state [log]
+  (let [total   @(reads/total! log)
+        options (reads/options log)]
+    (cond-> (merge {:count   (:count total)
+                    :bytes   (:bytes total)
+                    :oldest  (some->> (reads/oldest log) (reads/offset log))
+                    :readers (reader-states log)}
+                   options)
+      (and (:declared total) (nil? options)) (assoc :unconfigured? true))))
+
+(defrecord-once Log [name inside]
+  IDeref
+  (deref [_] (state inside)))
+
+(defmethod print-method Log [{:keys [name]} ^Writer out]
+  (.write out (str "#<quorate.queues/Log " (pr-str name) ">")))
+
+(defn log?
+  "True if `x` is a log."
+  [x]
+  (instance? Log x))
+
+(defn readers
+  "See [[quorate.queues/readers]]."
+  [{log :inside}]
+  (reader-states log))
+
+(defn options
+  "See [[quorate.queues/options]]."
+  [{log :inside}]
+  (or @(catalog/options! log :linearizable) {}))
+
+(defn exists?
+  "See [[quorate.queues/exists?]]."
+  [{log :inside}]
+  (catalog/exists? log))
+
+(defn names
+  "See [[quorate.queues/logs]]."
+  [rt]
+  (catalog/names rt :log (node/timeout-of rt nil)))
+
+;; -------------------------------------------------------------------------------------------------------- opening
+
+(defn- refresh-once!
+  "Starts the engine's retention timer, which a log that was configured at cluster version 1 lacks."
+  [{:keys [rt timeout-ms] :as log}]
+  (when-let [writes (commands/refresh log false)]
+    (when (notes/add! log :refreshed)
+      (futures/on-complete! (futures/attempt #(entries/submit! rt :refresh [] writes timeout-ms))
+                            (fn [_ failure] (when failure (notes/remove! log :refreshed)))))))
+
+(defn- catch-up!
+  "Brings the local replica up to date, as it may not be after a restart. In an outage, a member's has to do."
+  [{:keys [rt timeout-ms] :as log}]
+  (try
+    (catalog/exists? log)
+    (cluster-version/await-known! rt 2 timeout-ms)
+    (catch clojure.lang.ExceptionInfo e
+      (when (or (:client? rt) (not (entries/outage? e)))
+        (throw e)))))
+
+(defn- unconfigured?
+  "A future of whether the log exists without stored options."
+  [log]
+  (futures/then (reads/total! log) #(and (:declared %) (futures/then (catalog/options! log :local) nil?))))
+
+(defn- warn-of-retention!
+  "Says how a log that had no stored options is trimmed, unless `options` make that explicit."
+  [log options]
+  (when-not (:keep options)
+    (logging/warn (str "The log " (pr-str (:name log))
+                       (if options
+                         (str " dates from Quorate 0.3.0 and now has options without :keep, so entries that all"
+                              " readers have consumed will be removed. Set :keep to retain them.")
+                         (str " has no stored options because it dates from Quorate 0.3.0, so it is not trimmed. Open"
+                              " it with its options, or call configure! ({} selects the defaults)."))))))
+
+(defn log
+  "A new handle; programs use `quorate.impl.queues.opening`. `timeout-ms` applies to the log's commands."
+  [store log-name timeout-ms opts]
+  (let [rt     (node/store-runtime store)
+        log    (assoc (catalog/target rt :log log-name timeout-ms)
+                      :store         store
+                      :types         (:types rt)
+                      :redeliveries  (atom nil)
+                      :options-bytes (catalog/options-bytes opts))
+        _      (when (or (:client? rt) (not (notes/has? log :opened))) (catch-up! log))
+        before (reads/options log)
+        bare?  (and (nil? before) @(unconfigured? log))]
+    (codec/check-key (:types rt) log-name)
+    (catalog/open!! log opts (commands/refresh log true))
+    (usage/export! rt)
+    (let [options (if (catalog/storable opts) (reads/options log) before)
+          first?  (and (or bare? options) (notes/add! log :opened))
+          old?    (not (cluster-version/at-least? rt 2))]
+      (when before
+        (refresh-once! log))
+      (when (and bare? (or first? options))
+        (warn-of-retention! log options))
+      (->Log log-name (assoc log :known-options (atom options), :opened-at-version-1? old?)))))
+
+(defn reopened!
+  "Repeats what [[log]] does for logs written at cluster version 1, which may have happened since. `(await-true f)`
+  waits briefly for the future that `f` returns."
+  [{{:keys [known-options opened-at-version-1?] :as log} :inside} await-true]
+  (when opened-at-version-1?
+    (if @known-options
+      (refresh-once! log)
+      (when (and (not (notes/has? log :opened)) (await-true #(unconfigured? log)) (notes/add! log :opened))
+        (warn-of-retention! log nil)))))
+
+(defn configure!
+  "See [[quorate.queues/configure!]]."
+  ^Answer [{log :inside} changes]
+  (let [changes (->> changes
+                     (amounts/check-changes! `configure! #{:replace-options?}
+                                             {:keep #{:ms :count :bytes}, :limit #{:count :bytes :heft}})
+                     (catalog/with-resets :log))]
+    (unnamed-options/named! log changes)
+    (futures/then (unconfigured? log)
+                  (fn [bare?]
+                    (futures/then (catalog/configure! log changes (commands/refresh log true))
+                                  (fn [options]
+                                    (when (and bare? (seq options))
+                                      (warn-of-retention! log options))
+                                    (reset! (:known-options log) options)))))))
+
+;; ------------------------------------------------------------------------------------------------------ appending
+
+(defn- weight-of [{:keys [heft]} x]
+  (let [weight (if heft (heft x) 0)]
+    (if (nat-int? weight)
+      weight
+      (throw (errors/error :raft/invalid
+                           (str "The :heft function must return a non-negative integer, not " (pr-str weight) "."))))))
+
+(defn- why-full [{:keys [name] :as log}]
+  (let [limit (:limit (reads/options log))]
+    (if-let [[slowest {:keys [behind]}] (last (sort-by (comp :behind val) (reader-states log)))]
+      (append/full "log" name {:limit limit, :slowest slowest, :behind behind})
+      (errors/error :queues/full
+                    (str "The log " (pr-str name) " is full, so nothing was written. It has no readers, so every"
+                         " retained entry counts towards its :limit. Add a reader, or set a :keep below the :limit.")
+                    {:name name, :limit limit}))))
+
+(defn- on-commit!
+  "Calls `notify` whenever a reader commits. Rarer sources of room are left to the periodic retry."
+  [{:keys [rt] :as log} notify]
+  (let [watch (notifier/register! rt (reads/readers-prefix log) false notify)]
+    #(notifier/remove! rt watch)))
+
+(defn append!
+  "See [[quorate.queues/append!]]."
+  ^Answer [{log :inside} x timeout-ms opts]
+  (let [out (append/add! log timeout-ms
+                         (assoc (commands/append log (weight-of log x) (codec/encode (:types log) x))
+                                :while      (:while opts)
+                                :result     (fn [outcome] (usage/appended! log) (:revision outcome))
+                                ;; A refused append is undone, so it cannot start the retention timer itself.
+                                :why-full   (fn [] (refresh-once! log) (why-full log))
+                                :subscribe! (fn [notify] (refresh-once! log) (on-commit! log notify))))]
+    (when-let [t (transaction/running-here)]
+      (transaction/join! t (:rt log) {:done #(usage/appended! log)}))
+    out))
+
+;; ------------------------------------------------------------------------------------------------------- deleting
+
+(defn forget!
+  "See [[quorate.queues/forget!]]."
+  ^Answer [{{:keys [rt timeout-ms] :as log} :inside} reader-name]
+  (let [k (reads/reader-key log reader-name)]
+    (futures/then (entries/submit! rt :forget [[:exists k]] (commands/remove-reader log k) timeout-ms) :succeeded?)))
+
+(defn delete!
+  "See [[quorate.queues/delete!]]."
+  ^Answer [{{:keys [rt prefix timeout-ms] :as log} :inside}]
+  (transaction/check-outside "q/delete!")
+  (cluster-version/require! rt 2 "Deleting a log")
+  (futures/then (entries/total! rt :linearizable prefix timeout-ms)
+                (fn [total]
+                  (futures/then (catalog/remove-all! log :delete (commands/delete log))
+                                (fn [_]
+                                  (notes/remove! log)
+                                  (handles/deleted! log)
+                                  (some? total))))))

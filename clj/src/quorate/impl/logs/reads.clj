@@ -1,0 +1,127 @@
+(ns quorate.impl.logs.reads
+  "Reads a log's entries, totals and reader positions, from the local replica unless stated otherwise. `log` is a
+  `catalog/target`. A log that does not exist reads as empty.
+
+  The store stamps each entry with running totals of count, bytes and weight, so a backlog is a subtraction."
+  (:require [quorate.impl.codec :as codec]
+            [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.codec.kv-read :as read]
+            [quorate.impl.codec.wire :as wire]
+            [quorate.impl.data.encoded :as encoded]
+            [quorate.impl.node :as node]
+            [quorate.impl.queues.catalog :as catalog]
+            [quorate.impl.queues.entries :as entries]
+            [quorate.impl.threads.futures :as futures])
+  (:import (quorate.impl Answer)))
+
+(set! *warn-on-reflection* true)
+(set! *unchecked-math* :warn-on-boxed)
+
+(def ^:const read-timeout-ms "Timeout for reads from the local replica." 10000)
+(def ^:const last-write "An upper bound on a write's index within its transaction." 65535)
+
+(def limit-measures "The running total that each key of `:limit` bounds." {:count :count, :bytes :bytes, :heft :weight})
+
+(defn entry-key
+  "The key of the entry at `[revision write]`."
+  ^bytes [log at]
+  (entries/key-bytes (into [:quorate.queues/log (:name log)] at)))
+
+(defn reader-key
+  "The key of a reader's position."
+  ^bytes [log reader-name]
+  (entries/key-bytes [:quorate.queues/reader (:name log) reader-name]))
+
+(defn readers-prefix
+  "The prefix of all [[reader-key]]s."
+  ^bytes [log]
+  (entries/prefix-bytes [:quorate.queues/reader (:name log)]))
+
+(defn offset
+  "The offset of `entry`."
+  ^long [log entry]
+  (long (first (entries/position-of (:key entry) (:prefix log)))))
+
+(defn totals
+  "The running totals, `{:count :bytes :weight}`, up to and including the encoded entry `value`."
+  [value]
+  (let [[_ n bytes weight] (codec/numbers value)]
+    {:count (or n 0), :bytes (or bytes 0), :weight (or weight 0)}))
+
+(defn get!
+  "A future of the entry at the key `k`, or of nil."
+  ^Answer [{:keys [rt timeout-ms]} consistency k]
+  (entries/get! rt consistency k (if (= :local consistency) read-timeout-ms timeout-ms)))
+
+(defn total!
+  "A future of the log's totals; see [[entries/total!]]. `:declared` is nil if the log does not exist."
+  ^Answer [{:keys [rt prefix]}]
+  (futures/then (entries/total! rt :local prefix read-timeout-ms)
+                #(or % {:revision 0, :count 0, :bytes 0, :appended {:count 0, :bytes 0, :weight 0}})))
+
+(defn scan-below!
+  "Omits the keys of names that continue this one with a NUL character, which share its encoded prefix."
+  [rt prefix after limit]
+  (entries/ask! rt
+                (read/scan-request encoded/coder (:local wire/consistencies) prefix
+                                    (cond-> {:limit limit} after (assoc :after after)))
+                read-timeout-ms
+                #(read/scan-answer encoded/coder false (kv-op/others encoded/coder prefix) %)))
+
+(defn scan!
+  "A future of up to `limit` entries after the key `after`, which may be nil."
+  ^Answer [{:keys [rt prefix]} after limit]
+  (scan-below! rt prefix after limit))
+
+(defn oldest
+  "The oldest entry, or nil."
+  [log]
+  (first (:entries @(scan! log nil 1))))
+
+(defn options
+  "The stored options, or nil."
+  [log]
+  @(catalog/options! (assoc log :timeout-ms read-timeout-ms) :local))
+
+(defn children!
+  "A future of `[element value]` for each key that is one element longer than `prefix`. Values remain encoded."
+  ^Answer [rt prefix]
+  (let [child (fn [{k :key, value :value}] [(first (entries/position-of k prefix)) value])]
+    (futures/iterate! (fn [[found after]]
+                        (futures/then (scan-below! rt prefix after (node/limit rt :scan-entries-max))
+                                      (fn [{:keys [entries next]}]
+                                        (let [found (into found (map child) entries)]
+                                          (if next [found next] (reduced found))))))
+                      [[] nil])))
+
+(defn positions!
+  "A future of a map from reader names to positions."
+  ^Answer [log]
+  (futures/then (children! (:rt log) (readers-prefix log)) #(update-vals (into {} %) codec/decode)))
+
+(defn behind
+  "How many retained entries the reader at `position` has yet to consume, given the log's [[total!]]."
+  [{:keys [count appended]} position]
+  (max 0 (min (long count) (- (long (:count appended)) (long (:count (:seen position)))))))
+
+(defn- trimmed
+  "The running totals of the removed entries. An entry's own weight is not stored, so the weight includes `oldest`."
+  [{:keys [count bytes appended]} oldest]
+  {:count  (- (long (:count appended)) (long count))
+   :bytes  (- (long (:bytes appended)) (long bytes))
+   :weight (cond
+             (= count (:count appended)) 0
+             oldest                      (:weight (totals (:value oldest)))
+             :else                       (:weight appended))})
+
+(defn backlog!
+  "A future of the running totals `:appended` and `:settled`, whose difference counts towards the limit, and of
+  `:readers?`. Entries are settled once they are removed or every reader has consumed them."
+  ^Answer [log]
+  (futures/then (futures/all [(positions! log) (scan! log nil 1) (total! log)])
+                (fn [[positions head total]]
+                  (let [removed (trimmed total (first (:entries head)))
+                        seen    (apply merge-with min (map :seen (vals positions)))]
+                    {:appended (:appended total)
+                     :settled  (if (and seen (>= (long (:count seen)) (long (:count removed)))) seen removed)
+                     :readers? (some? seen)}))))

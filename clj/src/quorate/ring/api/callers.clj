@@ -1,0 +1,55 @@
+(ns quorate.ring.api.callers
+  "Who uses the cluster: `/_whoami` and `/_clients`."
+  (:require [quorate.ring.futures :refer [then]]
+            [quorate.ring.keyspaces :as keyspaces]
+            [quorate.ring.payloads :as payloads]
+            [quorate.ring.request :as request]
+            [quorate.ring.response :as response]
+            [quorate.ring.store :as store]
+            [quorate.ring.view-store :as view-store]
+            [quorate.spi :as spi]))
+
+(set! *warn-on-reflection* true)
+
+(def ^:private grant-kinds [:read :write :read-edn :write-edn :data :locks :queues :logs :groups])
+
+(defn- typed-roots
+  "The EDN prefixes that `grant` may list. An atom named by a string has none: that prefix covers longer strings."
+  [grant]
+  (let [of-data (fn [text]
+                  (let [x (payloads/read-edn "grant" text)]
+                    (cond (sequential? x)           [text]
+                          (or (nil? x) (string? x)) [(str "[" text "]")]
+                          :else                     [text (str "[" text "]")])))]
+    (vec (distinct (concat (:read-edn grant) (mapcat of-data (:data grant)))))))
+
+(defn- rights-to [context text]
+  (let [k    (keyspaces/key-bytes context text)
+        may? #(and (not (keyspaces/reserved? context k)) (keyspaces/may? context % k))]
+    {:may-read (may? :read), :may-write (may? :write)}))
+
+(defn whoami
+  "The response with the caller's own rights."
+  [{:keys [grant] :as context} {:keys [query-string] :as request}]
+  (let [{k "key"} (request/parameters query-string ["key"])]
+    (response/json 200 (merge {:name      (:name grant)
+                               :anonymous (nil? grant)
+                               :admin     (or (nil? grant) (true? (:admin? grant)))
+                               :typed     (boolean (keyspaces/typed-allowed? context request))
+                               :roots-edn (typed-roots grant)}
+                              (zipmap grant-kinds (map #(get grant % []) grant-kinds))
+                              (some->> k (rights-to context))))))
+
+(defn clients
+  "A future of the response with the connections to all members' client ports. Each reports only its oldest."
+  [{:keys [store command-timeout-ms]} {:keys [query-string]}]
+  (request/no-query query-string)
+  (then (spi/member-reports! (view-store/node store) (max 2000 (long command-timeout-ms)))
+        (fn [others]
+          (let [own     (store/status store)
+                reports (sort-by :name (cons {:name (:name own), :status own, :reachable true} others))]
+            (response/json 200 {:clients     (vec (for [{server :name, :keys [status]} reports
+                                                        connection (:connections (:clients status))]
+                                                    (assoc connection :server server)))
+                                :connected   (transduce (keep (comp :connected :clients :status)) + reports)
+                                :unreachable (mapv :name (remove :reachable reports))})))))

@@ -1,0 +1,81 @@
+(ns quorate.ring.api.catalog
+  "Paged listings of the queues, logs and locks that a client may read."
+  (:require [clojure.string :as str]
+            [quorate.common.text :refer [lower]]
+            [quorate.ring.access :as access]
+            [quorate.ring.cursors :as cursors]
+            [quorate.ring.keyspaces :as keyspaces]
+            [quorate.ring.request :as request]
+            [quorate.ring.response :as response]
+            [quorate.ring.view-store :as view-store]
+            [quorate.spi :as spi]
+            [quorate.spi.inspection :as inspection]))
+
+(set! *warn-on-reflection* true)
+
+(def ^:private ^:const details-ns "A page ends early once its details have taken this long." 5000000000)
+
+(defn- name-text [{:keys [keyspace store]} x]
+  (if keyspace (spi/write-edn (:kv store) x) x))
+
+(defn details
+  "The JSON for the name `x`, with the fields from `(summary kv kind x)`. Blocks."
+  [{:keys [grant store] :as context} kind summary x]
+  (assoc (summary (:kv store) kind x) :name (name-text context x), :writable (access/may-use? grant :write kind x)))
+
+(defn- some-details [context kind summary names]
+  (let [began (System/nanoTime)]
+    (reduce #(cond-> (conj %1 (details context kind summary %2)) (< details-ns (- (System/nanoTime) began)) reduced)
+            [] names)))
+
+(defn- search-ns [timeout-ms]
+  (* 1000000 (quot (long timeout-ms) 2)))
+
+(defn- search
+  "`:found` has the first `n` readable names after `cursor` that match `pred`. If it is `:late?`, the search can resume
+  after the last readable name, which `:reached` holds in a vector. A cursor at a hidden name would reveal it."
+  [{{:keys [kv timeout-ms]} :store, :keys [grant keyspace]} kind cursor pred n]
+  (reduce (fn [{:keys [deadline] :as state} x]
+            (if (and deadline (<= (long deadline) (System/nanoTime)))
+              (reduced (assoc state :late? true))
+              (let [readable? (and (or keyspace (string? x)) (access/may-use? grant :read kind x))
+                    state     (cond-> state
+                                ;; The first read may have waited for an election.
+                                (nil? deadline) (assoc :deadline (+ (System/nanoTime) (long (search-ns timeout-ms))))
+                                readable?                (assoc :reached [x])
+                                (and readable? (pred x)) (update :found conj x))]
+                (cond-> state (= n (count (:found state))) reduced))))
+          {:found []}
+          (inspection/names kv kind {:timeout-ms timeout-ms, :after (some-> cursor cursors/decode)})))
+
+(defn- too-many-hidden [kind]
+  (request/refuse 503 "The listing timed out among " (name kind) " that it may not show; request yours by name, "
+                  "or use ?keys=edn and a token with wider grants."))
+
+(defn- page [context kind summary {:strs [limit cursor contains] :as parameters}]
+  (let [details? (request/flag "details" (parameters "details"))
+        limit    (long (request/whole "limit" limit 1 1000 (if details? 100 1000)))
+        wanted?  #(or (nil? contains) (str/includes? (lower (name-text context %)) (lower contains)))
+        {:keys [found late? reached]} (search context kind cursor wanted? (inc limit))
+        detailed (when details? (some-details context kind summary (take limit found)))
+        names    (take (if details? (count detailed) limit) found)
+        passed   (cond (< (count names) (count found)) names
+                       late?                           (or reached (too-many-hidden kind)))]
+    (cond-> {kind (mapv #(name-text context %) names)}
+      details? (assoc :details detailed)
+      passed   (assoc :next (cursors/encode (inspection/position (last passed)))))))
+
+(defn- with-hint [page {:keys [keyspace] :as context} request kind]
+  (cond-> page
+    (and (empty? (page kind)) (nil? (:next page)) (nil? keyspace) (keyspaces/typed-allowed? context request)
+         (seq (:found (search (assoc context :keyspace :edn) kind nil (complement string?) 1))))
+    (assoc :hint (str "There are " (name kind) " whose names are not strings; list them with ?keys=edn."))))
+
+(defn listing
+  "The route that lists one `kind`. See [[details]] for `summary`."
+  [{:keys [store] :as context} request kind summary]
+  {:answer (fn []
+             (let [parameters (request/parameters (:query-string request) ["limit" "cursor" "contains" "details"])]
+               (spi/run-blocking! (view-store/node store)
+                                  #(response/json 200 (-> (page context kind summary parameters)
+                                                          (with-hint context request kind))))))})

@@ -1,0 +1,49 @@
+(ns quorate.ring.api.compaction
+  "`/_compact`. A compaction can outlast any proxy's timeout, so clients start it and then poll."
+  (:require [clojure.tools.logging :as log]
+            [quorate.ring.futures :refer [otherwise then]]
+            [quorate.ring.request :as request]
+            [quorate.ring.response :as response]
+            [quorate.ring.routes :as routes]
+            [quorate.ring.store :as store]
+            [quorate.ring.view-store :as view-store]
+            [quorate.spi :as spi]))
+
+(set! *warn-on-reflection* true)
+
+(def ^:private timeout-ms "The engine's maximum, a day." 86400000)
+
+(defn- start!
+  "`compaction` is an atom of the state of this handler's latest run."
+  [{:keys [store compaction]}]
+  (locking compaction
+    (when-not (:running @compaction)
+      (let [run (spi/compact! (view-store/node store) timeout-ms)]
+        (reset! compaction {:running true})
+        (otherwise (then run #(reset! compaction %))
+                   (fn [thrown]
+                     (let [message (ex-message (or (ex-cause thrown) thrown))]
+                       (log/warn "The compaction failed:" message)
+                       (reset! compaction {:error message}))))))))
+
+(defn- report [{:keys [store compaction]} status]
+  (let [state @compaction
+        usage (:storage (store/status store))]
+    (response/json status (merge {:running false, :storage (:engine usage)}
+                                 (select-keys usage [:keys :data-bytes :disk-bytes])
+                                 (when (:running state) (spi/progress (view-store/node store)))
+                                 state))))
+
+(defn route
+  "The route for a request; see `quorate.ring.api.queues/route`."
+  [context {:keys [request-method query-string]}]
+  (request/no-query query-string)
+  (routes/by-method {:get  {:answer #(report context 200)}
+                     :post {:answer #(do (start! context) (report context 202))}}
+                    request-method))
+
+(defn progress
+  "The response to `/_progress`: how far this server's compaction, or snapshot for a backup, has come."
+  [{:keys [store]} {:keys [query-string]}]
+  (request/no-query query-string)
+  (response/json 200 (or (spi/progress (view-store/node store)) {})))

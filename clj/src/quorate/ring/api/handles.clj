@@ -1,0 +1,100 @@
+(ns quorate.ring.api.handles
+  "What the routes of queues and logs share: options and deletion. Each request opens its own handle."
+  (:require [quorate.queues :as queues]
+            [quorate.ring.access :as access]
+            [quorate.ring.futures :refer [done then then-compose]]
+            [quorate.ring.json :as json]
+            [quorate.ring.long-polls :as long-polls]
+            [quorate.ring.request :as request]
+            [quorate.ring.response :as response]
+            [quorate.ring.store :as store]
+            [quorate.ring.values :as values]
+            [quorate.spi :as spi]))
+
+(set! *warn-on-reflection* true)
+
+(def no-content "The response to a change that has no result." (response/empty-body 204))
+
+(defn found
+  "A future of 204 if the future `existed` yields true, and otherwise of 404 with `sentence`."
+  [existed sentence]
+  (then existed #(if % no-content (response/sentence 404 sentence))))
+
+(defn page-size
+  "The value of a `limit` parameter."
+  [limit]
+  (request/whole "limit" limit 1 1000 100))
+
+(defn read-json
+  "A future of the response with `(f handle)`, which may block."
+  [handle f]
+  (spi/run-blocking! handle #(response/json 200 (f handle))))
+
+(defn action
+  "A route that accepts the query parameters `known` and returns `(f handle parameters)`, a future of the response.
+  `(open)` returns a future of the handle."
+  [open {:keys [query-string]} known f]
+  {:answer (fn []
+             (let [parameters (request/parameters query-string known)]
+               (then-compose (open) #(f % parameters))))})
+
+(defn upload
+  "Like [[action]], with the request's body as the third argument of `f`."
+  [open request known f]
+  {:body (fn [octets] ((:answer (action open request known #(f %1 %2 octets)))))})
+
+(defn unless-cut-off
+  "`result`, a future. If it is `nothing?`, it fails without a quorum: a server that is cut off hears of nothing."
+  [{:keys [store polls]} nothing? result]
+  (then-compose result
+                #(if (nothing? %)
+                   ;; Unlike `store/confirm`, this does not depend on the partitions, which hold no queues or logs.
+                   (long-polls/track polls (then (store/fetch store (request/key-bytes "_health") :linearizable)
+                                                 (constantly %)))
+                   (done %))))
+
+;; --- options
+
+(defn- amount [field n]
+  (if (or (nil? n) (pos-int? n))
+    n
+    (request/refuse 400 field " must be a positive integer, or null for the default, not " (json/shown n) ".")))
+
+(defn- amounts [field measures given]
+  (when (some? given)
+    (into {} (for [[measure n] (json/only measures given), :when (some? n)]
+               [(keyword measure) (amount (str field "." measure) n)]))))
+
+(defn- dead-queue
+  "Dead-lettering writes to that queue on the client's behalf."
+  [grant queue-name]
+  (when (some? queue-name)
+    (when-not (and (string? queue-name) (re-find #"\S" queue-name))
+      (request/refuse 400 "dead must be a queue's name, or null for the default, not " (json/shown queue-name) "."))
+    (access/check grant :write (str "_queues/" queue-name))
+    queue-name))
+
+(defn- option [grant [field value]]
+  (case field
+    "attempts" [:attempts (amount field value)]
+    "retry_ms" [:retry-ms (amount field value)]
+    "dead"     [:dead (dead-queue grant value)]
+    "limit"    [:limit (amounts field #{"count" "bytes" "heft"} value)]
+    "keep"     [:keep (amounts field #{"ms" "count" "bytes"} value)]))
+
+(defn- shown-options [handle]
+  (let [{:keys [dead] :as options} (queues/options handle)]
+    ;; Clients send this response back, which must not turn the name :failed into "failed".
+    (cond (or (nil? dead) (string? dead)) options
+          (= [(:name handle) :dead] dead) (dissoc options :dead)
+          :else                           (assoc (dissoc options :dead) :dead-edn (spi/write-edn handle dead)))))
+
+(defn options
+  "The routes, by method, for the stored options. Clients may set the JSON `fields`."
+  [{:keys [grant]} open request fields]
+  {:get   (action open request [] (fn [handle _] (read-json handle shown-options)))
+   :patch (upload open request []
+                  (fn [handle _ octets]
+                    (let [given (dissoc (json/read-object (values/body-text octets) fields) "dead_edn")]
+                      (then (queues/configure! handle (into {} (map #(option grant %)) given))
+                            (constantly no-content)))))})

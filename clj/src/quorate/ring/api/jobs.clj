@@ -1,0 +1,82 @@
+(ns quorate.ring.api.jobs
+  "Enqueues, lists, cancels and reschedules jobs. Each request's function takes a queue and the query parameters."
+  (:require [quorate.queues :as queues]
+            [quorate.ring.api.handles :as handles]
+            [quorate.ring.futures :refer [then]]
+            [quorate.ring.payloads :as payloads]
+            [quorate.ring.request :as request]
+            [quorate.ring.response :as response]
+            [quorate.ring.times :as times]
+            [quorate.spi :as spi]))
+
+(set! *warn-on-reflection* true)
+
+(defn shown-id
+  "`{:id text}` for a string, otherwise `{:ref edn}`: the client's id \"7\" must not select the job numbered 7."
+  [queue id]
+  (if (string? id) {:id id} {:ref (spi/write-edn queue id)}))
+
+(defn given-id
+  "The inverse of [[shown-id]], for query parameters."
+  [{:strs [id ref]}]
+  (when (= (nil? id) (nil? ref))
+    (request/refuse 400 "Specify either id, for an id that a client chose, or ref, for a generated one."))
+  (or id (payloads/read-edn "ref" ref)))
+
+(defn put!
+  "Enqueues the body of `request`."
+  [request queue {:strs [id replace] :as parameters} octets]
+  (let [replace? (request/flag "replace" replace)]
+    (when (and replace? (not id))
+      (request/refuse 400 "replace=true needs the id of the job to replace."))
+    (then (queues/offer! queue (payloads/sent request octets)
+                         (cond-> (times/due parameters)
+                           id       (assoc :id id)
+                           replace? (assoc :replace? true)))
+          #(response/header (response/text 201 (str (:id %))) "Job-Status" (name (:status %))))))
+
+(defn- shown [payload queue {:keys [id at value undecodable] :as job}]
+  (merge (shown-id queue id)
+         (select-keys job [:state :attempts :due-in-ms])
+         (when at {:at (str at)})
+         (if undecodable {:undecodable undecodable} (payload queue value))))
+
+(defn- state-of [text]
+  (if (contains? #{nil "ready" "delayed" "held"} text)
+    (keyword text)
+    (request/refuse 400 "state must be ready, delayed or held.")))
+
+(defn page
+  "Lists jobs. `(payload queue value)` returns the JSON fields for a job's value."
+  [payload queue {:strs [state limit cursor]}]
+  (let [opts {:state (state-of state), :limit (handles/page-size limit), :after cursor}]
+    (handles/read-json queue (fn [_]
+                               (let [{:keys [jobs next]} (queues/jobs queue opts)]
+                                 (cond-> {:jobs (mapv #(shown payload queue %) jobs)}
+                                   next (assoc :next next)))))))
+
+(def ^:private no-such-job "There is no such job. It may be finished; a generated id must be passed as ref.")
+
+(defn one
+  "Shows one job."
+  [queue parameters]
+  (handles/read-json queue #(shown payloads/as-json % (or (queues/job % (given-id parameters))
+                                                          (request/refuse 404 no-such-job)))))
+
+(defn cancel!
+  "Removes one job."
+  [queue parameters]
+  (handles/found (queues/cancel! queue (given-id parameters)) no-such-job))
+
+(defn reschedule!
+  "Changes when one job is due."
+  [queue parameters]
+  (handles/found (queues/reschedule! queue (given-id parameters)
+                                     (or (times/due parameters)
+                                         (request/refuse 400 "Specify the new due time with delay or at.")))
+                 "No such job is waiting. It may be held or finished; a generated id must be passed as ref."))
+
+(defn purge!
+  "Removes all ready and delayed jobs."
+  [queue _]
+  (then (queues/purge! queue) #(response/json 200 {:purged %})))

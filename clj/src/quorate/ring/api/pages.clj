@@ -1,0 +1,151 @@
+(ns quorate.ring.api.pages
+  "Health, status, metrics, backups and the console."
+  (:require [quorate.common.text :as text]
+            [quorate.ring.access :as access]
+            [quorate.ring.api.callers :as callers]
+            [quorate.ring.api.compaction :as compaction]
+            [quorate.ring.api.unconfigured-logs :as unconfigured-logs]
+            [quorate.ring.console :as console]
+            [quorate.ring.futures :refer [done fail-after otherwise then then-compose]]
+            [quorate.ring.metrics :as metrics]
+            [quorate.ring.openapi :as openapi]
+            [quorate.ring.queue-metrics :as queue-metrics]
+            [quorate.ring.redaction :as redaction]
+            [quorate.ring.request :as request]
+            [quorate.ring.response :as response]
+            [quorate.ring.sites :as sites]
+            [quorate.ring.store :as store]
+            [quorate.spi.inspection :as inspection])
+  (:import (java.nio.channels FileChannel)
+           (java.nio.charset StandardCharsets)
+           (java.util.concurrent CompletableFuture)
+           (java.util.function BiFunction)))
+
+(set! *warn-on-reflection* true)
+
+(def ^:private health-ms
+  "How long a quorum may take to confirm a leader; long enough for an election."
+  700)
+
+(defn- unhealthy
+  "503 with the problems that the node reports, if any."
+  [{:keys [store] :as context} ms]
+  (let [{:keys [problem waiting-for leader index latest-index]} (redaction/status (store/status store) context)
+        cause (if (and leader latest-index (< (long index) (long latest-index)))
+                (str "This server did not catch up with its leader within " ms " ms; it is at index " index ".")
+                (str "This server could not confirm a leader within " ms " ms."))]
+    (response/unavailable (text/distinct-sentences [cause problem waiting-for]))))
+
+(defn- with-quorum
+  "The health of a server that has a quorum. That may be a quorum of one, in the wrong cluster."
+  [store host-problem]
+  (let [{:keys [writes-refused foreign-peers]} (store/status store)]
+    (if writes-refused
+      (response/unavailable writes-refused)
+      (response/text 200 (apply str "ok\n" (when host-problem (str "warning: " host-problem "\n"))
+                                (for [{:keys [name]} foreign-peers]
+                                  (str "warning: " (pr-str name) " is listed in CLUSTER but belongs to "
+                                       "another cluster; see quorate status.\n")))))))
+
+(defn- confirm
+  "As `store/confirm`; falls back on a linearizable read for custom stores that lack it."
+  ^CompletableFuture [store ms]
+  (try (store/confirm store ms)
+       (catch AbstractMethodError _ (store/fetch store (.getBytes "_health") :linearizable))))
+
+(defn- host-problem
+  "A future of why other requests with this `Host` get 403, or of nil. It is `:unknown` if the tokens are."
+  [{:keys [sites tokens-fn tokens-known] :as context} request ms]
+  (if (and tokens-fn (sites/unknown-host? sites request) (access/anonymous-client? context request))
+    ;; Not the context's :tokens: on a public route, those are only this server's own while the rest are unknown.
+    (-> (let [tokens (tokens-fn)]
+          (if (= :unknown tokens) (.copy ^CompletableFuture (tokens-known)) (done tokens)))
+        (fail-after ms)
+        (then #(when (= {} %) (sites/report-host! sites request)))
+        (otherwise (constantly :unknown)))
+    (done nil)))
+
+(defn- check-host?
+  "Other parameters are ignored, because probes may have any."
+  [{:keys [query-string]}]
+  (request/flag "check_host" (second (re-find #"(?<![^&])check_host=([^&]*)" (or query-string "")))))
+
+(defn- health
+  "200 if reads and writes are possible here: a majority confirms a leader, and this node has caught up with it.
+  A refused `Host` is only a warning by default, because probes may use a name that no client does."
+  [{:keys [store command-timeout-ms] :as context} request]
+  (let [ms      (min (long health-ms) (long command-timeout-ms))
+        strict? (check-host? request)
+        host    (host-problem context request (+ ms 100))
+        answer  (fn [problem]
+                  (cond (not (and strict? problem)) (with-quorum store (when (string? problem) problem))
+                        (string? problem)           (response/unavailable problem)
+                        :else                       (unhealthy context ms)))]
+    (-> (.copy (confirm store ms))
+        (fail-after (+ ms 100))
+        (.handle (reify BiFunction
+                   (apply [_ _ thrown]
+                     (when thrown (unhealthy context ms)))))
+        (then-compose #(if % (done %) (then host answer))))))
+
+(defn- alive
+  "200 if this process responds, whatever the state of the cluster. For supervisors that restart dead processes."
+  [_ _]
+  (response/text 200 "ok\n"))
+
+(defn- cluster [{:keys [members] :as context} _]
+  (let [logs (unconfigured-logs/report context)]
+    (then-compose (members) (fn [overview] (then logs #(response/json 200 (merge overview %)))))))
+
+(defn- own-report [{:keys [report] :as context} _]
+  (let [report (report)
+        public (cond-> report (:status report) (update :status redaction/status context))]
+    (response/answer 200 "application/edn" (.getBytes (pr-str public) StandardCharsets/UTF_8))))
+
+(defn- metrics-page [{:keys [store registry grant] :as context} _]
+  (let [page (str (metrics/exposition registry)
+                  (inspection/with-visible-logs #(access/may-use? grant :read :logs %) #(some-> store store/metrics)))]
+    (then (queue-metrics/exposition context)
+          #(response/answer 200 metrics/content-type (.getBytes (str page %) StandardCharsets/UTF_8)))))
+
+(defn- backup
+  "The state of the cluster as a file, see `quorate.backup`."
+  [{:keys [store]} _]
+  (then (store/backup store)
+        (fn [{:keys [index ^FileChannel channel]}]
+          (-> (response/stream 200 "application/octet-stream" channel (.size channel))
+              (response/header "Content-Disposition" (str "attachment; filename=\"quorate-" index ".backup\""))))))
+
+(defn- explain [{:keys [store]} _]
+  (response/json 200 {:events (store/events store)}))
+
+(defn- trends-page [{:keys [trends]} _]
+  (response/json 200 (if trends (trends) {})))
+
+(def ^:private description (delay (openapi/document)))
+
+(defn- description-page [_ _]
+  (-> (response/answer 200 "application/json" @description)
+      (response/header "X-Content-Type-Options" "nosniff")
+      (response/header "Cache-Control" "no-cache")))
+
+(def ^:private pages
+  "Path without its slash → the function, whether it needs an open store, and whether it may take longer than other
+  requests."
+  {"_health"        {:page health :store? true}
+   "_alive"         {:page alive}
+   "_cluster"       {:page cluster :store? true :slow? true}
+   "_node"          {:page own-report}
+   "_backup"        {:page backup :store? true :slow? true}
+   "_explain"       {:page explain :store? true}
+   "_whoami"        {:page callers/whoami :store? true}
+   "_clients"       {:page callers/clients :store? true :slow? true}
+   "_progress"      {:page compaction/progress :store? true}
+   "_trends"        {:page trends-page}
+   "_openapi.json"  {:page description-page}
+   "metrics"        {:page metrics-page}})
+
+(defn page
+  "The page at the decoded path `k`, or nil."
+  [k request]
+  (or (pages k) (console/page k request)))

@@ -1,0 +1,56 @@
+(ns quorate.ring.api.prefix-deletes
+  "`DELETE /_keys`. It deletes what a listing would show, so reserved keys are out of its reach."
+  (:require [quorate.ring.futures :refer [all done otherwise then-compose]]
+            [quorate.ring.keyspaces :as keyspaces]
+            [quorate.ring.payloads :as payloads]
+            [quorate.ring.request :as request]
+            [quorate.ring.response :as response]
+            [quorate.ring.scans :as scans]
+            [quorate.ring.store :as store]))
+
+(set! *warn-on-reflection* true)
+
+(def ^:private ^:const batch-keys 1000)
+(def ^:private ^:const keys-max 100000)
+
+(defn- delete-batch! [store ks]
+  (all (for [group (vals (group-by (if (store/partitioned? store) #(store/partition-of store %) any?) ks))]
+         (store/transact store {:if [], :then (mapv #(vector :delete %) group), :else []}))))
+
+(defn- delete-from! [{:keys [store] :as context} {:keys [prefix limit deadline-ns] :as plan} deleted opts]
+  (then-compose
+   (scans/page context prefix (assoc opts :limit (min batch-keys (- (long limit) (long deleted)))))
+   (fn [{:keys [entries next]}]
+     (then-compose
+      (delete-batch! store (map :key entries))
+      (fn [outcomes]
+        (let [deleted (+ (long deleted) (count (filter :existed? (mapcat :results outcomes))))]
+          ;; Stopping before the first deletion could keep a client repeating forever.
+          (if (and next (< deleted (long limit)) (or (zero? deleted) (< (System/nanoTime) (long deadline-ns))))
+            (-> (then-compose (done next) #(delete-from! context plan deleted (assoc opts :after %)))
+                (otherwise #(response/partial-failure (str deleted " keys were deleted; repeat the request.") %)))
+            (done (response/json 200 {:deleted deleted, :more (some? next)})))))))))
+
+(defn- empty-prefix? [{:keys [keyspace]} text]
+  (or (empty? text) (and (= :edn keyspace) (contains? #{nil "" []} (payloads/read-edn "prefix" text)))))
+
+(defn- delete! [{:keys [command-timeout-ms] :as context} query]
+  (let [{:strs [prefix limit] :or {prefix ""} :as given} (request/parameters query ["prefix" "all" "limit"])]
+    ;; An empty prefix usually comes from an unset variable in a script.
+    (when (not= (empty-prefix? context prefix) (request/flag "all" (given "all")))
+      (request/refuse 400 "Specify either a prefix that is not empty, or all=true to delete every key."))
+    (delete-from! context
+                  {:prefix      (keyspaces/check context :write (keyspaces/prefix-bytes context prefix) prefix)
+                   :limit       (request/whole "limit" limit 1 keys-max keys-max)
+                   :deadline-ns (+ (System/nanoTime) (* 1000000 (quot (long command-timeout-ms) 2)))}
+                  0 {:keys-only? true})))
+
+(defn mine?
+  "Whether the request for the decoded path `k` is this one."
+  [k {:keys [request-method]}]
+  (and (= "_keys" k) (= :delete request-method)))
+
+(defn route
+  "The route for a request; see `quorate.ring.api.queues/route`."
+  [context {:keys [query-string]}]
+  {:answer #(delete! context query-string)})

@@ -1,0 +1,56 @@
+(ns quorate.ring.api.schedules
+  "Recurring jobs, below `/_queues/NAME/schedules`."
+  (:require [quorate.queues :as queues]
+            [quorate.ring.api.handles :as handles]
+            [quorate.ring.api.jobs :as jobs]
+            [quorate.ring.futures :refer [then]]
+            [quorate.ring.payloads :as payloads]
+            [quorate.ring.request :as request]
+            [quorate.ring.response :as response]
+            [quorate.ring.times :as times]
+            [quorate.spi :as spi]))
+
+(set! *warn-on-reflection* true)
+
+(def ^:private every-seconds-max "Ten years." 315360000)
+
+(defn- recurrence [{:strs [every start cron zone]}]
+  (cond (and every (not (or cron zone)))
+        (cond-> {:every-ms (* 1000 (long (request/whole "every" every 1 every-seconds-max nil)))}
+          start (assoc :start-at (times/instant "start" start)))
+
+        (and cron (not (or every start)))
+        (cond-> {:cron cron} zone (assoc :zone zone))
+
+        :else (request/refuse 400 "Specify either every, with an optional start, or cron, with an optional zone.")))
+
+(defn- shown [queue {:keys [id value undecodable next every-ms start-at cron zone]}]
+  (merge (jobs/shown-id queue id)
+         {:next (some-> next str)}
+         (if cron {:cron cron, :zone (str zone)} {:every-ms every-ms})
+         (when start-at {:start (str start-at)})
+         (if undecodable {:undecodable undecodable} (payloads/as-json queue value))))
+
+(defn- listing [queue {:strs [limit cursor]}]
+  (let [opts (cond-> {:limit (handles/page-size limit)} cursor (assoc :after (payloads/read-edn "cursor" cursor)))]
+    (handles/read-json queue (fn [_]
+                               (let [{:keys [schedules more?]} (spi/schedule-page queue opts)]
+                                 (cond-> {:schedules (mapv #(shown queue %) schedules)}
+                                   more? (assoc :next (spi/write-edn queue (:id (peek schedules))))))))))
+
+(defn- schedule! [request id queue parameters octets]
+  (then (queues/schedule! queue (payloads/path-name id parameters) (payloads/sent request octets)
+                          (recurrence parameters))
+        #(response/json 200 {:next (str %)})))
+
+(defn- unschedule! [id queue parameters]
+  (handles/found (queues/unschedule! queue (payloads/path-name id parameters)) "There is no such schedule."))
+
+(defn routes
+  "The routes, by method, for the path segments below `/schedules`; or nil."
+  [open request [id & more]]
+  (cond (nil? id) {:get (handles/action open request ["limit" "cursor"] listing)}
+
+        (and (seq id) (not more))
+        {:put    (handles/upload open request ["every" "start" "cron" "zone" "edn"] (partial schedule! request id))
+         :delete (handles/action open request ["edn"] (partial unschedule! id))}))

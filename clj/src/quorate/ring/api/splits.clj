@@ -1,0 +1,58 @@
+(ns quorate.ring.api.splits
+  "`/_partitions/split`: previews, starts and cancels splits. `/_cluster` reports their progress."
+  (:require [clojure.string :as str]
+            [quorate.kv :as kv]
+            [quorate.ring.futures :refer [then then-compose]]
+            [quorate.ring.keyspaces :as keyspaces]
+            [quorate.ring.payloads :as payloads]
+            [quorate.ring.request :as request]
+            [quorate.ring.response :as response]
+            [quorate.ring.view-store :as view-store]
+            [quorate.spi :as spi]))
+
+(set! *warn-on-reflection* true)
+
+(defn- target
+  "The store and the key for `quorate.kv/split!`."
+  [{:keys [store] :as context} request {:strs [at edn]}]
+  (when (empty? at)
+    (request/refuse 400 "Specify the first key of the new partition, as in at=users/m."))
+  (if (request/flag "edn" edn)
+    (do (keyspaces/check-typed context request)
+        [(spi/typed-view (view-store/node store)) (payloads/read-edn "key" at)])
+    [(kv/raw (view-store/node store)) (request/key-bytes at)]))
+
+(defn- options [{:keys [store]}]
+  (select-keys store [:timeout-ms]))
+
+(defn- preview [context {:keys [query-string] :as request}]
+  (let [[kv k] (target context request (request/parameters query-string ["at" "edn"]))]
+    (then (kv/check-split kv k (options context))
+          #(response/json 200 (assoc % :exists (spi/split-key? kv k))))))
+
+(defn- start! [kv k opts]
+  (response/of-change (kv/split! kv k opts) (constantly "The split is in progress.")))
+
+(defn- split [context {:keys [query-string] :as request}]
+  (let [given  (request/parameters query-string ["at" "edn" "force" "replicas"])
+        [kv k] (target context request given)
+        opts   (cond-> (options context)
+                 (given "replicas") (assoc :replicas (request/whole "replicas" (given "replicas") 1 64 nil)))]
+    (if (request/flag "force" (given "force"))
+      (start! kv k (assoc opts :force? true))
+      (then-compose (kv/check-split kv k (options context))
+                    (fn [{:keys [differences]}]
+                      (when (seq differences)
+                        (request/refuse 409 (str/join " " differences) " To split anyway, add force=true."))
+                      (start! kv k opts))))))
+
+(defn- cancel [{:keys [store] :as context} {:keys [query-string]}]
+  (request/no-query query-string)
+  (then (kv/cancel-split! (view-store/node store) (options context)) #(response/json 200 {:cancelled %})))
+
+(defn handlers
+  "The route's handlers by method."
+  [context request]
+  {:get    {:answer #(preview context request)}
+   :post   {:answer #(split context request)}
+   :delete {:answer #(cancel context request)}})

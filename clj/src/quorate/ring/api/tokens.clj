@@ -1,0 +1,191 @@
+(ns quorate.ring.api.tokens
+  "Creates, lists and revokes tokens, below `/_tokens`. A change is decided on a linearizable read and written under
+  guards that keep the decision true, so concurrent changes can neither open a cluster nor leave it without an admin."
+  (:require [clojure.string :as str]
+            [clojure.tools.logging :as log]
+            [quorate.ring.access :as access]
+            [quorate.ring.futures :refer [complete-after done then then-compose]]
+            [quorate.ring.json :as json]
+            [quorate.ring.payloads :as payloads]
+            [quorate.ring.request :as request]
+            [quorate.ring.response :as response]
+            [quorate.ring.routes :as routes]
+            [quorate.ring.store :as store]
+            [quorate.ring.values :as values]
+            [quorate.spi.tokens :as tokens])
+  (:import (java.security SecureRandom)
+           (java.util Arrays Base64)
+           (java.util.concurrent CompletableFuture)))
+
+(set! *warn-on-reflection* true)
+
+(def lease-ms "How long a server may rely on tokens that it has read, see `quorate.ring.token-cache`." 1000)
+(def ^:private drift-ms "Allows for clocks that run at different speeds." 50)
+(def ^:private token-bytes 32)
+(def ^:private tokens-max 1000)
+(def ^:private attempts-max 16)
+
+(def ^:private version-key
+  "Written by every change, so that one guard covers the whole set. A scan finds it first, before the tokens."
+  (request/key-bytes "_tokens"))
+
+(defn- scan-all [scan opts]
+  (then-compose (scan version-key opts)
+                (fn [{:keys [next] :as page}]
+                  (if next
+                    (then (scan-all scan {:after next}) #(update page :entries into (:entries %)))
+                    (done page)))))
+
+(defn stored
+  "A future of the `:grants` that `(scan prefix opts)` finds, its `:revision`, and a guard that they are `:unchanged`."
+  ^CompletableFuture [scan]
+  (-> (done nil)
+      (then-compose (fn [_] (scan-all scan {})))
+      (then (fn [{:keys [revision entries]}]
+              (let [version (first (filter #(Arrays/equals ^bytes version-key ^bytes (:key %)) entries))
+                    token?  #(str/starts-with? (String. ^bytes (:key %) "UTF-8") access/prefix)]
+                {:revision  revision
+                 :grants    (access/grants (filter token? entries))
+                 :unchanged (if version [:mod-revision version-key (:mod-revision version)] [:absent version-key])})))))
+
+(defn- token-key ^bytes [token-name]
+  (request/key-bytes (str access/prefix token-name)))
+
+(defn- typed
+  "A typed name or prefix is a string unless it looks like EDN."
+  [text]
+  (if (re-find #"^(?:[:\[\"#]|nil\z)" text) (payloads/read-edn "grant" text) text))
+
+(def ^:private grant-fields
+  "Each JSON field with its kind of grant, and the parser of its elements."
+  {"read"     [:read identity], "write" [:write identity], "groups" [:groups identity]
+   "read_edn" [:read-edn typed], "write_edn" [:write-edn typed]
+   "data"     [:data typed], "locks" [:locks typed], "queues" [:queues typed], "logs" [:logs typed]})
+
+(defn- grants-in [content [field [kind parse]]]
+  (let [found (get content field [])]
+    (when-not (and (vector? found) (every? string? found))
+      (request/refuse 400 "\"" field "\" must be an array of key prefixes or names, as strings."))
+    [kind (mapv parse found)]))
+
+(defn- wanted [octets]
+  (let [content    (json/read-object (values/body-text octets) (into #{"name" "admin"} (keys grant-fields)))
+        token-name (get content "name")]
+    (when-not (and (string? token-name) (re-matches #"[A-Za-z0-9._-]{1,100}" token-name))
+      (request/refuse 400 "A token needs a \"name\" of 1 to 100 letters, digits and . _ -"))
+    (when-not (boolean? (get content "admin" false))
+      (request/refuse 400 "\"admin\" must be true or false, without quotes."))
+    (into {:name token-name, :admin? (true? (get content "admin"))} (map #(grants-in content %)) grant-fields)))
+
+(defn- record ^String [grant token]
+  (try
+    (tokens/record (assoc (dissoc grant :name) :token token))
+    (catch clojure.lang.ExceptionInfo e
+      (request/refuse 400 (ex-message e)))))
+
+(defn- fresh-token []
+  (let [octets (byte-array token-bytes)]
+    (.nextBytes (SecureRandom.) octets)
+    (str "quorate_" (.encodeToString (.withoutPadding (Base64/getUrlEncoder)) octets))))
+
+(defn- after-leases
+  "A future of `answer` once no server can rely on the previous tokens."
+  [answer]
+  (complete-after (CompletableFuture.) answer (+ (long lease-ms) (long drift-ms))))
+
+(defn- named [grants token-name]
+  (first (filter #(= token-name (:name %)) (vals grants))))
+
+(defn- still-there [grant]
+  [:mod-revision (token-key (:name grant)) (access/revision grant)])
+
+(defn- change!
+  "A future of the response to a change. `(plan stored)` refuses it, or returns its `:guards`, its `:write`, and
+  `:finish`, which returns that future. The caller must still have access when the change commits."
+  [{:keys [store] caller :grant :as context} plan attempts]
+  (then-compose
+   (stored (partial store/scan store))
+   (fn [{:keys [grants unchanged] :as found}]
+     (let [revision (access/revision caller)]
+       (cond (and (nil? caller) (seq grants))
+             (done access/token-missing)
+
+             (and revision (not= revision (access/revision (named grants (:name caller)))))
+             (done access/token-unknown)
+
+             (zero? (long attempts))
+             (done (response/unavailable "Other clients keep changing the tokens; nothing was written. Try again."))
+
+             :else
+             (let [{:keys [guards write finish]} (plan found)]
+               (then-compose (store/transact store {:if   (cond-> guards
+                                                            (nil? caller) (conj unchanged)
+                                                            revision      (conj (still-there caller)))
+                                                    :then [write [:put version-key (byte-array 0)]]
+                                                    :else []})
+                             #(if (:succeeded? %) (finish) (change! context plan (dec (long attempts)))))))))))
+
+(defn- creation [caller {token-name :name :as grant} {:keys [grants]}]
+  (cond (not (or caller (:admin? grant)))
+        (request/refuse 409 "The first token must be an admin token, so that it can create others.")
+
+        (named grants token-name)
+        (request/refuse 409 "A token named " token-name " already exists.")
+
+        (<= (long tokens-max) (count grants))
+        (request/refuse 409 "The limit of " tokens-max " tokens is reached; revoke some."))
+  (let [token  (fresh-token)
+        value  (record grant token)
+        answer (response/json 201 {:name token-name, :token token})]
+    {:guards [[:absent (token-key token-name)]]
+     :write  [:put (token-key token-name) (.getBytes value "UTF-8")]
+     :finish #(after-leases answer)}))
+
+(defn- revocation [{:keys [tokens] caller :grant} token-name force? {:keys [grants unchanged]}]
+  (let [target (or (named grants token-name) (request/refuse 404 "There is no token " token-name "."))
+        others (remove #{target} (vals grants))
+        admin  (first (filter :admin? (concat others (remove access/revision (vals tokens)))))
+        ;; Guarded too, because servers of 0.3.0 do not write the version key.
+        heir   (if (access/revision admin) admin (first others))
+        ;; The caller's own token is guarded, so an admin remains whatever else changes.
+        safe?  (and (access/revision caller) (not= token-name (:name caller)))]
+    (cond (and (empty? others) (not force?))
+          (request/refuse 409 "This is the last token, and without one the cluster serves anonymous clients; "
+                          "create another one first, or add ?force=true.")
+
+          (and (seq others) (:admin? target) (nil? admin))
+          (request/refuse 409 "This is the last admin token; create another one first."))
+    {:guards (cond-> [(still-there target)]
+               (not safe?)            (conj unchanged)
+               (and heir (not safe?)) (conj (still-there heir)))
+     :write  [:delete (token-key token-name)]
+     :finish (fn []
+               (if (empty? others)
+                 (log/warn (str "The last token, " token-name ", was revoked by force: servers without ADMIN_TOKEN now "
+                                "serve anonymous clients. To protect the cluster, run quorate token NAME --admin."))
+                 (log/info (str "The token " token-name " was revoked by " (:name caller) ".")))
+               (after-leases (response/empty-body 204)))}))
+
+(defn- listing [{:keys [store tokens]}]
+  (then (stored (partial store/scan store))
+        (fn [{:keys [grants]}]
+          (response/json 200 {:tokens (->> (concat (vals grants) (remove access/revision (vals tokens)))
+                                           (map #(dissoc % :read-hex :write-hex))
+                                           (sort-by :name))}))))
+
+(defn mine?
+  "Whether the decoded path `k` is about tokens."
+  [k]
+  (or (= "_tokens" k) (str/starts-with? k access/prefix)))
+
+(defn route
+  "The route for a request; see `quorate.ring.api.queues/route`."
+  [{:keys [tokens grant] :as context} {:keys [uri request-method query-string]}]
+  (let [[_ token-name & more] (request/segments uri)
+        create #(change! context (partial creation grant (wanted %)) attempts-max)
+        revoke #(change! context (partial revocation context token-name (request/force? query-string)) attempts-max)]
+    (when (and tokens (not more))
+      (routes/by-method (if token-name
+                          {:delete {:answer revoke}}
+                          {:get {:answer #(listing context)}, :post {:body create}})
+                        request-method))))

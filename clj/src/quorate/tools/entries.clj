@@ -1,0 +1,73 @@
+(ns quorate.tools.entries
+  "An entry is a line of `POST /_keys` as a map with string keys, plus its keyspace under \"keys\" unless that is raw.
+  A record is a line `:number` with either an `:entry` or a `:problem`, a phrase that follows \"Line N\"."
+  (:require [clojure.string :as str]
+            [quorate.ring.json :as json]
+            [quorate.ring.times :as times]
+            [quorate.tools.values :as values])
+  (:import (clojure.lang ExceptionInfo)
+           (java.nio ByteBuffer)
+           (java.nio.charset CharacterCodingException StandardCharsets)
+           (java.util Base64)))
+
+(set! *warn-on-reflection* true)
+
+(def record-bytes-max "Room for the largest value after escaping." (* 32 1024 1024))
+
+(def key-fields "An entry has one of these." ["key" "key_base64"])
+(def value-fields "An entry has one of these." ["value" "base64" "edn"])
+(def ^:private expiry-fields ["ttl" "ttl_ms" "expires_at" "keep_ttl"])
+(def fields "All fields." (into #{"keys" "revision" "ephemeral"} cat [key-fields value-fields expiry-fields]))
+
+(defn reject
+  "Makes the current [[record]] invalid."
+  [& phrase]
+  (throw (ex-info (apply str phrase) {::problem? true})))
+
+(defn utf-8
+  "Decodes `octets`, or [[reject]]s them."
+  ^String [^bytes octets]
+  (try (str (.decode (.newDecoder StandardCharsets/UTF_8) (ByteBuffer/wrap octets)))
+       (catch CharacterCodingException _ (reject "is not UTF-8; save the file in that encoding"))))
+
+(defn- decoded ^bytes [^String text]
+  (try (.decode (Base64/getDecoder) text)
+       (catch IllegalArgumentException _ (reject "has invalid base64: " (json/shown text)))))
+
+(defn- check-one-of [entry choices]
+  (let [[field other] (filter #(contains? entry %) choices)]
+    (cond (nil? field)                    (reject "has no " (first choices))
+          other                           (reject "has both " field " and " other "; keep one")
+          (not (string? (entry field)))   (reject "has the " field " " (json/shown (entry field))
+                                                  ", which must be a string")
+          (str/ends-with? field "base64") (decoded (entry field)))))
+
+(defn- checked [item default-keyspace]
+  (let [entry    (into {} (remove (comp nil? val)) (json/only fields item))
+        keyspace (entry "keys" (or default-keyspace "raw"))
+        raw?     (= "raw" keyspace)]
+    (run! #(check-one-of entry %) [key-fields value-fields])
+    (times/expiry entry)
+    (cond (not (#{"raw" "text" "edn"} keyspace))     (reject "has keys " (json/shown keyspace) "; use raw, text or edn")
+          (not (boolean? (entry "ephemeral" false))) (reject "has an ephemeral field that is not true or false")
+          (not raw?)                                 (assoc entry "keys" keyspace)
+          (entry "edn")                              (reject "has an edn value, which needs keys to be text or edn")
+          (= "" (entry "key"))                       (reject "has an empty key")
+          (some-> (entry "key") values/reserved?)    (reject "has the reserved key " (json/shown (entry "key")))
+          :else                                      (dissoc entry "keys"))))
+
+(defn record
+  "The record for the entry that `(parse)` returns."
+  [number default-keyspace parse]
+  (try
+    {:number number, :entry (checked (parse) default-keyspace)}
+    (catch ExceptionInfo e
+      {:number  number
+       :problem (str (when-not (::problem? (ex-data e)) "is invalid. ") (str/replace (ex-message e) #"\.$" ""))})))
+
+(defn put-request
+  "The `:target`, `:type` and `:body` of the PUT for an entry that has a \"key\"."
+  [{:strs [value base64 edn] :as entry}]
+  {:target (values/key-target (entry "keys") (entry "key") (select-keys entry expiry-fields))
+   :type   (when edn "application/edn")
+   :body   (if base64 (decoded base64) (.getBytes (str (or value edn)) StandardCharsets/UTF_8))})

@@ -1,0 +1,118 @@
+(ns quorate.tools.formats
+  "Detects whether input is JSON Lines, CSV with a header, or plain lines, and refuses input that it would misread."
+  (:require [clojure.string :as str]
+            [quorate.ring.json :as json]
+            [quorate.tools.csv :as csv]
+            [quorate.tools.entries :as entries]
+            [quorate.tools.line-reader :as line-reader]
+            [quorate.tools.sample :as sample]
+            [quorate.tools.separator :as separator])
+  (:import (java.io InputStream)
+           (java.util.regex Pattern)))
+
+(set! *warn-on-reflection* true)
+
+(def ^:private ^:const sample-lines 20)
+
+(defn- skip-lines! [^InputStream stream n]
+  (loop [left (long n)]
+    (when (pos? left)
+      (case (.read stream), -1 nil, 10 (recur (dec left)), (recur left)))))
+
+(defn- header-separator
+  "The separator with which `line` is a CSV header, or nil."
+  [{:keys [separator] :as options} line]
+  (first (for [candidate (concat (when (and (:given? separator) (not= " " (:text separator))) [separator])
+                                 (map separator/of-text ["," ";" "\t" "|"]))
+               :when     (csv/header? options (str/split (str/replace line "\"" "")
+                                                         (re-pattern (Pattern/quote (:text candidate)))))]
+           candidate)))
+
+(defn- header?
+  "A later line such as `columns id,key,value` is more likely a plain line."
+  [options first? line]
+  (and (header-separator options line) (or first? (not (re-find #"^[^\s,;|\"]+ " line)))))
+
+(defn- json-line? [line]
+  (re-find #"^\s*\{\s*[\"'][^\"']*[\"']\s*:" line))
+
+(defn- wrong-container [text line]
+  (cond (re-find #"^(?:\x1f\uFFFD|PK\x03\x04|\(\uFFFD/\uFFFD|\uFFFD7zXZ|BZh\d1AY|\x00)" line)
+        "is not text; unpack the file, or save it as CSV in UTF-8"
+
+        (re-find #"^\s*(?:\[\s*\{|[\[{][ \t]*[\r\n])" text)
+        "begins a JSON document; convert it to one object per line, for example with jq -c"))
+
+(defn- detect
+  "Returns the `:format`, or a `:problem`, with the `:number` of the line that shows it. The result is `:certain?` if no
+  further line can change it."
+  [text {:keys [format separator skip key-column value-column structured?] :as options}]
+  (let [lines   (->> (map vector (iterate inc (inc (long skip))) (str/split text #"\r\n?|\n"))
+                     (remove #(re-matches #"[\s,;]*" (second %)))
+                     (take sample-lines))
+        [number line] (first lines)
+        [start] (first (filter (fn [[n line]] (or (json-line? line) (header? options (= n number) line))) lines))
+        format  (or format (when (or key-column value-column) "csv"))
+        problem (when line (wrong-container text line))
+        lf?     (str/includes? (str/trim text) "\n")]
+    (merge {:number   number
+            :line     line
+            :certain? (or (= "lines" format)
+                          (and line (or problem format start))
+                          (and lf? (= sample-lines (count lines))))}
+           (cond (or (= "lines" format) (nil? line)) {:format (or format (if structured? "jsonl" "lines"))}
+                 problem                             {:problem problem}
+                 format                              {:format format}
+                 (= start number)                    {:format (if (json-line? line) "jsonl" "csv")}
+
+                 start       {:problem (str "precedes the header or JSON in line " start "; give --skip "
+                                            (dec (long start)) (when-not structured? ", or --format lines"))}
+                 structured? {:format (if (re-find #"^\s*\{" line) "jsonl" "csv")}
+
+                 (and (re-find #"\r." text) (not lf?))
+                 {:problem "contains a carriage return; convert line ends with tr '\\r' '\\n', or give --format lines"}
+
+                 (or (#{"," ";" "\t"} (:text separator)) (and (next lines) (re-matches #"(?i)key\W+value" line)))
+                 {:format "lines"
+                  :notice (str "Line " number " is stored as data. If it is a header, give --key-column and "
+                               "--value-column, or --skip; otherwise --format lines silences this warning.")}
+
+                 :else {:format "lines"}))))
+
+(defn- json-records [stream {:keys [skip keyspace]}]
+  (let [reader  (line-reader/open stream entries/record-bytes-max)
+        counter (atom skip)]
+    (fn []
+      (when-let [line (line-reader/next-line reader)]
+        (let [number (swap! counter inc)]
+          (cond (= :too-long line)
+                {:number number, :problem (str "is longer than " entries/record-bytes-max " bytes")}
+
+                (separator/blank? line (:octets separator/default)) (recur)
+                :else (entries/record number keyspace #(json/read (entries/utf-8 line)))))))))
+
+(defn- open-csv [stream line {given :separator, :as options}]
+  (if (some->> (:text given) (re-find #"[\"\r\n]"))
+    {:number 1, :problem "cannot be split at a quotation mark or line break; choose another --separator"}
+    (csv/open stream (assoc options :separator (or (when (:given? given) given)
+                                                   (header-separator options (str line))
+                                                   (separator/of-text (or (re-find #"[,;\t]" (str line)) ",")))))))
+
+(defn open
+  "Begins to read a UTF-8 `stream`. Returns `{:next-record f}`, where `(f)` is the next record of `quorate.tools.entries`
+  or nil; or `{:lines stream}`, perhaps with a `:notice`. Refused input has a single record, with the problem.
+
+  `options`: `:format`, `:separator`, `:key-column`, `:value-column`, lines to `:skip`, the default `:keyspace`, and
+  `:structured?` to rule out plain lines."
+  [stream options]
+  (let [options           (update options :skip #(or % 0))
+        [detected stream] (sample/examine (doto stream (skip-lines! (:skip options))) #(detect % options))
+        opened            (case (:format detected)
+                            "lines" {:lines stream, :notice (:notice detected)}
+                            "jsonl" {:next-record (json-records stream options)}
+                            "csv"   (open-csv stream (:line detected) options)
+                            nil     detected)]
+    (if (:problem opened)
+      (let [pending (atom (select-keys opened [:number :problem]))]
+        {:next-record #(first (reset-vals! pending nil))})
+      opened)))
