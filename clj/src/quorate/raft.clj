@@ -51,8 +51,8 @@
   (:refer-clojure :exclude [sync])
   (:require [clojure.pprint :as pprint]
             [quorate.impl.codec :as codec]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
-            [quorate.impl.codec.wire :as wire]
             [quorate.impl.config :as config]
             [quorate.impl.config.client :as client-config]
             [quorate.impl.config.conventions :as conventions]
@@ -476,7 +476,7 @@
       :event    :election :majority :members :connection :disk :pause :problem or :refused
       :text     one or two sentences, such as \"b is no longer the leader: nothing was heard from it for 612 ms.\""
   [node]
-  (codec/read-text (node/control (node/member (runtime node) "list a server's events") wire/op-explain (byte-array 0))))
+  (codec/read-text (node/control (node/member (runtime node) "list a server's events") abi/op-explain (byte-array 0))))
 
 ;; ------------------------------------------------------------------------------------------------ leader watches
 

@@ -4,6 +4,7 @@
   `node` is a node, a store, or a store's queue or log. Keys are raw byte arrays unless `node` is a typed
   [[byte-view]], and server names are always strings."
   (:require [quorate.impl.codec :as codec]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.kv-op :as kv-op]
@@ -38,9 +39,6 @@
 (set! *warn-on-reflection* true)
 
 ;; `Kind::MemberReports` and `Op::Advertise` in the engine's session.rs.
-(def ^:private member-reports 10)
-(def ^:private op-advertise 24)
-
 (defn- runtime [node]
   (or (:quorate.raft/runtime node)
       (:rt (:inside node))
@@ -90,7 +88,7 @@
   "A future of `[{:name :reachable :url :status} ..]` for the other members, queried over the Raft transport. Needs no
   quorum. Releases before 0.4.0 report neither `:url` nor `:status`."
   ^CompletableFuture [node timeout-ms]
-  (node/request! (runtime node) member-reports :member-reports (byte-array 0) timeout-ms
+  (node/request! (runtime node) abi/kind-member-reports :member-reports (byte-array 0) timeout-ms
                  (fn [payload]
                    (mapv (fn [report] (update report :status #(some-> % wire/utf-8 codec/read-text)))
                          (codec/read-text (let [in (wire/buffer payload)]
@@ -99,7 +97,7 @@
 (defn- change-front-ends! [{:keys [at-close] :as rt} change]
   (locking at-close
     (let [url (last (keep (comp ::url meta) (swap! at-close change)))]
-      (node/control rt op-advertise (wire/utf-8 (or url ""))))))
+      (node/control rt abi/op-advertise (wire/utf-8 (or url ""))))))
 
 (defn register!
   "Advertises `url`, which may be nil, to the other members, and calls `on-close` when `node` closes. The most recent

@@ -8,6 +8,7 @@
             [clojure.test.check.generators :as gen]
             [clojure.test.check.properties :as prop]
             [quorate.impl.codec :as codec]
+            [quorate.impl.codec.abi :as abi]
             [quorate.jdk-values :as jdk-values])
   (:import (clojure.lang ExceptionInfo PersistentQueue)
            (java.io File)
@@ -255,8 +256,8 @@
   (is (= :raft/too-large (:error (refusal (range)))))
   (is (= :raft/too-large (:error (refusal {:a (repeat "x")}))))
   (is (= :raft/too-large (:error (refusal (apply str (repeat 9000000 \a))))))
-  (is (= :raft/too-large (:error (refusal (byte-array codec/entry-bytes-max)))))
-  (is (some? (codec/encode (byte-array (dec codec/entry-bytes-max)))))
+  (is (= :raft/too-large (:error (refusal (byte-array abi/entry-bytes-max)))))
+  (is (some? (codec/encode (byte-array (dec abi/entry-bytes-max)))))
   (is (= :raft/too-large (:error (refusal (apply str (repeat 5000000 \λ))))) "the limit counts bytes, not characters")
   (testing "a value that contains itself, or is nested without end"
     (is (= :raft/unreadable (:error (refusal (nth (iterate vector 1) 600)))))

@@ -4,6 +4,7 @@
   (:require [clojure.test :refer [deftest is testing]]
             [clojure.tools.logging :as log]
             [quorate.clusters :refer [eventually]]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.node :as node]
             [quorate.impl.threads.pending :as pending]
             [quorate.impl.codec.wire :as wire]
@@ -100,9 +101,10 @@
                    (try @(node/request! (rt node) kind :put (wire/utf-8 body) 60000 identity)
                         (catch ExceptionInfo e e)))]
       (doseq [code [1 5 7]]
-        (is (re-matches #"1\.1\.\d+" (str (:id (ex-data (failed wire/command (str "!echo fail " code))))))))
-      (is (re-find #"^Command timed out\. It may still take effect; " (ex-message (failed wire/command "!echo fail 5"))))
-      (let [read (failed wire/read-kind "!echo fail 5")]
+        (is (re-matches #"1\.1\.\d+" (str (:id (ex-data (failed abi/kind-command (str "!echo fail " code))))))))
+      (is (re-find #"^Command timed out\. It may still take effect; "
+                   (ex-message (failed abi/kind-command "!echo fail 5"))))
+      (let [read (failed abi/kind-read "!echo fail 5")]
         (is (= "Command timed out." (ex-message read)))
         (is (not (contains? (ex-data read) :id)) "a read has no effect"))))
   (with-echo [node {:compat :strict}]
@@ -181,7 +183,8 @@
 
 (deftest a-callback-may-wait-for-another-one
   (with-echo [node]
-    (let [request (fn [timeout] (node/request! (rt node) wire/read-kind :get (wire/utf-8 "hello") timeout #(String. ^bytes % "UTF-8")))
+    (let [request (fn [timeout] (node/request! (rt node) abi/kind-read :get (wire/utf-8 "hello") timeout
+                                               #(String. ^bytes % "UTF-8")))
           upper   (reify java.util.function.Function (apply [_ s] (.toUpperCase ^String s)))
           inside  (fn [f]
                     (let [found (promise)]
@@ -263,7 +266,8 @@
 
 (deftest futures-print-and-fail-as-clojure-has-it
   (with-echo [node]
-    (let [ask (fn [^String body timeout] (node/request! (rt node) wire/read-kind :get (wire/utf-8 body) timeout #(String. ^bytes % "UTF-8")))]
+    (let [ask (fn [^String body timeout]
+                (node/request! (rt node) abi/kind-read :get (wire/utf-8 body) timeout #(String. ^bytes % "UTF-8")))]
       (is (= "hello" @(ask "hello" 60000)))
       (is (= "HELLO" @(.thenApply ^Answer (ask "hello" 60000)
                                   (reify java.util.function.Function (apply [_ s] (.toUpperCase ^String s))))))

@@ -2,6 +2,7 @@
   "Scans, watches, ephemeral keys and waiters end, say so, and leave nothing behind."
   (:require [clojure.test :refer [deftest is testing]]
             [quorate.clusters :refer [eventually]]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.wire :refer [utf-8]]
             [quorate.impl.node :as node]
             [quorate.impl.node.cluster-version :as cluster-version]
@@ -57,7 +58,7 @@
   (let [one (kv/watch! store :k nil identity), all (kv/watch! store nil {:prefix? true} identity)]
     (is (= [{:watch one, :key :k, :prefix? false} {:watch all, :key nil, :prefix? true}] (kv/watches store)))
     (is (every? #(kv/unwatch! store (:watch %)) (kv/watches store)))
-    (dotimes [_ (if @(inside store :routes) 10 (inc (node/limit (:quorate.raft/runtime store) :watches-max)))]
+    (dotimes [_ (if @(inside store :routes) 10 (inc abi/watches-max))]
       (kv/unwatch! store (kv/watch! store :k nil identity)))
     (is (= [] (kv/watches store)))
     (is (eventually 60 #(and (idle? store) (= {} @(inside store :kv-watches) @(inside store :kv-probes)))))))

@@ -2,7 +2,7 @@
   "Reentrancy, inspection, closing, and what locks cost and leave behind."
   (:require [clojure.test :refer [deftest is testing use-fixtures]]
             [quorate.clusters :as clusters]
-            [quorate.impl.codec.wire :as wire]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.locks.entries :as entries]
             [quorate.impl.locks.grant :as grant]
             [quorate.impl.locks.tracker :as tracker]
@@ -164,7 +164,7 @@
         (dotimes [n 5]
           ;; A client also scans each lock on first use.
           @(l/release! (l/acquire!! *a* (if (clusters/client? *a*) :keeps-the-tracker n)))))
-      (is (= (repeat 10 wire/command) @kinds)))))
+      (is (= (repeat 10 abi/kind-command) @kinds)))))
 
 (deftest missed-events-are-recovered-from-a-scan-of-several-pages
   (let [many    (mapv deref (mapv #(l/acquire! *a* %) (range (inc entries/page-size))))

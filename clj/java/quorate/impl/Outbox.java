@@ -16,10 +16,6 @@ public final class Outbox {
     /** The {@code first} byte of an entry that has none. */
     public static final int NO_FIRST = -1;
 
-    /** As in limits.rs. */
-    private static final int BUNDLE_BYTES_MAX = 16 << 10;
-
-    private static final long TIMEOUT_MAX_MS = 24 * 3600 * 1000;
     private static final int ENTRIES_MAX = 256;
     /** Larger entries are submitted individually: few would fit in a bundle, which costs an extra copy. */
     private static final int ENTRY_BYTES_MAX = 1024;
@@ -42,7 +38,7 @@ public final class Outbox {
     private Engine engine;
 
     private final ByteBuffer bundle =
-            ByteBuffer.allocate(BUNDLE_BYTES_MAX).order(ByteOrder.LITTLE_ENDIAN).position(COUNT_BYTES);
+            ByteBuffer.allocate(Limits.BUNDLE_BYTES_MAX).order(ByteOrder.LITTLE_ENDIAN).position(COUNT_BYTES);
     private final Object[] waiters = new Object[ENTRIES_MAX];
     private int count;
     /** Whether the engine has said, since {@link #begin}, that it has room. */
@@ -64,7 +60,7 @@ public final class Outbox {
         return owner == Thread.currentThread()
                 && rest.length <= ENTRY_BYTES_MAX
                 && 0 <= timeoutMs
-                && timeoutMs <= TIMEOUT_MAX_MS
+                && timeoutMs <= Limits.TIMEOUT_MS_MAX
                 && add(first, rest, (int) timeoutMs, waiter);
     }
 

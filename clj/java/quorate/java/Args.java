@@ -1,14 +1,12 @@
 package quorate.java;
 
 import java.time.Duration;
+import quorate.impl.Limits;
 
 /** Argument checks. Clojure would accept null as a key or an absent option, and its errors name keywords. */
 final class Args {
     /** Effectively forever, yet representable in nanoseconds. */
     private static final Duration LONGEST = Duration.ofDays(36_525);
-
-    /** The longest that the engine waits for a request. */
-    private static final long DAY_MS = 86_400_000;
 
     private Args() {}
 
@@ -56,6 +54,6 @@ final class Args {
 
     /** For one request to the cluster. */
     static long requestMillis(Duration time) {
-        return Math.min(DAY_MS, positiveMillis(time));
+        return Math.min(Limits.TIMEOUT_MS_MAX, positiveMillis(time));
     }
 }

@@ -58,7 +58,7 @@ public final class Native {
      * the JVM, by its ENTRY.
      *
      * @param handle a session
-     * @param kind 1 to 7, see {@code docs/formats.md}
+     * @param kind the number of a {@code Kind} in {@code native/engine/src/session.rs}
      * @param body the request, in the format of its kind; copied once, before this returns
      * @param timeoutMs the answer arrives after this many milliseconds at the latest; 0 or more
      * @return the ticket
@@ -95,11 +95,10 @@ public final class Native {
     public static native int poll(long handle, int queue, long acknowledged, long waitMs);
 
     /**
-     * Calls an operation that is answered synchronously, from memory but for the last two, which read the disk.
+     * Calls an operation that is answered synchronously, from memory unless its description says otherwise.
      *
      * @param handle a session
-     * @param op 1 status, 2 outcome, 3 snapshot done, 4 install done, 5 watch, 6 unwatch, 7 metrics, 8 identity, 9 answered,
-     *     10 deliver, 11 gather, 12 digested, 13 session left, 14 history, 15 state before
+     * @param op the number of an {@code Op} in {@code native/engine/src/session.rs}
      * @param body the argument of the operation; may be empty
      * @return the answer
      * @throws QuorateException when the operation or its body is wrong, or the session is closed

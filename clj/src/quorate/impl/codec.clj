@@ -13,6 +13,7 @@
 
   Each node can add types to EDN, see [[types]]; by default the functions here only know the plain ones."
   (:require [clojure.java.io :as io]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.dead-letter :as dead-letter]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.keys :as keys]
@@ -28,10 +29,6 @@
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
-
-(def ^:const entry-bytes-max
-  "The engine's limit for one entry, in bytes, the format byte included (ENTRY_BYTES_MAX in limits.rs)."
-  (* 8 1024 1024))
 
 (def ^:const format-edn "EDN text in UTF-8." 1)
 (def ^:const format-bytes "A plain byte array." 2)
@@ -85,15 +82,15 @@
 
 (defn- too-large [^long bytes]
   (errors/error :raft/too-large
-                (str "The entry has " bytes " bytes; at most " entry-bytes-max " are allowed.")
-                {:bytes bytes, :limit entry-bytes-max}))
+                (str "The entry has " bytes " bytes; at most " abi/entry-bytes-max " are allowed.")
+                {:bytes bytes, :limit abi/entry-bytes-max}))
 
 (defn- prefixed
   "A new array: `format`, then `payload`."
   ^bytes [^long format ^bytes payload]
   (let [n   (alength payload)
         out (byte-array (inc n))]
-    (when (> (inc n) (long entry-bytes-max))
+    (when (> (inc n) abi/entry-bytes-max)
       (throw (too-large (inc n))))
     (aset out 0 (unchecked-byte format))
     (System/arraycopy payload 0 out 1 n)
@@ -102,12 +99,12 @@
 (defn text-bytes
   "`value` as EDN text in UTF-8 without a format byte, for the engine's own configuration."
   ^bytes [value]
-  (writer/text writer/plain value entry-bytes-max nil))
+  (writer/text writer/plain value abi/entry-bytes-max nil))
 
 (defn check-bytes
   "Returns the byte array `value` if it fits into an entry, in which [[format-bytes]] comes first. Throws ex-info `:raft/too-large`."
   ^bytes [^bytes value]
-  (when (>= (alength value) (long entry-bytes-max))
+  (when (>= (alength value) abi/entry-bytes-max)
     (throw (too-large (inc (alength value)))))
   value)
 
@@ -118,7 +115,7 @@
   (^bytes [types value]
    (if (bytes? value)
      (prefixed format-bytes value)
-     (writer/text types value entry-bytes-max format-edn))))
+     (writer/text types value abi/entry-bytes-max format-edn))))
 
 (defn encode-command
   "`value` with the user's `id`, any EDN value of the plain types except nil. Throws like [[encode]]."
@@ -127,7 +124,7 @@
    (let [^bytes id-text (text-bytes id)
          ^bytes payload (encode types value)
          n   (+ (long command-header) (alength id-text) (alength payload))]
-     (when (> n (long entry-bytes-max))
+     (when (> n abi/entry-bytes-max)
        (throw (too-large n)))
      (-> (ByteBuffer/allocate (int n))
          (.order ByteOrder/LITTLE_ENDIAN)

@@ -16,6 +16,7 @@
   The runtime is an immutable map with atoms and counters for mutable state. It is a record, so that the fields needed by each
   submission and answer are fast; `opening` adds further keys."
   (:require [quorate.impl.codec :as codec]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.config :as config]
@@ -49,18 +50,12 @@
   "The map `m` as a runtime."
   [{:keys [config handle] :as m}]
   (let [parameters (when (and (= :kv (:machine config)) (not= :echo (:engine config)))
-                     (codec/read-text (session/control handle wire/op-parameters (byte-array 0))))]
+                     (codec/read-text (session/control handle abi/op-parameters (byte-array 0))))]
     (map->Inside (assoc m
                         :validate   (:validate config)
                         :strict?    (= :strict (:compat config))
                         :client?    (config/client? config)
-                        :parameters parameters
                         :routes     (atom (partitions/table (:routes parameters)))))))
-
-(defn limit
-  "The engine's limit `k` for a store; see `native/engine/src/node/report/parameters.rs`."
-  ^long [rt k]
-  (long (get (:parameters rt) k)))
 
 (defn not-a-store
   "The error for an argument `x` that should have been a store."
@@ -127,7 +122,7 @@
   "The id of this node and its incarnation; nil until it has found its cluster."
   [handle]
   (try
-    (let [in   (wire/buffer (session/control handle wire/op-identity (byte-array 0)))
+    (let [in   (wire/buffer (session/control handle abi/op-identity (byte-array 0)))
           node (.getLong in)]
       {:node node, :incarnation (.getLong in)})
     (catch clojure.lang.ExceptionInfo _
@@ -149,7 +144,7 @@
 (defn live-status
   "The engine's raw status. Throws ex-info `:raft/shutdown`."
   [rt]
-  (codec/read-text (session/control (:handle rt) wire/op-status (byte-array 0))))
+  (codec/read-text (session/control (:handle rt) abi/op-status (byte-array 0))))
 
 (defn- applied-index
   "The index of the last applied entry. For a state machine in the JVM, our counter is ahead of the engine's, which the next poll updates."
@@ -204,7 +199,7 @@
                     :foreign-peers (mapv #(update % :name (partial server rt)) (:foreign-peers raw))
                     :diverged (mapv #(update % :server (partial server rt)) (:diverged raw))
                     :callbacks-waiting (pending/waiting (:pending rt)))
-       (:client? rt)  (-> (dissoc :voted-for :foreign-peers :diverged) (update :failed errors/keywords))
+       (:client? rt)  (-> (dissoc :voted-for :foreign-peers :diverged) (update :failed abi/error-keywords))
        (:partitions raw) (partitions/readable (partial server rt))
        (:split raw)   (update :split partitions/readable-split)
        (:unsplittable raw) (update :unsplittable partitions/readable-reasons)
@@ -240,7 +235,7 @@
 
 (defn- check-open [^Inside rt]
   (when (.get ^AtomicBoolean (.-closing rt))
-    (throw (closed-error rt (errors/from-code 1 "The node is closed.")))))
+    (throw (closed-error rt (errors/from-code abi/code-closed "The node is closed.")))))
 
 (defn- register! [^Inside rt kind body timeout-ms waiter]
   (check-open rt)
@@ -295,10 +290,10 @@
 (defn- committed?
   "True if the entry with `ticket`, which has failed with `code`, only timed out while it waited for the state machine."
   [rt ticket code]
-  (when-let [{:keys [node incarnation]} (when (= errors/timeout-code (long code)) (ask-identity! rt))]
+  (when-let [{:keys [node incarnation]} (when (= abi/code-timeout (long code)) (ask-identity! rt))]
     (let [id (-> (wire/sink) (wire/u64! node) (wire/u64! incarnation) (wire/u64! ticket) wire/built)]
       (try
-        (= 2 (long (aget ^bytes (session/control (:handle rt) wire/op-outcome id) 0)))
+        (= 2 (long (aget ^bytes (session/control (:handle rt) abi/op-outcome id) 0)))
         (catch clojure.lang.ExceptionInfo _
           ;; The node has closed, so the outcome stays unknown.
           false)))))
@@ -323,7 +318,7 @@
   registered."
   ([rt body callback timeout-ms] (submit-entry! rt body callback nil nil timeout-ms))
   ([rt ^bytes body callback persist id timeout-ms]
-   (register! rt wire/command body timeout-ms (EntryWaiter. rt callback persist id))))
+   (register! rt abi/kind-command body timeout-ms (EntryWaiter. rt callback persist id))))
 
 (defn send-entry!
   "Like [[submit-entry!]], for a caller that needs no ticket, so that the entry may wait in the Outbox; but not without a `callback`, which
@@ -336,7 +331,7 @@
     (when-not (and callback (.hold ^Outbox (.-outbox p) first-byte body (long timeout-ms) waiter))
       (if raw?
         (pending/registering p (session/submit-bytes! (.-handle rt) body timeout-ms) waiter)
-        (register! rt wire/command body timeout-ms waiter)))))
+        (register! rt abi/kind-command body timeout-ms waiter)))))
 
 (deftype-once RequestWaiter [rt kind operation ^CompletableFuture answer decode]
   pending/Waiter
@@ -346,7 +341,7 @@
       (catch Throwable t
         (.completeExceptionally answer t))))
   (failed! [_ ticket code message]
-    (.completeExceptionally answer (if (= wire/command (long kind))
+    (.completeExceptionally answer (if (= abi/kind-command (long kind))
                                      (write-failure rt ticket code message {:operation operation})
                                      (worded rt (errors/from-code code message {:operation operation}))))))
 
@@ -360,7 +355,8 @@
   [rt ^Answer out]
   (cond
     (.isDone out) nil
-    (closed? rt)  (.completeExceptionally out (closed-error rt (errors/from-code 1 "The node was closed.")))
+    (closed? rt)  (.completeExceptionally out (closed-error rt (errors/from-code abi/code-closed
+                                                                                 "The node was closed.")))
     :else         (runner/cancel-with! out (background/later! rt 60000 #(fail-on-close! rt out)))))
 
 (defn request!
@@ -393,7 +389,7 @@
   With `stored-key`, a byte array, it waits only for that key's partition, and its value is that partition's revision."
   (^Answer [rt opts] (barrier! rt opts nil))
   (^Answer [rt opts stored-key]
-   (request! rt wire/barrier :sync (barrier-request opts stored-key) (timeout-of rt opts)
+   (request! rt abi/kind-barrier :sync (barrier-request opts stored-key) (timeout-of rt opts)
              (fn [payload] (.getLong (wire/buffer payload))))))
 
 (defn- immediate [waiter]
@@ -414,13 +410,13 @@
 (defn immediate-barrier!
   "[[barrier!]] as an [[immediate-read!]]."
   ^CompletableFuture [rt opts stored-key]
-  (immediate-read! rt wire/barrier (barrier-request opts stored-key) (timeout-of rt opts)))
+  (immediate-read! rt abi/kind-barrier (barrier-request opts stored-key) (timeout-of rt opts)))
 
 (defn- request-snapshot! ^Answer [^Inside rt timeout-ms wrap]
   (let [answer (answer rt)
-        waiter (RequestWaiter. rt wire/snapshot :snapshot answer (fn [payload] (.getLong (wire/buffer payload))))]
+        waiter (RequestWaiter. rt abi/kind-snapshot :snapshot answer (fn [payload] (.getLong (wire/buffer payload))))]
     (pending/registering (.-pending rt)
-                         (session/submit! (.-handle rt) wire/snapshot (byte-array 0) timeout-ms)
+                         (session/submit! (.-handle rt) abi/kind-snapshot (byte-array 0) timeout-ms)
                          (wrap waiter))
     answer))
 
@@ -446,12 +442,12 @@
   "Makes the next local read of each partition see every write acknowledged before this call. Does no I/O."
   [rt]
   (when (partitions/partitioned? rt)
-    (control rt wire/op-refresh (byte-array 0))))
+    (control rt abi/op-catch-up (byte-array 0))))
 
 (defn metrics
   "The engine's metrics and the `:gauges` of this process, in Prometheus' text format."
   [rt]
-  (apply str (String. (control rt wire/op-metrics (byte-array 0)) StandardCharsets/UTF_8)
+  (apply str (String. (control rt abi/op-metrics (byte-array 0)) StandardCharsets/UTF_8)
          (when (= :kv (:machine (:config rt)))
            (let [metric "quorate_unconfirmed_transactions_total"]
              (str "# HELP " metric " Transactions that wrote nothing and were answered from the cache, because no leader answered.\n"

@@ -5,6 +5,7 @@
             [quorate.clusters :refer [eventually]]
             [quorate.fluree.nodes :as nodes :refer [config entry! error-of got in-directory ready! with-single with-three]]
             [quorate.impl.codec :as codec]
+            [quorate.impl.codec.abi :as abi]
             [quorate.raft :as raft]
             [quorate.raft.leader :as leader]
             [quorate.raft.log :as raft-log]
@@ -30,7 +31,8 @@
     (let [torn (java.util.Arrays/copyOf (codec/encode-command "some id" 1) (int cut))]
       (is (= :raft/corrupt (error-of (codec/decode torn))))
       (is (= :raft/corrupt (error-of (codec/command-id (span torn)))))))
-  (is (= :raft/too-large (error-of (codec/encode-command (apply str (repeat 100 "x")) (byte-array (- codec/entry-bytes-max 50))))))
+  (is (= :raft/too-large (error-of (codec/encode-command (apply str (repeat 100 "x"))
+                                                        (byte-array (- abi/entry-bytes-max 50))))))
   (is (= :raft/unreadable (error-of (codec/encode-command inc 1)))))
 
 (deftest new-entry-answers-once-with-the-state-machine-s-value

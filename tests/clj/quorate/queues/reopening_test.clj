@@ -3,7 +3,7 @@
   (:require [clojure.test :refer [deftest is testing use-fixtures]]
             [clojure.tools.logging :as logging]
             [quorate.clusters :refer [eventually]]
-            [quorate.impl.codec.wire :as wire]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.node :as node]
             [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.queues.handles :as handles]
@@ -63,7 +63,7 @@
                                   (when (identical? thread (Thread/currentThread)) (swap! sent conj kind))
                                   (apply request! rt kind more))]
       (open store id opts))
-    (is (= (repeat reads wire/read-kind) @sent))))
+    (is (= (repeat reads abi/kind-read) @sent))))
 
 (deftest reopening-needs-no-quorum
   (with-open [cluster (qt/cluster 3 support/config)]

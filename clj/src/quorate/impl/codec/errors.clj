@@ -1,42 +1,15 @@
 (ns quorate.impl.codec.errors
   "Creates all ex-infos of Quorate, and maps the engine's error codes to keywords.
 
-  An ex-info of Quorate always has `:error`, a keyword, in its data. The codes are those of `native/engine/src/base/error.rs`.")
+  An ex-info of Quorate always has `:error`, a keyword, in its data."
+  (:require [quorate.impl.codec.abi :as abi]))
 
 (set! *warn-on-reflection* true)
 
-(def ^:const timeout-code "The engine's code of :raft/command-timeout." 5)
-
-(def ^:const cross-partition-code "The engine's code of :raft/cross-partition." 18)
-
-(def ^:const denied-code "The engine's code of :raft/denied." 19)
-
-(def keywords
-  "The engine's codes and their keywords."
-  {1  :raft/shutdown
-   2  :raft/invalid
-   3  :raft/overloaded
-   4  :raft/too-large
-   5  :raft/command-timeout
-   6  :raft/not-leader
-   7  :raft/unavailable
-   8  :raft/state-machine
-   9  :raft/io
-   10 :raft/corrupt
-   11 :raft/refused
-   12 :raft/locked
-   13 :raft/address-in-use
-   14 :raft/membership
-   15 :raft/compacted
-   16 :raft/internal
-   17 :data/no-number
-   18 :raft/cross-partition
-   19 :raft/denied})
-
 (defn code
-  "The engine's code of one of these keywords."
+  "The engine's code of an `:error` keyword."
   [error]
-  (some (fn [[code keyword]] (when (= error keyword) code)) keywords))
+  (some (fn [[code keyword]] (when (= error keyword) code)) abi/error-keywords))
 
 (def ^:private sentences
   "fluree/raft's messages for errors that it has, too; its users may compare them."
@@ -113,7 +86,7 @@
   own message for the same error, that one is used, and the engine's is under `:reason`."
   ([code message] (from-code code message nil))
   ([code message data]
-   (let [kind     (get keywords (long code) :raft/internal)
+   (let [kind     (get abi/error-keywords (long code) :raft/internal)
          sentence (get sentences kind)
          reason   (not-empty message)]
      (error kind

@@ -20,7 +20,8 @@
       30 elements 00                       vectors, lists, sequences; the same key, as they are equal in Clojure
 
   Everything else is refused: maps, sets, records, NaN (which does not equal itself), and objects that are not values."
-  (:require [quorate.impl.codec.errors :as errors]
+  (:require [quorate.impl.codec.abi :as abi]
+            [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.jdk-types :as jdk-types])
   (:import (clojure.lang BigInt Keyword Ratio Sequential Symbol)
            (java.io ByteArrayOutputStream)
@@ -34,7 +35,6 @@
 (set! *unchecked-math* :warn-on-boxed)
 
 (def ^:private ^:const depth-max "Maximum nesting of vectors in keys." 32)
-(def ^:private ^:const bytes-max "Longest key, in bytes." 65536)
 
 (defn- refuse! [x because]
   (throw (errors/error :raft/unreadable
@@ -174,8 +174,8 @@
   (when (>= depth depth-max)
     (refuse! xs (str "vectors in keys may be nested at most " depth-max " deep")))
   (doseq [x xs]
-    (when (> (.size out) bytes-max)
-      (refuse! xs (str "a key has at most " bytes-max " bytes")))
+    (when (> (.size out) abi/key-bytes-max)
+      (refuse! xs (str "a key has at most " abi/key-bytes-max " bytes")))
     (element! out x (inc depth))))
 
 (defn- jdk-type! [out {:keys [number parts]} x]
@@ -207,8 +207,8 @@
   nil)
 
 (defn- finished ^bytes [^ByteArrayOutputStream out x]
-  (when (> (.size out) bytes-max)
-    (refuse! x (str "a key has at most " bytes-max " bytes")))
+  (when (> (.size out) abi/key-bytes-max)
+    (refuse! x (str "a key has at most " abi/key-bytes-max " bytes")))
   (.toByteArray out))
 
 (defn encode

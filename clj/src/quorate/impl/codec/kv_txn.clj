@@ -1,6 +1,6 @@
 (ns quorate.impl.codec.kv-txn
   "Encodes the key-value store's transactions and decodes their outcomes."
-  (:require [quorate.impl.codec :as codec]
+  (:require [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.instants :as instants]
             [quorate.impl.codec.kv-op
@@ -216,11 +216,11 @@
 (defn- check-size
   "Refuses a transaction as soon as it is too large; all of it might not fit into memory."
   [out]
-  (when (> (wire/size out) codec/entry-bytes-max)
+  (when (> (wire/size out) abi/entry-bytes-max)
     (throw (errors/error :raft/too-large
-                         (str "The keys and values of one write or transaction exceed " codec/entry-bytes-max
+                         (str "The keys and values of one write or transaction exceed " abi/entry-bytes-max
                               " bytes; split it.")
-                         {:limit codec/entry-bytes-max}))))
+                         {:limit abi/entry-bytes-max}))))
 
 (defn- each! [out what xs one!]
   (let [found (items xs)

@@ -1,6 +1,7 @@
 (ns quorate.impl.codec.records
   "Parses the records of a poll, each `length u32 · type u8 · fields`."
-  (:require [quorate.impl.codec.wire :as wire]
+  (:require [quorate.impl.codec.abi :as abi]
+            [quorate.impl.codec.wire :as wire]
             [quorate.impl.reloadable :refer [defprotocol-once deftype-once]])
   (:import (java.nio ByteBuffer ByteOrder)
            (quorate.impl Records Span)))
@@ -48,22 +49,16 @@
 (defn- event
   "Passes the event record that ends at `end` to `to`. Returns true if it was the last one of the queue."
   [^ByteBuffer in ^long end to]
-  (case (long (.get in))
-    1 (do (completion in end to) false)
-    2 (do (leader! to (wire/take-text in (rest-of in end))) false)
-    3 (do (log-line in end to) false)
-    4 (let [watch (.getLong in)]
-        (watch! to watch (wire/take-bytes in (rest-of in end)))
-        false)
-    5 true
-    6 (let [server (short-text in)]
-        (datagram! to server (wire/take-bytes in (rest-of in end)))
-        false)
-    7 (let [ticket (.getLong in), from (short-text in)]
-        (asked! to ticket from (wire/take-bytes in (rest-of in end)))
-        false)
-    8 (do (routes! to (wire/take-bytes in (rest-of in end))) false)
-    false))
+  (let [type (long (.get in))]
+    (cond
+      (== type abi/event-completion) (completion in end to)
+      (== type abi/event-watch)      (watch! to (.getLong in) (wire/take-bytes in (rest-of in end)))
+      (== type abi/event-leader)     (leader! to (wire/take-text in (rest-of in end)))
+      (== type abi/event-log)        (log-line in end to)
+      (== type abi/event-datagram)   (datagram! to (short-text in) (wire/take-bytes in (rest-of in end)))
+      (== type abi/event-ask)        (asked! to (.getLong in) (short-text in) (wire/take-bytes in (rest-of in end)))
+      (== type abi/event-routes)     (routes! to (wire/take-bytes in (rest-of in end))))
+    (== type abi/event-closed)))
 
 (defn- begin! [^ByteBuffer in ^long n]
   (.order in ByteOrder/LITTLE_ENDIAN)
@@ -100,11 +95,11 @@
   (.take in buffer (int n))
   (loop [last? false]
     (if (.next in)
-      (case (long (.type in))
-        1 (do (.entry! ^quorate.impl.codec.records.Applies to (entry in)) (recur last?))
-        2 (do (snapshot! to (.u64 in 0) (.u64 in 8) (.text in 16)) (recur last?))
-        3 (do (install! to (.u64 in 0) (.u64 in 8) (.text in 16)) (recur last?))
-        4 (recur true)
-        5 (do (digest! to (.u64 in 0)) (recur last?))
-        (recur last?))
+      (let [type (long (.type in))]
+        (cond
+          (== type abi/apply-entry)    (.entry! ^quorate.impl.codec.records.Applies to (entry in))
+          (== type abi/apply-snapshot) (snapshot! to (.u64 in 0) (.u64 in 8) (.text in 16))
+          (== type abi/apply-install)  (install! to (.u64 in 0) (.u64 in 8) (.text in 16))
+          (== type abi/apply-digest)   (digest! to (.u64 in 0)))
+        (recur (or last? (== type abi/apply-closed))))
       last?)))

@@ -1,6 +1,7 @@
 (ns quorate.impl.codec.wire
-  "The byte format between JVM and engine: little-endian numbers, `u32` lengths. The layouts and numbers are those of
+  "The byte format between JVM and engine: little-endian numbers, `u32` lengths. The layouts are those of
   `native/engine/src/session.rs`."
+  (:require [quorate.impl.codec.abi :as abi])
   (:import (java.nio ByteBuffer ByteOrder)
            (java.nio.charset StandardCharsets)
            (quorate.impl WireSink)))
@@ -8,63 +9,12 @@
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-;; kinds of submissions
-(def ^:const command 1)
-(def ^:const read-kind 2)
-(def ^:const barrier 3)
-(def ^:const membership 4)
-(def ^:const snapshot 5)
-(def ^:const ask 6)
-(def ^:const rebuild 7)
-(def ^:const move 8)
-(def ^:const backup 9)
-(def ^:const compact 20)
-(def ^:const split 21)
-
-;; synchronous operations
-(def ^:const op-status 1)
-(def ^:const op-outcome 2)
-(def ^:const op-snapshot-done 3)
-(def ^:const op-install-done 4)
-(def ^:const op-watch 5)
-(def ^:const op-unwatch 6)
-(def ^:const op-metrics 7)
-(def ^:const op-identity 8)
-(def ^:const op-answered 9)
-(def ^:const op-deliver 10)
-(def ^:const op-gather 11)
-(def ^:const op-digested 12)
-(def ^:const op-session-left 13)
-(def ^:const op-history 14)
-(def ^:const op-state-before 15)
-(def ^:const op-snapshot-path 16)
-(def ^:const op-verify 17)
-(def ^:const op-describe 18)
-(def ^:const op-recover 19)
-(def ^:const op-restore 20)
-(def ^:const op-explain 21)
-(def ^:const op-submit-all 22)
-(def ^:const op-confirm-copy 23)
-(def ^:const op-parameters 25)
-(def ^:const op-results 26)
-(def ^:const op-try-read 27)
-(def ^:const op-refresh 28)
-(def ^:const op-progress 40)
-
 (def gather-begins "The body of op-gather before many callbacks." (byte-array [1]))
 (def gather-ends "The body of op-gather after them." (byte-array [0]))
 
-;; the two queues
-(def ^:const events-queue 1)
-(def ^:const apply-queue 2)
-
-(def ^:const answer-bytes-max
-  "Largest answer to a request of another node's host, in bytes (ASK_ANSWER_BYTES_MAX in limits.rs)."
-  (- (* 64 1024 1024) 1024))
-
 (def consistencies
   "The engine's numbers for the consistency of a read."
-  {:linearizable 0, :lease 1, :local 2})
+  {:linearizable abi/consistency-linearizable, :lease abi/consistency-lease, :local abi/consistency-local})
 
 (defn utf-8 ^bytes [^String text]
   (.getBytes text StandardCharsets/UTF_8))

@@ -11,6 +11,7 @@
 
   Each partition has its own revisions and batches, and events from different partitions are interleaved."
   (:require [quorate.impl.codec :as codec]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.keys :as keys]
             [quorate.impl.data.observer :as observer]
@@ -59,7 +60,7 @@
                   (throw (errors/undecodable e (keys/decode (view/key-bytes view entry)))))))
             (fn [value] (codec/encode types value))
             (AtomicLong.) (volatile! {}) (volatile! {})
-            (vec (repeatedly (inc partitions/count-max) #(ArrayList.)))
+            (vec (repeatedly (inc abi/partitions-max) #(ArrayList.)))
             (volatile! {}))))
 
 (defn of

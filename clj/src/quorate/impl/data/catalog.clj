@@ -1,7 +1,8 @@
 (ns quorate.impl.data.catalog
   "Lists and inspects stored structures without opening them. There is no registry to get out of date: a structure
   exists while it has keys or a declared prefix."
-  (:require [quorate.impl.codec.keys :as keys]
+  (:require [quorate.impl.codec.abi :as abi]
+            [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-read :as read]
             [quorate.impl.codec.wire :as wire]
@@ -19,7 +20,7 @@
 (def ^:private linearizable (:linearizable wire/consistencies))
 
 (defn- read! [rt request decode]
-  @(node/request! rt wire/read-kind :inspect request (node/timeout-of rt nil) decode))
+  @(node/request! rt abi/kind-read :inspect request (node/timeout-of rt nil) decode))
 
 (defn- prefix-of ^bytes [path]
   (keys/encode-prefix kv-op/typed-space path))

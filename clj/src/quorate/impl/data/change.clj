@@ -1,9 +1,9 @@
 (ns quorate.impl.data.change
   "An optimistic update of one structure: its read set, its write set, and the conditional command that commits it."
   (:require [quorate.impl.codec :as codec]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-txn :as txn]
-            [quorate.impl.codec.wire :as wire]
             [quorate.impl.data.encoded :as encoded]
             [quorate.impl.data.view :as view]
             [quorate.impl.node :as node]
@@ -110,7 +110,7 @@
              [] read))
 
 (defn- request! ^Answer [rt operation guards writes timeout-ms f]
-  (node/request! rt wire/command operation (txn/command encoded/coder {:if guards, :then writes}) timeout-ms
+  (node/request! rt abi/kind-command operation (txn/command encoded/coder {:if guards, :then writes}) timeout-ms
                  (fn [payload] (f (txn/outcome encoded/coder payload)))))
 
 (defn send!

@@ -5,6 +5,7 @@
   the meantime are merged in by revision. If the engine drops watch events, the structure is reloaded, and serves its
   previous state to `deref` until that finishes."
   (:require [clojure.tools.logging :as log]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-read :as read]
             [quorate.impl.codec.kv-watch :as watch]
@@ -36,12 +37,12 @@
 ;; ------------------------------------------------------------------------------------------------------- loading
 
 (defn- read! ^Answer [^Cache cache request timeout-ms decode]
-  (node/request! (.-rt cache) wire/read-kind :load request timeout-ms decode))
+  (node/request! (.-rt cache) abi/kind-read :load request timeout-ms decode))
 
 (defn- page!
   "Requests the page after `last-key`. Returns a future of its raw payload and the continuation key."
   [cache view last-key timeout-ms]
-  (let [opts    (cond-> {:limit (node/limit (.-rt ^Cache cache) :scan-entries-max)} last-key (assoc :after last-key))
+  (let [opts    (cond-> {:limit abi/scan-entries-max} last-key (assoc :after last-key))
         request (read/scan-request encoded/coder (:local wire/consistencies) (view/location view) opts)]
     (read! cache request timeout-ms (fn [payload] {:payload payload, :next (read/next-after payload)}))))
 
@@ -108,7 +109,7 @@
   ^Answer [^Cache cache ^Source source timeout-ms]
   (let [rt       (.-rt cache)
         k        (view/location (.-view source))
-        readable (node/immediate-read! rt wire/read-kind (revision-request rt k) timeout-ms)
+        readable (node/immediate-read! rt abi/kind-read (revision-request rt k) timeout-ms)
         opts     {:timeout-ms timeout-ms, :consistency :local}
         out      (Answer.)]
     (letfn [(poll! [waited-ms]
@@ -224,7 +225,7 @@
   (let [request (watch/watch-request encoded/coder 0 prefix? progress? k)]
     (pending/shared pending
                     (fn []
-                      (let [watch (.getLong (wire/buffer (node/control rt wire/op-watch request)))]
+                      (let [watch (.getLong (wire/buffer (node/control rt abi/op-watch request)))]
                         (swap! kv-watches assoc watch #(runner/guarded "Failed to decode a watch event." (f %)))
                         watch)))))
 

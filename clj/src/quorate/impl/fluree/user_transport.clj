@@ -5,6 +5,7 @@
   server. If the queue is full, messages are dropped and counted; the engine resends them. Answers to a message are ignored, so they may be
   nil, late, duplicate or missing."
   (:require [clojure.tools.logging :as log]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.config :as config]
@@ -143,7 +144,7 @@
   whose transport is not the user's; `:raft/shutdown`. Never throws, and never blocks."
   [{:keys [handle]} data]
   (try
-    (session/control handle wire/op-deliver (as-bytes data))
+    (session/control handle abi/op-deliver (as-bytes data))
     true
     (catch clojure.lang.ExceptionInfo e
       e)))

@@ -5,6 +5,7 @@
   In memory, keys and lock names are identified by their encoding, as Latin-1 strings: names that are the same key in
   the store are then the same lock, and events need not be decoded."
   (:require [quorate.impl.codec :as codec]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.kv-op :as kv-op]
@@ -23,7 +24,6 @@
 
 (def ^:const page-size "Keys read per request." 1000)
 
-(def ^:private ^:const key-bytes-max 65536)
 (def ^:private ^:const uuid-tag 0x24)
 (def ^:private ^:const suffix-bytes "The UUID with its tag, and the end of the vector." 18)
 
@@ -41,7 +41,7 @@
   "The id of the lock `lock-name`. Throws ex-info `:raft/unreadable` if the name cannot be a key."
   [lock-name]
   (let [^String id (id-from (keys/encode-prefix kv-op/typed-space [lock-name]) 2)
-        limit      (- key-bytes-max (root-length) suffix-bytes)]
+        limit      (- abi/key-bytes-max (root-length) suffix-bytes)]
     (when (< limit (.length id))
       (throw (errors/error :raft/unreadable (str "A lock's name has at most " limit " bytes; use a shorter one.")
                            {:limit limit})))
@@ -121,7 +121,7 @@
 (defn scan
   "Returns a future of the encoded page below `prefix`. `opts`: `:after`, `:keys-only?`, `:consistency`, `:timeout-ms`."
   [rt prefix opts]
-  (node/request! rt wire/read-kind :scan
+  (node/request! rt abi/kind-read :scan
                  (read/scan-request encoded (node/consistency-of opts) prefix (assoc opts :limit page-size))
                  (node/timeout-of rt opts)
                  (fn [payload] (read/scan-answer encoded (:keys-only? opts) payload))))

@@ -6,9 +6,9 @@
   neither block nor call user code."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-txn :as txn]
-            [quorate.impl.codec.wire :as wire]
             [quorate.impl.data.visibility :as visibility]
             [quorate.impl.locks.entries :as entries]
             [quorate.impl.locks.lease :as lease]
@@ -35,7 +35,9 @@
 
 (def no-deadline "As the `wait-ms` of [[acquire!]], disables the timeout." Long/MAX_VALUE)
 
-(def ^:private command-timeout-ms "How long the engine resends a lock command before we submit a new one." 86400000)
+(def ^:private command-timeout-ms
+  "How long the engine resends a lock command before we submit a new one."
+  abi/timeout-ms-max)
 (def ^:private ^:const retry-ms "Delay before retrying a failed command." 500)
 (def ^:private ^:const long-wait-ns "After a shorter wait, the time of the request stands for the grant's." 1000000000)
 
@@ -45,7 +47,8 @@
   (when (node/closed? rt)
     (throw (node/closed-error rt)))
   (let [command (txn/command entries/encoded {:then [write]})]
-    (pending/register! (:pending rt) #(session/submit! (:handle rt) wire/command command command-timeout-ms) waiter)))
+    (pending/register! (:pending rt) #(session/submit! (:handle rt) abi/kind-command command command-timeout-ms)
+                       waiter)))
 
 ;; ------------------------------------------------------------------------------------------------ removing keys
 
@@ -251,8 +254,8 @@
                                 :then [[:put k (entries/value-bytes store (:note opts) (:permits opts 1))
                                         {:while-alive? true}]]}))]
     (when (= :held @state)
-      (futures/on-complete! (futures/attempt #(node/request! rt wire/command :lock (command) (node/timeout-of rt nil)
-                                                             (constantly nil)))
+      (futures/on-complete! (futures/attempt #(node/request! rt abi/kind-command :lock (command)
+                                                             (node/timeout-of rt nil) (constantly nil)))
                             (fn [_ failure] (some-> failure (log/debug "Failed to record the time of a grant.")))))))
 
 (defn- grant! [attempt grant]

@@ -1,6 +1,7 @@
 (ns quorate.impl.locks.lease
   "Tells whether this node's session, which owns its locks, jobs and ephemeral keys, is certain to be alive."
-  (:require [quorate.impl.codec.wire :as wire]
+  (:require [quorate.impl.codec.abi :as abi]
+            [quorate.impl.codec.wire :as wire]
             [quorate.impl.node :as node]))
 
 (set! *warn-on-reflection* true)
@@ -9,14 +10,14 @@
 (defn- recent?
   "A write keeps its session alive for a while, which covers the time until the first keepalive."
   [rt ^long sent-ns]
-  (let [ms (min (node/limit rt :session-ms) (long (:session-ms (:config rt) Long/MAX_VALUE)))]
+  (let [ms (min abi/session-ms (long (:session-ms (:config rt) Long/MAX_VALUE)))]
     (< (- (System/nanoTime) sent-ns) (* 1000000 ms))))
 
 (defn- renewed-from
   "The revision at which the session began, or nil if it may have expired."
   [rt]
   (try
-    (let [in      (wire/buffer (node/control rt wire/op-session-left (byte-array 0)))
+    (let [in      (wire/buffer (node/control rt abi/op-session-left (byte-array 0)))
           left-ms (.getLong in)
           began   (.getLong in)]
       (when (pos? left-ms) began))

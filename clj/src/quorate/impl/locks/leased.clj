@@ -3,6 +3,7 @@
   holders, but have a TTL. A *lease* is `{:name :id :token}`; servers keep no state for it, so any of them can renew it.
   Renewing rewrites the key, which keeps its creation revision and therefore its position."
   (:require [quorate.impl.codec :as codec]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-read :as read]
@@ -27,7 +28,7 @@
   (errors/error :locks/lost "This ticket has expired or was released; acquire the lock again."))
 
 (defn- submit! [rt guard write timeout-ms]
-  (node/request! rt wire/command :lock (txn/command kv-op/encoded {:if [guard], :then [write]})
+  (node/request! rt abi/kind-command :lock (txn/command kv-op/encoded {:if [guard], :then [write]})
                  timeout-ms #(txn/outcome kv-op/encoded %)))
 
 (defn- transact! [rt guard write timeout-ms]
@@ -65,7 +66,7 @@
 (defn- locate!
   "A future of the lease's [[standing]]. A holder's value says that it is one, so it need not read the wait queue."
   [rt lease timeout-ms]
-  (futures/then (node/request! rt wire/read-kind :lock
+  (futures/then (node/request! rt abi/kind-read :lock
                                (read/get-request kv-op/encoded (:linearizable wire/consistencies) (key-of lease))
                                timeout-ms #(read/get-answer kv-op/encoded %))
                 (fn [{:keys [value create-revision]}]

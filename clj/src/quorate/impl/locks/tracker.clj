@@ -7,6 +7,7 @@
 
   Events are applied on the thread that polls the engine, where no user code can delay them."
   (:require [clojure.tools.logging :as log]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.kv-watch :as watch]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.locks.entries :as entries]
@@ -98,7 +99,7 @@
   (let [request (watch/watch-request entries/encoded 0 true false (prefix tracker))]
     (pending/shared (:pending rt)
                     (fn []
-                      (let [watch (.getLong (wire/buffer (node/control rt wire/op-watch request)))]
+                      (let [watch (.getLong (wire/buffer (node/control rt abi/op-watch request)))]
                         (swap! (:kv-watches rt) assoc watch #(event! tracker (watch/event entries/encoded %)))
                         watch)))))
 

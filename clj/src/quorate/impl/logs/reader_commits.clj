@@ -3,6 +3,7 @@
   one that may have succeeded."
   (:require [clojure.tools.logging :as logging]
             [quorate.impl.codec :as codec]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.data.transaction :as transaction]
             [quorate.impl.logs.commands :as commands]
             [quorate.impl.logs.reader-ownership :as ownership]
@@ -17,7 +18,9 @@
 (set! *unchecked-math* :warn-on-boxed)
 
 (def ^:private ^:const interval-ms "The auto-commit interval." 100)
-(def ^:private ^:const background-timeout-ms "How long the engine resends a commit that nobody waits for." 86400000)
+(def ^:private ^:const background-timeout-ms
+  "How long the engine resends a commit that nobody waits for."
+  abi/timeout-ms-max)
 
 (defn in-doubt?
   "True if a transaction tried to commit beyond the consumed entries, and is not known to have succeeded."

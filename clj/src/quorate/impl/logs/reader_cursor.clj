@@ -2,9 +2,9 @@
   "Walks a log's entries in prefetched pages, and detects gaps from their consecutive numbers.
 
   Pages come from the local replica. That is safe because keys are ordered by revision: new entries always sort last."
-  (:require [quorate.impl.logs.reader-position :as position]
-            [quorate.impl.logs.reads :as reads]
-            [quorate.impl.node :as node]))
+  (:require [quorate.impl.codec.abi :as abi]
+            [quorate.impl.logs.reader-position :as position]
+            [quorate.impl.logs.reads :as reads]))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -51,7 +51,7 @@
   nil)
 
 (defn- scan-after! [{:keys [rt] :as log} mark]
-  (reads/scan! log (position/scan-key log mark) (node/limit rt :scan-entries-max)))
+  (reads/scan! log (position/scan-key log mark) abi/scan-entries-max))
 
 (defn fetch!
   "Loads the next page and prefetches the one after it. Returns false if there are no new entries."

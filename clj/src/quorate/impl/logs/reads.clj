@@ -4,11 +4,11 @@
 
   The store stamps each entry with running totals of count, bytes and weight, so a backlog is a subtraction."
   (:require [quorate.impl.codec :as codec]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-read :as read]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.data.encoded :as encoded]
-            [quorate.impl.node :as node]
             [quorate.impl.queues.catalog :as catalog]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.threads.futures :as futures])
@@ -88,7 +88,7 @@
   ^Answer [rt prefix]
   (let [child (fn [{k :key, value :value}] [(first (entries/position-of k prefix)) value])]
     (futures/iterate! (fn [[found after]]
-                        (futures/then (scan-below! rt prefix after (node/limit rt :scan-entries-max))
+                        (futures/then (scan-below! rt prefix after abi/scan-entries-max)
                                       (fn [{:keys [entries next]}]
                                         (let [found (into found (map child) entries)]
                                           (if next [found next] (reduced found))))))

@@ -2,6 +2,7 @@
   "Offline operations on a stopped node's data directory: verify, inspect, recover and restore. The engine implements
   them; see `native/engine/src/session.rs` for the wire formats."
   (:require [clojure.java.io :as io]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.machine.progress :as progress]
             [quorate.impl.machine.session :as session])
@@ -34,7 +35,7 @@
   [dir progress-fn]
   (let [scratch (.toFile (Files/createTempDirectory "quorate" (make-array FileAttribute 0)))]
     (try
-      (let [in (wire/buffer (using dir #(progress/control % wire/op-verify (path-bytes scratch) progress-fn)))]
+      (let [in (wire/buffer (using dir #(progress/control % abi/op-verify (path-bytes scratch) progress-fn)))]
         (vec (repeatedly (.getInt in)
                          (fn [] {:ok? (= 1 (.get in)), :part (wire/take-string in), :found (wire/take-string in)}))))
       (finally
@@ -45,7 +46,7 @@
   [dir from to f]
   (using dir (fn [handle]
                (loop [from (long from)]
-                 (let [in   (wire/buffer (session/control handle wire/op-describe
+                 (let [in   (wire/buffer (session/control handle abi/op-describe
                                                           (-> (wire/sink) (wire/u64! from) (wire/u64! to) wire/built)))
                        next (.getLong in)]
                    (f (wire/take-text in (.remaining in)))
@@ -68,7 +69,7 @@
   [dir force? {:keys [revision partial? lose-moved-keys?]}]
   (let [bits (bit-or (if force? 1 0) (if (true? partial?) 2 0) (if (true? lose-moved-keys?) 4 0))
         body (cond-> (wire/u8! (wire/sink) bits) revision (wire/u64! revision))
-        in   (wire/buffer (using dir #(session/control % wire/op-recover (wire/built body))))]
+        in   (wire/buffer (using dir #(session/control % abi/op-recover (wire/built body))))]
     (merge {:server  (wire/take-string in), :last-entry (.getLong in), :committed-entry (.getLong in)
             :time-ms (.getLong in), :groups (take-all in wire/take-string)}
            (take-partitions in))))
@@ -77,9 +78,9 @@
   "Prepares `dir` to bootstrap a new cluster from the file `backup`. Returns the backup's index."
   [backup dir revision progress-fn]
   (let [body (cond-> (wire/raw! (wire/sink) (path-bytes backup)) revision (-> (wire/u8! 0) (wire/u64! revision)))]
-    (.getLong (wire/buffer (using dir #(progress/control % wire/op-restore (wire/built body) progress-fn))))))
+    (.getLong (wire/buffer (using dir #(progress/control % abi/op-restore (wire/built body) progress-fn))))))
 
 (defn confirm-copy!
   "Marks `dir` as an up-to-date copy. Returns false if it is not a copy."
   [dir]
-  (= 1 (.get (wire/buffer (using dir #(session/control % wire/op-confirm-copy (byte-array 0)))))))
+  (= 1 (.get (wire/buffer (using dir #(session/control % abi/op-confirm-copy (byte-array 0)))))))

@@ -6,6 +6,7 @@
   result is hashed instead. Without `:state-hash`, replicas are not compared."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.jdk-types :as jdk-types]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.machine :as machine]
@@ -72,7 +73,7 @@
 
 (defn- answer! [handle index digest ns]
   (try
-    (session/control handle wire/op-digested (body index digest ns))
+    (session/control handle abi/op-digested (body index digest ns))
     (catch clojure.lang.ExceptionInfo e
       ;; The node is closed, or its state was replaced since; the engine will ask for another digest.
       (log/debug e "The engine rejected a digest."))))

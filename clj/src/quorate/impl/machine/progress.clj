@@ -2,7 +2,7 @@
   "Reports the progress of long operations to a `:progress-fn`."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
-            [quorate.impl.codec.wire :as wire]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.machine.session :as session])
   (:import (clojure.lang ExceptionInfo)
            (java.io InputStream OutputStream)
@@ -17,7 +17,7 @@
 (defn current
   "What the session `handle` is working on, `{:phase :done :total :part :parts}`, or nil."
   [handle]
-  (codec/read-text (session/control handle wire/op-progress (byte-array 0))))
+  (codec/read-text (session/control handle abi/op-progress (byte-array 0))))
 
 (defn guarded
   "`f`, or nil for nil. If it throws, that is logged and it is not called again; the operation continues."

@@ -4,6 +4,7 @@
   A payload is an encoded value (see `quorate.impl.codec`), or a zero byte and the encoded cause chain of an exception,
   `[{:message :data} ...]`. Exceptions arrive as ex-infos, since the client may not have their classes."
   (:require [quorate.impl.codec :as codec]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.records]
             [quorate.impl.codec.wire :as wire]
@@ -74,11 +75,11 @@
   (-> out (wire/u64! (.-node entry)) (wire/u64! (.-incarnation entry)) (wire/u64! (.-sequence entry)))
   (if payload
     (-> out (wire/u8! 0) (wire/blob! payload))
-    (-> out (wire/u8! errors/timeout-code) (wire/blob! (wire/utf-8 machine/within-a-snapshot)))))
+    (-> out (wire/u8! abi/code-timeout) (wire/blob! (wire/utf-8 machine/within-a-snapshot)))))
 
 (defn- send! [handle out]
   (try
-    (session/control handle wire/op-results (wire/built out))
+    (session/control handle abi/op-results (wire/built out))
     (catch clojure.lang.ExceptionInfo e
       ;; The clients of a closed member ask another one.
       (when-not (errors/closed? e)

@@ -1,9 +1,9 @@
 (ns quorate.impl.machine.session
   "Calls the native methods and converts their exceptions to ex-infos. The only namespace that uses `quorate.jni`."
   (:require [quorate.impl.codec :as codec]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
-            [quorate.impl.codec.split-keys :as split-keys]
-            [quorate.impl.codec.wire :as wire])
+            [quorate.impl.codec.split-keys :as split-keys])
   (:import (java.nio ByteBuffer)
            (quorate.jni Native NativeLibrary QuorateException)))
 
@@ -12,10 +12,10 @@
 (defn readable
   "The engine's `message` for the error `code`, with the keys of a denial decoded."
   [code message]
-  (cond-> message (= errors/denied-code code) split-keys/in-words))
+  (cond-> message (= abi/code-denied code) split-keys/in-words))
 
 (defn- refusal [code message]
-  (if (= errors/cross-partition-code code)
+  (if (= abi/code-cross-partition code)
     (split-keys/crossing message)
     (errors/from-code code (readable code message))))
 
@@ -46,7 +46,7 @@
 (defn submit-bytes!
   "Like [[submit!]], for a command that is the byte array `entry`, checked by [[codec/check-bytes]]."
   ^long [^long handle ^bytes entry ^long timeout-ms]
-  (translated (Native/submitPrefixed handle (int wire/command) (int codec/format-bytes) entry timeout-ms)))
+  (translated (Native/submitPrefixed handle (int abi/kind-command) (int codec/format-bytes) entry timeout-ms)))
 
 (defn poll!
   "Polls `queue`. Returns the number of bytes of records in its buffer; 0 after `wait-ms` without a record; -1 if the queue is closed; -n if

@@ -11,6 +11,7 @@
   node only has the newer snapshot of `index`, which can be requested instead."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.machine.capture :as capture]
@@ -24,7 +25,6 @@
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-(def ^:const questions-max "Requests of other nodes that wait for the user's `:snapshot-xfer`; further ones are refused." 64)
 (def ^:const parts-max "Maximum number of parts of a snapshot." 1000000)
 (def ^:private ^:const answer-head "Bytes of an answer before its data." 29)
 
@@ -55,7 +55,7 @@
   (let [answer (promise)
         body   (wire/ask-body server (codec/encode question))]
     (pending/register! (:pending rt)
-                       (fn [] (session/submit! handle wire/ask body timeout-ms))
+                       (fn [] (session/submit! handle abi/kind-ask body timeout-ms))
                        (Asking. answer))
     answer))
 
@@ -131,7 +131,7 @@
       (throw e))))
 
 (defn- built [kind parts index term ^bytes data]
-  (check-size (alength data) (- (long wire/answer-bytes-max) (long answer-head)))
+  (check-size (alength data) (- abi/ask-answer-bytes-max (long answer-head)))
   (-> (wire/sink)
       (wire/u8! kind)
       (wire/u32! parts)
@@ -160,7 +160,7 @@
 
 (defn- answer! [{:keys [handle closed?]} ticket ok? ^bytes payload]
   (try
-    (session/control handle wire/op-answered (wire/answered-body ticket ok? payload))
+    (session/control handle abi/op-answered (wire/answered-body ticket ok? payload))
     (catch Exception e
       (when-not (closed?)
         ;; The other node has timed out or is gone. It will ask again.

@@ -1,6 +1,7 @@
 (ns quorate.impl.node.answers
   "Completes waiters on the callback thread and batches the submissions their callbacks make."
   (:require [clojure.tools.logging :as log]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.machine.session :as session]
@@ -35,7 +36,7 @@
   "Starts ([[wire/gather-begins]]) or flushes ([[wire/gather-ends]]) a batch of this thread's submissions."
   [{:keys [handle]} body]
   (try
-    (session/control handle wire/op-gather body)
+    (session/control handle abi/op-gather body)
     (catch clojure.lang.ExceptionInfo e
       ;; This is only an optimisation, and fails when the node is closed.
       (log/debug e "Batching failed; sending submissions individually."))))
@@ -67,7 +68,7 @@
     (try
       (pending/register-all! pending
                              (fn []
-                               (let [in (wire/buffer (session/control handle wire/op-submit-all bundle))]
+                               (let [in (wire/buffer (session/control handle abi/op-submit-all bundle))]
                                  (vreset! room? (== 1 (long (.get in (int Long/BYTES)))))
                                  (.getLong in)))
                              waiters)

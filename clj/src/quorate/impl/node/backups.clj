@@ -2,6 +2,7 @@
   "Online backups: snapshots that include every write acknowledged before the request. Online recovery of a
   partition."
   (:require [clojure.java.io :as io]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.node :as node]
@@ -22,7 +23,7 @@
   "Opens the newest snapshot, retrying if it is replaced concurrently."
   ^FileChannel [rt]
   (loop [attempts attempts-max]
-    (let [path  (String. (node/control rt wire/op-snapshot-path (byte-array 0)) StandardCharsets/UTF_8)
+    (let [path  (String. (node/control rt abi/op-snapshot-path (byte-array 0)) StandardCharsets/UTF_8)
           found (try (FileChannel/open (.toPath (File. path)) (into-array OpenOption [StandardOpenOption/READ]))
                      (catch NoSuchFileException e
                        (when (= 1 attempts) (throw e))))]
@@ -55,7 +56,7 @@
   (when (get-in rt [:config :state-machine])
     (throw (errors/error :raft/no-snapshots "A :state-machine manages its own snapshots; back those up instead.")))
   (check-agreed! rt)
-  (let [of-partitions #(node/request! rt wire/backup :backup (byte-array 0) (node/check-timeout timeout-ms)
+  (let [of-partitions #(node/request! rt abi/kind-backup :backup (byte-array 0) (node/check-timeout timeout-ms)
                                       open-written)]
     (if (partitions/partitioned? rt)
       (of-partitions)
@@ -69,8 +70,6 @@
                                               (:partitions (node/status rt)))
                                        (of-partitions)
                                        (CompletableFuture/failedFuture e)))))))))
-
-(def ^:private recover-partition "`Kind::RecoverPartition` in session.rs." 22)
 
 (defn- invalid! [& message]
   (throw (errors/error :raft/invalid (apply str message))))
@@ -111,5 +110,6 @@
     (invalid! "A partition is identified by its number in kv/partitions, not " (pr-str number) "."))
   (let [[kind text] (source opts)
         body        (-> (wire/sink) (wire/u16! number) (wire/u8! (if force? kind 0)) (wire/blob! (wire/utf-8 text)))]
-    (node/request! rt recover-partition :recover-partition (wire/built (cond-> body revision (wire/u64! revision)))
+    (node/request! rt abi/kind-recover-partition :recover-partition
+                   (wire/built (cond-> body revision (wire/u64! revision)))
                    (node/check-timeout (or timeout-ms 600000)) #(survivors rt number %))))

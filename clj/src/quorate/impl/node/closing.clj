@@ -1,6 +1,7 @@
 (ns quorate.impl.node.closing
   "Closes a node: its last snapshot, its engine, pending requests, and threads."
   (:require [clojure.tools.logging :as log]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.config :as config]
             [quorate.impl.fluree.channels :as channels]
             [quorate.impl.fluree.monitor :as monitor]
@@ -51,15 +52,13 @@
                                (runner/guarded "A callback threw." (pending/failed! waiter ticket 1 "The node was closed."))
                                (pending/settled! pending 1)))))))
 
-(def ^:private ^:const op-hand-over 30)
-
 (defn- hand-over!
   "Transfers leadership and waits for the requests in flight, or waives that. Closing the engine does it too, which
   covers a re-election meanwhile, but a closed handle accepts no results from the state machine."
   [{:keys [client? handle]} abruptly?]
   (when-not client?
     (runner/guarded "The handover failed."
-      (session/control handle op-hand-over (byte-array [(if abruptly? 0 1)])))))
+      (session/control handle abi/op-hand-over (byte-array [(if abruptly? 0 1)])))))
 
 (defn- stop-applying! [rt]
   (gate/shut! (:gate rt))

@@ -2,6 +2,7 @@
   "The cluster version as this node sees it. The engine holds back commands that the cluster does not support yet, so
   safety never depends on these functions: they choose between old and new commands, and fail early."
   (:require [clojure.string :as str]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.node :as node]))
 
@@ -94,7 +95,7 @@
   (when-not (or (at-least? rt 2) (await-known! rt 2 (node/timeout-of rt nil)))
     (let [what (str "Built-in support for " (.getName (class x)))]
       (when (node/closed? rt)
-        (throw (node/closed-error rt (errors/from-code 1 "The node is closed."))))
+        (throw (node/closed-error rt (errors/from-code abi/code-closed "The node is closed."))))
       (require! rt 2 what)
       (when-not (at-least? rt 2)
         (throw (errors/error :raft/unavailable

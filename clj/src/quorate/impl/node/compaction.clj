@@ -1,6 +1,7 @@
 (ns quorate.impl.node.compaction
   "Compacts one server on request."
-  (:require [quorate.impl.codec.errors :as errors]
+  (:require [quorate.impl.codec.abi :as abi]
+            [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.node :as node]))
 
@@ -18,4 +19,4 @@
   (node/member rt "compact a store" "Do this on each member, or with `quorate compact`.")
   (when-not (= :kv (:machine (:config rt)))
     (throw (errors/error :raft/invalid "Only a key-value store can be compacted; take a snapshot instead.")))
-  (node/request! rt wire/compact :compact (byte-array 0) (node/check-timeout timeout-ms) sizes))
+  (node/request! rt abi/kind-compact :compact (byte-array 0) (node/check-timeout timeout-ms) sizes))

@@ -1,7 +1,8 @@
 (ns quorate.impl.node.connecting
   "Waits for a client's first connection. A runtime needs the cluster's routing table, so there is none yet, and the
   calling thread polls the engine itself."
-  (:require [quorate.impl.codec.errors :as errors]
+  (:require [quorate.impl.codec.abi :as abi]
+            [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.records :as records]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.machine.session :as session]
@@ -12,7 +13,6 @@
 (set! *unchecked-math* :warn-on-boxed)
 
 (def ^:private ^:const poll-ms "How soon an interrupt is noticed." 100)
-(def ^:private ^:const timeout-ms-max "The engine's limit for one request." 86400000)
 
 (defn- barrier!
   "Returns the `[code message]` of a read barrier. Stores the latest leader event in the volatile `leader`."
@@ -25,18 +25,18 @@
                   ;; The runtime reads the table when it is created.
                   (routes! [_ _] nil)
                   (log! [_ level target message] (polling/engine-log! level target message)))
-        buffer  (polling/fresh-buffer handle wire/events-queue polling/buffer-bytes-min)]
-    (session/submit! handle wire/barrier (byte-array [(:linearizable wire/consistencies)]) timeout-ms)
+        buffer  (polling/fresh-buffer handle abi/queue-events abi/poll-buffer-bytes-min)]
+    (session/submit! handle abi/kind-barrier (byte-array [(:linearizable wire/consistencies)]) timeout-ms)
     (loop [buffer buffer]
       (when (Thread/interrupted)
         (throw (InterruptedException. "Interrupted while connecting.")))
-      (let [n (long (session/poll! handle wire/events-queue 0 poll-ms))]
+      (let [n (long (session/poll! handle abi/queue-events 0 poll-ms))]
         (when (pos? n)
           (records/dispatch-events! buffer n sink))
         (cond
           @outcome @outcome
           (= -1 n) [(errors/code :raft/internal) "The client stopped while connecting; see the log."]
-          (neg? n) (recur (polling/fresh-buffer handle wire/events-queue (- n)))
+          (neg? n) (recur (polling/fresh-buffer handle abi/queue-events (- n)))
           :else    (recur buffer))))))
 
 (defn await!
@@ -47,12 +47,12 @@
         left-ms #(- timeout-ms (quot (- (System/nanoTime) start) 1000000))
         leader  (volatile! nil)]
     (loop []
-      (let [[code message] (barrier! handle (-> (long (left-ms)) (min timeout-ms-max) (max 1)) leader)]
+      (let [[code message] (barrier! handle (-> (long (left-ms)) (min abi/timeout-ms-max) (max 1)) leader)]
         (cond
           (zero? (long code))
           @leader
 
-          (not (#{:raft/unavailable :raft/command-timeout :raft/overloaded} (errors/keywords code)))
+          (not (#{:raft/unavailable :raft/command-timeout :raft/overloaded} (abi/error-keywords code)))
           (throw (errors/from-code code message {:operation :connect}))
 
           (< poll-ms (long (left-ms)))
@@ -69,7 +69,7 @@
   [handle]
   (session/close! handle)
   (try
-    (polling/poll-loop handle wire/events-queue (constantly 0) (fn [_ _]))
+    (polling/poll-loop handle abi/queue-events (constantly 0) (fn [_ _]))
     (catch clojure.lang.ExceptionInfo e
       (when-not (errors/closed? e)
         (throw e)))))

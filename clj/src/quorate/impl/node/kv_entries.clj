@@ -1,10 +1,10 @@
 (ns quorate.impl.node.kv-entries
   "Paged iteration over a consistent snapshot of a key range."
   (:require [clojure.tools.logging :as log]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-read :as read]
-            [quorate.impl.codec.wire :as wire]
             [quorate.impl.node :as node]
             [quorate.impl.node.kv-scans :as kv-scans]
             [quorate.impl.reloadable :refer [deftype-once]])
@@ -30,7 +30,7 @@
   "The first page of `scan` if `walk` is nil, else the next."
   [rt {{:keys [request timeout-ms end!]} :source, :as scan} walk]
   (check-open scan)
-  (let [answer   (node/request! rt wire/read-kind :entries (if walk (read/next-request walk) request) timeout-ms
+  (let [answer   (node/request! rt abi/kind-read :entries (if walk (read/next-request walk) request) timeout-ms
                                 #(read/walk-answer kv-op/encoded %))
         release! #(.thenAccept answer (reify Consumer (accept [_ page] (some-> (:walk page) end!))))]
     (try
@@ -103,7 +103,7 @@
 
 (defn- end-walk! [rt timeout-ms walk]
   (try
-    (node/request! rt wire/read-kind :entries (read/end-request walk) timeout-ms (constantly nil))
+    (node/request! rt abi/kind-read :entries (read/end-request walk) timeout-ms (constantly nil))
     (catch ExceptionInfo e
       ;; A closed engine has no cursors, and an overloaded one evicts idle cursors when it needs room.
       (log/debug e "The engine's cursor was not closed."))))

@@ -8,6 +8,7 @@
   which keeps the map proportional to the live ones. `:routes` is the table by which all listed keys belong there."
   (:require [clojure.string :as str]
             [clojure.tools.logging :as log]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-read :as read]
@@ -35,7 +36,7 @@
 (def ^:private linearizable (:linearizable wire/consistencies))
 
 (defn- read! ^CompletableFuture [rt request decode]
-  (node/request! rt wire/read-kind :session request (node/timeout-of rt nil) decode))
+  (node/request! rt abi/kind-read :session request (node/timeout-of rt nil) decode))
 
 (defn- then ^CompletableFuture [^CompletableFuture future f]
   (.thenCompose future (reify Function (apply [_ x] (or (f x) (CompletableFuture/completedFuture nil))))))

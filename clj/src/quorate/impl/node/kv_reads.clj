@@ -1,9 +1,9 @@
 (ns quorate.impl.node.kv-reads
   "The reads of `quorate.kv`, whose options are already validated."
-  (:require [quorate.impl.codec.kv-op :as kv-op]
+  (:require [quorate.impl.codec.abi :as abi]
+            [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-read :as read]
             [quorate.impl.codec.split-keys :as split-keys]
-            [quorate.impl.codec.wire :as wire]
             [quorate.impl.node :as node]
             [quorate.impl.node.kv-calls :refer [coder-of deadline proceed! runtime until]])
   (:import (quorate.impl Answer)))
@@ -12,7 +12,7 @@
 
 (defn- read! ^Answer [store operation request opts decode]
   (let [rt (runtime store)]
-    (node/request! rt wire/read-kind operation request (node/timeout-of rt opts) decode)))
+    (node/request! rt abi/kind-read operation request (node/timeout-of rt opts) decode)))
 
 (defn- decode-get [coder k payload]
   (when-let [found (read/get-answer kv-op/encoded payload)]
@@ -35,7 +35,7 @@
   [store coder k opts]
   (let [rt             (runtime store)
         request        (read/get-request coder (node/consistency-of opts) k)
-        ^bytes payload (when (inline? rt opts) (node/control rt wire/op-try-read request))]
+        ^bytes payload (when (inline? rt opts) (node/control rt abi/op-try-read request))]
     (if (and payload (pos? (alength payload)))
       (decode-get coder k payload)
       @(read! store :get request opts #(decode-get coder k %)))))

@@ -7,6 +7,7 @@
 
   The runtime's `:kv-late-reads` has, by partition, the last such read that was not answered in time."
   (:require [clojure.tools.logging :as log]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-read :as read]
             [quorate.impl.codec.wire :as wire]
@@ -37,8 +38,8 @@
   ;; A partition's barrier also waits until the previous watch is being served, which takes up to a heartbeat. Unlike
   ;; a get, this read needs no right and returns no value.
   (if-let [me (and (partitions/partitioned? rt) (cluster-version/at-least? rt 2) (node/ask-identity! rt))]
-    [wire/read-kind (read/session-request linearizable k me)]
-    [wire/barrier (-> (wire/sink) (wire/u8! linearizable) (wire/raw! k) wire/built)]))
+    [abi/kind-read (read/session-request linearizable k me)]
+    [abi/kind-barrier (-> (wire/sink) (wire/u8! linearizable) (wire/raw! k) wire/built)]))
 
 (defn- read!
   "Returns a promise that is delivered when the read ends. It bypasses the callbacks thread, which may be the caller."

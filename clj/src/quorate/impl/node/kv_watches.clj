@@ -4,7 +4,8 @@
   The engine limits the events that wait for a poll, but the polling thread never stops polling; so the limit for a watch with a slow
   function is here. When the queue is full, events are dropped and the watch gets `{:type :compacted :oldest n}`, the same event as for a
   start revision that is too old. After that it continues with the changes from `n`."
-  (:require [quorate.impl.codec.kv-op :as kv-op]
+  (:require [quorate.impl.codec.abi :as abi]
+            [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-watch :as watch]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.node :as node]
@@ -90,7 +91,7 @@
          others  (when prefix? (kv-op/others coder k))]
      (pending/shared (:pending rt)
                      (fn []
-                       (let [watch (.getLong (wire/buffer (node/control rt wire/op-watch request)))]
+                       (let [watch (.getLong (wire/buffer (node/control rt abi/op-watch request)))]
                          (swap! (:kv-watches rt) assoc watch (deliverer rt watch coder others f))
                          watch))))))
 
@@ -100,6 +101,6 @@
   (let [[before _] (swap-vals! (:kv-watches rt) dissoc watch)]
     (if (contains? before watch)
       (do (when-not (node/closed? rt)
-            (node/control rt wire/op-unwatch (wire/built (wire/u64! (wire/sink) watch))))
+            (node/control rt abi/op-unwatch (wire/built (wire/u64! (wire/sink) watch))))
           true)
       false)))

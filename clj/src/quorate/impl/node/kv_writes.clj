@@ -1,10 +1,10 @@
 (ns quorate.impl.node.kv-writes
   "The writes of `quorate.kv`, whose options are already validated."
-  (:require [quorate.impl.codec.errors :as errors]
+  (:require [quorate.impl.codec.abi :as abi]
+            [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-txn :as txn]
             [quorate.impl.codec.split-keys :as split-keys]
-            [quorate.impl.codec.wire :as wire]
             [quorate.impl.config.from-java :as from-java]
             [quorate.impl.node :as node]
             [quorate.impl.node.cluster-version :as cluster-version]
@@ -25,7 +25,7 @@
 (defn- command! ^Answer [store operation command opts decode]
   (in-transaction/check-outside "A quorate.kv write")
   (let [rt (runtime store)]
-    (node/request! rt wire/command operation command (node/timeout-of rt opts)
+    (node/request! rt abi/kind-command operation command (node/timeout-of rt opts)
                    (fn [payload] (decode (txn/outcome kv-op/encoded payload))))))
 
 (defn- guards-of

@@ -1,6 +1,7 @@
 (ns quorate.impl.node.members
   "Membership changes, requested by functions that return futures, or by fluree's operations."
   (:require [clojure.string :as str]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.config :as config]
@@ -99,7 +100,7 @@
   CompletableFuture of true. Throws like a submission."
   ^CompletableFuture [rt operation server address timeout-ms]
   (with-advice rt address
-    (node/request! rt wire/membership operation
+    (node/request! rt abi/kind-membership operation
                    (wire/membership-body operation (config/server-text server) address)
                    timeout-ms
                    (fn [_]
@@ -126,7 +127,8 @@
   ^CompletableFuture [rt number servers timeout-ms]
   (when-let [message (move-refusal rt number servers)]
     (throw (errors/error :raft/invalid message)))
-  (node/request! rt wire/move :move (wire/move-body number (map config/server-text servers)) timeout-ms (constantly true)))
+  (node/request! rt abi/kind-move :move (wire/move-body number (map config/server-text servers))
+                 timeout-ms (constantly true)))
 
 ;; ----------------------------------------------------------------------------------------------- fluree's operations
 

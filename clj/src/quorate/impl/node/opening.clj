@@ -2,6 +2,7 @@
   "Starts a node: its engine, its threads, and their event handlers."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.config :as config]
             [quorate.impl.config.client :as client-config]
@@ -42,9 +43,8 @@
 (set! *warn-on-reflection* true)
 
 (def ^:private ^:const watch-tasks-max
-  "Tasks that wait for the watches thread: one per watch (WATCHES_MAX in limits.rs is 16,384), log lines up to a lower limit, and
-  leader events."
-  32768)
+  "Tasks that wait for the watches thread: one per watch, log lines up to a lower limit, and leader events."
+  (* 2 abi/watches-max))
 
 (def ^:private ^:const client-ring-places "Fewer than a member's, since a JVM may have many clients." 1024)
 
@@ -243,7 +243,7 @@
              :pending-server  (atom nil)
              :declared        (atom {})    ; see quorate.impl.node.members
              :watches         (runner/relay (str "quorate-watches-" text) watch-tasks-max)
-             :transfers       (delay (runner/runner (str "quorate-transfer-" text) transfer/questions-max))
+             :transfers       (delay (runner/runner (str "quorate-transfer-" text) abi/asks-max))
              :threads         (atom [])}))))
 
 (defn- with-questions

@@ -1,6 +1,7 @@
 (ns quorate.impl.node.outcomes
   "Queries the outcome of an entry by its id."
-  (:require [quorate.impl.codec.errors :as errors]
+  (:require [quorate.impl.codec.abi :as abi]
+            [quorate.impl.codec.errors :as errors]
             [quorate.impl.node :as node]
             [quorate.impl.codec.wire :as wire]))
 
@@ -21,7 +22,7 @@
   "`{:outcome :applied|:pending|:never|:unknown}`; `:applied` also has `:index`. Throws ex-info `:raft/invalid` for a malformed id,
   `:raft/shutdown`."
   [rt id]
-  (let [in (wire/buffer (node/control rt wire/op-outcome (id-bytes id)))]
+  (let [in (wire/buffer (node/control rt abi/op-outcome (id-bytes id)))]
     (case (long (.get in))
       1 {:outcome :pending}
       2 {:outcome :applied, :index (.getLong in)}

@@ -8,8 +8,6 @@
 
 (set! *warn-on-reflection* true)
 
-(def ^:const count-max "The most partitions that a store can have." 64)
-
 (defn table
   "A sorted map from each range's first key, in hex, to its partition, given the engine's `pairs`; nil if undivided."
   [pairs]

@@ -4,7 +4,7 @@
 
   What runs for each entry calls methods, not the functions of protocols: the JIT compiles every function on the way with all that it calls."
   (:require [clojure.tools.logging :as log]
-            [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.records :as records]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.machine :as machine]
@@ -27,8 +27,7 @@
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-(def ^:const buffer-bytes-min "Initial size of a poll's buffer." (* 16 1024))
-(def ^:private ^:const buffer-bytes "The size to which it grows under load." (* 1024 1024))
+(def ^:private ^:const buffer-bytes "The size to which a poll's buffer grows under load." (* 1024 1024))
 (def ^:private ^:const poll-wait-ms "How long one poll waits for a record." 1000)
 (def ^:private ^:const retry-wait-ms "Pause after a failed poll, which prevents a busy loop." 100)
 (def ^:private ^:const gathered-max "Size of a batch for the callbacks thread, in objects; each outcome is two. What its callbacks submit is a large batch, see pace.rs." 1024)
@@ -45,7 +44,7 @@
   "Polls `queue` until it is closed. `(acknowledged)` is called before each poll. `(take! buffer n)` gets the n bytes of a poll.
   The last record does not end it: the library frees a session only when a poll of each queue has returned -1 (`Slot::finished`)."
   [handle queue acknowledged take!]
-  (loop [^ByteBuffer buffer (fresh-buffer handle queue buffer-bytes-min)]
+  (loop [^ByteBuffer buffer (fresh-buffer handle queue abi/poll-buffer-bytes-min)]
     (let [n (long (session/poll! handle queue (acknowledged) poll-wait-ms))]
       (cond
         (zero? n)  (recur buffer)
@@ -108,7 +107,7 @@
         (on-ask ticket from question)))))
 
 (defn- poll-events! [{:keys [handle] :as node} outcomes sink]
-  (poll-loop handle wire/events-queue (constantly 0)
+  (poll-loop handle abi/queue-events (constantly 0)
              (fn [buffer n]
                (try (records/dispatch-events! buffer n sink)
                     (finally (answers/settle! node outcomes))))))
@@ -173,7 +172,7 @@
                                  ;; While the node closes, close reports a failure itself.
                                  (when (and failure (not (closed?)))
                                    (log-failure (str "Writing a snapshot failed on " (:name node)) failure))
-                                 (answer-snapshot! node wire/op-snapshot-done ticket failure))))))
+                                 (answer-snapshot! node abi/op-snapshot-done ticket failure))))))
 
 (defn- install-snapshot! [{:keys [machine on-installed ^AtomicLong applied] :as node} ticket index path]
   (let [failure (machine/failure-of #(machine/replace! machine path))]
@@ -181,7 +180,7 @@
       (log-failure (str "Installing the snapshot " path " failed on " (:name node)) failure)
       (.set applied (long index)))
     (on-installed index failure)
-    (answer-snapshot! node wire/op-install-done ticket failure)))
+    (answer-snapshot! node abi/op-install-done ticket failure)))
 
 (defn- gather!
   "Adds an outcome, and passes all on if there are many or the first is old. `since` holds the time of the first one."
@@ -209,7 +208,7 @@
 
 (defn- outcome-of [^Entry entry result]
   (if (identical? machine/result-unknown result)
-    (answers/->Failed (.-sequence entry) errors/timeout-code machine/within-a-snapshot)
+    (answers/->Failed (.-sequence entry) abi/code-timeout machine/within-a-snapshot)
     result))
 
 (defn- apply-sink
@@ -249,7 +248,7 @@
 (defn- poll-applies! [{:keys [handle ^AtomicLong applied on-progress callbacks] :as node}]
   (let [in   (Records.)
         sink (apply-sink node)]
-    (poll-loop handle wire/apply-queue (fn [] (.get applied))
+    (poll-loop handle abi/queue-apply (fn [] (.get applied))
                (fn [buffer n]
                  (runner/expect! callbacks true)
                  (try (records/dispatch-applies! in buffer n sink)

@@ -1,6 +1,7 @@
 (ns quorate.impl.node.rpc
   "Carries out fluree's events, `[operation data callback]`, from `invoke-rpc` or a channel."
   (:require [clojure.tools.logging :as log]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.fluree.channels :as channels]
@@ -79,7 +80,7 @@
     (throw (errors/error :raft/invalid
                          (str "The state of a :state-machine cannot be replaced while the node runs. Close the node, move its "
                               "directory and its state aside, then start it: it rejoins and gets the state from the other servers."))))
-  (node/request! rt wire/rebuild :rebuild (byte-array 0) timeout-ms
+  (node/request! rt abi/kind-rebuild :rebuild (byte-array 0) timeout-ms
                  (fn [payload] (.getLong (wire/buffer payload)))))
 
 (defn- take-snapshot! [rt data callback]

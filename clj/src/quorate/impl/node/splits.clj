@@ -1,6 +1,7 @@
 (ns quorate.impl.node.splits
   "Requests, previews and cancels splits. Keys are in hex; see `quorate.impl.codec.split-keys`."
   (:require [clojure.string :as str]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.split-keys :as split-keys]
             [quorate.impl.codec.wire :as wire]
@@ -29,7 +30,7 @@
 (defn- request! [rt operation k opts decode]
   (in-transaction/check-outside "A split")
   (-> (node/member rt "split the store")
-      (node/request! wire/split operation (body operation k opts) (node/timeout-of rt opts) decode)
+      (node/request! abi/kind-split operation (body operation k opts) (node/timeout-of rt opts) decode)
       (futures/handle #(if %2 (throw (readable %2)) %1))))
 
 (defn check!

@@ -1,6 +1,7 @@
 (ns quorate.impl.node.submissions
   "Submits entries and returns futures of their results."
-  (:require [quorate.impl.node.commands :as commands]
+  (:require [quorate.impl.codec.abi :as abi]
+            [quorate.impl.node.commands :as commands]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.node :as node])
   (:import (quorate.impl Answer)))
@@ -19,7 +20,7 @@
   for the monitor. Throws like [[commands/submit!]], and `:raft/shutdown`."
   ^Answer [rt entry id timeout-ms command-of]
   (let [answer       (node/answer rt)
-        closed-error #(node/closed-error rt (errors/from-code 1 "The node is closed."))]
+        closed-error #(node/closed-error rt (errors/from-code abi/code-closed "The node is closed."))]
     (when (node/closed? rt)
       (throw (closed-error)))
     (commands/submit! rt entry id

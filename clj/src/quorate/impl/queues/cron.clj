@@ -1,6 +1,7 @@
 (ns quorate.impl.queues.cron
   "Compiles five-field cron expressions and time zones to the bit masks and UTC offsets that the engine evaluates."
   (:require [clojure.string :as str]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors])
   (:import (java.time Instant Month Year ZoneId ZoneOffset)
            (java.time.zone ZoneOffsetTransition)
@@ -10,7 +11,6 @@
 (set! *unchecked-math* :warn-on-boxed)
 
 (def ^:private ^:const length-max 1024)
-(def ^:private ^:const transitions-max "The engine's limit." 512)
 (def ^:private ^:const years "How far ahead a zone's transitions are stored." 100)
 
 (def ^:private macros
@@ -109,7 +109,7 @@
     {:offset      (.getTotalSeconds (.getOffset rules (.toInstant start)))
      :transitions (into []
                         (comp (take-while (fn [^ZoneOffsetTransition t] (and t (< (.toEpochSecond t) end))))
-                              (take transitions-max)
+                              (take abi/cron-transitions-max)
                               (map (fn [^ZoneOffsetTransition t]
                                      [(.toEpochSecond t) (.getTotalSeconds (.getOffsetAfter t))])))
                         (iterate #(after (.getInstant ^ZoneOffsetTransition %)) (after (.toInstant start))))}))

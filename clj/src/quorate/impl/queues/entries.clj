@@ -16,6 +16,7 @@
 
   Keys and values are passed as bytes; see `quorate.impl.data.encoded`."
   (:require [quorate.impl.codec :as codec]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.kv-op :as kv-op]
@@ -117,7 +118,7 @@
 (defn ask!
   "Submits the read `request`. Returns a CompletableFuture of `(decode payload)`."
   ^Answer [rt request timeout-ms decode]
-  (node/request! rt wire/read-kind :queues request timeout-ms decode))
+  (node/request! rt abi/kind-read :queues request timeout-ms decode))
 
 (defn get!
   "A CompletableFuture of the entry at the key `k`, or of nil; see [[kv-read/get-answer]]."

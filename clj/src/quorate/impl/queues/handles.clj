@@ -1,13 +1,13 @@
 (ns quorate.impl.queues.handles
   "A process's handles of queues and logs. Equal arguments give the identical handle for as long as the program refers
   to it. A bounded number of them are also kept as *confirmed*: the cluster had their options when they were opened."
+  (:require [quorate.impl.codec.abi :as abi])
   (:import (java.lang.ref WeakReference)
            (java.util LinkedHashMap Map WeakHashMap)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-(def ^:private ^:const targets-max "As many queues and logs as can exist." 4096)
 (def ^:private ^:const variants-max "Confirmed handles per queue or log, with different options." 8)
 
 ;; A handle's *key* is a map of the `:id` of its `catalog/target`, the `:changes` that it makes to the stored options,
@@ -46,7 +46,7 @@
       (if-let [handles (not-empty (vec (f (.get by-id id))))]
         (.put by-id id handles)
         (.remove by-id id))
-      (when (< targets-max (.size by-id))
+      (when (< abi/declared-max (.size by-id))
         (.remove by-id (.next (.iterator (.keySet by-id))))))
     nil))
 

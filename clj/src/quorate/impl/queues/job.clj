@@ -5,6 +5,7 @@
   been redelivered."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.dead-letter :as dead-letter]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.compat.queues :as compat]
@@ -25,7 +26,9 @@
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-(def ^:const background-timeout-ms "How long the engine retries a command that no caller is waiting for." 86400000)
+(def ^:const background-timeout-ms
+  "How long the engine retries a command that no caller is waiting for."
+  abi/timeout-ms-max)
 (def ^:private ^:const resend-ms "Delay before such a command is resubmitted after a failure." 500)
 (def ^:private ^:const reason-chars-max "Longest description of an exception in a dead letter." 8192)
 

@@ -4,6 +4,7 @@
 
   A *source* is `{:using (fn [f] ..) :config map}`, where `:using` calls `f` with an engine handle."
   (:require [quorate.impl.codec :as codec]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.machine :as machine]
@@ -70,7 +71,7 @@
   `native/engine/src/node/apply/history.rs` for the format."
   [handle from to state]
   (let [request (-> (wire/sink) (wire/u64! from) (wire/u64! to) (wire/blob! state) wire/built)
-        payload (session/control handle wire/op-history request)
+        payload (session/control handle abi/op-history request)
         in      (wire/buffer payload)
         state   (wire/take-blob in)]
     {:state   (when (pos? (alength state)) state)
@@ -128,7 +129,7 @@
   "Writes the newest snapshot state at or before `index` to `file`. Returns its index, or nil if there is none."
   [handle index ^File file]
   (let [path   (.getBytes (.getAbsolutePath file) StandardCharsets/UTF_8)
-        answer (session/control handle wire/op-state-before
+        answer (session/control handle abi/op-state-before
                                 (-> (wire/sink) (wire/u64! index) (wire/raw! path) wire/built))]
     (when (pos? (alength answer))
       (.getLong (wire/buffer answer)))))

@@ -11,6 +11,7 @@
   Numbers are big-endian. State hashes are skipped when they would take longer than applying the entries."
   (:require [clojure.java.io :as io]
             [quorate.impl.codec :as codec]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.digests :as digests])
@@ -152,7 +153,7 @@
   (when (= 1 (.readByte in))
     (let [[index term time-ms seed node incarnation number] (vec (repeatedly 7 #(.readLong in)))
           size (.readInt in)
-          _    (when (or (neg? size) (> size (long codec/entry-bytes-max)))
+          _    (when (or (neg? size) (> size abi/entry-bytes-max))
                  (throw (EOFException.)))
           body (byte-array size)]
       (.readFully in body)

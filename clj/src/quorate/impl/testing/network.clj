@@ -5,6 +5,7 @@
   delayed, as TCP does during packet loss. Connections to a node that is down are closed. Each connection uses two
   threads. A client, identified by a symbol, has its own proxy for each server."
   (:require [clojure.tools.logging :as log]
+            [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.threads.interrupts :as interrupts]
             [quorate.impl.threads.runner :as runner])
@@ -16,7 +17,9 @@
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-(def ^:private ^:const hello-bytes-max "The largest handshake frame, including its length prefix." (+ 4096 4))
+(def ^:private ^:const hello-bytes-max
+  "The largest handshake frame, including its length prefix."
+  (+ abi/handshake-frame-bytes-max 4))
 (def ^:private ^:const chunk-bytes (* 64 1024))
 
 (def ^:private ^:const hold-ms

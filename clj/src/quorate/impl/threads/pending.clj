@@ -7,7 +7,8 @@
 
   Tickets of entries are consecutive, so waiters are kept in a ring, at the place of their ticket. If that place is still taken by a very old
   waiter, the new one goes into a map."
-  (:require [quorate.impl.codec.errors :as errors]
+  (:require [quorate.impl.codec.abi :as abi]
+            [quorate.impl.codec.errors :as errors]
             [quorate.impl.reloadable :refer [definterface-once defprotocol-once deftype-once]])
   (:import (java.util.concurrent ConcurrentHashMap)
            (java.util.concurrent.atomic AtomicBoolean AtomicLong AtomicLongArray AtomicReferenceArray)
@@ -18,9 +19,9 @@
 (set! *unchecked-math* :warn-on-boxed)
 
 (def ^:const waiting-max
-  "Submissions of one node whose callback has not run yet. The engine's own limit (IN_FLIGHT_MAX in limits.rs) counts until its answer, this
-  one until the end of the callback, so that a blocking callback cannot accumulate unlimited answers."
-  65536)
+  "Submissions of one node whose callback has not run yet. The engine's own limit counts until its answer, this one
+  until the end of the callback, so that a blocking callback cannot accumulate unlimited answers."
+  abi/in-flight-max)
 
 (defprotocol-once Waiter
   "Waits for one answer. Exactly one of these is called, once, on the callbacks thread."

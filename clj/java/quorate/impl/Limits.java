@@ -1,0 +1,12 @@
+// Generated; do not edit. To regenerate:
+//   QUORATE_REGENERATE=1 cargo test --profile checks -p quorate-bridge --test bindings
+package quorate.impl;
+
+/** The engine's limits. They are declared and documented in {@code native/engine/src/base/limits.rs}. */
+public final class Limits {
+    public static final int BUNDLE_BYTES_MAX = 16384;
+    public static final int TIMEOUT_MS_MAX = 86400000;
+
+    private Limits() {
+    }
+}

@@ -1,0 +1,139 @@
+;; Generated; do not edit. To regenerate:
+;;   QUORATE_REGENERATE=1 cargo test --profile checks -p quorate-bridge --test bindings
+(ns quorate.impl.codec.abi
+  "The engine's numbers and limits. They are declared and documented in `native/engine/src`.")
+
+;; Kind in session.rs
+(def ^:const kind-command 1)
+(def ^:const kind-read 2)
+(def ^:const kind-barrier 3)
+(def ^:const kind-membership 4)
+(def ^:const kind-snapshot 5)
+(def ^:const kind-ask 6)
+(def ^:const kind-rebuild 7)
+(def ^:const kind-move 8)
+(def ^:const kind-backup 9)
+(def ^:const kind-member-reports 10)
+(def ^:const kind-compact 20)
+(def ^:const kind-recover-partition 22)
+(def ^:const kind-split 21)
+
+;; Op in session.rs
+(def ^:const op-status 1)
+(def ^:const op-outcome 2)
+(def ^:const op-snapshot-done 3)
+(def ^:const op-install-done 4)
+(def ^:const op-watch 5)
+(def ^:const op-unwatch 6)
+(def ^:const op-metrics 7)
+(def ^:const op-identity 8)
+(def ^:const op-answered 9)
+(def ^:const op-deliver 10)
+(def ^:const op-gather 11)
+(def ^:const op-digested 12)
+(def ^:const op-session-left 13)
+(def ^:const op-history 14)
+(def ^:const op-state-before 15)
+(def ^:const op-snapshot-path 16)
+(def ^:const op-explain 21)
+(def ^:const op-submit-all 22)
+(def ^:const op-hand-over 30)
+(def ^:const op-advertise 24)
+(def ^:const op-progress 40)
+(def ^:const op-verify 17)
+(def ^:const op-describe 18)
+(def ^:const op-recover 19)
+(def ^:const op-restore 20)
+(def ^:const op-confirm-copy 23)
+(def ^:const op-parameters 25)
+(def ^:const op-results 26)
+(def ^:const op-try-read 27)
+(def ^:const op-catch-up 28)
+
+;; Consistency in session.rs
+(def ^:const consistency-linearizable 0)
+(def ^:const consistency-lease 1)
+(def ^:const consistency-local 2)
+
+;; Queue in session.rs
+(def ^:const queue-events 1)
+(def ^:const queue-apply 2)
+
+;; EventRecord in records.rs
+(def ^:const event-completion 1)
+(def ^:const event-leader 2)
+(def ^:const event-log 3)
+(def ^:const event-watch 4)
+(def ^:const event-closed 5)
+(def ^:const event-datagram 6)
+(def ^:const event-ask 7)
+(def ^:const event-routes 8)
+
+;; ApplyRecord in records.rs
+(def ^:const apply-entry 1)
+(def ^:const apply-snapshot 2)
+(def ^:const apply-install 3)
+(def ^:const apply-closed 4)
+(def ^:const apply-digest 5)
+
+;; base/limits.rs
+(def ^:const asks-max 64)
+(def ^:const ask-answer-bytes-max 67107840)
+(def ^:const client-session-ms-max 300000)
+(def ^:const cron-transitions-max 512)
+(def ^:const declared-max 4096)
+(def ^:const entry-bytes-max 8388608)
+(def ^:const handshake-frame-bytes-max 4096)
+(def ^:const in-flight-max 65536)
+(def ^:const key-bytes-max 65536)
+(def ^:const partitions-max 64)
+(def ^:const poll-buffer-bytes-min 16384)
+(def ^:const scan-entries-max 4096)
+(def ^:const session-ms 10000)
+(def ^:const watches-max 16384)
+(def ^:const timeout-ms-max 86400000)
+
+;; Code in base/error.rs
+(def ^:const code-closed 1)
+(def ^:const code-invalid 2)
+(def ^:const code-overloaded 3)
+(def ^:const code-too-large 4)
+(def ^:const code-timeout 5)
+(def ^:const code-not-leader 6)
+(def ^:const code-unavailable 7)
+(def ^:const code-state-machine 8)
+(def ^:const code-io 9)
+(def ^:const code-corrupt 10)
+(def ^:const code-refused 11)
+(def ^:const code-locked 12)
+(def ^:const code-address-in-use 13)
+(def ^:const code-membership 14)
+(def ^:const code-compacted 15)
+(def ^:const code-internal 16)
+(def ^:const code-no-number 17)
+(def ^:const code-cross-partition 18)
+(def ^:const code-denied 19)
+(def ^:const code-moved 20)
+(def ^:const code-busy 21)
+
+(def error-keywords
+  "The `:error` of each code."
+  {code-closed :raft/shutdown
+   code-invalid :raft/invalid
+   code-overloaded :raft/overloaded
+   code-too-large :raft/too-large
+   code-timeout :raft/command-timeout
+   code-not-leader :raft/not-leader
+   code-unavailable :raft/unavailable
+   code-state-machine :raft/state-machine
+   code-io :raft/io
+   code-corrupt :raft/corrupt
+   code-refused :raft/refused
+   code-locked :raft/locked
+   code-address-in-use :raft/address-in-use
+   code-membership :raft/membership
+   code-compacted :raft/compacted
+   code-internal :raft/internal
+   code-no-number :data/no-number
+   code-cross-partition :raft/cross-partition
+   code-denied :raft/denied})
