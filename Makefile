@@ -1,111 +1,119 @@
 # A command that lacks a tool names it and stops. `make deps` installs missing Debian packages.
-.PHONY: help deps build servers test test-clients test-released test-console openapi test-deployments test-packages test-platforms verify fix repl demo cluster jar dist clean bench profile bench-report bench-drop-in bench-coordination bench-clients bench-store bench-ycsb scale powercut torture damage eio full soak fuzz verify-data sim mutants upgrade model history growth churn
+.PHONY: $(shell sed -n 's/^\([a-z-]*\):.*/\1/p' Makefile)
 .DEFAULT_GOAL := help
+LONG_TEST = QUORATE_TEST_SECONDS=7200 dev/test.sh only
 
-help:    ## list the commands
-	@sed -n 's/^\([a-z-]*\): .*## \(.*\)/make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 20
-deps:    ## check for Leiningen, ring, a C compiler and curl; install missing packages (Debian)
-	@dev/deps.sh
-build: deps    ## build the native library and the Java classes
-	@lein do native-library, javac
-servers:    ## build everything that `lein ring server` needs
-	@dev/build-servers.sh
-test:    ## run all tests; the last line counts passed, failed and skipped ones
-	@dev/test.sh
-test-clients: deps    ## run the kv, data, lock, queue, log and model tests through clients: ON="embedded partitioned server"
-	@lein run -m quorate.connect.suites $(ON)
-test-released:    ## run the tests and examples of earlier releases against the current jars: RELEASE="0.3.0 0.4.0" ONLY=regex
-	@dev/deps.sh tests && tests/compatibility/run.sh $(RELEASE)
-test-deployments: deps    ## run the systemd, Compose and Kubernetes files as local processes, with rolling restarts under load
-	@QUORATE_ALL_DEPLOYMENTS=1 tests/cluster/run.sh quorate.cluster.deployment-test
-test-packages:    ## get Quorate in each way there is, from empty folders: deps.edn, Leiningen, Maven, Gradle (3 minutes after `make jar`)
-	@dev/deps.sh packages
-	@tests/packages/run.sh
-test-platforms: deps    ## test the libraries for other platforms with emulators (5 minutes after `make dist`): JVMS="more programs java"
-	@tests/platforms/run.sh $(JVMS)
-verify: deps    ## check format, lints, reflection and docs; changes no file
-	@dev/verify.sh
-fix: deps    ## format the Rust sources and apply clippy's automatic fixes
-	@dev/fix.sh
-repl: build    ## a REPL with dev/user.clj: (go) starts three nodes
-	@lein repl
+# `make help` lists the targets described after two hashes, `make help-all` also those after one.
+help:
+	@sed -n 's/^\([a-z-]*\): .* ## \(.*\)/make \1\t\2/p' Makefile | expand -t 22
 demo: servers    ## start three servers and show a failover, a lost quorum, a replaced disk and a client
 	@dev/demo.sh
 cluster: servers    ## run three servers on ports 3000, 4000 and 5000 (clients: 23000, 24000, 25000) until Ctrl-C
 	@dev/cluster.sh
+repl: build    ## a REPL with dev/user.clj: (go) starts three nodes
+	@lein repl
+test:    ## test every feature, in about five minutes after the build; any single test: ONLY=quorate.kv-test
+	@dev/test.sh $(if $(ONLY),only $(foreach name,$(ONLY),'$(name)'),quick)
+verify: deps    ## check format, lints, reflection and docs; changes no file
+	@dev/verify.sh
+ci:    ## run all tests and the linters, as CI does
+	@.ci/run
+release-check:    ## run everything long, for hours: PARTS="seeds mutants torture disks models fuzz upgrades ..."
+	@dev/release-check.sh $(PARTS)
+bench:    ## run the benchmarks and write target/bench/report.md: PARTS="floor engine ..." QUICK=1 LONG=1
+	@PARTS="$(PARTS)" QUICK="$(QUICK)" LONG="$(LONG)" dev/bench.sh
 jar: deps    ## build the jars for other projects, fully optimised, with the native library of this machine
 	@dev/jar.sh
 dist: deps    ## build the jar and the archive for Linux and macOS on x86-64 and ARM64, over an hour the first time: PLATFORMS="linux-x86_64 ..."
 	@PLATFORMS="$(PLATFORMS)" dev/release.sh
-clean: deps    ## delete all build output
+help-all:    ## list the other targets, such as the parts of release-check
+	@sed -n 's/^\([a-z-]*\): .* # \(.*\)/make \1\t\2/p' Makefile | expand -t 26
+
+deps:    # check for Leiningen, ring, a C compiler and curl; install missing packages (Debian)
+	@dev/deps.sh
+build: deps    # build the native library and the Java classes
+	@lein do native-library, javac
+servers:    # build everything that `lein ring server` needs
+	@dev/build-servers.sh
+test-clients:    # run the kv, data, lock, queue, log and model tests through clients: ON="embedded partitioned server"
+	@dev/test.sh only $(addprefix clients/,$(or $(ON),embedded partitioned server))
+test-released:    # run the tests and examples of earlier releases against the current jars: RELEASE="0.3.0 0.4.0" ONLY=regex
+	@dev/deps.sh ci && tests/compatibility/run.sh $(RELEASE)
+test-deployments: deps    # run the systemd, Compose and Kubernetes files as local processes, with rolling restarts under load
+	@QUORATE_ALL_DEPLOYMENTS=1 $(LONG_TEST) quorate.cluster.deployment-test
+test-packages:    # get Quorate in each way there is, from empty folders: deps.edn, Leiningen, Maven, Gradle (3 minutes after `make jar`)
+	@dev/deps.sh packages
+	@tests/packages/run.sh
+test-platforms: deps    # test the libraries for other platforms with emulators (5 minutes after `make dist`): JVMS="more programs java"
+	@tests/platforms/run.sh $(JVMS)
+fix: deps    # format the Rust sources and apply clippy's automatic fixes
+	@dev/fix.sh
+clean: deps    # delete all build output
 	@lein clean && cargo clean
-upgrade: deps    ## upgrade three servers of an earlier release one by one, under load, beside old and new clients: FROM=0.4.0
+upgrade: deps    # upgrade three servers of an earlier release one by one, under load, beside old and new clients: FROM=0.4.0
 	@dev/upgrade.sh "$(FROM)"
-model: deps    ## check queues, logs, locks and atoms against a model, under random faults: SEEDS=30 FROM=1 STEPS=500
+model: deps    # check queues, logs, locks and atoms against a model, under random faults: SEEDS=30 FROM=1 STEPS=500
 	@lein run -m quorate.model $(or $(FROM),1) $(or $(SEEDS),30) $(or $(STEPS),500)
-history: deps    ## check transactions, cached reads and locks of the JVM APIs under faults: SEEDS=10 FROM=1 PHASES=10
+history: deps    # check transactions, cached reads and locks of the JVM APIs under faults: SEEDS=10 FROM=1 PHASES=10
 	@lein run -m quorate.history $(or $(FROM),1) $(or $(SEEDS),10) $(or $(PHASES),10)
-growth: deps    ## run a bank through clients while its store grows to eight partitions on five servers, with crashes
+growth: deps    # run a bank through clients while its store grows to eight partitions on five servers, with crashes
 	@lein run -m quorate.growth
-openapi: deps    ## test the OpenAPI description with schemathesis and a generated client: EXAMPLES=20 SEED=1
+openapi: deps    # test the OpenAPI description with schemathesis and a generated client: EXAMPLES=20 SEED=1
 	@tests/openapi/install.sh
-	@QUORATE_OPENAPI_EXAMPLES=$(or $(EXAMPLES),20) QUORATE_OPENAPI_SEED=$(or $(SEED),1) lein test :only quorate.ring.openapi-test
-test-console: deps    ## browse a large store in Chromium: KEYS=1000000
-	@dev/deps.sh tests && QUORATE_CONSOLE_KEYS=$(or $(KEYS),1000000) lein test :only quorate.console.data-test/large-stores-cost-no-more
-scale: deps    ## scale from 2 to 50 client processes and back, also by kill -9; no write may fail (8 GB of memory)
-	@QUORATE_FULL_SCALE=1 tests/cluster/run.sh quorate.cluster.scaling-test
+	@QUORATE_OPENAPI_EXAMPLES=$(or $(EXAMPLES),20) QUORATE_OPENAPI_SEED=$(or $(SEED),1) $(LONG_TEST) quorate.ring.openapi-test
+test-console: deps    # browse a large store in Chromium: KEYS=1000000
+	@dev/deps.sh ci && QUORATE_CONSOLE_KEYS=$(or $(KEYS),1000000) $(LONG_TEST) quorate.console.data-test/large-stores-cost-no-more
+scale: deps    # scale from 2 to 50 client processes and back, also by kill -9; no write may fail (8 GB of memory)
+	@QUORATE_FULL_SCALE=1 $(LONG_TEST) quorate.cluster.scaling-test
 # A fixed, pre-touched heap leaves native memory as the only thing that can change the RSS.
-churn: deps    ## create and delete queues, atoms and clients, and check that memory stays flat: COUNT=100000
+churn: deps    # create and delete queues, atoms and clients, and check that memory stays flat: COUNT=100000
 	@JVM_OPTS="-Xms256m -Xmx256m -XX:+AlwaysPreTouch -XX:TieredStopAtLevel=1" lein run -m quorate.churn $(or $(COUNT),100000)
 	@QUORATE_CLIENT_CHURN=$(or $(COUNT),100000) cargo test --locked --profile checks -p quorate-engine --test node short_lived_clients
-bench:    ## run the benchmarks and write target/bench/report.md: PARTS="floor engine ..." QUICK=1 LONG=1
-	@PARTS="$(PARTS)" QUICK="$(QUICK)" LONG="$(LONG)" dev/bench.sh
-bench-report:    ## write the report again from the last measurements
+bench-report:    # write the report again from the last measurements
 	@cargo run --quiet --locked --release -p quorate-bench -- report
-bench-drop-in: deps    ## benchmark a fluree/raft-style state machine on three nodes in one JVM, with both transports
+bench-drop-in: deps    # benchmark a fluree/raft-style state machine on three nodes in one JVM, with both transports
 	@QUORATE_PROFILE=release lein with-profile +bench run -m drop-in
-bench-coordination:    ## compare locks, queues and atoms with ZooKeeper and Curator (4 minutes): QUICK=1
+bench-coordination:    # compare locks, queues and atoms with ZooKeeper and Curator (4 minutes): QUICK=1
 	@benches/coordination/run.sh $(if $(QUICK),--quick)
-bench-clients:    ## compare clients with jetcd and Curator (6 minutes): QUICK=1 SYSTEMS=quorate ONLY=put-64,put-1,get-64,idle
+bench-clients:    # compare clients with jetcd and Curator (6 minutes): QUICK=1 SYSTEMS=quorate ONLY=put-64,put-1,get-64,idle
 	@benches/clients/run.sh $(if $(QUICK),--quick) $(if $(SYSTEMS),--systems $(SYSTEMS)) $(if $(ONLY),--only $(ONLY))
-bench-store:    ## compare sled and fjall with release 0.3.0: QUICK=1 SYSTEMS=fjall,sled,0.3.0 ONLY=get,load,growth,delete,restart
+bench-store:    # compare sled and fjall with release 0.3.0: QUICK=1 SYSTEMS=fjall,sled,0.3.0 ONLY=get,load,growth,delete,restart
 	@benches/store/run.sh $(if $(QUICK),--quick) $(if $(SYSTEMS),--systems $(SYSTEMS)) $(if $(ONLY),--only $(ONLY))
-bench-ycsb:    ## run YCSB on both stores and on etcd: QUICK=1 SYSTEMS=fjall,sled,etcd ONLY=A,B,C,E
+bench-ycsb:    # run YCSB on both stores and on etcd: QUICK=1 SYSTEMS=fjall,sled,etcd ONLY=A,B,C,E
 	@benches/ycsb/run.sh $(if $(QUICK),--quick) $(if $(SYSTEMS),--systems $(SYSTEMS)) $(if $(ONLY),--only $(ONLY))
-profile: deps    ## optional, before `make jar` or `make dist`: record a profile for profile-guided optimization (20 minutes)
+profile: deps    # optional, before `make jar` or `make dist`: record a profile for profile-guided optimization (20 minutes)
 	@dev/profile.sh
-verify-data:    ## check the data directory of a stopped node: DIR=
+verify-data:    # check the data directory of a stopped node: DIR=
 	@cargo run --quiet --locked --release -p quorate-cli -- verify "$(DIR)"
 
 CRASH = cargo build --locked --profile checks -p quorate-crash && target/checks/crash
-powercut:    ## cut the power of real disks under load (root): CYCLES=100 LEVEL=1 or 2, PARTITIONS=0 SEED=
+powercut:    # cut the power of real disks under load (root): CYCLES=100 LEVEL=1 or 2, PARTITIONS=0 SEED=
 	@$(CRASH) powercut --cycles $(or $(CYCLES),100) --level $(or $(LEVEL),1) --partitions $(or $(PARTITIONS),0) $(if $(SEED),--seed $(SEED))
-fuzz:    ## feed malformed input to everything that parses bytes: SECONDS=60 for each parser, SEED=
+fuzz:    # feed malformed input to everything that parses bytes: SECONDS=60 for each parser, SEED=
 	@QUORATE_FUZZ_SECONDS=$(or $(SECONDS),60) $(if $(SEED),QUORATE_FUZZ_SEED=$(SEED)) cargo test --locked --profile checks \
 	  -p quorate-engine -p quorate-bridge --lib --test fuzz -- fuzz --show-output
-torture:    ## kill, pause, isolate and wipe nodes and split the store, then check the histories: MINUTES=5 SEED= CLIENTS= KEYS= KILLS=percent SPLITS=percent
+torture:    # kill, pause, isolate and wipe nodes and split the store, then check the histories: MINUTES=5 SEED= CLIENTS= KEYS= KILLS=percent SPLITS=percent
 	@$(CRASH) torture --minutes $(or $(MINUTES),5) $(if $(SEED),--seed $(SEED)) $(if $(CLIENTS),--clients $(CLIENTS)) \
 	    $(if $(KEYS),--keys $(KEYS)) $(if $(KILLS),--kills $(KILLS)) $(if $(SPLITS),--splits $(SPLITS))
-eio:    ## make a node's log, store and snapshots fail with I/O errors (strace): CYCLES=12 SEED=
+eio:    # make a node's log, store and snapshots fail with I/O errors (strace): CYCLES=12 SEED=
 	@$(CRASH) eio --cycles $(or $(CYCLES),12) $(if $(SEED),--seed $(SEED))
-full:    ## fill a node's disk and free it again (root): CYCLES=10 SEED=
+full:    # fill a node's disk and free it again (root): CYCLES=10 SEED=
 	@$(CRASH) full --cycles $(or $(CYCLES),10) $(if $(SEED),--seed $(SEED))
-soak:    ## run three nodes under full load and check that memory and disk stay bounded: MINUTES=10
+soak:    # run three nodes under full load and check that memory and disk stay bounded: MINUTES=10
 	@$(CRASH) soak --minutes $(or $(MINUTES),10)
-damage:    ## damage files of stopped nodes and restart them: ALONE=200 THREE=50 SEED=
+damage:    # damage files of stopped nodes and restart them: ALONE=200 THREE=50 SEED=
 	@$(CRASH) damage --alone $(or $(ALONE),200) --among-three $(or $(THREE),50) $(if $(SEED),--seed $(SEED))
 
 SIM = cargo run --locked --profile $(or $(PROFILE),checks) -p quorate-simulation
-sim:    ## run simulated clusters, one for each seed, on two threads: SEEDS=1000 FROM=1 PARTITIONS=1 SPLITS=1 OPERATOR=1 QUEUES=1 CLIENTS=1 PROFILE=release
+sim:    # run simulated clusters, one for each seed, on two threads: SEEDS=1000 FROM=1 PARTITIONS=1 SPLITS=1 OPERATOR=1 QUEUES=1 CLIENTS=1 PROFILE=release
 	@$(SIM) -- run --seeds $(or $(SEEDS),1000) --from $(or $(FROM),1) $(if $(PARTITIONS),--partitions) $(if $(SPLITS),--splits) $(if $(OPERATOR),--operator) $(if $(QUEUES),--queues) $(if $(CLIENTS),--clients)
-mutants:    ## plant known defects and see how soon the simulation finds each: ONLY=number FROM=number SEEDS=2000
+mutants:    # plant known defects and see how soon the simulation finds each: ONLY=number FROM=number SEEDS=2000
 	@$(SIM) --features planted -- mutants --seeds $(or $(SEEDS),2000) $(if $(ONLY),--only $(ONLY)) $(if $(FROM),--from $(FROM))
 
-.PHONY: partitions bench-partitions
 BENCH = cargo run --quiet --locked --profile $(or $(PROFILE),release) -p quorate-bench --
-partitions:    ## load five nodes, then kill, add and drain one under load and check every key: KEYS=10000000 PARTITIONS=32
+partitions:    # load five nodes, then kill, add and drain one under load and check every key: KEYS=10000000 PARTITIONS=32
 	@$(BENCH) partitions $(if $(KEYS),--keys $(KEYS)) $(if $(PARTITIONS),--partitions $(PARTITIONS))
-bench-partitions:    ## measure what partitions cost: ONLY=idle,puts,quiet,latency,failover,split,transactions,servers ROUNDS=3 SECONDS=2 BYTES=128 COUNTS=0,32 WRITERS=256 KEYS=150000 AGAINST=program
+bench-partitions:    # measure what partitions cost: ONLY=idle,puts,quiet,latency,failover,split,transactions,servers ROUNDS=3 SECONDS=2 BYTES=128 COUNTS=0,32 WRITERS=256 KEYS=150000 AGAINST=program
 	@$(BENCH) partition-costs $(if $(ONLY),--only $(ONLY)) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(SECONDS),--seconds $(SECONDS)) \
 	    $(if $(BYTES),--bytes $(BYTES)) $(if $(COUNTS),--counts $(COUNTS)) $(if $(WRITERS),--writers $(WRITERS)) \
 	    $(if $(KEYS),--keys $(KEYS)) $(if $(AGAINST),--against "$(AGAINST)")

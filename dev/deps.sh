@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Checks for the tools that the build needs, and with the argument "tests" or "packages" for those of `make test` or `make test-packages`.
+# Checks for the tools that the build needs, and with the argument "ci" or "packages" for those of `make ci` or `make test-packages`.
 # Installs missing Debian packages as root or with sudo, and names everything else.
 set -euo pipefail
 
@@ -29,14 +29,14 @@ missing_packages() {
         command -v mvn >/dev/null || echo maven
         command -v gradle >/dev/null || echo gradle
     fi
-    [ "$purpose" = tests ] || return 0
+    [ "$purpose" = ci ] || return 0
     # For tests/stock-ring on Debian machines that cannot reach Clojars. Elsewhere Leiningen downloads Ring.
     if command -v apt-get >/dev/null; then
         [ -d $maven_repo/ring/ring-core ] || echo libring-core-clojure
         [ -d $maven_repo/ring/ring-jetty-adapter ] || echo libring-jetty-adapter-clojure
     fi
-    [ -z "${VERIFY:-}" ] || command -v gofmt >/dev/null || echo golang-go
-    [ -z "${VERIFY:-}" ] || command -v npm >/dev/null || echo npm
+    command -v gofmt >/dev/null || echo golang-go
+    command -v npm >/dev/null || echo npm
     command -v openssl >/dev/null || echo openssl
     command -v shellcheck >/dev/null || echo shellcheck
     command -v mypy >/dev/null || echo mypy
@@ -116,7 +116,6 @@ install_typescript() {
 }
 
 check_toolchains
-[ -z "${VERIFY:-}" ] || install_biome
 missing=$(missing_packages)
 if [ -n "$missing" ]; then
     # shellcheck disable=SC2086  # a list of package names
@@ -124,7 +123,9 @@ if [ -n "$missing" ]; then
     still=$(missing_packages)
     [ -z "$still" ] || fail "Still missing after the installation: ${still//$'\n'/ }"
 fi
-[ "$purpose" != tests ] || install_promtool
-[ "$purpose" != tests ] || "$(dirname "$0")/../tests/openapi/install.sh"
-[ "$purpose" != tests ] || extract nginx usr/sbin/nginx
-[ "$purpose" != tests ] || [ -z "${VERIFY:-}" ] || install_typescript
+[ "$purpose" = ci ] || exit 0
+install_biome
+install_promtool
+install_typescript
+extract nginx usr/sbin/nginx
+"$(dirname "$0")/../tests/openapi/install.sh"

@@ -15,12 +15,12 @@ trap 'rm -rf "$classes"' EXIT
 
 # check NAME COMMAND...: shows the command's output only if it fails.
 check() {
-    local name=$1 output
+    local name=$1 began=$SECONDS output
     shift
     if output=$("$@" 2>&1 </dev/null); then
-        printf 'ok      %s\n' "$name"
+        printf 'PASS %s (%d s)\n' "$name" $((SECONDS - began))
     else
-        printf 'FAILED  %s\n%s\n' "$name" "$output"
+        printf 'FAIL %s\n%s\n' "$name" "$output"
         failed+=("$name")
     fi
 }
@@ -102,19 +102,19 @@ go_format() {
 
 # check_with PROGRAM COMMAND...: a check named after a program, which may be missing.
 check_with() {
-    if command -v "$1" >/dev/null; then check "$@"; else printf 'skipped %s (not installed)\n' "$1"; fi
+    if command -v "$1" >/dev/null; then check "$@"; else printf 'SKIP %s is not installed\n' "$1"; fi
 }
 
 rust() {
     if cargo fmt --version >/dev/null 2>&1; then
         check "cargo fmt" cargo fmt --all --check
     else
-        printf 'skipped cargo fmt (not installed)\n'
+        printf 'SKIP cargo fmt is not installed\n'
     fi
     if cargo clippy --version >/dev/null 2>&1; then
         check clippy cargo clippy --locked --profile checks --workspace --all-targets --all-features -- -D warnings
     else
-        printf 'skipped clippy (not installed)\n'
+        printf 'SKIP clippy is not installed\n'
     fi
     check rustdoc rustdoc_warnings
     check "the engine does not use jni" engine_without_jni
@@ -128,7 +128,7 @@ others() {
     check "lines of at most 120 columns" line_lengths
     # Optional: neither Debian nor conda-forge packages it.
     [ -z "${CLJ_KONDO:-}" ] || check clj-kondo clj-kondo --lint clj tests
-    check_with shellcheck shellcheck -x .ci/run bin/* dev/*.sh dev/platforms/*.sh tests/*.sh tests/*/*.sh benches/*.sh benches/*/*.sh
+    check_with shellcheck shellcheck -x .ci/run bin/* dev/*.sh dev/*/*.sh tests/*.sh tests/*/*.sh benches/*.sh benches/*/*.sh
     check_with biome console_lints
     check_with tsc console_types
     check_with gofmt go_format

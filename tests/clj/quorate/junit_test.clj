@@ -2,7 +2,7 @@
   "The JUnit tests of tests/java pass, as does the one in docs/testing.md, and the extension closes its clusters."
   (:require [clojure.core.async] ; or the first state machine loads it within a JUnit timeout
             [clojure.java.io :as io]
-            [clojure.test :refer [deftest is]]
+            [clojure.test :refer [deftest is use-fixtures]]
             [quorate.clusters :as clusters]
             [quorate.raft :as raft])
   (:import (java.io ByteArrayOutputStream File)
@@ -59,18 +59,24 @@
      (let [file (doto (io/file directory (str class-name ".java")) (spit code))]
        (outcome ((compile! directory [file]) class-name))))))
 
-(deftest the-java-api-does-what-it-says
-  (clusters/with-directory
-   (fn [directory]
-     (let [files      (sort (filter #(.isFile ^File %) (file-seq (io/file "tests/java"))))
-           load-class (compile! directory files)]
-       (doseq [^File file files
-               :let       [[_ tests] (re-matches #"(.*Test)\.java" (.getName file))]
-               :when      tests
-               ;; Counted in the source, so that a test that JUnit does not discover fails the comparison.
-               :let       [n (count (re-seq #"(?m)^\s*@Test\b" (slurp file)))]]
-         (is (pos? n) tests)
-         (is (= [n []] (outcome (load-class (str "quorate.java." tests)))) tests))))))
+(def ^:private sources (sort (filter #(.isFile ^File %) (file-seq (io/file "tests/java")))))
+
+(def ^:private ^:dynamic *load-class* nil)
+
+(use-fixtures :once (fn [tests]
+                      (clusters/with-directory #(binding [*load-class* (compile! % sources)] (tests)))))
+
+(defn- check-class [^File file class-name]
+  ;; Counted in the source, so that a test that JUnit does not discover fails the comparison.
+  (let [n (count (re-seq #"(?m)^\s*@Test\b" (slurp file)))]
+    (is (pos? n))
+    (is (= [n []] (outcome (*load-class* (str "quorate.java." class-name)))))))
+
+;; One test for each class, so that it can be selected and timed: quorate.junit-test/LocksTest.
+(doseq [^File file sources
+        :let       [[_ class-name] (re-matches #"(.*Test)\.java" (.getName file))]
+        :when      class-name]
+  (intern *ns* (with-meta (symbol class-name) {:test #(check-class file class-name)})))
 
 (deftest the-junit-test-of-the-page-passes
   (let [[_ code] (re-find #"(?s)```java\n(.*?)```" (slurp "docs/testing.md"))]

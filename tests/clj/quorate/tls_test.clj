@@ -5,7 +5,8 @@
             [clojure.string :as str]
             [clojure.test :refer [deftest is testing]]
             [quorate.clusters :as clusters :refer [eventually]]
-            [quorate.raft :as raft])
+            [quorate.raft :as raft]
+            [quorate.skips :as skips])
   (:import (clojure.lang ExceptionInfo)
            (java.io File IOException)
            (java.net InetAddress Socket)))
@@ -35,7 +36,7 @@
        (let [certificates (io/file directory "certificates")]
          (make-certificates certificates)
          (f directory certificates))))
-    (println "skipped: openssl is not installed")))
+    (skips/skip! "openssl is not installed")))
 
 (defn- files [certificates server]
   {:cert (io/file certificates (str server ".pem")), :key (str (io/file certificates (str server ".key"))), :ca (io/file certificates "ca.pem")})

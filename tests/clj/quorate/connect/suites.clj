@@ -1,5 +1,5 @@
 (ns quorate.connect.suites
-  "Runs the kv, data, lock, queue and log suites and the model test through clients; see `make test-clients`.
+  "Runs the tests of the namespaces in suites.edn through clients; see `make test-clients`.
 
   Wherever a test would get a member's store, it gets a client with that member's name and settings, connected to all
   servers. The two share their fate, as if they ran on one machine: closing, killing or isolating one does the same to
@@ -18,15 +18,6 @@
             [quorate.test :as qt]))
 
 (set! *warn-on-reflection* true)
-
-(def namespaces
-  '[quorate.kv-test quorate.kv-matrix-test quorate.kv-lifecycle-test
-    quorate.data-test quorate.data-cluster-test quorate.data-fairness-test quorate.data-lifecycle-test
-    quorate.data-properties-test
-    quorate.locks-test quorate.lock-lifecycle-test
-    quorate.queues-test quorate.queues.management-test quorate.queues.ownership-test quorate.schedules-test
-    quorate.logs-test quorate.log-lifecycle-test quorate.log-readers-test
-    quorate.model-test])
 
 (def ^:private runtime :quorate.raft/runtime)
 (def ^:private handle (comp :handle runtime))
@@ -126,18 +117,3 @@
       (with-redefs-fn (replacements topology pairs) #(test/test-vars vars))
       (test/is (seq @pairs) "the suite used a client")
       (test/is (every? (comp node/closed? runtime :client) (vals @pairs))))))
-
-(defn run-suite! [topology suite]
-  (require suite)
-  (run-vars! topology (remove (comp :members-only meta) (vals (ns-interns suite)))))
-
-(defn -main
-  "Takes the topologies; by default, all three."
-  [& topologies]
-  (binding [test/*report-counters* (ref test/*initial-report-counters*)]
-    (doseq [topology (or (seq (map keyword topologies)) [:embedded :partitioned :server])
-            suite    namespaces]
-      (println "Testing" suite "through clients of" topology)
-      (run-suite! topology suite))
-    (test/do-report (assoc @test/*report-counters* :type :summary))
-    (System/exit (if (test/successful? @test/*report-counters*) 0 1))))

@@ -13,6 +13,7 @@
             [quorate.locks :as locks]
             [quorate.queues :as q]
             [quorate.ring.api :as api]
+            [quorate.skips :as skips]
             [quorate.test :as qt]))
 
 (set! *warn-on-reflection* true)
@@ -166,7 +167,7 @@
 
 (deftest behind-nginx-and-on-a-phone
   (if-not nginx/program
-    (println "skipped: nginx is not installed")
+    (skips/skip! "nginx is not installed")
     (with-server [store server :admin-token api/admin]
       (doseq [line ["PUT /a/b" "POST /_logs/events" "POST /_locks/nightly?ttl=9000"]]
         (api/call server line :body (str/join (repeat 50 "wide"))))

@@ -10,6 +10,7 @@
             [quorate.ring :as ring]
             [quorate.ring.api :as api :refer [with-server]]
             [quorate.ring.openapi :as openapi]
+            [quorate.skips :as skips]
             [quorate.test :as qt])
   (:import (java.io Closeable File)))
 
@@ -92,7 +93,7 @@
                     (shell/with-sh-dir directory (apply shell/sh (absolute "target/openapi/bin" tool) arguments)))]
               (is (= 0 exit) (str/replace (str out err) #"\n\s*\n" "\n"))
               out)))))
-    (println "skipped: schemathesis is not installed; run tests/openapi/install.sh")))
+    (skips/skip! "schemathesis is not installed; run tests/openapi/install.sh")))
 
 (deftest every-operation-succeeds-as-described
   (with-tools

@@ -1,0 +1,54 @@
+# shellcheck shell=bash disable=SC2154  # dev/test.sh sets $run, $tier, $limit_s and $short_jvm
+# Builds the classes, and runs quorate.test-runner. Leiningen takes seconds to start, so its answers are kept.
+
+# Three lines: the archive of the server's classes, the server's class path, and that of the tests.
+classes=target/tests/classes
+
+classes_are_current() {
+    [ -s $classes ] && [ -z "$(find clj examples project.clj dev/lein -newer $classes -print -quit)" ] &&
+        [ -e "$(head -n 1 $classes | xargs -d '\n' dirname)/done" ]
+}
+
+build_classes() {
+    local answer
+    classes_are_current && return
+    touch $classes.new # its time tells which sources were compiled
+    answer=$(lein "do" server-classes, with-profile +compiled,+test classpath) || return
+    tail -n 3 <<<"$answer" >$classes
+    touch -r $classes.new $classes
+}
+
+use_sources() {
+    local answer
+    answer=$(lein "do" javac, with-profile +test classpath) || return
+    classes=$run/classes
+    printf '\n\n%s\n' "$(tail -n 1 <<<"$answer")" >"$classes"
+}
+
+# jvm NUMBER [show]
+jvm() {
+    local log=$run/logs/jvm-$1 copy=/dev/null archive servers classpath
+    [ -z "${2:-}" ] || copy=/dev/stdout
+    { read -r archive; read -r servers; read -r classpath; } <"$classes"
+    # With fewer threads in the common pool than most machines have, CompletableFuture starts one for each task.
+    # shellcheck disable=SC2086  # a list of options
+    java $short_jvm -Xcheck:jni -Djava.util.concurrent.ForkJoinPool.common.parallelism=2 -Dclojure.spec.skip-macros=true \
+        -Djava.util.logging.config.file="$PWD/clj/resources/quorate/logging.properties" \
+        -Dclojure.tools.logging.factory=clojure.tools.logging.impl/jul-factory \
+        -Dquorate.library="$QUORATE_LIBRARY" -Dquorate.server.options="$short_jvm" -Dquorate.server.classpath="$servers" \
+        ${archive:+"-Dquorate.server.archive=$archive" "-XX:SharedArchiveFile=$archive"} \
+        -cp "${servers:+$servers:}$classpath:$PWD/tests/cluster" \
+        clojure.main -m quorate.test-runner "$run" "$tier" "$limit_s" 2>&1 </dev/null | tee "$log" >>$copy ||
+        tail -n 40 "$log" | record_failure "jvm-$1/ended-early"
+    # -Xcheck:jni prints only violations.
+    if grep -A 10 -E '^(WARNING|FATAL ERROR) in native method|^WARNING: JNI' "$log" >"$log.jni"; then
+        record_failure "jvm-$1/jni-rules" <"$log.jni"
+    fi
+    rm "$log.jni"
+}
+
+# start_jvms COUNT: more than there are processors, because most tests wait for elections, timeouts or the disk.
+start_jvms() {
+    local number
+    for number in $(seq "$1"); do start jvm "$number"; done
+}

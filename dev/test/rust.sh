@@ -1,0 +1,75 @@
+# shellcheck shell=bash disable=SC2154  # dev/test.sh sets $run, $tier and $limit_s
+# Builds Rust's tests, and runs each in a process of its own, which gives it a duration and a time limit.
+
+# Always the whole workspace: other selections enable other features of the dependencies, and compile everything again.
+cargo_options=(--locked --profile "$QUORATE_PROFILE" --workspace --features quorate-bridge/echo)
+
+use_built_library() {
+    QUORATE_LIBRARY=$(realpath -- "${CARGO_TARGET_DIR:-target}/$QUORATE_PROFILE/libquorate.so")
+    QUORATE_CHECK_HISTORY=$(dirname -- "$QUORATE_LIBRARY")/check-history
+    export QUORATE_LIBRARY QUORATE_CHECK_HISTORY
+}
+
+build_rust() { cargo build "${cargo_options[@]}" --lib --bins --tests && use_built_library; }
+
+# What the JVM needs. The small test makes Cargo enable the same features as for `build_rust`.
+build_library() {
+    [ -z "${QUORATE_LIBRARY:-}" ] || return 0
+    cargo build "${cargo_options[@]}" --lib --bin check-history --test dependencies && use_built_library
+}
+
+# Cargo's options for the targets that the rules name.
+rust_targets() {
+    awk -F/ '/^rust/ { print NF < 4 ? "--tests" : $3 == "lib" ? "--lib" : $3 == "bin" ? "--bins" : "--test=" $3 }' "$run/rules" | sort -u
+}
+
+# Keeps the lines that begin with the name of a test in this tier. The longest matching rule decides.
+select_tests() {
+    awk -F'\t' -v tier="$tier" '
+        NR == FNR { selects = !sub(/^!/, ""); rules[$0] = selects; next }
+        { longest = ""
+          for (prefix in rules) if (index($1, prefix) == 1 && length(prefix) > length(longest)) longest = prefix }
+        (longest != "" && rules[longest]) != (tier == "rest")' "$run/rules" -
+}
+
+# list_rust_tests CARGO-OPTION...: prints name, crate directory, program and Rust path of each test in this tier.
+list_rust_tests() {
+    local programs directory kind target program
+    programs=$(cargo test "${cargo_options[@]}" --quiet --no-run --message-format json-render-diagnostics "$@") || return
+    sed -En 's/.*"manifest_path":"([^"]*)\/Cargo.toml".*"kind":\["([a-z]*)".*"name":"([^"]*)".*"test":true\},"features".*"executable":"([^"]*)".*/\1\t\2\t\3\t\4/p' <<<"$programs" |
+        sort | while IFS=$'\t' read -r directory kind target program; do
+            case $kind in test) ;; bin) target=bin ;; *) target=lib ;; esac
+            # benches/engine and native/engine would have the same name.
+            local crate=${directory##*/}
+            [[ $directory != */benches/engine ]] || crate=bench
+            "$program" --list --format terse | awk -v OFS='\t' -v name="rust/$crate/$target/" -v directory="$directory" \
+                -v program="$program" 'sub(/: test$/, "") { print name $0, directory, program, $0 }' || return
+        done | select_tests
+}
+
+rust_test() {
+    local name directory program path began=${EPOCHREALTIME/./} log status ms reason
+    IFS=$'\t' read -r name directory program path <<<"$1"
+    log=$run/logs/$(file_name "$name")
+    (cd "$directory" && timeout --foreground --verbose --kill-after 30 "$limit_s" "$program" --exact "$path") >"$log" 2>&1 </dev/null
+    status=$?
+    ms=$(((${EPOCHREALTIME/./} - began) / 1000))
+    # A running test cannot be skipped, so it prints "skipped: REASON" and passes.
+    reason=$(sed -En 's/^(.* \.\.\. )?skipped: //p; s/^test .* \.\.\. (ignored.*)/\1/p' "$log" | head -n 1)
+    if [ $status -eq 0 ] && [ -n "$reason" ]; then
+        record skipped $ms "$name" "$reason"
+    elif [ $status -eq 0 ] && grep -q '^test result: ok. 1 passed' "$log"; then
+        record passed $ms "$name"
+        rm "$log"
+    else
+        tail -n 100 "$log" | record_failure "$name" $ms
+    fi
+}
+
+# rust_tests AT-ONCE <LIST
+rust_tests() {
+    export run limit_s
+    export -f rust_test record record_failure file_name
+    # shellcheck disable=SC2016  # for the inner shell
+    xargs -r -d '\n' -n 1 -P "$1" bash -c 'rust_test "$0"' || echo "A test was killed." | record_failure rust
+}
