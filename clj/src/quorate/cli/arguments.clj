@@ -3,7 +3,7 @@
   (:require [clojure.string :as str]
             [clojure.tools.cli :as cli]
             [quorate.tools.answers :refer [stop]]
-            [quorate.tools.connection :as connection]))
+            [quorate.tools.servers :as servers]))
 
 (set! *warn-on-reflection* true)
 
@@ -78,11 +78,11 @@
   (run! check-decoded words)
   (let [[options arguments] (split command (into common (re-seq #"--[a-z-]+" usage)) words)
         servers             (when (or (not offline?) (options "--partition"))
-                              (connection/servers (options "--server")))]
+                              (servers/urls (options "--server")))]
     (check-separator usage words arguments)
     [{:servers     servers
       :current     (atom nil)
-      :credentials (delay (connection/credentials servers (options "--token-file") (options "--ca")))
+      :credentials (delay (servers/credentials servers (options "--token-file") (options "--ca")))
       :timeout-ms  (when-let [seconds (whole {:options options} "--timeout" 1 nil)]
                      (* 1000 (min 86400 (long seconds))))
       :json?       (options "--json")
@@ -105,3 +105,22 @@
   "Whether the `words` after a command ask for its help."
   [words]
   (boolean (some #{"--help"} (take-while #(not= "--" %) words))))
+
+(def ^:private value-bytes-max "The largest value that any server accepts." (* 8 1024 1024))
+
+(defn- standard-input ^bytes []
+  (let [octets (.readNBytes System/in (inc (int value-bytes-max)))]
+    (when (< (long value-bytes-max) (alength octets))
+      (stop 1 "The value has more than " value-bytes-max " bytes; store it in parts."))
+    octets))
+
+(defn edn?
+  "Whether values are sent as EDN."
+  [{:keys [keyspace] :as context}]
+  (= "edn" (or (choice context "--value" ["bytes" "edn"]) keyspace)))
+
+(defn upload
+  "The request options that send the argument `value`, or else standard input."
+  [context value]
+  {:type (when (edn? context) "application/edn")
+   :body (if (contains? #{nil "-"} value) (standard-input) (.getBytes ^String value "UTF-8"))})

@@ -8,13 +8,11 @@
             [quorate.cli.progress :as progress]
             [quorate.cli.requests :as requests]
             [quorate.common.text :as text]
-            [quorate.impl.machine.archive :as archive]
-            [quorate.impl.machine.backup-files :as backup-files]
-            [quorate.impl.replay.history :as history]
             [quorate.raft :as raft]
             [quorate.replay :as replay]
             [quorate.ring.split-keys :as split-keys]
             [quorate.spi :as spi]
+            [quorate.spi.directories :as directories]
             [quorate.tools.answers :refer [say stop]]
             [quorate.tools.terminal :as terminal])
   (:import (clojure.lang ExceptionInfo)
@@ -46,8 +44,8 @@
         :else                              (stop 2 option " must be an index, not " value ".")))
 
 (defn log [{:keys [options]} [directory]]
-  (refusing (archive/log-text! directory (index "--from" (options "--from") 0)
-                               (index "--to" (options "--to") Long/MAX_VALUE) (comp print terminal/safe-lines))))
+  (refusing (directories/log-text! directory (index "--from" (options "--from") 0)
+                                   (index "--to" (options "--to") Long/MAX_VALUE) (comp print terminal/safe-lines))))
 
 (def ^:private backup-ms "Longer than a server waits for its snapshot." 1260000)
 
@@ -63,7 +61,7 @@
   "Only a failure of the connection is a reason to try another server."
   [stream file options]
   (let [tagged (TaggedInputStream. stream)]
-    (try (refusing (backup-files/write! tagged file options))
+    (try (refusing (directories/write-backup! tagged file options))
          (catch IOException e
            (.throwIfCauseOf tagged e)
            (stop 1 "Writing " file " failed: " (ex-message e) " (" (.getSimpleName (class e)) ").")))))
@@ -166,9 +164,6 @@
   (try (edn/read-string (get options "--initial-state" "{}"))
        (catch RuntimeException e (stop 2 "--initial-state is not valid EDN: " (ex-message e) "."))))
 
-(defn- last-index [directory]
-  (history/last-state (history/source directory nil)))
-
 (defn replay
   "For a recording, whether the reducer does the same as when it was recorded; for a directory, the state that it makes
   of the entries."
@@ -179,7 +174,7 @@
     (when (and (.isFile (File. ^String path)) (some options ["--to" "--initial-state"]))
       (stop 2 "--to and --initial-state apply only to data directories; a recording is replayed in full."))
     (if (.isDirectory (File. ^String path))
-      (refusing (prn (raft/state-at path (or (index "--to" (options "--to") nil) (last-index path))
+      (refusing (prn (raft/state-at path (or (index "--to" (options "--to") nil) (directories/last-index path))
                                     {:reducer f, :initial-state (initial-state options)})))
       (let [{:keys [ok?] :as result} (refusing (replay/run path f))]
         (prn result)

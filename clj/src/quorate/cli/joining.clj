@@ -3,8 +3,8 @@
   (:require [clojure.string :as str]
             [quorate.cli.requests :as requests]
             [quorate.common.address :as address]
+            [quorate.common.connection :as connection]
             [quorate.tools.answers :refer [say stop]]
-            [quorate.tools.connection :as connection]
             [quorate.tools.terminal :as terminal]))
 
 (set! *warn-on-reflection* true)

@@ -2,17 +2,17 @@
   "Commands that read and write keys. Each takes the context, see `quorate.cli.arguments`, and its arguments."
   (:require [clojure.edn :as edn]
             [quorate.cli.arguments :as arguments]
-            [quorate.cli.http :as http]
             [quorate.cli.progress :as progress]
             [quorate.cli.requests :as requests :refer [ask data]]
             [quorate.cli.tables :as tables]
+            [quorate.common.http :as http]
             [quorate.tools.answers :as answers :refer [flush! say stop]]
-            [quorate.tools.values :as values]))
+            [quorate.tools.keys :as keys]))
 
 (set! *warn-on-reflection* true)
 
 (defn- key-target [{:keys [keyspace options]} k & {:as parameters}]
-  (values/key-target keyspace k (assoc parameters :while (options "--while"))))
+  (keys/key-target keyspace k (assoc parameters :while (options "--while"))))
 
 (defn- shown-key [{:keys [keyspace]} entry]
   (tables/key-text keyspace (:key entry) (:key-base64 entry)))
@@ -35,10 +35,10 @@
       (.writeBytes System/out value))))
 
 (defn put-key [{:keys [keyspace] :as context} [k value]]
-  (when (and (values/edn? context) (nil? keyspace))
+  (when (and (arguments/edn? context) (nil? keyspace))
     (stop 2 "Raw keys hold only bytes; use --value edn with --keys text or --keys edn."))
   (let [target (key-target context k :ttl (arguments/whole context "--ttl" 1 nil))]
-    (say context {:key k, :revision (:revision (ask context "PUT" target (values/upload context value)))})))
+    (say context {:key k, :revision (:revision (ask context "PUT" target (arguments/upload context value)))})))
 
 (defn ttl [{:keys [keyspace] :as context} [k]]
   (requests/show context (http/target (str "/_ttl/" (http/escaped k)) {:keys keyspace})

@@ -4,10 +4,10 @@
             [quorate.cli.arguments :as arguments]
             [quorate.cli.child :as child]
             [quorate.cli.failover :as failover]
-            [quorate.cli.http :as http]
             [quorate.cli.lease :as lease]
             [quorate.cli.requests :as requests]
             [quorate.cli.tables :as tables]
+            [quorate.common.http :as http]
             [quorate.tools.answers :as answers :refer [stop]])
   (:import (java.io File IOException)
            (java.nio.file Files)

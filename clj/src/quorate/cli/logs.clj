@@ -1,12 +1,11 @@
 (ns quorate.cli.logs
   "Commands for the logs of `quorate.queues`."
   (:require [quorate.cli.arguments :as arguments]
-            [quorate.cli.http :as http]
             [quorate.cli.requests :as requests :refer [ask data]]
             [quorate.cli.tables :as tables]
+            [quorate.common.http :as http]
             [quorate.ring.json :as json]
-            [quorate.tools.answers :refer [flush! say stop warn]]
-            [quorate.tools.values :as values]))
+            [quorate.tools.answers :refer [flush! say stop warn]]))
 
 (set! *warn-on-reflection* true)
 
@@ -55,7 +54,7 @@
       (say context stored (str "Options: " (json/write stored))))))
 
 (defn append [context [log value]]
-  (let [offset (http/text (ask context "POST" (target context log "") (values/upload context value)))]
+  (let [offset (http/text (ask context "POST" (target context log "") (arguments/upload context value)))]
     (say context {:offset (or (parse-long offset) offset)})))
 
 (defn- print-page [context {:keys [entries missed restored]}]

@@ -2,10 +2,10 @@
   "Commands that split and recover partitions."
   (:require [clojure.string :as str]
             [quorate.cli.arguments :as arguments]
-            [quorate.cli.http :as http]
             [quorate.cli.progress :as progress]
             [quorate.cli.requests :refer [ask data]]
             [quorate.cli.tables :as tables]
+            [quorate.common.http :as http]
             [quorate.tools.answers :refer [say stop]]))
 
 (set! *warn-on-reflection* true)

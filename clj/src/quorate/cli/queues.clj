@@ -1,11 +1,10 @@
 (ns quorate.cli.queues
   "Commands for queues and their dead letters."
   (:require [quorate.cli.arguments :as arguments]
-            [quorate.cli.http :as http]
             [quorate.cli.requests :as requests :refer [ask data]]
             [quorate.cli.tables :as tables]
-            [quorate.tools.answers :refer [say stop]]
-            [quorate.tools.values :as values]))
+            [quorate.common.http :as http]
+            [quorate.tools.answers :refer [say stop]]))
 
 (set! *warn-on-reflection* true)
 
@@ -30,7 +29,7 @@
 (defn put [{:keys [options] :as context} [queue value]]
   (let [id     (options "--id")
         target (target context queue "" :id id, :at (options "--at"), :delay (arguments/whole context "--delay" 0 nil))
-        answer (ask context "POST" target (values/upload context value))
+        answer (ask context "POST" target (arguments/upload context value))
         status ((:header answer) "Job-Status")]
     (say context {(if id :id :ref) (http/text answer), :status status}
          (str (tables/stored (http/text answer) nil) (when (= "duplicate" status) " (already queued)")))))

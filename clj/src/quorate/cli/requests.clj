@@ -3,7 +3,7 @@
   (:require [clojure.edn :as edn]
             [clojure.string :as str]
             [quorate.cli.failover :as failover]
-            [quorate.cli.http :as http]
+            [quorate.common.http :as http]
             [quorate.ring.json :as json]
             [quorate.tools.answers :as answers :refer [say stop]]))
 

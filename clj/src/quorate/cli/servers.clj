@@ -3,10 +3,10 @@
   (:require [clojure.string :as str]
             [quorate.cli.arguments :as arguments]
             [quorate.cli.failover :as failover]
-            [quorate.cli.http :as http]
             [quorate.cli.progress :as progress]
             [quorate.cli.requests :refer [ask data show]]
             [quorate.cli.tables :as tables]
+            [quorate.common.http :as http]
             [quorate.tools.answers :refer [flush! say status-of stop warn]]))
 
 (set! *warn-on-reflection* true)

@@ -1,9 +1,9 @@
 (ns quorate.cli.tokens
   "The commands that list, create and revoke access tokens."
   (:require [clojure.string :as str]
-            [quorate.cli.http :as http]
             [quorate.cli.requests :refer [ask data show]]
             [quorate.cli.tables :as tables]
+            [quorate.common.http :as http]
             [quorate.ring.json :as json]
             [quorate.tools.answers :refer [say]]))
 

@@ -2,19 +2,19 @@
   "`quorate export` and `quorate import`, which stream the entries of `quorate.tools.entries`."
   (:require [clojure.java.io :as io]
             [quorate.cli.arguments :as arguments]
-            [quorate.cli.http :as http]
             [quorate.cli.progress :as progress]
             [quorate.cli.requests :as requests]
             [quorate.cli.tables :as tables]
+            [quorate.common.http :as http]
             [quorate.ring.json :as json]
             [quorate.tools.answers :as answers :refer [say stop]]
             [quorate.tools.chunks :as chunks]
             [quorate.tools.entries :as entries]
             [quorate.tools.formats :as formats]
             [quorate.tools.input :as input]
+            [quorate.tools.keys :as keys]
             [quorate.tools.separator :as separator]
-            [quorate.tools.terminal :as terminal]
-            [quorate.tools.values :as values])
+            [quorate.tools.terminal :as terminal])
   (:import (java.io ByteArrayOutputStream FileInputStream FileOutputStream InputStream Writer)
            (java.nio.file CopyOption Files StandardCopyOption)
            (java.nio.file.attribute FileAttribute)
@@ -33,7 +33,7 @@
 (defn- exported [keyspace {k "key", value "value", :as entry}]
   (cond-> (dissoc entry "revision")
     ;; Programs can write the raw key metrics, which a server accepts only in this form.
-    (and k (nil? keyspace) (values/reserved? k))      (as-base64 "key" "key_base64")
+    (and k (nil? keyspace) (keys/reserved? k))      (as-base64 "key" "key_base64")
     ;; Binary data that happens to be UTF-8 would grow sixfold as a JSON string.
     (some->> value (re-find #"[\p{Cc}&&[^\t\r\n]]"))  (as-base64 "value" "base64")
     keyspace                                          (assoc "keys" keyspace)))

@@ -3,8 +3,7 @@
   machine with the servers that it measures, so processor time matters. Against a trivial server, with 64 connections on two cores,
   java.net.http's client took 101 µs for each request (41 µs in a single thread), HttpCore 9 µs, plain sockets 6 µs."
   (:require [clojure.string :as str]
-            [quorate.tools.connection :as connection]
-            [quorate.tools.wire :as wire])
+            [quorate.common.connection :as connection])
   (:import (java.io Closeable IOException)
            (java.net Socket SocketTimeoutException)
            (java.nio.charset StandardCharsets)
@@ -48,7 +47,7 @@
   ^Connection [{:keys [host port authority prefix credentials] :as node} timeout-ms]
   (let [socket (Socket.)]
     (try
-      (Connection. (wire/open (connection/connect! socket node credentials timeout-ms timeout-ms) config)
+      (Connection. (connection/open (connection/connect! socket node credentials timeout-ms timeout-ms) config)
                    (or authority (str host ":" port)) (not-empty prefix) (:authorization credentials) socket (object-array 1))
       (catch Throwable thrown
         (.close socket)
@@ -84,7 +83,7 @@
       (.setPath request (str prefix (.getPath request))))
     (.setSocketTimeout wire (Timeout/ofMilliseconds timeout-ms))
     (try
-      (with-open [response (wire/exchange wire request)]
+      (with-open [response (connection/exchange wire request)]
         (take-body connection response)
         (when-not (.keepAlive reuse request response context)
           (.close connection))

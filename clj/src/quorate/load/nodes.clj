@@ -1,8 +1,8 @@
 (ns quorate.load.nodes
   "Selects the nodes that get load. A node that failed gets none until a health check in the background succeeds."
   (:require [clojure.string :as str]
-            [quorate.load.http :as http]
-            [quorate.tools.connection :as connection])
+            [quorate.common.connection :as connection]
+            [quorate.load.http :as http])
   (:import (java.io IOException)
            (java.util.concurrent Executors ScheduledExecutorService ThreadFactory TimeUnit)
            (java.util.concurrent.atomic AtomicBoolean)))
@@ -73,7 +73,7 @@
   (try (http/close (http/connect node health-ms))
        nil
        (catch IOException thrown
-         (str name ": " (connection/reason thrown)))))
+         (str name ": " (connection/reason thrown (:credentials node))))))
 
 (defn unreachable
   "Tries for `ms` to open a connection to any of the nodes. Returns nil on success, else the reasons, one per node."

@@ -3,8 +3,9 @@
   (:require [clojure.string :as str]
             [clojure.tools.cli :as cli]
             [quorate.common.address :as address]
-            [quorate.tools.connection :as connection]
-            [quorate.tools.separator :as separator]))
+            [quorate.common.connection :as connection]
+            [quorate.tools.separator :as separator]
+            [quorate.tools.servers :as servers]))
 
 (set! *warn-on-reflection* true)
 
@@ -115,11 +116,11 @@ Exit status: 0 success, 1 errors or invalid lines, 2 wrong usage, 130 after Ctrl
   [texts {:keys [server token-file ca]}]
   (try
     (let [texts (remove str/blank? (mapcat #(str/split % #",") texts))
-          texts (concat texts (when (or server (empty? texts)) (connection/servers server)))]
+          texts (concat texts (when (or server (empty? texts)) (servers/urls server)))]
       (if-let [bad (first (remove node texts))]
         [nil (str "\"" bad "\" is not a node; write it like http://localhost:3000 or localhost:3000.")]
         (let [found       (distinct (map node texts))
-              credentials (connection/credentials (map :url found) token-file ca)]
+              credentials (servers/credentials (map :url found) token-file ca)]
           [(mapv #(assoc % :credentials credentials) found) nil])))
     (catch clojure.lang.ExceptionInfo e
       [nil (ex-message e)])))

@@ -1,75 +1,48 @@
 (ns quorate.ring.peers
-  "Fetches other servers' reports from `/_node`. Uses HttpURLConnection because java.net.http rejects host names with
-  underscores."
+  "Fetches other servers' reports from `/_node`."
   (:require [clojure.edn :as edn]
             [quorate.common.certificates :as certificates]
-            [quorate.ring.futures :refer [complete-after daemon-threads then]])
-  (:import (java.net HttpURLConnection SocketTimeoutException URI UnknownHostException)
-           (java.nio.charset StandardCharsets)
-           (java.security.cert CertificateException CertificateExpiredException CertificateNotYetValidException)
-           (java.util.concurrent CompletableFuture ConcurrentHashMap ThreadFactory)
-           (javax.net.ssl HttpsURLConnection SSLException)))
+            [quorate.common.connection :as connection]
+            [quorate.common.http :as http]
+            [quorate.impl.futures :refer [complete-after daemon-threads then]])
+  (:import (java.util.concurrent CompletableFuture ConcurrentHashMap ThreadFactory)
+           (javax.net.ssl SSLContext)))
 
 (set! *warn-on-reflection* true)
 
 (def ^:private report-bytes-max (* 256 1024))
 (def ^:private ^ThreadFactory threads (daemon-threads "peer"))
 
-(defn reason
-  "Why a request failed with `thrown`, as a phrase."
-  [thrown]
-  (let [causes  (take 16 (take-while some? (iterate ex-cause thrown)))
-        caused? (fn [kind] (some #(instance? kind %) causes))
-        message (or (ex-message thrown) (str thrown))]
-    (cond (caused? UnknownHostException)            "its name does not resolve"
-          (caused? SocketTimeoutException)          "it timed out"
-          (caused? CertificateExpiredException)     "its certificate has expired"
-          (caused? CertificateNotYetValidException) "its certificate is not valid yet"
-          (re-find #"HTTPS hostname|No subject alternative|No name matching" message)
-          "its certificate does not name this host"
-
-          (caused? CertificateException) (str "its certificate is not trusted: " (ex-message (last causes)))
-          (caused? SSLException)         (str "TLS failed, so it may be serving plain HTTP: " message)
-          :else                          message)))
-
-(defn- socket-factories
-  "A function that returns the socket factory for the current contents of the file `ca`."
+(defn- trust
+  "A function that returns the SSLContext for the current contents of the file `ca`."
   [ca]
   (let [stamp   #(certificates/modified ca)
-        load-ca (fn [] [(stamp) (.getSocketFactory (certificates/trusting ca))])
+        load-ca (fn [] [(stamp) (certificates/trusting ca)])
         loaded  (atom (load-ca))]
     #(second (if (= (stamp) (first @loaded)) @loaded (reset! loaded (load-ca))))))
 
 (defn client
   "A client for [[ask]]. Throws ex-info `:ring/config` if the CA file cannot be used."
   [{:keys [scheme tls]}]
-  {:pending (ConcurrentHashMap.), :sockets (when (= "https" scheme) (socket-factories (:ca tls)))})
+  {:pending (ConcurrentHashMap.), :trust (if (= "https" scheme) (trust (:ca tls)) #(SSLContext/getDefault))})
 
-(defn- report-in [^HttpURLConnection connection]
-  (with-open [body (.getInputStream connection)]
-    (let [text   (String. (.readNBytes body (int report-bytes-max)) StandardCharsets/UTF_8)
-          report (edn/read-string {:default (fn [_tag value] value), :eof nil} text)]
-      (when (and (map? report) (string? (:name report)) (int? (:raft-port report)))
-        report))))
+(defn- report-in [answer]
+  (let [report (edn/read-string {:default (fn [_tag value] value), :eof nil} (http/text answer))]
+    (when (and (map? report) (string? (:name report)) (int? (:raft-port report)))
+      report)))
 
-(defn- fetch [{:keys [sockets]} url timeout-ms]
-  (let [^HttpURLConnection connection (.openConnection (.toURL (URI. (str url "/_node"))))]
-    (doto connection
-      (.setInstanceFollowRedirects false)
-      (.setRequestProperty "Accept" "application/edn")
-      (.setConnectTimeout (int timeout-ms))
-      (.setReadTimeout (int timeout-ms)))
-    (when (and sockets (instance? HttpsURLConnection connection))
-      (doto ^HttpsURLConnection connection
-        (.setSSLSocketFactory (sockets))
-        (.setHostnameVerifier certificates/host-verifier)))
-    (let [status (.getResponseCode connection)]
-      (if-let [report (when (= 200 status) (report-in connection))]
-        {:report report}
-        (do (.disconnect connection)
-            {:failure (if (neg? status)
-                        "its response is not HTTP, so it may be serving HTTPS"
-                        (str "its response, with status " status ", is not from a Quorate server"))})))))
+(defn- fetch [{:keys [trust]} url timeout-ms]
+  (let [endpoint (or (connection/endpoint url) (throw (IllegalArgumentException. "it is not a valid URL")))
+        {:keys [status error not-http?] :as answer}
+        (http/ask-once endpoint "GET" "/_node" {:headers     {"Accept" "application/edn"}
+                                                :credentials (when (:tls? endpoint) {:trust (trust)})
+                                                :wait-ms     timeout-ms
+                                                :bytes-max   report-bytes-max})]
+    (if-let [report (when (= 200 status) (report-in answer))]
+      {:report report}
+      {:failure (cond not-http? "its response is not HTTP, so it may be serving HTTPS"
+                      error     error
+                      :else     (str "its response, with status " status ", is not from a Quorate server"))})))
 
 (defn ask
   "A future of `{:report report}` or `{:failure phrase}` for the server at `url`. Concurrent calls share a request, so
@@ -78,7 +51,7 @@
   (let [fresh   (CompletableFuture.)
         running (.putIfAbsent pending url fresh)
         request #(.complete fresh (try (fetch client url timeout-ms)
-                                       (catch Exception e {:failure (reason e)})
+                                       (catch Exception e {:failure (connection/reason e nil)})
                                        (finally (.remove pending url))))]
     (when-not running
       (.start (.newThread threads request)))

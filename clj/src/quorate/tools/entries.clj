@@ -4,7 +4,7 @@
   (:require [clojure.string :as str]
             [quorate.ring.json :as json]
             [quorate.ring.times :as times]
-            [quorate.tools.values :as values])
+            [quorate.tools.keys :as keys])
   (:import (clojure.lang ExceptionInfo)
            (java.nio ByteBuffer)
            (java.nio.charset CharacterCodingException StandardCharsets)
@@ -53,7 +53,7 @@
           (not raw?)                                 (assoc entry "keys" keyspace)
           (entry "edn")                              (reject "has an edn value, which needs keys to be text or edn")
           (= "" (entry "key"))                       (reject "has an empty key")
-          (some-> (entry "key") values/reserved?)    (reject "has the reserved key " (json/shown (entry "key")))
+          (some-> (entry "key") keys/reserved?)    (reject "has the reserved key " (json/shown (entry "key")))
           :else                                      (dissoc entry "keys"))))
 
 (defn record
@@ -68,6 +68,6 @@
 (defn put-request
   "The `:target`, `:type` and `:body` of the PUT for an entry that has a \"key\"."
   [{:strs [value base64 edn] :as entry}]
-  {:target (values/key-target (entry "keys") (entry "key") (select-keys entry expiry-fields))
+  {:target (keys/key-target (entry "keys") (entry "key") (select-keys entry expiry-fields))
    :type   (when edn "application/edn")
    :body   (if base64 (decoded base64) (.getBytes (str (or value edn)) StandardCharsets/UTF_8))})

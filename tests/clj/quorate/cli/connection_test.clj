@@ -4,9 +4,10 @@
             [clojure.java.shell :as shell]
             [clojure.string :as str]
             [clojure.test :refer [are deftest is testing]]
-            [quorate.cli.http :as http]
             [quorate.cli.support :refer [certificate! failure objects output run]]
             [quorate.clusters :as clusters :refer [eventually]]
+            [quorate.common.connection :as connection]
+            [quorate.common.http :as http]
             [quorate.load.http :as load-http]
             [quorate.load.nodes :as nodes]
             [quorate.load.options :as options]
@@ -15,7 +16,6 @@
             [quorate.ring.config :as config]
             [quorate.ring.flags :as flags]
             [quorate.test :as qt]
-            [quorate.tools.connection :as connection]
             [quorate.tools.terminal :as terminal])
   (:import (java.net InetAddress InetSocketAddress ServerSocket Socket)))
 

@@ -6,9 +6,9 @@
             [clojure.test :refer [deftest is]]
             [quorate.cli.support :refer [certificate! failure]]
             [quorate.clusters :as clusters]
+            [quorate.common.connection :as connection]
             [quorate.load-stub :as stub]
-            [quorate.ring.api :as api]
-            [quorate.tools.connection :as connection])
+            [quorate.ring.api :as api])
   (:import (java.io IOException)
            (java.net InetSocketAddress ServerSocket Socket)))
 

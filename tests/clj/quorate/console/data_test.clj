@@ -4,7 +4,7 @@
             [clojure.string :as str]
             [clojure.test :refer [deftest is testing use-fixtures]]
             [clojure.test.check.generators :as gen]
-            [quorate.cli.http :refer [escaped]]
+            [quorate.common.http :refer [escaped]]
             [quorate.console.browser :as browser :refer [keys!]]
             [quorate.console.user :as user :refer [fill! go! hostile open! press! sees sees-no until value with-server]]
             [quorate.kv :as kv]

@@ -2,7 +2,7 @@
   "Real HTTP servers on a test cluster, and concise requests to them."
   (:require [clojure.string :as str]
             [clojure.walk :as walk]
-            [quorate.cli.http :refer [escaped]]
+            [quorate.common.http :refer [escaped]]
             [quorate.ring :as ring]
             [quorate.ring.client :as client]
             [quorate.ring.json :as json]

@@ -3,7 +3,7 @@
   (:require [clojure.string :as str]
             [clojure.test :refer [are deftest is testing]]
             [clojure.test.check.generators :as gen]
-            [quorate.cli.http :refer [escaped]]
+            [quorate.common.http :refer [escaped]]
             [quorate.kv :as kv]
             [quorate.locks :as l]
             [quorate.queues :as q]

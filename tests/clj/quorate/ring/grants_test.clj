@@ -3,7 +3,7 @@
   (:require [clojure.edn :as edn]
             [clojure.string :as str]
             [clojure.test :refer [are deftest is testing]]
-            [quorate.cli.http :as http]
+            [quorate.common.http :as http]
             [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.kv :as kv]

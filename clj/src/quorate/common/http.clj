@@ -1,11 +1,10 @@
-(ns quorate.cli.http
+(ns quorate.common.http
   "One request to one server, on its own connection. The JDK's clients do not fit: HttpURLConnection repeats requests
   by itself, and java.net.http starts slowly and rejects host names with underscores."
   (:require [clojure.string :as str]
             [quorate.common.certificates :as certificates]
-            [quorate.common.header-text :as header-text]
-            [quorate.tools.connection :as connection]
-            [quorate.tools.wire :as wire])
+            [quorate.common.connection :as connection]
+            [quorate.common.header-text :as header-text])
   (:import (java.io ByteArrayInputStream IOException InputStream)
            (java.net InetSocketAddress Proxy Proxy$Type ProxySelector Socket URI URISyntaxException URLEncoder)
            (java.nio.charset StandardCharsets)
@@ -45,10 +44,10 @@
     request))
 
 (defn- exchange ^ClassicHttpResponse [socket request]
-  (-> (wire/open socket (-> (Http1Config/custom) (.setMaxLineLength 65536) (.setMaxHeaderCount 200) .build))
-      (wire/exchange request)))
+  (-> (connection/open socket (-> (Http1Config/custom) (.setMaxLineLength 65536) (.setMaxHeaderCount 200) .build))
+      (connection/exchange request)))
 
-(defn- answer [^ClassicHttpResponse response read-body]
+(defn- answer [^ClassicHttpResponse response {:keys [read-body bytes-max] :or {bytes-max Integer/MAX_VALUE}}]
   (let [header #(some-> (.getFirstHeader response %) .getValue header-text/decode)
         entity (.getEntity response)
         stream (if entity (.getContent entity) (InputStream/nullInputStream))]
@@ -58,7 +57,7 @@
      :revision (some->> (header "ETag") (re-find #"\d+") parse-long)
      :body     (if (and read-body (= 200 (.getCode response)))
                  (read-body stream (max 0 (.getContentLength entity)))
-                 (ByteArrayInputStream. (.readAllBytes ^InputStream stream)))}))
+                 (ByteArrayInputStream. (.readNBytes ^InputStream stream (int bytes-max))))}))
 
 (defn- forward-proxy
   "The `:host` and `:port` of the HTTP proxy that the JVM's settings select for an endpoint, or nil."
@@ -78,7 +77,9 @@
       (throw (IOException. (str "CONNECT was rejected with status " status))))
     (certificates/handshake trust socket host)))
 
-(defn- ask-once [{:keys [tls? url] :as endpoint} method path {:keys [credentials wait-ms read-body] :as options}]
+(defn ask-once
+  "Like [[ask]] for a `connection/endpoint`, without following redirects."
+  [{:keys [tls? url] :as endpoint} method path {:keys [credentials wait-ms] :as options}]
   (with-open [socket (Socket.)]
     (let [via      (forward-proxy endpoint)
           ;; A proxy needs the whole URL.
@@ -91,13 +92,13 @@
               _        (vreset! sent? true)
               response (exchange channel (request endpoint method path options))]
           (.complete timer nil)
-          (answer response read-body))
+          (answer response options))
         (catch IOException e
-          {:error   (str (if (.isCompletedExceptionally timer) "it timed out" (connection/reason e))
+          {:error   (str (if (.isCompletedExceptionally timer) "it timed out" (connection/reason e credentials))
                          (when via (str " (through the proxy " (:host via) ":" (:port via) ")")))
            :unsent? (not @sent?)})
         (catch HttpException _
-          {:error "the response is not HTTP; check the URL's scheme and port"})
+          {:error "the response is not HTTP; check the URL's scheme and port", :not-http? true})
         (finally
           (.complete timer nil))))))
 
@@ -117,8 +118,8 @@
 
 (defn ask
   "Sends a request to `server`, a URL, and waits up to `:wait-ms` for each response. Other `options`: `:credentials`,
-  `:headers`, `:body`, bytes, its `:type`, and `:read-body`, a function of the stream and length of a 200 response.
-  Follows redirects, without the token once they leave the origin.
+  `:headers`, `:body`, bytes, its `:type`, `:read-body`, a function of the stream and length of a 200 response, and
+  `:bytes-max`, which cuts off other bodies. Follows redirects, without the token once they leave the origin.
 
   Returns `{:status :header :type :revision :body}`, or `{:error why}`, with `:unsent?` if nothing was sent."
   [server method path options]

@@ -1,0 +1,20 @@
+(ns quorate.spi.directories
+  "What the command line needs for backups and for the data directory of a stopped server; see `quorate.spi`."
+  (:require [quorate.impl.machine.archive :as archive]
+            [quorate.impl.machine.backup-files :as backup-files]
+            [quorate.impl.replay.history :as history]))
+
+(defn log-text!
+  "Calls `f` with the text of the log entries `from` to `to` in `directory`, piece by piece."
+  [directory from to f]
+  (archive/log-text! directory from to f))
+
+(defn last-index
+  "The highest index up to which `directory` can be replayed."
+  [directory]
+  (history/last-state (history/source directory nil)))
+
+(defn write-backup!
+  "Saves the backup in `stream` as `file`, and verifies it; see [[backup-files/write!]]."
+  [stream file options]
+  (backup-files/write! stream file options))
