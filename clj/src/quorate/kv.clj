@@ -54,6 +54,7 @@
             [quorate.impl.node.members :as members]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.node.splits :as splits]
+            [quorate.impl.per-node :refer [defstate]]
             [quorate.impl.reloadable :refer [defrecord-once]]
             [quorate.impl.threads.in-transaction :as in-transaction]
             [quorate.raft :as raft])
@@ -397,6 +398,11 @@
 
 ;; ----------------------------------------------------------------------------------------------------- watches
 
+(defstate ^:private user-watches
+  "An atom of the descriptions of the watches that [[watch!]] has started, by number."
+  [_]
+  (atom {}))
+
 (defn watch!
   "Calls `f` with each change of `key`, in order, on the node's watches thread. Returns the watch's number, for [[unwatch!]]. `f` gets
   maps:
@@ -426,20 +432,20 @@
       (kv-watch-start/catch-up! (runtime store) ((if prefix? kv-op/prefix-bytes kv-op/key-bytes) (coder-of store) key) prefix?))
     (let [watch (kv-watches/watch! (runtime store) (coder-of store) key prefix? from-revision f)]
       (kv-probes/add! (runtime store) watch (coder-of store) key prefix?)
-      (swap! (:kv-user-watches (runtime store)) assoc watch {:watch watch, :key key, :prefix? (boolean prefix?)})
+      (swap! (user-watches (runtime store)) assoc watch {:watch watch, :key key, :prefix? (boolean prefix?)})
       watch)))
 
 (defn watches
   "The watches that [[watch!]] has started on this node, oldest first: `[{:watch number :key k :prefix? bool} ...]`."
   [store]
   (let [rt (runtime store)]
-    (if (node/closed? rt) [] (vec (sort-by :watch (vals @(:kv-user-watches rt)))))))
+    (if (node/closed? rt) [] (vec (sort-by :watch (vals @(user-watches rt)))))))
 
 (defn unwatch!
   "Ends the watch with the number returned by [[watch!]]. Returns true, or false if there is none. A running call of its function
   is not interrupted; changes that wait for it are dropped."
   [store watch]
-  (swap! (:kv-user-watches (runtime store)) dissoc watch)
+  (swap! (user-watches (runtime store)) dissoc watch)
   (kv-probes/remove! (runtime store) watch)
   (kv-watches/unwatch! (runtime store) watch))
 

@@ -28,7 +28,7 @@
     (testing "client" (f client (str prefix "-client")))))
 
 (defn- watched [store]
-  (count (:watched (:claims (:quorate.raft/runtime store)))))
+  (count (:watched (claims/registry (:quorate.raft/runtime store)))))
 
 (defn- held-jobs [id]
   (:held @(q/queue (member) id)))
@@ -50,7 +50,7 @@
   [store]
   (let [id (str (random-uuid))]
     (drop! #(timed-out (q/take! (q/queue store id))))
-    (is (collected? #(not-any? (comp #{id} :name) (vals (:watched (:claims (:quorate.raft/runtime store)))))))))
+    (is (collected? #(not-any? (comp #{id} :name) (vals (:watched (claims/registry (:quorate.raft/runtime store)))))))))
 
 ;; Regression: such futures held the next jobs, and the lock, until the session ended.
 (deftest a-dropped-future-releases-its-job-or-lock-with-a-warning

@@ -186,7 +186,7 @@
       (with-redefs [node/status #(cond-> (status %)
                                    (= (:handle %) (inside store :handle))
                                    (assoc :leader "a", :level 1, :level-behind ["old"]))]
-        (reset! (inside store :cluster-version) {:version 0})
+        (reset! (cluster-version/known (:quorate.raft/runtime store)) {:version 0})
         (is (false? (cluster-version/await-known! (:quorate.raft/runtime store) 2 60000)))
         (doseq [f uses]
           (is (= [:raft/unavailable ["old"]] ((juxt :error :behind) (failure (f))))))

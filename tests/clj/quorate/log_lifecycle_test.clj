@@ -7,6 +7,7 @@
             [quorate.data :as d]
             [quorate.impl.logs.pages :as pages]
             [quorate.impl.node.cluster-version :as cluster-version]
+            [quorate.impl.queues.notes :as notes]
             [quorate.kv :as kv]
             [quorate.locks :as l]
             [quorate.queues :as q]
@@ -108,7 +109,7 @@
 
 (deftest deleting-leaves-nothing-behind
   (let [rt        (:quorate.raft/runtime (qt/restart! qt/*cluster* "a"))
-        resources (fn [] (mapv count [@(:kv-watches rt) @(:at-close rt) @(:log-notes rt) (:timers (:background rt))]))
+        resources (fn [] (mapv count [@(:kv-watches rt) @(:at-close rt) @(notes/all rt) (:timers (:background rt))]))
         baseline  (resources)
         opts      {:keep {:ms 86400000}, :limit {:count 10000}}
         log       (q/log (store) :doomed opts)]

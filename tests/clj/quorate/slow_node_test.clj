@@ -39,7 +39,7 @@
     (with-status (constantly {:level 0, :level-behind behind})
       (fn [rt]
         (cluster-version/at-least? rt 2)
-        (swap! (:cluster-version rt) update :since - 3600000000000)
+        (swap! (cluster-version/known rt) update :since - 3600000000000)
         (is (= (some? behind) (refused? rt)))))))
 
 (deftest a-mixed-cluster-does-not-cost-a-status-per-command
@@ -50,7 +50,7 @@
         (is (< @reads 1000))
         (reset! level 2)
         (is (not (refused? rt)) "a refusal never rests on a cached status")
-        (reset! (:cluster-version rt) {:version 0})
+        (reset! (cluster-version/known rt) {:version 0})
         (reset! level 1)
         (is (not (cluster-version/at-least? rt 2)))
         (reset! level 2)

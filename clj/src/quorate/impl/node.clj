@@ -14,7 +14,8 @@
       quorate-send-NAME-SERVER  calls a user's `:send-rpc-fn`
 
   The runtime is an immutable map with atoms and counters for mutable state. It is a record, so that the fields needed by each
-  submission and answer are fast; `opening` adds further keys."
+  submission and answer are fast; `opening` adds further keys, and features keep their state in it with
+  `quorate.impl.per-node`."
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
@@ -27,6 +28,7 @@
             [quorate.impl.machine.results :as results]
             [quorate.impl.machine.session :as session]
             [quorate.impl.node.partitions :as partitions]
+            [quorate.impl.per-node :refer [defstate]]
             [quorate.impl.reloadable :refer [defrecord-once deftype-once]]
             [quorate.impl.threads.background :as background]
             [quorate.impl.threads.pending :as pending]
@@ -44,7 +46,8 @@
 
 ;; ----------------------------------------------------------------------------------------------------- runtime
 
-(defrecord-once Inside [handle pending closing machine config monitor callbacks applied registered validate strict? types client?])
+(defrecord-once Inside
+  [handle pending closing machine config monitor callbacks applied registered validate strict? types client? states])
 
 (defn runtime
   "The map `m` as a runtime."
@@ -247,18 +250,23 @@
   (when callback
     (report/reported [rt :callback] (callback x))))
 
+(defstate ^:private asides
+  "Counts the calls of [[pass!]] that wait for the callbacks thread."
+  ^AtomicLong [_]
+  (AtomicLong.))
+
 (defn pass!
   "Calls `callback`, which may be nil, with `x` on the callbacks thread, or on this one if that has ended. Throws ex-info
   `:raft/overloaded` if too many such calls are waiting."
-  [{:keys [callbacks ^AtomicLong asides] :as rt} callback x]
+  [{:keys [callbacks] :as rt} callback x]
   (when callback
-    (when (> (.incrementAndGet asides) asides-max)
-      (.decrementAndGet asides)
+    (when (> (.incrementAndGet (asides rt)) asides-max)
+      (.decrementAndGet (asides rt))
       (throw (errors/error :raft/overloaded
                            (str "Too many calls are waiting for the callbacks thread (" asides-max "). Wait for some to finish, then retry.")
                            {:limit asides-max})))
     (let [run! (fn []
-                 (.decrementAndGet asides)
+                 (.decrementAndGet (asides rt))
                  (call! rt callback x))]
       (when-not (runner/offer! callbacks run!)
         (run!))))

@@ -3,6 +3,7 @@
   (:require [clojure.test :refer [deftest is testing]]
             [quorate.clusters :as clusters :refer [eventually]]
             [quorate.fluree.nodes :as nodes :refer [in-directory]]
+            [quorate.impl.fluree.watches :as watches]
             [quorate.raft :as raft]
             [quorate.raft.leader :as leader])
   (:import (java.io Closeable)))
@@ -16,7 +17,7 @@
   "A single server that has won its election, which this finds out without the application's means."
   ^Closeable [directory more]
   (let [node (raft/start (nodes/config directory (merge {:timeout-ms 60000} more)))]
-    (is (eventually #(:last @(:leader-news (:quorate.raft/runtime node)))))
+    (is (eventually #(:last @(watches/news (:quorate.raft/runtime node)))))
     node))
 
 (defn- watch! [node k & more]
@@ -51,7 +52,7 @@
 (deftest a-watch-that-races-with-the-election-hears-of-it-once
   (in-directory [directory]
     (with-open [node (raft/start (nodes/config directory {:timeout-ms 60000}))]
-      (let [elected? #(:last @(:leader-news (:quorate.raft/runtime node)))
+      (let [elected? #(:last @(watches/news (:quorate.raft/runtime node)))
             watches  (into [] (comp (take-while (fn [i] (or (< (long i) 10) (not (elected?)))))
                                     (map (fn [i] (Thread/sleep 1) (watch! node i))))
                            (range 200))]
@@ -62,7 +63,7 @@
   (in-directory [directory]
     (with-open [node (doto (elected directory nil) nodes/ready!)]
       (let [group (raft/start-group node :g {:reducer (fn [s _ _] [s nil]), :log-bytes clusters/log-bytes})]
-        (is (eventually #(:last @(:leader-news (:quorate.raft/runtime group)))))
+        (is (eventually #(:last @(watches/news (:quorate.raft/runtime group)))))
         (is (= [[won]] (heard group (watch! group :k))))))))
 
 (deftest an-application-that-may-know-the-leader-is-told-only-on-request

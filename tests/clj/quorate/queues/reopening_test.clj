@@ -7,6 +7,7 @@
             [quorate.impl.node :as node]
             [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.queues.handles :as handles]
+            [quorate.impl.queues.notes :as notes]
             [quorate.kv :as kv]
             [quorate.queues :as q]
             [quorate.queues.support :as support :refer [awaited error-of store]]
@@ -110,11 +111,11 @@
           rt    (:quorate.raft/runtime store)
           sizes (fn []
                   (System/gc)
-                  (mapv (fn [^Map m] (locking m (.size m))) ((juxt :interned :confirmed) @(:handles rt))))]
+                  (mapv (fn [^Map m] (locking m (.size m))) ((juxt :interned :confirmed) (handles/registry rt))))]
       (doseq [open [q/queue q/log], i (range 20)]
         (q/delete!! (open store i limit)))
       (is (eventually 60 #(= [0 0] (sizes))))
-      (is (= {} @(:log-notes rt)))
+      (is (= {} @(notes/all rt)))
       (testing "even if this process deletes none"
         (let [kept (q/queue store :kept)]
           (dotimes [i 6000] (q/queue store i))

@@ -17,6 +17,7 @@
             [quorate.impl.data.observer :as observer]
             [quorate.impl.data.view :as view]
             [quorate.impl.node.partitions :as partitions]
+            [quorate.impl.per-node :as per-node :refer [defstate]]
             [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.runner :as runner])
   (:import (clojure.lang Volatile)
@@ -47,10 +48,11 @@
 
 ;; `states` maps sources to states, `sources` maps ids to sources, and `arrived` holds each partition's incomplete
 ;; batch. Writes to all three require the cache's monitor. `numbers` allocates source numbers.
-;; See [[part]] for `parts`.
-(deftype-once Cache [rt decode encode ^AtomicLong numbers ^Volatile states ^Volatile sources arrived parts])
+(deftype-once Cache [rt decode encode ^AtomicLong numbers ^Volatile states ^Volatile sources arrived])
 
-(defn- new-cache [rt]
+(defstate of
+  "The cache of the node `rt`."
+  ^Cache [rt]
   (let [types (:types rt)]
     (Cache. rt
             (fn [view entry bytes]
@@ -60,22 +62,12 @@
                   (throw (errors/undecodable e (keys/decode (view/key-bytes view entry)))))))
             (fn [value] (codec/encode types value))
             (AtomicLong.) (volatile! {}) (volatile! {})
-            (vec (repeatedly (inc abi/partitions-max) #(ArrayList.)))
-            (volatile! {}))))
-
-(defn of
-  "The cache of the node `rt`, created on first use."
-  ^Cache [rt]
-  (or @(:cache rt)
-      (swap! (:cache rt) #(or % (new-cache rt)))))
+            (vec (repeatedly (inc abi/partitions-max) #(ArrayList.))))))
 
 (defn part
-  "The per-node state `k` of another namespace, created by `(make rt)` on first use."
-  [^Cache cache k make]
-  (let [parts (.-parts cache)]
-    (or (get @parts k)
-        (locking parts
-          (or (get @parts k) (get (vswap! parts assoc k (make (.-rt cache))) k))))))
+  "The state `k` of the cache's node; see [[per-node/state]]."
+  [^Cache cache k create]
+  (per-node/state (.-rt cache) k create))
 
 ;; ------------------------------------------------------------------------------------------------------- reading
 

@@ -7,6 +7,7 @@
   after the start, so its users expect a watch that they add by then to hear of it; here it may be over already."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
+            [quorate.impl.per-node :refer [defstate]]
             [quorate.impl.threads.pending :as pending]
             [quorate.impl.threads.report :as report]
             [quorate.impl.threads.task-queues :as task-queues]))
@@ -57,28 +58,28 @@
     (throw (errors/error :raft/overloaded (str "This node has " watches-max " leader watches, the maximum; remove one before adding " (pr-str k) ".")
                          {:limit watches-max}))))
 
-(defn news
-  "The `:leader-news` of a runtime: `:last`, the last event that changed the leader, and `:until-ns`, the end of the
-  time in which a new watch gets it unasked. Also the lock that orders events and new watches."
-  []
+(defstate news
+  "An atom of `:last`, the last event that changed the leader, and `:until-ns`, the end of the time in which a new
+  watch gets it unasked. Also the lock that orders events and new watches."
+  [_]
   (atom {}))
 
 (defn started!
   "Call when `start` returns."
-  [{:keys [leader-news config]}]
-  (swap! leader-news assoc :until-ns (+ (System/nanoTime) (* 1000000 (long (:timeout-ms config))))))
+  [{:keys [config] :as rt}]
+  (swap! (news rt) assoc :until-ns (+ (System/nanoTime) (* 1000000 (long (:timeout-ms config))))))
 
 (defn shown!
   "Notes that the application gets `state`, a status or a raft state, and so may know the leader. Returns `state`."
-  [{:keys [leader-news]} state]
-  (when (and (:leader state) (:until-ns @leader-news))
-    (swap! leader-news dissoc :until-ns))
+  [rt state]
+  (when (and (:leader state) (:until-ns @(news rt)))
+    (swap! (news rt) dissoc :until-ns))
   state)
 
 (defn- unaware?
   "True if the node has just started, and whoever adds the watch `k` cannot know of a leader."
-  [{:keys [leader-news leader-watches pending pool]} k]
-  (when-let [until (:until-ns @leader-news)]
+  [{:keys [leader-watches pending pool] :as rt} k]
+  (when-let [until (:until-ns @(news rt))]
     (and (neg? (- (System/nanoTime) (long until)))
          (not (pending/used? pending))
          (not (task-queues/mine? pool))
@@ -97,11 +98,11 @@
 
 (defn- tell!
   "Calls `watch` if it is registered for `event`, unless it is replaced or removed first. Reports exceptions."
-  [{:keys [leader-news] :as rt} k {:keys [event-type lane called?] :as watch} event]
+  [rt k {:keys [event-type lane called?] :as watch} event]
   (when (and (or (nil? event-type) (= event-type (:event event)))
              (present? rt k watch))
     (let [call (fn []
-                 (when (locking leader-news (and (present? rt k watch) (vreset! called? true)))
+                 (when (locking (news rt) (and (present? rt k watch) (vreset! called? true)))
                    (report/reported [rt :watch {:key k}] ((:fn watch) (assoc (as-fluree rt event) :key k)))))]
       (when (= :full (task-queues/offer! lane call))
         (log/warn "The leader watch" k "is too slow; an event was dropped:" (:message event))))))
@@ -111,13 +112,13 @@
   with the current leader if `current?` is true, or nil and the node has just started. Replaces the watch under `k`.
   Throws ex-info `:raft/invalid`, or `:raft/overloaded`."
   ([rt k f event-type] (add! rt k f event-type nil))
-  ([{:keys [leader-watches leader-news pool] :as rt} k f event-type current?]
-   (locking leader-news
+  ([{:keys [leader-watches pool] :as rt} k f event-type current?]
+   (locking (news rt)
      (checked k f event-type (count (dissoc @leader-watches k)))
      (let [current? (if (nil? current?) (unaware? rt k) current?)
            watch    {:fn f, :event-type event-type, :lane (task-queues/lane pool), :current? current?
                      :called? (volatile! false)}
-           event    (:last @leader-news)]
+           event    (:last @(news rt))]
        (swap! leader-watches assoc k watch)
        (when (and current? (:new-leader event))
          (tell! rt k watch event))))
@@ -132,10 +133,10 @@
 (defn notify!
   "Passes `event` to `watchers`, the watches by key when it happened, and to those added since that want the current
   leader. A member's change of role without a leader is no event; a client's failure is."
-  [{:keys [leader-watches leader-news client?] :as rt} watchers {:keys [old-leader new-leader] :as event}]
+  [{:keys [leader-watches client?] :as rt} watchers {:keys [old-leader new-leader] :as event}]
   (when (or client? old-leader new-leader)
-    (locking leader-news
+    (locking (news rt)
       (when (not= old-leader new-leader)
-        (swap! leader-news assoc :last event))
+        (swap! (news rt) assoc :last event))
       (doseq [[k watch] (into watchers (filter (comp :current? val)) @leader-watches)]
         (tell! rt k watch event)))))

@@ -9,7 +9,6 @@
             [quorate.impl.machine.capture :as capture]
             [quorate.impl.machine.snapshot-files :as files]
             [quorate.impl.machine.snapshot-tasks :as tasks]
-            [quorate.impl.machine.snapshot-types :as types]
             [quorate.impl.machine.transfer :as transfer])
   (:import (java.util.concurrent CompletableFuture TimeUnit)
            (java.util.concurrent.atomic AtomicBoolean)))
@@ -53,7 +52,7 @@
 (defn- begin-marker!
   "Encodes `marker`; returns a function that completes its file."
   [context marker path]
-  (types/encode context (fn [types custom?] (files/begin-marker! types custom? marker path))))
+  (tasks/with-types context (fn [types custom?] (files/begin-marker! types custom? marker path))))
 
 (defn begin!
   "Captures the state on this thread, calls the user's function to write it on another one, then writes the marker with

@@ -6,7 +6,7 @@
   `:timeout-ms`, `:runtime` (an atom: a configuration, later the node's runtime), `:position` (a long array, written by the
   apply thread only: index and term of the last entry, index up to which entries are in the state already), `:pending` (an
   atom: the index that is being written), `:restored` (a promise), `:reported` (an atom), `:types` (the node's),
-  `:custom-types?` (whether it has `:readers` or `:writers`), `:overflowed` (see `quorate.impl.machine.capture`)."
+  `:overflowed` (see `quorate.impl.machine.capture`)."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.machine :as machine]
@@ -121,3 +121,8 @@
       (when-let [t (machine/failure-of #(start! outcome))]
         (when-not (.completeExceptionally outcome t)
           (report! context t {:index index}))))))
+
+(defn with-types
+  "Returns `(f types custom?)`, with types that every member can read; see `quorate.impl.node.snapshot-types`."
+  [{:keys [runtime types]} f]
+  ((:with-snapshot-types @runtime) types f))

@@ -10,7 +10,6 @@
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.snapshot-files :as files]
             [quorate.impl.machine.snapshot-tasks :as tasks]
-            [quorate.impl.machine.snapshot-types :as types]
             [quorate.impl.machine.transfer :as transfer])
   (:import (java.util.concurrent CompletableFuture)))
 
@@ -139,7 +138,7 @@
 ;; ------------------------------------------------------------------------------------------------------ sending
 
 (defn- encode-data [context data]
-  (types/encode context (fn [types _custom?] (codec/encode types data))))
+  (tasks/with-types context (fn [types _custom?] (codec/encode types data))))
 
 (defn- own-part [context index part from]
   (try

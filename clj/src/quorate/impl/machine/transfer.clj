@@ -16,6 +16,7 @@
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.machine.capture :as capture]
             [quorate.impl.machine.session :as session]
+            [quorate.impl.per-node :refer [defstate]]
             [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.pending :as pending]
             [quorate.impl.threads.runner :as runner])
@@ -175,13 +176,24 @@
     (catch Throwable t
       (refuse! rt ticket (ex-message (capture/explained t))))))
 
+(defstate ^:private transfers
+  "A delay of the thread that answers other nodes."
+  [rt]
+  (delay (runner/runner (str "quorate-transfer-" (:name rt)) questions-max)))
+
+(defn stop!
+  "Ends the transfer thread of `rt`, if it has one, and waits up to `ms` for that."
+  [rt ms]
+  (when (realized? (transfers rt))
+    (runner/stop! @(transfers rt) ms)))
+
 (defn asked!
   "Answers the request `ticket` of `from` with `(answer-to from question)`, bytes or an exception, on the transfer thread of `rt`. Refuses at
   once if too many requests are waiting, or if `answer-to` is nil. Never blocks and never throws."
-  [{:keys [transfers] :as rt} answer-to ticket from question]
+  [rt answer-to ticket from question]
   (cond
     (nil? answer-to)
     (refuse! rt ticket "This node has no :state-machine with snapshot functions.")
 
-    (not (runner/offer! @transfers (fn [] (answered! rt answer-to ticket from question))))
+    (not (runner/offer! @(transfers rt) (fn [] (answered! rt answer-to ticket from question))))
     (refuse! rt ticket "This node is busy with other snapshot transfers.")))

@@ -126,7 +126,6 @@
                         :timeout-ms (:snapshot-timeout-ms config config/snapshot-timeout-ms-default)
                         :runtime    (atom {:config config})
                         :types      (codec/machine-types config)
-                        :custom-types? (boolean (or (seq (:readers config)) (seq (:writers config))))
                         :overflowed (atom nil)
                         :position   (long-array 3)
                         :pending    (atom nil)
@@ -141,7 +140,7 @@
 
 (defn attach!
   "Gives the machine `m`, if it is a UserMachine, the runtime `rt`, of which it uses `:handle :pending :servers :config :closed?` and
-  `:status-of`, a function that returns the status, and the cluster version."
+  `:status-of`, a function that returns the status, and `:with-snapshot-types`."
   [m rt]
   (when-let [{:keys [runtime]} (context-of m)]
     (reset! runtime rt)))

@@ -5,6 +5,7 @@
   asked to run when a future that timed out is holding something, or when such futures pile up."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.node :as node]
+            [quorate.impl.per-node :refer [defstate]]
             [quorate.impl.threads.background :as background]
             [quorate.impl.threads.runner :as runner])
   (:import (java.util Map)
@@ -28,11 +29,14 @@
   short timeout, so a program that retries with a new future would abandon each one just before its turn."
   500000000)
 
-(defn registry
-  "The `:claims` of a new runtime. `:watched` maps handovers to their descriptions, and `:survivors` counts those that
-  the last collection left. `:grace` is an atom of when [[grace-ns]] began, or :collecting."
-  []
+(defstate registry
+  "`:watched` maps handovers to their descriptions, and `:survivors` counts those that the last collection left.
+  `:grace` is an atom of when [[grace-ns]] began, or :collecting."
+  [_]
   {:watched (ConcurrentHashMap.), :sweeping (AtomicBoolean.), :survivors (AtomicLong.), :grace (atom nil)})
+
+(defn- watched ^Map [rt]
+  (:watched (registry rt)))
 
 ;; --------------------------------------------------------------------------------------------------- collecting
 
@@ -103,13 +107,15 @@
 
 (declare sweep!)
 
-(defn- start-sweeping! [{{:keys [^Map watched ^AtomicBoolean sweeping]} :claims, :as rt} ms]
-  (when (and (not (.isEmpty watched)) (not (node/closed? rt)) (.compareAndSet sweeping false true))
-    (background/later! rt ms #(sweep! rt))))
+(defn- start-sweeping! [rt ms]
+  (let [{:keys [^Map watched ^AtomicBoolean sweeping]} (registry rt)]
+    (when (and (not (.isEmpty watched)) (not (node/closed? rt)) (.compareAndSet sweeping false true))
+      (background/later! rt ms #(sweep! rt)))))
 
-(defn- sweep! [{{:keys [watched ^AtomicBoolean sweeping] :as claims} :claims, :as rt}]
+(defn- sweep! [rt]
   (when-not (node/closed? rt)
-    (let [collected? (runner/guarded "Failed to release the claims of dropped futures."
+    (let [{:keys [watched ^AtomicBoolean sweeping] :as claims} (registry rt)
+          collected? (runner/guarded "Failed to release the claims of dropped futures."
                        (take-back! watched)
                        (collect-if-needed! claims))]
       (.set sweeping false)
@@ -118,14 +124,14 @@
 (defn handover
   "A handover of what the future `source` yields. `description` has its `:kind`, :queue or :lock, and `:name`.
   `(release! value)` must not block, and returns nil if the value is no longer held."
-  ^Handover [{{:keys [^Map watched] :as claims} :claims, :as rt} source description release!]
+  ^Handover [rt source description release!]
   (Handover. source
              (reify Handover$Owner
                (watch [_ handover]
-                 (.put watched handover description)
+                 (.put (watched rt) handover description)
                  (start-sweeping! rt sweep-ms))
-               (unwatch [_ handover] (.remove watched handover))
+               (unwatch [_ handover] (.remove (watched rt) handover))
                (release [_ value] (some? (release! value)))
-               (graceNanos [_] (if (= :lock (:kind description)) (grace-left claims) 0))
+               (graceNanos [_] (if (= :lock (:kind description)) (grace-left (registry rt)) 0))
                (execute [_ task] (runner/later! 0 #(.run task))))
              (= :lock (:kind description))))

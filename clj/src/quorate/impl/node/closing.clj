@@ -9,6 +9,7 @@
             [quorate.impl.fluree.user-transport :as user-transport]
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.session :as session]
+            [quorate.impl.machine.transfer :as transfer]
             [quorate.impl.node :as node]
             [quorate.impl.node.commands :as commands]
             [quorate.impl.node.polling :as polling]
@@ -149,10 +150,6 @@
           (interrupts/uninterrupted (fn [] (Thread/sleep 5)))
           (recur progress (long end)))))))
 
-(defn- stop-transfers! [{:keys [transfers]}]
-  (when (realized? transfers)
-    (runner/stop! @transfers join-ms)))
-
 (defn- stop-runners!
   "Ends the threads that run the user's functions, after their queued tasks."
   [{:keys [callbacks watches pool]}]
@@ -201,7 +198,7 @@
   (close-engine! rt)
   (join-threads! rt)
   (user-transport/stop! (:courier rt) join-ms)
-  (stop-transfers! rt)
+  (transfer/stop! rt join-ms)
   (answer-the-rest! rt)
   (run! (fn [f] (runner/guarded "A close hook failed." (f)))
         (concat @(:at-close rt) (keep :close! (vals @(:queues rt)))))

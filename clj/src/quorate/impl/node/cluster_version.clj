@@ -4,7 +4,8 @@
   (:require [clojure.string :as str]
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
-            [quorate.impl.node :as node]))
+            [quorate.impl.node :as node]
+            [quorate.impl.per-node :refer [defstate]]))
 
 (set! *warn-on-reflection* true)
 
@@ -16,12 +17,17 @@
 
 (def ^:private ^:const fresh-ns "How long [[at-least?]] trusts that a member is still behind." 100000000)
 
+(defstate known
+  "An atom of what the node knows of the `:version`. That was last `:observed` at one time, and is the same `:since`."
+  [_]
+  (atom {:version 0}))
+
 (defn- observe!
-  "Refreshes and returns the runtime's `:cluster-version`. It was `:observed` now, and has been the same `:since`."
-  [{:keys [cluster-version] :as rt}]
+  "Refreshes and returns what is [[known]]."
+  [rt]
   (let [{:keys [level level-behind leader] :or {level 0}} (node/status rt)
         now (System/nanoTime)]
-    (swap! cluster-version
+    (swap! (known rt)
            (fn [old]
              (let [new (assoc old
                               :version (max (long level) (long (:version old)))
@@ -43,12 +49,12 @@
            (and (seq behind) overdue?)))))
 
 (defn- reached-now? [rt version]
-  (or (reached? @(:cluster-version rt) version) (reached? (observe! rt) version)))
+  (or (reached? @(known rt) version) (reached? (observe! rt) version)))
 
 (defn at-least?
   "True if the cluster is known to have reached `version`. Never blocks, and is cheap enough for every command."
   [rt version]
-  (let [state @(:cluster-version rt)]
+  (let [state @(known rt)]
     (cond
       (reached? state version) true
       (and (held-back? state) (< (- (System/nanoTime) (long (:observed state))) fresh-ns)) false
@@ -59,7 +65,7 @@
   `version`. Never blocks: while the version is still unknown it returns, and the engine holds the command back."
   [rt version what]
   (when-not (reached-now? rt version)
-    (let [{:keys [behind] :as state} @(:cluster-version rt)]
+    (let [{:keys [behind] :as state} @(known rt)]
       (when (and (held-back? state) (not (reached? state version)))
         (throw (errors/error :raft/unavailable
                              (str what " needs cluster version " version ", but the cluster stays at version "
@@ -78,7 +84,7 @@
         (reached-now? rt version)
         true
 
-        (or (held-back? @(:cluster-version rt))
+        (or (held-back? @(known rt))
             (node/closed? rt)
             (<= (long timeout-ms) (quot (- (System/nanoTime) start) 1000000)))
         false

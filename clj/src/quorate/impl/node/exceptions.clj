@@ -8,6 +8,7 @@
             [clojure.tools.logging :as log]
             [quorate.impl.config :as config]
             [quorate.impl.node :as node]
+            [quorate.impl.per-node :refer [defstate]]
             [quorate.impl.threads.gate :as gate]
             [quorate.impl.threads.runner :as runner])
   (:import (java.io File FileOutputStream)
@@ -15,6 +16,14 @@
            (java.nio.file OpenOption)))
 
 (set! *warn-on-reflection* true)
+
+(defstate ^:private threw-at
+  "An atom of the index of the first entry at which the state machine threw."
+  [_]
+  (atom nil))
+
+(defn threw? [rt]
+  (some? @(threw-at rt)))
 
 (defn- file ^File [config]
   (io/file (:log-directory config) "state-machine-threw"))
@@ -24,8 +33,8 @@
 
 (defn warning
   "The warning for a node with `status`; nil if its state machine has not thrown, or there is no other replica."
-  [{:keys [config threw-at]} status]
-  (when-let [index @threw-at]
+  [{:keys [config] :as rt} status]
+  (when-let [index @(threw-at rt)]
     (when (next (or (seq (:members status)) (config/names config)))
       (str "The :state-machine threw on this server at entry " index ". Unless it did on all servers, their states"
            " may now differ. Set :state-hash on every server to find out. To replace this server's state, close the"
@@ -47,18 +56,18 @@
 
 (defn note!
   "Records and logs that the state machine threw at `index`, unless it has before. Never throws."
-  [{:keys [config gate threw-at] :as rt} index]
-  (when (and (unchecked? config) (not (gate/shut? gate)) (compare-and-set! threw-at nil index))
+  [{:keys [config gate] :as rt} index]
+  (when (and (unchecked? config) (not (gate/shut? gate)) (compare-and-set! (threw-at rt) nil index))
     (runner/guarded "The state machine's exception could not be recorded in the data directory."
       (warn! rt)
       (store! (file config) index))))
 
 (defn recall!
   "Reads what an earlier start recorded. Without a snapshot, every entry is applied again, so that no longer counts."
-  [{:keys [config threw-at]} snapshot?]
+  [{:keys [config] :as rt} snapshot?]
   (let [file (file config)]
     (when (and (unchecked? config) (.isFile file))
       (runner/guarded "The record of the state machine's exception could not be read."
         (if snapshot?
-          (reset! threw-at (parse-long (slurp file)))
+          (reset! (threw-at rt) (parse-long (slurp file)))
           (io/delete-file file))))))

@@ -2,8 +2,9 @@
   "The unfinished scans of a node. The engine retains overwritten values for each, so abandoned ones must be ended.
 
   A reduction always ends its scan. A seq or iterator may not: such a *lazy* scan ends once it is unreachable, or to
-  make room for another. The runtime's `:kv-scans` has the `:open` scans by number."
+  make room for another."
   (:require [quorate.impl.node :as node]
+            [quorate.impl.per-node :refer [defstate]]
             [quorate.impl.threads.background :as background])
   (:import (java.lang.ref WeakReference)
            (java.util.concurrent.atomic AtomicLong)))
@@ -15,10 +16,15 @@
 
 (def ^:private ^:const sweep-ms 1000)
 
+(defstate ^:private registry
+  "An atom of the `:open` scans by number, the `:last` number, and whether a timer is `:sweeping?`."
+  [_]
+  (atom {}))
+
 (defn scan
   "A new scan. `source` has its `:prefix`, and `(end! walk)`, which releases the engine's cursor."
-  [{:keys [kv-scans]} source]
-  {:number  (:last (swap! kv-scans update :last (fnil inc 0)))
+  [rt source]
+  {:number  (:last (swap! (registry rt) update :last (fnil inc 0)))
    :source  source
    :read    (AtomicLong.)
    :used-ns (AtomicLong. (System/nanoTime))
@@ -30,13 +36,13 @@
   (.incrementAndGet ^AtomicLong (:read scan))
   (.lazySet ^AtomicLong (:used-ns scan) (System/nanoTime)))
 
-(defn- open-scans [{:keys [kv-scans]}]
-  (vals (:open @kv-scans)))
+(defn- open-scans [rt]
+  (vals (:open @(registry rt))))
 
 (defn forget!
   "Unregisters and returns scan `number`; nil if it is not open."
-  [{:keys [kv-scans]} number]
-  (get-in (swap-vals! kv-scans update :open dissoc number) [0 :open number]))
+  [rt number]
+  (get-in (swap-vals! (registry rt) update :open dissoc number) [0 :open number]))
 
 (defn end!
   "Ends scan `number` and sets its `:ended` to `reason`. Returns false if it is not open."
@@ -62,10 +68,10 @@
     (end! rt number :closed))
   (filter :cursor (open-scans rt)))
 
-(defn- sweep! [{:keys [kv-scans] :as rt}]
+(defn- sweep! [rt]
   (when-not (node/closed? rt)
     (lazy-scans! rt)
-    (when (:sweeping? (swap! kv-scans #(assoc % :sweeping? (boolean (some :cursor (vals (:open %)))))))
+    (when (:sweeping? (swap! (registry rt) #(assoc % :sweeping? (boolean (some :cursor (vals (:open %)))))))
       (background/later! rt sweep-ms #(sweep! rt)))))
 
 (defn- idle-ns ^long [scan]
@@ -78,16 +84,16 @@
 
 (defn register!
   "Registers `scan` with the engine's cursor `walk`. `cursor` is the iterator of a lazy scan, else nil."
-  [{:keys [kv-scans] :as rt} scan walk cursor]
+  [rt scan walk cursor]
   (let [scan (assoc scan :walk walk, :cursor (some-> cursor (WeakReference.)))]
     (.set ^AtomicLong (:used-ns scan) (System/nanoTime))
-    (locking kv-scans
+    (locking (registry rt)
       (when cursor
         (let [others (lazy-scans! rt)]
           (when (<= lazy-max (count others))
             (end! rt (:number (apply max-key staleness others)) :evicted))))
-      (swap! kv-scans assoc-in [:open (:number scan)] scan))
-    (when (and cursor (not (:sweeping? (first (swap-vals! kv-scans assoc :sweeping? true)))))
+      (swap! (registry rt) assoc-in [:open (:number scan)] scan))
+    (when (and cursor (not (:sweeping? (first (swap-vals! (registry rt) assoc :sweeping? true)))))
       (background/later! rt sweep-ms #(sweep! rt)))))
 
 (defn listed

@@ -18,7 +18,6 @@
             [quorate.impl.machine.transfer :as transfer]
             [quorate.impl.machine.user-snapshots :as user-snapshots]
             [quorate.impl.node :as node]
-            [quorate.impl.node.claims :as claims]
             [quorate.impl.node.closing :as closing]
             [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.node.connecting :as connecting]
@@ -27,9 +26,9 @@
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.node.polling :as polling]
             [quorate.impl.node.restarts :as restarts]
-            [quorate.impl.queues.handles :as handles]
+            [quorate.impl.node.snapshot-types :as snapshot-types]
+            [quorate.impl.per-node :as per-node]
             [quorate.impl.threads.background :as background]
-            [quorate.impl.threads.blocking-calls :as blocking-calls]
             [quorate.impl.threads.gate :as gate]
             [quorate.impl.threads.pending :as pending]
             [quorate.impl.threads.report :as report]
@@ -171,7 +170,8 @@
     (polling/flush! rt)))
 
 (defn- assembled
-  "The runtime of the open engine `handle`, before its polling threads start."
+  "The runtime of the open engine `handle`, before its polling threads start. It has what every node needs; features
+  add their own state with `quorate.impl.per-node`."
   [config handle]
   (let [this       (:this-server config)
         text       (str (config/server-text this) (when-let [group (config/group config)] (str "/" group)))
@@ -191,6 +191,7 @@
             reports
             {:handle          handle
              :name            text
+             :states          (per-node/states)
              :opaque-id       (rand-int 100000)
              :servers         (into {} (map (juxt config/server-text identity)) (conj (config/names config) this))
              :identity        (atom nil)
@@ -199,7 +200,6 @@
              :gate            gate
              :skipped         skipped      ; whether the gate has refused an entry
              :gathered        (polling/gathered {:handle handle, :config config})
-             :threw-at        (atom nil)   ; see quorate.impl.node.exceptions
              :runtime         runtime      ; of the complete runtime, for the functions made here
              :pending         waiters
              :applied         (AtomicLong.)
@@ -213,37 +213,26 @@
              :leadership      leadership
              :leader-lost-ns  (atom nil)   ; when this process last lost contact with a leader
              :leader-watches  (atom {})
-             :leader-news     (watches/news)
              :last-raft-state (atom nil)
              :kv-watches      (atom {})
              :kv-probes       (atom {})
              :kv-probed       (atom {})
-             :kv-user-watches (atom {})
              :kv-late-reads   (atom {})    ; see quorate.impl.node.kv-watch-start
-             :kv-scans        (atom {})
-             :blocking-calls  (blocking-calls/registry)
              :kv-ephemerals   (atom {})
-             :cluster-version (atom {:version 0})
-             :cache           (atom nil)   ; of quorate.impl.data.cache
              :unconfirmed     (AtomicLong.)   ; see quorate.impl.data.confirmation
              :wait-queues     (atom {})
-             :claims          (claims/registry)
-             :queues          (atom {})
+             :queues          (atom {})    ; see quorate.impl.queues.active
              :gauges          (atom {})    ; from [metric help] to functions that return [labels value] pairs
-             :handles         (handles/registry)
-             :log-notes       (atom {})    ; of quorate.impl.queues.notes
              :groups          (atom (sorted-map))   ; from names to nodes
              :at-close        (atom [])    ; functions without arguments, for what waits for events and not for an answer
              :background      (background/registry)
              :callbacks       callbacks
-             :asides          (AtomicLong.)
              :pool            pool
              :registered      (registered/registered (str "quorate-timers-" text))
              :monitor         (monitor/slot)
              :pending-server  (atom nil)
              :declared        (atom {})    ; see quorate.impl.node.members
              :watches         (runner/relay (str "quorate-watches-" text) watch-tasks-max)
-             :transfers       (delay (runner/runner (str "quorate-transfer-" text) abi/asks-max))
              :threads         (atom [])}))))
 
 (defn- with-questions
@@ -275,7 +264,9 @@
                           (fn [_ _] nil)))))
 
 (defn- with-types [rt]
-  (assoc rt :types (codec/gated-types (:config rt) (partial cluster-version/require-type! rt))))
+  (assoc rt
+         :types               (codec/gated-types (:config rt) (partial cluster-version/require-type! rt))
+         :with-snapshot-types (partial snapshot-types/encode rt)))
 
 (defn- with-hooks [rt]
   (let [{:keys [machine] :as rt} (with-questions (with-types rt))]
@@ -331,7 +322,7 @@
     (when-not snapshot?
       (user-snapshots/tried! (:machine rt)))
     (exceptions/recall! rt snapshot?)
-    (let [threw? (some? @(:threw-at rt))]
+    (let [threw? (exceptions/threw? rt)]
       (start-threads! rt)
       (await-disk! rt (and snapshot? (user-snapshots/present? config)))
       (user-snapshots/await-restored! (:machine rt))

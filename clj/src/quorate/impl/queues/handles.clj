@@ -1,7 +1,8 @@
 (ns quorate.impl.queues.handles
   "A process's handles of queues and logs. Equal arguments give the identical handle for as long as the program refers
   to it. A bounded number of them are also kept as *confirmed*: the cluster had their options when they were opened."
-  (:require [quorate.impl.codec.abi :as abi])
+  (:require [quorate.impl.codec.abi :as abi]
+            [quorate.impl.per-node :refer [defstate]])
   (:import (java.lang.ref WeakReference)
            (java.util LinkedHashMap Map WeakHashMap)))
 
@@ -13,11 +14,10 @@
 ;; A handle's *key* is a map of the `:id` of its `catalog/target`, the `:changes` that it makes to the stored options,
 ;; and whatever else distinguishes it. The handle refers to its key, so both leave `:interned` together.
 
-(defn registry
-  "Behind a reference, because hashing a handle hashes its runtime, and would otherwise come back to the handle."
-  []
-  (delay {:interned  (WeakHashMap.)
-          :confirmed (LinkedHashMap. 16 (float 0.75) true)})) ; from ids to handles, least recently used first
+(defstate registry
+  "The `:interned` handles by key, and the `:confirmed` ones by id, least recently used first."
+  [_]
+  {:interned (WeakHashMap.), :confirmed (LinkedHashMap. 16 (float 0.75) true)})
 
 (defn- key-of [handle]
   (::key (meta handle)))
@@ -25,7 +25,7 @@
 (defn intern!
   "The handle with the key `k`, which is `handle` if there is none."
   [rt k handle]
-  (let [^Map interned (:interned @(:handles rt))]
+  (let [^Map interned (:interned (registry rt))]
     (locking interned
       (or (some-> ^WeakReference (.get interned k) .get)
           (let [handle (vary-meta handle assoc ::key k)]
@@ -37,11 +37,11 @@
 (defn confirmed
   "The confirmed handle with the key `k`, or nil."
   [rt k]
-  (let [^Map by-id (:confirmed @(:handles rt))]
+  (let [^Map by-id (:confirmed (registry rt))]
     (some #(when (= k (key-of %)) %) (locking by-id (.get by-id (:id k))))))
 
 (defn- update-confirmed! [rt id f]
-  (let [^Map by-id (:confirmed @(:handles rt))]
+  (let [^Map by-id (:confirmed (registry rt))]
     (locking by-id
       (if-let [handles (not-empty (vec (f (.get by-id id))))]
         (.put by-id id handles)

@@ -1,24 +1,28 @@
 (ns quorate.impl.queues.notes
   "What this process remembers about logs and queues, so as not to repeat a warning or a check. Forgetting a note is
-  harmless.")
+  harmless."
+  (:require [quorate.impl.per-node :refer [defstate]]))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
 (def ^:private ^:const logs-max "Bounds the notes about logs that other processes have deleted." 8192)
 
-;; The runtime's `:log-notes` maps each note to `{id name}` of the logs that have it.
+(defstate all
+  "An atom of a map from each note to `{id name}` of the logs that have it."
+  [_]
+  (atom {}))
 
 (defn has?
   "True if the log has `note`."
   [{:keys [rt id]} note]
-  (contains? (get @(:log-notes rt) note) id))
+  (contains? (get @(all rt) note) id))
 
 (defn add!
   "Adds `note` to `log`. Returns true if it is new."
   [{:keys [rt id name] :as log} note]
   (and (not (has? log note))
-       (let [[old] (swap-vals! (:log-notes rt) update note #(assoc (when (< (count %) logs-max) %) id name))]
+       (let [[old] (swap-vals! (all rt) update note #(assoc (when (< (count %) logs-max) %) id name))]
          (not (contains? (get old note) id)))))
 
 (defn- without [notes note id]
@@ -29,11 +33,11 @@
 (defn remove!
   "Removes `note`, or all notes, from the log."
   ([{:keys [rt id]}]
-   (swap! (:log-notes rt) (fn [notes] (reduce #(without %1 %2 id) notes (keys notes)))))
+   (swap! (all rt) (fn [notes] (reduce #(without %1 %2 id) notes (keys notes)))))
   ([{:keys [rt id]} note]
-   (swap! (:log-notes rt) without note id)))
+   (swap! (all rt) without note id)))
 
 (defn take-names!
   "Removes `note` from all logs and returns their names."
   [rt note]
-  (vals (get (first (swap-vals! (:log-notes rt) dissoc note)) note)))
+  (vals (get (first (swap-vals! (all rt) dissoc note)) note)))

@@ -1,6 +1,7 @@
 (ns quorate.impl.threads.blocking-calls
   "Runs a front end's blocking calls on a bounded number of a node's threads."
   (:require [quorate.impl.codec.errors :as errors]
+            [quorate.impl.per-node :refer [defstate]]
             [quorate.impl.threads.task-queues :as task-queues])
   (:import (java.util Queue)
            (java.util.concurrent CompletableFuture LinkedBlockingQueue Semaphore)))
@@ -11,9 +12,9 @@
 (def ^:const threads-max 64)
 (def ^:const waiting-max 16384)
 
-(defn registry
-  "The `:blocking-calls` of a new runtime."
-  []
+(defstate ^:private registry
+  "The permits for `:threads`, and the calls that are `:waiting` for one."
+  [_]
   {:threads (Semaphore. threads-max), :waiting (LinkedBlockingQueue. (int waiting-max))})
 
 (defn- overloaded []
@@ -31,8 +32,9 @@
 
 (defn submit!
   "A future of `(f)`. Fails with ex-info `:raft/overloaded` if too many calls wait, or its turn comes after `wait-ms`."
-  ^CompletableFuture [{{:keys [^Semaphore threads ^Queue waiting] :as calls} :blocking-calls, pool :pool} wait-ms f]
-  (let [result (CompletableFuture.)
+  ^CompletableFuture [{:keys [pool] :as rt} wait-ms f]
+  (let [{:keys [^Semaphore threads ^Queue waiting] :as calls} (registry rt)
+        result (CompletableFuture.)
         start  (System/nanoTime)
         call   (fn [failure]
                  (try

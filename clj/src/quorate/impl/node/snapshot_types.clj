@@ -1,4 +1,4 @@
-(ns quorate.impl.machine.snapshot-types
+(ns quorate.impl.node.snapshot-types
   "Chooses the types for the snapshots of a `:state-machine`, and for their parts in a transfer.
 
   Releases before 0.5.0 read these without `:readers`, so they would silently install a custom type as a tagged literal.
@@ -20,11 +20,11 @@
                               " yet. Retry when all members are running; the log is kept until then.")))))
 
 (defn encode
-  "Returns `(f types custom?)`, which encodes a value for the node of the snapshot `context`; `custom?` is true for the
-  node's own types. Waits while the cluster version is about to rise, as after the start of a new cluster. Throws
-  ex-info `:raft/unavailable` if the value needs `:writers` and a member may not be able to read it."
-  [{:keys [runtime types custom-types?]} f]
-  (let [rt @runtime]
+  "Returns `(f types custom?)`, which encodes a value for the node `rt`; `custom?` is true for the node's own `types`.
+  Waits while the cluster version is about to rise, as after the start of a new cluster. Throws ex-info
+  `:raft/unavailable` if the value needs `:writers` and a member may not be able to read it."
+  [{:keys [config] :as rt} types f]
+  (let [custom-types? (or (seq (:readers config)) (seq (:writers config)))]
     (if (and custom-types? (cluster-version/await-known! rt version (node/timeout-of rt nil)))
       (f types true)
       (try
