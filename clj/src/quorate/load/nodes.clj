@@ -2,9 +2,10 @@
   "Selects the nodes that get load. A node that failed gets none until a health check in the background succeeds."
   (:require [clojure.string :as str]
             [quorate.common.connection :as connection]
+            [quorate.impl.futures :as futures]
             [quorate.load.http :as http])
   (:import (java.io IOException)
-           (java.util.concurrent Executors ScheduledExecutorService ThreadFactory TimeUnit)
+           (java.util.concurrent Executors ScheduledExecutorService TimeUnit)
            (java.util.concurrent.atomic AtomicBoolean)))
 
 (set! *warn-on-reflection* true)
@@ -30,11 +31,7 @@
     (.set usable true)))
 
 (defn- background ^ScheduledExecutorService []
-  (Executors/newSingleThreadScheduledExecutor
-   (reify ThreadFactory
-     (newThread [_ task]
-       (doto (Thread. task "quorate-load-health")
-         (.setDaemon true))))))
+  (Executors/newSingleThreadScheduledExecutor (futures/daemon-threads "load-health")))
 
 (defn start
   "Marks all nodes as usable and starts the thread for health checks. Returns `{:nodes :stop}`."

@@ -1,8 +1,8 @@
 (ns quorate.load.tally
   "Statistics of a run: latencies (HdrHistogram, three digits), errors by kind, and both over time."
+  (:require [quorate.impl.lambdas :as lambdas])
   (:import (java.util.concurrent ConcurrentHashMap)
            (java.util.concurrent.atomic LongAdder)
-           (java.util.function Function)
            (org.HdrHistogram AbstractHistogram Histogram Recorder)))
 
 (set! *warn-on-reflection* true)
@@ -23,7 +23,7 @@
   (Recorder. (long longest-ns) (int digits)))
 
 (def ^:private new-adder
-  (reify Function (apply [_ _] (LongAdder.))))
+  (lambdas/function (fn [_] (LongAdder.))))
 
 (defn- add-one! [^ConcurrentHashMap counters k]
   (.increment ^LongAdder (.computeIfAbsent counters k new-adder)))

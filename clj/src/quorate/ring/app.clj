@@ -1,9 +1,9 @@
 (ns quorate.ring.app
   "Assembles the handler with its threads, metrics and access control, for standalone and embedded servers alike."
   (:require [clojure.tools.logging :as log]
+            [quorate.impl.futures :refer [daemon-threads]]
             [quorate.ring.access :as access]
             [quorate.ring.cluster :as cluster]
-            [quorate.ring.futures :refer [daemon-threads]]
             [quorate.ring.handler :as handler]
             [quorate.ring.kv-store :as kv-store]
             [quorate.ring.long-polls :as long-polls]

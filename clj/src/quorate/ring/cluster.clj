@@ -3,7 +3,7 @@
 
   Each server reports on itself at `/_node`, in EDN: `{:name :url :raft-port :process :version :status}`, and `:layout` if it has partitions."
   (:require [quorate.common.address :as address]
-            [quorate.ring.futures :refer [then then-compose]]
+            [quorate.impl.futures :refer [then then-compose]]
             [quorate.ring.peers :as peers]
             [quorate.ring.split-keys :as split-keys]
             [quorate.spi :as spi])

@@ -2,8 +2,8 @@
   "Runs Jetty for a node that an application owns."
   (:require [clojure.tools.logging :as log]
             [quorate.common.address :as address]
+            [quorate.impl.futures :refer [daemon-threads otherwise then]]
             [quorate.ring.embedded :as embedded]
-            [quorate.ring.futures :refer [daemon-threads otherwise then]]
             [quorate.ring.server :as server])
   (:import (clojure.lang ExceptionInfo)
            (java.io Closeable)
@@ -19,7 +19,9 @@
   "The handler needs the port, which is known only after binding, so early requests wait for it."
   [^CompletableFuture handler opts]
   (try
-    (server/start (fn [request respond raise] (otherwise (then handler #(% request respond raise)) raise))
+    (server/start (fn [request respond raise]
+                    ;; Not the handler's own future: it has already responded to that one's failure.
+                    (otherwise (then handler #(do (% request respond raise) nil)) raise))
                   (assoc opts :http (:limits opts)))
     (catch ExceptionInfo e
       (throw (ex-info (ex-message e) {:error :raft/config} e)))))

@@ -5,7 +5,7 @@
   timeout, so a missing hint proves nothing."
   (:require [clojure.string :as str]
             [clojure.tools.logging :as log]
-            [quorate.ring.futures :refer [complete-after done otherwise then then-compose]]
+            [quorate.impl.futures :refer [complete-after done otherwise then then-compose]]
             [quorate.ring.keyspaces :as keyspaces]
             [quorate.ring.payloads :as payloads]
             [quorate.ring.response :as response]

@@ -1,8 +1,8 @@
 (ns quorate.ring.long-polls
   "Ends long polls when the server stops. A proxy turns a dropped connection into a 502, which ends an EventSource."
+  (:require [quorate.impl.futures :as futures])
   (:import (java.util Set)
-           (java.util.concurrent CompletableFuture ConcurrentHashMap)
-           (java.util.function BiConsumer)))
+           (java.util.concurrent CompletableFuture ConcurrentHashMap)))
 
 (set! *warn-on-reflection* true)
 
@@ -21,7 +21,7 @@
   ^CompletableFuture [{:keys [^Set waits ended?]} ^CompletableFuture wait]
   (when waits
     (.add waits wait)
-    (.whenComplete wait (reify BiConsumer (accept [_ _ _] (.remove waits wait))))
+    (futures/on-complete! wait (fn [_ _] (.remove waits wait)))
     ;; Checked after adding, so either this call or `end!` sees the wait.
     (when @ended?
       (fail! wait)))

@@ -1,10 +1,10 @@
 (ns quorate.ring.metrics
   "Counts requests, for Prometheus (text format 0.0.4)."
-  (:require [clojure.string :as str])
+  (:require [clojure.string :as str]
+            [quorate.impl.lambdas :as lambdas])
   (:import (java.util Arrays)
            (java.util.concurrent ConcurrentHashMap)
-           (java.util.concurrent.atomic LongAdder)
-           (java.util.function Function)))
+           (java.util.concurrent.atomic LongAdder)))
 
 (set! *warn-on-reflection* true)
 
@@ -37,7 +37,7 @@
 
 (def ^:private new-adders
   "For the number of answers in each bucket, and their nanoseconds."
-  (reify Function (apply [_ _] [(mapv (fn [_] (LongAdder.)) bounds) (LongAdder.)])))
+  (lambdas/function (fn [_] [(mapv (fn [_] (LongAdder.)) bounds) (LongAdder.)])))
 
 (defn began!
   "Counts a new request; returns the current time for `ended!`."

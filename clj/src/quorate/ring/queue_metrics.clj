@@ -2,8 +2,8 @@
   "Metrics of the queues and logs that a token may read. They come from the local replica, so they need no quorum."
   (:require [clojure.string :as str]
             [clojure.tools.logging :as log]
+            [quorate.impl.futures :refer [all complete-after done otherwise then]]
             [quorate.ring.access :as access]
-            [quorate.ring.futures :refer [all complete-after done otherwise then]]
             [quorate.ring.metrics :as metrics]
             [quorate.spi :as spi]
             [quorate.spi.inspection :as inspection]))

@@ -4,14 +4,13 @@
   A bad request throws an ex-info with `:error :ring/request`, `:status`, and a message of one sentence."
   (:require [clojure.string :as str]
             [quorate.common.text :refer [lower]]
-            [quorate.ring.futures :refer [fail-after]])
+            [quorate.impl.futures :as futures])
   (:import (java.io ByteArrayOutputStream InputStream IOException)
            (java.net SocketTimeoutException)
            (java.nio ByteBuffer)
            (java.nio.charset CharacterCodingException CodingErrorAction StandardCharsets)
-           (java.util.concurrent CompletableFuture CompletionException RejectedExecutionException TimeoutException)
-           (java.util.concurrent.atomic AtomicLong)
-           (java.util.function BiFunction)))
+           (java.util.concurrent CompletableFuture RejectedExecutionException TimeoutException)
+           (java.util.concurrent.atomic AtomicLong)))
 
 (set! *warn-on-reflection* true)
 
@@ -272,16 +271,15 @@
 
 (defn- late
   "Rejects a request whose body could not be read."
-  [thrown body-ms]
-  (let [cause (if (instance? CompletionException thrown) (ex-cause thrown) thrown)]
-    (condp instance? cause
-      TimeoutException       (refuse 408 "The body took longer than " (/ (long body-ms) 1000.0) " seconds. "
-                                     "Send it faster, or raise the server's HTTP_BODY_MS (:body-ms).")
-      SocketTimeoutException (refuse 408 (ex-message cause))
-      Error                  (throw cause)
-      RejectedExecutionException
-      (throw (ex-info "This server is stopping, so nothing was written; use another server." {:error :raft/shutdown}))
-      (broken-off))))
+  [failure body-ms]
+  (condp instance? failure
+    TimeoutException       (refuse 408 "The body took longer than " (/ (long body-ms) 1000.0) " seconds. "
+                                   "Send it faster, or raise the server's HTTP_BODY_MS (:body-ms).")
+    SocketTimeoutException (refuse 408 (ex-message failure))
+    Error                  (throw failure)
+    RejectedExecutionException
+    (throw (ex-info "This server is stopping, so nothing was written; use another server." {:error :raft/shutdown}))
+    (broken-off)))
 
 (defn body
   "A future of the whole body, a byte array of at most `most` bytes. `(taken? n)` decides whether there is room for n more bytes; reading
@@ -291,9 +289,8 @@
         within? (fn [n] (and (not (neg? (.addAndGet room (- (long n)))))
                              (taken? n)))
         read    (if read-body (read-body within?) (stream-body request within? body-ms))]
-    (-> (fail-after read body-ms)
-        (.handle (reify BiFunction
-                   (apply [_ octets thrown]
-                     (cond thrown              (late thrown body-ms)
-                           (neg? (.get room)) (refuse 413 "The value is larger than " most " bytes.")
-                           :else               octets)))))))
+    (futures/handle (futures/fail-after read body-ms)
+                    (fn [octets failure]
+                      (cond failure            (late failure body-ms)
+                            (neg? (.get room)) (refuse 413 "The value is larger than " most " bytes.")
+                            :else              octets)))))

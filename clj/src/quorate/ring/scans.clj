@@ -1,6 +1,6 @@
 (ns quorate.ring.scans
   "Scans that hide reserved keys."
-  (:require [quorate.ring.futures :refer [done then then-compose]]
+  (:require [quorate.impl.futures :refer [done then then-compose]]
             [quorate.ring.keyspaces :as keyspaces]
             [quorate.ring.store :as store])
   (:import (java.util Arrays)))

@@ -2,8 +2,8 @@
   "Runs a non-blocking handler on Jetty, with limits on clients and certificate reloading."
   (:require [clojure.tools.logging :as log]
             [quorate.common.certificates :as certificates]
+            [quorate.impl.futures :refer [daemon-threads]]
             [quorate.ring.expiry :as expiry]
-            [quorate.ring.futures :refer [daemon-threads]]
             [quorate.ring.limits :as limits])
   (:import (java.io IOException)
            (java.nio.channels UnresolvedAddressException)

@@ -1,7 +1,7 @@
 (ns quorate.ring.trends
   "Rates and latencies of the last minutes, for the page."
   (:require [clojure.tools.logging :as log]
-            [quorate.ring.futures :refer [daemon-threads]]
+            [quorate.impl.futures :refer [daemon-threads]]
             [quorate.ring.metrics :as metrics]
             [quorate.ring.store :as store])
   (:import (java.util.concurrent Executors TimeUnit)))

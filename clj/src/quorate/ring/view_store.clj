@@ -1,8 +1,8 @@
 (ns quorate.ring.view-store
   "Variants of a server's store for one request: over typed keys, or fenced by a lock. They cover only the key-value
   part of `quorate.ring.store/Store`."
-  (:require [quorate.kv :as kv]
-            [quorate.ring.futures :refer [then then-compose]]
+  (:require [quorate.impl.futures :refer [then then-compose]]
+            [quorate.kv :as kv]
             [quorate.ring.request :as request]
             [quorate.ring.store :as store]
             [quorate.spi :as spi]))

@@ -4,12 +4,12 @@
             [quorate.clusters :refer [eventually]]
             [quorate.impl.compat.queues :as compat]
             [quorate.impl.data.change :as change]
+            [quorate.impl.futures :as futures]
             [quorate.impl.queues.arrivals :as arrivals]
             [quorate.impl.queues.dispatcher :as dispatcher]
             [quorate.impl.queues.holdings :as holdings]
             [quorate.impl.queues.job :as job]
             [quorate.impl.queues.layout :as layout]
-            [quorate.impl.threads.futures :as futures]
             [quorate.kv :as kv]
             [quorate.queues :as q]
             [quorate.queues.support :as support :refer [awaited error-of fresh listed next-job store]]
@@ -80,7 +80,7 @@
             lost? (atom false)
             job   (intercepting (fn [operation submit]
                                   (if (and (= :take operation) (compare-and-set! lost? false true))
-                                    (futures/then (if applied? (submit) (futures/completed nil))
+                                    (futures/then (if applied? (submit) (futures/done nil))
                                                   (fn [_] (throw (timeout))))
                                     (submit)))
                                 #(next-job queue))]

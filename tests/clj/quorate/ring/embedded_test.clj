@@ -6,12 +6,12 @@
             [quorate.backup :as backup]
             [quorate.cli.support :as cli]
             [quorate.clusters :as clusters :refer [eventually]]
+            [quorate.impl.futures :refer [done]]
             [quorate.kv :as kv]
             [quorate.raft :as raft]
             [quorate.ring :as ring]
             [quorate.ring.client :refer [quorate request status]]
             [quorate.ring.cluster :as cluster]
-            [quorate.ring.futures :refer [done]]
             [quorate.test :as qt])
   (:import (clojure.lang ExceptionInfo)
            (java.io Closeable IOException)

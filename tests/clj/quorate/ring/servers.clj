@@ -1,6 +1,6 @@
 (ns quorate.ring.servers
   "The server's handler on real nodes whose network a test controls."
-  (:require [quorate.ring.futures :refer [done]]
+  (:require [quorate.impl.futures :refer [done]]
             [quorate.ring.handler :as handler]
             [quorate.ring.json :as json]
             [quorate.ring.kv-store :as kv-store]

@@ -1,9 +1,9 @@
 (ns quorate.impl.compat.logs
   "Logs at cluster version 1, while some members run 0.3.0. Limits are guards computed here, and only the processes of
   0.3.0 trim."
-  (:require [quorate.impl.logs.reads :as reads]
-            [quorate.impl.queues.entries :as entries]
-            [quorate.impl.threads.futures :as futures]))
+  (:require [quorate.impl.futures :as futures]
+            [quorate.impl.logs.reads :as reads]
+            [quorate.impl.queues.entries :as entries]))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)

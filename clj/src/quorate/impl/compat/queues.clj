@@ -4,13 +4,13 @@
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
             [quorate.impl.data.transaction :as transaction]
+            [quorate.impl.futures :as futures]
             [quorate.impl.node :as node]
             [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.queues.append :as append]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.layout :as layout]
-            [quorate.impl.threads.background :as background]
-            [quorate.impl.threads.futures :as futures])
+            [quorate.impl.threads.background :as background])
   (:import (java.nio ByteBuffer ByteOrder)
            (java.util Arrays)
            (quorate.impl Answer)))
@@ -49,7 +49,7 @@
   (let [fresh (layout/options! queue :local)]
     (if (and known-options (not (transaction/running-here)))
       (do (futures/then fresh #(reset! known-options %))
-          (futures/completed @known-options))
+          (futures/done @known-options))
       fresh)))
 
 (defn- limit-guards [{:keys [prefix] :as queue} freed]
@@ -169,5 +169,5 @@
                     :lease   [[:put held raw {:ttl-ms ms, :home (layout/key-at (:ready queue) place)}]]
                     ;; Nobody waits for a close, so a following take would overtake the read below.
                     (when closed? (requeue job raw 0)))]
-    (futures/completed writes)
+    (futures/done writes)
     (futures/then (layout/options! queue :local) #(failure-writes job action %))))

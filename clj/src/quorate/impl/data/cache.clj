@@ -16,6 +16,8 @@
             [quorate.impl.codec.keys :as keys]
             [quorate.impl.data.observer :as observer]
             [quorate.impl.data.view :as view]
+            [quorate.impl.futures :as futures]
+            [quorate.impl.lambdas :as lambdas]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.per-node :as per-node :refer [defstate]]
             [quorate.impl.reloadable :refer [deftype-once]]
@@ -24,7 +26,6 @@
            (java.util ArrayList)
            (java.util.concurrent CompletableFuture)
            (java.util.concurrent.atomic AtomicLong AtomicReference)
-           (java.util.function BiConsumer Predicate)
            (quorate.impl Answer)
            (quorate.impl.data Cell)))
 
@@ -171,15 +172,15 @@
   `source`. Fails if `answer` fails."
   ^Answer [source ^Answer answer f]
   (let [out (Answer.)]
-    (.whenComplete answer (reify BiConsumer
-                            (accept [_ outcome failure]
-                              (if failure
-                                (.completeExceptionally out failure)
-                                (when-ready source (fn []
-                                                     (try
-                                                       (.complete out (f outcome))
-                                                       (catch Throwable t
-                                                         (.completeExceptionally out t)))))))))
+    (futures/on-complete! answer
+                          (fn [outcome failure]
+                            (if failure
+                              (.completeExceptionally out failure)
+                              (when-ready source (fn []
+                                                   (try
+                                                     (.complete out (f outcome))
+                                                     (catch Throwable t
+                                                       (.completeExceptionally out t))))))))
     out))
 
 ;; ---------------------------------------------------------------------------------------------------- publishing
@@ -215,7 +216,7 @@
       (vreset! (.-frozen source) nil)
       (vswap! (.-sources cache) dissoc (.-id source))
       (vswap! (.-states cache) dissoc source)
-      (let [own? (reify Predicate (test [_ event] (identical? source (.-source ^Event event))))]
+      (let [own? (lambdas/predicate #(identical? source (.-source ^Event %)))]
         (run! #(.removeIf ^ArrayList % own?) (.-arrived cache)))
       true)))
 

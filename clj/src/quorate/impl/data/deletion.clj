@@ -4,9 +4,9 @@
             [quorate.impl.data.change :as change]
             [quorate.impl.data.handle :as handle]
             [quorate.impl.data.view :as view]
+            [quorate.impl.futures :as futures]
             [quorate.impl.node.cluster-version :as cluster-version])
   (:import (clojure.lang ExceptionInfo)
-           (java.util.function BiConsumer)
            (quorate.impl Answer)
            (quorate.impl.data Cell)
            (quorate.impl.data.cache Source)))
@@ -35,8 +35,8 @@
 (defn- after-all!
   "Calls `f` once the cached `source` reflects the commands behind `answers`. Passes any failure to `fail!`."
   [source [answer & more] f fail!]
-  (.whenComplete (cache/then source answer (fn [_] (if more (after-all! source more f fail!) (f))))
-                 (reify BiConsumer (accept [_ _ failure] (some-> failure fail!)))))
+  (futures/on-complete! (cache/then source answer (fn [_] (if more (after-all! source more f fail!) (f))))
+                        (fn [_ failure] (some-> failure fail!))))
 
 (defn- delete-entries!
   "Deletes the cached entries at once, which keeps the deletion ahead of the caller's later writes. Then deletes the

@@ -7,6 +7,7 @@
             [quorate.impl.data.cache :as cache]
             [quorate.impl.data.confirmation :as confirmation]
             [quorate.impl.data.subscription :as subscription]
+            [quorate.impl.futures :as futures]
             [quorate.impl.node :as node]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.threads.background :as background])
@@ -14,7 +15,6 @@
            (java.util Set)
            (java.util.concurrent ConcurrentHashMap)
            (java.util.concurrent.atomic AtomicBoolean)
-           (java.util.function BiConsumer)
            (quorate.impl.data.cache Cache Source)))
 
 (set! *warn-on-reflection* true)
@@ -84,8 +84,8 @@
                        (.remove waiting number))]
     (when (.add waiting number)
       (try
-        (.whenComplete (subscription/barrier! cache (first sources) (node/timeout-of rt nil))
-                       (reify BiConsumer (accept [_ _ failure] (finish! failure))))
+        (futures/on-complete! (subscription/barrier! cache (first sources) (node/timeout-of rt nil))
+                              (fn [_ failure] (finish! failure)))
         (catch ExceptionInfo refusal
           (finish! refusal))))))
 

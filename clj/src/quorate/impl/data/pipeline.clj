@@ -15,9 +15,9 @@
             [quorate.impl.data.confirmation :as confirmation]
             [quorate.impl.data.turns :as turns]
             [quorate.impl.data.view :as view]
+            [quorate.impl.futures :as futures]
             [quorate.impl.reloadable :refer [deftype-once]])
   (:import (java.util.concurrent.atomic AtomicReference)
-           (java.util.function BiConsumer)
            (quorate.impl Answer)
            (quorate.impl.data Cell NewCell Notes)
            (quorate.impl.data.change Change)
@@ -138,16 +138,15 @@
                     (some-> states committed/stop!)
                     (settle! cache source batch outcome before failure)))]
     (try
-      (.whenComplete (change/commit! (.-rt cache) :swap
-                                     (change/guards view (.-reads batch))
-                                     (change/writes view (.-encode cache) (.-writes batch))
-                                     (.-timeout-ms batch))
-                     (reify BiConsumer
-                       (accept [_ outcome failure]
-                         ;; Report failures at once: without a quorum, a reload never finishes.
-                         (if failure
-                           (settled nil failure)
-                           (cache/when-ready source #(settled outcome nil))))))
+      (futures/on-complete! (change/commit! (.-rt cache) :swap
+                                            (change/guards view (.-reads batch))
+                                            (change/writes view (.-encode cache) (.-writes batch))
+                                            (.-timeout-ms batch))
+                            (fn [outcome failure]
+                              ;; Report failures at once: without a quorum, a reload never finishes.
+                              (if failure
+                                (settled nil failure)
+                                (cache/when-ready source #(settled outcome nil)))))
       (catch Throwable t
         (settled nil t)))))
 

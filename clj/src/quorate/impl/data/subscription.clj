@@ -13,18 +13,17 @@
             [quorate.impl.data.cache :as cache]
             [quorate.impl.data.encoded :as encoded]
             [quorate.impl.data.view :as view]
+            [quorate.impl.futures :as futures]
             [quorate.impl.node :as node]
             [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.node.kv-watches :as kv-watches]
             [quorate.impl.threads.background :as background]
-            [quorate.impl.threads.futures :as futures]
             [quorate.impl.threads.pending :as pending]
             [quorate.impl.threads.runner :as runner]
             [quorate.impl.threads.task-queues :as task-queues])
   (:import (clojure.lang IEditableCollection Volatile)
            (java.nio ByteBuffer)
-           (java.util.concurrent CompletableFuture ExecutionException TimeUnit TimeoutException)
-           (java.util.function BiConsumer)
+           (java.util.concurrent ExecutionException TimeUnit TimeoutException)
            (quorate.impl Answer)
            (quorate.impl.data Cell)
            (quorate.impl.data.cache Event Cache Source State)))
@@ -148,15 +147,6 @@
           ;; Retry as a new task, so that the pool can shut down promptly.
           (task-queues/offer! (task-queues/lane pool) (fn [] (reload! cache source))))))))
 
-(defn- forward!
-  "Propagates the completion of `later` to `former`."
-  [^CompletableFuture former ^CompletableFuture later]
-  (.whenComplete later (reify BiConsumer
-                         (accept [_ _ failure]
-                           (if failure
-                             (.completeExceptionally former failure)
-                             (.complete former true))))))
-
 (defn end-loading!
   "Releases threads waiting for a load that will never finish, because the node is closed or `source` evicted."
   [source]
@@ -171,7 +161,7 @@
       (cache/begin-loading! cache source)
       (if loading?
         ;; The load in progress will notice and start over.
-        (forward! former (cache/ready source))
+        (futures/relay! (cache/ready source) former)
         (task-queues/offer! (task-queues/lane (:pool (.-rt cache))) (fn [] (reload! cache source))))))
   (when (or (node/closed? (.-rt cache)) (cache/evicted? source))
     (end-loading! source)))

@@ -14,11 +14,11 @@
             [quorate.impl.data.cache :as cache]
             [quorate.impl.data.change :as change]
             [quorate.impl.data.subscription :as subscription]
+            [quorate.impl.futures :as futures]
             [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.background :as background])
   (:import (clojure.lang ExceptionInfo)
            (java.util.concurrent Future)
-           (java.util.function BiConsumer)
            (java.util.zip CRC32)
            (quorate.impl Answer)))
 
@@ -85,8 +85,7 @@
                  (log/debug e "Writing a ticket failed; continuing without it.")
                  (signal! granted))]
     (try
-      (.whenComplete (change/send! rt :turn [] [write] ticket-ms)
-                     (reify BiConsumer (accept [_ _ failure] (some-> failure failed))))
+      (futures/on-complete! (change/send! rt :turn [] [write] ticket-ms) (fn [_ failure] (some-> failure failed)))
       (catch ExceptionInfo e
         (failed e)))))
 

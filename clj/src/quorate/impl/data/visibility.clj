@@ -9,10 +9,10 @@
             [quorate.impl.data.cache :as cache]
             [quorate.impl.data.handle :as handle]
             [quorate.impl.data.subscription :as subscription]
+            [quorate.impl.futures :as futures]
             [quorate.impl.node :as node]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.threads.background :as background]
-            [quorate.impl.threads.futures :as futures]
             [quorate.impl.threads.runner :as runner])
   (:import (quorate.impl Answer)))
 
@@ -104,7 +104,7 @@
   "[[catch-up!]] for the result of a command, such as a job, which follows the events of the root group."
   [rt wanted?]
   (when (or (partitions/partitioned? rt) (seq (cache/reloading (cache/of rt))))
-    (catch-up-with! rt (fn [_ _ _] (futures/completed nil)) wanted?)))
+    (catch-up-with! rt (fn [_ _ _] (futures/done nil)) wanted?)))
 
 (defn transient-failure?
   "True if a [[catch-up!]] that ended with `failure` is worth repeating."

@@ -3,10 +3,11 @@
 
   They are kept by id until the entry is applied, their timeout is over, or the node is closed. Each is called once."
   (:require [quorate.impl.codec.errors :as errors]
+            [quorate.impl.lambdas :as lambdas]
             [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.runner :as runner])
   (:import (clojure.lang Atom)
-           (java.util.concurrent Future RejectedExecutionException ScheduledThreadPoolExecutor ThreadFactory TimeUnit)
+           (java.util.concurrent Future RejectedExecutionException ScheduledThreadPoolExecutor TimeUnit)
            (java.util.concurrent.atomic AtomicBoolean)))
 
 (set! *warn-on-reflection* true)
@@ -20,9 +21,7 @@
 (defn- timers
   "One daemon thread for all timeouts of a node."
   [thread-name]
-  (doto (ScheduledThreadPoolExecutor.
-         1 (reify ThreadFactory
-             (^Thread newThread [_ ^Runnable task] (runner/daemon thread-name task))))
+  (doto (ScheduledThreadPoolExecutor. 1 (lambdas/thread-factory #(runner/daemon thread-name %)))
     (.setRemoveOnCancelPolicy true)))
 
 ;; The initial value. As long as the atom holds it, there is nothing to look up.

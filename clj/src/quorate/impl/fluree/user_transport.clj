@@ -10,6 +10,7 @@
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.config :as config]
             [quorate.impl.config.conventions :as conventions]
+            [quorate.impl.lambdas :as lambdas]
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.session :as session]
             [quorate.impl.reloadable :refer [deftype-once]]
@@ -17,8 +18,7 @@
             [quorate.impl.threads.runner :as runner])
   (:import (java.nio ByteBuffer)
            (java.util.concurrent ConcurrentHashMap)
-           (java.util.concurrent.atomic AtomicBoolean AtomicLong)
-           (java.util.function Function)))
+           (java.util.concurrent.atomic AtomicBoolean AtomicLong)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -65,9 +65,8 @@
 
 (defn- lane [^Courier c server]
   (.computeIfAbsent ^ConcurrentHashMap (.-lanes c) server
-                    (reify Function
-                      (apply [_ server]
-                        (runner/runner (str thread-prefix (:name (.-runtime c)) "-" server) messages-max)))))
+                    (lambdas/function
+                     #(runner/runner (str thread-prefix (:name (.-runtime c)) "-" %) messages-max))))
 
 (defn- failed! [^Courier c server t]
   (let [^AtomicLong reported (.-reported c)

@@ -5,6 +5,7 @@
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.data.transaction :as transaction]
+            [quorate.impl.futures :as futures]
             [quorate.impl.logs.commands :as commands]
             [quorate.impl.logs.reads :as reads]
             [quorate.impl.logs.usage :as usage]
@@ -18,8 +19,7 @@
             [quorate.impl.queues.notes :as notes]
             [quorate.impl.queues.notifier :as notifier]
             [quorate.impl.queues.unnamed-options :as unnamed-options]
-            [quorate.impl.reloadable :refer [defrecord-once]]
-            [quorate.impl.threads.futures :as futures])
+            [quorate.impl.reloadable :refer [defrecord-once]])
   (:import (clojure.lang IDeref)
            (java.io Writer)
            (quorate.impl Answer)))

@@ -4,6 +4,7 @@
   A cursor, `[number revision position]`, identifies the last entry read. Entries are numbered consecutively, so gaps
   are always detected."
   (:require [quorate.impl.codec :as codec]
+            [quorate.impl.futures :as futures]
             [quorate.impl.logs.commands :as commands]
             [quorate.impl.logs.reads :as reads]
             [quorate.impl.node :as node]
@@ -11,11 +12,9 @@
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.notifier :as notifier]
             [quorate.impl.threads.background :as background]
-            [quorate.impl.threads.futures :as futures]
             [quorate.impl.threads.task-queues :as task-queues])
   (:import (java.util.concurrent CompletableFuture)
-           (java.util.concurrent.atomic AtomicBoolean)
-           (java.util.function BiConsumer)))
+           (java.util.concurrent.atomic AtomicBoolean)))
 
 (set! *warn-on-reflection* true)
 
@@ -92,25 +91,24 @@
         poll!    (fn poll! []
                    (when (and (not (.isDone out)) (.get notified) (.compareAndSet polling false true))
                      (.set notified false)
-                     (.whenComplete (page! log cursor limit)
-                                    (reify BiConsumer
-                                      (accept [_ page failure]
-                                        (.set polling false)
-                                        (cond
-                                          failure (.completeExceptionally out failure)
-                                          (seq (:entries page)) (.complete out page)
-                                          (:restored? page)     (.complete out page)
-                                          ;; An entry may have arrived during the read.
-                                          :else   (poll!)))))))
+                     (futures/on-complete! (page! log cursor limit)
+                                           (fn [page failure]
+                                             (.set polling false)
+                                             (cond
+                                               failure (.completeExceptionally out failure)
+                                               (seq (:entries page)) (.complete out page)
+                                               (:restored? page)     (.complete out page)
+                                               ;; An entry may have arrived during the read.
+                                               :else   (poll!))))))
         ;; The events thread must not block.
         watch    (notifier/register! rt prefix false (fn []
                                                        (.set notified true)
                                                        (task-queues/offer! lane poll!)))
         timer    (background/later! rt wait-ms (fn [] (.complete out {:entries [], :missed 0, :next cursor})))]
-    (.whenComplete out (reify BiConsumer
-                         (accept [_ _ _]
-                           (.cancel ^CompletableFuture timer false)
-                           (notifier/remove! rt watch))))
+    (futures/on-complete! out
+                          (fn [_ _]
+                            (.cancel ^CompletableFuture timer false)
+                            (notifier/remove! rt watch)))
     (poll!)
     out))
 

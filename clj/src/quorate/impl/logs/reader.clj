@@ -6,14 +6,14 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.data.blocking :as blocking]
             [quorate.impl.data.transaction :as transaction]
+            [quorate.impl.futures :as futures]
             [quorate.impl.logs.reader-commits :as commits]
             [quorate.impl.logs.reader-cursor :as cursor]
             [quorate.impl.logs.reader-delivery :as delivery]
             [quorate.impl.logs.reader-ownership :as ownership]
             [quorate.impl.logs.reader-position :as position]
             [quorate.impl.logs.reads :as reads]
-            [quorate.impl.reloadable :refer [defrecord-once deftype-once]]
-            [quorate.impl.threads.futures :as futures])
+            [quorate.impl.reloadable :refer [defrecord-once deftype-once]])
   (:import (clojure.lang IReduceInit Seqable)
            (java.io Closeable Writer)
            (java.util Iterator NoSuchElementException)
@@ -131,7 +131,7 @@
 
 (defn- completed [result]
   (when-not (transaction/running-here)
-    (futures/completed result)))
+    (futures/done result)))
 
 (defn- lost [reader]
   (if (transaction/running-here)

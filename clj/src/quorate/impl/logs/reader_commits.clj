@@ -5,12 +5,12 @@
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.data.transaction :as transaction]
+            [quorate.impl.futures :as futures]
             [quorate.impl.logs.commands :as commands]
             [quorate.impl.logs.reader-ownership :as ownership]
             [quorate.impl.logs.reader-position :as position]
             [quorate.impl.queues.entries :as entries]
-            [quorate.impl.threads.background :as background]
-            [quorate.impl.threads.futures :as futures])
+            [quorate.impl.threads.background :as background])
   (:import (java.util.concurrent.atomic AtomicBoolean)
            (quorate.impl Answer)))
 

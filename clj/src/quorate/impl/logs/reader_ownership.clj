@@ -6,6 +6,7 @@
   (:require [clojure.tools.logging :as logging]
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
+            [quorate.impl.futures :as futures]
             [quorate.impl.locks.grant :as grant]
             [quorate.impl.logs.reader-cursor :as cursor]
             [quorate.impl.logs.reader-position :as position]
@@ -18,7 +19,6 @@
             [quorate.impl.threads.report :as report])
   (:import (java.util.concurrent Semaphore)
            (java.util.concurrent.atomic AtomicBoolean)
-           (java.util.function Consumer)
            (quorate.impl Answer)))
 
 (set! *warn-on-reflection* true)
@@ -203,4 +203,4 @@
       (finally
         (when-not @started
           (.cancel ^Answer acquiring true)
-          (.thenAccept ^Answer acquiring (reify Consumer (accept [_ grant] (grant/release! grant)))))))))
+          (futures/then acquiring grant/release!))))))

@@ -3,11 +3,11 @@
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.abi :as abi]
+            [quorate.impl.futures :as futures]
             [quorate.impl.machine.session :as session])
   (:import (clojure.lang ExceptionInfo)
            (java.io InputStream OutputStream)
-           (java.util.concurrent CompletableFuture CountDownLatch TimeUnit)
-           (java.util.function BiConsumer)))
+           (java.util.concurrent CompletableFuture CountDownLatch TimeUnit)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -35,7 +35,7 @@
   "Calls `f` with the progress of `handle` until `work` is complete or the session is closed."
   [handle ^CompletableFuture work f]
   (let [finished (CountDownLatch. 1)]
-    (.whenComplete work (reify BiConsumer (accept [_ _ _] (.countDown finished))))
+    (futures/on-complete! work (fn [_ _] (.countDown finished)))
     (try
       (while (not (.await finished interval-ms TimeUnit/MILLISECONDS))
         (some-> (current handle) f))

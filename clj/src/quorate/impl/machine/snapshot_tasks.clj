@@ -9,13 +9,13 @@
   `:overflowed` (see `quorate.impl.machine.capture`)."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
+            [quorate.impl.futures :as futures]
             [quorate.impl.machine :as machine]
             [quorate.impl.machine.capture :as capture]
             [quorate.impl.threads.gate :as gate]
             [quorate.impl.threads.report :as report]
             [quorate.impl.threads.runner :as runner])
-  (:import (java.util.concurrent CompletableFuture TimeoutException)
-           (java.util.function BiConsumer)))
+  (:import (java.util.concurrent CompletableFuture TimeoutException)))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
@@ -115,9 +115,8 @@
           outcome (CompletableFuture.)]
       (reset! pending index)
       (runner/cancel-with! outcome (runner/later! timeout-ms #(.completeExceptionally outcome (TimeoutException.))))
-      (.whenComplete outcome (reify BiConsumer
-                               (accept [_ _ t]
-                                 (machine/apart! server (fn [] (ended! context index t conclude! finish!))))))
+      (futures/on-complete! outcome
+                            (fn [_ t] (machine/apart! server (fn [] (ended! context index t conclude! finish!)))))
       (when-let [t (machine/failure-of #(start! outcome))]
         (when-not (.completeExceptionally outcome t)
           (report! context t {:index index}))))))

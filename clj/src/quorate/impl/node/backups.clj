@@ -5,6 +5,7 @@
             [quorate.impl.codec.abi :as abi]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.futures :as futures]
             [quorate.impl.node :as node]
             [quorate.impl.node.partitions :as partitions])
   (:import (java.io File)
@@ -12,8 +13,7 @@
            (java.nio.channels FileChannel)
            (java.nio.charset StandardCharsets)
            (java.nio.file NoSuchFileException OpenOption StandardOpenOption)
-           (java.util.concurrent CompletableFuture)
-           (java.util.function Function)))
+           (java.util.concurrent CompletableFuture)))
 
 (set! *warn-on-reflection* true)
 
@@ -60,16 +60,17 @@
                                       open-written)]
     (if (partitions/partitioned? rt)
       (of-partitions)
-      (-> ^CompletableFuture (node/barrier! rt {:timeout-ms timeout-ms})
-          (.thenCompose (reify Function (apply [_ _] (node/snapshot! rt timeout-ms))))
-          (.thenApply (reify Function (apply [_ index] {:index index, :channel (open-newest rt)})))
+      (-> (node/barrier! rt {:timeout-ms timeout-ms})
+          (futures/then (fn [_] (node/snapshot! rt timeout-ms)))
+          (futures/then (fn [index] {:index index, :channel (open-newest rt)}))
           ;; The store may have been split meanwhile, and then it refuses snapshots.
-          (.exceptionallyCompose (reify Function
-                                   (apply [_ e]
-                                     (if (and (some #(= :raft/invalid (:error (ex-data %))) [e (ex-cause e)])
-                                              (:partitions (node/status rt)))
-                                       (of-partitions)
-                                       (CompletableFuture/failedFuture e)))))))))
+          (futures/handle (fn [backup failure]
+                            (cond (nil? failure) backup
+
+                                  (and (= :raft/invalid (:error (ex-data failure))) (:partitions (node/status rt)))
+                                  (of-partitions)
+
+                                  :else (throw failure))))))))
 
 (defn- invalid! [& message]
   (throw (errors/error :raft/invalid (apply str message))))

@@ -1,8 +1,8 @@
 (ns quorate.impl.node.kv-calls
   "Helpers shared by the reads and writes of `quorate.kv`."
-  (:require [quorate.impl.node :as node])
-  (:import (java.util.function BiConsumer)
-           (quorate.impl Answer)))
+  (:require [quorate.impl.futures :as futures]
+            [quorate.impl.node :as node])
+  (:import (quorate.impl Answer)))
 
 (set! *warn-on-reflection* true)
 
@@ -18,15 +18,14 @@
 (defn proceed!
   "Calls `f` with the result of `answer`. If that failed, or `f` throws, `out` fails likewise."
   [^Answer out ^Answer answer f]
-  (.whenComplete answer
-                 (reify BiConsumer
-                   (accept [_ result failure]
-                     (try
-                       (if failure
-                         (.completeExceptionally out failure)
-                         (f result))
-                       (catch Throwable t
-                         (.completeExceptionally out t)))))))
+  (futures/on-complete! answer
+                        (fn [result failure]
+                          (try
+                            (if failure
+                              (.completeExceptionally out failure)
+                              (f result))
+                            (catch Throwable t
+                              (.completeExceptionally out t))))))
 
 (defn deadline
   "The end of the timeout of `opts`, in nanoseconds of the system's timer."

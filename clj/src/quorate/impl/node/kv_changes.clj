@@ -3,13 +3,13 @@
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.split-keys :as split-keys]
+            [quorate.impl.futures :as futures]
             [quorate.impl.node :as node]
             [quorate.impl.node.kv-watches :as kv-watches]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.threads.background :as background]
             [quorate.impl.threads.runner :as runner])
   (:import (java.util.concurrent CompletableFuture)
-           (java.util.function BiConsumer Function)
            (quorate.impl Answer)))
 
 (set! *warn-on-reflection* true)
@@ -66,22 +66,20 @@
                                                     (node/fail-on-close! rt out)))))]
     (when (partitions/partitioned? rt)
       (runner/cancel-with! out (background/later! rt (+ (long wait-ms) replay-ms) #(answer! [] after))))
-    (.whenComplete out (reify BiConsumer
-                         (accept [_ _ _]
-                           (.cancel ^CompletableFuture timer false)
-                           (kv-watches/unwatch! rt watch))))
+    (futures/on-complete! out
+                          (fn [_ _]
+                            (.cancel ^CompletableFuture timer false)
+                            (kv-watches/unwatch! rt watch)))
     out))
 
 (defn- require-quorum
   "Confirms an empty `answer` with a read barrier for the key `stored`, because an isolated node also sees no changes."
-  ^CompletableFuture [^CompletableFuture answer rt stored timeout-ms]
-  (.thenCompose answer
-                (reify Function
-                  (apply [_ {:keys [changes compacted?] :as found}]
-                    (if (or compacted? (seq changes))
-                      (CompletableFuture/completedFuture found)
-                      (.thenApply (node/barrier! rt {:timeout-ms timeout-ms} stored)
-                                  (reify Function (apply [_ _] found))))))))
+  ^CompletableFuture [answer rt stored timeout-ms]
+  (futures/then-compose answer
+                        (fn [{:keys [changes compacted?] :as found}]
+                          (if (or compacted? (seq changes))
+                            (futures/done found)
+                            (futures/then (node/barrier! rt {:timeout-ms timeout-ms} stored) (constantly found))))))
 
 (defn since!
   "Returns a CompletableFuture of `{:changes [..] :next n}`: the changes (see [[kv-watch/event]]) under
@@ -101,12 +99,10 @@
                    (require-quorum wait rt stored timeout-ms)))
         result (if (and index (<= (long after) (long index)))
                  (watch! index)
-                 (.thenCompose (node/barrier! rt {:timeout-ms timeout-ms} stored)
-                               (reify Function
-                                 (apply [_ index]
-                                   (if (<= (long after) (long index))
-                                     (watch! index)
-                                     (CompletableFuture/completedFuture
-                                      {:changes [], :compacted? true, :next index}))))))]
-    (.whenComplete ^CompletableFuture result (reify BiConsumer (accept [_ _ _] (.complete ended nil))))
+                 (futures/then-compose (node/barrier! rt {:timeout-ms timeout-ms} stored)
+                                       (fn [index]
+                                         (if (<= (long after) (long index))
+                                           (watch! index)
+                                           (futures/done {:changes [], :compacted? true, :next index})))))]
+    (futures/on-complete! result (fn [_ _] (.complete ended nil)))
     result))

@@ -5,13 +5,13 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-read :as read]
+            [quorate.impl.futures :as futures]
             [quorate.impl.node :as node]
             [quorate.impl.node.kv-scans :as kv-scans]
             [quorate.impl.reloadable :refer [deftype-once]])
   (:import (clojure.lang ExceptionInfo IReduceInit Seqable)
            (java.io Closeable)
-           (java.util Iterator NoSuchElementException)
-           (java.util.function Consumer)))
+           (java.util Iterator NoSuchElementException)))
 
 (set! *warn-on-reflection* true)
 
@@ -32,7 +32,7 @@
   (check-open scan)
   (let [answer   (node/request! rt abi/kind-read :entries (if walk (read/next-request walk) request) timeout-ms
                                 #(read/walk-answer kv-op/encoded %))
-        release! #(.thenAccept answer (reify Consumer (accept [_ page] (some-> (:walk page) end!))))]
+        release! #(futures/then answer (fn [page] (some-> (:walk page) end!)))]
     (try
       (let [page @answer]
         (check-open scan)

@@ -5,13 +5,13 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.config :as config]
+            [quorate.impl.futures :as futures]
             [quorate.impl.node :as node]
             [quorate.impl.node.partitions :as partitions]
             [quorate.impl.threads.background :as background]
             [quorate.impl.threads.report :as report])
   (:import (java.util List UUID)
-           (java.util.concurrent CompletableFuture)
-           (java.util.function BiFunction)))
+           (java.util.concurrent CompletableFuture)))
 
 (set! *warn-on-reflection* true)
 
@@ -78,21 +78,16 @@
 
 (defn- with-advice
   "`change`, with [[transport-advice]] in its failure if the server at `address` does not answer over TCP."
-  [{:keys [config] :as rt} address ^CompletableFuture change]
+  [{:keys [config]} address change]
   (if-let [advice (and (= :native (:transport config)) (config/address :address address) (transport-advice config))]
-    (let [answer (node/answer rt)]
-      (.handle change (reify BiFunction
-                        (apply [_ done failure]
-                          (cond
-                            (nil? failure)
-                            (.complete answer done)
+    (futures/handle change
+                    (fn [done failure]
+                      (cond (nil? failure) done
 
                             (= :raft/unavailable (:error (ex-data failure)))
-                            (.completeExceptionally answer (ex-info (str (ex-message failure) advice) (ex-data failure)))
+                            (throw (ex-info (str (ex-message failure) advice) (ex-data failure)))
 
-                            :else
-                            (.completeExceptionally answer failure)))))
-      answer)
+                            :else (throw failure))))
     change))
 
 (defn change!
@@ -197,9 +192,8 @@
 (def ^:private ^:const join-poll-ms "How often :add-server checks whether a server has joined." 50)
 
 (defn- submit! [rt op server address]
-  (.handle (change! rt op server address (if (partitions/partitioned? rt) moving-ms operation-ms))
-           (reify BiFunction
-             (apply [_ _done failure] (over! rt op server failure)))))
+  (futures/on-complete! (change! rt op server address (if (partitions/partitioned? rt) moving-ms operation-ms))
+                        (fn [_ failure] (over! rt op server failure))))
 
 (defn- address-error? [failure]
   (= :raft/config (:error (ex-data failure))))
@@ -238,9 +232,8 @@
                  (case (if (= :add op) (add! rt asked wait? synced?) (do (submit! rt op server "") :started))
                    :started :started
                    :wait    (background/later! rt join-poll-ms #(again! false))
-                   :sync    (.handle (node/barrier! rt nil)
-                                     (reify BiFunction
-                                       (apply [_ _index failure] (if failure (fail! failure) (again! true))))))
+                   :sync    (futures/on-complete! (node/barrier! rt nil)
+                                                  (fn [_ failure] (if failure (fail! failure) (again! true)))))
                  (catch Throwable t (fail! t) :failed))]
     (when (= :started result)
       (pass! {:op op, :server server, :command-id command-id, :message (message op server)}))))

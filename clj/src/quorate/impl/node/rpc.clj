@@ -9,14 +9,14 @@
             [quorate.impl.fluree.registered :as registered]
             [quorate.impl.fluree.user-transport :as user-transport]
             [quorate.impl.fluree.watches :as watches]
+            [quorate.impl.futures :as futures]
             [quorate.impl.node :as node]
             [quorate.impl.node.closing :as closing]
             [quorate.impl.node.commands :as commands]
             [quorate.impl.node.members :as members]
             [quorate.impl.threads.report :as report]
             [quorate.impl.threads.runner :as runner])
-  (:import (java.util.concurrent.atomic AtomicLong)
-           (java.util.function BiConsumer)))
+  (:import (java.util.concurrent.atomic AtomicLong)))
 
 (set! *warn-on-reflection* true)
 
@@ -85,10 +85,8 @@
 
 (defn- take-snapshot! [rt data callback]
   (let [started (System/nanoTime)]
-    (.whenComplete (node/snapshot! rt (:default-command-timeout (:config rt)))
-                   (reify BiConsumer
-                     (accept [_ index failure]
-                       (node/call! rt callback (or failure index)))))
+    (futures/on-complete! (node/snapshot! rt (:default-command-timeout (:config rt)))
+                          (fn [index failure] (node/call! rt callback (or failure index))))
     (node/monitored! rt :snapshot data started)))
 
 (defn- close! [rt data callback]

@@ -5,9 +5,9 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.split-keys :as split-keys]
             [quorate.impl.codec.wire :as wire]
+            [quorate.impl.futures :as futures]
             [quorate.impl.node :as node]
             [quorate.impl.node.members :as members]
-            [quorate.impl.threads.futures :as futures]
             [quorate.impl.threads.in-transaction :as in-transaction])
   (:import (java.nio.charset StandardCharsets)))
 

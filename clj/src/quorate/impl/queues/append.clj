@@ -2,11 +2,11 @@
   "Appends to a queue or log, waiting for capacity up to the timeout if it is full."
   (:require [quorate.impl.codec.errors :as errors]
             [quorate.impl.data.transaction :as transaction]
+            [quorate.impl.futures :as futures]
             [quorate.impl.node :as node]
             [quorate.impl.queues.backpressure :as backpressure]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.threads.background :as background]
-            [quorate.impl.threads.futures :as futures]
             [quorate.impl.threads.runner :as runner])
   (:import (quorate.impl Answer)))
 
@@ -35,7 +35,7 @@
 ;;     :check        `[guard result]`: if the guard fails, the append is a duplicate with that result
 
 (defn- limit-guards ^Answer [{:keys [limits]}]
-  (futures/then (futures/completed nil) (fn [_] (when limits (limits)))))
+  (futures/then (futures/done nil) (fn [_] (when limits (limits)))))
 
 (defn- submit! [{:keys [rt]} timeout-ms {:keys [writes limits check] :as request}]
   (let [send! #(entries/submit! rt :append (into (if check [(first check)] []) %) writes timeout-ms (:while request))]

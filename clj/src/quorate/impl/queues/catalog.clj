@@ -7,10 +7,10 @@
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-read :as read]
+            [quorate.impl.futures :as futures]
             [quorate.impl.node :as node]
             [quorate.impl.queues.entries :as entries]
-            [quorate.impl.queues.handles :as handles]
-            [quorate.impl.threads.futures :as futures])
+            [quorate.impl.queues.handles :as handles])
   (:import (java.nio ByteBuffer)
            (java.util Arrays)
            (quorate.impl Answer)))

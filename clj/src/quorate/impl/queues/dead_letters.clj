@@ -5,12 +5,12 @@
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.dead-letter :as dead-letter]
             [quorate.impl.codec.errors :as errors]
+            [quorate.impl.futures :as futures]
             [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.inspection :as inspection]
             [quorate.impl.queues.layout :as layout]
-            [quorate.impl.queues.ops :as ops]
-            [quorate.impl.threads.futures :as futures])
+            [quorate.impl.queues.ops :as ops])
   (:import (java.util Arrays)
            (quorate.impl Answer)))
 
@@ -25,7 +25,7 @@
   (futures/then (layout/options! queue :linearizable) #(layout/sibling queue (:dead %))))
 
 (defn- source! [queue {:keys [from]}]
-  (if from (futures/completed from) (queue! queue)))
+  (if from (futures/done from) (queue! queue)))
 
 (defn- letter? [payload]
   (= dead-letter/format-byte (first payload)))
@@ -108,7 +108,7 @@
   (futures/iterate! (fn [[n [letter & more]]]
                       (if letter
                         (futures/then (retry-one! queue dead n letter) #(vector % more))
-                        (futures/completed (reduced n))))
+                        (futures/done (reduced n))))
                     [n (trusted queue opts dead letters)]))
 
 (defn retry!

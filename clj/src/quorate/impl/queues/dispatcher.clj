@@ -11,6 +11,8 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.compat.queues :as compat]
             [quorate.impl.data.visibility :as visibility]
+            [quorate.impl.futures :as futures]
+            [quorate.impl.lambdas :as lambdas]
             [quorate.impl.node :as node]
             [quorate.impl.node.claims :as claims]
             [quorate.impl.queues.active :as active]
@@ -21,12 +23,10 @@
             [quorate.impl.queues.notifier :as notifier]
             [quorate.impl.queues.ops :as ops]
             [quorate.impl.threads.background :as background]
-            [quorate.impl.threads.futures :as futures]
             [quorate.impl.threads.runner :as runner]
             [quorate.impl.threads.task-queues :as task-queues])
   (:import (java.util ArrayDeque ArrayList)
            (java.util.concurrent CompletableFuture)
-           (java.util.function Predicate)
            (quorate.impl Answer Handover)))
 
 (set! *warn-on-reflection* true)
@@ -57,7 +57,7 @@
   (.isDone ^Answer (:out taker)))
 
 (defn- prune! [^ArrayDeque waiting]
-  (.removeIf waiting (reify Predicate (test [_ taker] (done? taker)))))
+  (.removeIf waiting (lambdas/predicate done?)))
 
 (defn- next-taker!
   "Dequeues the next consumer that is still waiting, or returns nil."
@@ -202,7 +202,7 @@
   "Leaves the jobs to other processes for as long as this one could not deliver them."
   [{:keys [queue state] :as dispatcher} n]
   (if (:behind? @state)
-    (futures/then (or (catch-up! dispatcher) (futures/completed nil))
+    (futures/then (or (catch-up! dispatcher) (futures/done nil))
                   (fn [_]
                     (swap! state dissoc :behind?)
                     (claim! queue n)))
@@ -346,7 +346,7 @@
   "Polls once more for a taker that times out while a job waits out the backoff. Returns the taker that now waits."
   [{:keys [arrivals ^ArrayDeque waiting]} {:keys [queue ^Answer out] :as taker}]
   (if (and (arrivals/pending? arrivals)
-           (locking waiting (.removeIf waiting (reify Predicate (test [_ other] (identical? out (:out other)))))))
+           (locking waiting (.removeIf waiting (lambdas/predicate #(identical? out (:out %))))))
     (let [taker (assoc taker :found-empty (CompletableFuture.), :last? true)]
       (try
         (poll! (enqueue! queue taker))

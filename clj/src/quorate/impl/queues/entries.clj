@@ -25,9 +25,9 @@
             [quorate.impl.data.change :as change]
             [quorate.impl.data.encoded :as encoded]
             [quorate.impl.data.transaction :as transaction]
+            [quorate.impl.futures :as futures]
             [quorate.impl.node :as node]
-            [quorate.impl.node.fence :as fence]
-            [quorate.impl.threads.futures :as futures])
+            [quorate.impl.node.fence :as fence])
   (:import (java.util Arrays)
            (quorate.impl Answer)))
 

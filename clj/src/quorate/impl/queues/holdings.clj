@@ -1,11 +1,11 @@
 (ns quorate.impl.queues.holdings
   "The jobs of one queue that this process knows it holds, and their reconciliation with the store. Polling the local
   replica, unlike a watch, costs nothing per job."
-  (:require [quorate.impl.queues.catalog :as catalog]
+  (:require [quorate.impl.futures :as futures]
+            [quorate.impl.queues.catalog :as catalog]
             [quorate.impl.queues.job :as job]
             [quorate.impl.queues.layout :as layout]
-            [quorate.impl.queues.ops :as ops]
-            [quorate.impl.threads.futures :as futures])
+            [quorate.impl.queues.ops :as ops])
   (:import (java.util LinkedHashMap Map)
            (quorate.impl Answer)))
 

@@ -6,9 +6,9 @@
             [quorate.impl.codec.kv-read :as read]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.data.encoded :as encoded]
+            [quorate.impl.futures :as futures]
             [quorate.impl.queues.entries :as entries]
-            [quorate.impl.queues.layout :as layout]
-            [quorate.impl.threads.futures :as futures])
+            [quorate.impl.queues.layout :as layout])
   (:import (java.util Arrays)
            (quorate.impl Answer)))
 

@@ -10,14 +10,14 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.compat.queues :as compat]
             [quorate.impl.data.transaction :as transaction]
+            [quorate.impl.futures :as futures]
             [quorate.impl.locks.lease :as lease]
             [quorate.impl.node :as node]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.layout :as layout]
             [quorate.impl.queues.ops :as ops]
             [quorate.impl.reloadable :refer [defrecord-once]]
-            [quorate.impl.threads.background :as background]
-            [quorate.impl.threads.futures :as futures])
+            [quorate.impl.threads.background :as background])
   (:import (clojure.lang IDeref)
            (java.io Closeable Writer)
            (java.nio.charset StandardCharsets)
@@ -90,7 +90,7 @@
 (defn- writes! ^Answer [job action]
   (if (compat/needed? (queue job))
     (compat/settle-writes! job action)
-    (futures/completed [(ops/settle (queue job) (:place (:inside job)) action)])))
+    (futures/done [(ops/settle (queue job) (:place (:inside job)) action)])))
 
 (defn- submit! ^Answer [job {:keys [kind] :as action} timeout-ms grant]
   (futures/then (futures/attempt #(writes! job action))

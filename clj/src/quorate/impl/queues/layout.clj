@@ -4,9 +4,9 @@
             [quorate.impl.codec.kv-read :as read]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.data.encoded :as encoded]
+            [quorate.impl.futures :as futures]
             [quorate.impl.queues.catalog :as catalog]
-            [quorate.impl.queues.entries :as entries]
-            [quorate.impl.threads.futures :as futures])
+            [quorate.impl.queues.entries :as entries])
   (:import (java.util Arrays Base64)
            (quorate.impl Answer)))
 

@@ -2,9 +2,9 @@
   "Jobs for external clients, such as HTTP clients. A client leases a job with a visibility timeout and can finish it
   on any server by presenting its *ticket*, a URL-safe encoding of the job's key suffix and revision."
   (:require [quorate.impl.codec.errors :as errors]
+            [quorate.impl.futures :as futures]
             [quorate.impl.queues.job :as job]
-            [quorate.impl.queues.layout :as layout]
-            [quorate.impl.threads.futures :as futures])
+            [quorate.impl.queues.layout :as layout])
   (:import (java.util.concurrent CompletableFuture)))
 
 (set! *warn-on-reflection* true)

@@ -6,6 +6,7 @@
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.compat.queues :as compat]
             [quorate.impl.data.transaction :as transaction]
+            [quorate.impl.futures :as futures]
             [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.queues.append :as append]
             [quorate.impl.queues.catalog :as catalog]
@@ -18,8 +19,7 @@
             [quorate.impl.queues.notifier :as notifier]
             [quorate.impl.queues.ops :as ops]
             [quorate.impl.queues.unnamed-options :as unnamed-options]
-            [quorate.impl.reloadable :refer [defrecord-once]]
-            [quorate.impl.threads.futures :as futures])
+            [quorate.impl.reloadable :refer [defrecord-once]])
   (:import (clojure.lang IDeref)
            (java.io Writer)
            (quorate.impl Answer)))

@@ -7,11 +7,11 @@
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.config.options :as options]
             [quorate.impl.data.transaction :as transaction]
+            [quorate.impl.futures :as futures]
             [quorate.impl.logs.reads :as reads]
             [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.queues.cron :as cron]
-            [quorate.impl.queues.entries :as entries]
-            [quorate.impl.threads.futures :as futures])
+            [quorate.impl.queues.entries :as entries])
   (:import (java.nio ByteBuffer)
            (java.time DateTimeException Instant Year ZoneId ZoneOffset)
            (quorate.impl Answer)))

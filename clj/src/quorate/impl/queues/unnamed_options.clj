@@ -2,9 +2,9 @@
   "Warns of stored options that delete or refuse data although the program does not name them. Options merge, so one
   that is removed from a program stays in effect."
   (:require [clojure.tools.logging :as log]
+            [quorate.impl.futures :as futures]
             [quorate.impl.queues.catalog :as catalog]
-            [quorate.impl.queues.notes :as notes]
-            [quorate.impl.threads.futures :as futures]))
+            [quorate.impl.queues.notes :as notes]))
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)

@@ -4,11 +4,11 @@
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.config :as config]
+            [quorate.impl.futures :as futures]
             [quorate.impl.node :as node]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.layout :as layout]
             [quorate.impl.threads.background :as background]
-            [quorate.impl.threads.futures :as futures]
             [quorate.impl.threads.runner :as runner])
   (:import (java.util.concurrent CompletableFuture)))
 

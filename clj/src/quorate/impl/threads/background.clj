@@ -2,11 +2,11 @@
   "Timers and threads that belong to a node and end with it, so that none keeps running, or pins the class loader,
   after an application is undeployed."
   (:require [clojure.tools.logging :as log]
+            [quorate.impl.futures :as futures]
             [quorate.impl.threads.interrupts :as interrupts]
             [quorate.impl.threads.runner :as runner])
   (:import (java.util Map)
-           (java.util.concurrent CancellationException CompletableFuture ConcurrentHashMap)
-           (java.util.function BiConsumer)))
+           (java.util.concurrent CancellationException CompletableFuture ConcurrentHashMap)))
 
 (set! *warn-on-reflection* true)
 
@@ -42,7 +42,7 @@
         ^CompletableFuture timer (if (= :ended @phase) (CompletableFuture.) (runner/later! ms run))]
     (.put timers timer task)
     (.thenRun done (fn [] (.remove timers timer)))
-    (.whenComplete timer (reify BiConsumer (accept [_ _ cancelled] (when cancelled (.complete done nil)))))
+    (futures/on-complete! timer (fn [_ cancelled] (when cancelled (.complete done nil))))
     ;; Checked after registering, so either this call or close sees the timer.
     (when (= :ended @phase)
       (fire! rt {timer task}))

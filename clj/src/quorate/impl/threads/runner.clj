@@ -4,10 +4,11 @@
   Exceptions of a task are logged. The queue for callbacks is limited by `quorate.impl.threads.pending`, all others by their capacity."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
+            [quorate.impl.futures :as futures]
+            [quorate.impl.lambdas :as lambdas]
             [quorate.impl.threads.interrupts :as interrupts])
   (:import (java.util.concurrent CompletableFuture ForkJoinPool ForkJoinPool$ForkJoinWorkerThreadFactory
-                                 ScheduledThreadPoolExecutor ThreadFactory TimeUnit)
-           (java.util.function BiConsumer)
+                                 ScheduledThreadPoolExecutor TimeUnit)
            (quorate.impl Items Runner)))
 
 (set! *warn-on-reflection* true)
@@ -33,10 +34,8 @@
 
 (def ^:private ^ScheduledThreadPoolExecutor scheduler
   "Replaces CompletableFuture's delay scheduler, whose thread never exits and pins the class loader that started it."
-  (doto (ScheduledThreadPoolExecutor. 1 (reify ThreadFactory
-                                          (newThread [_ task]
-                                            (doto (daemon "quorate-scheduler" task)
-                                              (.setContextClassLoader own-loader)))))
+  (doto (ScheduledThreadPoolExecutor. 1 (lambdas/thread-factory #(doto (daemon "quorate-scheduler" %)
+                                                                   (.setContextClassLoader own-loader))))
     (.setRemoveOnCancelPolicy true)
     (.setKeepAliveTime idle-ms TimeUnit/MILLISECONDS)
     (.allowCoreThreadTimeOut true)))
@@ -70,13 +69,13 @@
     (.thenRunAsync due ^Runnable (fn [] (run-due! f)) timers)
     (let [^Runnable fire (fn [] (.complete due nil))
           scheduled      (.schedule scheduler fire (long ms) TimeUnit/MILLISECONDS)]
-      (.whenComplete due (reify BiConsumer (accept [_ _ _] (.cancel scheduled false)))))
+      (futures/on-complete! due (fn [_ _] (.cancel scheduled false))))
     due))
 
 (defn cancel-with!
   "Cancels `timer`, a result of [[later!]], when `future` completes."
   [^CompletableFuture future ^CompletableFuture timer]
-  (.whenComplete future (reify BiConsumer (accept [_ _ _] (.cancel timer false)))))
+  (futures/on-complete! future (fn [_ _] (.cancel timer false))))
 
 (defn- started [thread-name capacity meanwhile]
   (Runner/start thread-name (int capacity) meanwhile

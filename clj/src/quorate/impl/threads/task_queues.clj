@@ -2,10 +2,11 @@
   "Lanes: bounded queues of tasks. The tasks of a lane run in order, different lanes in parallel. A slow task only delays its own lane, and an
   idle lane uses no thread."
   (:require [clojure.tools.logging :as log]
+            [quorate.impl.lambdas :as lambdas]
             [quorate.impl.reloadable :refer [deftype-once]]
             [quorate.impl.threads.interrupts :as interrupts]
             [quorate.impl.threads.runner :as runner])
-  (:import (java.util.concurrent Executors ExecutorService LinkedBlockingQueue RejectedExecutionException ThreadFactory TimeUnit)
+  (:import (java.util.concurrent Executors ExecutorService LinkedBlockingQueue RejectedExecutionException TimeUnit)
            (java.util.concurrent.atomic AtomicBoolean AtomicLong)))
 
 (set! *warn-on-reflection* true)
@@ -19,12 +20,11 @@
   [thread-name]
   (let [numbers (AtomicLong.)
         mine    (ThreadLocal.)
-        factory (reify ThreadFactory
-                  (^Thread newThread [_ ^Runnable task]
-                    (runner/daemon (str thread-name "-" (.incrementAndGet numbers))
-                                   (fn []
-                                     (.set mine true)
-                                     (.run task)))))]
+        factory (lambdas/thread-factory (fn [^Runnable task]
+                                          (runner/daemon (str thread-name "-" (.incrementAndGet numbers))
+                                                         (fn []
+                                                           (.set mine true)
+                                                           (.run task)))))]
     (Pool. (Executors/newCachedThreadPool factory) mine)))
 
 (defn mine?
