@@ -405,7 +405,7 @@
                               {:keep #{:ms :count :bytes}, :limit #{:count :bytes :heft}} opts)]
      (when (and (:heft (:limit opts)) (not (:heft opts)))
        (throw (errors/error :raft/invalid "A :heft limit also requires a :heft function." {:key :heft})))
-     (opening/log store name (node/timeout-of rt opts) (catalog/with-resets :log opts)))))
+     (log/open store name (node/timeout-of rt opts) (catalog/with-resets :log opts)))))
 
 (defn append!
   "Appends `x`, any `quorate.kv` value. Returns a CompletableFuture of its offset. Offsets are store revisions: they

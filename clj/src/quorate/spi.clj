@@ -9,6 +9,7 @@
             [quorate.impl.codec.keys :as keys]
             [quorate.impl.codec.kv-op :as kv-op]
             [quorate.impl.codec.kv-read :as read]
+            [quorate.impl.codec.queue-keys :as queue-keys]
             [quorate.impl.codec.reader :as reader]
             [quorate.impl.codec.record-literals :as record-literals]
             [quorate.impl.codec.split-keys :as split-keys]
@@ -238,7 +239,7 @@
   "Up to `:limit` of `quorate.queues/schedules`, `:after` an id, as `{:schedules :more?}`. Large values shorten the
   page. Blocks."
   [{{:keys [rt types timeout-ms]} :inside, queue-name :name} opts]
-  (let [parent  [:quorate.queues/schedule queue-name]
+  (let [parent  (queue-keys/schedule queue-name)
         prefix  (entries/prefix-bytes parent)
         opts    (cond-> opts (contains? opts :after) (update :after #(entries/key-bytes (conj parent %))))
         request (read/scan-request kv-op/encoded (:linearizable wire/consistencies) prefix opts)

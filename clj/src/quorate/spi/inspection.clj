@@ -1,11 +1,12 @@
 (ns quorate.spi.inspection
   "What a front end needs to list queues, logs and locks. A `kind` is `:queues`, `:logs` or `:locks`. Reads block."
   (:require [quorate.impl.locks.inspection :as locks]
+            [quorate.impl.logs.overview :as log-overview]
             [quorate.impl.logs.usage :as log-usage]
             [quorate.impl.node :as node]
             [quorate.impl.queues.catalog :as catalog]
             [quorate.impl.queues.entries :as entries]
-            [quorate.impl.queues.overview :as overview]))
+            [quorate.impl.queues.overview :as queue-overview]))
 
 (set! *warn-on-reflection* true)
 
@@ -26,12 +27,12 @@
 (defn summary
   "The counts of a queue or log on the local replica, as in the HTTP API's listings. The work is bounded."
   [store kind object-name]
-  ((case kind :queues overview/queue-summary, :logs overview/log-summary) (node/store-runtime store) object-name))
+  ((case kind :queues queue-overview/summary, :logs log-overview/summary) (node/store-runtime store) object-name))
 
 (defn unconfigured-logs
   "The names of the logs on the local replica that have no stored options, and are therefore never trimmed."
   [store]
-  (overview/unconfigured-logs (node/store-runtime store)))
+  (log-overview/unconfigured-logs (node/store-runtime store)))
 
 (defn with-visible-logs
   "Calls `f`. In it, a node's metrics cover only the logs whose names satisfy `visible?`."

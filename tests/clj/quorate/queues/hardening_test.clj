@@ -2,10 +2,10 @@
   "Queues at scale, beside bad neighbours, and in races."
   (:require [clojure.test :refer [deftest is testing use-fixtures]]
             [quorate.clusters :refer [eventually]]
-            [quorate.impl.compat.queues :as compat]
             [quorate.impl.data.change :as change]
             [quorate.impl.futures :as futures]
             [quorate.impl.queues.arrivals :as arrivals]
+            [quorate.impl.queues.compat :as compat]
             [quorate.impl.queues.dispatcher :as dispatcher]
             [quorate.impl.queues.holdings :as holdings]
             [quorate.impl.queues.job :as job]

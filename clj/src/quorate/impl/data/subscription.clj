@@ -18,7 +18,6 @@
             [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.node.kv-watches :as kv-watches]
             [quorate.impl.threads.background :as background]
-            [quorate.impl.threads.pending :as pending]
             [quorate.impl.threads.runner :as runner]
             [quorate.impl.threads.task-queues :as task-queues])
   (:import (clojure.lang IEditableCollection Volatile)
@@ -211,13 +210,9 @@
 
 (defn watch!
   "Watches the encoded key or prefix `k` and returns the watch's id. `f` gets each raw event on the events thread."
-  [{:keys [kv-watches pending] :as rt} k prefix? progress? f]
-  (let [request (watch/watch-request encoded/coder 0 prefix? progress? k)]
-    (pending/shared pending
-                    (fn []
-                      (let [watch (.getLong (wire/buffer (node/control rt abi/op-watch request)))]
-                        (swap! kv-watches assoc watch #(runner/guarded "Failed to decode a watch event." (f %)))
-                        watch)))))
+  [rt k prefix? progress? f]
+  (kv-watches/register! rt (watch/watch-request encoded/coder 0 prefix? progress? k)
+                        (constantly #(runner/guarded "Failed to decode a watch event." (f %)))))
 
 (defn unwatch!
   "Ends `watch`, which may be nil or belong to a closed node."

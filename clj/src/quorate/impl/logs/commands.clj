@@ -2,7 +2,7 @@
   "The writes that change a log, for the current cluster version. See `native/engine/src/kv/op.rs` for the layouts."
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.wire :as wire]
-            [quorate.impl.compat.logs :as compat]
+            [quorate.impl.logs.compat :as compat]
             [quorate.impl.node.cluster-version :as cluster-version])
   (:import (java.util Arrays)))
 

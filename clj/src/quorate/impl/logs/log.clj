@@ -18,6 +18,7 @@
             [quorate.impl.queues.handles :as handles]
             [quorate.impl.queues.notes :as notes]
             [quorate.impl.queues.notifier :as notifier]
+            [quorate.impl.queues.opening :as opening]
             [quorate.impl.queues.unnamed-options :as unnamed-options]
             [quorate.impl.reloadable :refer [defrecord-once]])
   (:import (clojure.lang IDeref)
@@ -113,7 +114,7 @@
                               " it with its options, or call configure! ({} selects the defaults)."))))))
 
 (defn log
-  "A new handle; programs use `quorate.impl.queues.opening`. `timeout-ms` applies to the log's commands."
+  "A new handle; programs use [[open]]. `timeout-ms` applies to the log's commands."
   [store log-name timeout-ms opts]
   (let [rt     (node/store-runtime store)
         log    (assoc (catalog/target rt :log log-name timeout-ms)
@@ -136,7 +137,7 @@
         (warn-of-retention! log options))
       (->Log log-name (assoc log :known-options (atom options), :opened-at-version-1? old?)))))
 
-(defn reopened!
+(defn- reopened!
   "Repeats what [[log]] does for logs written at cluster version 1, which may have happened since. `(await-true f)`
   waits briefly for the future that `f` returns."
   [{{:keys [known-options opened-at-version-1?] :as log} :inside} await-true]
@@ -145,6 +146,18 @@
       (refresh-once! log)
       (when (and (not (notes/has? log :opened)) (await-true #(unconfigured? log)) (notes/add! log :opened))
         (warn-of-retention! log nil)))))
+
+(defn open
+  "See [[quorate.queues/log]]."
+  [store log-name timeout-ms {:keys [heft] :as opts}]
+  (let [rt     (node/store-runtime store)
+        k      (opening/handle-key :log log-name timeout-ms opts)
+        ;; A function literal is a new object for every call, so it must not decide whether the options are confirmed.
+        handle (opening/handle! rt k opts #(log store log-name timeout-ms (dissoc opts :heft)))]
+    (reopened! handle #(true? (opening/locally rt %)))
+    (if heft
+      (handles/intern! rt (assoc k :heft heft) (assoc-in handle [:inside :heft] heft))
+      handle)))
 
 (defn configure!
   "See [[quorate.queues/configure!]]."

@@ -6,6 +6,7 @@
   (:require [clojure.tools.logging :as logging]
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
+            [quorate.impl.codec.queue-keys :as queue-keys]
             [quorate.impl.futures :as futures]
             [quorate.impl.locks.grant :as grant]
             [quorate.impl.logs.reader-cursor :as cursor]
@@ -191,7 +192,7 @@
   "Stands by until this reader has the lock, and starts a new lease. May return without one."
   [{:keys [log name] :as reader}]
   (let [started   (volatile! nil)
-        acquiring (grant/acquire! (:store log) [:quorate.queues/reader (:name log) name] grant/no-deadline
+        acquiring (grant/acquire! (:store log) (queue-keys/reader (:name log) name) grant/no-deadline
                                   {:on-lost (fn [_] (lose! reader @started))})]
     (try
       (when-let [grant (await! reader acquiring)]

@@ -4,11 +4,7 @@
 
   The store stamps each entry with running totals of count, bytes and weight, so a backlog is a subtraction."
   (:require [quorate.impl.codec :as codec]
-            [quorate.impl.codec.abi :as abi]
-            [quorate.impl.codec.kv-op :as kv-op]
-            [quorate.impl.codec.kv-read :as read]
-            [quorate.impl.codec.wire :as wire]
-            [quorate.impl.data.encoded :as encoded]
+            [quorate.impl.codec.queue-keys :as queue-keys]
             [quorate.impl.futures :as futures]
             [quorate.impl.queues.catalog :as catalog]
             [quorate.impl.queues.entries :as entries])
@@ -17,7 +13,6 @@
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-(def ^:const read-timeout-ms "Timeout for reads from the local replica." 10000)
 (def ^:const last-write "An upper bound on a write's index within its transaction." 65535)
 
 (def limit-measures "The running total that each key of `:limit` bounds." {:count :count, :bytes :bytes, :heft :weight})
@@ -25,17 +20,17 @@
 (defn entry-key
   "The key of the entry at `[revision write]`."
   ^bytes [log at]
-  (entries/key-bytes (into [:quorate.queues/log (:name log)] at)))
+  (entries/key-bytes (apply queue-keys/log-entry (:name log) at)))
 
 (defn reader-key
   "The key of a reader's position."
   ^bytes [log reader-name]
-  (entries/key-bytes [:quorate.queues/reader (:name log) reader-name]))
+  (entries/key-bytes (queue-keys/reader (:name log) reader-name)))
 
 (defn readers-prefix
   "The prefix of all [[reader-key]]s."
   ^bytes [log]
-  (entries/prefix-bytes [:quorate.queues/reader (:name log)]))
+  (entries/prefix-bytes (queue-keys/reader (:name log))))
 
 (defn offset
   "The offset of `entry`."
@@ -51,27 +46,18 @@
 (defn get!
   "A future of the entry at the key `k`, or of nil."
   ^Answer [{:keys [rt timeout-ms]} consistency k]
-  (entries/get! rt consistency k (if (= :local consistency) read-timeout-ms timeout-ms)))
+  (entries/get! rt consistency k (if (= :local consistency) entries/local-timeout-ms timeout-ms)))
 
 (defn total!
   "A future of the log's totals; see [[entries/total!]]. `:declared` is nil if the log does not exist."
   ^Answer [{:keys [rt prefix]}]
-  (futures/then (entries/total! rt :local prefix read-timeout-ms)
+  (futures/then (entries/total! rt :local prefix entries/local-timeout-ms)
                 #(or % {:revision 0, :count 0, :bytes 0, :appended {:count 0, :bytes 0, :weight 0}})))
-
-(defn scan-below!
-  "Omits the keys of names that continue this one with a NUL character, which share its encoded prefix."
-  [rt prefix after limit]
-  (entries/ask! rt
-                (read/scan-request encoded/coder (:local wire/consistencies) prefix
-                                    (cond-> {:limit limit} after (assoc :after after)))
-                read-timeout-ms
-                #(read/scan-answer encoded/coder false (kv-op/others encoded/coder prefix) %)))
 
 (defn scan!
   "A future of up to `limit` entries after the key `after`, which may be nil."
   ^Answer [{:keys [rt prefix]} after limit]
-  (scan-below! rt prefix after limit))
+  (entries/scan-below! rt prefix after limit))
 
 (defn oldest
   "The oldest entry, or nil."
@@ -81,23 +67,12 @@
 (defn options
   "The stored options, or nil."
   [log]
-  @(catalog/options! (assoc log :timeout-ms read-timeout-ms) :local))
-
-(defn children!
-  "A future of `[element value]` for each key that is one element longer than `prefix`. Values remain encoded."
-  ^Answer [rt prefix]
-  (let [child (fn [{k :key, value :value}] [(first (entries/position-of k prefix)) value])]
-    (futures/iterate! (fn [[found after]]
-                        (futures/then (scan-below! rt prefix after abi/scan-entries-max)
-                                      (fn [{:keys [entries next]}]
-                                        (let [found (into found (map child) entries)]
-                                          (if next [found next] (reduced found))))))
-                      [[] nil])))
+  @(catalog/options! (assoc log :timeout-ms entries/local-timeout-ms) :local))
 
 (defn positions!
   "A future of a map from reader names to positions."
   ^Answer [log]
-  (futures/then (children! (:rt log) (readers-prefix log)) #(update-vals (into {} %) codec/decode)))
+  (futures/then (entries/children! (:rt log) (readers-prefix log)) #(update-vals (into {} %) codec/decode)))
 
 (defn behind
   "How many retained entries the reader at `position` has yet to consume, given the log's [[total!]]."

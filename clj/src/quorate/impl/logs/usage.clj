@@ -4,6 +4,7 @@
   (:require [clojure.string :as str]
             [clojure.tools.logging :as logging]
             [quorate.impl.codec :as codec]
+            [quorate.impl.codec.queue-keys :as queue-keys]
             [quorate.impl.logs.reads :as reads]
             [quorate.impl.node :as node]
             [quorate.impl.queues.catalog :as catalog]
@@ -36,10 +37,10 @@
 (defn- samples [rt]
   (try
     (into (sorted-map)
-          (for [[log-name flat] @(reads/children! rt (entries/prefix-bytes [:quorate.queues/options :log]))
+          (for [[log-name flat] @(entries/children! rt (entries/prefix-bytes (queue-keys/options :log)))
                 :when (*visible?* log-name)
                 :when (some (codec/decode flat) [:limit-count :limit-bytes :limit-heft])]
-            [(label log-name) (used-ratio (catalog/target rt :log log-name reads/read-timeout-ms))]))
+            [(label log-name) (used-ratio (catalog/target rt :log log-name entries/local-timeout-ms))]))
     ;; The other metrics matter most when the store cannot be read.
     (catch ExceptionInfo e
       (logging/warn (str "Omitting quorate_log_used_ratio from the metrics: " (ex-message e))))))
@@ -72,4 +73,4 @@
                          (notes/remove! {:rt rt} :check-scheduled)
                          (doseq [log-name (notes/take-names! rt :appended)
                                  :while (not (node/closed? rt))]
-                           (check! (catalog/target rt :log log-name reads/read-timeout-ms)))))))
+                           (check! (catalog/target rt :log log-name entries/local-timeout-ms)))))))

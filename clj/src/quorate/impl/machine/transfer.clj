@@ -179,7 +179,7 @@
 (defstate ^:private transfers
   "A delay of the thread that answers other nodes."
   [rt]
-  (delay (runner/runner (str "quorate-transfer-" (:name rt)) questions-max)))
+  (delay (runner/runner (str "quorate-transfer-" (:name rt)) abi/asks-max)))
 
 (defn stop!
   "Ends the transfer thread of `rt`, if it has one, and waits up to `ms` for that."

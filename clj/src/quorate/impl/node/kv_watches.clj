@@ -81,6 +81,16 @@
   (fn [event]
     (f (cond-> event (and (= :compacted (:type event)) (partitions/split-key-within rt prefix)) (assoc :oldest 0)))))
 
+(defn register!
+  "Starts the watch that `request` describes, and returns its number. `(receiver number)` is the function that gets its
+  encoded events, on the events thread, which waits for this registration if an event is faster. Throws ex-info."
+  [{:keys [kv-watches pending] :as rt} request receiver]
+  (pending/shared pending
+                  (fn []
+                    (let [watch (.getLong (wire/buffer (node/control rt abi/op-watch request)))]
+                      (swap! kv-watches assoc watch (receiver watch))
+                      watch))))
+
 (defn watch!
   "Starts a watch; returns its number. With `progress?`, `f` also gets `{:type :progress :revision n}` after the changes of one or more
   whole transactions: what one transaction changed can then be shown at once. Throws ex-info."
@@ -89,11 +99,7 @@
    (let [request (watch/watch-request coder from-revision prefix? progress? k)
          f       (cond-> f prefix? (merged rt (kv-op/prefix-bytes coder k)))
          others  (when prefix? (kv-op/others coder k))]
-     (pending/shared (:pending rt)
-                     (fn []
-                       (let [watch (.getLong (wire/buffer (node/control rt abi/op-watch request)))]
-                         (swap! (:kv-watches rt) assoc watch (deliverer rt watch coder others f))
-                         watch))))))
+     (register! rt request #(deliverer rt % coder others f)))))
 
 (defn unwatch!
   "Ends a watch. Returns true, or false if there is none with that number."

@@ -7,6 +7,7 @@
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.kv-read :as read]
+            [quorate.impl.codec.queue-keys :as queue-keys]
             [quorate.impl.futures :as futures]
             [quorate.impl.node :as node]
             [quorate.impl.queues.entries :as entries]
@@ -18,14 +19,12 @@
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
 
-(def ^:private ^:const local-timeout-ms "Timeout for reads from the local replica." 10000)
-
-(def ^:private roots {:queue :quorate.queues/queue, :log :quorate.queues/log})
+(def ^:private roots {:queue queue-keys/job, :log queue-keys/log-entry})
 
 (defn id
   "The `:id` of a [[target]]."
   ^ByteBuffer [kind target-name]
-  (ByteBuffer/wrap (entries/prefix-bytes [(roots kind) target-name])))
+  (ByteBuffer/wrap (entries/prefix-bytes ((roots kind) target-name))))
 
 (defn target
   "Identifies the `kind` (:queue or :log) called `target-name`. `:id` is equal for names that encode alike."
@@ -38,7 +37,7 @@
      :id          id
      :prefix      (.array id)
      :element     (entries/element-bytes target-name)
-     :options-key (entries/key-bytes [:quorate.queues/options kind target-name])}))
+     :options-key (entries/key-bytes (queue-keys/options kind target-name))}))
 
 ;; ------------------------------------------------------------------------------------------------------ options
 
@@ -143,7 +142,7 @@
     (futures/then (entries/get! rt :local options-key timeout-ms) #(futures/iterate! step %))))
 
 (defn- stored? [target consistency changes]
-  (let [target (cond-> target (= :local consistency) (assoc :timeout-ms local-timeout-ms))]
+  (let [target (cond-> target (= :local consistency) (assoc :timeout-ms entries/local-timeout-ms))]
     (includes? @(options! target consistency) changes)))
 
 (defn- confirmed?
@@ -180,7 +179,7 @@
   "A reducible of the names of queues or logs, in key order; reducing it blocks. `opts`: `:timeout-ms`, `:consistency`,
   and `:after`, the [[entries/element-bytes]] of a name."
   [rt kind {:keys [after timeout-ms] :as opts}]
-  (let [root (entries/prefix-bytes [(roots kind)])
+  (let [root (entries/prefix-bytes ((roots kind)))
         page (fn [from]
                @(entries/ask! rt (read/declared-request (node/consistency-of opts) root from 1024) timeout-ms
                               read/declared-answer))]

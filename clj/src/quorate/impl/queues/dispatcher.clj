@@ -9,7 +9,6 @@
   A queue has a dispatcher only while this process waits for or holds its jobs."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec.errors :as errors]
-            [quorate.impl.compat.queues :as compat]
             [quorate.impl.data.visibility :as visibility]
             [quorate.impl.futures :as futures]
             [quorate.impl.lambdas :as lambdas]
@@ -17,6 +16,7 @@
             [quorate.impl.node.claims :as claims]
             [quorate.impl.queues.active :as active]
             [quorate.impl.queues.arrivals :as arrivals]
+            [quorate.impl.queues.compat :as compat]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.holdings :as holdings]
             [quorate.impl.queues.job :as job]

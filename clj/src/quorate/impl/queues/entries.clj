@@ -1,18 +1,5 @@
 (ns quorate.impl.queues.entries
-  "The key layout of queues and logs, and low-level access to it.
-
-      [:quorate.queues/queue name :ready r p & id]   a job, written at revision r as write p, with an optional id
-      [:quorate.queues/queue name :held r p & id]    a job held by a consumer
-      [:quorate.queues/queue name :later r p & id]   a delayed job
-      [:quorate.queues/id name id]                   [r p] of the job with this id (0.3.0: true)
-      [:quorate.queues/options kind name]            stored options; see `quorate.impl.queues.catalog`
-      [:quorate.queues/schedule name id]             a recurring job
-      [:quorate.queues/worker name uuid]             the server and threads of a running work!
-      [:quorate.queues/take uuid]                    the receipt of a take, at cluster version 1
-      [:quorate.queues/log name r p]                 a log entry
-      [:quorate.queues/reader name reader]           a reader's position; see `quorate.impl.logs.reader`
-      [:quorate.queues/readers name]                 the number of readers
-      [:quorate.queues/old name]                     the revision up to which entries are past their retention time
+  "Low-level access to the keys of queues and logs, which `quorate.impl.codec.queue-keys` lists.
 
   Keys and values are passed as bytes; see `quorate.impl.data.encoded`."
   (:require [quorate.impl.codec :as codec]
@@ -33,6 +20,8 @@
 
 (set! *warn-on-reflection* true)
 (set! *unchecked-math* :warn-on-boxed)
+
+(def ^:const local-timeout-ms "Timeout for reads from the local replica." 10000)
 
 (def no-bytes "An empty field of a command." (byte-array 0))
 
@@ -136,3 +125,24 @@
           (let [{:keys [revision create-revision value]} (read/get-answer encoded/coder payload)]
             (when value
               (assoc (codec/decode value) :revision revision :declared create-revision))))))
+
+(defn scan-below!
+  "A future of a page from the local replica. Omits the keys of names that continue this one with a NUL character,
+  which share its encoded prefix."
+  [rt prefix after limit]
+  (ask! rt
+        (read/scan-request encoded/coder (:local wire/consistencies) prefix
+                           (cond-> {:limit limit} after (assoc :after after)))
+        local-timeout-ms
+        #(read/scan-answer encoded/coder false (kv-op/others encoded/coder prefix) %)))
+
+(defn children!
+  "A future of `[element value]` for each key that is one element longer than `prefix`. Values remain encoded."
+  ^Answer [rt prefix]
+  (let [child (fn [{k :key, value :value}] [(first (position-of k prefix)) value])]
+    (futures/iterate! (fn [[found after]]
+                        (futures/then (scan-below! rt prefix after abi/scan-entries-max)
+                                      (fn [{:keys [entries next]}]
+                                        (let [found (into found (map child) entries)]
+                                          (if next [found next] (reduced found))))))
+                      [[] nil])))

@@ -2,6 +2,7 @@
   "Where a queue keeps its jobs, and how to read them; see also `quorate.impl.queues.entries`."
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.kv-read :as read]
+            [quorate.impl.codec.queue-keys :as queue-keys]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.data.encoded :as encoded]
             [quorate.impl.futures :as futures]
@@ -55,7 +56,7 @@
   (futures/then (catalog/options! queue consistency) #(with-defaults queue %)))
 
 (defn id-key ^bytes [queue id]
-  (entries/key-bytes [:quorate.queues/id (:name queue) id]))
+  (entries/key-bytes (queue-keys/job-id (:name queue) id)))
 
 (defn generated-place
   "The place of the job whose generated id is `id`, or nil if `id` does not have that form."

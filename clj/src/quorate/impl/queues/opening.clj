@@ -1,8 +1,7 @@
 (ns quorate.impl.queues.opening
   "Opens queues and logs for a program. The first open confirms the options with a quorum. Later ones only compare them
   with the local replica, so programs can open a queue or log for every use, also in an outage."
-  (:require [quorate.impl.logs.log :as log]
-            [quorate.impl.node :as node]
+  (:require [quorate.impl.node :as node]
             [quorate.impl.queues.catalog :as catalog]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.handles :as handles]
@@ -14,12 +13,14 @@
 
 (def ^:private ^:const check-ms "How long a repeated open waits for the local replica, or a client's gateway." 1000)
 
-(defn- handle-key [kind target-name timeout-ms opts]
+(defn handle-key
+  "See `quorate.impl.queues.handles`."
+  [kind target-name timeout-ms opts]
   {:id         (catalog/id kind target-name)
    :changes    (catalog/canonical-changes opts)
    :timeout-ms timeout-ms})
 
-(defn- locally
+(defn locally
   "The result of `(read!)`, a future of a local read, or ::unknown if the replica cannot be read now."
   [rt read!]
   (if (and (:client? rt) (nil? (:leader (node/status rt))))
@@ -48,7 +49,9 @@
     (unnamed-options/check! fresh opts)
     (handles/confirm! rt handle)))
 
-(defn- handle! [rt k opts open!]
+(defn handle!
+  "The confirmed handle with the key `k` if it is still current, or else one from `(open!)`."
+  [rt k opts open!]
   (let [handle (when-not (node/closed? rt) (handles/confirmed rt k))]
     (if (and handle (current? handle opts))
       handle
@@ -63,15 +66,3 @@
   "The handle for a `layout/sibling`, which is the one that opening it by name gives."
   [{:keys [rt name timeout-ms] :as target}]
   (handles/intern! rt (handle-key :queue name timeout-ms nil) (queue/handle target)))
-
-(defn log
-  "See [[quorate.queues/log]]."
-  [store log-name timeout-ms {:keys [heft] :as opts}]
-  (let [rt     (node/store-runtime store)
-        k      (handle-key :log log-name timeout-ms opts)
-        ;; A function literal is a new object for every call, so it must not decide whether the options are confirmed.
-        handle (handle! rt k opts #(log/log store log-name timeout-ms (dissoc opts :heft)))]
-    (log/reopened! handle #(true? (locally rt %)))
-    (if heft
-      (handles/intern! rt (assoc k :heft heft) (assoc-in handle [:inside :heft] heft))
-      handle)))

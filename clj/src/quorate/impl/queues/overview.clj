@@ -1,9 +1,7 @@
 (ns quorate.impl.queues.overview
-  "Summaries of queues and logs for operators. They block, read the local replica, and do a bounded amount of work:
-  `:capped?` says that some count is only a lower bound."
+  "Summaries of queues for operators. They block, read the local replica, and do a bounded amount of work: `:capped?`
+  says that some count is only a lower bound."
   (:require [quorate.impl.codec :as codec]
-            [quorate.impl.logs.reads :as reads]
-            [quorate.impl.queues.catalog :as catalog]
             [quorate.impl.queues.entries :as entries]
             [quorate.impl.queues.layout :as layout]
             [quorate.impl.queues.worker-registry :as registry]))
@@ -12,7 +10,6 @@
 (set! *unchecked-math* :warn-on-boxed)
 
 (def ^:private count-max 10000)
-(def ^:private ^:const readers-max 4096)
 (def ^:private ^:const epoch-ms-min "Where a job has its due time, 0.3.0 stored a running count." 1000000000000)
 
 (defn- capped-count ^long [queue state]
@@ -43,10 +40,10 @@
       {:ready   (if capped? (capped-count queue :ready) (max 0 (- total held delayed)))
        :delayed delayed, :held held, :capped? capped?, :oldest-age-ms (oldest-age-ms queue)})))
 
-(defn queue-summary
+(defn summary
   "`:count :bytes :ready :delayed :held :dead :workers :processes`, and optionally `:oldest-age-ms :limit :capped?`."
   [rt queue-name]
-  (let [queue   (layout/target rt queue-name reads/read-timeout-ms nil)
+  (let [queue   (layout/target rt queue-name entries/local-timeout-ms nil)
         options @(layout/options! queue :local)
         total   (totals queue)
         states  (by-state queue (long (:count total)))
@@ -60,28 +57,3 @@
                   :workers   (transduce (map :threads) + processes)
                   :processes processes
                   :capped?   (or more? (some :capped? [total states dead]))}))))
-
-(defn log-summary
-  "`:count :bytes :readers`, the `:lag` of the slowest reader in entries, and optionally `:capped?` and
-  `:unconfigured?`."
-  [rt log-name]
-  (let [log     (catalog/target rt :log log-name reads/read-timeout-ms)
-        readers @(reads/scan-below! rt (reads/readers-prefix log) nil readers-max)
-        total   @(reads/total! log)]
-    (cond-> {:count   (:count total)
-             :bytes   (:bytes total)
-             :readers (count (:entries readers))
-             :lag     (reduce max 0 (map #(reads/behind total (codec/decode (:value %))) (:entries readers)))}
-      (:more? readers)                                   (assoc :capped? true)
-      (and (:declared total) (nil? (reads/options log))) (assoc :unconfigured? true))))
-
-(defn unconfigured-logs
-  "The names of the logs without stored options, which are never trimmed."
-  [rt]
-  (let [names      (into [] (catalog/names-after rt :log {:consistency :local, :timeout-ms reads/read-timeout-ms}))
-        configured (into #{} (map #(catalog/id :log (first %)))
-                         @(reads/children! rt (entries/prefix-bytes [:quorate.queues/options :log])))]
-    ;; A log may have been deleted between the two reads.
-    (filterv #(and (not (configured (catalog/id :log %)))
-                   (:declared @(reads/total! (catalog/target rt :log % reads/read-timeout-ms))))
-             names)))

@@ -4,11 +4,11 @@
   (:require [quorate.impl.codec :as codec]
             [quorate.impl.codec.errors :as errors]
             [quorate.impl.codec.instants :as instants]
+            [quorate.impl.codec.queue-keys :as queue-keys]
             [quorate.impl.codec.wire :as wire]
             [quorate.impl.config.options :as options]
             [quorate.impl.data.transaction :as transaction]
             [quorate.impl.futures :as futures]
-            [quorate.impl.logs.reads :as reads]
             [quorate.impl.node.cluster-version :as cluster-version]
             [quorate.impl.queues.cron :as cron]
             [quorate.impl.queues.entries :as entries])
@@ -96,7 +96,7 @@
 (defn unschedule!
   "See [[quorate.queues/unschedule!]]."
   ^Answer [{queue :inside} id]
-  (write! queue :unschedule [:delete (entries/key-bytes [:quorate.queues/schedule (:name queue) id])] nil :existed?))
+  (write! queue :unschedule [:delete (entries/key-bytes (queue-keys/schedule (:name queue) id))] nil :existed?))
 
 (defn describe
   "Decodes the stored value of the schedule `id` for a listing."
@@ -119,4 +119,4 @@
   [{{:keys [rt name types prefix timeout-ms]} :inside}]
   ;; Brings the local replica up to date.
   @(entries/total! rt :linearizable prefix timeout-ms)
-  (mapv #(describe types %) @(reads/children! rt (entries/prefix-bytes [:quorate.queues/schedule name]))))
+  (mapv #(describe types %) @(entries/children! rt (entries/prefix-bytes (queue-keys/schedule name)))))

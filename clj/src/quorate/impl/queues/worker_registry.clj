@@ -3,6 +3,7 @@
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
             [quorate.impl.codec.kv-op :as kv-op]
+            [quorate.impl.codec.queue-keys :as queue-keys]
             [quorate.impl.config :as config]
             [quorate.impl.futures :as futures]
             [quorate.impl.node :as node]
@@ -50,7 +51,7 @@
   "Registers `threads` workers in the background. Returns an idempotent function that deregisters them."
   [{:keys [rt] :as queue} threads]
   (let [state (atom {})]
-    (maintain! queue (entries/key-bytes [:quorate.queues/worker (:name queue) (random-uuid)])
+    (maintain! queue (entries/key-bytes (queue-keys/worker (:name queue) (random-uuid)))
                (codec/encode {:server (config/server-text (:this-server rt)), :threads threads})
                state)
     #(some-> ^CompletableFuture (:pause (swap! state assoc :stopped? true)) (.complete nil))))
@@ -67,7 +68,7 @@
 (defn processes
   "The `:processes` that work on `queue`, each with `:server` and `:threads`, and whether there are `:more?`. Blocks."
   [queue]
-  (let [prefix (entries/prefix-bytes [:quorate.queues/worker (:name queue)])
+  (let [prefix (entries/prefix-bytes (queue-keys/worker (:name queue)))
         others (kv-op/others kv-op/encoded prefix)
         page   @(layout/page! queue :local prefix nil)
         found  (keep registration (remove #(and others (kv-op/begins-with? (:key %) others)) (:entries page)))]

@@ -1,7 +1,8 @@
-(ns quorate.impl.compat.logs
+(ns quorate.impl.logs.compat
   "Logs at cluster version 1, while some members run 0.3.0. Limits are guards computed here, and only the processes of
   0.3.0 trim."
-  (:require [quorate.impl.futures :as futures]
+  (:require [quorate.impl.codec.queue-keys :as queue-keys]
+            [quorate.impl.futures :as futures]
             [quorate.impl.logs.reads :as reads]
             [quorate.impl.queues.entries :as entries]))
 
@@ -11,7 +12,7 @@
 (defn count-readers
   "The write that adds `n` to the number of readers. 0.3.0 guards its trimming by this key."
   [log n]
-  [:add (entries/key-bytes [:quorate.queues/readers (:name log)]) n])
+  [:add (entries/key-bytes (queue-keys/reader-count (:name log))) n])
 
 (def ^:private guard-measures {:count :appended-count, :bytes :appended-bytes, :heft :appended-weight})
 

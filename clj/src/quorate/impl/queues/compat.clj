@@ -1,8 +1,9 @@
-(ns quorate.impl.compat.queues
+(ns quorate.impl.queues.compat
   "Queues during a rolling upgrade from 0.3.0. Below cluster version 2 the engine has no queue commands, so the client
   applies the stored options itself, with generic writes."
   (:require [clojure.tools.logging :as log]
             [quorate.impl.codec :as codec]
+            [quorate.impl.codec.queue-keys :as queue-keys]
             [quorate.impl.data.transaction :as transaction]
             [quorate.impl.futures :as futures]
             [quorate.impl.node :as node]
@@ -109,7 +110,7 @@
                                   (fn [jobs] {:revision revision, :results [{:entries jobs, :again? true}]}))))))
 
 (defn- take! [{:keys [rt ready held] :as queue} n timeout-ms]
-  (let [receipt (entries/key-bytes [:quorate.queues/take (random-uuid)])]
+  (let [receipt (entries/key-bytes (queue-keys/receipt (random-uuid)))]
     (-> (entries/submit! rt :take [] [[:take ready held n] [:put receipt marker {:ttl-ms receipt-ms}]] timeout-ms)
         (futures/handle (fn [outcome failure]
                           (cond

@@ -1,0 +1,104 @@
+(ns quorate.layers-test
+  "Dependencies between the JVM's layers point one way. Clojure only forbids cycles between single namespaces, and only
+  those that `ns` forms declare, so this reads the sources."
+  (:require [clojure.string :as str]
+            [clojure.test :refer [are deftest is]])
+  (:import (java.io File)))
+
+(set! *warn-on-reflection* true)
+
+;; From the bottom up: each layer may use only those before it. `impl` itself, `jni` and `http` are Java packages.
+
+(def ^:private utilities
+  "All of `impl` that the server may use."
+  '[jni impl impl.version impl.reloadable impl.optional impl.lambdas impl.futures impl.per-node])
+
+(def ^:private library
+  (into utilities '[impl.codec impl.threads impl.tokens impl.config impl.machine impl.fluree impl.node impl.data
+                    impl.locks impl.queues impl.logs impl.replay raft kv data locks queues backup replay
+                    impl.testing test spi]))
+
+(def ^:private server '[http common ring tools load cli])
+
+(def ^:private formats-and-entry-points
+  "All of `ring` that the layers above it may use."
+  '#{ring.json ring.times ring.values ring.split-keys ring.flags ring.main})
+
+(def ^:private levels (zipmap (concat library server) (range)))
+
+(defn- layer-of [lib]
+  (let [[top below] (str/split (str lib) #"\.")]
+    (symbol (if (and (= "impl" top) below (Character/isLowerCase (char (first below)))) (str top "." below) top))))
+
+(defn- names-in
+  "The namespaces, packages and classes that the Clojure `source` names, without `quorate.`: in any symbol, quoted or
+  not, and in a string that is passed to something that loads code."
+  [source]
+  (let [ignored #"\\.|;.*|\"(?:[^\"\\]++|\\.)*+\"|:[\w./-]+"
+        loading #"\((?:\S*(?:resolve|forName|/var)\S*|symbol|load)\s+\"/?quorate[./]([\w.-]+)"]
+    (for [[_ loaded named] (re-seq (re-pattern (str loading "[^\"]*\"|" ignored "|quorate\\.([\\w.-]+)")) source)
+          :when (or loaded named)]
+      (symbol (or loaded named)))))
+
+(defn- violation [user used]
+  (let [from (layer-of user), to (layer-of used)]
+    (cond
+      (not (and (levels from) (levels to)))      :no-place-in-this-test
+      (< (levels from) (levels to))              :upwards
+      (or (= from to) (not-any? #{from} server)) nil
+
+      (and (str/starts-with? (str to) "impl") (not-any? #{to} utilities)) :bypasses-spi
+      (and (= 'ring to) (not (formats-and-entry-points used)))            :inside-the-server)))
+
+(defn- sources
+  "The files below `folder` that end in `ending`, by their paths within it."
+  [^String folder ending]
+  (into (sorted-map)
+        (for [^File file (file-seq (File. folder))
+              :when (str/ends-with? (.getName file) ending)]
+          [(subs (str file) (inc (count folder))) (slurp file)])))
+
+(defn- lib-of [path]
+  (-> path (str/replace #"^quorate/|\.clj$" "") (str/replace "/" ".") (str/replace "_" "-") symbol))
+
+(deftest namespaces-use-only-the-layers-below-them
+  (let [all (sources "clj/src" ".clj")]
+    (is (< 100 (count all)))
+    (is (= [] (for [[path source] all
+                    used  (distinct (names-in source))
+                    :let  [why (violation (lib-of path) used)]
+                    :when why]
+                [(lib-of path) used why]))
+        "Move the code down, or give its namespace a place in this test.")))
+
+(deftest the-library-jar-needs-nothing-from-the-server-jar
+  (let [[_ pattern]  (re-find #"(?s)\(defn- server-file\?.*?#\"(.*?)\"" (slurp "dev/lein/maven_artifacts.clj"))
+        server-file? #(some? (re-find (re-pattern pattern) %))]
+    (is (= #{"quorate/cli.clj" "quorate/load.clj" "quorate/ring.clj"}
+           (set (for [path (keys (sources "clj/src" ".clj"))
+                      :when (not= (server-file? path) (some? (some #{(layer-of (lib-of path))} server)))]
+                  path)))
+        "Only these entry points are in the wrong jar, because two modules cannot share the package quorate.")
+    (is (= ["quorate/java/Clj.java" "quorate/java/HttpApi.java"]
+           (for [[path source] (sources "clj/java" ".java")
+                 :when (not (server-file? path))
+                 :when (re-find (re-pattern (str "(import |\")quorate\\.(" (str/join "|" server) ")\\b")) source)]
+             path))
+        "Only HttpApi needs the server, and Clj says so if it is missing.")))
+
+(deftest every-way-to-use-a-namespace-is-seen
+  (are [source used] (= used (names-in source))
+    "(ns a (:require [quorate.kv :as kv]))"                 '[kv]
+    "(:import (quorate.impl.node Inside))"                  '[impl.node]
+    "(requiring-resolve 'quorate.ring.main/serve)"          '[ring.main]
+    "(Vars/resolve \"quorate.cli\" \"-main\") quorate.kv/x" '[cli kv]
+    "(resolve (symbol \"quorate.load/-main\"))"             '[load]
+    "\\\" \\; (quorate.spi/f)"                              '[spi]
+    "\"see \\\"quorate.kv\\\"\" ::a :quorate.kv/k ; quorate.kv" [])
+  (are [user used why] (= why (violation user used))
+    'impl.data.cache 'impl.node.claims   nil
+    'impl.node       'impl.data.cache    :upwards
+    'spi             'common.text        :upwards
+    'ring.handler    'impl.node          :bypasses-spi
+    'tools.csv       'ring.peers         :inside-the-server
+    'impl.unknown    'impl.codec         :no-place-in-this-test))
